@@ -8,7 +8,7 @@ use crate::fetch::Rows;
 use crate::layout::{frame_range, run_bytes};
 use crate::read::check_stripe;
 use bytes::Bytes;
-use plinth_env::{RarePath, reached};
+use plinth_env::{InjectedFault, RarePath, injected, reached};
 use plinth_protocol::frame::{FRAME_BYTES, frame_count, write_trailer};
 use plinth_protocol::meta::{Command, DueDelete, FillInRow, FilledIn, FinishDeletes, JobCommand, Outcome};
 use plinth_protocol::storage::{DELETE_FRAGMENTS_MAX, IoClass};
@@ -74,7 +74,9 @@ impl Client {
             like.ok_or_else(|| Failure::new(FailureKind::NotFound, "no other fragment of the stripe is there"))?;
         let frames = self.rebuild_fragment(stripe, index).await?;
         let header = FragmentHeader { fragment: stripe.fragment(index), ..like };
-        self.put_fragment(location, IoClass::Repair, header, frames).await
+        self.put_fragment(location, IoClass::Repair, header, frames).await?;
+        reached(RarePath::FragmentMended);
+        Ok(())
     }
 
     /// Makes the fragments durable that a stripe owes, or that are still on disks that are being emptied, and records those
@@ -247,7 +249,7 @@ fn doomed<'a>(view: &'a ClusterView, row: &DueDelete) -> (Vec<(&'a Arc<Location>
     }
     let (mut doomed, mut is_all) = (Vec::new(), true);
     for stripe in &row.stripes {
-        if let Some(left) = &row.copies {
+        if let Some(left) = row.copies.as_ref().filter(|_| !injected(InjectedFault::DeleteMovedStripe)) {
             let copies = view.left_copies(stripe, left);
             is_all &= copies.is_some();
             doomed.extend(copies.into_iter().flatten());

@@ -81,6 +81,12 @@ faults! {
     CountFragmentsUnderWay,
     /// No batch begins while reads wait for the disk.
     StarveBatches,
+    /// A shard accepts commits of fenced writers.
+    IgnoreFence,
+    /// A shard reports orphans as condemned, and does not record them.
+    ForgetOrphans,
+    /// Garbage collection deletes a moved stripe instead of its old copies.
+    DeleteMovedStripe,
 }
 
 #[cfg(debug_assertions)]

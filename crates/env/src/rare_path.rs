@@ -37,6 +37,12 @@ paths! {
     RequestRepeated,
     /// A step of a bucket change is refused because a later change has begun.
     BucketChangeOvertaken,
+    /// A commit is refused because its writer is fenced.
+    WriterFenced,
+    /// A stripe that no row refers to is condemned.
+    OrphanCondemned,
+    /// A damaged or missing fragment is rebuilt on its disk.
+    FragmentMended,
 }
 
 #[cfg(debug_assertions)]

@@ -469,15 +469,12 @@ fn copy_in(pages: &mut Pages, area: Area, offset: u64, data: &[u8]) {
 
 fn copy_out(pages: &Pages, area: Area, offset: u64, out: &mut [u8]) {
     out.fill(0);
-    let mut done = 0;
-    while done < out.len() {
-        let at = offset + done as u64;
-        let within = (at % BLOCK_BYTES as u64) as usize;
-        let count = (BLOCK_BYTES - within).min(out.len() - done);
-        if let Some(page) = pages.get(&(area, at / BLOCK_BYTES as u64)) {
-            out[done..done + count].copy_from_slice(&page[within..within + count]);
-        }
-        done += count;
+    let (block, end) = (BLOCK_BYTES as u64, offset + out.len() as u64);
+    for ((_, number), page) in pages.range((area, offset / block)..(area, end.div_ceil(block))) {
+        let start = number * block;
+        let (from, until) = (start.max(offset), (start + block).min(end));
+        let bytes = &page[(from - start) as usize..(until - start) as usize];
+        out[(from - offset) as usize..(until - offset) as usize].copy_from_slice(bytes);
     }
 }
 

@@ -341,6 +341,11 @@ impl Garbage {
 }
 
 impl State {
+    /// Returns whether the object or the upload refers to a stripe.
+    pub fn is_referenced(&self, stripe: usize) -> bool {
+        [self.upload, self.object].contains(&Some(stripe))
+    }
+
     /// Queues a stripe that has lost its row.
     fn defer(&mut self, stripe: Option<usize>) {
         if let Some(at) = stripe {
@@ -365,7 +370,8 @@ impl State {
         if self.stripes[stripe].copy { 0 } else { stripe }
     }
 
-    fn is_destroyed(&self, stripe: usize) -> bool {
+    /// Returns whether the fragments of a stripe are deleted.
+    pub fn is_destroyed(&self, stripe: usize) -> bool {
         self.stripes[stripe].kept == Kept::Destroyed
     }
 
@@ -481,7 +487,7 @@ impl Protocol for Garbage {
             Property::always_possible("every stripe can end with a row or destroyed", |state| {
                 let settled = |at: usize| match state.stripes[at].kept {
                     Kept::Unwritten | Kept::Destroyed => true,
-                    Kept::Whole => [state.upload, state.object].contains(&Some(at)),
+                    Kept::Whole => state.is_referenced(at),
                     Kept::Condemned { .. } => false,
                 };
                 (0..state.stripes.len()).all(settled)

@@ -6,7 +6,7 @@ use plinth_journal::{
     Action, Area, Completion, Disk, Disks, JournalError, Operation, Recovery, SegmentIndex, SimDisk, Waker,
 };
 use plinth_meta::{Files, SimFiles};
-use plinth_storage::{Answer, Engine, EngineOptions, Opened, Ticket};
+use plinth_storage::{Answer, Engine, EngineOptions, Opened, Place, Ticket};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -154,6 +154,13 @@ impl SimDisks {
         self.each(|medium| medium.set_ailment(ailment));
     }
 
+    /// Flips one bit in the frames of a fragment; `drawn` decides which.
+    pub(crate) fn rot(&self, place: Place, drawn: u64) {
+        let frames = place.payload_range();
+        let offset = frames.start + (drawn >> 3) % (frames.end - frames.start);
+        self.each(|medium| medium.disk.rot(Area::Segment(SegmentIndex(place.segment)), offset, drawn as u8));
+    }
+
     fn each(&self, change: impl Fn(&mut Medium)) {
         for medium in lock(&self.media).values() {
             change(&mut lock(medium));
@@ -164,7 +171,7 @@ impl SimDisks {
     ///
     /// # Panics
     /// If the folder holds no disk.
-    pub fn engine_after_power_cut(&self, folder: &Path) -> Result<Opened<Unasked, SimDisk>, JournalError> {
+    pub fn engine_after_power_cut(&self, folder: &Path) -> Result<Recovered, JournalError> {
         let medium = lock(&self.media)[folder].clone();
         let mut copy = lock(&medium).disk.clone();
         copy.crash_with(&[]);
@@ -233,6 +240,9 @@ fn describe(action: &Action) -> String {
         Action::Remove { segment } => format!("remove {segment:?}"),
     }
 }
+
+/// An engine that was started on a copy of a disk, to see what that holds.
+pub type Recovered = Opened<Unasked, SimDisk>;
 
 /// The ticket of an engine that nobody asks anything.
 pub struct Unasked;

@@ -1,6 +1,7 @@
 //! What can go wrong in a run: each fault's draw, beginning and end.
 
 use crate::disk::Ailment;
+use crate::replica::Replica;
 use crate::{Shape, World};
 use plinth_journal::sim::Chance;
 use plinth_protocol::NodeId;
@@ -38,6 +39,8 @@ pub enum Fault {
     LostDisk(NodeId),
     /// An operator has a storage node's disk emptied. It goes on to the end of the run, whatever else happens.
     Drain(NodeId),
+    /// A bit flips in each fragment that a storage node holds of a whole stripe.
+    BitRot(NodeId),
 }
 
 /// A fault that begins at one time of a run and ends at another.
@@ -84,11 +87,13 @@ pub enum FaultKind {
     LostDisk,
     /// [`Fault::Drain`].
     Drain,
+    /// [`Fault::BitRot`].
+    BitRot,
 }
 
 impl FaultKind {
     /// All kinds.
-    pub const ALL: [FaultKind; 14] = [
+    pub const ALL: [FaultKind; 15] = [
         FaultKind::None,
         FaultKind::PowerCut,
         FaultKind::PowerCutEverywhere,
@@ -103,6 +108,7 @@ impl FaultKind {
         FaultKind::SickDisk,
         FaultKind::LostDisk,
         FaultKind::Drain,
+        FaultKind::BitRot,
     ];
 }
 
@@ -152,6 +158,23 @@ impl Fault {
             Fault::SickDisk(..) => FaultKind::SickDisk,
             Fault::LostDisk(_) => FaultKind::LostDisk,
             Fault::Drain(_) => FaultKind::Drain,
+            Fault::BitRot(_) => FaultKind::BitRot,
+        }
+    }
+
+    /// Returns the node whose disk the cluster must do without for good.
+    pub(crate) fn removes(self) -> Option<NodeId> {
+        match self {
+            Fault::LostDisk(node) | Fault::Drain(node) => Some(node),
+            _ => None,
+        }
+    }
+
+    /// Returns the node whose disk may lose fragments that it has acknowledged.
+    pub(crate) fn damages(self) -> Option<NodeId> {
+        match self {
+            Fault::BitRot(node) | Fault::SickDisk(node, Ailment::ReadErrors) => Some(node),
+            _ => None,
         }
     }
 }
@@ -180,6 +203,7 @@ impl World {
             Fault::ClockDrift(node, ppm) => self.machines[&node].clock.drift(self.now_ms(), ppm),
             Fault::SickDisk(node, ailment) => self.machines[&node].disks.set_ailment(Some(ailment)),
             Fault::LostDisk(node) => self.crash(node),
+            Fault::BitRot(node) => self.rot(node),
             Fault::Drain(node) => {
                 let names = vec![self.name(node)];
                 self.order(AdminRequest::Drain(DrainOrder { names, dry_run: false }));
@@ -195,13 +219,26 @@ impl World {
             Fault::PowerCutEverywhere => self.nodes().into_iter().for_each(|node| self.restart(node)),
             Fault::PowerCutOfJobs => self.restart(crate::cluster::CLIENT_NODE),
             Fault::Isolation(_) | Fault::Muteness(_) | Fault::Deafness(_) => self.network.heal_all(),
-            Fault::Pause(_) | Fault::LostDisk(_) | Fault::Drain(_) => {}
+            Fault::Pause(_) | Fault::LostDisk(_) | Fault::Drain(_) | Fault::BitRot(_) => {}
             Fault::ClockJump(node, _) => self.machines[&node].clock.jump(0),
             Fault::ClockDrift(node, _) => self.machines[&node].clock.drift(self.now_ms(), 0),
             Fault::SickDisk(node, _) => {
                 self.kill(node);
                 self.machines[&node].disks.set_ailment(None);
                 self.restart(node);
+            }
+        }
+    }
+
+    /// Damages a node's fragments of the stripes that owe nothing: these bear one more fault beside it.
+    fn rot(&mut self, node: NodeId) {
+        let Ok(disk) = self.disk_after_power_cut(node) else { return };
+        let foremost = self.foremost();
+        for stripe in foremost.values().flat_map(Replica::live_stripes).filter(|stripe| !stripe.has_work()) {
+            for entry in stripe.indexes().filter_map(|index| disk.engine.entry(stripe.fragment(index))) {
+                self.trace.note(format_args!("{node} a bit flips in {}", entry.fragment));
+                let drawn = self.draw();
+                self.machines[&node].disks.rot(entry.place, drawn);
             }
         }
     }
@@ -238,6 +275,7 @@ impl fmt::Display for Fault {
             Fault::ClockDrift(node, ppm) => write!(out, "the wall clock of {node} gains {ppm} ppm"),
             Fault::SickDisk(node, ailment) => write!(out, "the disk of {node}: {ailment:?}"),
             Fault::LostDisk(node) => write!(out, "{node} is lost for good, with its disk"),
+            Fault::BitRot(node) => write!(out, "bits flip on the disk of {node}"),
             Fault::Drain(node) => write!(out, "the disk of {node} is emptied, from now on"),
         }
     }

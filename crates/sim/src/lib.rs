@@ -9,6 +9,7 @@
 //!
 //! Development only: nothing that ships depends on it.
 
+mod census;
 mod cluster;
 mod coverage;
 mod disk;

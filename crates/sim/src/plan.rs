@@ -1,7 +1,8 @@
 //! Runs drawn from a seed: a cluster, a load, and faults that stay within what Plinth promises to survive.
 
+use crate::census::Censuses;
 use crate::coverage::Coverage;
-use crate::fault::{Event, Fault, FaultKind};
+use crate::fault::{Event, Fault};
 use crate::invariant::evidence::Evidence;
 use crate::invariant::stale_caches::Caches;
 use crate::invariant::v06_write_quorum::Durability;
@@ -11,8 +12,8 @@ use crate::trace::Trace;
 use crate::{Shape, Speed, Weather, Workload, World};
 use plinth_history::{Bounds, History, Report, check};
 use plinth_journal::sim::Chance;
-use plinth_protocol::NodeId;
 use plinth_protocol::stripe::Code;
+use plinth_protocol::{NodeId, Role};
 use std::fmt;
 use std::time::Duration;
 
@@ -34,8 +35,14 @@ const LOSS: u64 = 0x105e;
 const DRAINS_ONE_IN: u64 = 2;
 /// Keeps what that is drawn from apart, too.
 const DRAIN: u64 = 0xd2a1;
-/// How long before a fault the order to empty a disk comes: faults are farther apart.
-const DRAIN_BEFORE: Duration = Duration::from_millis(250);
+/// One cluster in so many has bits flip on a disk.
+const ROTS_ONE_IN: u64 = 3;
+/// Keeps what that is drawn from apart, too.
+const ROT: u64 = 0xb17;
+/// How long before a fault a disk rots, or the order to empty one comes: faults are farther apart.
+const BEFORE_FAULT: Duration = Duration::from_millis(250);
+/// Longest pause before each of the censuses that run while faults come and go.
+const CENSUS_PAUSES_MS_MAX: [u64; 2] = [35_000, 20_000];
 /// How often the invariants look at the running cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Answered requests below which a run proves nothing.
@@ -104,13 +111,15 @@ impl Plan {
             events.push(Event { number: 0, begins, lasts, fault: Fault::draw(&mut chance, &shape) });
             begins += lasts + Duration::from_millis(500 + chance.below(8_000));
         }
-        let drain = Plan::draw_drain(seed, &shape, &events).filter(|_| loss.is_none());
-        // What a sick disk has lost may be one fragment of a stripe already, and what a write has left out another.
-        if loss.is_some() || drain.is_some() {
-            events.retain(|event: &Event| event.fault.kind() != FaultKind::SickDisk);
+        let drain = Plan::draw_before_fault(seed ^ DRAIN, DRAINS_ONE_IN, Fault::Drain, &shape, &events);
+        let removal = loss.or(drain).filter(|_| shape.storages > shape.code.width() as u64);
+        let rot = Plan::draw_before_fault(seed ^ ROT, ROTS_ONE_IN, Fault::BitRot, &shape, &events);
+        // What a disk can't read may be one fragment of a stripe, and what a write has left out another.
+        if removal.is_some() || rot.is_some() {
+            events.retain(|event: &Event| event.fault.damages().is_none());
         }
-        events.extend(loss);
-        events.extend(drain);
+        events.extend(removal);
+        events.extend(rot);
         events.sort_by_key(|event| event.begins);
         events.iter_mut().enumerate().for_each(|(number, event)| event.number = number);
         Plan { seed, shape, speed, workload, weather, events }
@@ -126,37 +135,27 @@ impl Plan {
         (can_spare && chance.below(LOSES_DISK_ONE_IN) == 0).then_some(event)
     }
 
-    /// Draws whether a cluster that can do without a disk has one emptied, while the faults go on.
-    fn draw_drain(seed: u64, shape: &Shape, events: &[Event]) -> Option<Event> {
-        let mut chance = Chance::new(seed ^ DRAIN);
-        let node = NodeId(1 + shape.metas + chance.below(shape.storages));
+    /// Draws whether something happens to a storage node just before one of the faults. Its effect lasts while they go on.
+    fn draw_before_fault(
+        seed: u64,
+        one_in: u64,
+        fault: fn(NodeId) -> Fault,
+        shape: &Shape,
+        events: &[Event],
+    ) -> Option<Event> {
+        let mut chance = Chance::new(seed);
+        let fault = fault(NodeId(1 + shape.metas + chance.below(shape.storages)));
         let before = events.get(chance.below(events.len().max(1) as u64) as usize)?;
-        let (begins, fault) = (before.begins - DRAIN_BEFORE, Fault::Drain(node));
-        let event = Event { number: 0, begins, lasts: Duration::ZERO, fault };
-        let can_spare = shape.storages > shape.code.width() as u64;
-        (can_spare && chance.below(DRAINS_ONE_IN) == 0).then_some(event)
+        let event = Event { number: 0, begins: before.begins - BEFORE_FAULT, lasts: Duration::ZERO, fault };
+        (chance.below(one_in) == 0).then_some(event)
     }
 
-    /// Returns the nodes whose disks are emptied.
-    fn drained(&self) -> Vec<NodeId> {
-        let drained = self.events.iter().filter_map(|event| match event.fault {
-            Fault::Drain(node) => Some(node),
-            _ => None,
-        });
-        drained.collect()
-    }
-
-    /// Returns the nodes that are lost for good.
-    fn lost(&self) -> Vec<NodeId> {
-        let lost = self.events.iter().filter_map(|event| match event.fault {
-            Fault::LostDisk(node) => Some(node),
-            _ => None,
-        });
-        lost.collect()
+    fn has(&self, fault: Fault) -> bool {
+        self.events.iter().any(|event| event.fault == fault)
     }
 
     /// Runs the plan and judges it. First, faults come and go while clients work. Then all is healed: the clients must
-    /// finish, and every key is read back.
+    /// finish, every key is read back, the background work comes to its end, and a census counts.
     pub fn run(&self, trace: Trace) -> Run {
         invariant::listening(&trace.clone(), || self.run_heard(trace))
     }
@@ -169,6 +168,9 @@ impl Plan {
         world.set_weather(self.weather);
         world.start_workload(self.workload, &records, &durability);
         world.start_cache_clients(self.workload.lasts, &caches);
+        let censuses = Censuses::default();
+        let pauses = CENSUS_PAUSES_MS_MAX.map(|ms_max| Duration::from_millis(world.draw() % ms_max));
+        world.start_censuses(pauses.to_vec(), &censuses);
         for event in &self.events {
             watch.until(&mut world, event.begins);
             world.begin(event.fault, event.lasts);
@@ -176,30 +178,17 @@ impl Plan {
             world.end(event.fault);
         }
         world.set_weather(Weather::default());
-        let calm_from = world.elapsed().max(self.workload.lasts);
-        if !watch.until(&mut world, calm_from + HEALING_MAX) {
-            broken.push("V13: nothing is broken any more, but clients still wait".to_string());
-        }
+        watch.until(&mut world, self.workload.lasts);
+        broken.extend(watch.until_done(&mut world, "clients").err());
         let healed_ns = world.clock()();
         world.read_back(self.workload, &records, &durability);
-        let reading_from = world.elapsed();
-        if !watch.until(&mut world, reading_from + HEALING_MAX) {
-            broken.push("V13: nothing is broken any more, but reads still wait".to_string());
-        }
-        let (lost, drained) = (self.lost(), self.drained());
-        let at_most = if lost.is_empty() { SETTLING_MAX } else { HEALING_DISK_MAX };
-        let unfinished = watch.until_settled(&mut world, &[&lost[..], &drained].concat(), at_most);
-        if unfinished.is_none() && drained.iter().any(|node| !world.is_retired(*node)) {
-            broken.push("V13: a disk that was to be emptied holds nothing any more and is not retired".to_string());
-        }
-        // What a sick disk has lost is rebuilt only where it is given up.
-        let has_sick_disk = self.events.iter().any(|event| event.fault.kind() == FaultKind::SickDisk);
-        if let Some(what) = unfinished.filter(|_| !has_sick_disk) {
-            broken
-                .push(format!("V13: nothing is broken any more, but background work does not come to its end: {what}"));
-        }
-        let missing = world.missing_nodes().into_iter().filter(|node| !lost.contains(node));
-        broken.extend(missing.map(|node| format!("V13: {node} does not start again")));
+        broken.extend(watch.until_done(&mut world, "reads").err());
+        broken.extend(self.settle(&mut world, &mut watch).err());
+        let before_census = world.claims();
+        world.start_censuses(vec![Duration::ZERO], &censuses);
+        broken.extend(watch.until_done(&mut world, "censuses").err());
+        // Replicas are compared where they are equally far.
+        broken.extend(self.settle(&mut world, &mut watch).err());
         let history = records.history();
         // The clients' clock is the trace's, so that a request is found there by its time.
         let bounds = Bounds { answered_min: ANSWERED_MIN, start_ns: Some(0), ..Bounds::default() };
@@ -207,15 +196,39 @@ impl Plan {
         broken.extend(durability.broken().into_iter().map(|text| format!("V6: {text}")));
         broken.extend(caches.broken().into_iter().map(|text| format!("stale cache: {text}")));
         broken.extend(watch.broken());
+        let disks = world.nodes_with(Role::Storage).into_iter().map(|node| (node, world.disk_after_power_cut(node)));
         broken.extend(invariant::judge(&Evidence {
             events: &self.events,
             world: &world,
             history: &history,
             report: &report,
             healed_ns,
+            censuses: &censuses,
+            before_census: &before_census,
+            disks: disks.collect(),
         }));
         let coverage = Coverage::of(&history, &self.events);
         Run { history, report, broken, coverage, trace: world.trace.hash(), lasted: world.elapsed() }
+    }
+
+    /// Lets the background work come to its end. Fails with what is left.
+    fn settle(&self, world: &mut World, watch: &mut Watch) -> Result<(), String> {
+        let gone: Vec<NodeId> = self.events.iter().filter_map(|event| event.fault.removes()).collect();
+        let is_lost = |node: &NodeId| self.has(Fault::LostDisk(*node));
+        let at_most = if gone.iter().any(is_lost) { HEALING_DISK_MAX } else { SETTLING_MAX };
+        let unfinished = watch.until_settled(world, &gone, at_most);
+        if let Some(node) = world.missing_nodes().into_iter().find(|node| !is_lost(node)) {
+            return Err(format!("V13: {node} does not start again"));
+        }
+        if let Some(what) = unfinished {
+            return Err(format!(
+                "V13: nothing is broken any more, but background work does not come to its end: {what}"
+            ));
+        }
+        match gone.iter().find(|node| !is_lost(node) && !world.is_retired(**node)) {
+            Some(node) => Err(format!("V13: the disk of {node} is empty and not retired")),
+            None => Ok(()),
+        }
     }
 }
 
@@ -230,11 +243,19 @@ impl Watch {
         is_done
     }
 
+    /// Lets the clients of a healed cluster finish. `who` names them if they don't.
+    fn until_done(&mut self, world: &mut World, who: &str) -> Result<(), String> {
+        match self.until(world, world.elapsed() + HEALING_MAX) {
+            true => Ok(()),
+            false => Err(format!("V13: nothing is broken any more, but {who} still wait")),
+        }
+    }
+
     /// Lets the background work come to its end. Returns what it has left to do after `at_most`.
     fn until_settled(&mut self, world: &mut World, lost: &[NodeId], at_most: Duration) -> Option<String> {
         let end = world.elapsed() + at_most;
         while world.elapsed() < end && invariant::unfinished(world, lost).is_some() {
-            world.run(LOOK_EVERY);
+            world.wait(LOOK_EVERY);
             self.look(world);
         }
         invariant::unfinished(world, lost)

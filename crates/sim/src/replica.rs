@@ -7,8 +7,8 @@ use plinth_meta::state::{Cursor, Family, KeyRange, MemoryStore, Store, View, key
 use plinth_protocol::map::{DiskRecord, PlacementGroup};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId};
-use std::collections::BTreeMap;
+use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, StripeId, WriterId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A running replica of a group.
 pub(crate) struct Replica {
@@ -79,7 +79,28 @@ impl Replica {
     }
 }
 
+/// What the rows of all shards claim.
+pub(crate) struct Claims {
+    /// Writers below it can commit in no shard.
+    pub(crate) fence: WriterId,
+    /// The stripes of objects, parts and deferred deletes.
+    pub(crate) stripes: BTreeSet<StripeId>,
+}
+
 impl World {
+    /// Returns what the rows of all shards claim now.
+    pub(crate) fn claims(&self) -> Claims {
+        let mut shards = self.foremost();
+        shards.remove(&GROUP_SYSTEM);
+        let fences = shards.values().map(|shard| Some(shard.row::<ShardRow>(Family::State, keys::SHARD)?.fence));
+        let deleted = shards.values().flat_map(Replica::deletes).flat_map(|(_, row)| row.stripes);
+        let stripes = shards.values().flat_map(Replica::live_stripes).chain(deleted);
+        Claims {
+            fence: fences.min().flatten().unwrap_or(WriterId(0)),
+            stripes: stripes.map(|stripe| stripe.stripe).collect(),
+        }
+    }
+
     /// Returns all running replicas.
     pub(crate) fn replicas(&self) -> Vec<Replica> {
         let of_machine = self.machines.iter().flat_map(|(node, machine)| {

@@ -1,25 +1,27 @@
 //! Simulated machines on virtual time, and a network whose faults come from a seed.
 //!
 //! Each node of the cluster is a host of turmoil: a tokio runtime of one thread whose clock stands still unless its
-//! tasks have nothing else to do. All hosts advance together, a millisecond at a time. A crash ends the runtime with
+//! tasks have nothing else to do. All hosts advance together, 8 ms at a time. A crash ends the runtime with
 //! everything in it; the machine's disks and files keep what was durable, and any part of the rest.
 
 use crate::cluster::{CLIENT_NODE, Shape, found};
-use crate::disk::Speed;
+use crate::disk::{Recovered, Speed};
 use crate::machine::{FOLDER, Machine};
 use crate::mailbox::Mailbox;
-use crate::node::{Node, Place, client_config, identity};
+use crate::node::{Node, Place, client_config, disk_folder, identity};
 use crate::subject::subject;
 use crate::trace::Trace;
 use plinth_client::{Client, ClientConfig};
 use plinth_jobs::Maintenance;
+use plinth_journal::JournalError;
 use plinth_journal::sim::Chance;
 use plinth_meta::MetaLimits;
 use plinth_node::service::NodeService;
 use plinth_protocol::map::ClusterMap;
 use plinth_protocol::meta::AdminRequest;
+use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Incarnation, Method, NodeId, Role};
+use plinth_protocol::{FragmentId, Incarnation, Method, NodeId, Role};
 use plinth_transport::{Call, Fault, Identity, Link, LocalNetwork, Passage, Peer};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -49,7 +51,8 @@ const JOBS_HOST: &str = "jobs";
 /// How long deleted data is kept in a run: longer than any read takes.
 pub(crate) const RETENTION: Duration = Duration::from_secs(25);
 
-/// Returns the bounds of metadata nodes: so low that a run sees many flushes, a log that begins anew and snapshots.
+/// Returns the bounds of metadata nodes: so low that a run sees many flushes, a log that begins anew, snapshots
+/// and fenced writers.
 fn limits() -> MetaLimits {
     MetaLimits {
         log_segment_bytes: 4 << 20,
@@ -62,6 +65,7 @@ fn limits() -> MetaLimits {
         suspect_ms: 1_500,
         down_ms: 4_000,
         give_up_ms: 60_000,
+        writer_age_ms: 25_000,
         ..MetaLimits::default()
     }
 }
@@ -90,6 +94,8 @@ struct Sky {
     chance: Chance,
     /// Nodes whose messages wait, each until when.
     held: BTreeMap<NodeId, u64>,
+    /// What nodes were told to delete since somebody last asked.
+    deletes: Vec<(NodeId, FragmentId)>,
 }
 
 /// A cluster of simulated machines.
@@ -130,7 +136,12 @@ impl World {
         let map = Arc::new(found(&shape, Path::new(FOLDER), |node| machines[&node].host()));
         let mut builder = turmoil::Builder::new();
         builder.tick_duration(STEP).simulation_duration(RUN_MAX).rng_seed(chance.draw());
-        let sky = Sky { weather: Weather::default(), chance: Chance::new(chance.draw()), held: BTreeMap::new() };
+        let sky = Sky {
+            weather: Weather::default(),
+            chance: Chance::new(chance.draw()),
+            held: BTreeMap::new(),
+            deletes: Vec::new(),
+        };
         let mut world = World {
             sim: builder.build(),
             map,
@@ -175,6 +186,16 @@ impl World {
             CLIENT_NODE => JOBS_HOST.into(),
             node => self.map.node(node).expect("the node is in the founding map").name.clone(),
         }
+    }
+
+    /// Returns a storage node's disk as a power cut at this moment would leave it at worst.
+    pub(crate) fn disk_after_power_cut(&self, node: NodeId) -> Result<Recovered, JournalError> {
+        self.machines[&node].disks.engine_after_power_cut(&disk_folder(Path::new(FOLDER), node))
+    }
+
+    /// Returns the fragments that nodes were told to delete since the last call.
+    pub(crate) fn take_deletes(&self) -> Vec<(NodeId, FragmentId)> {
+        std::mem::take(&mut lock(&self.sky).deletes)
     }
 
     /// Has the sky decide about each message, and the trace know of it.
@@ -377,19 +398,34 @@ impl World {
 
     /// Lets time pass, at most so much. Returns whether all clients are done.
     pub fn run(&mut self, at_most: Duration) -> bool {
-        let steps = at_most.as_millis().div_ceil(STEP.as_millis());
         self.start_clients();
-        (0..steps).any(|_| {
-            self.supervise();
-            self.wall_ms.fetch_add(STEP.as_millis() as u64, Ordering::Relaxed);
-            self.trace.set_time(self.now_ms() - START_MS);
-            self.sim.step().expect("no host fails by itself")
-        })
+        (0..at_most.as_millis().div_ceil(STEP.as_millis())).any(|_| self.step())
+    }
+
+    /// Lets so much time pass, whether clients work or not.
+    pub fn wait(&mut self, time: Duration) {
+        let end = self.elapsed() + time;
+        while self.elapsed() < end {
+            self.run(STEP);
+        }
+    }
+
+    /// Advances all hosts. Returns whether all clients are done.
+    fn step(&mut self) -> bool {
+        self.supervise();
+        self.wall_ms.fetch_add(STEP.as_millis() as u64, Ordering::Relaxed);
+        self.trace.set_time(self.now_ms() - START_MS);
+        self.sim.step().expect("no host fails by itself")
     }
 }
 
 impl Sky {
     fn judge(&mut self, passage: &Passage, now_ms: u64) -> Fault {
+        if (passage.method, passage.reply) == (Method::Storage, false)
+            && let Ok(StorageRequest { action: StorageAction::Delete(delete), .. }) = Wire::decode(&passage.header)
+        {
+            self.deletes.extend(delete.fragments.into_iter().map(|fragment| (passage.to, fragment)));
+        }
         let until = [passage.from, passage.to].iter().filter_map(|node| self.held.get(node)).max();
         let held = Duration::from_millis(until.map_or(0, |until| until.saturating_sub(now_ms)));
         let delay_us = self.chance.below(self.weather.delay_max.as_micros() as u64 + 1);

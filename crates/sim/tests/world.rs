@@ -29,7 +29,7 @@ fn a_cluster_on_virtual_time_serves_and_survives_a_power_cut_everywhere() {
     let bucket = found.get().unwrap();
     let nodes = world.nodes();
     nodes.iter().for_each(|node| world.crash(*node));
-    world.run(Duration::from_secs(1));
+    world.wait(Duration::from_secs(1));
     nodes.iter().for_each(|node| world.restart(*node));
     world.client(async move |client| {
         assert_eq!(get(&client, bucket, "small").await.unwrap(), content(1, 100));

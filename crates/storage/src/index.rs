@@ -10,7 +10,7 @@ use plinth_journal::{Position, SegmentIndex, head_and_body_bytes};
 use plinth_memory::buffer::BLOCK_BYTES;
 use plinth_protocol::{FragmentId, StripeId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 /// Largest segment that a disk may have: the index counts its blocks in 16 bits.
 pub const SEGMENT_BYTES_MAX: u32 = 256 << 20;
@@ -62,6 +62,12 @@ impl Place {
     /// Returns the byte offset of the record's head in its segment.
     pub(crate) fn offset(self) -> u32 {
         u32::from(self.block) * BLOCK_BYTES as u32
+    }
+
+    /// Returns the byte offsets of the record's frames in its segment.
+    pub fn payload_range(self) -> Range<u64> {
+        let start = u64::from(self.offset()) + self.head_bytes() as u64;
+        start..start + self.payload_bytes() as u64
     }
 
     /// Returns the segment as the journal names it.

@@ -6,7 +6,7 @@
 use super::rows::{self, Kept, OpenBucketRow, ShardRow};
 use super::store::{Batch, Cursor, Family, KeyRange, View};
 use super::{StateError, keys};
-use plinth_env::{InjectedFault, injected};
+use plinth_env::{InjectedFault, RarePath, injected, reached};
 use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{Outcome, RULES_STRICT, Refusal, RefusalKind};
 use plinth_protocol::wire::{Record, Wire};
@@ -164,7 +164,8 @@ impl<'a, V: View> Apply<'a, V> {
     /// Checks a writer against the fence (I2).
     pub(super) fn check_fence(&self, writer: WriterId) -> Result<(), Refusal> {
         let fence = self.shard.record.fence;
-        if writer < fence {
+        if writer < fence && !injected(InjectedFault::IgnoreFence) {
+            reached(RarePath::WriterFenced);
             return Err(refusal(RefusalKind::WriterFenced, format!("{writer} is below the fence {fence}")));
         }
         Ok(())

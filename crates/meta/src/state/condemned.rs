@@ -18,6 +18,7 @@ use super::objects::Holder;
 use super::rows::{self, CondemnedStripe, DeferredDelete};
 use super::store::{Family, View};
 use super::{StateError, keys};
+use plinth_env::{InjectedFault, RarePath, injected, reached};
 use plinth_protocol::StripeId;
 use plinth_protocol::meta::{CONDEMNED_AT_A_TIME_MAX, Condemn, Orphan, Outcome, Restore};
 use plinth_protocol::object::{Body, ObjectBody, PartRow};
@@ -88,6 +89,10 @@ impl<V: View> Apply<'_, V> {
     }
 
     fn doom_orphan(&mut self, orphan: &Orphan) {
+        if injected(InjectedFault::ForgetOrphans) {
+            return;
+        }
+        reached(RarePath::OrphanCondemned);
         let Orphan { owner, stripe } = orphan;
         let at = self.now.after(CONDEMNED_MS);
         let row = DeferredDelete {

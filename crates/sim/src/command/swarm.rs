@@ -19,7 +19,10 @@ const COMPLETE_FROM: u64 = 300;
 /// One run in so many is done twice, and the two are compared.
 const TWICE_EVERY: u64 = 30;
 /// Bugs of ours that the simulator must notice; the suites of single crates notice the others.
-const FAULTS: [InjectedFault; 6] = [
+const FAULTS: [InjectedFault; 9] = [
+    InjectedFault::IgnoreFence,
+    InjectedFault::ForgetOrphans,
+    InjectedFault::DeleteMovedStripe,
     InjectedFault::ReadWithoutConfirmation,
     InjectedFault::TrustWallClock,
     InjectedFault::ForgetRequests,

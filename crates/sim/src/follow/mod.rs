@@ -7,12 +7,15 @@
 //! | --- | --- | --- |
 //! | `requests` | `late_retry` | whether a request is decided, answered as before, or refused for its age; what is forgotten |
 //! | `moves` | `slot_move` | to which disks slots go; what each row says of its stripes' fragments; when moves are settled, and end |
+//! | `garbage` | `garbage` | which commits a fence refuses; that a stripe without a row is queued; which stripes are condemned |
 
+mod garbage;
 mod moves;
 mod requests;
 #[cfg(test)]
 mod tests;
 
+use garbage::Stripes;
 use moves::Moves;
 use plinth_meta::state::{AppliedBatch, Database};
 use plinth_protocol::GroupId;
@@ -26,6 +29,7 @@ pub(crate) struct Follower {
     applied: BTreeMap<GroupId, u64>,
     requests: BTreeMap<GroupId, Requests>,
     moves: Moves,
+    stripes: BTreeMap<GroupId, Stripes>,
 }
 
 impl Follower {
@@ -40,6 +44,7 @@ impl Follower {
         let mut broken = Vec::new();
         let decided = self.requests.entry(applied.group).or_default().follow(applied, rows, &mut broken);
         self.moves.follow(applied, &decided, rows, &mut broken);
+        broken.extend(self.stripes.entry(applied.group).or_default().follow(applied, &decided, rows).err());
         let place = |text| format!("{}, entry {}: {text}", applied.group, applied.index);
         broken.into_iter().map(place).collect()
     }

@@ -4,8 +4,8 @@ use super::*;
 use plinth_meta::state::{LogPosition, Machine, MemoryStore};
 use plinth_protocol::map::MovedSlot;
 use plinth_protocol::meta::{
-    BucketCommand, Command, FilledIn, JobCommand, MovedGroup, Mutation, ObjectCommand, Outcome, PutObject,
-    REQUEST_RETENTION_MS, Refusal, RefusalKind, SlotMoves,
+    BucketCommand, ClusterCommand, Command, Condemn, FilledIn, JobCommand, MovedGroup, Mutation, ObjectCommand, Orphan,
+    Outcome, PutObject, REQUEST_RETENTION_MS, Refusal, RefusalKind, SlotMoves,
 };
 use plinth_protocol::object::{Body, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::stripe::{Code, Owner, StripeRef};
@@ -180,4 +180,34 @@ fn a_row_that_changes_without_a_reason_is_noticed() {
     let outcomes = shard.apply(std::slice::from_ref(&search));
     let broken = shard.follow(&[search], &outcomes);
     assert!(broken.iter().any(|text| text.contains("its model allows")), "{broken:?}");
+}
+
+fn fence() -> Command {
+    Command::Cluster(ClusterCommand::RaiseFence(WriterId(6)))
+}
+
+fn condemn(key: &str) -> Command {
+    let owner = Owner { bucket: BUCKET, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0 };
+    Command::Job(JobCommand::Condemn(Condemn { orphans: vec![Orphan { owner, stripe: stripe() }] }))
+}
+
+#[test]
+fn orphans_are_condemned_as_their_model_says() {
+    let mut shard = Shard::new();
+    assert_eq!(shard.agree(condemn(KEY)), Outcome::Changed(0));
+    shard.agree(fence());
+    assert_eq!(shard.agree(condemn(KEY)), Outcome::Changed(1));
+    assert!(matches!(shard.agree(put(Body::Stripes(vec![stripe()]))), Outcome::Refused(_)));
+}
+
+#[test]
+fn a_condemned_stripe_that_has_a_row_is_noticed() {
+    let mut shard = Shard::new();
+    shard.agree(put(Body::Stripes(vec![stripe()])));
+    shard.agree(fence());
+    // The shard looks at the rows of the key that it is told.
+    let forged = [shard.mutation(100, condemn("another key"))];
+    let outcomes = shard.apply(&forged);
+    let broken = shard.follow(&forged, &outcomes);
+    assert!(broken.iter().any(|text| text.contains("the model of garbage keeps it")), "{broken:?}");
 }

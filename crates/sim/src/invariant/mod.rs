@@ -3,16 +3,16 @@
 //! | | invariant | judged |
 //! | --- | --- | --- |
 //! | V1–V5 | answers are those of a correct store | at the end, by `plinth_history` (`answers.rs`) |
-//! | V6 | what is acknowledged is durable; after fill-in, all fragments are | at writes, and at the end |
-//! | V7 | no action of ours lowers redundancy | as far as slots move: V17 |
-//! | V8 | no fragment stays that nothing refers to | not yet: nothing looks for them |
+//! | V6 | what is acknowledged is durable; after fill-in, all fragments are | at writes, by each census, and at the end |
+//! | V7 | no action of ours lowers redundancy | at each delete that a disk is sent |
+//! | V8 | a census condemns every orphan of a fenced writer | at the end |
 //! | V9 | replicas with the same applied index have the same rows | at the end |
 //! | V10 | no voter returns to an earlier leader, and an index has one entry | every 100 ms |
 //! | V11 | what is deleted stays for the retention in true time; no row names a stripe that is to be deleted | every 100 ms |
 //! | V12 | disks start from whatever a power cut leaves, undamaged | at the end |
 //! | V13 | once all is healed, each request succeeds within 10 s | at the end |
 //! | V14 | bytes in flight stay within their bound | every 100 ms |
-//! | V15 | nothing panics; no error is logged but those of a sick disk | at the end |
+//! | V15 | nothing panics; no error is logged but those that a fault explains | at the end |
 //! | V16 | usage counters are the sums of the rows | at the end |
 //! | V17 | each log entry is a step that the models of Plinth's protocols allow (`crate::follow`) | at each entry |
 //! | stale caches | nothing is written to a bucket after its deletion; a revoked key ends within its bound | at the end |
@@ -21,6 +21,8 @@ mod answers;
 pub(crate) mod evidence;
 pub(crate) mod stale_caches;
 pub(crate) mod v06_write_quorum;
+mod v07_redundancy;
+mod v08_orphans;
 mod v09_replicas_agree;
 mod v10_raft;
 mod v11_retention;
@@ -43,9 +45,10 @@ type Judge = fn(&Evidence) -> Vec<String>;
 
 /// Returns what an ended run has broken.
 pub(crate) fn judge(evidence: &Evidence) -> Vec<String> {
-    let judges: [(&str, Judge); 9] = [
+    let judges: [(&str, Judge); 10] = [
         ("", answers::judge),
         ("V6: ", v06_write_quorum::judge),
+        ("V8: ", v08_orphans::judge),
         ("V9: ", v09_replicas_agree::judge),
         ("V12: ", v12_recovery::judge),
         ("V13: ", v13_availability::judge),
@@ -74,6 +77,7 @@ const FINDINGS_MAX: usize = 20;
 impl Watch {
     pub(crate) fn look(&mut self, world: &World) {
         let found = [
+            v07_redundancy::look(world).err().map(|text| format!("V7: {text}")),
             self.raft.look(world).err().map(|text| format!("V10: {text}")),
             self.retention.look(world).err().map(|text| format!("V11: {text}")),
             v14_bounds::look(world).err().map(|text| format!("V14: {text}")),

@@ -1,14 +1,13 @@
 //! V6: what a write is told to be durable is durable at that moment; once all is filled in, every fragment is.
 
 use super::evidence::Evidence;
-use crate::fault::FaultKind;
 use crate::machine::{FOLDER, Machine};
 use crate::node::disk_folder;
 use crate::replica::Replica;
 use plinth_protocol::map::{ClusterMap, PlacementGroup};
 use plinth_protocol::object::Body;
 use plinth_protocol::stripe::StripeRef;
-use plinth_protocol::{GROUP_SYSTEM, NodeId, Role};
+use plinth_protocol::{GROUP_SYSTEM, NodeId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -86,21 +85,25 @@ fn node_of(groups: &[PlacementGroup], map: &ClusterMap, stripe: &StripeRef, inde
     map.disks.iter().find(|record| record.disk == *disk).map(|record| record.node)
 }
 
+/// Returns what censuses have found missing. They rebuild it, so the disks would not show it at the end.
+fn found_by_censuses(evidence: &Evidence) -> Vec<String> {
+    let is_damaged = evidence.faults().any(|fault| fault.damages().is_some());
+    let found = evidence.censuses.reports().into_iter().filter_map(|report| match report {
+        Err(failure) => Some(format!("a census fails: {failure}")),
+        Ok(report) if report.stripes.lost > 0 => Some(format!("a census finds objects lost: {:?}", report.lost)),
+        Ok(report) if report.fragments.missing > 0 && !is_damaged => {
+            Some(format!("a census misses {} fragments, and no disk was damaged", report.fragments.missing))
+        }
+        Ok(_) => None,
+    });
+    found.collect()
+}
+
 /// Counts the fragments on the disks against the rows.
 pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
-    // A disk that fails reads may have lost what it could not read: nothing rebuilds that yet.
-    if evidence.events.iter().any(|event| event.fault.kind() == FaultKind::SickDisk) {
-        return Vec::new();
-    }
     let world = evidence.world;
-    let mut engines = BTreeMap::new();
-    for node in world.nodes_with(Role::Storage) {
-        match world.machines[&node].disks.engine_after_power_cut(&disk_folder(Path::new(FOLDER), node)) {
-            Ok(opened) => drop(engines.insert(node, opened.engine)),
-            Err(error) => return vec![format!("the disk of {node} does not start: {error}")],
-        }
-    }
-    let mut broken = Vec::new();
+    let engines: BTreeMap<_, _> = evidence.disks_in_service().map(|(node, disk)| (node, &disk.engine)).collect();
+    let mut broken = found_by_censuses(evidence);
     let foremost = world.foremost();
     let groups = foremost.get(&GROUP_SYSTEM).map_or_else(Vec::new, Replica::placement_groups);
     for replica in foremost.values() {

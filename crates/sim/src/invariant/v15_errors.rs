@@ -1,7 +1,8 @@
-//! V15: nothing panics, and no error is logged but those that a sick disk explains.
+//! V15: nothing panics, and no error is logged but those that a fault of the run explains.
 
 use super::evidence::Evidence;
-use crate::fault::FaultKind;
+use crate::disk::Ailment;
+use crate::fault::Fault;
 use crate::trace::Trace;
 use std::cell::RefCell;
 use std::fmt;
@@ -11,7 +12,7 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::{Layer, Registry};
 
-/// Most lines that are kept of a run.
+/// Most lines that are reported of a run.
 const LINES_MAX: usize = 10;
 
 thread_local! {
@@ -38,11 +39,7 @@ impl<S: Subscriber> Layer<S> for Errors {
             self.0.explain(format_args!("log {} {}", event.metadata().level(), line.0));
         }
         if *event.metadata().level() == Level::ERROR {
-            ERRORS.with_borrow_mut(|errors| {
-                if errors.len() < LINES_MAX {
-                    errors.push(line.0);
-                }
-            });
+            ERRORS.with_borrow_mut(|errors| errors.push(line.0));
         }
     }
 }
@@ -55,17 +52,18 @@ pub(crate) fn listening<R>(trace: &Trace, run: impl FnOnce() -> R) -> R {
 }
 
 /// Whether a fault explains an error that a node logs.
-fn explains(fault: FaultKind, line: &str) -> bool {
-    match fault {
-        FaultKind::SickDisk => true,
-        FaultKind::ClockJump | FaultKind::ClockDrift => line.contains("event=\"clock_"),
-        FaultKind::LostDisk => line.contains("disk_given_up"),
-        _ => false,
-    }
+fn explains(fault: Fault, line: &str) -> bool {
+    let expected: &[&str] = match fault {
+        Fault::SickDisk(_, Ailment::WriteErrors) => &["journal fenced", "disk fenced", "replica stopped", "openraft"],
+        Fault::SickDisk(_, Ailment::ReadErrors | Ailment::Full) => &["replica stopped", "openraft"],
+        Fault::ClockJump(..) | Fault::ClockDrift(..) => &["event=\"clock_"],
+        Fault::LostDisk(_) => &["disk_given_up"],
+        _ => &[],
+    };
+    expected.iter().any(|text| line.contains(text))
 }
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
-    let faults: Vec<FaultKind> = evidence.events.iter().map(|event| event.fault.kind()).collect();
-    let is_explained = |line: &String| faults.iter().any(|fault| explains(*fault, line));
-    ERRORS.take().into_iter().filter(|line| !is_explained(line)).collect()
+    let is_explained = |line: &String| evidence.faults().any(|fault| explains(fault, line));
+    ERRORS.take().into_iter().filter(|line| !is_explained(line)).take(LINES_MAX).collect()
 }

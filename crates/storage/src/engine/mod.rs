@@ -162,6 +162,11 @@ impl<T: Ticket> Engine<T> {
         self.index.get(fragment)
     }
 
+    /// Returns what is known of all fragments, in the order of their ids: for the simulator's invariants.
+    pub fn entries(&self) -> impl Iterator<Item = IndexEntry> + '_ {
+        self.index.iter_after(None)
+    }
+
     /// Returns the bytes of memory that the index takes.
     pub fn index_memory_bytes(&self) -> usize {
         self.index.memory_bytes()

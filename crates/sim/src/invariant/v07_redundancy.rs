@@ -1,0 +1,31 @@
+//! V7: no action of ours lowers redundancy. A disk is told to delete a fragment that a row needs only if another disk has
+//! it durably.
+
+use crate::World;
+use crate::replica::Replica;
+use plinth_protocol::{Role, StripeId};
+use std::collections::BTreeSet;
+
+/// Judges the deletes that were sent since the last look.
+pub(super) fn look(world: &World) -> Result<(), String> {
+    let mut deletes = world.take_deletes();
+    if deletes.is_empty() {
+        return Ok(());
+    }
+    let needed: BTreeSet<StripeId> =
+        world.foremost().values().flat_map(Replica::live_stripes).map(|stripe| stripe.stripe).collect();
+    deletes.retain(|(_, fragment)| needed.contains(&fragment.stripe));
+    for other in world.nodes_with(Role::Storage) {
+        if !deletes.is_empty()
+            && let Ok(disk) = world.disk_after_power_cut(other)
+        {
+            deletes.retain(|(node, fragment)| *node == other || disk.engine.entry(*fragment).is_none());
+        }
+    }
+    match deletes.first() {
+        None => Ok(()),
+        Some((node, fragment)) => {
+            Err(format!("{node} is told to delete the only copy of {fragment}, which a row needs"))
+        }
+    }
+}
