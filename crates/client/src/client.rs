@@ -16,7 +16,7 @@ use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::{
     BucketId, ClusterId, Epoch, Failure, FailureKind, FragmentId, GROUP_SYSTEM, GroupId, HybridTime, NodeId,
 };
-use plinth_transport::{Link, Peer};
+use plinth_transport::{BoxFuture, Link, Peer};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
@@ -77,12 +77,14 @@ pub(crate) struct Inner {
 impl Client {
     /// Learns the map from one of the configured meta peers and starts to keep it fresh. Fails with
     /// `Unavailable` when no peer answers within the configured time.
-    pub async fn connect(config: ClientConfig, link: Arc<dyn Link>) -> Result<Client, Failure> {
-        let client = Client::unconnected(config, link);
-        let deadline = Instant::now() + client.inner.config.connect_timeout;
-        client.fetch_map(deadline).await?;
-        tokio::spawn(keep_map_fresh(Arc::downgrade(&client.inner)));
-        Ok(client)
+    pub fn connect(config: ClientConfig, link: Arc<dyn Link>) -> BoxFuture<'static, Result<Client, Failure>> {
+        Box::pin(async move {
+            let client = Client::unconnected(config, link);
+            let deadline = Instant::now() + client.inner.config.connect_timeout;
+            client.fetch_map(deadline).await?;
+            tokio::spawn(keep_map_fresh(Arc::downgrade(&client.inner)));
+            Ok(client)
+        })
     }
 
     /// Makes a client that knows no map yet: [`Client::refresh_map`] learns it. For callers that want to say more than

@@ -35,6 +35,7 @@ pub use report::{CensusReport, FragmentCounts, LostObject, StripeCounts, Unclaim
 pub use worker::{ANY_ORPHANS, CensusWorker};
 
 use compare::{Judged, Mark, Part, Place, Seen, Verdict, judge, place_of};
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use orphans::{Orphans, Referred};
 use plinth_client::Client;
@@ -93,33 +94,36 @@ impl Default for CensusLimits {
 /// `report` is told how many fragments have been accounted for, and how many the disks say that they have. The future may
 /// be dropped at any time: what is under way then is repeated by the next census. Fails where a shard does not answer for
 /// minutes, since without its rows nothing can be said.
-pub async fn run(
-    client: &Client,
-    report: &mut (dyn FnMut(u64, Option<u64>) + Send),
+pub fn run<'a>(
+    client: &'a Client,
+    report: &'a mut (dyn FnMut(u64, Option<u64>) + Send),
     limits: CensusLimits,
-) -> Result<CensusReport, Failure> {
-    if client.map().feature_level < FEATURE_LEVEL_THREE {
-        let text = "a census needs feature level 3, which the cluster reaches once all metadata nodes run this version";
-        return Err(Failure::new(FailureKind::Unavailable, text));
-    }
-    let mut census = Census::new(client, limits);
-    census.ask_totals().await;
-    let mut from = StripeId(0);
-    loop {
-        // Before the lists: from now on nothing of older writers is published.
-        let fence = census.fence().await?;
-        let mut part = census.lists(from).await;
-        for group in groups(&client.map()) {
-            census.rows(group, &mut part, report).await?;
+) -> BoxFuture<'a, Result<CensusReport, Failure>> {
+    Box::pin(async move {
+        if client.map().feature_level < FEATURE_LEVEL_THREE {
+            let text =
+                "a census needs feature level 3, which the cluster reaches once all metadata nodes run this version";
+            return Err(Failure::new(FailureKind::Unavailable, text));
         }
-        census.restore_needed(&part).await?;
-        census.leftovers(&part, fence).await;
-        census.done += part.len() as u64;
-        match part.to {
-            Some(next) => from = next,
-            None => return census.finish().await,
+        let mut census = Census::new(client, limits);
+        census.ask_totals().await;
+        let mut from = StripeId(0);
+        loop {
+            // Before the lists: from now on nothing of older writers is published.
+            let fence = census.fence().await?;
+            let mut part = census.lists(from).await;
+            for group in groups(&client.map()) {
+                census.rows(group, &mut part, report).await?;
+            }
+            census.restore_needed(&part).await?;
+            census.leftovers(&part, fence).await;
+            census.done += part.len() as u64;
+            match part.to {
+                Some(next) => from = next,
+                None => return census.finish().await,
+            }
         }
-    }
+    })
 }
 
 /// Returns the object shards' groups, each once.

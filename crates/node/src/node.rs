@@ -25,7 +25,7 @@ use plinth_meta::{Env, MetaConfig, MetaLimits, MetaNode};
 use plinth_protocol::map::State;
 use plinth_protocol::meta::{ClusterCommand, Command, DiskDetails, SetNodeState};
 use plinth_protocol::*;
-use plinth_transport::{Credentials, Identity, Link, LocalNetwork, Server, ServerConfig, TlsLink};
+use plinth_transport::{BoxFuture, Credentials, Identity, Link, LocalNetwork, Server, ServerConfig, TlsLink};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -152,63 +152,66 @@ pub fn meta_config(config: &Config, identity: &Identity, voters: &Voters, env: E
 
 impl Node {
     /// Starts a node's sockets and its meta and storage roles, which run on `env`; the gateway follows with [`Node::start_gateway`].
-    pub async fn start(
+    pub fn start(
         config: Config,
         network: Network,
         control: Option<Arc<dyn ProcessControl>>,
         env: Env,
-    ) -> Result<Node, Error> {
-        shift_wall_clock(config.test.clock_offset_ms);
-        let secrets = Secrets::load(&config).map_err(|error| Error::new(ErrorCode::Secrets, error.to_string()))?;
-        let identity = secrets.identity.clone();
-        crate::logging::names::learn_one(identity.node.0, &config.node.name);
-        crate::files::make_folder(&config.node.data).map_err(|error| file_error(&config.node.data, error))?;
-        let service = NodeService::default();
-        let credentials =
-            Arc::new(Credentials::new(&secrets.certificate, &secrets.ca_pem, identity.incarnation).map_err(failed)?);
-        let measures = Arc::new(Measures::new(&config, identity.node, service.clone()).map_err(failed)?);
-        if let Err(text) = check_validity(&secrets.certificate, wall_clock()) {
-            tracing::error!(event = "certificate_ended", "{text}");
-        }
-        measures.set_certificate("node", secrets.certificate.valid_from(), secrets.certificate.valid_until());
-        let voters = Arc::new(Voters::of_node(&config.node.data));
-        let peers = PeerCheck::of_node(&config.node.data);
-        let _ = service.parts.peers.set(peers.clone());
-        let (link, tls) = open_link(&network, &credentials, &config, &peers, &voters, &service, &measures);
-        let (stop, _) = watch::channel(false);
-        let disks = Arc::new(Memory::load(&config.node.data)?);
-        measures.set_disks(disks.clone());
-        let mut node = Node {
-            name: config.node.name.clone(),
-            identity,
-            service,
-            client: None,
-            env,
-            maintenance: None,
-            runner: None,
-            link,
-            tls,
-            peers,
-            server: None,
-            measures,
-            disks,
-            voters,
-            stop,
-            tasks: Vec::new(),
-            network,
-            config,
-        };
-        // Disks and logs open before the socket does: nobody is answered from a half-open node.
-        node.start_storage().await?;
-        node.listen(&credentials).await?;
-        node.start_meta().await?;
-        let (reports, orders) = disks::report_orders();
-        if let Some(control) = control.or_else(|| node.own_control(reports)) {
-            let _ = node.service.parts.control.set(control);
-        }
-        node.watch().await?;
-        node.start_background(secrets, orders);
-        Ok(node)
+    ) -> BoxFuture<'static, Result<Node, Error>> {
+        Box::pin(async move {
+            shift_wall_clock(config.test.clock_offset_ms);
+            let secrets = Secrets::load(&config).map_err(|error| Error::new(ErrorCode::Secrets, error.to_string()))?;
+            let identity = secrets.identity.clone();
+            crate::logging::names::learn_one(identity.node.0, &config.node.name);
+            crate::files::make_folder(&config.node.data).map_err(|error| file_error(&config.node.data, error))?;
+            let service = NodeService::default();
+            let credentials = Arc::new(
+                Credentials::new(&secrets.certificate, &secrets.ca_pem, identity.incarnation).map_err(failed)?,
+            );
+            let measures = Arc::new(Measures::new(&config, identity.node, service.clone()).map_err(failed)?);
+            if let Err(text) = check_validity(&secrets.certificate, wall_clock()) {
+                tracing::error!(event = "certificate_ended", "{text}");
+            }
+            measures.set_certificate("node", secrets.certificate.valid_from(), secrets.certificate.valid_until());
+            let voters = Arc::new(Voters::of_node(&config.node.data));
+            let peers = PeerCheck::of_node(&config.node.data);
+            let _ = service.parts.peers.set(peers.clone());
+            let (link, tls) = open_link(&network, &credentials, &config, &peers, &voters, &service, &measures);
+            let (stop, _) = watch::channel(false);
+            let disks = Arc::new(Memory::load(&config.node.data)?);
+            measures.set_disks(disks.clone());
+            let mut node = Node {
+                name: config.node.name.clone(),
+                identity,
+                service,
+                client: None,
+                env,
+                maintenance: None,
+                runner: None,
+                link,
+                tls,
+                peers,
+                server: None,
+                measures,
+                disks,
+                voters,
+                stop,
+                tasks: Vec::new(),
+                network,
+                config,
+            };
+            // Disks and logs open before the socket does: nobody is answered from a half-open node.
+            node.start_storage().await?;
+            node.listen(&credentials).await?;
+            node.start_meta().await?;
+            let (reports, orders) = disks::report_orders();
+            if let Some(control) = control.or_else(|| node.own_control(reports)) {
+                let _ = node.service.parts.control.set(control);
+            }
+            node.watch().await?;
+            node.start_background(secrets, orders);
+            Ok(node)
+        })
     }
 
     async fn listen(&mut self, credentials: &Arc<Credentials>) -> Result<(), Error> {
@@ -299,48 +302,50 @@ impl Node {
     }
 
     /// Starts the gateway role: waits for the cluster's map, then serves S3.
-    pub async fn start_gateway(&mut self) -> Result<(), Error> {
-        if !self.config.has_role(RoleName::Gateway) {
-            return Ok(());
-        }
-        let listener = bind(&self.config.gateway.listen, "gateway.listen").await?;
-        let wrapping_key = match &self.config.security.wrapping_key {
-            Some(file) => crate::identity::load_wrapping_key(file).map_err(failed)?,
-            None => return Err(failed("role gateway needs security.wrapping_key")),
-        };
-        let deferred = Some(self.config.gateway.deferred_delete_seconds);
-        let meta = self.voters.bootstrap(&self.config.cluster.meta);
-        let mut config = client_config(self.identity.node, &meta, deferred);
-        if matches!(self.network, Network::Local(_)) {
-            (config.fill_in_after, config.maintenance_every) = (EMBEDDED_FILL_IN_AFTER, EMBEDDED_MAINTENANCE_EVERY);
-        }
-        let Some(client) = connect(config, self.link.clone(), &self.measures, self.stop.subscribe()).await else {
-            return Ok(());
-        };
-        self.measures.set_client(client.clone());
-        self.maintenance = Some(Maintenance::start(&client));
-        self.runner = Some(Runner::start(&client, plinth_jobs::workers()));
-        let keys = Arc::new(ClusterKeys::new(client.clone(), wrapping_key));
-        let section = &self.config.gateway;
-        let mut settings = GatewayConfig::new(keys);
-        settings.region = section.region.clone();
-        settings.base_domains = section.base_domains.clone();
-        settings.in_flight_bytes_max = section.body_bytes_max;
-        settings.log_keys = self.config.log.keys.into();
-        let metrics = plinth_gateway::Metrics::register(self.measures.registry()).map_err(failed)?;
-        let tls = https::open(&self.config)?;
-        let acceptor = tls.as_ref().map(https::Https::acceptor);
-        if let Some(https) = tls {
-            self.tasks.push(tokio::spawn(https.watch(self.measures.clone(), self.stop.subscribe())));
-        }
-        let gateway = Gateway::new(settings, client.clone(), metrics);
-        let mut stop = self.stop.subscribe();
-        let stopped = async move {
-            let _ = stop.wait_for(|stop| *stop).await;
-        };
-        self.client = Some(client);
-        self.tasks.push(tokio::spawn(plinth_gateway::serve(listener, acceptor, gateway, stopped)));
-        Ok(())
+    pub fn start_gateway(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            if !self.config.has_role(RoleName::Gateway) {
+                return Ok(());
+            }
+            let listener = bind(&self.config.gateway.listen, "gateway.listen").await?;
+            let wrapping_key = match &self.config.security.wrapping_key {
+                Some(file) => crate::identity::load_wrapping_key(file).map_err(failed)?,
+                None => return Err(failed("role gateway needs security.wrapping_key")),
+            };
+            let deferred = Some(self.config.gateway.deferred_delete_seconds);
+            let meta = self.voters.bootstrap(&self.config.cluster.meta);
+            let mut config = client_config(self.identity.node, &meta, deferred);
+            if matches!(self.network, Network::Local(_)) {
+                (config.fill_in_after, config.maintenance_every) = (EMBEDDED_FILL_IN_AFTER, EMBEDDED_MAINTENANCE_EVERY);
+            }
+            let Some(client) = connect(config, self.link.clone(), &self.measures, self.stop.subscribe()).await else {
+                return Ok(());
+            };
+            self.measures.set_client(client.clone());
+            self.maintenance = Some(Maintenance::start(&client));
+            self.runner = Some(Runner::start(&client, plinth_jobs::workers()));
+            let keys = Arc::new(ClusterKeys::new(client.clone(), wrapping_key));
+            let section = &self.config.gateway;
+            let mut settings = GatewayConfig::new(keys);
+            settings.region = section.region.clone();
+            settings.base_domains = section.base_domains.clone();
+            settings.in_flight_bytes_max = section.body_bytes_max;
+            settings.log_keys = self.config.log.keys.into();
+            let metrics = plinth_gateway::Metrics::register(self.measures.registry()).map_err(failed)?;
+            let tls = https::open(&self.config)?;
+            let acceptor = tls.as_ref().map(https::Https::acceptor);
+            if let Some(https) = tls {
+                self.tasks.push(tokio::spawn(https.watch(self.measures.clone(), self.stop.subscribe())));
+            }
+            let gateway = Gateway::new(settings, client.clone(), metrics);
+            let mut stop = self.stop.subscribe();
+            let stopped = async move {
+                let _ = stop.wait_for(|stop| *stop).await;
+            };
+            self.client = Some(client);
+            self.tasks.push(tokio::spawn(plinth_gateway::serve(listener, acceptor, gateway, stopped)));
+            Ok(())
+        })
     }
 
     /// Returns what the node knows of a disk; none where it is not this node's.
@@ -372,35 +377,37 @@ impl Node {
     }
 
     /// Stops the node: the cluster is told, no new requests, what is in flight ends, disks and logs close.
-    pub async fn stop(mut self) {
-        self.say_goodbye().await;
-        let _ = self.stop.send(true);
-        for task in self.tasks.drain(..) {
-            let abort = task.abort_handle();
-            if tokio::time::timeout(STOP_TIME_MAX, task).await.is_err() {
-                abort.abort();
+    pub fn stop(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.say_goodbye().await;
+            let _ = self.stop.send(true);
+            for task in self.tasks.drain(..) {
+                let abort = task.abort_handle();
+                if tokio::time::timeout(STOP_TIME_MAX, task).await.is_err() {
+                    abort.abort();
+                }
             }
-        }
-        drop(self.runner.take());
-        if let Some(maintenance) = self.maintenance.take() {
-            maintenance.stop().await;
-        }
-        if let Network::Local(network) = &self.network {
-            network.detach(self.identity.node);
-        }
-        // Leadership goes before the socket does: writes go on while this node's last answers leave.
-        if let Some(meta) = self.service.parts.meta.get() {
-            meta.hand_over().await;
-        }
-        if let Some(server) = self.server.take() {
-            server.shutdown(STOP_TIME_MAX).await;
-        }
-        if let Some(meta) = self.service.parts.meta.get() {
-            meta.clone().shutdown().await;
-        }
-        if let Some(storage) = self.service.parts.storage.get() {
-            storage.clone().shutdown().await;
-        }
+            drop(self.runner.take());
+            if let Some(maintenance) = self.maintenance.take() {
+                maintenance.stop().await;
+            }
+            if let Network::Local(network) = &self.network {
+                network.detach(self.identity.node);
+            }
+            // Leadership goes before the socket does: writes go on while this node's last answers leave.
+            if let Some(meta) = self.service.parts.meta.get() {
+                meta.hand_over().await;
+            }
+            if let Some(server) = self.server.take() {
+                server.shutdown(STOP_TIME_MAX).await;
+            }
+            if let Some(meta) = self.service.parts.meta.get() {
+                meta.clone().shutdown().await;
+            }
+            if let Some(storage) = self.service.parts.storage.get() {
+                storage.clone().shutdown().await;
+            }
+        })
     }
 }
 

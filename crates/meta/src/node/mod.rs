@@ -32,7 +32,7 @@ use plinth_protocol::meta::{
 };
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Epoch, Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, NodeId};
-use plinth_transport::{Link, Response};
+use plinth_transport::{BoxFuture, Link, Response};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -47,6 +47,9 @@ const HAND_OVER_MAX: Duration = Duration::from_millis(1_500);
 const CLOSE_MAX: Duration = Duration::from_secs(10);
 
 /// The metadata of one node: a voter of the system group and of object shards. Cheap to clone.
+///
+/// The methods that lead into openraft return boxed futures. The body of an `async fn` is compiled again in each crate
+/// that awaits it (docs/decisions/0068).
 #[derive(Clone)]
 pub struct MetaNode {
     inner: Arc<Inner>,
@@ -66,15 +69,17 @@ pub struct VoterReport {
 impl MetaNode {
     /// Opens the voter's log and databases, and takes part in its groups from then on. Returns without waiting for
     /// a leader. Fails with `Damaged` where the voter must not vote again.
-    pub async fn start(config: MetaConfig, link: Arc<dyn Link>) -> Result<MetaNode, MetaError> {
-        let (fenced, to_recover) = mpsc::unbounded_channel();
-        let (inner, groups) = groups::open_node(config, link, fenced).await?;
-        tokio::spawn(recovery::run(Arc::downgrade(&inner), to_recover));
-        damaged::open_all(&inner, groups).await?;
-        let leader = tokio::spawn(maintenance::run(Arc::downgrade(&inner)));
-        let room = tokio::spawn(maintenance::watch_room(Arc::downgrade(&inner)));
-        lock(&inner.background).extend([leader, room]);
-        Ok(MetaNode { inner })
+    pub fn start(config: MetaConfig, link: Arc<dyn Link>) -> BoxFuture<'static, Result<MetaNode, MetaError>> {
+        Box::pin(async move {
+            let (fenced, to_recover) = mpsc::unbounded_channel();
+            let (inner, groups) = groups::open_node(config, link, fenced).await?;
+            tokio::spawn(recovery::run(Arc::downgrade(&inner), to_recover));
+            damaged::open_all(&inner, groups).await?;
+            let leader = tokio::spawn(maintenance::run(Arc::downgrade(&inner)));
+            let room = tokio::spawn(maintenance::watch_room(Arc::downgrade(&inner)));
+            lock(&inner.background).extend([leader, room]);
+            Ok(MetaNode { inner })
+        })
     }
 
     /// Decides a mutation or answers a query. Fails with `NotLeader` where another node leads the group, with
@@ -113,46 +118,48 @@ impl MetaNode {
     }
 
     /// Answers a message of another voter, after its identity has been checked against group 0's record.
-    pub async fn handle_raft(&self, from: NodeId, header: Bytes, payload: Bytes) -> Result<Response, Failure> {
-        let header = RaftHeader::decode(&header)?;
-        if header.from.node != from {
-            return Err(Failure::new(FailureKind::Denied, format!("{from} speaks for {}", header.from.node)));
-        }
-        let voter_registry = &self.inner.voter_registry;
-        voter_registry.admit(&header.from)?;
-        voter_registry
-            .check_addressee(header.expected)
-            .inspect_err(|failure| voter_registry.note_failure(from, failure))?;
-        voter_registry.note_standing(from, header.refused.as_deref());
-        voter_registry.note_level(from, header.level);
-        if let Some(address) = &header.address {
-            self.inner.wires.link.learn_address(from, address);
-        }
-        let clock = &self.inner.wires.clock;
-        clock.note(from, header.wall_ms);
-        let Answer { body, payload } = match header.call {
-            RaftCall::Reach => {
-                admin::reach(&self.inner, &Learner::decode(&header.body)?).await?;
-                Answer { body: Bytes::new(), payload: Vec::new() }
+    pub fn handle_raft(&self, from: NodeId, header: Bytes, payload: Bytes) -> BoxFuture<'_, Result<Response, Failure>> {
+        Box::pin(async move {
+            let header = RaftHeader::decode(&header)?;
+            if header.from.node != from {
+                return Err(Failure::new(FailureKind::Denied, format!("{from} speaks for {}", header.from.node)));
             }
-            call => {
-                let group = self.inner.group_for(header.group, call).await?;
-                if let Some(time) = header.time.filter(|_| call == RaftCall::Append && !group.raft.is_leader()) {
-                    clock.follow(header.group, time);
+            let voter_registry = &self.inner.voter_registry;
+            voter_registry.admit(&header.from)?;
+            voter_registry
+                .check_addressee(header.expected)
+                .inspect_err(|failure| voter_registry.note_failure(from, failure))?;
+            voter_registry.note_standing(from, header.refused.as_deref());
+            voter_registry.note_level(from, header.level);
+            if let Some(address) = &header.address {
+                self.inner.wires.link.learn_address(from, address);
+            }
+            let clock = &self.inner.wires.clock;
+            clock.note(from, header.wall_ms);
+            let Answer { body, payload } = match header.call {
+                RaftCall::Reach => {
+                    admin::reach(&self.inner, &Learner::decode(&header.body)?).await?;
+                    Answer { body: Bytes::new(), payload: Vec::new() }
                 }
-                group.raft.handle(call, &header.body, payload).await?
-            }
-        };
-        let no_room = self.inner.wires.room.is_short();
-        let (wall_ms, time) = (Some(clock.wall_ms()), clock.peek(header.group));
-        let (from, level) = (self.inner.voter_registry.identity(), Some(FEATURE_LEVEL));
-        let reply = RaftReply { from, body, no_room, wall_ms, time, level };
-        Ok(Response { header: reply.to_bytes(), payload })
+                call => {
+                    let group = self.inner.group_for(header.group, call).await?;
+                    if let Some(time) = header.time.filter(|_| call == RaftCall::Append && !group.raft.is_leader()) {
+                        clock.follow(header.group, time);
+                    }
+                    group.raft.handle(call, &header.body, payload).await?
+                }
+            };
+            let no_room = self.inner.wires.room.is_short();
+            let (wall_ms, time) = (Some(clock.wall_ms()), clock.peek(header.group));
+            let (from, level) = (self.inner.voter_registry.identity(), Some(FEATURE_LEVEL));
+            let reply = RaftReply { from, body, no_room, wall_ms, time, level };
+            Ok(Response { header: reply.to_bytes(), payload })
+        })
     }
 
     /// Answers an operator. Changes of membership must reach the leader of the system group.
-    pub async fn handle_admin(&self, request: AdminRequest) -> Result<AdminReply, Failure> {
-        admin::handle(&self.inner, request).await
+    pub fn handle_admin(&self, request: AdminRequest) -> BoxFuture<'_, Result<AdminReply, Failure>> {
+        Box::pin(async move { admin::handle(&self.inner, request).await })
     }
 
     /// Returns what the voter knows of its groups and of the other voters, at once and from its own replicas.
@@ -210,25 +217,27 @@ impl MetaNode {
     }
 
     /// Gives leadership away, flushes, and closes log and databases.
-    pub async fn shutdown(self) {
-        for task in lock(&self.inner.background).drain(..) {
-            task.abort();
-        }
-        self.inner.hand_over().await;
-        // Without the log no message opens a group behind our back.
-        let log = self.inner.log.lock().await.take();
-        let groups = std::mem::take(&mut *self.inner.groups.write().unwrap_or_else(|e| e.into_inner()));
-        for group in groups.values() {
-            group.raft.stop().await;
-            group.tasks.iter().for_each(JoinHandle::abort);
-        }
-        drop(groups);
-        if let Some(log) = log {
-            // A call that is still being answered may hold on to the log.
-            if tokio::time::timeout(CLOSE_MAX, log.close()).await.is_err() {
-                tracing::warn!("raft log was left open: calls are still in flight");
+    pub fn shutdown(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            for task in lock(&self.inner.background).drain(..) {
+                task.abort();
             }
-        }
+            self.inner.hand_over().await;
+            // Without the log no message opens a group behind our back.
+            let log = self.inner.log.lock().await.take();
+            let groups = std::mem::take(&mut *self.inner.groups.write().unwrap_or_else(|e| e.into_inner()));
+            for group in groups.values() {
+                group.raft.stop().await;
+                group.tasks.iter().for_each(JoinHandle::abort);
+            }
+            drop(groups);
+            if let Some(log) = log {
+                // A call that is still being answered may hold on to the log.
+                if tokio::time::timeout(CLOSE_MAX, log.close()).await.is_err() {
+                    tracing::warn!("raft log was left open: calls are still in flight");
+                }
+            }
+        })
     }
 }
 

@@ -20,6 +20,7 @@ use crate::raft::words::{MembershipWords, StoredMembershipWords};
 use crate::voter_registry::VoterRegistry;
 use crate::{MetaConfig, MetaError};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use plinth_protocol::map::ClusterMap;
 use plinth_protocol::meta::{ClusterCommand, Command, Mutation, Query, Recovery, Reply};
 use plinth_protocol::wire::Wire;
@@ -80,20 +81,24 @@ pub struct OtherVoter {
 /// Looks at a stopped voter: what it holds, and who else voted. Opens log and databases as a start does, and changes
 /// nothing of what they hold. Fails with `Damaged` or `DatabaseDamaged` where nothing can be recovered from it, with
 /// `Locked` where it runs.
-pub async fn look(config: &MetaConfig) -> Result<Survivor, MetaError> {
-    let (voter, log) = open(config).await?;
-    let found = survey(config, &voter, &log).await;
-    log.close().await;
-    found
+pub fn look(config: &MetaConfig) -> BoxFuture<'_, Result<Survivor, MetaError>> {
+    Box::pin(async move {
+        let (voter, log) = open(config).await?;
+        let found = survey(config, &voter, &log).await;
+        log.close().await;
+        found
+    })
 }
 
 /// Makes a stopped voter the only one of its groups, and returns what it was before. Does nothing where it is. `cluster`
 /// must be the cluster's name. After a failure on the way the voter does not start until this has been repeated.
-pub async fn recover(config: &MetaConfig, cluster: &str) -> Result<Survivor, MetaError> {
-    let (voter, log) = open(config).await?;
-    let recovered = go_on_alone(config, cluster, voter, &log).await;
-    log.close().await;
-    recovered
+pub fn recover<'a>(config: &'a MetaConfig, cluster: &'a str) -> BoxFuture<'a, Result<Survivor, MetaError>> {
+    Box::pin(async move {
+        let (voter, log) = open(config).await?;
+        let recovered = go_on_alone(config, cluster, voter, &log).await;
+        log.close().await;
+        recovered
+    })
 }
 
 async fn open(config: &MetaConfig) -> Result<(VoterFile, NodeLog), MetaError> {
