@@ -31,7 +31,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::OutdatedDisk, why));
         }
         let registered: Option<DiskRecord> = self.read(Family::Registry, &keys::disk(boot.disk))?;
-        if let Some(disk) = registered.filter(|disk| disk.node != boot.node && disk.incarnation >= boot.incarnation) {
+        if let Some(disk) = registered.filter(|disk| disk.node != boot.node) {
             return Ok(refuse(RefusalKind::ForeignDisk, format!("it is {}, a disk of another node", disk.name)));
         }
         // Reports of one start may overtake each other.

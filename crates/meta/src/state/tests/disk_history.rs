@@ -56,6 +56,9 @@ fn a_disk_of_another_node_is_refused() {
     let mut system = system();
     let elsewhere = |boot| DiskBoot { node: NodeId(2), ..boot };
     refused(system.run(record(elsewhere(boot(1, 1, 0)))), RefusalKind::ForeignDisk, "n1/d1, a disk of another node");
+    // With that on record, the disk would count as an old image at its own node.
+    let newer = DiskBoot { incarnation: Incarnation(2), ..elsewhere(boot(1, 1, 0)) };
+    refused(system.run(record(newer)), RefusalKind::ForeignDisk, "a disk of another node");
     assert_eq!(system.run(record(boot(2, 2, 5))), Outcome::Done);
     // An old copy is known as one wherever it is.
     refused(system.run(record(elsewhere(boot(2, 3, 5)))), RefusalKind::OutdatedDisk, "a copy");
