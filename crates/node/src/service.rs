@@ -1,5 +1,6 @@
 //! What a node answers: each method goes to the part that owns it.
 
+mod disk_reports;
 #[cfg(test)]
 pub mod fake;
 #[cfg(test)]
@@ -9,14 +10,13 @@ pub mod trespass;
 use crate::admission::Admission;
 use crate::peers::PeerCheck;
 use bytes::Bytes;
+use disk_reports::DiskReports;
 use plinth_meta::MetaNode;
 use plinth_protocol::frame::FRAME_BYTES;
-use plinth_protocol::meta::{
-    AdminReply, AdminRequest, ClusterCommand, Command, GroupQuery, MetaRequest, NodeReport, Query, Reply,
-};
+use plinth_protocol::meta::{AdminReply, AdminRequest, MetaRequest, NodeReport};
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Epoch, Failure, FailureKind, GROUP_SYSTEM, Method, NodeId};
+use plinth_protocol::{Epoch, Failure, FailureKind, Method};
 use plinth_storage::StorageNode;
 use plinth_transport::{BoxFuture, Request, Response, Service};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,6 +49,7 @@ pub struct Parts {
     pub leaving: AtomicBool,
     /// Where the registry has the node, where that is another process under the same certificate.
     pub elsewhere: Mutex<Option<String>>,
+    disk_reports: DiskReports,
 }
 
 /// Says what a node knows of itself and of the cluster.
@@ -92,7 +93,7 @@ impl Parts {
                 let meta = started(&self.meta, "metadata")?;
                 let asked = MetaRequest::decode(&request.header)?;
                 plinth_meta::check_caller(&asked, request.caller.node, &request.caller.roles)?;
-                check_disk(meta, &asked, request.caller.node, request.deadline).await?;
+                let _turn = self.disk_reports.check(meta, &asked, request.caller.node, request.deadline).await?;
                 let header = meta.handle_meta_encoded(asked, request.deadline).await?;
                 Ok(Response { header, payload: Vec::new() })
             }
@@ -145,23 +146,6 @@ impl Parts {
             other => started(&self.meta, "metadata")?.handle_admin(other).await?,
         };
         Ok(header_only(&reply))
-    }
-}
-
-/// Fails with `Denied` where a node speaks of a disk that the map knows at another node.
-async fn check_disk(meta: &MetaNode, asked: &MetaRequest, caller: NodeId, deadline: Instant) -> Result<(), Failure> {
-    let MetaRequest::Mutate(mutation) = asked else { return Ok(()) };
-    let disk = match &mutation.command {
-        Command::Cluster(ClusterCommand::SetDiskState(set)) => set.disk,
-        Command::Cluster(ClusterCommand::RegisterDisk(record)) => record.disk,
-        _ => return Ok(()),
-    };
-    let query = GroupQuery { group: GROUP_SYSTEM, query: Query::Map(None), seen: None };
-    match meta.handle_meta(MetaRequest::Query(query), deadline).await? {
-        Reply::Map(map) if map.disk(disk).is_some_and(|known| known.node != caller) => {
-            Err(Failure::new(FailureKind::Denied, format!("disk {disk} is another node's")))
-        }
-        _ => Ok(()),
     }
 }
 

@@ -5,7 +5,7 @@ use plinth_protocol::map::{ClusterMap, DiskRecord};
 use plinth_protocol::meta::{ClusterCommand, Command, GroupQuery, MetaRequest, Mutation, Query};
 use plinth_protocol::storage::{IoClass, ListFragments, StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{FailureKind, GROUP_SYSTEM, Incarnation, Method, NodeId, RequestId, Role};
+use plinth_protocol::{DiskId, FailureKind, GROUP_SYSTEM, Incarnation, Method, NodeId, RequestId, Role};
 use plinth_transport::{Call, Identity, Link, Peer};
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,17 +47,12 @@ pub async fn granted(map: &ClusterMap, link_of: impl Fn(Identity) -> Arc<dyn Lin
 fn trespasses(map: &ClusterMap) -> Vec<Trespass> {
     let disk = map.disks.first().expect("a cluster with a disk");
     let query = MetaRequest::Query(GroupQuery { group: GROUP_SYSTEM, query: Query::AccessKeys, seen: None });
-    // As its own, under the id of another node's.
-    let record = DiskRecord { node: CALLER, ..disk.clone() };
-    let register = MetaRequest::Mutate(Mutation {
-        group: GROUP_SYSTEM,
-        request: RequestId(1),
-        writer: None,
-        token: None,
-        command: Command::Cluster(ClusterCommand::RegisterDisk(record)),
-        issued: None,
-        seen: None,
-    });
+    let register = |record| {
+        let command = Command::Cluster(ClusterCommand::RegisterDisk(DiskRecord { node: CALLER, ..record }));
+        let (group, request) = (GROUP_SYSTEM, RequestId(1));
+        let mutation = Mutation { group, request, writer: None, token: None, command, issued: None, seen: None };
+        MetaRequest::Mutate(mutation).to_bytes()
+    };
     let order = |action| {
         let (disk, incarnation) = (disk.disk, disk.incarnation);
         StorageRequest { disk, incarnation, class: IoClass::Read, action }.to_bytes()
@@ -75,7 +70,14 @@ fn trespasses(map: &ClusterMap) -> Vec<Trespass> {
             denial: "is another node's",
             role: Role::Storage,
             method: Method::Meta,
-            header: register.to_bytes(),
+            header: register(disk.clone()),
+        },
+        Trespass {
+            what: "a storage node gives its disk the name of another's",
+            denial: "needs an unused name",
+            role: Role::Storage,
+            method: Method::Meta,
+            header: register(DiskRecord { disk: DiskId(0), ..disk.clone() }),
         },
         Trespass {
             what: "a storage node orders something of another's disk",
