@@ -61,11 +61,12 @@ impl Client {
         let view = self.view();
         let nowhere = || Failure::new(FailureKind::Unavailable, "the damaged fragment's disk does not serve");
         let location = view.fragment_location(stripe, index).filter(|location| location.up).ok_or_else(nowhere)?;
-        // What the fragments of a stripe say of it is the same in all.
+        // Only the other fragments know whose the stripe is. The rest of the header comes from the row.
         let mut like = None;
         for other in stripe.indexes().filter(|other| *other != index && !stripe.is_missing(*other)) {
             let Some(place) = view.fragment_location(stripe, other).filter(|place| place.readable) else { continue };
             like = self.fragment_header(place, stripe.fragment(other)).await.ok().flatten();
+            like = like.filter(|header| header.fragment == stripe.fragment(other));
             if like.is_some() {
                 break;
             }
@@ -73,7 +74,8 @@ impl Client {
         let like =
             like.ok_or_else(|| Failure::new(FailureKind::NotFound, "no other fragment of the stripe is there"))?;
         let frames = self.rebuild_fragment(stripe, index).await?;
-        let header = FragmentHeader { fragment: stripe.fragment(index), ..like };
+        let whole = StripeRef { missing: None, away: None, ..stripe.clone() };
+        let header = FragmentHeader { fragment: stripe.fragment(index), stripe: whole, ..like };
         self.put_fragment(location, IoClass::Repair, header, frames).await?;
         reached(RarePath::FragmentMended);
         Ok(())

@@ -105,6 +105,18 @@ async fn missing_fragments_are_found_and_written_anew() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disk_that_lies_about_a_stripe_does_not_keep_others_from_being_mended() {
+    let cluster = Cluster::new(Shape::default());
+    let client = cluster.client().await;
+    let body = put(&client, "short", &noise(7, SIZE)).await.unwrap();
+    let stripe = &stripes(&body)[0];
+    let first = stripe.fragment(0);
+    cluster.disks[&cluster.holder(first).unwrap()].forge(first, |header| header.stripe.stripe.0 += 1);
+    lose(&cluster, stripe, 2);
+    assert_eq!(count(&client).await.fragments.healed, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn objects_that_can_not_be_read_are_named() {
     let cluster = Cluster::new(Shape::default());
     let client = cluster.client().await;

@@ -91,6 +91,11 @@ impl FakeDisk {
         self.fragments.lock().unwrap().remove(&fragment).expect("the fragment is here");
     }
 
+    /// Tells lies about a fragment from now on.
+    pub fn forge(&self, fragment: FragmentId, change: impl FnOnce(&mut FragmentHeader)) {
+        change(&mut self.fragments.lock().unwrap().get_mut(&fragment).expect("the fragment is here").0);
+    }
+
     /// Finds a fragment damaged, its header too or not.
     pub fn quarantine(&self, fragment: FragmentId, has_header: bool) {
         assert!(self.header(fragment).is_some(), "the fragment is here");
