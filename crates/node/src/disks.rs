@@ -206,6 +206,12 @@ impl Memory {
         self.note_obstacle(path, Obstacle { why: text.to_owned(), next: None });
     }
 
+    fn note_copy(&self, node: &str, path: &Path, of: DiskId) {
+        let why = format!("it is a copy of disk {of}, which is in another folder of this node");
+        let next = format!("unmount the one that is not to be used, and start {node} again");
+        self.note_obstacle(path, Obstacle { why, next: Some(next) });
+    }
+
     fn note_obstacle(&self, path: &Path, obstacle: Obstacle) {
         lock(&self.obstacles).insert(path.to_owned(), obstacle);
     }
@@ -300,8 +306,27 @@ pub fn prepare(host: &Host, config: &Config, identity: &Identity, memory: &Memor
     }
     match last {
         Some(error) if disks.is_empty() && !memory.had_disks() => Err(error),
-        _ => Ok(disks),
+        _ => Ok(without_copies(host, &config.node.name, memory, disks)),
     }
+}
+
+/// Leaves out copies of disks that are still in their own folders. A copy must not even be mounted: each start makes it
+/// look newer.
+fn without_copies(host: &Host, node: &str, memory: &Memory, disks: Vec<DiskConfig>) -> Vec<DiskConfig> {
+    let found: Vec<_> =
+        disks.into_iter().map(|disk| (folder::disk_in(host, &disk.path).ok().flatten(), disk)).collect();
+    let last_at = |disk: &DiskConfig| memory.at(&disk.path)?.identity().map(|(id, _)| id);
+    // A folder that can't be read is taken to hold what it held: the last process may not have let go of it yet.
+    let unchanged = found.iter().filter(|(id, disk)| id.is_none() || *id == last_at(disk));
+    let in_place: BTreeSet<DiskId> = unchanged.filter_map(|(_, disk)| last_at(disk)).collect();
+    let mut originals = Vec::new();
+    for (id, disk) in found {
+        match id.filter(|id| in_place.contains(id) && last_at(&disk) != Some(*id)) {
+            Some(id) => memory.note_copy(node, &disk.path, id),
+            None => originals.push(disk),
+        }
+    }
+    originals
 }
 
 fn prepare_known(
@@ -408,11 +433,7 @@ async fn open_late(storage: &StorageNode, memory: &Memory, node: &str, disk: Dis
         match storage.add_disk(disk.clone()).await {
             Ok(opened) => tracing::info!(disk = %opened.disk, "disk is free and in service"),
             Err(error) if error.is_locked() && Instant::now() < deadline => tokio::time::sleep(LOCK_PAUSE).await,
-            Err(StorageError::Duplicate(id)) => {
-                let why = format!("it is a copy of disk {id}, which is in service");
-                let next = format!("take it away, or empty its folder and then: {}", add_command(node, &disk.path));
-                return memory.note_obstacle(&disk.path, Obstacle { why, next: Some(next) });
-            }
+            Err(StorageError::Duplicate(id)) => return memory.note_copy(node, &disk.path, id),
             // Said when the disks were opened together.
             Err(_) => return,
         }

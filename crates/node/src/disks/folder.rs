@@ -54,7 +54,7 @@ pub fn disk_in(host: &Host, folder: &Path) -> Result<Option<DiskId>, JournalErro
     if !files::exists(&folder.join(SUPERBLOCK)) {
         return Ok(None);
     }
-    let mut disk = host.disks.open(folder)?;
+    let mut disk = host.disks.open_read_only(folder)?;
     Ok(Some(plinth_journal::inspect(&mut disk)?.identity.disk))
 }
 

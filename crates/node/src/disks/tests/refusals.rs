@@ -140,15 +140,19 @@ async fn a_copy_of_a_disk_in_another_node_is_refused_and_the_disk_serves_on() {
 }
 
 #[tokio::test]
-async fn of_two_folders_with_one_disk_one_serves_and_the_other_is_named() {
+async fn of_two_folders_with_one_disk_the_original_serves_and_the_copy_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let (mut config, cluster) = (config(folder.path(), &["one"]), Cluster::new());
     cluster.start_and_stop(&config).await;
     let [one, clone] = ["one", "clone"].map(|name| folder.path().join(name));
     copy(&one, &clone);
-    config.storage.disks.push(clone);
+    cluster.start_and_stop(&config).await;
+    let superblock = || std::fs::read(clone.join("superblock")).unwrap();
+    let untouched = superblock();
+    config.storage.disks.insert(0, clone.clone());
     let (storage, memory) = cluster.start(&config, fake::ASKER).await;
-    assert_eq!(ids(&storage).len(), 1);
+    assert_eq!(storage.metrics().into_iter().map(|open| open.path).collect::<Vec<_>>(), [one]);
+    assert!(superblock() == untouched, "the copy was mounted");
     let reasons = memory.reasons(&storage, "s1");
     assert!(reasons.len() == 1 && reasons[0].text.contains("it is a copy of disk"), "{reasons:?}");
     storage.shutdown().await;
