@@ -94,6 +94,8 @@ class TestDrainedNode(HealTest):
         assert self.cluster.command("node", "stop-check", "s1", "s2")["safe_to_stop"]
         three = self.cluster.command("node", "stop-check", "s1", "s2", "s3", wanted=8)
         assert set(three["stops"]) == {"reads", "writes"}, three
+        wipe = ("disk", "wipe", "s1/d0", "--confirm", "s1/d0")
+        assert "would lose a fragment" in str(self.cluster.command(*wipe, wanted=6))
         with Load(self.cluster) as load:
             began = time.monotonic()
             print(f"    {self.cluster.command('node', 'drain', 's1')['message']}", flush=True)
@@ -105,6 +107,9 @@ class TestDrainedNode(HealTest):
             self.wait_for(lambda _: self.state_of("s1/d0") == "RETIRED", HEALED_SECONDS_MAX, "the disk is retired")
             print(f"    emptied after {time.monotonic() - began:.1f} s", flush=True)
         self.assert_holds(load.problems())
+        assert self.cluster.command(*wipe)["wiped"]
+        assert not list((self.cluster.node("s1").folder / "d0").iterdir())
+        assert "is not there" in str(self.cluster.command(*wipe, wanted=5))
         refused = self.cluster.command("node", "remove", "s1", wanted=6)
         assert "still runs" in str(refused), refused
         self.cluster.node("s1").kill()

@@ -693,7 +693,11 @@ impl Reporter {
                 return Err(Failure::new(FailureKind::Conflict, text));
             }
         }
-        blocking(move || folder::remove_disk(&path)).await.map_err(|error| failed(format!("{what}: {error}")))?;
+        let removed = blocking(move || folder::remove_disk(&path)).await;
+        if removed.map_err(|error| failed(format!("{what}: {error}")))? == 0 {
+            let text = format!("{what} is not there: it was wiped before, or is not mounted. Nothing was changed");
+            return Err(Failure::new(FailureKind::NotFound, text));
+        }
         tracing::warn!(event = "disk_wiped", disk = %order.disk, path = details.path, "disk wiped by order");
         Ok(format!("{what} is wiped; to use the folder again: {}", add_command(&self.name, Path::new(&details.path))))
     }

@@ -59,17 +59,16 @@ pub fn disk_in(host: &Host, folder: &Path) -> Result<Option<DiskId>, JournalErro
 }
 
 /// Removes a disk's files from its folder, and nothing else. Once the first one is gone there is no disk any more.
-pub fn remove_disk(folder: &Path) -> io::Result<()> {
+/// Returns how many there were.
+pub fn remove_disk(folder: &Path) -> io::Result<usize> {
     let entries = files::list(folder)?;
     let is_named = |path: &PathBuf, name: &str| path.file_name().is_some_and(|found| found == name);
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|end| SEGMENTS.iter().any(|known| end == *known));
-    for superblock in entries.iter().filter(|path| is_named(path, SUPERBLOCK)) {
-        files::remove(superblock)?;
-    }
-    for file in entries.iter().filter(|path| is_segment(path) || is_named(path, REFUSED)) {
-        files::remove(file)?;
-    }
-    files::sync_folder(folder)
+    let superblock = entries.iter().filter(|path| is_named(path, SUPERBLOCK));
+    let own = superblock.chain(entries.iter().filter(|path| is_segment(path) || is_named(path, REFUSED)));
+    own.clone().try_for_each(|file| files::remove(file))?;
+    files::sync_folder(folder)?;
+    Ok(own.count())
 }
 
 #[cfg(test)]
@@ -83,7 +82,7 @@ mod tests {
         for name in own.into_iter().chain(["holiday.jpg"]) {
             files::write_public(&folder.path().join(name), b"x").unwrap();
         }
-        remove_disk(folder.path()).unwrap();
+        assert_eq!(remove_disk(folder.path()).unwrap(), own.len());
         assert_eq!(files::list(folder.path()).unwrap(), [folder.path().join("holiday.jpg")]);
     }
 

@@ -8,7 +8,7 @@ use crate::operator::report::{Report, table};
 use plinth_node::disk_view::{self, DiskFacts, OwedCount};
 use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::{verdict, view};
-use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord};
+use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, State};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, DiskDetails, DiskFolder, DrainOrder, DueQuery, LIST_ENTRIES_MAX, Query, RebalanceOrder,
     Reply, WipeOrder,
@@ -107,6 +107,20 @@ async fn wipe(operator: &Operator, name: &str, confirm: Option<&str>) -> Result<
     let node = find_node(&map, &disk.node.to_string())?;
     if node.address.ends_with(":0") {
         return Err(Error::new(ErrorCode::FixedInDemo, "a demo's disks are fixed"));
+    }
+    if disk.state == State::Failed {
+        for shard in &map.shards {
+            let Reply::ShardStat(stat) = operator.client.query(shard.group, Query::ShardStat, deadline()).await? else {
+                return Err(unexpected_answer());
+            };
+            if let Some(lost @ 1..) = stat.lost {
+                let text = format!(
+                    "{lost} stripes are lost, and {name} may hold their last fragments: plinth census run names their \
+                     objects. Nothing was changed"
+                );
+                return Err(Error::new(ErrorCode::Conflict, text));
+            }
+        }
     }
     let order = WipeOrder { disk: disk.disk, dry_run: confirm.is_none() };
     match operator.ask(node, &AdminRequest::WipeDisk(order), COMMAND_TIME_MAX).await? {
