@@ -87,6 +87,10 @@ faults! {
     ForgetOrphans,
     /// Garbage collection deletes a moved stripe instead of its old copies.
     DeleteMovedStripe,
+    /// A gateway caches access keys for ever.
+    CacheKeysForEver,
+    /// A storage node does not give back all bytes that a request has counted as in flight.
+    LeakBytesInFlight,
 }
 
 #[cfg(debug_assertions)]

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use plinth_client::Client;
+use plinth_env::{InjectedFault, injected};
 use plinth_iam::secret;
 use plinth_iam::{Credential, KeyRing};
 use plinth_protocol::meta::{ACCESS_KEY_ID_BYTES_MAX, AccessKeyRow, Query, Reply, is_access_key_id};
@@ -44,7 +45,9 @@ impl ClusterKeys {
 
     fn kept(&self, id: &str) -> Option<Option<Arc<Credential>>> {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.get(id).filter(|kept| kept.asked.elapsed() < CACHE_TIME_MAX).map(|kept| kept.key.clone())
+        let is_fresh =
+            |kept: &&Kept| kept.asked.elapsed() < CACHE_TIME_MAX || injected(InjectedFault::CacheKeysForEver);
+        kept.get(id).filter(is_fresh).map(|kept| kept.key.clone())
     }
 
     fn unwrap(&self, row: &AccessKeyRow) -> Result<Credential, Failure> {

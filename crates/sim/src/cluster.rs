@@ -96,6 +96,8 @@ impl Cluster {
             link: self.link(identity.clone()),
             seed: node.0 ^ wall_clock_ms(),
             limits: MetaLimits { log_segment_bytes: 4 << 20, ..MetaLimits::default() },
+            map_refresh_every: None,
+            bytes_in_flight_max: plinth_storage::BYTES_IN_FLIGHT_MAX,
         };
         let running = Node::start(record, place).await.expect("the node starts");
         self.network.attach(identity, Arc::new(running.service.clone()));

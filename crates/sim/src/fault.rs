@@ -169,14 +169,6 @@ impl Fault {
             _ => None,
         }
     }
-
-    /// Returns the node whose disk may lose fragments that it has acknowledged.
-    pub(crate) fn damages(self) -> Option<NodeId> {
-        match self {
-            Fault::BitRot(node) | Fault::SickDisk(node, Ailment::ReadErrors) => Some(node),
-            _ => None,
-        }
-    }
 }
 
 impl World {
@@ -237,6 +229,7 @@ impl World {
         for stripe in foremost.values().flat_map(Replica::live_stripes).filter(|stripe| !stripe.has_work()) {
             for entry in stripe.indexes().filter_map(|index| disk.engine.entry(stripe.fragment(index))) {
                 self.trace.note(format_args!("{node} a bit flips in {}", entry.fragment));
+                self.rotten_fragments += 1;
                 let drawn = self.draw();
                 self.machines[&node].disks.rot(entry.place, drawn);
             }

@@ -29,6 +29,10 @@ pub(crate) struct Place {
     pub(crate) seed: u64,
     /// Bounds of metadata nodes.
     pub(crate) limits: MetaLimits,
+    /// How often a storage node asks for the cluster map, if not as usual.
+    pub(crate) map_refresh_every: Option<Duration>,
+    /// Bound of storage nodes.
+    pub(crate) bytes_in_flight_max: u64,
 }
 
 /// A running node.
@@ -45,11 +49,13 @@ impl Node {
         if record.roles.contains(&Role::Storage) {
             let disk = DiskConfig { path: disk_folder(&place.folder, record.node), expected: None };
             let config = StorageConfig::new(place.map.cluster, vec![disk], place.env.host.clone());
+            let config = StorageConfig { bytes_in_flight_max: place.bytes_in_flight_max, ..config };
             let storage = StorageNode::open(config).await.map_err(|error| error.to_string())?;
             let peers = PeerCheck::of_node(&place.folder.join(record.node.to_string()));
             let _ = service.parts.storage.set(storage);
             let _ = service.parts.peers.set(peers.clone());
-            let config = client_config(&place.map, record.node, &place.env, place.seed);
+            let mut config = client_config(&place.map, record.node, &place.env, place.seed);
+            config.map_refresh_every = place.map_refresh_every.unwrap_or(config.map_refresh_every);
             let learning = tokio::spawn(learn_map(config, place.link, peers));
             return Ok(Node { service, learning: Some(learning) });
         }

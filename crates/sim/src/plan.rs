@@ -114,10 +114,6 @@ impl Plan {
         let drain = Plan::draw_before_fault(seed ^ DRAIN, DRAINS_ONE_IN, Fault::Drain, &shape, &events);
         let removal = loss.or(drain).filter(|_| shape.storages > shape.code.width() as u64);
         let rot = Plan::draw_before_fault(seed ^ ROT, ROTS_ONE_IN, Fault::BitRot, &shape, &events);
-        // What a disk can't read may be one fragment of a stripe, and what a write has left out another.
-        if removal.is_some() || rot.is_some() {
-            events.retain(|event: &Event| event.fault.damages().is_none());
-        }
         events.extend(removal);
         events.extend(rot);
         events.sort_by_key(|event| event.begins);

@@ -120,6 +120,8 @@ impl Recorder {
         while Instant::now() < end {
             serial += 1;
             self.request(&key_name(chance.below(workload.keys)), serial, &mut chance).await;
+            // As the background work of a gateway does with the damage that its reads have met.
+            self.client.mend().await;
             let pause_us = chance.below(workload.pause_max.as_micros() as u64 + 1);
             tokio::time::sleep(Duration::from_micros(pause_us)).await;
         }

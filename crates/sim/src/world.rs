@@ -48,8 +48,14 @@ const ORDER_TIME_MAX: Duration = Duration::from_secs(20);
 const ORDER_PAUSE: Duration = Duration::from_millis(200);
 /// The host that does the background work, as gateways do.
 const JOBS_HOST: &str = "jobs";
+/// How often most clients ask for the cluster map: so seldom that they work with old ones.
+const STALE_MAP: Duration = Duration::from_secs(6);
+/// One client in so many asks as often as a real gateway.
+const FRESH_MAP_ONE_IN: u64 = 4;
 /// How long deleted data is kept in a run: longer than any read takes.
 pub(crate) const RETENTION: Duration = Duration::from_secs(25);
+/// Most bytes in flight of a storage node: so few that requests to a slow disk reach it.
+pub(crate) const BYTES_IN_FLIGHT_MAX: u64 = 1 << 20;
 
 /// Returns the bounds of metadata nodes: so low that a run sees many flushes, a log that begins anew, snapshots
 /// and fenced writers.
@@ -113,6 +119,8 @@ pub struct World {
     wall_ms: Arc<AtomicU64>,
     /// What the last reading of [`World::clock`] was.
     last_ns: Rc<Cell<u64>>,
+    /// How many fragments have had a bit flipped.
+    pub(crate) rotten_fragments: u64,
     chance: Chance,
     /// What clients will do from the next step on.
     clients: Vec<LocalFuture>,
@@ -152,6 +160,7 @@ impl World {
             sky: Arc::new(Mutex::new(sky)),
             wall_ms: Arc::new(AtomicU64::new(START_MS)),
             last_ns: Rc::default(),
+            rotten_fragments: 0,
             chance,
             clients: Vec::new(),
             failed: Rc::default(),
@@ -229,6 +238,8 @@ impl World {
                     link: Arc::new(network.link(identity.clone())),
                     seed: Chance::new(seed ^ machine.count_start()).draw(),
                     limits: limits(),
+                    map_refresh_every: Some(STALE_MAP),
+                    bytes_in_flight_max: BYTES_IN_FLIGHT_MAX,
                 };
                 let started = Node::start(record, place).await;
                 match &started {
@@ -250,6 +261,9 @@ impl World {
     /// Returns how a client reaches the cluster from a machine.
     fn client_config(&mut self, machine: &Machine) -> ClientConfig {
         let mut config = client_config(&self.map, CLIENT_NODE, &machine.env(&self.wall_ms), self.chance.draw());
+        if self.chance.below(FRESH_MAP_ONE_IN) > 0 {
+            config.map_refresh_every = STALE_MAP;
+        }
         config.fill_in_after = Duration::from_secs(1);
         config.maintenance_every = Duration::from_secs(2);
         config.deferred_delete_after = RETENTION;
@@ -340,11 +354,28 @@ impl World {
     where
         W: Future<Output = ()> + 'static,
     {
+        let record = self.map.node(CLIENT_NODE).expect("the founding map has the client's node");
+        self.client_as(identity(&self.map, record), work);
+    }
+
+    /// Returns who the operator is.
+    pub(crate) fn operator(&self) -> Identity {
+        Identity {
+            cluster: self.map.cluster,
+            node: OPERATOR_NODE,
+            roles: vec![Role::Admin],
+            incarnation: Incarnation(1),
+        }
+    }
+
+    /// As [`World::client`], with the rights of somebody who need not be a gateway.
+    pub(crate) fn client_as<W>(&mut self, caller: Identity, work: impl FnOnce(Client) -> W + 'static)
+    where
+        W: Future<Output = ()> + 'static,
+    {
         let config = self.client_config(&Machine::new(0, Speed::FLASH, self.trace.clone()));
-        let (map, network) = (self.map.clone(), self.network.clone());
+        let link = Arc::new(self.network.link(caller));
         self.clients.push(Box::pin(async move {
-            let record = map.node(CLIENT_NODE).expect("the founding map has the client's node");
-            let link = Arc::new(network.link(identity(&map, record)));
             work(connect(config, link).await).await;
             Ok(())
         }));
@@ -353,8 +384,7 @@ impl World {
     /// Has an operator order something of the cluster, again and again until a leader has done it.
     pub fn order(&mut self, request: AdminRequest) {
         let (map, network, trace) = (self.map.clone(), self.network.clone(), self.trace.clone());
-        let roles = vec![Role::Admin];
-        let operator = Identity { cluster: map.cluster, node: OPERATOR_NODE, roles, incarnation: Incarnation(1) };
+        let operator = self.operator();
         self.clients.push(Box::pin(async move {
             let link = network.link(operator);
             for record in map.nodes.iter().filter(|node| node.roles.contains(&Role::Meta)).cycle() {

@@ -9,6 +9,7 @@ use crate::index::SEGMENT_BYTES_MAX;
 use crate::stats::{DiskStats, DiskStatsSnapshot};
 use bytes::Bytes;
 use plinth_env::Ended;
+use plinth_env::{InjectedFault, injected};
 use plinth_journal::driver::{QueueBounds, SendRefused, spawn};
 use plinth_journal::{DiskIdentity, Format, Handle, Host, JournalError, Recovery};
 use plinth_memory::budget::{Budget, Permit};
@@ -276,6 +277,9 @@ impl StorageNode {
         let Some(permit) = self.shared.budget.take(bytes) else {
             return Err(busy("too many bytes are in flight in this process"));
         };
+        if injected(InjectedFault::LeakBytesInFlight) {
+            let _leaked = std::mem::ManuallyDrop::new(self.shared.budget.take(1));
+        }
         let (sender, answer) = oneshot::channel();
         let request = Request {
             class,

@@ -4,7 +4,7 @@ use super::summary::{EXIT_BROKEN, EXIT_NOT_PROVED, Summary};
 use super::variant::Variant;
 use clap::Args;
 use plinth_env::InjectedFault;
-use plinth_sim::Coverage;
+use plinth_sim::{Coverage, FaultKind, Plan};
 use plinth_tests::note_caught;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -16,19 +16,23 @@ use std::time::{Duration, Instant};
 
 /// Runs from which on every pair of request and fault, and every rare path, must have been reached.
 const COMPLETE_FROM: u64 = 300;
-/// One run in so many is done twice, and the two are compared.
-const TWICE_EVERY: u64 = 30;
-/// Bugs of ours that the simulator must notice; the suites of single crates notice the others.
-const FAULTS: [InjectedFault; 9] = [
-    InjectedFault::IgnoreFence,
-    InjectedFault::ForgetOrphans,
-    InjectedFault::DeleteMovedStripe,
-    InjectedFault::ReadWithoutConfirmation,
-    InjectedFault::TrustWallClock,
-    InjectedFault::ForgetRequests,
-    InjectedFault::DeleteWithoutRetention,
-    InjectedFault::CountFragmentsUnderWay,
-    InjectedFault::SkipSync,
+/// Of these runs, one in so many is done twice, and the two are compared.
+const TWICE_EVERY: u64 = 15;
+/// Bugs of ours that the simulator must notice, each with the invariants that can; the suites of single crates notice the
+/// others.
+const FAULTS: [(InjectedFault, &[&str]); 12] = [
+    (InjectedFault::ReadWithoutConfirmation, &["V1", "V2", "V3", "V4"]),
+    (InjectedFault::CountFragmentsUnderWay, &["V6"]),
+    (InjectedFault::SkipSync, &["V6"]),
+    (InjectedFault::DeleteMovedStripe, &["V7"]),
+    (InjectedFault::ForgetOrphans, &["V8"]),
+    (InjectedFault::TrustWallClock, &["V11"]),
+    (InjectedFault::DeleteWithoutRetention, &["V11"]),
+    (InjectedFault::LeakBytesInFlight, &["V14"]),
+    (InjectedFault::ForgetRequests, &["V17"]),
+    (InjectedFault::IgnoreFence, &["V17"]),
+    (InjectedFault::FollowOvertakenChange, &["V17"]),
+    (InjectedFault::CacheKeysForEver, &["stale cache"]),
 ];
 /// Runs within which one of them must show.
 const SEEDS_WITH_FAULT: u64 = 120;
@@ -133,20 +137,34 @@ fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
+/// Returns whether a plan has what it takes for a bug to show.
+fn can_show(fault: InjectedFault, plan: &Plan) -> bool {
+    let has = |kind| plan.events.iter().any(|event| event.fault.kind() == kind);
+    match fault {
+        InjectedFault::DeleteMovedStripe => has(FaultKind::Drain),
+        InjectedFault::TrustWallClock => has(FaultKind::ClockJump),
+        InjectedFault::ReadWithoutConfirmation => plan.shape.metas > 1,
+        _ => true,
+    }
+}
+
 /// Injects each of [`FAULTS`], and fails where none of [`SEEDS_WITH_FAULT`] seeds shows it.
 pub(super) fn faults() -> ExitCode {
     let mut missed = 0;
-    for fault in FAULTS {
+    for (fault, invariants) in FAULTS {
         let variant = Variant { inject: Some(fault), ..Variant::default() };
         let (began, mut caught) = (Instant::now(), None);
-        let run = |number| run_seed(number + 1, &variant, false);
+        let seeds = (1..=u64::MAX).filter(|seed| can_show(fault, &Plan::draw(*seed)));
+        let seeds: Vec<u64> = seeds.take(SEEDS_WITH_FAULT as usize).collect();
+        let run = |number| run_seed(seeds[number as usize], &variant, false);
         run_seeds(
             processors(),
             |number| number < SEEDS_WITH_FAULT,
             run,
             |number, summary| {
-                if let (None, Some(failure)) = (&caught, summary.failure()) {
-                    caught = Some(format!("seed {}: {failure}", number + 1));
+                let failure = invariants.iter().find_map(|invariant| summary.failure_of(Some(invariant)));
+                if let (None, Some(failure)) = (&caught, failure) {
+                    caught = Some(format!("seed {}: {failure}", seeds[number as usize]));
                 }
                 caught.is_some()
             },
@@ -176,13 +194,14 @@ pub(super) fn swarm(arguments: &SwarmArguments) -> ExitCode {
     }
     let end = arguments.hours.map(|hours| Instant::now() + hours);
     let seed = |number| arguments.first.wrapping_add(number);
+    let is_repeated = |number: u64| number < COMPLETE_FROM && number.is_multiple_of(TWICE_EVERY);
     let variant = Variant { inject: arguments.inject, ..Variant::default() };
     let mut total = Summary { is_meaningful: true, ..Summary::default() };
     let mut failed = 0;
     run_seeds(
         arguments.jobs.map_or_else(processors, usize::from),
         |number| end.map_or(number < arguments.seeds, |end| Instant::now() < end),
-        |number| run_seed(seed(number), &variant, arguments.twice || number.is_multiple_of(TWICE_EVERY)),
+        |number| run_seed(seed(number), &variant, arguments.twice || is_repeated(number)),
         |number, summary| {
             total.add(&summary);
             if let Some(failure) = summary.failure() {

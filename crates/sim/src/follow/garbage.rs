@@ -5,8 +5,8 @@
 
 use crate::rows;
 use plinth_meta::state::rows::{CondemnedStripe, DeferredDelete};
-use plinth_meta::state::{AppliedBatch, Family, KeyRange, MemoryStore, keys};
-use plinth_models::explorer::Protocol;
+use plinth_meta::state::{Family, KeyRange, MemoryStore, keys};
+use plinth_models::Protocol;
 use plinth_models::garbage::{Action, Garbage, Purpose, State};
 use plinth_protocol::meta::{ClusterCommand, Command, JobCommand, ObjectCommand, Outcome, RefusalKind};
 use plinth_protocol::object::Body;
@@ -46,17 +46,11 @@ fn take(stripe: StripeId, state: &mut State, actions: &[Action]) -> Result<(), S
 }
 
 impl Stripes {
-    /// Takes the step of an entry, of whose mutations those count that were decided now.
-    pub(super) fn follow(
-        &mut self,
-        applied: &AppliedBatch,
-        decided: &[bool],
-        rows: &MemoryStore,
-    ) -> Result<(), String> {
-        let answered = applied.mutations.iter().zip(applied.outcomes).zip(decided);
+    /// Takes the step of an entry, by the commands that it has decided.
+    pub(super) fn follow(&mut self, decided: &[(&Command, &Outcome)], rows: &MemoryStore) -> Result<(), String> {
         let (mut orphans, mut collects) = (Vec::new(), false);
-        for ((mutation, outcome), _) in answered.filter(|(_, is_new)| **is_new) {
-            match &mutation.command {
+        for (command, outcome) in decided {
+            match command {
                 Command::Object(ObjectCommand::PutObject(put)) => self.commit(&put.body.body, outcome)?,
                 Command::Object(ObjectCommand::PutPart(put)) => self.commit(&put.part.body, outcome)?,
                 _ if matches!(outcome, Outcome::Refused(_)) => {}
@@ -101,10 +95,12 @@ impl Stripes {
                 self.states.insert(stripe, state);
             }
         }
-        match is_accepted == is_allowed {
-            true => Ok(()),
-            false => Err(format!("with the fence at {:?}, a commit of {stripes:?} gets {outcome:?}", self.fence)),
+        if is_accepted == is_allowed {
+            return Ok(());
         }
+        let writers: BTreeSet<WriterId> = stripes.iter().map(|stripe| stripe.stripe.writer()).collect();
+        let answer = if is_accepted { "accepted" } else { "refused" };
+        Err(format!("a commit of {writers:?} is {answer} with the fence at {:?}", self.fence.unwrap_or(WriterId(0))))
     }
 
     fn raise_fence(&mut self, fence: WriterId) -> Result<(), String> {

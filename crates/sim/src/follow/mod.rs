@@ -8,13 +8,16 @@
 //! | `requests` | `late_retry` | whether a request is decided, answered as before, or refused for its age; what is forgotten |
 //! | `moves` | `slot_move` | to which disks slots go; what each row says of its stripes' fragments; when moves are settled, and end |
 //! | `garbage` | `garbage` | which commits a fence refuses; that a stripe without a row is queued; which stripes are condemned |
+//! | `buckets` | `bucket_saga` | which steps of a creation or deletion are sent, and how each is answered |
 
+mod buckets;
 mod garbage;
 mod moves;
 mod requests;
 #[cfg(test)]
 mod tests;
 
+use buckets::Buckets;
 use garbage::Stripes;
 use moves::Moves;
 use plinth_meta::state::{AppliedBatch, Database};
@@ -29,6 +32,7 @@ pub(crate) struct Follower {
     applied: BTreeMap<GroupId, u64>,
     requests: BTreeMap<GroupId, Requests>,
     moves: Moves,
+    buckets: Buckets,
     stripes: BTreeMap<GroupId, Stripes>,
 }
 
@@ -43,8 +47,14 @@ impl Follower {
         let Database::Memory(rows) = applied.rows else { return Vec::new() };
         let mut broken = Vec::new();
         let decided = self.requests.entry(applied.group).or_default().follow(applied, rows, &mut broken);
-        self.moves.follow(applied, &decided, rows, &mut broken);
-        broken.extend(self.stripes.entry(applied.group).or_default().follow(applied, &decided, rows).err());
+        let answered = applied.mutations.iter().map(|mutation| &mutation.command).zip(applied.outcomes);
+        // A repeated request changes nothing.
+        let decided: Vec<_> = answered.zip(decided).filter_map(|(step, is_new)| is_new.then_some(step)).collect();
+        self.moves.follow(applied.group, &decided, rows, &mut broken);
+        broken.extend(self.stripes.entry(applied.group).or_default().follow(&decided, rows).err());
+        for (command, outcome) in decided {
+            broken.extend(self.buckets.follow(applied.group, command, outcome).err());
+        }
         let place = |text| format!("{}, entry {}: {text}", applied.group, applied.index);
         broken.into_iter().map(place).collect()
     }

@@ -2,7 +2,7 @@
 
 use crate::rows::{self, Place};
 use plinth_meta::state::rows::{OwedFragments, ShardRow};
-use plinth_meta::state::{AppliedBatch, Family, KeyRange, MemoryStore, keys};
+use plinth_meta::state::{Family, KeyRange, MemoryStore, keys};
 use plinth_models::slot_move::{Disks, Group, Known, Moved, Row, SlotMove};
 use plinth_protocol::map::{DiskRecord, MovedSlot, PlacementGroup, State};
 use plinth_protocol::meta::{ClusterCommand, Command, FilledIn, JobCommand, ObjectCommand, Outcome, SlotMoves};
@@ -71,23 +71,21 @@ fn row_of(stripe: &StripeRef) -> Row {
 }
 
 impl Moves {
-    /// Takes the step of an entry, of whose mutations those count that were decided now.
+    /// Takes the step of an entry, by the commands that it has decided.
     pub(super) fn follow(
         &mut self,
-        applied: &AppliedBatch,
-        decided: &[bool],
+        group: GroupId,
+        decided: &[(&Command, &Outcome)],
         rows: &MemoryStore,
         broken: &mut Vec<String>,
     ) {
-        let answered = applied.mutations.iter().zip(applied.outcomes).zip(decided);
-        let is_done = |outcome: &Outcome| !matches!(outcome, Outcome::Refused(_) | Outcome::Replayed(_));
-        let done = answered.filter(|((_, outcome), is_new)| **is_new && is_done(outcome));
-        let done: Vec<&Command> = done.map(|((mutation, _), _)| &mutation.command).collect();
-        if applied.group == GROUP_SYSTEM {
+        let done = decided.iter().filter(|(_, outcome)| !matches!(outcome, Outcome::Refused(_) | Outcome::Replayed(_)));
+        let done: Vec<&Command> = done.map(|(command, _)| *command).collect();
+        if group == GROUP_SYSTEM {
             self.follow_map(&done, rows, broken);
         } else {
             let numbers = &mut self.numbers;
-            let shard = self.shards.entry(applied.group).or_default();
+            let shard = self.shards.entry(group).or_default();
             shard.follow(&done, rows, |slots| slots.iter().map(|slot| moved(numbers, slot)).collect(), broken);
         }
     }

@@ -11,7 +11,7 @@
 //! | V11 | what is deleted stays for the retention in true time; no row names a stripe that is to be deleted | every 100 ms |
 //! | V12 | disks start from whatever a power cut leaves, undamaged | at the end |
 //! | V13 | once all is healed, each request succeeds within 10 s | at the end |
-//! | V14 | bytes in flight stay within their bound | every 100 ms |
+//! | V14 | bytes in flight stay within their bound, and are given back | every 100 ms |
 //! | V15 | nothing panics; no error is logged but those that a fault explains | at the end |
 //! | V16 | usage counters are the sums of the rows | at the end |
 //! | V17 | each log entry is a step that the models of Plinth's protocols allow (`crate::follow`) | at each entry |
@@ -68,6 +68,7 @@ pub(crate) fn judge(evidence: &Evidence) -> Vec<String> {
 pub(crate) struct Watch {
     raft: v10_raft::Raft,
     retention: v11_retention::Retention,
+    bounds: v14_bounds::Bounds,
     broken: Vec<String>,
 }
 
@@ -80,7 +81,7 @@ impl Watch {
             v07_redundancy::look(world).err().map(|text| format!("V7: {text}")),
             self.raft.look(world).err().map(|text| format!("V10: {text}")),
             self.retention.look(world).err().map(|text| format!("V11: {text}")),
-            v14_bounds::look(world).err().map(|text| format!("V14: {text}")),
+            self.bounds.look(world).err().map(|text| format!("V14: {text}")),
         ];
         let at = world.elapsed().as_secs_f64();
         let found = found.into_iter().flatten().map(|text| {

@@ -56,7 +56,7 @@ impl World {
         let (to_bucket, to_keys) = (caches.clone(), caches.clone());
         let [first, second, third] = std::array::from_fn(|_| self.clock());
         self.client(async move |client| to_bucket.write_to_buckets(&client, lasts, &first).await);
-        self.client(async move |client| of_keys.revoke_keys(&client, lasts, &second).await);
+        self.client_as(self.operator(), async move |client| of_keys.revoke_keys(&client, lasts, &second).await);
         self.client(async move |client| to_keys.use_keys(&client, lasts, &third).await);
     }
 }
@@ -108,7 +108,8 @@ impl Caches {
     async fn revoke_keys(&self, client: &Client, lasts: Duration, clock: &WorldClock) {
         let end = Instant::now() + lasts;
         let mutate = async |command| {
-            client.mutate(GROUP_SYSTEM, Command::Iam(command), None, Instant::now() + REQUEST_MAX).await.is_ok()
+            let outcome = client.mutate(GROUP_SYSTEM, Command::Iam(command), None, Instant::now() + REQUEST_MAX).await;
+            outcome.is_ok_and(|outcome| !matches!(outcome, Outcome::Refused(_)))
         };
         for number in 0.. {
             let id = format!("AK{number:018}");

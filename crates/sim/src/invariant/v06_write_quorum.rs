@@ -87,12 +87,12 @@ fn node_of(groups: &[PlacementGroup], map: &ClusterMap, stripe: &StripeRef, inde
 
 /// Returns what censuses have found missing. They rebuild it, so the disks would not show it at the end.
 fn found_by_censuses(evidence: &Evidence) -> Vec<String> {
-    let is_damaged = evidence.faults().any(|fault| fault.damages().is_some());
+    let rotten = evidence.world.rotten_fragments;
     let found = evidence.censuses.reports().into_iter().filter_map(|report| match report {
         Err(failure) => Some(format!("a census fails: {failure}")),
         Ok(report) if report.stripes.lost > 0 => Some(format!("a census finds objects lost: {:?}", report.lost)),
-        Ok(report) if report.fragments.missing > 0 && !is_damaged => {
-            Some(format!("a census misses {} fragments, and no disk was damaged", report.fragments.missing))
+        Ok(report) if report.fragments.missing > rotten => {
+            Some(format!("a census misses {} fragments, and {rotten} were damaged", report.fragments.missing))
         }
         Ok(_) => None,
     });

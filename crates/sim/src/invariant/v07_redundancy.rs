@@ -1,5 +1,5 @@
 //! V7: no action of ours lowers redundancy. A disk is told to delete a fragment that a row needs only if another disk has
-//! it durably.
+//! it durably. That copy may have rotted since, which is no action of ours.
 
 use crate::World;
 use crate::replica::Replica;
@@ -15,11 +15,13 @@ pub(super) fn look(world: &World) -> Result<(), String> {
     let needed: BTreeSet<StripeId> =
         world.foremost().values().flat_map(Replica::live_stripes).map(|stripe| stripe.stripe).collect();
     deletes.retain(|(_, fragment)| needed.contains(&fragment.stripe));
+    let sent = deletes.clone();
     for other in world.nodes_with(Role::Storage) {
         if !deletes.is_empty()
             && let Ok(disk) = world.disk_after_power_cut(other)
         {
-            deletes.retain(|(node, fragment)| *node == other || disk.engine.entry(*fragment).is_none());
+            deletes
+                .retain(|(_, fragment)| sent.contains(&(other, *fragment)) || disk.engine.entry(*fragment).is_none());
         }
     }
     match deletes.first() {

@@ -1,14 +1,31 @@
-//! V14: what is in flight stays within its bounds.
+//! V14: what is in flight stays within its bound, and none of it stays for ever.
 
 use crate::World;
-use plinth_storage::BYTES_IN_FLIGHT_MAX;
+use crate::world::BYTES_IN_FLIGHT_MAX;
+use plinth_protocol::NodeId;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-pub(super) fn look(world: &World) -> Result<(), String> {
-    for (node, service) in world.services.borrow().iter() {
-        let bytes = service.parts.storage.get().map_or(0, |storage| storage.bytes_in_flight());
-        if bytes > BYTES_IN_FLIGHT_MAX {
-            return Err(format!("{bytes} bytes are in flight on {node}"));
+/// Longest time for which a storage node has bytes in flight without a break: clients pause, and no fault lasts that long.
+const BUSY_MAX: Duration = Duration::from_secs(30);
+
+/// Since when storage nodes have had bytes in flight.
+#[derive(Default)]
+pub(super) struct Bounds(BTreeMap<NodeId, Duration>);
+
+impl Bounds {
+    pub(super) fn look(&mut self, world: &World) -> Result<(), String> {
+        let (before, now) = (std::mem::take(&mut self.0), world.elapsed());
+        for (node, service) in world.services.borrow().iter() {
+            let Some(bytes @ 1..) = service.parts.storage.get().map(|storage| storage.bytes_in_flight()) else {
+                continue;
+            };
+            let since = before.get(node).copied().unwrap_or(now);
+            if bytes > BYTES_IN_FLIGHT_MAX || now - since > BUSY_MAX {
+                return Err(format!("{bytes} bytes are in flight on {node}, which was last idle at {since:.1?}"));
+            }
+            self.0.insert(*node, since);
         }
+        Ok(())
     }
-    Ok(())
 }

@@ -55,7 +55,8 @@ pub(crate) fn listening<R>(trace: &Trace, run: impl FnOnce() -> R) -> R {
 fn explains(fault: Fault, line: &str) -> bool {
     let expected: &[&str] = match fault {
         Fault::SickDisk(_, Ailment::WriteErrors) => &["journal fenced", "disk fenced", "replica stopped", "openraft"],
-        Fault::SickDisk(_, Ailment::ReadErrors | Ailment::Full) => &["replica stopped", "openraft"],
+        Fault::SickDisk(_, Ailment::ReadErrors) => &["can't be read back", "replica stopped", "openraft"],
+        Fault::SickDisk(_, Ailment::Full) => &["replica stopped", "openraft"],
         Fault::ClockJump(..) | Fault::ClockDrift(..) => &["event=\"clock_"],
         Fault::LostDisk(_) => &["disk_given_up"],
         _ => &[],
