@@ -41,7 +41,8 @@ PYTHON := $(VENV)/bin/python
 # Clusters of `make clients` have several object shards, those of `make faults` one: so `make test` sees both.
 SHARDS_OF_CLIENTS := 4
 # The tests with real processes run these: built with debug assertions, as the Rust tests are, and together with them.
-TESTED := $(CARGO_TARGET_DIR)/debug/plinth
+# With RELEASE=1 their clusters run the program that ships instead.
+TESTED := $(if $(RELEASE),$(PLINTH),$(CARGO_TARGET_DIR)/debug/plinth)
 PROGRAMS := --bin plinth --bin plinth-history --bin plinth-sim
 # For pytest, ARGS are parts of tests' names; what begins with a dash is an option of its own.
 EMPTY :=
@@ -90,9 +91,10 @@ soak: programs ## Simulate clusters with new seeds for HOURS=n, and add the tota
 	@$(SIM) swarm --first $$(date +%s%N) --hours $(HOURS) --results $(CARGO_TARGET_DIR)/soak.jsonl
 
 # With a test, so that cargo gives their dependencies the same features as for all tests, and builds them once.
-programs: build-packages
-	@[ -x $(TESTED) ] || echo "First build of what the tests run: 10 to 15 minutes on 2 cores."
+programs: build-packages $(if $(RELEASE),plinth)
+	@[ -x $(SIM) ] || echo "First build of what the tests run: 10 to 15 minutes on 2 cores."
 	@$(CARGO) build --quiet --workspace $(PROGRAMS) --test swarm -j $(JOBS)
+	$(if $(RELEASE),$(CARGO) build --release -p plinth-history -j $(JOBS))
 
 clients: programs $(VENV)/ready rust-clients ## Real S3 clients against a cluster of separate processes (PLINTH_FULL=1: full sizes)
 	@mkdir -p $(TOTALS)

@@ -440,17 +440,17 @@ fn nothing_is_left_unfinished() {
 }
 
 #[test]
-fn dependencies_are_named_in_the_architecture() {
+fn dependencies_are_named_with_their_purpose() {
     let tree = Tree::read();
     let manifest = tree.text("Cargo.toml").expect("the workspace has a manifest");
-    let architecture = tree.text("ARCHITECTURE.md").unwrap_or_default();
+    let page = tree.text("docs/dependencies.md").unwrap_or_default();
     let mut broken = Vec::new();
     for (name, line) in manifest_keys(manifest, |header| header == "workspace.dependencies") {
-        if !name.starts_with("plinth-") && !architecture.contains(&format!("`{name}`")) {
-            broken.push(format!("Cargo.toml:{line}: ARCHITECTURE.md does not say what `{name}` is for"));
+        if !name.starts_with("plinth-") && !page.contains(&format!("`{name}`")) {
+            broken.push(format!("Cargo.toml:{line}: docs/dependencies.md does not say what `{name}` is for"));
         }
     }
-    check("Every dependency is named, with its purpose, in ARCHITECTURE.md:", broken);
+    check("Every dependency is named, with its purpose, in docs/dependencies.md:", broken);
 }
 
 #[test]
