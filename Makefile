@@ -57,8 +57,8 @@ help: ## List every target
 demo: plinth ## Build, start a whole cluster in one process, prove it, print lines to paste (ARGS=--exit-after-selftest)
 	@$(PLINTH) demo $(ARGS)
 
-plinth: build-packages ## Build what ships (the first time about 10 minutes on 2 cores)
-	@[ -x $(PLINTH) ] || echo "First build: about 6 more minutes on 2 cores; later builds take seconds to a minute."
+plinth: build-packages ## Build what ships (the first time 11 to 14 minutes on 2 cores)
+	@[ -x $(PLINTH) ] || echo "First build: 7 to 10 more minutes on 2 cores."
 	$(CARGO) build --release -p plinth -j $(JOBS)
 
 # Each stage with its budget in minutes, as CONTRIBUTING.md has them; the one without only compiles.
