@@ -35,6 +35,9 @@ const SAMPLE_US_MAX: u64 = 5_000_000;
 const SAMPLE_BEST_US: u64 = 2_000_000;
 /// How long a median is used before it is computed anew.
 const MEDIAN_US_MAX: u64 = 250_000;
+/// How long the median must be out of the bound before that is reported. A message that was delayed looks like a clock that
+/// is behind, until the next one comes or its sample is too old.
+const STRAY_REPORTED_AFTER_US: u64 = SAMPLE_US_MAX + MEDIAN_US_MAX;
 /// Later wall clocks are nonsense, and would overflow: the year 6429.
 const WALL_MS_MAX: u64 = 1 << 47;
 
@@ -118,6 +121,10 @@ pub(crate) struct GroupClock {
     settles_until_us: Option<u64>,
     /// How far the median is from the time, in microseconds, where that is beyond the bound.
     stray_us: i64,
+    /// Since when it has been that far.
+    strays_since_us: Option<u64>,
+    /// Whether that has been reported.
+    is_reported: bool,
 }
 
 /// A moment at which the time was known, in microseconds.
@@ -130,7 +137,7 @@ struct Anchor {
 /// What an operator should hear of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Turn {
-    /// The median went out of the bound: by so many milliseconds.
+    /// The median stays out of the bound: by so many milliseconds.
     Strayed(i64),
     /// It is back.
     Returned,
@@ -149,9 +156,8 @@ impl GroupClock {
 
     /// Takes the time from the leader.
     pub(crate) fn follow(&mut self, now_us: u64, time: HybridTime) {
-        self.anchor = Some(Anchor { at_us: now_us, time_us: time.millis() * 1000 });
-        self.settles_until_us = Some(0);
-        self.stray_us = 0;
+        let anchor = Some(Anchor { at_us: now_us, time_us: time.millis() * 1000 });
+        *self = GroupClock { anchor, settles_until_us: Some(0), ..GroupClock::default() };
     }
 
     /// Takes a time that another group gave to a client, within the bound of the median.
@@ -169,7 +175,6 @@ impl GroupClock {
         let floor_us = floor.millis() * 1000;
         let before = self.anchor.unwrap_or(Anchor { at_us: now_us, time_us: floor_us });
         let mut time_us = before.at(now_us).max(floor_us);
-        let strayed = self.stray_us != 0;
         if let Some(median) = median {
             let median_us = median.at_us(now_us);
             let settles_until = *self.settles_until_us.get_or_insert(now_us + SETTLE_US);
@@ -190,7 +195,14 @@ impl GroupClock {
             self.stray_us = if stray_us.abs() > BOUND_US { stray_us } else { 0 };
         }
         self.anchor = Some(Anchor { at_us: now_us, time_us });
-        match (strayed, self.stray_us != 0) {
+        median.and_then(|_| self.turn(now_us))
+    }
+
+    /// Returns what is to be reported of the last median.
+    fn turn(&mut self, now_us: u64) -> Option<Turn> {
+        self.strays_since_us = (self.stray_us != 0).then(|| self.strays_since_us.unwrap_or(now_us));
+        let lasts = self.strays_since_us.is_some_and(|since| now_us.saturating_sub(since) > STRAY_REPORTED_AFTER_US);
+        match (std::mem::replace(&mut self.is_reported, lasts), lasts) {
             (false, true) => Some(Turn::Strayed(self.stray_ms())),
             (true, false) => Some(Turn::Returned),
             _ => None,
@@ -440,6 +452,15 @@ mod tests {
     }
 
     #[test]
+    fn delayed_messages_are_not_reported_as_wrong_clocks() {
+        let mut clock = settled();
+        for second in 1..=60 {
+            let delay_ms = if second % 10 < 2 { 1_200 } else { 0 };
+            assert_eq!(advance(&mut clock, second * SECOND, NOON_MS + second * 1000 - delay_ms), None, "{second}");
+        }
+    }
+
+    #[test]
     fn a_median_a_day_away_steers_nothing() {
         let mut clock = settled();
         advance(&mut clock, 60 * SECOND, NOON_MS + 60_000 + 2 * STRAY_MS_MAX);
@@ -469,9 +490,9 @@ mod tests {
     fn a_log_ahead_of_the_clocks_goes_on_from_where_it_is() {
         let mut clock = GroupClock::default();
         let floor = HybridTime::from_millis(NOON_MS + MINUTES_20);
-        let turn = clock.advance(0, Some(Median::whole(0, NOON_MS)), floor);
-        assert_eq!(turn, Some(Turn::Strayed(-(MINUTES_20 as i64))));
-        clock.advance(60 * SECOND, Some(Median::whole(60 * SECOND, NOON_MS + 60_000)), floor);
+        clock.advance(0, Some(Median::whole(0, NOON_MS)), floor);
+        let turn = clock.advance(60 * SECOND, Some(Median::whole(60 * SECOND, NOON_MS + 60_000)), floor);
+        assert_eq!(turn, Some(Turn::Strayed(600 - MINUTES_20 as i64)));
         let time = clock.peek_ms(60 * SECOND).unwrap() - floor.millis();
         assert!((59_000..=60_000).contains(&time), "it does not stand still: {time} ms in a minute");
     }
