@@ -46,6 +46,17 @@ async fn shard_stat(client: &Client) -> ShardStat {
     }
 }
 
+/// Waits until slots have moved, and the shard counts the wanted number of stripes that owe fragments.
+async fn await_owed(client: &Client, is_wanted: fn(u64) -> bool) {
+    loop {
+        let (stat, moves) = (shard_stat(client).await, client.map().slot_moves());
+        if moves > 0 && stat.moves == Some(moves) && is_wanted(stat.fill_ins) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
 #[test]
 fn what_a_lost_disk_held_is_rebuilt_on_others() {
     const OBJECTS: u64 = 40;
@@ -60,20 +71,14 @@ fn what_a_lost_disk_held_is_rebuilt_on_others() {
     assert!(world.run(Duration::from_secs(60)), "the client is done");
     let storages = world.nodes_with(Role::Storage);
     world.crash(storages[0]);
-    let counted = Rc::new(Cell::new(0));
-    let most = counted.clone();
-    world.client(async move |client| {
-        loop {
-            let (stat, moves) = (shard_stat(&client).await, client.map().slot_moves());
-            most.set(most.get().max(stat.fill_ins));
-            if moves > 0 && stat.moves == Some(moves) && stat.fill_ins == 0 {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    });
-    assert!(world.run(Duration::from_secs(180)), "all is rebuilt: {} stripes owed fragments", counted.get());
-    assert!(counted.get() > OBJECTS / 2, "{} stripes owed fragments", counted.get());
+    // Nothing is rebuilt until what is owed has been counted.
+    let gateway = world.nodes_with(Role::Gateway)[0];
+    world.crash(gateway);
+    world.client(async |client| await_owed(&client, |owed| owed > OBJECTS / 2).await);
+    assert!(world.run(Duration::from_secs(120)), "most stripes owe a fragment");
+    world.restart(gateway);
+    world.client(async |client| await_owed(&client, |owed| owed == 0).await);
+    assert!(world.run(Duration::from_secs(60)), "all is rebuilt");
     // Each group has five of the five disks left: two more may go.
     storages[1..3].iter().for_each(|node| world.crash(*node));
     world.client(async move |client| {

@@ -118,7 +118,8 @@ async fn leaders_fence_writers_that_were_handed_out_long_ago() {
     for node in 1..=3 {
         cluster.start(NodeId(node)).await.unwrap();
     }
-    cluster.open_bucket().await;
+    // Shards serve before the system group has founded the cluster.
+    cluster.map().await;
     let register = || cluster.run(GROUP_SYSTEM, Command::Cluster(ClusterCommand::RegisterWriter(NodeId(1))));
     let Outcome::Writer(first) = register().await else { panic!("a writer") };
     let fenced = until(|| async {
