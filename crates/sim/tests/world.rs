@@ -47,10 +47,10 @@ async fn shard_stat(client: &Client) -> ShardStat {
 }
 
 /// Waits until slots have moved, and the shard counts the wanted number of stripes that owe fragments.
-async fn await_owed(client: &Client, is_wanted: fn(u64) -> bool) {
+async fn await_owed(client: &Client, wanted: u64) {
     loop {
         let (stat, moves) = (shard_stat(client).await, client.map().slot_moves());
-        if moves > 0 && stat.moves == Some(moves) && is_wanted(stat.fill_ins) {
+        if moves > 0 && stat.moves == Some(moves) && stat.fill_ins == wanted {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -62,22 +62,28 @@ fn what_a_lost_disk_held_is_rebuilt_on_others() {
     const OBJECTS: u64 = 40;
     let size = |number: u64| 5_000 + 7_000 * number as usize;
     let mut world = World::start(3, Shape::default(), Speed::FLASH, Trace::default());
+    let storages = world.nodes_with(Role::Storage);
+    let (lost, held) = (storages[0], Rc::new(Cell::new(0)));
+    let told = held.clone();
     world.client(async move |client| {
         let bucket = bucket(&client).await;
         for number in 0..OBJECTS {
             put(&client, bucket, &format!("o{number}"), &content(number, size(number))).await;
         }
+        let disk = client.map().disks.iter().find(|disk| disk.node == lost).unwrap().disk;
+        told.set(client.count_fragments(disk).await.unwrap());
     });
     assert!(world.run(Duration::from_secs(60)), "the client is done");
-    let storages = world.nodes_with(Role::Storage);
-    world.crash(storages[0]);
+    let held = held.get();
+    assert!(held > 0);
+    world.crash(lost);
     // Nothing is rebuilt until what is owed has been counted.
     let gateway = world.nodes_with(Role::Gateway)[0];
     world.crash(gateway);
-    world.client(async |client| await_owed(&client, |owed| owed > OBJECTS / 2).await);
-    assert!(world.run(Duration::from_secs(120)), "most stripes owe a fragment");
+    world.client(async move |client| await_owed(&client, held).await);
+    assert!(world.run(Duration::from_secs(120)), "each of its {held} fragments is owed");
     world.restart(gateway);
-    world.client(async |client| await_owed(&client, |owed| owed == 0).await);
+    world.client(async |client| await_owed(&client, 0).await);
     assert!(world.run(Duration::from_secs(60)), "all is rebuilt");
     // Each group has five of the five disks left: two more may go.
     storages[1..3].iter().for_each(|node| world.crash(*node));

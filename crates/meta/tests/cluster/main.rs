@@ -330,6 +330,7 @@ async fn stop_hands_leadership_over() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voters_are_added_and_removed_under_load() {
     let cluster = Cluster::started(3).await;
+    cluster.map().await;
     cluster.open_bucket().await;
     let writer = {
         let cluster = cluster.clone();
