@@ -28,6 +28,7 @@ mod layout;
 mod list;
 mod read;
 mod readers;
+mod repack;
 mod repair;
 mod route;
 #[doc(hidden)]

@@ -424,6 +424,7 @@ fn writer_of(command: &Command) -> Option<WriterId> {
     let body = match command {
         Command::Object(ObjectCommand::PutObject(put)) => &put.body.body,
         Command::Object(ObjectCommand::PutPart(put)) => &put.part.body,
+        Command::Job(plinth_protocol::meta::JobCommand::Repack(repack)) => &repack.body,
         _ => return None,
     };
     match body {

@@ -20,13 +20,15 @@ pub mod census;
 mod emptied;
 mod maintenance;
 mod orders;
+mod repack;
 mod runner;
 mod schedule;
 
 pub use maintenance::Maintenance;
+pub use repack::{REPACK_RATE_BYTES, RepackWorker};
 pub use runner::{Next, Progress, Runner, Step, Worker};
 
 /// Returns the workers with which every gateway starts its [`Runner`]: one for each kind of one-off job that it can do.
 pub fn workers() -> Vec<Box<dyn Worker>> {
-    vec![Box::new(census::CensusWorker)]
+    vec![Box::new(census::CensusWorker), Box::new(RepackWorker)]
 }

@@ -15,6 +15,7 @@ use plinth_protocol::meta::{
     JobsQuery, LeaseJob, Outcome, Query, Reply, ReportJob,
 };
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, HybridTime, JobId};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -53,7 +54,11 @@ pub trait Worker: Send + Sync + 'static {
 
 /// How far a job is, as its worker tells; reports to the system group take it from here.
 #[derive(Debug, Default)]
-pub struct Progress(Mutex<Option<JobProgress>>);
+pub struct Progress {
+    told: Mutex<Option<JobProgress>>,
+    /// The job's rate as of the last report; 0 for none.
+    rate: AtomicU64,
+}
 
 impl Progress {
     /// Tells what has been done, out of how much where that is known, and what is counted, in the plural.
@@ -61,8 +66,13 @@ impl Progress {
         *self.lock() = Some(JobProgress { done, total, unit: unit.into() });
     }
 
+    /// Returns the job's limit in bytes a second, for workers whose steps are too long to rest only after them.
+    pub fn rate(&self) -> Option<u64> {
+        Some(self.rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<JobProgress>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -157,7 +167,6 @@ struct Held<'a> {
     client: &'a Client,
     job: JobId,
     fence: u64,
-    rate: Option<u64>,
     progress: Arc<Progress>,
     cursor: Option<Bytes>,
     /// When another gateway may have the job, unless a report comes through before.
@@ -186,7 +195,7 @@ async fn carry_out(mut held: Held<'_>, worker: &dyn Worker) -> Result<(), Stoppe
             }
             Next::Done(result) => return held.end(JobEnd::Done(result)).await,
         }
-        if let Some(rate) = held.rate {
+        if let Some(rate) = progress.rate() {
             held.during(tokio::time::sleep(time_of(step.bytes, rate))).await?;
         }
         if Instant::now() >= held.report_at {
@@ -208,8 +217,10 @@ impl<'a> Held<'a> {
             client,
             job: row.id,
             fence: row.lease?.fence,
-            rate: row.rate.map(|rate| rate.bytes),
-            progress: Arc::new(Progress(Mutex::new(row.progress))),
+            progress: Arc::new(Progress {
+                told: Mutex::new(row.progress),
+                rate: AtomicU64::new(row.rate.map_or(0, |rate| rate.bytes)),
+            }),
             cursor: row.cursor,
             ends_at: sent + LEASE,
             report_at: sent + REPORT_EVERY,
@@ -265,7 +276,7 @@ impl<'a> Held<'a> {
         match answer.await {
             Ok(Ok(Outcome::Job(row))) => {
                 (self.ends_at, self.report_at) = (sent + LEASE, sent + REPORT_EVERY);
-                self.rate = row.rate.as_ref().map(|rate| rate.bytes);
+                self.progress.rate.store(row.rate.as_ref().map_or(0, |rate| rate.bytes), Ordering::Relaxed);
                 match row.state {
                     JobState::Running => Ok(true),
                     _ if is_end => Ok(true),

@@ -25,6 +25,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Buckets(_) | Query::ShardStat | Query::Jobs(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::AccessKeys | Query::Voters | Query::JoinTokens | Query::Certificates | Query::Disk(_) => &[Role::Admin],
         Query::JoinToken(_) => &[Role::Meta],
+        Query::Plans(_) => &[Role::Admin],
         Query::Map(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
     }
 }

@@ -40,7 +40,7 @@ pub struct Circumstances {
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum DiskLossError {
     /// Nothing can have been stored yet.
-    #[error("the cluster has no placement groups yet: plinth layout apply")]
+    #[error("the cluster has no placement groups yet: plinth layout plan")]
     Empty,
     /// The figures make no sense together.
     #[error("{disk}: {error}")]
@@ -144,6 +144,12 @@ enum Speed {
     Measured(u64),
     Limited(u64),
     Assumed(u64),
+}
+
+/// Returns the bytes a second at which fragments are rebuilt or copied, and where that figure comes from.
+pub fn repair_rate(map: &ClusterMap, answers: &Answers, repair: Option<&JobRow>) -> (u64, &'static str) {
+    let speed = Speed::find(map, answers, repair, None);
+    (speed.rate(), speed.source())
 }
 
 impl Speed {
@@ -282,7 +288,7 @@ impl LossView {
 }
 
 /// Returns a time for people, in the unit that fits.
-fn span_text(seconds: u64) -> String {
+pub fn span_text(seconds: u64) -> String {
     const UNITS: [(u64, &str); 3] = [(24 * 3_600, "days"), (3_600, "h"), (60, "min")];
     let unit = UNITS.iter().find(|(length, _)| seconds >= 2 * length);
     unit.map_or_else(|| format!("{seconds} s"), |(length, name)| format!("{} {name}", (seconds + length / 2) / length))

@@ -506,7 +506,7 @@ impl ProcessControl for OwnControl {
                 None => "not registered yet: the cluster did not answer",
             };
             Ok(AdminReply::Done(format!(
-                "{} is disk {disk}, {registered}; the node opens it at every start. To use it: plinth layout apply",
+                "{} is disk {disk}, {registered}; the node opens it at every start. To use it: plinth layout plan",
                 path.display()
             )))
         })

@@ -744,7 +744,7 @@ impl Storage {
         }
         if self.open == 0 {
             let text = "no placement group takes new stripes".into();
-            found.critical("L401", text, collected.command("layout apply"), Stops::Writes);
+            found.critical("L401", text, collected.command("layout plan --apply"), Stops::Writes);
         } else if self.writable == 0 {
             let text = format!(
                 "objects above 4 KiB can't be written: code {} needs {} disks of a placement group that take writes, the best \
@@ -899,7 +899,7 @@ fn disk_reasons(collected: &Collected<'_>, found: &mut Found) {
                             "; what it held can't be rebuilt before there is a disk in a free failure domain",
                         );
                         let add = collected.command(&format!("disk add {} PATH", node.name));
-                        format!("{add} && {}", collected.command("layout apply"))
+                        format!("{add} && {}", collected.command("layout plan --apply"))
                     }
                     Some(node) if in_use => {
                         text.push_str(&format!(

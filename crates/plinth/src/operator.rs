@@ -12,6 +12,7 @@ pub mod command;
 pub mod disks;
 pub mod durability;
 pub mod jobs;
+pub mod layout;
 pub mod leader;
 pub mod look;
 pub mod report;

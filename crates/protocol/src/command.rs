@@ -7,12 +7,14 @@ mod bucket;
 mod cluster;
 mod iam;
 mod job;
+mod layout;
 mod object;
 
 pub use bucket::*;
 pub use cluster::*;
 pub use iam::*;
 pub use job::*;
+pub use layout::*;
 pub use object::*;
 
 use crate::wire::{Choice, Wire, WireError, decode_varint};

@@ -33,6 +33,10 @@ numbered! {
         Relocation = 3,
         /// Compares the fragments on the disks with the rows of the metadata.
         Census = 16,
+        /// Rewrites stored data with the code of new objects.
+        Repack = 28,
+        /// Moves slots, round after round, until each disk has its share. The leader of the system group does it.
+        Rebalance = 29,
     }
 }
 
@@ -54,6 +58,8 @@ impl JobKind {
             JobKind::Garbage => "garbage",
             JobKind::Relocation => "relocation",
             JobKind::Census => "census",
+            JobKind::Repack => "repack",
+            JobKind::Rebalance => "rebalance",
         }
     }
 }

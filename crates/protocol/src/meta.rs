@@ -107,6 +107,7 @@ choice! {
         110 => Job(Box<JobRow>),
         /// How many of the things that a command names it has changed.
         111 => Changed(u64),
+        150 => Plan(Box<PlanAnswer>),
     }
 }
 
@@ -215,6 +216,8 @@ choice! {
         99 => Jobs(JobsQuery),
         /// What is known of a disk beside the map.
         120 => Disk(DiskId),
+        /// One layout plan by its number, or all without their forecasts.
+        150 => Plans(Option<u64>),
     }
 }
 
@@ -329,6 +332,7 @@ choice! {
         98 => Certificates(CertificateList),
         99 => Jobs(JobList),
         120 => Disk(DiskHistory),
+        150 => Plans(PlanList),
     }
 }
 
@@ -597,6 +601,10 @@ choice! {
         40 => DescribeDisk(DiskId),
         /// Destroys what is on a disk that the cluster needs no more. The disk's own node answers.
         41 => WipeDisk(WipeOrder),
+        /// Makes a layout plan and keeps it. The leader of the system group answers this and the next one with `Plan`.
+        150 => MakePlan(PlanOrder),
+        /// Applies a layout plan.
+        151 => ApplyPlan(PlanApproval),
     }
 }
 
@@ -610,6 +618,7 @@ choice! {
         /// A certificate and the cluster's CA, PEM.
         32 => Certificate(String),
         40 => Disk(Box<DiskDetails>),
+        150 => Plan(Box<PlanAnswer>),
     }
 }
 

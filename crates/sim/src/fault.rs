@@ -5,7 +5,8 @@ use crate::replica::Replica;
 use crate::{Shape, World};
 use plinth_journal::sim::Chance;
 use plinth_protocol::NodeId;
-use plinth_protocol::meta::{AdminRequest, DrainOrder};
+use plinth_protocol::meta::{AdminRequest, DrainOrder, PlanOrder};
+use plinth_protocol::stripe::Code;
 use plinth_transport::Fault as Passing;
 use std::fmt;
 use std::time::Duration;
@@ -37,6 +38,8 @@ pub enum Fault {
     SickDisk(NodeId, Ailment),
     /// A storage node is lost for good, with its disk.
     LostDisk(NodeId),
+    /// An operator changes the code, also that of stored data. The job goes on whatever else happens.
+    Repack(Code),
     /// An operator has a storage node's disk emptied. It goes on to the end of the run, whatever else happens.
     Drain(NodeId),
     /// A bit flips in each fragment that a storage node holds of a whole stripe.
@@ -85,6 +88,8 @@ pub enum FaultKind {
     SickDisk,
     /// [`Fault::LostDisk`].
     LostDisk,
+    /// [`Fault::Repack`].
+    Repack,
     /// [`Fault::Drain`].
     Drain,
     /// [`Fault::BitRot`].
@@ -93,7 +98,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// All kinds.
-    pub const ALL: [FaultKind; 15] = [
+    pub const ALL: [FaultKind; 16] = [
         FaultKind::None,
         FaultKind::PowerCut,
         FaultKind::PowerCutEverywhere,
@@ -107,6 +112,7 @@ impl FaultKind {
         FaultKind::ClockDrift,
         FaultKind::SickDisk,
         FaultKind::LostDisk,
+        FaultKind::Repack,
         FaultKind::Drain,
         FaultKind::BitRot,
     ];
@@ -157,6 +163,7 @@ impl Fault {
             Fault::ClockDrift(..) => FaultKind::ClockDrift,
             Fault::SickDisk(..) => FaultKind::SickDisk,
             Fault::LostDisk(_) => FaultKind::LostDisk,
+            Fault::Repack(_) => FaultKind::Repack,
             Fault::Drain(_) => FaultKind::Drain,
             Fault::BitRot(_) => FaultKind::BitRot,
         }
@@ -195,6 +202,13 @@ impl World {
             Fault::ClockDrift(node, ppm) => self.machines[&node].clock.drift(self.now_ms(), ppm),
             Fault::SickDisk(node, ailment) => self.machines[&node].disks.set_ailment(Some(ailment)),
             Fault::LostDisk(node) => self.crash(node),
+            Fault::Repack(code) => {
+                self.order(AdminRequest::MakePlan(PlanOrder {
+                    code: Some(code),
+                    repack: true,
+                    ..PlanOrder::default()
+                }));
+            }
             Fault::BitRot(node) => self.rot(node),
             Fault::Drain(node) => {
                 let names = vec![self.name(node)];
@@ -211,7 +225,7 @@ impl World {
             Fault::PowerCutEverywhere => self.nodes().into_iter().for_each(|node| self.restart(node)),
             Fault::PowerCutOfJobs => self.restart(crate::cluster::CLIENT_NODE),
             Fault::Isolation(_) | Fault::Muteness(_) | Fault::Deafness(_) => self.network.heal_all(),
-            Fault::Pause(_) | Fault::LostDisk(_) | Fault::Drain(_) | Fault::BitRot(_) => {}
+            Fault::Pause(_) | Fault::LostDisk(_) | Fault::Drain(_) | Fault::BitRot(_) | Fault::Repack(_) => {}
             Fault::ClockJump(node, _) => self.machines[&node].clock.jump(0),
             Fault::ClockDrift(node, _) => self.machines[&node].clock.drift(self.now_ms(), 0),
             Fault::SickDisk(node, _) => {
@@ -268,6 +282,7 @@ impl fmt::Display for Fault {
             Fault::ClockDrift(node, ppm) => write!(out, "the wall clock of {node} gains {ppm} ppm"),
             Fault::SickDisk(node, ailment) => write!(out, "the disk of {node}: {ailment:?}"),
             Fault::LostDisk(node) => write!(out, "{node} is lost for good, with its disk"),
+            Fault::Repack(code) => write!(out, "stored data gets code {code}, from now on"),
             Fault::BitRot(node) => write!(out, "bits flip on the disk of {node}"),
             Fault::Drain(node) => write!(out, "the disk of {node} is emptied, from now on"),
         }

@@ -39,6 +39,10 @@ const DRAIN: u64 = 0xd2a1;
 const ROTS_ONE_IN: u64 = 3;
 /// Keeps what that is drawn from apart, too.
 const ROT: u64 = 0xb17;
+/// Of the clusters that have disks for another code, one in so many changes to it.
+const REPACKS_ONE_IN: u64 = 3;
+/// Keeps what that is drawn from apart, too.
+const REPACK: u64 = 0x4e9a;
 /// How long before a fault a disk rots, or the order to empty one comes: faults are farther apart.
 const BEFORE_FAULT: Duration = Duration::from_millis(250);
 /// Longest pause before each of the censuses that run while faults come and go.
@@ -114,8 +118,12 @@ impl Plan {
         let drain = Plan::draw_before_fault(seed ^ DRAIN, DRAINS_ONE_IN, Fault::Drain, &shape, &events);
         let removal = loss.or(drain).filter(|_| shape.storages > shape.code.width() as u64);
         let rot = Plan::draw_before_fault(seed ^ ROT, ROTS_ONE_IN, Fault::BitRot, &shape, &events);
+        let other = if storages == 6 && removal.is_none() { Code::new(4, 2) } else { Code::new(2, 2) };
+        let repack = Plan::draw_before_fault(seed ^ REPACK, REPACKS_ONE_IN, |_| Fault::Repack(other), &shape, &events);
+        let repack = repack.filter(|_| storages >= other.width() as u64);
         events.extend(removal);
         events.extend(rot);
+        events.extend(repack);
         events.sort_by_key(|event| event.begins);
         events.iter_mut().enumerate().for_each(|(number, event)| event.number = number);
         Plan { seed, shape, speed, workload, weather, events }
@@ -135,7 +143,7 @@ impl Plan {
     fn draw_before_fault(
         seed: u64,
         one_in: u64,
-        fault: fn(NodeId) -> Fault,
+        fault: impl Fn(NodeId) -> Fault,
         shape: &Shape,
         events: &[Event],
     ) -> Option<Event> {

@@ -50,6 +50,12 @@ impl Replica {
         rows::records(&self.rows, family, &KeyRange::default())
     }
 
+    /// Returns the jobs, of a replica of the system group.
+    pub(crate) fn jobs(&self) -> Vec<plinth_protocol::meta::JobRow> {
+        let range = KeyRange::of_prefix(&[keys::registry::JOB]);
+        rows::records(&self.rows, Family::Registry, &range).into_iter().map(|(_, job)| job).collect()
+    }
+
     /// Returns the placement groups, of a replica of the system group.
     pub(crate) fn placement_groups(&self) -> Vec<PlacementGroup> {
         let range = KeyRange::of_prefix(&[keys::registry::PG]);

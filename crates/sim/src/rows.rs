@@ -3,7 +3,7 @@
 use plinth_meta::state::rows::decode;
 use plinth_meta::state::{Cursor, Family, KeyRange, MemoryStore, Store, View, keys};
 use plinth_protocol::object::{Body, ObjectBody, PartRow};
-use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, UploadId};
 
@@ -32,6 +32,13 @@ pub(crate) enum Place {
 }
 
 impl Place {
+    pub(crate) fn of(owner: &Owner) -> Place {
+        match owner.upload.zip(owner.part) {
+            Some((upload, part)) => Place::part(owner.bucket, &owner.key, upload, part),
+            None => Place::object(owner.bucket, &owner.key),
+        }
+    }
+
     pub(crate) fn object(bucket: BucketId, key: &str) -> Place {
         Place::Object(keys::object(bucket, key))
     }

@@ -12,13 +12,13 @@ use crate::node::{Node, Place, client_config, disk_folder, identity};
 use crate::subject::subject;
 use crate::trace::Trace;
 use plinth_client::{Client, ClientConfig};
-use plinth_jobs::Maintenance;
+use plinth_jobs::{Maintenance, RepackWorker, Runner};
 use plinth_journal::JournalError;
 use plinth_journal::sim::Chance;
 use plinth_meta::MetaLimits;
 use plinth_node::service::NodeService;
 use plinth_protocol::map::ClusterMap;
-use plinth_protocol::meta::AdminRequest;
+use plinth_protocol::meta::{AdminReply, AdminRequest, PlanApproval};
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{FragmentId, Incarnation, Method, NodeId, Role};
@@ -83,6 +83,21 @@ async fn connect(config: ClientConfig, link: Arc<dyn Link>) -> Client {
             return client;
         }
     }
+}
+
+/// Gives an order to one node, and applies the plan that comes of it.
+async fn carry_out(link: &dyn Link, peer: &Peer, request: &AdminRequest) -> Result<(), plinth_protocol::Failure> {
+    let ask = |request: &AdminRequest| {
+        let header = request.to_bytes();
+        link.call(peer, Call { method: Method::Admin, header, payload: Vec::new(), deadline: ORDER_TIME_MAX })
+    };
+    if let AdminReply::Plan(answer) = AdminReply::decode(&ask(request).await?.header)?
+        && answer.changed
+    {
+        let approval = PlanApproval { name: answer.plan.name, by: "operator".into(), reason: String::new() };
+        ask(&AdminRequest::ApplyPlan(approval)).await?;
+    }
+    Ok(())
 }
 
 /// How messages fare.
@@ -281,7 +296,9 @@ impl World {
                 let record = map.node(CLIENT_NODE).expect("the founding map has the client's node");
                 config.seed[0] ^= machines[&CLIENT_NODE].count_start() as u8;
                 let link = Arc::new(network.link(identity(&map, record)));
-                let _jobs = Maintenance::start(&connect(config, link).await);
+                let client = connect(config, link).await;
+                let _jobs = Maintenance::start(&client);
+                let _runner = Runner::start(&client, vec![Box::new(RepackWorker)]);
                 std::future::pending().await
             }
         });
@@ -381,7 +398,8 @@ impl World {
         }));
     }
 
-    /// Has an operator order something of the cluster, again and again until a leader has done it.
+    /// Has an operator order something of the cluster, again and again until a leader has done it. A plan that is
+    /// ordered is applied, too.
     pub fn order(&mut self, request: AdminRequest) {
         let (map, network, trace) = (self.map.clone(), self.network.clone(), self.trace.clone());
         let operator = self.operator();
@@ -389,9 +407,7 @@ impl World {
             let link = network.link(operator);
             for record in map.nodes.iter().filter(|node| node.roles.contains(&Role::Meta)).cycle() {
                 let peer = Peer { node: record.node, incarnation: None, address: record.address.clone() };
-                let header = request.to_bytes();
-                let call = Call { method: Method::Admin, header, payload: Vec::new(), deadline: ORDER_TIME_MAX };
-                match link.call(&peer, call).await {
+                match carry_out(&link, &peer, &request).await {
                     Ok(_) => break,
                     Err(failure) => trace.note(format_args!("order not carried out: {failure}")),
                 }

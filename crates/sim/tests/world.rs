@@ -6,8 +6,12 @@ mod objects;
 
 use objects::{bucket, content, deadline, get, put};
 use plinth_client::Client;
-use plinth_protocol::Role;
-use plinth_protocol::meta::{AdminRequest, DrainOrder, Query, RebalanceOrder, Reply, ShardStat};
+use plinth_protocol::meta::{
+    AdminRequest, DrainOrder, JobKind, JobState, JobsQuery, PlanOrder, Query, RebalanceOrder, Reply, ShardStat,
+    StripeHolder, StripesQuery,
+};
+use plinth_protocol::stripe::Code;
+use plinth_protocol::{GROUP_SYSTEM, Role, StripeId};
 use plinth_sim::{Shape, Speed, Trace, Weather, World};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -91,6 +95,58 @@ fn what_a_lost_disk_held_is_rebuilt_on_others() {
         let bucket = bucket_of(&client).await;
         for number in 0..OBJECTS {
             assert_eq!(get(&client, bucket, &format!("o{number}")).await.unwrap(), content(number, size(number)));
+        }
+    });
+    assert!(world.run(Duration::from_secs(120)), "everything is read back");
+}
+
+async fn await_job(client: &Client, kind: JobKind, state: JobState) {
+    loop {
+        let jobs = client.query(GROUP_SYSTEM, Query::Jobs(JobsQuery { finished: true }), deadline()).await.unwrap();
+        if matches!(jobs, Reply::Jobs(list) if list.jobs.iter().any(|job| (job.kind, job.state) == (kind, state))) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[test]
+fn a_repack_outlasts_crashes_and_gains_the_space_of_the_new_code() {
+    // Four full stripes of 3+2, or three of 4+2.
+    const SIZE: usize = 12 * plinth_protocol::frame::FRAME_PAYLOAD_BYTES;
+    const OBJECTS: u64 = 10;
+    let shape = Shape { fragment_bytes_max: 64 << 10, ..Shape::default() };
+    let mut world = World::start(7, shape, Speed::FLASH, Trace::default());
+    world.client(async |client| {
+        let bucket = bucket(&client).await;
+        for number in 0..OBJECTS {
+            put(&client, bucket, &format!("o{number}"), &content(number, SIZE)).await;
+        }
+    });
+    assert!(world.run(Duration::from_secs(60)), "the client is done");
+    let code = Code::new(4, 2);
+    world.order(AdminRequest::MakePlan(PlanOrder { code: Some(code), repack: true, ..PlanOrder::default() }));
+    world.client(async |client| await_job(&client, JobKind::Repack, JobState::Running).await);
+    assert!(world.run(Duration::from_secs(60)), "the job begins");
+    let storages = world.nodes_with(Role::Storage);
+    for node in [storages[0], world.nodes_with(Role::Gateway)[0]] {
+        world.crash(node);
+        world.wait(Duration::from_secs(3));
+        world.restart(node);
+    }
+    world.client(async |client| await_job(&client, JobKind::Repack, JobState::Done).await);
+    assert!(world.run(Duration::from_secs(120)), "the job ends");
+    storages[1..3].iter().for_each(|node| world.crash(*node));
+    world.client(async move |client| {
+        let all = StripesQuery { after: None, from: StripeId(0), to: None };
+        let page = client.stripes_page(client.map().shards[0].group, all).await.unwrap();
+        let live = page.rows.iter().filter(|row| row.holder == StripeHolder::Object).flat_map(|row| &row.stripes);
+        assert!(live.clone().all(|stripe| stripe.code == code && !stripe.has_work()));
+        let stored: usize = live.flat_map(|stripe| stripe.indexes().map(|index| stripe.fragment_payload(index))).sum();
+        assert_eq!(stored, OBJECTS as usize * SIZE * 6 / 4);
+        let bucket = bucket_of(&client).await;
+        for number in 0..OBJECTS {
+            assert_eq!(get(&client, bucket, &format!("o{number}")).await.unwrap(), content(number, SIZE));
         }
     });
     assert!(world.run(Duration::from_secs(120)), "everything is read back");

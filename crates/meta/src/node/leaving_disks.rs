@@ -15,7 +15,7 @@ fn refuse<T>(kind: FailureKind, text: impl std::fmt::Display) -> Result<T, Failu
 }
 
 /// Returns the disks that an order names, each once: by their own names, or by that of their node.
-fn named<'a>(map: &'a ClusterMap, names: &[String]) -> Result<Vec<&'a DiskRecord>, Failure> {
+pub(super) fn named<'a>(map: &'a ClusterMap, names: &[String]) -> Result<Vec<&'a DiskRecord>, Failure> {
     let mut found: Vec<&DiskRecord> = Vec::new();
     for name in names {
         let node = map.nodes.iter().find(|node| node.name == *name && node.state != State::Retired);
@@ -58,8 +58,7 @@ fn obstacle(map: &ClusterMap, after: &ClusterMap, disks: &[&DiskRecord]) -> Opti
     let stuck = after.pgs.iter().filter(|pg| pg.disks.iter().any(|disk| ids.contains(disk))).count();
     if stuck > 0 {
         return Some(format!(
-            "{stuck} placement groups would find no disk in another failure domain: add a storage node first, or write new \
-             objects with a narrower code (plinth layout apply --code) and wait until the old ones are gone"
+            "{stuck} placement groups would find no disk in another failure domain: add a storage node first"
         ));
     }
     let used = |disk: &DiskRecord| disk.used_bytes.unwrap_or(0);
@@ -142,8 +141,8 @@ pub(super) async fn take_back(inner: &Arc<Inner>, name: &str) -> Result<String, 
         _ => "stays",
     };
     Ok(format!(
-        "{name} {when}. Slots that it has given away stay where they are; plinth layout apply uses it for new objects, \
-         and plinth layout rebalance moves data back to it"
+        "{name} {when}. Slots that it has given away stay where they are; plinth layout plan --rebalance \
+         moves data back to it"
     ))
 }
 

@@ -31,7 +31,7 @@ pub(super) fn serves(map: &ClusterMap, disk: &DiskRecord) -> bool {
 /// Returns how many placement groups of a disk that does not serve have too few others to rebuild it from. Such a disk may
 /// hold what nothing else does: it is never given up. Disks that have taken a place count only once they hold what belongs
 /// there. While a slot moves, its stripes are spread over the disk before and the next one, and need both.
-fn groups_that_need(map: &ClusterMap, disk: DiskId) -> usize {
+pub(super) fn groups_that_need(map: &ClusterMap, disk: DiskId) -> usize {
     let serving: BTreeSet<DiskId> = map.disks.iter().filter(|disk| serves(map, disk)).map(|disk| disk.disk).collect();
     let has_to_do =
         |pg: &&PlacementGroup| pg.disks.contains(&disk) || pg.moved.iter().any(|moved| moved.from == Some(disk));

@@ -11,6 +11,7 @@ mod leaving_disks;
 mod levels;
 mod lost_disks;
 mod maintenance;
+mod plans;
 mod proposer;
 mod reads;
 mod rebalancing;

@@ -1,11 +1,15 @@
-//! An operator's order to move existing data to disks that have less than their share.
+//! Moves existing data to disks that have less than their share: round after round while a rebalance job runs, or one
+//! round by the order of an older version's program.
 
 use super::lost_disks::{COMMAND_MAX, serves};
 use super::voter::Inner;
 use crate::state::rebalance::{Rebalance, plan, slot_bytes};
 use crate::state::replacement;
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE, MovedSlot, PlacementGroup};
-use plinth_protocol::meta::{ChangePlacement, ClusterCommand, Command, Outcome, RebalanceOrder};
+use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE, MovedSlot, PlacementGroup, State};
+use plinth_protocol::meta::{
+    ChangePlacement, ClusterCommand, Command, JobCommand, JobEnd, JobKind, JobProgress, JobState, JobsQuery, LeaseJob,
+    Outcome, Query, RebalanceOrder, Reply, ReportJob,
+};
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +24,7 @@ fn refuse(text: String) -> Result<String, Failure> {
 }
 
 /// Says why data can't be moved now, where that is so.
-fn obstacle(map: &ClusterMap) -> Option<String> {
+pub(super) fn obstacle(map: &ClusterMap) -> Option<String> {
     if map.feature_level < FEATURE_LEVEL_THREE {
         return Some("some metadata nodes run an older version: upgrade them first".to_owned());
     }
@@ -34,6 +38,11 @@ fn obstacle(map: &ClusterMap) -> Option<String> {
     if let Some(disk) = map.disks.iter().find(|disk| !replacement::is_lost(disk) && !serves(map, disk)) {
         let name = &disk.name;
         return Some(format!("{name} does not serve: start its node, or give it up: plinth disk replace {name}"));
+    }
+    // The planner would give their disks no share.
+    let has_disks = |node| map.disks.iter().any(|disk| disk.node == node && !replacement::is_lost(disk));
+    if let Some(node) = map.nodes.iter().find(|node| node.state == State::Suspect && has_disks(node.node)) {
+        return Some(format!("{} does not answer: see plinth node list", node.name));
     }
     let under_way: Vec<&MovedSlot> = map.pgs.iter().flat_map(|pg| &pg.moved).filter(|moved| !moved.settled).collect();
     let sources: BTreeSet<DiskId> = under_way.iter().filter_map(|moved| moved.from).collect();
@@ -86,6 +95,34 @@ pub(super) async fn rebalance(inner: &Arc<Inner>, order: &RebalanceOrder) -> Res
     ))
 }
 
+/// Begins the next round of a rebalance job once the last one has ended, and ends the job when nothing is left to move.
+pub(super) async fn tend(inner: &Arc<Inner>, seen: &ClusterMap) -> Result<(), Failure> {
+    let jobs = inner.group(GROUP_SYSTEM)?.raft.shard().reader().query(&Query::Jobs(JobsQuery { finished: false }))?;
+    let Reply::Jobs(list) = jobs else { return Ok(()) };
+    let job = list.jobs.iter().find(|job| job.kind == JobKind::Rebalance && job.state != JobState::Paused);
+    let Some(job) = job.filter(|_| obstacle(seen).is_none()) else { return Ok(()) };
+    let map = inner.cluster_map().await?;
+    if obstacle(&map).is_some() {
+        return Ok(());
+    }
+    // The lease ends at once: whoever leads does the next round.
+    let take = JobCommand::LeaseJob(LeaseJob { job: job.id, node: inner.config.node, lease_ms: 0 });
+    let Outcome::Job(job) = inner.command(GROUP_SYSTEM, take.into(), COMMAND_MAX).await? else { return Ok(()) };
+    let Rebalance { groups, moves } = plan(&map);
+    let total = job.progress.and_then(|progress| progress.total).unwrap_or(0).max(moves as u64);
+    let result = "every disk has its share of the data, as far as it has room";
+    let report = ReportJob {
+        job: job.id,
+        fence: job.lease.map_or(0, |lease| lease.fence),
+        lease_ms: 0,
+        progress: Some(JobProgress { done: total - moves as u64, total: Some(total), unit: "slots".into() }),
+        cursor: None,
+        end: groups.is_empty().then(|| JobEnd::Done(result.into())),
+    };
+    inner.command(GROUP_SYSTEM, JobCommand::ReportJob(report).into(), COMMAND_MAX).await?;
+    move_slots(inner, groups.len()).await.map(drop)
+}
+
 /// Commits so many moves, a bounded number at a time; returns how many were made. Groups whose slot moves already are
 /// in no further plan.
 async fn move_slots(inner: &Arc<Inner>, count: usize) -> Result<usize, Failure> {
@@ -111,7 +148,7 @@ async fn move_slots(inner: &Arc<Inner>, count: usize) -> Result<usize, Failure> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use plinth_protocol::map::{DiskRecord, NodeRecord, State};
+    use plinth_protocol::map::{DiskRecord, NodeRecord};
     use plinth_protocol::stripe::Code;
     use plinth_protocol::{ClusterId, Epoch, Incarnation, NodeId, PgId, Role};
 
@@ -178,6 +215,7 @@ mod tests {
         refused(|map| map.disks[0].state = State::Failed, "3 placement groups wait");
         refused(|map| map.disks[1].leaving = true, "being emptied");
         refused(|map| map.nodes[2].state = State::Down, "s3/d0 does not serve");
+        refused(|map| map.nodes[2].state = State::Suspect, "s3 does not answer");
         let move_slot = |map: &mut ClusterMap| {
             map.pgs[0].disks[1] = DiskId(3);
             map.pgs[0].moved = vec![MovedSlot { slot: 1, since: 2, from: Some(DiskId(2)), settled: false }];

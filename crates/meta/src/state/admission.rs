@@ -40,6 +40,7 @@ pub fn row_operations(command: &Command) -> usize {
     match command {
         Command::Object(ObjectCommand::PutObject(put)) => EACH + owed(&put.body.body),
         Command::Object(ObjectCommand::PutPart(put)) => EACH + 2 * owed(&put.part.body),
+        Command::Job(JobCommand::Repack(repack)) => EACH + 4 * repack.old.len(),
         // More parts may be there than are listed: those are passed over.
         Command::Object(ObjectCommand::CompleteUpload(complete)) => EACH + UNLISTED_PARTS_USUAL + complete.parts.len(),
         Command::Job(JobCommand::FinishDeletes(finish)) => EACH + 2 * finish.rows.len(),
@@ -96,6 +97,10 @@ fn check_command(command: &Command) -> Checked {
         Command::Cluster(ClusterCommand::SetDiskState(set)) => check_report(set),
         Command::Cluster(ClusterCommand::SetLeaving(set)) => check_that(set.disks.len() <= LEAVING_DISKS_MAX, "disks"),
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => check_placement(change),
+        Command::Cluster(ClusterCommand::CreatePlan(plan)) => plan.order.check(),
+        Command::Cluster(ClusterCommand::CommitPlan(commit)) => {
+            commit.check().and(commit.steps.placement.iter().try_for_each(check_placement))
+        }
         Command::Cluster(ClusterCommand::RecordVoter(voter)) => check_count(voter.node.0, "node"),
         Command::Cluster(ClusterCommand::RecordDisk(boot)) => check_count(boot.node.0, "node"),
         Command::Cluster(ClusterCommand::Recover(recovery)) => check_count(recovery.node.0, "node"),
@@ -142,6 +147,7 @@ fn check_job(command: &JobCommand) -> Checked {
         JobCommand::Condemn(condemn) => check_condemned(condemn),
         JobCommand::Restore(restore) => check_that(restore.stripes.len() <= CONDEMNED_AT_A_TIME_MAX, "stripes"),
         JobCommand::CreateJob(create) => create.check(),
+        JobCommand::Repack(repack) => check_owner(&repack.owner).and(repack.body.check(repack.size_bytes)),
         JobCommand::LeaseJob(take) => take.check(),
         JobCommand::ReportJob(report) => report.check(),
         JobCommand::ControlJob(control) => control.check(),

@@ -119,6 +119,8 @@ commands! { apply, request:
         SetDiskState(set) => System, STORAGE, 1, apply.set_disk_state(set);
         ChangePlacement(change) => System, NOBODY, if moves_slots(change) { 3 } else { 1 }, apply.change_placement(change);
         SetVoters(set) => System, NOBODY, 1, apply.set_voters(set);
+        CreatePlan(plan) => System, NOBODY, 4, apply.create_plan(plan);
+        CommitPlan(commit) => System, NOBODY, 4, apply.commit_plan(commit);
         RecordVoter(voter) => System, NOBODY, 1, apply.record_voter(voter);
         AnnounceAddress(announced) => System, NODES, 2, apply.announce_address(announced);
         CreateJoinToken(token) => System, OPERATORS, 1, apply.create_join_token(token);
@@ -143,6 +145,7 @@ commands! { apply, request:
         FillIn(filled) => Shards, GATEWAYS, 1, apply.fill_in(filled);
         FinishDeletes(finish) => Shards, GATEWAYS, 1, apply.finish_deletes(finish);
         TakeApart => Shards, NOBODY, 2, apply.take_apart();
+        Repack(repack) => Shards, GATEWAYS, 4, apply.repack(repack);
         LearnMoves(moves) => Shards, NOBODY, 3, apply.learn_moves(moves);
         OweMoved => Shards, NOBODY, 3, apply.owe_moved();
         SettleMoves(moves) => Shards, GATEWAYS, 3, Ok(apply.settle_moves(*moves));
@@ -158,7 +161,12 @@ commands! { apply, request:
 
 /// Returns who may make a job: gateways only one that is due by itself.
 fn creators(create: &CreateJob) -> &'static [Role] {
-    if create.idle_ms.is_some() { GATEWAYS } else { OPERATORS }
+    match create.kind {
+        // Only a layout plan makes these.
+        JobKind::Repack | JobKind::Rebalance => NOBODY,
+        _ if create.idle_ms.is_some() => GATEWAYS,
+        _ => OPERATORS,
+    }
 }
 
 fn moves_slots(change: &ChangePlacement) -> bool {

@@ -137,7 +137,7 @@ impl<V: View> Apply<'_, V> {
                 return Ok(refuse(RefusalKind::Invalid, text));
             }
             JobOrder::Cancel => JobState::Cancelled,
-            JobOrder::Throttle(_) if job.kind != JobKind::Repair => {
+            JobOrder::Throttle(_) if !matches!(job.kind, JobKind::Repair | JobKind::Repack) => {
                 let text =
                     format!("{} has no rate of its own; repair has one, which holds for relocation, too", job.kind);
                 return Ok(refuse(RefusalKind::Invalid, text));

@@ -166,7 +166,7 @@ fn refusal(map: &ClusterMap, order: &LayoutOrder, seats: &Seats<'_>, error: Plac
             let other = Code::for_domains(domains);
             let skip = if order.skip_down { " --skip-down" } else { "" };
             let less = if other.m < map.code.m { " --less-redundancy" } else { "" };
-            let remedy = format!("plinth layout apply{skip} --code {other}{less}");
+            let remedy = format!("plinth layout plan{skip} --code {other}{less}");
             let left_out = seats.left_out.iter().map(|(disk, _)| disk.name.clone()).collect();
             LayoutError::Domains { code, domains, left_out, remedy }
         }
@@ -190,7 +190,7 @@ fn is_settled(open: &[&PlacementGroup], plan: &ChangePlacement, code: Code) -> b
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::state::placement;
     use plinth_protocol::{ClusterId, Epoch, Incarnation, NodeId};
@@ -225,7 +225,7 @@ mod tests {
     }
 
     /// As `plinth init` lays it out: `nodes` storage nodes of `disks` disks each.
-    fn founded(nodes: u64, disks: u64, code: Code) -> ClusterMap {
+    pub fn founded(nodes: u64, disks: u64, code: Code) -> ClusterMap {
         let mut map = ClusterMap {
             cluster: ClusterId(1),
             epoch: Epoch(1),
@@ -301,14 +301,14 @@ mod tests {
         let error = arrange(&map, &skip).unwrap_err();
         let text = error.to_string();
         assert!(text.contains("needs 5 failure domains and there are 4 without s5/d0"), "{text}");
-        assert!(text.ends_with("plinth layout apply --skip-down --code 2+2"), "{text}");
+        assert!(text.ends_with("plinth layout plan --skip-down --code 2+2"), "{text}");
         let named = LayoutOrder { code: Some(Code::new(2, 2)), ..skip.clone() };
         assert_eq!(told(&map, &named), (true, "2+2".into(), vec![], vec!["s5/d0".into()]));
         // Two gone: what is left bears one loss less, which takes one more word.
         map.nodes[3].state = State::Down;
         map.nodes[2].state = State::Down;
         let text = arrange(&map, &skip).unwrap_err().to_string();
-        assert!(text.ends_with("plinth layout apply --skip-down --code 1+1 --less-redundancy"), "{text}");
+        assert!(text.ends_with("plinth layout plan --skip-down --code 1+1 --less-redundancy"), "{text}");
         let less = LayoutOrder { code: Some(Code::new(1, 1)), ..skip };
         assert!(matches!(arrange(&map, &less), Err(LayoutError::LessRedundancy { .. })));
         assert!(told(&map, &LayoutOrder { less_redundancy: true, ..less }).0);

@@ -19,6 +19,7 @@ pub mod layout;
 pub mod machine;
 pub mod memory;
 pub mod placement;
+pub mod plans;
 pub mod rebalance;
 pub mod replacement;
 pub mod rocks;
@@ -47,6 +48,7 @@ mod objects;
 mod query;
 mod recovery;
 mod registry;
+mod repack;
 mod row_check;
 mod uploads;
 

@@ -66,6 +66,7 @@ fn of_system(query: &Query) -> bool {
         | Query::AccessKey(_)
         | Query::AccessKeys
         | Query::Voters
+        | Query::Plans(_)
         | Query::JoinToken(_)
         | Query::JoinTokens
         | Query::Certificates
@@ -115,6 +116,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
             let keys = registered(view, keys::registry::ACCESS_KEY)?;
             Ok(Reply::AccessKeys(AccessKeyList { keys }))
         }
+        Query::Plans(id) => Ok(Reply::Plans(super::plans::listed(registered(view, keys::registry::PLAN)?, *id))),
         Query::Voters => {
             let voters = registered(view, keys::registry::VOTER)?;
             Ok(Reply::Voters(VoterList { voters }))

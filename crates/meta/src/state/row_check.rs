@@ -77,6 +77,7 @@ fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         registry::CERTIFICATE => read::<CertificateRow>(row),
         registry::BUCKETS_BY_ACCOUNT => read::<BucketsByAccount>(row),
         registry::JOB => read::<JobRow>(row),
+        registry::PLAN => read::<plinth_protocol::meta::LayoutPlan>(row),
         registry::DISK_HISTORY => read::<DiskHistory>(row),
         other => Err(WireError::UnknownVariant(other.into())),
     }

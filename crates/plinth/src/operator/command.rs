@@ -3,6 +3,7 @@
 use crate::operator::durability::command::{FailureRate, bytes_a_second, time_span};
 use crate::operator::jobs::command::{CensusCommand, GcCommand, JobCommand};
 use clap::{Args, Subcommand, ValueEnum};
+use plinth_protocol::meta::PlanName;
 use plinth_protocol::stripe::Code;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -213,7 +214,7 @@ pub enum DiskCommand {
         /// The disk's name or id, as `disk list` shows them.
         name: String,
     },
-    /// Opens one more disk folder on a running storage node; run `layout apply` to use it.
+    /// Opens one more disk folder on a running storage node; run `layout plan` to use it.
     Add {
         /// The node's name.
         node: String,
@@ -372,29 +373,33 @@ pub enum ClockCommand {
 /// Placement commands.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum LayoutCommand {
-    /// Shows each disk's share of the placement groups.
-    Show,
-    /// Plans placement groups over all disks and uses them for new stripes; does nothing where they are so already.
+    /// Shows each disk's share of the placement groups, or a plan.
+    Show {
+        /// A plan, as `layout plan` and `layout history` print it.
+        plan: Option<PlanName>,
+    },
+    /// Makes a plan and prints its consequences. Without options it uses all disks for new objects.
     ///
     /// Disks that are down keep their place. The code stays, unless failure domains were added: a code with less
-    /// redundancy or over fewer domains must be named.
+    /// redundancy or over fewer domains must be named. A plan that does not fit is refused.
     ///
-    /// Example: plinth layout apply --dry-run
-    Apply(LayoutArgs),
-    /// Moves existing data from disks with more than their share to disks with less.
+    /// Example: plinth layout plan --code 4+2 --repack
+    Plan(LayoutArgs),
+    /// Applies a plan. A second time changes nothing; a plan that is stale exits with 6.
     ///
-    /// Do `layout apply` first. One slot of each placement group moves at a time: repeat the order until it has nothing
-    /// to do. Refused while disks are down, lost or being emptied, and while slots are still moving.
-    ///
-    /// Example: plinth layout rebalance --dry-run
-    Rebalance {
-        /// Says what would be done and changes nothing.
-        #[arg(long)]
-        dry_run: bool,
+    /// Example: plinth layout apply p42-9b1f03c2a7d45e68
+    Apply {
+        /// The plan's number and hash, as `layout plan` prints them.
+        plan: PlanName,
+        /// Why; it is kept with the plan.
+        #[arg(long, default_value = "")]
+        reason: String,
     },
+    /// Lists the plans that were made: by whom, why, and what became of them.
+    History,
 }
 
-/// Options of `layout apply`.
+/// Options of `layout plan`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct LayoutArgs {
     /// Code of new stripes as K+M; without it the cluster's own, which grows with the failure domains.
@@ -406,9 +411,24 @@ pub struct LayoutArgs {
     /// Allows a code that bears fewer losses than the present one.
     #[arg(long)]
     pub less_redundancy: bool,
-    /// Says what would be done and changes nothing.
+    /// Empties a disk, or all disks of a node.
+    #[arg(long, value_name = "NAME")]
+    pub drain: Vec<String>,
+    /// Gives up a disk that is down, or all disks of a node: what they held is rebuilt on others.
+    #[arg(long, value_name = "NAME")]
+    pub replace: Vec<String>,
+    /// Moves stored data until each disk has its share.
     #[arg(long)]
-    pub dry_run: bool,
+    pub rebalance: bool,
+    /// Rewrites stored data with the code of new objects.
+    #[arg(long)]
+    pub repack: bool,
+    /// Applies the plan at once, unread: for scripts.
+    #[arg(long)]
+    pub apply: bool,
+    /// Why; it is kept with the plan.
+    #[arg(long, default_value = "")]
+    pub reason: String,
 }
 
 #[cfg(test)]

@@ -10,8 +10,7 @@ use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::{verdict, view};
 use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, State};
 use plinth_protocol::meta::{
-    AdminReply, AdminRequest, DiskDetails, DiskFolder, DrainOrder, DueQuery, LIST_ENTRIES_MAX, Query, RebalanceOrder,
-    Reply, WipeOrder,
+    AdminReply, AdminRequest, DiskDetails, DiskFolder, DrainOrder, DueQuery, LIST_ENTRIES_MAX, Query, Reply, WipeOrder,
 };
 use plinth_protocol::{DiskId, GROUP_SYSTEM, HybridTime, Role};
 use serde_json::json;
@@ -45,14 +44,6 @@ pub async fn drain(operator: &Operator, args: &DrainArgs) -> Result<Report, Erro
             let value = json!({"names": args.names, "dry_run": args.dry_run, "message": text});
             Ok(Report::done("DiskChange", value, text))
         }
-        _ => Err(unexpected_answer()),
-    }
-}
-
-/// Has existing data moved to disks that have less than their share.
-pub async fn rebalance(operator: &Operator, dry_run: bool) -> Result<Report, Error> {
-    match operator.ask_leader(AdminRequest::Rebalance(RebalanceOrder { dry_run })).await? {
-        AdminReply::Done(text) => Ok(Report::done("Rebalance", json!({"dry_run": dry_run, "message": text}), text)),
         _ => Err(unexpected_answer()),
     }
 }

@@ -95,7 +95,7 @@ impl Left {
                 let count = total(|shard| shard.away.unwrap_or(0));
                 Some(Left { count, unit: "stripes", exposed: 0, lost: 0, is_exact })
             }
-            JobKind::Census => None,
+            JobKind::Census | JobKind::Repack | JobKind::Rebalance => None,
         }
     }
 

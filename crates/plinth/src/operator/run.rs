@@ -2,12 +2,13 @@
 
 use crate::operator::client::{COMMAND_TIME_MAX, Operator, deadline, find_node, refused, unexpected};
 use crate::operator::command::{
-    BucketCommand, ClockCommand, ClusterCommand, Command, KeyCommand, LayoutArgs, LayoutCommand, NodeCommand,
-    RaftCommand, RoleChoice, StatusArgs, TokenCommand,
+    BucketCommand, ClockCommand, ClusterCommand, Command, KeyCommand, NodeCommand, RaftCommand, RoleChoice, StatusArgs,
+    TokenCommand,
 };
 use crate::operator::disks;
 use crate::operator::durability;
 use crate::operator::jobs;
+use crate::operator::layout;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::{admitting, mark};
 use crate::operator::report::{Report, table};
@@ -19,7 +20,7 @@ use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::map::NodeRecord;
 use plinth_protocol::meta::{
     AccessKeyRow, AdminReply, AdminRequest, BucketsQuery, ClusterCommand as ClusterChange, Command as Change,
-    IamCommand as IamChange, JoinTokenRow, LIST_ENTRIES_MAX, LayoutOrder, LayoutOutcome, Outcome, Query, Reply,
+    IamCommand as IamChange, JoinTokenRow, LIST_ENTRIES_MAX, Outcome, Query, Reply,
 };
 use plinth_protocol::{GROUP_SYSTEM, HybridTime, Role};
 use serde_json::json;
@@ -58,9 +59,7 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
         Command::Raft(RaftCommand::Recover { .. }) => {
             Err(Error::new(ErrorCode::FilesElsewhere, "this command works on a node's files, not on a cluster"))
         }
-        Command::Layout(LayoutCommand::Show) => layout_show(operator).await,
-        Command::Layout(LayoutCommand::Apply(args)) => layout_apply(operator, args).await,
-        Command::Layout(LayoutCommand::Rebalance { dry_run }) => disks::rebalance(operator, *dry_run).await,
+        Command::Layout(command) => layout::run(operator, command).await,
         Command::Clock(ClockCommand::Confirm) => clock_confirm(operator).await,
         Command::Job(command) => jobs::run(operator, command).await,
         Command::Gc(command) => jobs::run_gc(operator, command).await,
@@ -308,75 +307,6 @@ async fn clock_confirm(operator: &Operator) -> Result<Report, Error> {
     let (now, groups) = (time_text(operator.cluster_ms()), 1 + map.shards.len());
     let text = format!("The cluster's time is {now}; what expires goes by it again in {groups} groups");
     Ok(Report::done("ClockChange", json!({"time": now, "groups": groups}), text))
-}
-
-async fn layout_show(operator: &Operator) -> Result<Report, Error> {
-    let look = operator.look().await?;
-    let layout = view::layout(&look.map);
-    let rows: Vec<Vec<String>> = layout
-        .disks
-        .iter()
-        .map(|share| vec![share.disk.clone(), share.open_groups.to_string(), share.closed_groups.to_string()])
-        .collect();
-    let text = format!(
-        "code {} for new stripes, {} open and {} closed placement groups, map epoch {}\n{}",
-        layout.code,
-        layout.open,
-        layout.closed,
-        layout.epoch,
-        table(&["DISK", "OPEN GROUPS", "CLOSED GROUPS"], &rows)
-    );
-    let value = serde_json::to_value(&layout).expect("a layout has a JSON form");
-    let (value, text) = mark(&look, value, text);
-    Ok(Report::done("Layout", value, text))
-}
-
-async fn layout_apply(operator: &Operator, args: &LayoutArgs) -> Result<Report, Error> {
-    let order = LayoutOrder {
-        code: args.code,
-        skip_down: args.skip_down,
-        less_redundancy: args.less_redundancy,
-        dry_run: args.dry_run,
-    };
-    match operator.ask_leader(AdminRequest::ApplyLayout(order)).await? {
-        AdminReply::Layout(done) => Ok(layout_change(&done)),
-        _ => Err(unexpected_answer()),
-    }
-}
-
-/// Tells what an order for the placement groups came to.
-fn layout_change(done: &LayoutOutcome) -> Report {
-    let value = json!({"changed": done.changed, "dry_run": done.dry_run, "groups_added": done.added,
-        "groups_closed": done.closed, "code": done.code.to_string(), "code_before": done.code_before.to_string(),
-        "disks": done.disks, "down_and_kept": done.kept_down, "left_out": done.left_out});
-    let (count, code) = (done.disks.len(), done.code);
-    let mut text = match (done.changed, done.dry_run) {
-        (false, _) => {
-            format!("nothing to do: the placement groups are over these {count} disks with code {code} already\n")
-        }
-        (true, true) => format!(
-            "would add {} placement groups over {count} disks with code {code} and close {}; nothing has been changed\n",
-            done.added, done.closed
-        ),
-        (true, false) => format!(
-            "{} placement groups added over {count} disks, {} closed, code {code} for new stripes\n",
-            done.added, done.closed
-        ),
-    };
-    if done.changed && code != done.code_before {
-        let (before, m, m_before) = (done.code_before, code.m, done.code_before.m);
-        text.push_str(&format!(
-            "code {before} -> {code}: new objects bear {m} lost failure domains, {m_before} before\n"
-        ));
-    }
-    if !done.kept_down.is_empty() {
-        let names = done.kept_down.join(", ");
-        text.push_str(&format!("down, keeps its place: {names}. To plan without: plinth layout apply --skip-down\n"));
-    }
-    if !done.left_out.is_empty() {
-        text.push_str(&format!("left out: {}\n", done.left_out.join(", ")));
-    }
-    Report::done("LayoutChange", value, text)
 }
 
 #[cfg(test)]

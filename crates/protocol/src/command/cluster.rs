@@ -1,6 +1,7 @@
 //! Commands for the cluster itself: nodes, disks, placement groups, voters, certificates, and the rules that groups follow.
 
 use super::iam::AccessKeyRow;
+use super::layout::{CommitPlan, LayoutPlan};
 use crate::admission::{AdmitNode, CertificateRow, ConsumeJoinToken, DenyNode, JoinTokenRow, RegisterNode};
 use crate::ids::{DiskId, Epoch, HybridTime, Incarnation, NodeId, PgId, WriterId};
 use crate::map::{ClusterMap, DiskRecord, PlacementGroup, ShardRecord, State};
@@ -32,6 +33,11 @@ choice! {
         74 => SetDiskState(SetDiskState),
         /// Adds placement groups and closes others, against the epoch they were planned on.
         75 => ChangePlacement(ChangePlacement),
+        /// Keeps a layout plan, and gives it its name, version and times. This command and the next one are answered with
+        /// the plan.
+        150 => CreatePlan(Box<LayoutPlan>),
+        /// Applies a plan, unless that was done before.
+        151 => CommitPlan(Box<CommitPlan>),
         76 => SetVoters(SetVoters),
         /// A voter's own promise (boot counter, log id, durable floor), checked at every handshake.
         81 => RecordVoter(VoterRecord),

@@ -1,5 +1,6 @@
 //! Commands by which background work reports what it has done, and by which jobs are made, done and steered.
 
+use super::layout::Repack;
 use crate::ids::{JobId, NodeId, PgId, StripeId};
 use crate::job::{
     JOB_CURSOR_BYTES_MAX, JOB_LEASE_MS_MAX, JOB_RATE_BYTES_MIN, JOB_RESULT_BYTES_MAX, JOB_TEXT_BYTES_MAX, JobKind,
@@ -20,6 +21,9 @@ choice! {
         10 => FinishDeletes(FinishDeletes),
         /// Takes apart what heavy commands have put off, a bounded number of rows. The leader sends it.
         13 => TakeApart,
+        /// Gives a row other stripes for the same bytes, by compare-and-set; answered with how many rows have changed.
+        /// The stripes that the row does not refer to afterwards, old or new, are deleted.
+        152 => Repack(Repack),
         /// Tells a shard which slots of placement groups have moved. Its leader sends it.
         20 => LearnMoves(SlotMoves),
         /// Records what stripes owe since slots have moved, for a bounded number of rows. The leader sends it.

@@ -77,7 +77,7 @@ fn layout_order() -> LayoutOrder {
     LayoutOrder { code: Some(Code::new(2, 2)), skip_down: true, less_redundancy: true, dry_run: true }
 }
 
-fn layout_outcome() -> LayoutOutcome {
+pub fn layout_outcome() -> LayoutOutcome {
     LayoutOutcome {
         changed: true,
         added: 100,

@@ -138,7 +138,7 @@ fn bare_disk_state() -> SetDiskState {
     SetDiskState { state: None, used_bytes: None, quarantined: None, ..set_disk_state() }
 }
 
-fn change_placement() -> ChangePlacement {
+pub fn change_placement() -> ChangePlacement {
     ChangePlacement {
         planned_on: Epoch(41),
         add: vec![pg()],

@@ -5,6 +5,7 @@ pub mod admin;
 pub mod commands;
 pub mod fragment;
 pub mod jobs;
+pub mod layout;
 pub mod object;
 pub mod queries;
 pub mod registry;

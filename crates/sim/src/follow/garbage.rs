@@ -53,6 +53,10 @@ impl Stripes {
             match command {
                 Command::Object(ObjectCommand::PutObject(put)) => self.commit(&put.body.body, outcome)?,
                 Command::Object(ObjectCommand::PutPart(put)) => self.commit(&put.part.body, outcome)?,
+                // A repack that has lost never refers to its stripes.
+                Command::Job(JobCommand::Repack(repack)) if **outcome != Outcome::Changed(0) => {
+                    self.commit(&repack.body, outcome)?
+                }
                 _ if matches!(outcome, Outcome::Refused(_)) => {}
                 Command::Cluster(ClusterCommand::RaiseFence(fence)) => self.raise_fence(*fence)?,
                 Command::Job(JobCommand::Condemn(condemn)) => orphans.extend(&condemn.orphans),

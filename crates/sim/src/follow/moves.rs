@@ -79,7 +79,9 @@ impl Moves {
         rows: &MemoryStore,
         broken: &mut Vec<String>,
     ) {
-        let done = decided.iter().filter(|(_, outcome)| !matches!(outcome, Outcome::Refused(_) | Outcome::Replayed(_)));
+        let done = decided.iter().filter(|(_, outcome)| {
+            !matches!(outcome, Outcome::Refused(_) | Outcome::Replayed(_) | Outcome::Changed(0))
+        });
         let done: Vec<&Command> = done.map(|(command, _)| *command).collect();
         if group == GROUP_SYSTEM {
             self.follow_map(&done, rows, broken);
@@ -108,6 +110,7 @@ impl Moves {
                     change.add.iter().for_each(|pg| self.change(pg));
                     is_changed = true;
                 }
+                ClusterCommand::CommitPlan(_) => is_changed = true,
                 ClusterCommand::EndMoves(moves) => {
                     for (group, _) in self.shards.iter().filter(|(_, shard)| shard.settled != Some(*moves)) {
                         broken.push(format!("moves end that {group} has not settled"));
@@ -241,6 +244,9 @@ impl Shard {
                     let place = Place::part(put.bucket, &put.key, put.upload, put.number);
                     self.commit(&put.part.body, place, &mut step, broken);
                 }
+                Command::Job(JobCommand::Repack(repack)) => {
+                    self.commit(&repack.body, Place::of(&repack.owner), &mut step, broken)
+                }
                 Command::Job(JobCommand::LearnMoves(moves)) => self.learn(moves, &mut moved),
                 Command::Job(JobCommand::OweMoved) => self.search(&mut step),
                 Command::Job(JobCommand::FillIn(filled)) => self.fill_in(filled, &mut step),
@@ -324,11 +330,7 @@ impl Shard {
         // What owes nothing any more is left alone.
         let owing = allowed.iter_mut().filter(|row| row.missing | row.away != 0);
         owing.for_each(|row| *row = MODEL.fill_in(&known, *row, parity(stripe), fragments, placed));
-        let owner = &filled.owner;
-        step.places.push(match (owner.upload, owner.part) {
-            (Some(upload), Some(part)) => Place::part(owner.bucket, &owner.key, upload, part),
-            _ => Place::object(owner.bucket, &owner.key),
-        });
+        step.places.push(Place::of(&filled.owner));
     }
 }
 

@@ -36,6 +36,7 @@ mod v17_models;
 use crate::World;
 use crate::replica::Replica;
 use evidence::Evidence;
+use plinth_protocol::meta::{JobKind, JobState};
 use plinth_protocol::{DiskId, GROUP_SYSTEM, NodeId};
 
 pub(crate) use v15_errors::listening;
@@ -109,6 +110,10 @@ pub(crate) fn unfinished(world: &World, gone: &[NodeId]) -> Option<String> {
     }
     if groups.iter().any(|group| group.disks.iter().any(|disk| gone.contains(disk))) {
         return Some("placement groups have disks that are gone".into());
+    }
+    let jobs = foremost.get(&GROUP_SYSTEM).map_or_else(Vec::new, Replica::jobs);
+    if let Some(job) = jobs.iter().find(|job| job.kind == JobKind::Repack && job.state != JobState::Done) {
+        return Some(format!("the repack is {}: {:?}", job.state, job.result));
     }
     for (group, replica) in &foremost {
         let owed = replica.owed();

@@ -16,7 +16,9 @@ mod listing;
 mod models;
 mod moves;
 mod objects;
+mod plans;
 mod recovery;
+mod repack;
 mod system;
 mod uploads;
 

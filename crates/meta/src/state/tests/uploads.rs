@@ -4,7 +4,7 @@ use super::*;
 use crate::state::uploads::PART_BYTES_MIN;
 use ChecksumAlgorithm::*;
 
-const UPLOAD: UploadId = UploadId(77);
+pub const UPLOAD: UploadId = UploadId(77);
 
 pub fn create(key: &str, upload: UploadId) -> CreateUpload {
     CreateUpload { bucket: BUCKET, key: key.into(), upload, headers: headers(), algorithm: None, kind: None }
@@ -22,7 +22,7 @@ fn part(number: u16, size_bytes: u64, sequence: u64) -> PutPart {
     PutPart { bucket: BUCKET, key: "k".into(), upload: UPLOAD, number, part }
 }
 
-fn listed(parts: &[&PutPart]) -> Vec<CompletePart> {
+pub fn listed(parts: &[&PutPart]) -> Vec<CompletePart> {
     let line = |put: &&PutPart| CompletePart {
         number: put.number,
         etag: Etag { md5: put.part.md5, parts: None }.to_string(),
@@ -31,7 +31,7 @@ fn listed(parts: &[&PutPart]) -> Vec<CompletePart> {
     parts.iter().map(line).collect()
 }
 
-fn complete(parts: Vec<CompletePart>) -> CompleteUpload {
+pub fn complete(parts: Vec<CompletePart>) -> CompleteUpload {
     CompleteUpload {
         bucket: BUCKET,
         key: "k".into(),
@@ -44,7 +44,7 @@ fn complete(parts: Vec<CompletePart>) -> CompleteUpload {
 }
 
 /// A shard with an open upload and parts 1, 2 (5 MiB) and 4 (7 bytes).
-fn with_parts() -> (Replica<MemoryStore>, [PutPart; 3]) {
+pub fn with_parts() -> (Replica<MemoryStore>, [PutPart; 3]) {
     let mut shard = shard();
     assert_eq!(shard.run(Command::Object(ObjectCommand::CreateUpload(create("k", UPLOAD)))), Outcome::Done);
     let parts = [part(1, PART_BYTES_MIN, 1), part(2, PART_BYTES_MIN, 2), part(4, 7, 4)];

@@ -6,7 +6,7 @@ use plinth_protocol::meta::JobKind;
 use plinth_protocol::{JobId, StripeId};
 use std::str::FromStr;
 
-/// Job commands. A job is named by its kind (repair, garbage, relocation, census) or by its id, as `job list` shows them.
+/// Job commands. A job is named by its kind (repair, census, repack …) or by its id, as `job list` shows them.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum JobCommand {
     /// Lists standing work and one-off jobs with state, progress and who changed them last.

@@ -1,0 +1,77 @@
+//! Repacking: the compare-and-set, and what becomes of the stripes that lose.
+
+use super::uploads::{UPLOAD, complete, listed, with_parts};
+use super::*;
+use plinth_protocol::stripe::Owner;
+
+fn wider(sequence: u64, bytes: u64) -> StripeRef {
+    StripeRef { code: Code::new(4, 2), ..stripe(sequence, bytes) }
+}
+
+fn ids(sequences: &[u64]) -> Vec<StripeId> {
+    sequences.iter().map(|sequence| stripe(*sequence, 1).stripe).collect()
+}
+
+fn repack(part: Option<u16>, old: &[u64], new: StripeRef) -> Command {
+    let owner = Owner { bucket: BUCKET, key: "k".into(), upload: part.map(|_| UPLOAD), part, ordinal: 0, offset: 0 };
+    let size_bytes = new.payload_bytes;
+    JobCommand::Repack(Repack { owner, old: ids(old), size_bytes, body: Body::Stripes(vec![new]) }).into()
+}
+
+fn with_object() -> Replica<MemoryStore> {
+    let mut shard = shard();
+    let owing = StripeRef { missing: Some(1), ..stripe(2, 3_000) };
+    object_row(shard.run(ObjectCommand::PutObject(put_stripes("k", vec![stripe(1, 6_000), owing])).into()));
+    shard
+}
+
+#[test]
+fn only_the_stripes_of_a_row_change() {
+    let mut shard = with_object();
+    let mut wanted = shard.object("k").unwrap();
+    wanted.body.as_mut().unwrap().body = Body::Stripes(vec![wider(9, 9_000)]);
+    assert_eq!(shard.run(repack(None, &[1, 2], wider(9, 9_000))), Outcome::Changed(1));
+    assert_refused(shard.run(repack(None, &[1, 2], wider(9, 9_000))), RefusalKind::AlreadyExists);
+    assert_eq!((shard.object("k"), shard.doomed(), shard.owed()), (Some(wanted), ids(&[1, 2]), vec![]));
+    shard.assert_counters();
+}
+
+#[test]
+fn a_repack_loses_to_an_overwrite_and_to_a_delete() {
+    let overwrite = ObjectCommand::PutObject(put_stripes("k", vec![stripe(3, 9_000)]));
+    for command in [overwrite, ObjectCommand::DeleteObject(delete("k"))] {
+        let mut shard = with_object();
+        shard.run(command.into());
+        let before = shard.object("k");
+        assert_eq!(shard.run(repack(None, &[1, 2], wider(9, 9_000))), Outcome::Changed(0));
+        assert_eq!((shard.object("k"), shard.doomed()), (before, ids(&[1, 2, 9])));
+        shard.assert_counters();
+    }
+}
+
+#[test]
+fn weaker_shorter_and_fenced_stripes_are_not_taken() {
+    let mut shard = with_object();
+    let before = shard.object("k");
+    let owing = StripeRef { missing: Some(1), ..wider(7, 9_000) };
+    for new in [owing, StripeRef { code: Code::new(4, 1), ..wider(8, 9_000) }, wider(9, 8_999)] {
+        assert_eq!(shard.run(repack(None, &[1, 2], new)), Outcome::Changed(0));
+    }
+    shard.run(ClusterCommand::RaiseFence(WriterId(6)).into());
+    assert_refused(shard.run(repack(None, &[1, 2], wider(10, 9_000))), RefusalKind::WriterFenced);
+    assert_eq!((shard.object("k"), shard.doomed()), (before, ids(&[7, 8, 9])));
+    shard.assert_counters();
+}
+
+#[test]
+fn parts_are_repacked_before_and_after_complete_unless_it_drops_them() {
+    let (mut shard, parts) = with_parts();
+    let size = parts[0].part.size_bytes;
+    assert_eq!(shard.run(repack(Some(1), &[1], wider(11, size))), Outcome::Changed(1));
+    object_row(shard.run(ObjectCommand::CompleteUpload(complete(listed(&[&parts[0], &parts[2]]))).into()));
+    assert_eq!(shard.run(repack(Some(2), &[2], wider(12, size))), Outcome::Changed(0));
+    assert_eq!(shard.run(repack(Some(4), &[4], wider(14, 7))), Outcome::Changed(1));
+    shard.run(ObjectCommand::DeleteObject(delete("k")).into());
+    assert_eq!(shard.doomed(), ids(&[1, 2, 12, 4, 11, 14]));
+    shard.assert_counters();
+}

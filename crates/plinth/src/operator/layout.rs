@@ -1,0 +1,246 @@
+//! The layout: plans, their consequences, and applying them by their hash.
+
+use crate::operator::client::{Operator, deadline, unexpected};
+use crate::operator::command::{LayoutArgs, LayoutCommand};
+use crate::operator::jobs::{self, who};
+use crate::operator::leader::unexpected_answer;
+use crate::operator::look::{Look, mark};
+use crate::operator::report::{Report, table};
+use plinth_client::RETENTION;
+use plinth_jobs::REPACK_RATE_BYTES;
+use plinth_meta::state::plans::find;
+use plinth_node::disk_loss::{repair_rate, span_text};
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::view;
+use plinth_node::wording::{bytes_text, time_text};
+use plinth_protocol::GROUP_SYSTEM;
+use plinth_protocol::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::meta::{
+    AdminReply, AdminRequest, Forecast, JobKind, LayoutOutcome, LayoutPlan, NodeForecast, PlanAnswer, PlanApproval,
+    PlanList, PlanName, PlanOrder, Query, Reply,
+};
+use serde_json::{Value, json};
+
+/// Carries out a layout command.
+pub(crate) async fn run(operator: &Operator, command: &LayoutCommand) -> Result<Report, Error> {
+    match command {
+        LayoutCommand::Show { plan: None } => shares(operator).await,
+        LayoutCommand::Show { plan: Some(name) } => {
+            let look = look(operator).await?;
+            let list = plans(operator, Some(name.id)).await?;
+            describe(operator, &look, find(&list.plans, *name)?, list.version).await
+        }
+        LayoutCommand::Plan(args) => plan(operator, args).await,
+        LayoutCommand::Apply { plan, reason } => apply(operator, *plan, reason).await,
+        LayoutCommand::History => history(operator).await,
+    }
+}
+
+async fn shares(operator: &Operator) -> Result<Report, Error> {
+    let look = operator.look().await?;
+    let layout = view::layout(&look.map);
+    let rows: Vec<Vec<String>> = layout
+        .disks
+        .iter()
+        .map(|share| vec![share.disk.clone(), share.open_groups.to_string(), share.closed_groups.to_string()])
+        .collect();
+    let text = format!(
+        "code {} for new stripes, {} open and {} closed placement groups, map epoch {}\n{}",
+        layout.code,
+        layout.open,
+        layout.closed,
+        layout.epoch,
+        table(&["DISK", "OPEN GROUPS", "CLOSED GROUPS"], &rows)
+    );
+    let value = serde_json::to_value(&layout).expect("a layout has a JSON form");
+    let (value, text) = mark(&look, value, text);
+    Ok(Report::done("Layout", value, text))
+}
+
+/// Looks at the cluster; fails where it has no plans yet.
+async fn look(operator: &Operator) -> Result<Look, Error> {
+    let look = operator.look_confirmed().await?;
+    if look.map.feature_level < FEATURE_LEVEL_FOUR {
+        let text = "some metadata nodes run a version that knows no layout plans; upgrade them all, see plinth status";
+        return Err(Error::new(ErrorCode::Conflict, text));
+    }
+    Ok(look)
+}
+
+async fn plans(operator: &Operator, id: Option<u64>) -> Result<PlanList, Error> {
+    match operator.client.query(GROUP_SYSTEM, Query::Plans(id), deadline()).await? {
+        Reply::Plans(list) => Ok(list),
+        other => Err(unexpected(&other)),
+    }
+}
+
+async fn ask(operator: &Operator, request: AdminRequest) -> Result<PlanAnswer, Error> {
+    match operator.ask_leader(request).await? {
+        AdminReply::Plan(answer) => Ok(*answer),
+        _ => Err(unexpected_answer()),
+    }
+}
+
+async fn plan(operator: &Operator, args: &LayoutArgs) -> Result<Report, Error> {
+    let (look, by) = (look(operator).await?, who(operator).await?);
+    let LayoutArgs { code, skip_down, less_redundancy, drain, replace, rebalance, repack, reason, apply: _ } =
+        args.clone();
+    let order = PlanOrder { code, skip_down, less_redundancy, drain, replace, rebalance, repack, by, reason };
+    let PlanAnswer { plan, changed } = ask(operator, AdminRequest::MakePlan(order)).await?;
+    if changed && args.apply {
+        return apply(operator, plan.name, &args.reason).await;
+    }
+    if changed {
+        return describe(operator, &look, &plan, plan.version).await;
+    }
+    let groups = plan.forecast.and_then(|forecast| forecast.groups);
+    let text = format!("{}nothing to do: no plan was made", groups.as_ref().map(groups_text).unwrap_or_default());
+    Ok(Report::done("LayoutPlan", json!({"plan": null, "groups": groups.as_ref().map(groups_value)}), text))
+}
+
+async fn apply(operator: &Operator, name: PlanName, reason: &str) -> Result<Report, Error> {
+    look(operator).await?;
+    let approval = PlanApproval { name, by: who(operator).await?, reason: reason.into() };
+    let PlanAnswer { plan, changed } = ask(operator, AdminRequest::ApplyPlan(approval)).await?;
+    let version = plan.version.saturating_add(1);
+    let text = match changed {
+        true => format!("{name} is applied: the layout is at version {version}. To follow the work: plinth job list"),
+        false => format!("{name} was applied before: nothing was changed"),
+    };
+    Ok(Report::done("LayoutChange", json!({"plan": name.to_string(), "changed": changed, "version": version}), text))
+}
+
+async fn history(operator: &Operator) -> Result<Report, Error> {
+    look(operator).await?;
+    let PlanList { plans, version } = plans(operator, None).await?;
+    let cells = |plan: &LayoutPlan| {
+        let (at, by) = plan.applied.as_ref().map_or((plan.created, &plan.order.by), |change| (change.at, &change.by));
+        let reason = plan.applied.as_ref().map(|change| &change.reason).filter(|reason| !reason.is_empty());
+        vec![
+            plan.name.to_string(),
+            plan.version.to_string(),
+            state(operator, plan, version).into(),
+            order_text(&plan.order),
+            time_text(at.millis()),
+            by.clone(),
+            reason.unwrap_or(&plan.order.reason).clone(),
+        ]
+    };
+    let rows: Vec<Vec<String>> = plans.iter().map(cells).collect();
+    let items: Vec<Value> = plans.iter().map(|plan| plan_value(plan, state(operator, plan, version))).collect();
+    let text = table(&["PLAN", "BASE", "STATE", "ORDER", "TIME", "BY", "REASON"], &rows);
+    Ok(Report::done("LayoutHistory", json!({"version": version, "items": items}), text))
+}
+
+fn state(operator: &Operator, plan: &LayoutPlan, version: u64) -> &'static str {
+    match plan.applied {
+        Some(_) => "applied",
+        None if plan.version != version => "stale",
+        None if plan.expires.millis() <= operator.cluster_ms() => "expired",
+        None => "planned",
+    }
+}
+
+/// Returns an order as its options.
+fn order_text(order: &PlanOrder) -> String {
+    let mut words = Vec::from_iter(order.code.map(|code| format!("--code {code}")));
+    words.extend(order.drain.iter().map(|name| format!("--drain {name}")));
+    words.extend(order.replace.iter().map(|name| format!("--replace {name}")));
+    let flags = [
+        (order.skip_down, "--skip-down"),
+        (order.less_redundancy, "--less-redundancy"),
+        (order.rebalance, "--rebalance"),
+        (order.repack, "--repack"),
+    ];
+    words.extend(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| (*flag).to_owned()));
+    if words.is_empty() { "use all disks".into() } else { words.join(" ") }
+}
+
+fn plan_value(plan: &LayoutPlan, state: &str) -> Value {
+    let applied = plan.applied.as_ref();
+    json!({"plan": plan.name.to_string(), "state": state, "base_version": plan.version,
+        "order": order_text(&plan.order), "expires": time_text(plan.expires.millis()),
+        "created": {"by": plan.order.by, "at": time_text(plan.created.millis()), "reason": plan.order.reason},
+        "applied": applied.map(|it| json!({"by": it.by, "at": time_text(it.at.millis()), "reason": it.reason}))})
+}
+
+/// Returns a node's bytes before and after, and those that come and go.
+fn node_bytes(node: &NodeForecast) -> [u64; 4] {
+    [node.before, node.before.saturating_add(node.incoming).saturating_sub(node.outgoing), node.incoming, node.outgoing]
+}
+
+/// Tells a plan and its consequences. The duration goes by the present rate of repair.
+async fn describe(operator: &Operator, look: &Look, plan: &LayoutPlan, version: u64) -> Result<Report, Error> {
+    let Forecast { groups, nodes, moved_slots, moved_bytes, rounds, repacked_bytes, peak_percent, losses_borne } =
+        plan.forecast.clone().ok_or_else(unexpected_answer)?;
+    let jobs = jobs::rows(operator, false, deadline()).await?;
+    let (rate, source) = repair_rate(&look.map, &look.answers, jobs.iter().find(|job| job.kind == JobKind::Repair));
+    let code = groups.as_ref().map_or(look.map.code, |groups| groups.code);
+    let repack_rate = REPACK_RATE_BYTES * code.width() as u64 / u64::from(code.k);
+    let moving = moved_bytes.div_ceil(rate.max(1)).saturating_add(rounds.saturating_mul(RETENTION.as_secs()));
+    let repacking = repacked_bytes.div_ceil(repack_rate);
+    let extra = moved_bytes.saturating_add(repacked_bytes.min(repack_rate * RETENTION.as_secs()));
+    let (name, state, expires) = (plan.name, state(operator, plan, version), time_text(plan.expires.millis()));
+    let mut text = format!("PLAN {name} for {}: {}\n", look.map.name, order_text(&plan.order));
+    text += &format!("version {} -> {}, valid until {expires}\n", plan.version, plan.version.saturating_add(1));
+    text += &groups.as_ref().map(groups_text).unwrap_or_default();
+    let cells = |node: &NodeForecast| [node.name.clone()].into_iter().chain(node_bytes(node).map(bytes_text)).collect();
+    text += &table(&["NODE", "BEFORE", "AFTER", "IN", "OUT"], &nodes.iter().map(cells).collect::<Vec<_>>());
+    if moved_slots > 0 {
+        let (bytes, time, rate) = (bytes_text(moved_bytes), span_text(moving), bytes_text(rate));
+        text += &format!("moves {moved_slots} slots with about {bytes} in about {time} at {rate}/s ({source})\n");
+    }
+    if plan.order.repack {
+        text += &format!(
+            "writes about {} with code {code} in about {}\n",
+            bytes_text(repacked_bytes),
+            span_text(repacking)
+        );
+    } else if code != look.map.code {
+        text += "stored objects keep their code; to rewrite them, add --repack\n";
+    }
+    text += &format!("peak: {} of extra space, the fullest disk at {peak_percent} %\n", bytes_text(extra));
+    text += &format!("lowest redundancy meanwhile: {losses_borne} more disks may be lost\n");
+    text += &match state {
+        "planned" => format!("Nothing has been changed. To apply it: plinth layout apply {name}"),
+        _ => format!("This plan is {state}."),
+    };
+    let node = |node: &NodeForecast| {
+        let [before, after, comes, goes] = node_bytes(node);
+        json!({"node": node.name, "before_bytes": before, "after_bytes": after, "in_bytes": comes, "out_bytes": goes})
+    };
+    let mut value = plan_value(plan, state);
+    value["groups"] = groups.as_ref().map(groups_value).into();
+    value["forecast"] = json!({"nodes": nodes.iter().map(node).collect::<Vec<_>>(), "moved_slots": moved_slots,
+        "moved_bytes": moved_bytes, "rounds": rounds, "repacked_bytes": repacked_bytes,
+        "seconds": moving.max(repacking), "peak_extra_bytes": extra, "peak_percent": peak_percent,
+        "losses_borne": losses_borne});
+    Ok(Report::done("LayoutPlan", value, text))
+}
+
+fn groups_value(groups: &LayoutOutcome) -> Value {
+    json!({"added": groups.added, "closed": groups.closed, "code": groups.code.to_string(),
+        "code_before": groups.code_before.to_string(), "disks": groups.disks, "down_and_kept": groups.kept_down,
+        "left_out": groups.left_out})
+}
+
+/// Tells what happens to the placement groups of new objects.
+fn groups_text(groups: &LayoutOutcome) -> String {
+    let LayoutOutcome { added, closed, code, code_before, .. } = groups;
+    let count = groups.disks.len();
+    let mut text = match groups.changed {
+        false => format!("the placement groups are over these {count} disks with code {code} already\n"),
+        true => format!("adds {added} placement groups over {count} disks with code {code}, and closes {closed}\n"),
+    };
+    if code != code_before {
+        let (m, before) = (code.m, code_before.m);
+        text += &format!("code {code_before} -> {code}: new objects bear {m} lost failure domains, {before} before\n");
+    }
+    if !groups.kept_down.is_empty() {
+        text += &format!("down, keeps its place: {}. To plan without: --skip-down\n", groups.kept_down.join(", "));
+    }
+    if !groups.left_out.is_empty() {
+        text += &format!("left out: {}\n", groups.left_out.join(", "));
+    }
+    text
+}

@@ -1,0 +1,246 @@
+//! Layout plans, and the commit by which stored data gets another code.
+
+use super::cluster::{ChangePlacement, LEAVING_DISKS_MAX};
+use crate::ids::{DiskId, Epoch, HybridTime, StripeId};
+use crate::job::{JOB_TEXT_BYTES_MAX, JobChange};
+use crate::meta::{LayoutOutcome, StripesPlace};
+use crate::object::Body;
+use crate::record;
+use crate::stripe::{Code, Owner};
+use crate::wire::WireError;
+use std::fmt;
+
+/// How long a plan can be applied, in milliseconds of the system group's time.
+pub const PLAN_VALID_MS: u64 = 60 * 60 * 1000;
+/// Applied plans that are kept, and as many that were not applied: the oldest go.
+pub const PLANS_KEPT_MAX: usize = 50;
+/// Most bytes of the names of disks and nodes in one order. With [`PLANS_KEPT_MAX`] it keeps a list within one message.
+pub const PLAN_NAMES_BYTES_MAX: usize = 4 << 10;
+
+record! {
+    /// What an operator wants a plan for. With nothing set: placement groups over all disks, for new objects.
+    #[derive(Default)]
+    pub struct PlanOrder {
+        /// This code instead of the one that the cluster would choose.
+        1 => code: Option<Code>,
+        /// Leave disks that are down out of new placement groups.
+        2 => skip_down: bool,
+        /// Allow a code for new objects that bears fewer losses than the present one.
+        3 => less_redundancy: bool,
+        /// Disks to be emptied, by their names or those of their nodes.
+        4 => drain: Vec<String>,
+        /// Disks to be given up, named in the same way.
+        5 => replace: Vec<String>,
+        /// Move stored data until each disk has its share.
+        6 => rebalance: bool,
+        /// Rewrite stored data that has another code than new objects get.
+        7 => repack: bool,
+        /// Who wants it, and why.
+        8 => by: String,
+        9 => reason: String,
+    }
+}
+
+record! {
+    /// What a plan means for one node, in bytes on its disks.
+    #[derive(Default)]
+    pub struct NodeForecast {
+        1 => name: String,
+        2 => before: u64,
+        3 => incoming: u64,
+        4 => outgoing: u64,
+    }
+}
+
+record! {
+    /// The consequences of a plan. Bytes are estimated from what the disks reported last.
+    pub struct Forecast {
+        /// What happens to the placement groups of new objects, unless the plan only moves slots.
+        1 => groups: Option<LayoutOutcome>,
+        2 => nodes: Vec<NodeForecast>,
+        /// Slots that go to other disks, and their bytes.
+        3 => moved_slots: u64,
+        4 => moved_bytes: u64,
+        /// Rounds of a rebalance: each lasts at least the retention period.
+        5 => rounds: u64,
+        /// Bytes that a repack writes.
+        6 => repacked_bytes: u64,
+        /// How full the fullest disk gets, in percent of its size.
+        7 => peak_percent: u64,
+        /// How many more lost disks the weakest placement group bears meanwhile.
+        8 => losses_borne: u64,
+    }
+}
+
+record! {
+    /// A plan as the system group keeps it.
+    pub struct LayoutPlan {
+        1 => name: PlanName,
+        /// The version of the layout that it was made at: 1, and one more for each applied plan.
+        2 => version: u64,
+        /// A hash of that layout and of the steps that the order came to.
+        3 => basis: u64,
+        4 => order: PlanOrder,
+        /// Absent in lists.
+        5 => forecast: Option<Forecast>,
+        6 => created: HybridTime,
+        7 => expires: HybridTime,
+        8 => applied: Option<JobChange>,
+    }
+}
+
+record! {
+    /// How an operator names a plan: `p42-9b1f03c2a7d45e68`.
+    #[derive(Copy)]
+    pub struct PlanName {
+        /// From 1 on.
+        1 => id: u64,
+        /// The first bytes of the SHA-256 of the plan, without this field and before it was applied.
+        2 => hash: u64,
+    }
+}
+
+impl fmt::Display for PlanName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "p{}-{:016x}", self.id, self.hash)
+    }
+}
+
+impl std::str::FromStr for PlanName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let read = || {
+            let (id, hash) = text.strip_prefix('p')?.split_once('-').filter(|(_, hash)| hash.len() == 16)?;
+            Some(PlanName { id: id.parse().ok()?, hash: u64::from_str_radix(hash, 16).ok()? })
+        };
+        read().ok_or("wanted a plan's number and hash as plinth layout plan prints them, such as p42-9b1f03c2a7d45e68")
+    }
+}
+
+record! {
+    /// Plans by their numbers.
+    pub struct PlanList {
+        1 => plans: Vec<LayoutPlan>,
+        /// The present version of the layout.
+        2 => version: u64,
+    }
+}
+
+record! {
+    /// A plan that was just made or applied.
+    pub struct PlanAnswer {
+        1 => plan: LayoutPlan,
+        /// False for a new plan that has nothing to do, which is not kept, and for one that was applied before.
+        2 => changed: bool,
+    }
+}
+
+record! {
+    /// An operator's order to apply a plan.
+    pub struct PlanApproval {
+        1 => name: PlanName,
+        /// Who gives it, and why.
+        2 => by: String,
+        3 => reason: String,
+    }
+}
+
+record! {
+    /// What applying a plan commits. Everything else follows from it.
+    #[derive(Default)]
+    pub struct PlanSteps {
+        1 => placement: Option<ChangePlacement>,
+        2 => drain: Vec<DiskId>,
+        3 => replace: Vec<DiskId>,
+        /// Makes a rebalance job.
+        4 => rebalance: bool,
+        /// Makes a repack job for this code.
+        5 => repack: Option<Code>,
+    }
+}
+
+record! {
+    /// A plan is applied: all of its steps, or none.
+    pub struct CommitPlan {
+        1 => approval: PlanApproval,
+        /// The map on which the leader has checked the plan once more.
+        2 => checked_on: Epoch,
+        3 => steps: PlanSteps,
+    }
+}
+
+record! {
+    /// The bytes of an object or part in other stripes.
+    pub struct Repack {
+        /// Whose row it is; ordinal and offset are 0.
+        1 => owner: Owner,
+        /// All stripes that the row referred to when its bytes were read.
+        2 => old: Vec<StripeId>,
+        3 => size_bytes: u64,
+        /// The new stripes, each with the generation of its placement group that the writer saw.
+        4 => body: Body,
+    }
+}
+
+record! {
+    /// How far a repack job is. It goes through all shards again until a pass finds nothing to rewrite.
+    pub struct RepackCursor {
+        /// The code that stored data gets.
+        1 => code: Code,
+        /// Shards that this pass has finished, and its place in the next one.
+        2 => shards: u64,
+        3 => after: Option<StripesPlace>,
+        /// Rows of the page at that place that could not be rewritten.
+        4 => skipped: u64,
+        /// Bytes of all objects when the job began, and bytes that it has rewritten.
+        5 => total: Option<u64>,
+        6 => bytes: u64,
+        /// Whether this pass has found anything to rewrite.
+        7 => found: bool,
+        /// Passes that have ended since a row was last rewritten.
+        8 => fruitless: u64,
+        /// The last row that could not be rewritten, and why.
+        9 => obstacle: Option<String>,
+    }
+}
+
+impl RepackCursor {
+    /// Returns the beginning of a job.
+    pub fn new(code: Code) -> Self {
+        RepackCursor {
+            code,
+            shards: 0,
+            after: None,
+            skipped: 0,
+            total: None,
+            bytes: 0,
+            found: false,
+            fruitless: 0,
+            obstacle: None,
+        }
+    }
+}
+
+fn check_that(holds: bool, field: &'static str) -> Result<(), WireError> {
+    if holds { Ok(()) } else { Err(WireError::OutOfRange(field)) }
+}
+
+impl PlanOrder {
+    /// Checks what can be checked without any state.
+    pub fn check(&self) -> Result<(), WireError> {
+        let names: usize = self.drain.iter().chain(&self.replace).map(|name| name.len() + 1).sum();
+        check_that(names <= PLAN_NAMES_BYTES_MAX, "names")?;
+        check_that(self.by.len() <= JOB_TEXT_BYTES_MAX, "by")?;
+        check_that(self.reason.len() <= JOB_TEXT_BYTES_MAX, "reason")
+    }
+}
+
+impl CommitPlan {
+    /// Checks what can be checked without any state, but for the placement groups.
+    pub fn check(&self) -> Result<(), WireError> {
+        check_that(self.steps.drain.len() + self.steps.replace.len() <= LEAVING_DISKS_MAX, "disks")?;
+        check_that(self.approval.by.len() <= JOB_TEXT_BYTES_MAX, "by")?;
+        check_that(self.approval.reason.len() <= JOB_TEXT_BYTES_MAX, "reason")
+    }
+}
