@@ -9,6 +9,7 @@ crates/history can judge those; it gets the history of all requests.
 PLINTH_LOAD_REST_SECONDS: how long a client waits between two requests (0.004 unless told); more for runs of many minutes.
 """
 
+import contextlib
 import hashlib
 import itertools
 import os
@@ -75,15 +76,17 @@ class Client(threading.Thread):
         self.refusals = {}
         self.shared_etags = {}
         self.shared_serial = 0
+        self.busy = threading.Lock()
 
     def run(self):
         while not self.load.ends.is_set():
             try:
-                self.step()
+                with self.busy:
+                    self.step()
             except Exception as error:  # A broken client must not look like a quiet one.
                 self.problems.append(f"client {self.number}: {error!r}")
                 return
-            time.sleep(REST_SECONDS)
+            time.sleep(self.load.rest_seconds)
 
     def step(self):
         if self.rng.random() < 0.1:
@@ -171,7 +174,8 @@ def describe(content):
 class Load:
     """All clients; a `with` block around the time that they run."""
 
-    def __init__(self, cluster, clients=8, seed=1):
+    def __init__(self, cluster, clients=8, seed=1, rest_seconds=REST_SECONDS):
+        self.rest_seconds = rest_seconds
         self.cluster = cluster
         self.seed = seed
         self.ends = threading.Event()
@@ -193,6 +197,14 @@ class Load:
         if failure is None:
             self.wait_for_answers()
         self.stop()
+
+    @contextlib.contextmanager
+    def paused(self):
+        """No client has a request under way."""
+        with contextlib.ExitStack() as held:
+            for client in self.clients:
+                held.enter_context(client.busy)
+            yield
 
     def wait_for_answers(self):
         deadline = time.monotonic() + ANSWERED_SECONDS_MAX

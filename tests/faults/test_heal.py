@@ -1,6 +1,10 @@
-"""Disks that are lost for good, or emptied by order: what they held is on others then, whoever dies meanwhile, and two more
-nodes may be lost."""
+"""A disk is lost, the code changes, nodes come and go: every stripe is whole afterwards, whoever dies meanwhile, and two more
+nodes may be lost.
 
+PLINTH_FULL=1: 20,000 objects.
+"""
+
+import concurrent.futures
 import os
 import shutil
 import time
@@ -8,38 +12,69 @@ import time
 import pytest
 
 import wire
-from cluster import ClusterError
 from faults import FaultTest, takes_minutes
-from load import BUCKET, MIB, Load, body, digest
+from load import MIB, Load, body
 
-OBJECTS = int(os.environ.get("PLINTH_HEAL_OBJECTS", "400"))
-SIZES = [100, 4096, 4097, 20_000, 65_492, 200_000, 600_000, MIB]
+FULL = os.environ.get("PLINTH_FULL") == "1"
+OBJECTS = int(os.environ.get("PLINTH_HEAL_OBJECTS", "20000" if FULL else "400"))
+# Most objects are small, but too large for a row. One in so many is larger, and a few have several stripes, or parts.
+SMALL = [100, 4096, 4097, 5000, 6000, 8000, 9000, 12_000, 16_000, 20_000, 65_492]
+LARGER = [200_000, 600_000, MIB]
+LARGER_ONE_IN = 100 if FULL else 25
+LARGEST = {OBJECTS // 2 + 1: 13 * MIB}
+PART_BYTES = 5 * MIB
+IN_PARTS = {OBJECTS // 2 + 2: PART_BYTES + 300_000}
+CONNECTIONS = 8
+# Bytes a second until processes have been killed: the work must not be over by then.
+SLOW_RATE = "8MiB" if FULL else "1MiB"
 # From the loss to the first word of it, and to the end of the repair.
 TOLD_SECONDS_MAX = 15
-HEALED_SECONDS_MAX = 120
-# From the end of a node's process to the state DOWN.
-DOWN_SECONDS_MAX = 60
+HEALED_SECONDS_MAX = 600 if FULL else 180
 
 
 class HealTest(FaultTest):
     """A cluster with objects of many sizes, all of which must be read with two storage nodes gone."""
 
-    def put_objects(self):
-        s3 = wire.S3(self.cluster.endpoint, self.cluster.access_key, self.cluster.secret_key)
-        s3.make_bucket("heal")
-        objects = {f"o/{index:05}": body("heal", index, SIZES[index % len(SIZES)]) for index in range(OBJECTS)}
-        for key, content in objects.items():
-            s3.put("heal", key, content)
-        return s3, objects
+    def connect(self):
+        return wire.S3(self.cluster.endpoint, self.cluster.access_key, self.cluster.secret_key)
 
-    def read_without(self, names, s3, objects, load):
+    def for_all_objects(self, work):
+        noise = body("heal", 0, max(LARGEST.values()) + OBJECTS)
+
+        def share(first):
+            s3 = self.connect()
+            for index in range(first, OBJECTS, CONNECTIONS):
+                sizes = SMALL if index % LARGER_ONE_IN else LARGER
+                size = LARGEST.get(index) or IN_PARTS.get(index) or sizes[index % len(sizes)]
+                work(s3, index, f"o/{index:05}", noise[index : index + size])
+            s3.close()
+
+        with concurrent.futures.ThreadPoolExecutor(CONNECTIONS) as pool:
+            list(pool.map(share, range(CONNECTIONS)))
+
+    def put_objects(self):
+        def put(s3, index, key, content):
+            if index in IN_PARTS:
+                s3.put_parts("heal", key, [content[:PART_BYTES], content[PART_BYTES:]])
+            else:
+                s3.put("heal", key, content)
+
+        self.connect().make_bucket("heal")
+        self.for_all_objects(put)
+        self.versions = {}
+
+    def read_without(self, names, load):
+        def get(s3, _, key, content):
+            _, headers, found = s3.request("GET", f"/heal/{key}")
+            if found != content:
+                pytest.fail(f"{key} differs without {names}")
+            version = headers["etag"], headers["last-modified"]
+            assert self.versions.setdefault(key, version) == version, key
+
         for name in names:
             self.cluster.node(name).kill()
-        for key, content in objects.items():
-            assert digest(s3.get("heal", key)) == digest(content), f"{key} without {names}"
-        problems, count = load.check_everything()
-        print(f"    {count} keys of the load read back", flush=True)
-        self.assert_holds(problems)
+        self.for_all_objects(get)
+        self.assert_holds(load.problems() + load.check_everything()[0])
 
     def wait_for(self, holds, seconds, what):
         deadline = time.monotonic() + seconds
@@ -49,7 +84,7 @@ class HealTest(FaultTest):
                 return status
             if time.monotonic() > deadline:
                 pytest.fail(f"not within {seconds} s: {what}; status: {status}")
-            time.sleep(0.2)
+            time.sleep(0.5 if FULL else 0.2)
 
     def lose_disk(self, name):
         """The node runs on with an empty folder where its disk was."""
@@ -60,64 +95,139 @@ class HealTest(FaultTest):
         node.start()
 
 
-class TestLostDisk(HealTest):
-    client = "a disk lost for good, and then two more nodes"
+class TestHealing(HealTest):
+    client = "a lost disk, another code, three more nodes, one node less; after each two nodes lost"
 
-    def test_what_it_held_is_rebuilt_and_two_more_losses_are_survived(self):
-        s3, objects = self.put_objects()
-        with Load(self.cluster) as load:
-            self.lose_disk("s1")
-            lost = time.monotonic()
-            self.wait_for(lambda status: "D201" in codes(status), TOLD_SECONDS_MAX, "the loss is told")
-            print(f"    told after {time.monotonic() - lost:.1f} s", flush=True)
-            print(f"    {self.cluster.command('disk', 'replace', 's1/d0')['message']}", flush=True)
-            owed = self.wait_for(lambda status: status["owed_stripes"] > 0, TOLD_SECONDS_MAX, "the repair has begun")
-            # Whoever repairs, and whoever decides, may die: it only takes longer.
-            for victim in (self.cluster.node("g1"), self.cluster.leader_of(BUCKET)):
-                victim.kill()
-                victim.start()
-                self.cluster.wait_ready([victim])
-        self.assert_holds(load.problems())
+    @pytest.fixture(autouse=True)
+    def cluster_of_its_own(self, new_cluster):
+        self.cluster = new_cluster()
+        # Each round of a rebalance lasts until the old copies are deleted.
+        self.cluster.node("g1").settings["PLINTH__GATEWAY__DEFERRED_DELETE_SECONDS"] = "2"
+        self.cluster.start(self.cluster.nodes)
+
+    def test_every_stripe_is_whole_after_each_whoever_is_killed(self):
+        self.began = time.monotonic()
+        self.put_objects()
+        self.tell(f"{OBJECTS} objects written")
+        load = Load(self.cluster, clients=4)
+        for client in load.clients:
+            # They outlast an election and the start of the only gateway.
+            client.s3.attempts = 20
+        with load:
+            load.wait_for_answers()
+            load.rest_seconds = 0.2
+            for change, then_lost in [
+                (self.replace_disk, ["s2", "s3"]),
+                (self.change_code, ["s4", "s5"]),
+                (self.add_nodes, ["s3", "s6"]),
+                (self.remove_node, ["s4", "s8"]),
+            ]:
+                self.cluster.start([node for node in self.cluster.nodes if not node.is_running()])
+                self.wait_for(lambda _: self.are_all_up(), HEALED_SECONDS_MAX, "all nodes are back")
+                change()
+                self.tell(f"{change.__name__}: done")
+                with load.paused():
+                    self.wait_for(is_whole, HEALED_SECONDS_MAX, "nothing is owed")
+                    self.count()
+                    self.read_without(then_lost, load)
+                    self.tell(f"read back without {then_lost}")
+
+    def replace_disk(self):
+        self.lose_disk("s1")
+        self.wait_for(lambda status: "D201" in codes(status), TOLD_SECONDS_MAX, "the loss is told")
+        self.cluster.command("disk", "add", "--create", "s1", self.cluster.node("s1").folder / "new")
+        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
+        self.cluster.command("disk", "replace", "s1/d0")
+        self.kill_in_the_middle("repair", "s1")
         self.wait_for(is_whole, HEALED_SECONDS_MAX, "everything is rebuilt")
-        print(f"    {owed['owed_stripes']} stripes owed a fragment; whole after {time.monotonic() - lost:.1f} s", flush=True)
         durability = self.cluster.command("durability")
-        assert durability["new_disk_seconds"], f"five disks are left for code 3+2: {durability}"
         assert all(loss["nines"] > 5 for loss in durability["items"]), durability
-        self.read_without(["s2", "s3"], s3, objects, load)
 
+    def change_code(self):
+        # The job can be slowed down only once it exists, and must not end before.
+        gateway = self.cluster.node("g1")
+        gateway.kill()
+        self.apply("--code", "4+2", "--repack")
+        self.cluster.command("job", "throttle", "repack", SLOW_RATE)
+        self.cluster.start([gateway])
+        self.kill_in_the_middle("repack", "s2")
+        assert self.wait_for_job("repack")["progress"]["done"] > sum((LARGEST | IN_PARTS).values())
 
-class TestDrainedNode(HealTest):
-    client = "a node emptied and removed, and then two more nodes lost"
+    def add_nodes(self):
+        self.cluster.start([self.cluster.admit(name, "storage") for name in ("s7", "s8", "s9")])
+        self.wait_for(lambda _: self.are_all_up(), HEALED_SECONDS_MAX, "the new disks are known")
+        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
+        assert self.apply("--rebalance")["rounds"] > 1
+        self.kill_in_the_middle("relocation", "s7")
+        self.wait_for_job("rebalance")
+        shares = [row["closed_groups"] for row in self.cluster.command("layout", "show")["disks"] if row["open_groups"]]
+        assert len(shares) == 9 and max(shares) < 1.1 * min(shares), shares
 
-    def test_a_node_is_emptied_under_load_and_removed(self):
-        s3, objects = self.put_objects()
+    def remove_node(self):
         assert self.cluster.command("node", "stop-check", "s1", "s2")["safe_to_stop"]
         three = self.cluster.command("node", "stop-check", "s1", "s2", "s3", wanted=8)
-        assert set(three["stops"]) == {"reads", "writes"}, three
-        wipe = ("disk", "wipe", "s1/d0", "--confirm", "s1/d0")
+        assert "reads" in three["stops"], three
+        wipe = ("disk", "wipe", "s2/d0", "--confirm", "s2/d0")
         assert "would lose a fragment" in str(self.cluster.command(*wipe, wanted=6))
-        with Load(self.cluster) as load:
-            began = time.monotonic()
-            print(f"    {self.cluster.command('node', 'drain', 's1')['message']}", flush=True)
-            # Whoever copies, whoever decides, and the node itself may die: it only takes longer.
-            for victim in (self.cluster.node("g1"), self.cluster.leader_of(BUCKET), self.cluster.node("s1")):
-                victim.kill()
-                victim.start()
-                self.cluster.wait_ready([victim])
-            self.wait_for(lambda _: self.state_of("s1/d0") == "RETIRED", HEALED_SECONDS_MAX, "the disk is retired")
-            print(f"    emptied after {time.monotonic() - began:.1f} s", flush=True)
-        self.assert_holds(load.problems())
+        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
+        self.apply("--drain", "s2")
+        self.kill_in_the_middle("relocation", "s2", "s9")
+        self.wait_for(lambda _: self.state_of("s2/d0") == "RETIRED", HEALED_SECONDS_MAX, "the disk is retired")
+        node = self.cluster.node("s2")
         assert self.cluster.command(*wipe)["wiped"]
-        assert not list((self.cluster.node("s1").folder / "d0").iterdir())
+        assert not list((node.folder / "d0").iterdir())
         assert "is not there" in str(self.cluster.command(*wipe, wanted=5))
-        refused = self.cluster.command("node", "remove", "s1", wanted=6)
-        assert "still runs" in str(refused), refused
-        self.cluster.node("s1").kill()
-        self.wait_for(lambda _: self.state_of("s1", "node") == "DOWN", DOWN_SECONDS_MAX, "the node is down")
-        print(f"    {self.cluster.command('node', 'remove', 's1')['message']}", flush=True)
+        assert "still runs" in str(self.cluster.command("node", "remove", "s2", wanted=6))
+        node.stop()
+        self.wait_for(lambda _: self.state_of("s2", "node") == "DOWN", HEALED_SECONDS_MAX, "the node is down")
+        self.cluster.command("node", "remove", "s2")
+        self.cluster.nodes.remove(node)
         status = self.wait_for(lambda status: status["health"] == "OK", HEALED_SECONDS_MAX, "all is well without it")
-        assert (status["storage"], status["disks"]) == (5, 5), status
-        self.read_without(["s2", "s3"], s3, objects, load)
+        assert status["storage"] == 8, status
+
+    def apply(self, *options):
+        plan = self.cluster.command("layout", "plan", *options)
+        assert self.cluster.command("layout", "apply", plan["plan"])["changed"]
+        return plan["forecast"]
+
+    def kill_in_the_middle(self, job, *storage):
+        """kill -9 of storage nodes, the gateway and the leader of the system group, once a job has done some of its work."""
+        victims = [self.cluster.leader_of_group(0), *map(self.cluster.node, ["g1", *storage])]
+        left = []
+
+        def has_progressed(_):
+            shown = self.cluster.command("job", "show", job)
+            if shown["standing"]:
+                left.append(shown["left"]["count"])
+                return 0 < left[-1] < max(left)
+            return shown["state"] == "running" and shown["progress"] and shown["progress"]["done"] > 0
+
+        self.wait_for(has_progressed, HEALED_SECONDS_MAX, f"{job} is under way")
+        for victim in victims:
+            victim.kill()
+        self.cluster.start(victims)
+        self.cluster.command("job", "throttle", "repair" if job == "relocation" else job, "none")
+        self.tell(f"{job}: {[victim.name for victim in victims]} killed and started")
+
+    def wait_for_job(self, job):
+        self.wait_for(lambda _: self.cluster.command("job", "show", job)["result"], HEALED_SECONDS_MAX, f"{job} ends")
+        shown = self.cluster.command("job", "show", job)
+        assert shown["state"] == "done", shown
+        return shown
+
+    def count(self):
+        report = self.cluster.command("census", "run", "--wait")
+        whole = report["stripes"].pop("whole")
+        assert whole > 0.8 * OBJECTS and not any(report["stripes"].values()), report
+        self.tell(f"{whole} stripes counted")
+
+    def are_all_up(self):
+        disks = [disk for disk in self.cluster.command("disk", "list")["items"] if disk["state"] == "UP"]
+        nodes = {node["state"] for node in self.cluster.command("node", "list")["items"]}
+        return nodes == {"UP"} and len(disks) == len(self.cluster.of_role("storage"))
+
+    def tell(self, what):
+        print(f"    {time.monotonic() - self.began:5.1f} s  {what}", flush=True)
 
     def state_of(self, name, kind="disk"):
         return next(item["state"] for item in self.cluster.command(kind, "list")["items"] if item["name"] == name)
@@ -128,7 +238,7 @@ class TestThreeLossesInTurn(HealTest):
     client = "three disks lost one after the other"
 
     def test_repair_between_them_loses_nothing(self):
-        s3, objects = self.put_objects()
+        self.put_objects()
         with Load(self.cluster) as load:
             for name in ("s1", "s2", "s3"):
                 began = time.monotonic()
@@ -140,43 +250,7 @@ class TestThreeLossesInTurn(HealTest):
                 self.wait_for(is_whole, HEALED_SECONDS_MAX, f"what {name} held is rebuilt")
                 print(f"    {name}: whole after {time.monotonic() - began:.1f} s", flush=True)
         self.assert_holds(load.problems())
-        self.read_without(["s4", "s5"], s3, objects, load)
-
-
-@takes_minutes
-class TestGrownCluster(HealTest):
-    client = "three nodes added, data moved to them, and then two nodes lost"
-
-    def test_new_nodes_get_their_share(self):
-        gateway = self.cluster.node("g1")
-        gateway.stop()
-        gateway.settings["PLINTH__GATEWAY__DEFERRED_DELETE_SECONDS"] = "2"
-        self.cluster.start([gateway])
-        s3, objects = self.put_objects()
-        with Load(self.cluster) as load:
-            for name in ("s7", "s8", "s9"):
-                self.cluster.join(name, "storage")
-            self.cluster.command("layout", "apply")
-            rounds = 0
-            while self.rebalance():
-                rounds += 1
-        self.assert_holds(load.problems())
-        self.wait_for(is_whole, HEALED_SECONDS_MAX, "everything is in its place")
-        used = {disk["name"]: disk["used_bytes"] for disk in self.cluster.command("disk", "list")["items"]}
-        print(f"    after {rounds} rounds: {used}", flush=True)
-        assert rounds > 0
-        self.read_without(["s7", "s2"], s3, objects, load)
-
-    def rebalance(self):
-        """Orders a round once the last one has ended; returns whether there was anything to do."""
-        deadline = time.monotonic() + HEALED_SECONDS_MAX
-        while True:
-            try:
-                return "nothing was changed" not in self.cluster.command("layout", "rebalance")["message"]
-            except ClusterError as refused:
-                if time.monotonic() > deadline:
-                    pytest.fail(f"a round has not ended: {refused}")
-                time.sleep(0.2)
+        self.read_without(["s4", "s5"], load)
 
 
 def codes(status):

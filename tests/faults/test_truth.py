@@ -138,7 +138,7 @@ def wiped_disk_takes_no_groups(test):
     disks = {disk["name"]: disk for disk in test.cluster.command("disk", "list")["items"]}
     assert disks["s1/d0"]["state"] == "DOWN", "a wiped disk is not up"
     down = disks["s1/d0"]["groups"]
-    test.cluster.command("layout", "apply", "--skip-down")
+    test.cluster.command("layout", "plan", "--apply", "--skip-down")
     shares = {row["disk"]: row["open_groups"] for row in test.cluster.command("layout", "show")["disks"]}
     assert shares["s1/d0"] == 0, f"the wiped disk is in new groups (before: {down})"
     assert shares["s1/d1"] > 0, "the new disk is used"
@@ -210,7 +210,7 @@ def fill_disks(test):
 def add_a_disk_to_each(test):
     for node in test.cluster.of_role("storage"):
         test.cluster.command("disk", "add", "--create", node.name, node.folder / "d1")
-    test.cluster.command("layout", "apply", "--skip-down")
+    test.cluster.command("layout", "plan", "--apply", "--skip-down")
 
 
 ALL = {"reads", "writes"}

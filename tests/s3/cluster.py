@@ -198,13 +198,17 @@ class Cluster:
     def leader_of(self, bucket, seconds=30):
         """The metadata node that leads the bucket's shard, once all that answer agree on it."""
         shard = next(row["shard"] for row in self.command("bucket", "list")["items"] if row["name"] == bucket)
+        return self.leader_of_group(shard, seconds)
+
+    def leader_of_group(self, shard, seconds=30):
+        """The same for a group by its number; 0 is the system group."""
         deadline = time.monotonic() + seconds
         while True:
             names = {row["leader"] for row in self.command("raft", "status")["items"] if row["group"] == shard}
             if len(names) == 1 and names != {"-"}:
                 return self.node(names.pop())
             if time.monotonic() > deadline:
-                raise ClusterError(f"shard {shard} of {bucket} has no leader after {seconds} s: {names}")
+                raise ClusterError(f"group {shard} has no leader after {seconds} s: {names}")
             time.sleep(0.1)
 
     def free_port(self):

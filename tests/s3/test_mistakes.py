@@ -32,29 +32,60 @@ class TestLayout(OfOurOwn):
     def test_apply_changes_nothing_unasked(self):
         with Cluster(self.server.plinth, meta=1, storage=5, gateway=1) as cluster:
             before = self.shares(cluster)
-            for _ in range(2):
-                done = cluster.command("layout", "apply")
-                assert (done["changed"], done["groups_added"], done["code"]) == (False, 0, "3+2"), done
+            done = cluster.command("layout", "plan", "--apply")
+            assert (done["plan"], done["groups"]["added"], done["groups"]["code"]) == (None, 0, "3+2"), done
+            assert "does not fit" in cluster.command("layout", "plan", "--drain", "s1", wanted=6)["message"]
+            early = cluster.command("layout", "plan", "--code", "1+2")["plan"]
             assert self.shares(cluster) == before
             cluster.node("s5").kill()
             deadline = time.monotonic() + WAIT_SECONDS_MAX
             while self.state(cluster, "s5") not in ("SUSPECT", "DOWN"):
                 assert time.monotonic() < deadline, "a dead node is not told as such"
                 time.sleep(0.2)
-            done = cluster.command("layout", "apply")
-            assert (done["changed"], done["code"], done["down_and_kept"]) == (False, "3+2", ["s5/d0"]), done
-            refused = cluster.command("layout", "apply", "--skip-down", wanted=6)
+            done = cluster.command("layout", "plan")
+            assert (done["plan"], done["groups"]["code"], done["groups"]["down_and_kept"]) == (None, "3+2", ["s5/d0"]), done
+            refused = cluster.command("layout", "plan", "--skip-down", wanted=6)
             remedy = refused["message"].split("with another code: ")[1].split(". Nothing")[0].split()
             assert remedy[0] == "plinth"
-            tried = cluster.command(*remedy[1:], "--dry-run")
-            assert (tried["changed"], tried["dry_run"], tried["code"]) == (True, True, "2+2"), tried
+            plan = cluster.command(*remedy[1:], "--reason", "s5 is away")
+            name = plan["plan"]
+            assert (plan["groups"]["code"], plan["groups"]["left_out"]) == ("2+2", ["s5/d0"]), plan
+            assert cluster.command("layout", "show", name) == plan
+            forged = name[:-1] + ("1" if name[-1] == "0" else "0")
+            assert "another hash" in cluster.command("layout", "apply", forged, wanted=2)["message"]
+            cluster.command("layout", "apply", name[:-1], wanted=2)
+            cluster.command("layout", "apply", "p9" + name[1:], wanted=5)
             assert cluster.command("layout", "show")["code"] == "3+2"
-            done = cluster.command(*remedy[1:])
-            assert (done["changed"], done["code"], done["left_out"]) == (True, "2+2", ["s5/d0"]), done
+            # The map changes, the layout does not.
+            cluster.node("g1").stop()
+            cluster.node("g1").start()
+            assert [cluster.command("layout", "apply", name)["changed"] for _ in range(2)] == [True, False]
+            assert "made at version 1" in cluster.command("layout", "apply", early, wanted=6)["message"]
+            history = [(item["state"], item["created"]["reason"]) for item in cluster.command("layout", "history")["items"]]
+            assert history == [("stale", ""), ("applied", "s5 is away")]
+            cluster.wait_ready([cluster.node("g1")])
             s3 = wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key)
             s3.make_bucket("four")
             s3.put("four", "k", bytes(8 << 20))
 
+    def test_a_new_disk_makes_a_plan_stale_and_a_replacement_fit(self):
+        with Cluster(self.server.plinth, meta=1, storage=3, gateway=1) as cluster:
+            early = cluster.command("layout", "plan", "--code", "1+1", "--less-redundancy")["plan"]
+            cluster.node("s3").stop()
+            assert "does not fit" in cluster.command("layout", "plan", "--replace", "s3", wanted=6)["message"]
+            cluster.join("s4", "storage")
+            self.wait_for_share(cluster, "s4/d0", 0)
+            assert "have changed" in cluster.command("layout", "apply", early, wanted=6)["message"]
+            plan = cluster.command("layout", "plan", "--replace", "s3")
+            assert (plan["forecast"]["moved_slots"], plan["forecast"]["losses_borne"]) == (100, 1), plan
+            cluster.command("layout", "apply", plan["plan"])
+            self.wait_for_share(cluster, "s4/d0", 100)
+
+    def wait_for_share(self, cluster, disk, groups):
+        deadline = time.monotonic() + WAIT_SECONDS_MAX
+        while (disk, groups) not in [(row["disk"], row["open_groups"]) for row in self.shares(cluster)["disks"]]:
+            assert time.monotonic() < deadline, f"{disk} is not in {groups} placement groups"
+            time.sleep(0.2)
 
     def state(self, cluster, name):
         return next(row for row in cluster.command("node", "list")["items"] if row["name"] == name)["state"]

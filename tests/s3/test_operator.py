@@ -342,7 +342,7 @@ class TestGrowth(OfOurOwn):
             self.assert_token_is_used_up(cluster)
             cluster.command("disk", "add", "--create", "s1", cluster.folder / "nodes" / "s1" / "extra")
             self.wait_for_disks(cluster, 8)
-            cluster.command("layout", "apply")
+            cluster.command("layout", "plan", "--apply")
             shares = cluster.command("layout", "show")["disks"]
             assert len({row["disk"] for row in shares}) == 8, f"eight disks, eight names: {shares}"
             assert all(row["open_groups"] > 0 for row in shares), f"a disk is in no group: {shares}"
@@ -394,7 +394,7 @@ class TestGrowth(OfOurOwn):
             told = cluster.command("disk", "add", "--create", "s1", node.folder / "extra")
             assert "registered" in told["message"]
             # Registered before the command returns: it is planned for at once.
-            cluster.command("layout", "apply")
+            cluster.command("layout", "plan", "--apply")
             shares = {row["disk"]: row["open_groups"] for row in cluster.command("layout", "show")["disks"]}
             assert (len(shares), min(shares.values()) > 0) == (4, True), shares
             for index in range(20):
@@ -439,7 +439,7 @@ class TestGrowthOfOne(OfOurOwn):
             for name in ("s2", "s3"):
                 cluster.join(name, "storage")
             self.wait_for_disks(cluster, 3)
-            cluster.command("layout", "apply")
+            cluster.command("layout", "plan", "--apply")
             assert cluster.command("status")["code"] == "1+2"
             assert s3.get("growth", "one") == content, "written as 1+0"
             s3.put("growth", "three", content)
