@@ -51,6 +51,10 @@ class Node:
         return {"m": "meta", "s": "storage", "g": "gateway", "n": "all"}[self.name[0]]
 
     @property
+    def meta_folder(self):
+        return next(self.folder.glob("**/meta/voter")).parent
+
+    @property
     def pid(self):
         return self.process.pid
 
@@ -236,6 +240,53 @@ class Cluster:
         node = Node(self.plinth, self.folder, {"name": name, "config": joined["config"], "health": f"http://{health}"})
         self.nodes.append(node)
         return node
+
+    def offline(self, *words):
+        """Runs a command that needs no cluster; returns its exit code and its JSON."""
+        done = subprocess.run([self.plinth, "--output", "json", *map(str, words)], capture_output=True, text=True, timeout=600)
+        return done.returncode, json.loads(done.stdout or done.stderr)
+
+    def stop_all(self):
+        """Stops all nodes gracefully, metadata nodes last; returns those that ran."""
+        running = sorted((node for node in self.nodes if node.is_running()), key=lambda node: "gsmn".index(node.name[0]))
+        for node in running:
+            node.stop()
+        return running
+
+    def disk_folders(self):
+        return [file.parent for node in self.nodes for file in sorted(node.folder.glob("*/superblock"))]
+
+    def census_files(self, meta, *options):
+        """What `plinth fsck` writes of a stopped cluster: the stripes of a metadata node, and a list for each disk."""
+        folder = pathlib.Path(tempfile.mkdtemp(prefix="census-", dir=self.folder))
+        lists = {folder / f"{disk.parent.name}-{disk.name}.fragments": disk for disk in self.disk_folders()}
+        orders = [(disk, "--fragments", file) for file, disk in lists.items()]
+        for path, option, file in [(meta.meta_folder, "--stripes", folder / "stripes"), *orders]:
+            _, answer = self.offline("fsck", path, option, file, *options)
+            if not file.exists():
+                raise ClusterError(f"plinth fsck {path}: {answer}")
+        return folder / "stripes", list(lists)
+
+    def offline_census(self, restart=True):
+        """Stops the cluster, compares what its disks hold with the rows, and starts the nodes again that ran.
+
+        Returns the report of `plinth census compare`: `whole` is true if every stripe is, `stripes` has the counts, and
+        `named` what is wrong.
+        """
+        running = self.stop_all()
+        # The last one to stop had no majority any more: it has applied all that it knows as committed.
+        stripes, lists = self.census_files(running[-1])
+        code, report = self.offline("census", "compare", "--stripes", stripes, *lists)
+        if code not in (0, 8):
+            raise ClusterError(f"plinth census compare: {report}")
+        if restart:
+            for node in running:
+                node.start()
+            # A storage node without a disk in service never says that it is ready.
+            counted = {disk.parent for disk in self.disk_folders()}
+            retired = {name.split("/")[0] for name in report["disks_given_up"]}
+            self.wait_ready([n for n in running if n.role != "storage" or (n.folder in counted and n.name not in retired)])
+        return report
 
     def kill_all(self):
         """kill -9 of every process, as close to one moment as a loop can be."""

@@ -20,6 +20,7 @@ mod cluster_view;
 mod config;
 mod counters;
 mod damage;
+mod decode;
 mod disk;
 mod fetch;
 mod filling;
@@ -48,6 +49,7 @@ pub use config::{
     STRIPES_IN_FLIGHT_MAX, WRITE_BYTES_MAX, WRITER_AGE_MAX, WRITER_ROTATION,
 };
 pub use counters::{CALL_TIME_BOUNDS_US, CallTimes, CounterSnapshot};
+pub use decode::decode_stripe;
 pub use read::ObjectReader;
 pub use share::Tenant;
 pub use write::ObjectWriter;

@@ -26,12 +26,15 @@
 
 mod compare;
 mod list;
+pub mod offline;
 mod orphans;
 mod report;
+mod stripe_file;
 mod worker;
 
 pub use list::{FragmentList, ListedDisk, write_list};
 pub use report::{CensusReport, FragmentCounts, LostObject, StripeCounts, Unclaimed, UncountedDisk};
+pub use stripe_file::StripeFileWriter;
 pub use worker::{ANY_ORPHANS, CensusWorker};
 
 use compare::{Judged, Mark, Part, Place, Seen, Verdict, judge, place_of};

@@ -156,6 +156,8 @@ error_codes! {
     DiskRefused: E2020, Conflict;
     /// A path can't be checked: it is in use, or neither a disk nor a metadata node.
     NotChecked: E2021, Usage;
+    /// A file for an offline census is damaged, of another cluster, or not signed with the key.
+    CensusFile: E2040, Usage;
     /// A cluster can't go on from this metadata node, or not as ordered.
     NotRecovered: E2025, Conflict;
     /// Core dumps can't be forbidden.

@@ -22,6 +22,11 @@ pub fn read_secret(file: &Path) -> io::Result<Vec<u8>> {
     fs::read(file)
 }
 
+/// Opens a file to read it piece by piece.
+pub fn reader(file: &Path) -> io::Result<io::BufReader<fs::File>> {
+    fs::File::open(file).map(io::BufReader::new)
+}
+
 /// Lists a folder's entries in name order.
 pub fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut entries =
@@ -76,7 +81,16 @@ pub fn write_secret(file: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Writes a file that anyone may read piece by piece, durably, replacing what was there once it is whole.
 pub fn write_public_by(file: &Path, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
-    replace(file, 0o644, |handle| {
+    write_by(file, 0o644, write)
+}
+
+/// As [`write_public_by`], for a file that only its owner may read.
+pub fn write_secret_by(file: &Path, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
+    write_by(file, 0o600, write)
+}
+
+fn write_by(file: &Path, mode: u32, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
+    replace(file, mode, |handle| {
         let mut out = io::BufWriter::new(handle);
         write(&mut out)?;
         out.flush()
@@ -91,6 +105,17 @@ pub fn is_within(file: &Path, folder: &Path) -> io::Result<bool> {
 /// Removes a folder and everything below it.
 pub fn remove_tree(folder: &Path) -> io::Result<()> {
     fs::remove_dir_all(folder)
+}
+
+/// Moves a file to a name that is free, and makes the folders on the way.
+pub fn move_to_new(file: &Path, to: &Path) -> io::Result<()> {
+    make_folder(folder_of(to))?;
+    if to.try_exists()? { Err(io::ErrorKind::AlreadyExists.into()) } else { fs::rename(file, to) }
+}
+
+/// Makes everything on the file system of a folder survive a power cut.
+pub fn sync_file_system(folder: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(fs::File::open(folder)?)?)
 }
 
 /// Removes a file.

@@ -2,6 +2,8 @@
 //!
 //! It works while no node uses the folder, asks nobody, and writes nothing there.
 
+mod stripes;
+
 use crate::error::{Error, ErrorCode};
 use crate::files;
 use crate::wording::bytes_text;
@@ -48,7 +50,25 @@ pub fn check(path: &Path, list: Option<&Path>, env: &Env) -> Result<Checked, Err
         Kind::Node(_) if list.is_some() => {
             Err(refused(format!("{} is a metadata node's folder: only disks hold fragments", path.display())))
         }
-        Kind::Node(folder) => check_metadata(&folder, env),
+        Kind::Node(folder) => check_metadata(&folder, None, env),
+    }
+}
+
+/// Checks a metadata node, and writes its cluster map and all rows that refer to stripes to a file.
+///
+/// Fails as [`check`] does, and where the rows are damaged or behind the node's log.
+pub fn check_with_stripes(path: &Path, file: &Path, env: &Env) -> Result<Checked, Error> {
+    match kind_of(path, env)? {
+        Kind::Disk => Err(refused(format!("{} is a disk: only metadata nodes know the stripes", path.display()))),
+        Kind::Node(folder) => check_metadata(&folder, Some(file), env),
+    }
+}
+
+/// Opens a storage disk for reading. Fails where a process uses it, where it is none, and where it is too damaged.
+pub fn open_disk(path: &Path, env: &Env) -> Result<Box<dyn Disk>, Error> {
+    match kind_of(path, env)? {
+        Kind::Disk => open(path, env)?.map_err(|why| refused(format!("{}: {why}", path.display()))),
+        Kind::Node(_) => Err(refused(format!("{} is a metadata node's folder, not a disk", path.display()))),
     }
 }
 
@@ -127,14 +147,20 @@ fn check_storage(path: &Path, list: Option<&Path>, env: &Env) -> Result<Checked,
     Ok(disk_report(path, &check))
 }
 
-fn check_metadata(folder: &Path, env: &Env) -> Result<Checked, Error> {
+fn check_metadata(folder: &Path, stripes: Option<&Path>, env: &Env) -> Result<Checked, Error> {
     let log = log_folder(folder);
-    let disk = match open(&log, env)? {
+    let mut disk = match open(&log, env)? {
         Ok(disk) => disk,
         Err(why) => return Ok(unreadable("NodeCheck", folder, &format!("the Raft log can't be read: {why}"))),
     };
-    match check_node(folder, disk, env.files.as_ref(), env.databases.as_ref()) {
-        Ok(check) => Ok(node_report(folder, &check)),
+    match check_node(folder, &mut disk, env.files.as_ref(), env.databases.as_ref()) {
+        Ok(check) => {
+            if let Some(file) = stripes {
+                let written = stripes::write(folder, &check, file, env);
+                written.map_err(|why| refused(format!("{} is not written: {why}", file.display())))?;
+            }
+            Ok(node_report(folder, &check))
+        }
         Err(MetaError::Io { context, source }) if source.kind() == io::ErrorKind::PermissionDenied => {
             Err(refused(format!("{context}: {source}")))
         }

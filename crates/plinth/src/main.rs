@@ -1,5 +1,6 @@
 //! `plinth`: one binary for every role, for operators, and for a first try.
 
+mod census_files;
 mod certificates;
 mod demo;
 mod env;
@@ -11,9 +12,10 @@ mod operator;
 mod process;
 mod profile;
 mod recover;
+mod scan;
 
 use crate::operator::command::{CertCommand, RaftCommand};
-use crate::operator::{OutputFormat, Report};
+use crate::operator::{CensusCommand, OutputFormat, Report};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use plinth_node::config::{Config, RoleName};
 use plinth_node::error::{Error, ErrorCode, Exit};
@@ -68,6 +70,9 @@ enum Action {
     ///
     /// Example: plinth fsck /disks/d0
     Fsck(fsck::FsckArgs),
+    /// The last resort after all metadata nodes are lost. If one is left, see `plinth raft recover`.
+    #[command(subcommand)]
+    Recover(scan::RecoverCommand),
     /// Shows the version of this binary.
     Version,
     #[command(flatten)]
@@ -177,6 +182,14 @@ fn dispatch(cli: Cli) -> Result<Option<Report>, Error> {
         Action::Fsck(args) => {
             process::allow_open_files();
             fsck::run(&args).map(Some)
+        }
+        Action::Recover(scan::RecoverCommand::Scan { to, disks }) => {
+            process::allow_open_files();
+            scan::run(&disks, &to).map(Some)
+        }
+        Action::Operate(operator::Command::Census(CensusCommand::Compare { stripes, fragments, key_file })) => {
+            process::allow_open_files();
+            census_files::compare(&stripes, &fragments, key_file.as_deref()).map(Some)
         }
         Action::Version => Ok(Some(version())),
         Action::Operate(crate::operator::Command::Cert(CertCommand::Reissue { config, node, days })) => {

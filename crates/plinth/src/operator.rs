@@ -19,5 +19,6 @@ pub mod report;
 pub mod run;
 
 pub use command::{Command, OutputFormat};
+pub use jobs::command::CensusCommand;
 pub use report::Report;
 pub use run::run;

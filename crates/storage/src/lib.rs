@@ -33,7 +33,7 @@ pub use admission::FRAGMENT_BYTES_MAX;
 pub use dead::DeadRecord;
 pub use engine::{
     Answer, Command, DiskCheck, DiskPart, DiskProblem, Engine, EngineOptions, Opened, PROBLEMS_TOLD_MAX,
-    RecoveryReport, Request, Ticket, check_disk,
+    RecoveryReport, Request, ScannedDisk, Ticket, check_disk, scan_disk,
 };
 pub use error::StorageError;
 pub use index::{IndexEntry, Place, SEGMENT_BYTES_MAX};

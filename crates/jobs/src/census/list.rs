@@ -156,7 +156,7 @@ fn id(text: &str) -> Option<u128> {
 
 #[cfg(test)]
 #[path = "../../../../tests/format/golden.rs"]
-mod golden;
+pub(super) mod golden;
 
 #[cfg(test)]
 mod tests {

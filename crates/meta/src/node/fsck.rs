@@ -72,6 +72,8 @@ pub struct GroupCheck {
     pub applied: Option<u64>,
     /// The number of the last entry in the log; none where the log is damaged, too.
     pub last: Option<u64>,
+    /// The number of the last entry that the log knows as committed.
+    pub committed: Option<u64>,
 }
 
 /// How many rows there are of a group, and the last entry that they have applied.
@@ -134,9 +136,22 @@ pub fn check_node<D: Disk>(
         let rows = check.read_rows(group, &groups_folder, files, databases)?;
         let last = views.as_ref().and_then(|views| check.compare(group, views, rows));
         let (rows, applied) = rows.unwrap_or_default();
-        check.groups.push(GroupCheck { group, rows, applied: applied.map(|at| at.index), last });
+        let committed = views.as_ref().and_then(|views| lock(&views.get(group)).committed).map(|at| at.index);
+        check.groups.push(GroupCheck { group, rows, applied: applied.map(|at| at.index), last, committed });
     }
     Ok(check)
+}
+
+/// Opens the rows of a group for reading. The caller holds the node's log, so that the node does not start meanwhile.
+pub fn open_rows(
+    folder: &Path,
+    group: GroupId,
+    files: &dyn Files,
+    databases: &dyn Databases,
+) -> Result<Reader<Database>, MetaError> {
+    let current = current_database(files, &folder.join(GROUPS).join(group.0.to_string()))?;
+    let database = databases.open_read_only(&current.ok_or(MetaError::NoGroup(group))?)?;
+    Ok(Machine::open(database, group)?.reader())
 }
 
 impl NodeCheck {

@@ -19,6 +19,9 @@ const WAIT_EVERY: Duration = Duration::from_secs(1);
 pub(crate) async fn run(operator: &Operator, command: &CensusCommand) -> Result<Report, Error> {
     look(operator).await?;
     match command {
+        CensusCommand::Compare { .. } => {
+            Err(Error::new(ErrorCode::FilesElsewhere, "this command works on files, not on a cluster"))
+        }
         CensusCommand::Show => show(operator).await,
         CensusCommand::Run { wait, any_orphans, reason } => {
             let (by, reason) = (who(operator).await?, reason.clone());

@@ -10,6 +10,7 @@ use super::round::{Search, Spot, spot_of};
 use super::scrub::check_record;
 use crate::admission::check_geometry;
 use crate::index::{Index, IndexEntry, Place};
+use bytes::Bytes;
 use plinth_journal::{Damage, DamagedCopy, Disk, DiskIdentity, HEAD_BYTES, JournalError, Position, Recovery};
 use plinth_memory::buffer::BLOCK_BYTES;
 use plinth_protocol::FragmentId;
@@ -93,6 +94,30 @@ pub struct DiskCheck {
 ///
 /// Fails where the disk can't be read as a whole: without a superblock, say, or where a newer version has written it.
 pub fn check_disk<D: Disk>(disk: D) -> Result<DiskCheck, JournalError> {
+    scan_disk(disk, &mut drop).map(|scanned| scanned.check)
+}
+
+/// A disk that has been checked, and is still open for reading.
+pub struct ScannedDisk<D: Disk> {
+    /// What the check has found.
+    pub check: DiskCheck,
+    recovery: Recovery<D>,
+}
+
+impl<D: Disk> ScannedDisk<D> {
+    /// Reads the frames of a fragment and verifies them. Returns none where it is absent or damaged.
+    pub fn frames(&mut self, fragment: FragmentId) -> Option<Bytes> {
+        let entry = self.check.index.get(fragment)?;
+        let place = (entry.place.position(), entry.place.record_bytes() as u32);
+        (0..READ_TRIES_MAX).find_map(|_| {
+            let record = self.recovery.read_blocks(&[place]).pop()?.ok()?.freeze();
+            verify(&record, &entry).is_ok().then(|| record.slice(entry.place.head_bytes()..))
+        })
+    }
+}
+
+/// As [`check_disk`], and shows `whole` the header of each fragment that is whole.
+pub fn scan_disk<D: Disk>(disk: D, whole: &mut dyn FnMut(FragmentHeader)) -> Result<ScannedDisk<D>, JournalError> {
     let mut recovery = Recovery::start(disk, None)?;
     check_segments(&recovery)?;
     let mut started = Rebuild::default();
@@ -114,9 +139,9 @@ pub fn check_disk<D: Disk>(disk: D) -> Result<DiskCheck, JournalError> {
             check.compare_index(&scanned.index);
         }
     }
-    let damaged = check.read_fragments(&mut recovery);
+    let damaged = check.read_fragments(&mut recovery, whole);
     check.tell_report(&report, &damaged);
-    Ok(check)
+    Ok(ScannedDisk { check, recovery })
 }
 
 /// Reads what is left of the log, and leaves the index as a start would have it.
@@ -206,7 +231,11 @@ impl DiskCheck {
     }
 
     /// Reads and verifies every fragment, and marks the damaged ones in the index. Returns where their records are.
-    fn read_fragments<D: Disk>(&mut self, recovery: &mut Recovery<D>) -> HashSet<Position> {
+    fn read_fragments<D: Disk>(
+        &mut self,
+        recovery: &mut Recovery<D>,
+        whole: &mut dyn FnMut(FragmentHeader),
+    ) -> HashSet<Position> {
         let (mut after, mut damaged) = (None, HashSet::new());
         loop {
             let found = self.next_on_disk(after);
@@ -220,7 +249,7 @@ impl DiskCheck {
                     bytes <= READ_BYTES_AT_A_TIME
                 };
                 let (now, later) = rest.split_at(rest.iter().take_while(fits).count().max(1));
-                self.read_some(recovery, now, &mut damaged);
+                self.read_some(recovery, now, &mut damaged, whole);
                 rest = later;
             }
         }
@@ -240,6 +269,7 @@ impl DiskCheck {
         recovery: &mut Recovery<D>,
         entries: &[IndexEntry],
         damaged: &mut HashSet<Position>,
+        whole: &mut dyn FnMut(FragmentHeader),
     ) {
         let place = |entry: &IndexEntry| (entry.place.position(), entry.place.record_bytes() as u32);
         let records = recovery.read_blocks(&entries.iter().map(place).collect::<Vec<_>>());
@@ -257,6 +287,7 @@ impl DiskCheck {
                     self.whole += 1;
                     self.whole_bytes += entry.place.payload_bytes() as u64;
                     self.unowned += u64::from(header.owner.is_none());
+                    whole(header);
                 }
                 Err((position, why)) => {
                     self.damaged += 1;

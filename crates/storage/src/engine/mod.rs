@@ -18,7 +18,7 @@ mod request;
 mod round;
 mod scrub;
 
-pub use fsck::{DiskCheck, DiskPart, DiskProblem, PROBLEMS_TOLD_MAX, check_disk};
+pub use fsck::{DiskCheck, DiskPart, DiskProblem, PROBLEMS_TOLD_MAX, ScannedDisk, check_disk, scan_disk};
 pub use recovery::{Opened, RecoveryReport};
 pub use request::{Answer, Command, Request, Ticket};
 

@@ -296,3 +296,37 @@ fn a_fragment_on_a_disk_that_is_being_emptied_is_in_place_and_so_is_its_copy() {
         assert!(!may_be_on(&map, &stripe, 1, emptied) && !may_be_on(&map, &stripe, 0, disk(1)));
     }
 }
+
+#[test]
+fn an_offline_census_in_several_parts_misses_nothing() {
+    use crate::census::{ListedDisk, StripeFileWriter, offline, write_list};
+    use plinth_protocol::meta::{Reply, StripesPage, StripesRow};
+    use std::path::PathBuf;
+    // Of 100 stripes one has no row, one lacks a fragment, one is lost, and one has a further copy.
+    let sample = |number: u32| {
+        let (holder, stray) = ((number != 0).then_some(StripeHolder::Object), (number == 3).then_some((0, 5)));
+        let absent = [0, 0b1, 0b111].get(number as usize).copied().unwrap_or(0);
+        Sample { pg: 0, generation: 3, is_short: false, missing: 0, holder, absent, stray }
+    };
+    let cluster = Cluster::new(&(0..9_000).map(|number| sample(number % 100)).collect::<Vec<_>>(), BTreeSet::new());
+    let mut files: BTreeMap<PathBuf, Vec<u8>> = BTreeMap::new();
+    for (&disk, fragments) in &cluster.disks {
+        let listed = ListedDisk { cluster: cluster.map.cluster, disk, incarnation: Incarnation(1) };
+        let entries = fragments.iter().map(|&fragment| (FragmentEntry { fragment, bytes: 4096 }, true));
+        write_list(files.entry(disk.to_string().into()).or_default(), listed, entries).unwrap();
+    }
+    let lists: Vec<PathBuf> = files.keys().cloned().collect();
+    let (bucket, stripes) = (plinth_protocol::BucketId(1), cluster.rows.into_iter().map(|row| row.0).collect());
+    let (holder, key) = (StripeHolder::Object, "k".to_owned());
+    let rows = vec![StripesRow { holder, bucket, key, upload: None, part: None, stripes, condemned: None }];
+    let mut writer = StripeFileWriter::begin(files.entry("rows".into()).or_default()).unwrap();
+    writer.add(&Reply::Map(cluster.map)).unwrap();
+    writer.add(&Reply::Stripes(StripesPage { rows, next: None })).unwrap();
+    writer.finish().unwrap();
+    for fragments_max in [1, usize::MAX] {
+        let found = offline::compare("rows".as_ref(), &lists, fragments_max, |path| Ok(&files[path][..])).unwrap();
+        assert_eq!((found.stripes.whole, found.stripes.short, found.stripes.lost), (8_730, 90, 90));
+        assert_eq!((found.fragments.missing, found.doubled, found.misplaced, found.orphaned), (360, 90, 0, 450));
+        assert!(!found.is_whole() && found.named["lost"].len() == 90 && found.disks_given_up == ["d6"]);
+    }
+}

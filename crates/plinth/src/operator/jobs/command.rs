@@ -4,6 +4,7 @@ use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use plinth_protocol::meta::JobKind;
 use plinth_protocol::{JobId, StripeId};
+use std::path::PathBuf;
 use std::str::FromStr;
 
 /// Job commands. A job is named by its kind (repair, census, repack …) or by its id, as `job list` shows them.
@@ -115,6 +116,22 @@ pub enum CensusCommand {
     },
     /// Shows the report of the last census that has ended; exits 8 unless everything was where it should be.
     Show,
+    /// Counts a stopped cluster, from the files that `plinth fsck` has written of a metadata node and of each disk.
+    ///
+    /// Names what is missing, doubled, misplaced or orphaned, and changes nothing. Exits 8 unless every stripe is whole.
+    ///
+    /// Example: plinth census compare --stripes m1.stripes *.fragments
+    Compare {
+        /// What `plinth fsck --stripes` has written.
+        #[arg(long, value_name = "FILE")]
+        stripes: PathBuf,
+        /// What `plinth fsck --fragments` has written, one file for each disk.
+        #[arg(required = true)]
+        fragments: Vec<PathBuf>,
+        /// Refuses files that `plinth fsck` has not signed with the secret in this file.
+        #[arg(long, value_name = "SECRET")]
+        key_file: Option<PathBuf>,
+    },
 }
 
 /// How an operator names a job.

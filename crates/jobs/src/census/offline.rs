@@ -1,0 +1,248 @@
+//! The census of a stopped cluster: compares the files that `plinth fsck` has written of its disks and of a metadata node.
+//!
+//! It judges as the online census does (`compare.rs`), and in the same parts. Nothing changes meanwhile, so nothing needs a
+//! second look. A fragment counts only if `fsck` has read and verified all of it.
+
+use super::compare::{Leftover, Mark, Part, Place, Seen, Verdict, judge, place_of};
+use super::list::FragmentList;
+use super::report::{CensusReport, FragmentCounts, StripeCounts};
+use super::stripe_file::StripeFile;
+use plinth_protocol::map::ClusterMap;
+use plinth_protocol::meta::{Reply, StripeHolder, StripesRow};
+use plinth_protocol::storage::LIST_FRAGMENTS_MAX;
+use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::{BucketId, DiskId, FragmentId, StripeId};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, BufRead};
+use std::path::{Path, PathBuf};
+
+/// Most findings of each kind that are named; all are counted.
+pub const NAMED_MAX: usize = 1_000;
+/// Fragments in memory from which on a part ends: 384 MiB.
+pub const PART_FRAGMENTS_MAX: usize = 16 << 20;
+
+/// What an offline census has found.
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+pub struct OfflineReport {
+    /// The stripes that objects and parts refer to.
+    pub stripes: StripeCounts,
+    /// Their fragments.
+    pub fragments: FragmentCounts,
+    /// Fragments of deleted objects that wait for their destruction.
+    pub deleted: u64,
+    /// Fragments on a disk where they do not belong, of which another disk has a copy.
+    pub doubled: u64,
+    /// Fragments that are only on a disk where they do not belong.
+    pub misplaced: u64,
+    /// Fragments that no row refers to.
+    pub orphaned: u64,
+    /// Disks in service whose list was not given.
+    pub disks_not_counted: Vec<String>,
+    /// Disks whose list was given, and does not count: they are given up or retired.
+    pub disks_given_up: Vec<String>,
+    /// What is `lost`, `missing`, `owed`, `doubled`, `misplaced` or `orphaned`: up to [`NAMED_MAX`] of each.
+    pub named: BTreeMap<&'static str, Vec<Finding>>,
+}
+
+/// A fragment or a stripe that is not as it should be.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// Its id.
+    pub id: String,
+    /// The disk that has or lacks the fragment.
+    pub disk: Option<String>,
+    /// Bucket and key of the object that lacks it.
+    pub object: Option<String>,
+}
+
+/// Compares a file of stripes with lists of fragments, about `fragments_max` at a time. An error names the file that is
+/// refused, and why.
+pub fn compare<R: BufRead>(
+    stripes: &Path,
+    lists: &[PathBuf],
+    fragments_max: usize,
+    open: impl Fn(&Path) -> io::Result<R>,
+) -> Result<OfflineReport, String> {
+    let open = |path: &Path| open(path).map_err(|error| format!("it can't be read: {error}"));
+    let open_rows = || {
+        let mut file = StripeFile::open(open(stripes)?)?;
+        match file.read()? {
+            Some(Reply::Map(map)) => Ok((map, file)),
+            _ => Err("it does not begin with the cluster map".to_owned()),
+        }
+    };
+    let (map, _) = open_rows().map_err(about(stripes))?;
+    let mut disks = BTreeMap::new();
+    for path in lists {
+        let list = open(path).and_then(FragmentList::open).map_err(about(path))?;
+        check_disk(&map, &list).map_err(about(path))?;
+        if let Some((other, _)) = disks.insert(list.disk.disk, (path, list)) {
+            return Err(about(path)(format!("it is of the same disk as {}", other.display())));
+        }
+    }
+    let (counts, report) = Default::default();
+    let mut census = Census { map, buckets: BTreeMap::new(), counts, report };
+    let mut from = Some(StripeId(0));
+    while let Some(first) = from {
+        let mut part = Part::new(&census.map, first);
+        while let Some(stripe) = part.to.filter(|_| part.len() < fragments_max.max(1)) {
+            let page = |(number, disk)| {
+                let Some((path, list)) = disks.get_mut(&disk) else { return Ok((number, None)) };
+                let page = list.page(FragmentId { stripe, index: 0 }, LIST_FRAGMENTS_MAX as usize);
+                Ok((number, Some(page.map_err(about(path))?)))
+            };
+            part.extend(part.asked().into_iter().map(page).collect::<Result<_, String>>()?);
+        }
+        open_rows().and_then(|(_, file)| census.read_rows(file, &mut part)).map_err(about(stripes))?;
+        census.count_leftovers(&part);
+        from = part.to;
+    }
+    for (_, disk) in Part::new(&census.map, StripeId(0)).asked() {
+        if disks.remove(&disk).is_none() {
+            census.report.disks_not_counted.push(census.disk_name(disk));
+        }
+    }
+    let disks_given_up = disks.into_keys().map(|disk| census.disk_name(disk)).collect();
+    let CensusReport { stripes, fragments, .. } = census.counts;
+    Ok(OfflineReport { stripes, fragments, disks_given_up, ..census.report })
+}
+
+fn about(path: &Path) -> impl Fn(String) -> String {
+    move |why| format!("{} is refused: {why}", path.display())
+}
+
+/// Refuses the list of a disk that the map does not have.
+fn check_disk<R>(map: &ClusterMap, list: &FragmentList<R>) -> Result<(), String> {
+    let listed = list.disk;
+    if listed.cluster != map.cluster {
+        return Err(format!("it is of another cluster, {}; the stripes are of {}", listed.cluster, map.cluster));
+    }
+    let known = map.disk(listed.disk).ok_or_else(|| format!("the cluster has no disk {}", listed.disk))?;
+    if known.incarnation != listed.incarnation {
+        return Err(format!(
+            "it is of incarnation {} of {}, not {}",
+            listed.incarnation, known.name, known.incarnation
+        ));
+    }
+    Ok(())
+}
+
+struct Census {
+    map: ClusterMap,
+    buckets: BTreeMap<BucketId, String>,
+    counts: CensusReport,
+    report: OfflineReport,
+}
+
+impl Census {
+    fn read_rows<R: BufRead>(&mut self, mut file: StripeFile<R>, part: &mut Part) -> Result<(), String> {
+        while let Some(reply) = file.read()? {
+            match reply {
+                Reply::Buckets(page) => self.buckets.extend(page.buckets.into_iter().map(|row| (row.bucket, row.name))),
+                Reply::Stripes(page) => page.rows.iter().try_for_each(|row| self.count_row(row, part))?,
+                _ => return Err("it holds something other than buckets and stripes".to_owned()),
+            }
+        }
+        Ok(())
+    }
+
+    fn count_row(&mut self, row: &StripesRow, part: &mut Part) -> Result<(), String> {
+        for stripe in &row.stripes {
+            // A stripe that is lost owes more fragments than a new one may.
+            let geometry = StripeRef { missing: None, away: None, ..stripe.clone() };
+            geometry.check().map_err(|error| format!("stripe {} is impossible: {error}", stripe.stripe))?;
+            if stripe.stripe < part.from || part.to.is_some_and(|end| stripe.stripe >= end) {
+                continue;
+            }
+            part.claim(&self.map, stripe, row.holder);
+            if row.holder == StripeHolder::Deleted {
+                continue;
+            }
+            let judged = judge(&self.map, stripe, |disk, fragment| part.seen(disk, fragment));
+            self.counts.count(&judged);
+            if judged.verdict() == Verdict::Lost {
+                self.name("lost", &stripe.stripe, None, Some(row));
+            }
+            for (kind, bits) in [("missing", judged.missing), ("owed", judged.owed)] {
+                for index in stripe.indexes().filter(|index| bits >> index & 1 == 1) {
+                    if let Place::On(disk) | Place::Owed(disk) = place_of(&self.map, stripe, index) {
+                        self.name(kind, &stripe.fragment(index), Some(disk), Some(row));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn count_leftovers(&mut self, part: &Part) {
+        self.report.deleted += part.deleted();
+        let disks = part.asked();
+        for Leftover { disk, fragment, mark, .. } in (0..part.len()).flat_map(|at| part.leftovers(at..at + 1)) {
+            let has_copy = |(_, other): &(u16, DiskId)| *other != disk && part.seen(*other, fragment) == Seen::There;
+            let (kind, count) = match mark {
+                Mark::Unclaimed => ("orphaned", &mut self.report.orphaned),
+                _ if disks.iter().any(has_copy) => ("doubled", &mut self.report.doubled),
+                _ => ("misplaced", &mut self.report.misplaced),
+            };
+            *count += 1;
+            self.name(kind, &fragment, Some(disk), None);
+        }
+    }
+
+    fn name(&mut self, kind: &'static str, id: &dyn fmt::Display, disk: Option<DiskId>, row: Option<&StripesRow>) {
+        if self.report.named.get(kind).is_some_and(|named| named.len() >= NAMED_MAX) {
+            return;
+        }
+        let object = row.map(|row| match self.buckets.get(&row.bucket) {
+            Some(name) => format!("{name}/{}", row.key),
+            None => format!("{}/{}", row.bucket, row.key),
+        });
+        let finding = Finding { id: id.to_string(), disk: disk.map(|disk| self.disk_name(disk)), object };
+        self.report.named.entry(kind).or_default().push(finding);
+    }
+
+    fn disk_name(&self, disk: DiskId) -> String {
+        self.map.disk(disk).map_or_else(|| disk.to_string(), |disk| disk.name.clone())
+    }
+}
+
+impl OfflineReport {
+    /// Returns whether all disks were counted, and every stripe has all its fragments in place.
+    pub fn is_whole(&self) -> bool {
+        self.stripes.whole == self.stripes.sum() && self.disks_not_counted.is_empty()
+    }
+}
+
+impl fmt::Display for OfflineReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lines = [
+            ("stripes", self.stripes.sum(), "that objects and parts refer to"),
+            ("  whole", self.stripes.whole, "all their fragments are in place"),
+            ("  lost", self.stripes.lost, "have too few fragments to be read"),
+            ("fragments", self.fragments.there, "in place, and verified"),
+            ("  owed", self.fragments.owed, "known to be missing: repair writes them"),
+            ("  unknown", self.fragments.unknown, "on disks without a list"),
+            ("  missing", self.fragments.missing, "absent or damaged, although the metadata counts on them"),
+            ("  doubled", self.doubled, "further copies, on disks where they do not belong"),
+            ("  misplaced", self.misplaced, "only on a disk where they do not belong"),
+            ("  deleted", self.deleted, "wait for the end of the retention period"),
+            ("  orphaned", self.orphaned, "belong to nothing"),
+        ];
+        for (label, count, meaning) in lines {
+            writeln!(f, "{label:<14}{count:>12}  {meaning}")?;
+        }
+        for (disks, why) in [(&self.disks_not_counted, "no list was given"), (&self.disks_given_up, "out of service")] {
+            disks.iter().try_for_each(|disk| writeln!(f, "not counted: {}: {why}", disk.escape_debug()))?;
+        }
+        for (kind, findings) in &self.named {
+            for Finding { id, disk, object } in findings {
+                let disk = disk.as_ref().map(|disk| format!(" on {}", disk.escape_debug())).unwrap_or_default();
+                let object = object.as_ref().map(|object| format!(" of {object:?}")).unwrap_or_default();
+                writeln!(f, "{kind}: {id}{disk}{object}")?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,55 @@
+//! Writes what an offline census needs of a stopped metadata node: the map, the buckets, the rows that refer to stripes.
+
+use crate::files;
+use plinth_jobs::census::StripeFileWriter;
+use plinth_meta::Env;
+use plinth_meta::fsck::{NodeCheck, open_rows};
+use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, StripesQuery};
+use plinth_protocol::{GROUP_SYSTEM, StripeId};
+use std::io::{self, Error, Write};
+use std::path::Path;
+
+/// Writes the file, unless the rows would mislead a census. It names objects, so only its owner may read it.
+pub(super) fn write(folder: &Path, check: &NodeCheck, file: &Path, env: &Env) -> io::Result<()> {
+    if files::is_within(file, folder)? {
+        return Err(Error::other("it is in the folder that is checked"));
+    }
+    if let Some(problem) = check.problems.first() {
+        return Err(Error::other(format!("the node is damaged ({}): use another one", problem.text)));
+    }
+    if let Some(behind) = check.groups.iter().find(|group| group.applied < group.committed) {
+        let remedy = "use another metadata node, or start this one and stop it with SIGTERM";
+        return Err(Error::other(format!(
+            "the rows of {} are behind the log, as after a crash: {remedy}",
+            behind.group
+        )));
+    }
+    files::write_secret_by(file, |out| write_rows(folder, out, env))
+}
+
+fn write_rows(folder: &Path, out: &mut dyn Write, env: &Env) -> io::Result<()> {
+    let mut writer = StripeFileWriter::begin(out)?;
+    let open = |group| open_rows(folder, group, env.files.as_ref(), env.databases.as_ref()).map_err(Error::other);
+    let mut keep = |reply: Result<Reply, plinth_protocol::Failure>| {
+        let reply = reply.map_err(|failure| Error::other(failure.text))?;
+        writer.add(&reply).map(|()| reply)
+    };
+    let unexpected = || Error::other("the rows gave an unexpected answer");
+    let system = open(GROUP_SYSTEM)?;
+    let Reply::Map(map) = keep(system.query(&Query::Map(None)))? else { return Err(unexpected()) };
+    let mut next = Some(None);
+    while let Some(after) = next {
+        let query = BucketsQuery { prefix: String::new(), after, limit: LIST_ENTRIES_MAX, account: None };
+        let Reply::Buckets(mut page) = keep(system.query(&Query::Buckets(query)))? else { return Err(unexpected()) };
+        next = page.buckets.pop().map(|last| Some(last.name));
+    }
+    for shard in &map.shards {
+        let (rows, mut next) = (open(shard.group)?, Some(None));
+        while let Some(after) = next {
+            let query = StripesQuery { after, from: StripeId(0), to: None };
+            let Reply::Stripes(page) = keep(rows.query(&Query::Stripes(query)))? else { return Err(unexpected()) };
+            next = page.next.map(Some);
+        }
+    }
+    writer.finish()
+}

@@ -1,0 +1,187 @@
+//! `plinth recover scan`: writes the objects that disks hold into a folder, without any metadata.
+//!
+//! The disks are only read. `disks` finds the stripes, `versions` joins them, and this file decides what each result is called.
+//! docs/operations/lost-metadata.md is the procedure, and says what can't be known.
+
+mod disks;
+mod versions;
+
+use crate::operator::Report;
+use aws_lc_rs::digest;
+use clap::Subcommand;
+use disks::{Disks, Found};
+use plinth_node::error::{Error, ErrorCode, Exit, file_error};
+use plinth_node::files;
+use plinth_node::wording::{bytes_text, time_text};
+use plinth_protocol::{BucketId, HybridTime};
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use versions::{Piece, Version, versions};
+
+/// The list of everything that was found. It is there once the scan has ended.
+const MANIFEST: &str = "manifest.jsonl";
+/// The folder of files that are named by a number, not by their key.
+const NUMBERED: &str = "numbered";
+
+/// Recovery commands.
+#[derive(Debug, Subcommand)]
+pub enum RecoverCommand {
+    /// Reads the disks of stopped nodes, and writes the objects that they hold into a folder. Changes nothing on them.
+    ///
+    /// Objects of up to 4 KiB, names of buckets and headers of objects are not on the disks. Objects that were deleted
+    /// lately come back. Exits 9 where something is doubtful or can't be read.
+    ///
+    /// Example: plinth recover scan --to /rescue /mnt/s*/d*
+    Scan {
+        /// The folder to write to; must be empty or absent.
+        #[arg(long, value_name = "DIR")]
+        to: PathBuf,
+        /// The folders of all disks that are left.
+        #[arg(required = true)]
+        disks: Vec<PathBuf>,
+    },
+}
+
+#[derive(Default, Serialize)]
+struct Counts {
+    objects: u64,
+    doubtful: u64,
+    older: u64,
+    renamed: u64,
+    unreadable: u64,
+    disk_problems: u64,
+    bytes: u64,
+}
+
+struct Export<'a> {
+    to: &'a Path,
+    disks: Disks,
+    counts: Counts,
+    /// Files that were begun.
+    files: u64,
+}
+
+/// Scans disks and writes what they hold.
+pub fn run(paths: &[PathBuf], to: &Path) -> Result<Report, Error> {
+    let failed = |error| file_error(to, error);
+    let manifest = to.join(MANIFEST);
+    let occupied = |why: &str| Err(Error::new(ErrorCode::Occupied, format!("{} {why}", to.display())));
+    let first_new = if files::exists(to) { &manifest } else { to };
+    for path in paths.iter().filter(|path| files::exists(path)) {
+        if files::is_within(first_new, path).map_err(failed)? {
+            return occupied("is on a disk that is scanned, where nothing is written");
+        }
+    }
+    files::make_folder(to).map_err(failed)?;
+    if !files::is_blank(&files::list(to).map_err(failed)?) {
+        return occupied("is not empty");
+    }
+    let (disks, keys) = Disks::scan(paths)?;
+    let counts = Counts { disk_problems: disks.problems(), ..Counts::default() };
+    let mut export = Export { to, disks, counts, files: 0 };
+    let written = files::write_secret_by(&manifest, |out| {
+        files::make_folder(&to.join(NUMBERED))?;
+        keys.iter().try_for_each(|((bucket, key), found)| export.write_key(*bucket, key, found, out))?;
+        files::sync_file_system(to)
+    });
+    written.map_err(failed)?;
+    Ok(report(&export.counts, &manifest))
+}
+
+impl Export<'_> {
+    /// Writes all versions of a key, and their lines of the manifest.
+    fn write_key(&mut self, bucket: BucketId, key: &str, found: &[Found], out: &mut dyn Write) -> io::Result<()> {
+        let pieces: Vec<Piece> = found.iter().map(Found::piece).collect();
+        let line = |class: &str, first: &Piece, bytes: u64, made: u64| {
+            json!({"class": class, "bucket": bucket.to_string(), "key": key, "part": first.part.map(|(_, part)| part),
+                "offset": first.offset, "bytes": bytes, "written": time_text(HybridTime(made).millis())})
+        };
+        for piece in pieces.iter().filter(|piece| !piece.is_readable) {
+            self.counts.unreadable += 1;
+            writeln!(out, "{}", line("unreadable", piece, piece.bytes, piece.made))?;
+        }
+        let (mut has_object, mut seen) = (false, BTreeSet::new());
+        for version in versions(&pieces) {
+            let line = |class| line(class, &pieces[version.pieces[0]], version.bytes, version.made.0);
+            self.files += 1;
+            let mut file = format!("{NUMBERED}/{}", self.files);
+            let path = self.to.join(&file);
+            let Some(sha256) = self.write_version(&path, &version, found)? else {
+                self.counts.unreadable += 1;
+                files::remove(&path)?;
+                writeln!(out, "{}", line("unreadable"))?;
+                continue;
+            };
+            // A retry or a change of the code has written the same bytes again.
+            if !seen.insert(sha256.clone()) && has_object {
+                files::remove(&path)?;
+                continue;
+            }
+            let (class, count) = match (has_object, version.doubts.is_empty()) {
+                (true, _) => ("older", &mut self.counts.older),
+                (false, true) => ("objects", &mut self.counts.objects),
+                (false, false) => ("doubtful", &mut self.counts.doubtful),
+            };
+            *count += 1;
+            self.counts.bytes += version.bytes;
+            if !has_object {
+                let named = format!("{class}/{bucket}/{key}");
+                // The file system may refuse a name, too: it is too long, or another key is a file on its way.
+                match is_plain_path(key) && files::move_to_new(&path, &self.to.join(&named)).is_ok() {
+                    true => file = named,
+                    false => self.counts.renamed += 1,
+                }
+            }
+            has_object |= version.doubts.is_empty();
+            let mut line = line(class);
+            (line["file"], line["sha256"], line["doubts"]) = (json!(file), json!(sha256), json!(version.doubts));
+            writeln!(out, "{line}")?;
+        }
+        Ok(())
+    }
+
+    /// Writes a file and returns its SHA-256; none where a disk no longer gives what it gave to the scan.
+    fn write_version(&mut self, file: &Path, version: &Version, found: &[Found]) -> io::Result<Option<String>> {
+        let mut sha256 = None;
+        files::write_secret_by(file, |out| {
+            let mut hash = digest::Context::new(&digest::SHA256);
+            for at in &version.pieces {
+                let Ok(bytes) = self.disks.read(&found[*at]) else { return Ok(()) };
+                hash.update(&bytes);
+                out.write_all(&bytes)?;
+            }
+            sha256 = Some(hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect());
+            Ok(())
+        })?;
+        Ok(sha256)
+    }
+}
+
+/// Whether a key, as a path, stays below its folder and reads back as the same key.
+fn is_plain_path(key: &str) -> bool {
+    !key.contains(char::is_control) && key.split('/').all(|name| !matches!(name, "" | "." | ".."))
+}
+
+fn report(counts: &Counts, manifest: &Path) -> Report {
+    let lines = [
+        ("objects", counts.objects, "the newest write of a key that seems complete"),
+        ("doubtful", counts.doubtful, "newer or only writes that may be incomplete or mixed"),
+        ("  renamed", counts.renamed, "of both kinds are in numbered/: their key can't be the file's name"),
+        ("older", counts.older, "earlier writes, in numbered/"),
+        ("unreadable", counts.unreadable, "stripes with too few fragments: lost, or left by failed uploads"),
+        ("disk problems", counts.disk_problems, "plinth fsck names them"),
+    ];
+    let lines = lines.map(|(label, count, meaning)| format!("{label:<14}{count:>12}  {meaning}\n")).concat();
+    let text = format!(
+        "{lines}{} written; {} lists everything.\n\
+         Not on the disks: objects of up to 4 KiB, names of buckets, headers and ETags, access keys.\n\
+         Among the files may be objects that were deleted or overwritten, and uploads that were refused.\n",
+        bytes_text(counts.bytes),
+        manifest.display()
+    );
+    let exit = if counts.doubtful + counts.unreadable + counts.disk_problems == 0 { Exit::Done } else { Exit::Partial };
+    Report { exit, ..Report::done("RecoveryScan", json!(counts), text) }
+}

@@ -1,0 +1,111 @@
+//! What the disks of a stopped cluster hold, by the owners that the fragments name.
+
+use super::versions::Piece;
+use plinth_client::decode_stripe;
+use plinth_journal::Disk;
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::fsck::open_disk;
+use plinth_protocol::BucketId;
+use plinth_protocol::stripe::{FragmentHeader, StripeRef};
+use plinth_storage::{ScannedDisk, scan_disk};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+/// A stripe of which whole fragments were found.
+pub struct Found {
+    piece: Piece,
+    stripe: StripeRef,
+    /// The index of each fragment, and the position of its disk.
+    copies: Vec<(u8, usize)>,
+}
+
+/// The stripes of each key, in the order of their ids.
+pub type Keys = BTreeMap<(BucketId, String), Vec<Found>>;
+
+impl Found {
+    /// Returns what is known of the stripe.
+    pub fn piece(&self) -> Piece {
+        let indexes: BTreeSet<u8> = self.copies.iter().map(|(index, _)| *index).collect();
+        let stripe = &self.stripe;
+        // This version writes no other stripes, and could not open them.
+        let is_plain = stripe.plain_bytes.is_none() && stripe.sealing.is_none() && stripe.pack_offset.is_none();
+        Piece { is_readable: is_plain && indexes.len() >= usize::from(stripe.data_count()), ..self.piece }
+    }
+}
+
+/// Disks that are open for reading. No node can start on them meanwhile.
+pub struct Disks(Vec<ScannedDisk<Box<dyn Disk>>>);
+
+impl Disks {
+    /// Reads and verifies all disks.
+    pub fn scan(paths: &[PathBuf]) -> Result<(Disks, Keys), Error> {
+        let refused = |path: &PathBuf, why: String| {
+            Error::new(ErrorCode::NotChecked, format!("{}: {why}; leave it out", path.display()))
+        };
+        // All are opened first: a wrong path shall not show after hours.
+        let (env, mut opened, mut first) = (crate::fsck::env(), Vec::new(), None);
+        for path in paths {
+            let mut disk = open_disk(path, &env)?;
+            let superblock = plinth_journal::inspect(&mut disk).map_err(|error| refused(path, error.to_string()))?;
+            if *first.get_or_insert(superblock.identity.cluster) != superblock.identity.cluster {
+                return Err(refused(path, format!("it is of another cluster than {}", paths[0].display())));
+            }
+            opened.push(disk);
+        }
+        let (mut disks, mut keys) = (Vec::new(), Keys::new());
+        for (at, (disk, path)) in opened.into_iter().zip(paths).enumerate() {
+            let scanned = scan_disk(disk, &mut |header| note(&mut keys, at, header));
+            disks.push(scanned.map_err(|error| refused(path, error.to_string()))?);
+        }
+        Ok((Disks(disks), keys))
+    }
+
+    /// Returns how much damage the disks have, and fragments that name no owner.
+    pub fn problems(&self) -> u64 {
+        self.0.iter().map(|disk| disk.check.problem_count + disk.check.unowned).sum()
+    }
+
+    /// Reads the bytes of a stripe, from parity where data fragments are absent.
+    pub fn read(&mut self, found: &Found) -> Result<Vec<u8>, String> {
+        let (mut copies, mut fragments) = (found.copies.clone(), BTreeMap::new());
+        copies.sort_unstable();
+        for (index, disk) in copies {
+            if fragments.len() < usize::from(found.stripe.data_count()) && !fragments.contains_key(&index) {
+                fragments.extend(self.0[disk].frames(found.stripe.fragment(index)).map(|frames| (index, frames)));
+            }
+        }
+        decode_stripe(&found.stripe, &fragments).map_err(|failure| failure.text)
+    }
+}
+
+fn note(keys: &mut Keys, disk: usize, header: FragmentHeader) {
+    let FragmentHeader { fragment, stripe, owner: Some(owner), made, .. } = header else { return };
+    let piece = Piece {
+        stripe: stripe.stripe,
+        part: owner.upload.zip(owner.part),
+        offset: owner.offset,
+        bytes: stripe.payload_bytes,
+        is_full: is_full(&stripe),
+        is_readable: false,
+        made,
+    };
+    // Fragments that disagree about their stripe are never decoded together.
+    let order = |piece: &Piece, stripe: &StripeRef| {
+        (piece.stripe, piece.part, piece.offset, piece.bytes, stripe.code, stripe.fragment_payload_bytes)
+    };
+    let known = keys.entry((owner.bucket, owner.key)).or_insert_with(|| Vec::with_capacity(1));
+    let at = known.binary_search_by_key(&order(&piece, &stripe), |found| order(&found.piece, &found.stripe));
+    let at = at.unwrap_or_else(|at| {
+        known.insert(at, Found { piece, stripe, copies: Vec::new() });
+        at
+    });
+    known[at].copies.push((fragment.index, disk));
+    // A fragment that was rebuilt has the time of its repair.
+    known[at].piece.made = known[at].piece.made.min(made);
+}
+
+fn is_full(stripe: &StripeRef) -> bool {
+    let each = u64::from(stripe.fragment_payload_bytes);
+    let has_whole_frames = each.is_multiple_of(plinth_protocol::frame::FRAME_PAYLOAD_BYTES as u64);
+    has_whole_frames && stripe.payload_bytes == each * u64::from(stripe.code.k)
+}
