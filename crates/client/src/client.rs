@@ -37,6 +37,8 @@ pub struct Client {
     pub(crate) inner: Arc<Inner>,
     /// Whose work this clone does.
     pub(crate) tenant: Tenant,
+    /// The fencing number of the ticket that this clone shows to disks, if it is a repair worker's.
+    pub(crate) ticket: Option<u64>,
 }
 
 /// What all clones share.
@@ -94,13 +96,13 @@ impl Client {
     }
 
     pub(crate) fn own(inner: Arc<Inner>) -> Client {
-        Client { inner, tenant: Tenant::own() }
+        Client { inner, tenant: Tenant::own(), ticket: None }
     }
 
     /// Returns a clone that works for a tenant: what its readers and writers need of memory and of turns counts as the
     /// tenant's.
     pub fn on_behalf_of(&self, tenant: Tenant) -> Client {
-        Client { inner: self.inner.clone(), tenant }
+        Client { inner: self.inner.clone(), tenant, ticket: None }
     }
 
     /// Returns the configuration that the client was made with.

@@ -76,6 +76,12 @@ counters! {
     maps_taken,
     /// Owed fragments that were rebuilt and stored.
     fragments_filled_in,
+    /// Of those: by a worker on a storage node.
+    fragments_by_workers,
+    /// Requests to disks for which a client waited.
+    foreground_requests,
+    /// Their durations together, in microseconds.
+    foreground_us,
     /// Bytes of owed fragments, and of those on disks that were being emptied, that were written.
     fill_in_bytes,
     /// Time in which stripes were being filled in, in microseconds.

@@ -6,6 +6,7 @@ use crate::counters::Timed;
 use crate::health::DiskHealth;
 use bytes::Bytes;
 use plinth_protocol::frame::verify_frames;
+use plinth_protocol::repair::{RepairRequest, TicketedRequest};
 use plinth_protocol::storage::{
     DAMAGED_FRAGMENTS_MAX, DamagedPage, DeleteFragments, IoClass, ListDamaged, ReadFrames, StorageAction, StorageReply,
     StorageRequest,
@@ -126,9 +127,12 @@ impl Client {
         }
     }
 
-    /// Returns whether the disk has a fragment.
+    /// Returns whether the disk has a fragment, and has not found it damaged.
     pub(crate) async fn has_fragment(&self, location: &Location, fragment: FragmentId) -> Result<bool, Failure> {
-        Ok(self.fragment_header(location, fragment).await?.is_some())
+        match self.fragment_header(location, fragment).await {
+            Err(failure) if failure.kind == FailureKind::Corrupt => Ok(false),
+            header => Ok(header?.is_some()),
+        }
     }
 
     /// Returns what a fragment says of itself, where the disk has it.
@@ -156,17 +160,24 @@ impl Client {
         timeout: Duration,
     ) -> Result<(StorageReply, Reply), Failure> {
         let is_put = matches!(action, StorageAction::Put(_));
-        let header =
-            StorageRequest { disk: location.disk, incarnation: location.incarnation, class, action }.to_bytes();
+        let request = StorageRequest { disk: location.disk, incarnation: location.incarnation, class, action };
+        let (method, header) = match self.ticket {
+            None => (Method::Storage, request.to_bytes()),
+            Some(fence) => (Method::Repair, RepairRequest::Ticketed(TicketedRequest { fence, request }).to_bytes()),
+        };
         let payload: Vec<Bytes> = payload.into_iter().collect();
         let mut waited = Duration::ZERO;
         loop {
             let started = Instant::now();
-            let call =
-                Call { method: Method::Storage, header: header.clone(), payload: payload.clone(), deadline: timeout };
+            let call = Call { method, header: header.clone(), payload: payload.clone(), deadline: timeout };
             let failure = match self.inner.link.call(&location.peer, call).await {
                 Ok(reply) => {
-                    location.health.answered(started.elapsed());
+                    let took = started.elapsed();
+                    location.health.answered(took);
+                    if matches!(class, IoClass::Read | IoClass::Write) {
+                        self.inner.counters.foreground_requests.add(1);
+                        self.inner.counters.foreground_us.add(took.as_micros() as u64);
+                    }
                     return Ok((StorageReply::decode(&reply.header)?, reply));
                 }
                 Err(failure) => failure,
@@ -220,6 +231,8 @@ impl Client {
             FailureKind::Conflict if is_put => self.refresh_map_soon(),
             // The disk answered; the error concerns one fragment or the request.
             FailureKind::NotFound | FailureKind::Corrupt | FailureKind::Invalid => {}
+            // A worker may not probe a disk, so a strike would never end.
+            _ if self.ticket.is_some() => self.refresh_map_soon(),
             // Overloaded or gone, fenced, or known to us under a stale incarnation.
             _ => {
                 self.strike(location);

@@ -23,6 +23,7 @@ mod damage;
 mod decode;
 mod disk;
 mod fetch;
+mod fill_in;
 mod filling;
 mod health;
 mod layout;
@@ -50,6 +51,7 @@ pub use config::{
 };
 pub use counters::{CALL_TIME_BOUNDS_US, CallTimes, CounterSnapshot};
 pub use decode::decode_stripe;
+pub use fill_in::{Unfilled, Worker};
 pub use read::ObjectReader;
 pub use share::Tenant;
 pub use write::ObjectWriter;

@@ -259,7 +259,7 @@ impl Window {
     /// Starts fetching pieces while there is room in the window and memory for more.
     fn fetch_ahead(&mut self) {
         while self.cut_sources() {
-            let Client { inner, tenant } = &self.client;
+            let Client { inner, tenant, .. } = &self.client;
             let (free, own) = inner.read_budget.free_and_own(tenant);
             let left = free.saturating_mul(READ_ACCOUNT_TIMES_FREE).saturating_sub(own);
             let share = (free / READ_SHARE_OF_FREE).min(READ_AHEAD_BYTES_MAX).min(left);
@@ -272,7 +272,7 @@ impl Window {
             } else if self.fetching_bytes >= share {
                 return;
             }
-            let Client { inner, tenant } = &self.client;
+            let Client { inner, tenant, .. } = &self.client;
             let Some(held) = inner.read_budget.try_acquire(tenant, self.front_bytes()) else { return };
             self.fetch_next(Some(held));
         }

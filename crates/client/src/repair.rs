@@ -10,7 +10,7 @@ use crate::read::check_stripe;
 use bytes::Bytes;
 use plinth_env::{InjectedFault, RarePath, injected, reached};
 use plinth_protocol::frame::{FRAME_BYTES, frame_count, write_trailer};
-use plinth_protocol::meta::{Command, DueDelete, FillInRow, FilledIn, FinishDeletes, JobCommand, Outcome};
+use plinth_protocol::meta::{Command, DueDelete, FinishDeletes, JobCommand, Outcome};
 use plinth_protocol::storage::{DELETE_FRAGMENTS_MAX, IoClass};
 use plinth_protocol::stripe::{FragmentHeader, StripeRef};
 use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, GroupId};
@@ -56,7 +56,8 @@ impl Client {
         }
     }
 
-    /// Rebuilds a fragment and stores it where it belongs, over what its disk may keep of it as damaged.
+    /// Rebuilds a fragment and stores it where it belongs, over what its disk may keep of it as damaged. It is recorded
+    /// as owed meanwhile, so that it is counted, and repair takes it over if this fails.
     pub(crate) async fn mend_fragment(&self, stripe: &StripeRef, index: u8) -> Result<(), Failure> {
         let view = self.view();
         let nowhere = || Failure::new(FailureKind::Unavailable, "the damaged fragment's disk does not serve");
@@ -73,62 +74,16 @@ impl Client {
         }
         let like =
             like.ok_or_else(|| Failure::new(FailureKind::NotFound, "no other fragment of the stripe is there"))?;
+        let owed = self.owe_damaged(location, like.owner.as_ref(), stripe, index).await;
         let frames = self.rebuild_fragment(stripe, index).await?;
         let whole = StripeRef { missing: None, away: None, ..stripe.clone() };
         let header = FragmentHeader { fragment: stripe.fragment(index), stripe: whole, ..like };
         self.put_fragment(location, IoClass::Repair, header, frames).await?;
         reached(RarePath::FragmentMended);
+        if let Some((group, owner)) = owed {
+            self.record_filled(&view, group, &owner, stripe, index).await?;
+        }
         Ok(())
-    }
-
-    /// Makes the fragments durable that a stripe owes, or that are still on disks that are being emptied, and records those
-    /// that are.
-    pub async fn fill_in(&self, group: GroupId, row: FillInRow) -> Result<(), Failure> {
-        check_stripe(&row.stripe)?;
-        let view = self.view();
-        let generation = view.map.pg(row.stripe.pg).map(|pg| pg.generation);
-        let mut filled = 0u32;
-        let mut result = Ok(());
-        for index in row.stripe.indexes().filter(|&index| row.stripe.is_missing(index) || row.stripe.is_away(index)) {
-            match self.fill_in_fragment(&view, &row, index).await {
-                Ok(()) => filled |= 1 << index,
-                Err(failure) => result = Err(failure),
-            }
-        }
-        if filled != 0 {
-            let done = FilledIn { owner: row.owner, stripe: row.stripe.stripe, fragments: filled, generation };
-            self.mutate(group, Command::Job(JobCommand::FillIn(done)), None, Instant::now() + META_TIMEOUT).await?;
-            reached(RarePath::FragmentFilledIn);
-            self.inner.counters.fragments_filled_in.add(u64::from(filled.count_ones()));
-        }
-        result
-    }
-
-    async fn fill_in_fragment(&self, view: &ClusterView, row: &FillInRow, index: u8) -> Result<(), Failure> {
-        let nowhere = || Failure::new(FailureKind::Unavailable, "the owed fragment's disk is not on the map");
-        let location = view.fragment_place(&row.stripe, index).filter(|location| location.up).ok_or_else(nowhere)?;
-        let fragment = row.stripe.fragment(index);
-        // The put that the writer gave up may have arrived after all.
-        if self.has_fragment(location, fragment).await? {
-            return Ok(());
-        }
-        let frames = self.fragment_for(view, &row.stripe, index).await?;
-        let stripe = StripeRef { missing: None, away: None, ..row.stripe.clone() };
-        let header = FragmentHeader { fragment, stripe, owner: Some(row.owner.clone()), made: self.made() };
-        let bytes = frames.len() as u64;
-        match self.put_fragment(location, IoClass::Repair, header, frames).await {
-            Ok(()) => {
-                self.inner.counters.fill_in_bytes.add(bytes);
-                Ok(())
-            }
-            // Somebody else filled it in meanwhile, or deleted the object.
-            Err(failure) if failure.kind == FailureKind::Conflict => match self.has_fragment(location, fragment).await?
-            {
-                true => Ok(()),
-                false => Err(failure),
-            },
-            Err(failure) => Err(failure),
-        }
     }
 
     /// Takes note of a time in which stripes were filled in, several at once: with the bytes it tells how fast repair
@@ -139,7 +94,12 @@ impl Client {
 
     /// Returns the frames of a fragment that is to be written: copied from the disk that is being emptied, where it is
     /// there, else rebuilt. A disk that is expected to fail is asked last.
-    async fn fragment_for(&self, view: &ClusterView, stripe: &StripeRef, index: u8) -> Result<Bytes, Failure> {
+    pub(crate) async fn fragment_for(
+        &self,
+        view: &ClusterView,
+        stripe: &StripeRef,
+        index: u8,
+    ) -> Result<Bytes, Failure> {
         let source = view.fragment_location(stripe, index).filter(|_| stripe.is_away(index));
         if let Some(source) = source.filter(|source| source.readable)
             && let Some(frames) = self.copy_fragment(source, stripe, index).await

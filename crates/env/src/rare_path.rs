@@ -23,6 +23,8 @@ paths! {
     WriteHedged,
     /// A fragment that a write left out is written later.
     FragmentFilledIn,
+    /// A storage node rebuilds a fragment by a ticket.
+    RebuiltByWorker,
     /// A stripe is read although one of its data fragments is not there.
     StripeRebuilt,
     /// The fragments of a deleted stripe are deleted.

@@ -21,6 +21,7 @@ mod emptied;
 mod maintenance;
 mod orders;
 mod repack;
+mod repair;
 mod runner;
 mod schedule;
 

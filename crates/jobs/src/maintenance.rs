@@ -8,33 +8,26 @@
 //! kinds, and limit the rate of the first one.
 
 use crate::orders::Orders;
+use crate::repair::Repair;
 use bytes::Bytes;
-use futures_util::StreamExt;
 use plinth_client::Client;
 use plinth_protocol::map::FEATURE_LEVEL_THREE;
-use plinth_protocol::meta::{BucketsQuery, CLOCK_BOUND_MS, DueQuery, FillInRow, JobKind, Query, Reply};
+use plinth_protocol::meta::{BucketsQuery, CLOCK_BOUND_MS, DueQuery, JobKind, Query, Reply};
 use plinth_protocol::object::BucketState;
 use plinth_protocol::{BucketId, DiskId, Failure, FailureKind, FragmentId, GroupId, HybridTime};
 use std::collections::{BTreeSet, HashMap};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// Rows in one page of work.
 const PAGE_ROWS: u32 = 64;
-/// How many rows of a page apart gateways with successive ids begin.
-const ROWS_APART: usize = 23;
 /// Pages of one kind of work and one group in one round.
 const PAGES_MAX: usize = 32;
-/// Stripes that are filled in at a time: a bounded share of disks and network, clients come first.
-const FILL_INS_AT_A_TIME: usize = 4;
 /// How often disks are asked what they keep as damaged.
 const DAMAGE_INTERVAL: Duration = Duration::from_secs(60);
 /// Pages of damaged fragments, each of at most 32, that are written anew at such a time.
 const DAMAGE_PAGES_MAX: usize = 8;
-/// Pause between two rounds while there is more to fill in than one takes.
-const BUSY_PAUSE: Duration = Duration::from_millis(50);
 /// Pages of buckets that are looked at in one round.
 const BUCKET_PAGES_MAX: usize = 10;
 /// How long a bucket must have stood half-way before it counts as left there.
@@ -51,17 +44,23 @@ impl Maintenance {
     /// Starts maintenance in rounds, `maintenance_every` apart with random jitter.
     pub fn start(client: &Client) -> Maintenance {
         let mut rounds = Rounds::new(client);
-        let task = tokio::spawn(async move {
+        let repair = Repair::new(client).run();
+        let others = async move {
             loop {
-                tokio::time::sleep(rounds.client.jitter(rounds.pause())).await;
+                tokio::time::sleep(rounds.client.jitter(rounds.client.config().maintenance_every)).await;
                 rounds.run().await;
             }
+        };
+        // Side by side: nothing else that is slow or stuck delays repair.
+        let task = tokio::spawn(async move {
+            tokio::join!(repair, others);
         });
         Maintenance { task }
     }
 
     /// Runs one round of maintenance now. For tests and the demo.
     pub async fn run_once(client: &Client) {
+        Repair::new(client).round().await;
         Rounds::new(client).run().await;
     }
 
@@ -82,8 +81,6 @@ impl Drop for Maintenance {
 /// Rounds of maintenance, and where each kind of work goes on in the next one.
 struct Rounds {
     client: Client,
-    /// Of each group, for the stripes that bear no further loss and for all.
-    fill_ins: HashMap<(GroupId, bool), Bytes>,
     deletes: HashMap<GroupId, Bytes>,
     /// Of each disk that keeps more damaged fragments than one time takes.
     damage: HashMap<DiskId, FragmentId>,
@@ -91,34 +88,18 @@ struct Rounds {
     damage_asked: Option<Instant>,
     /// Since when each unfinished bucket has been seen.
     halfway: HashMap<BucketId, Instant>,
-    /// Whether the last round has filled something in and left more.
-    is_busy: bool,
     orders: Orders,
-    /// Rounds so far. Each begins with another group, since a rate may end the repair of a round early.
-    count: usize,
 }
 
 impl Rounds {
     fn new(client: &Client) -> Self {
         Rounds {
             client: client.clone(),
-            fill_ins: HashMap::new(),
             deletes: HashMap::new(),
             damage: HashMap::new(),
             damage_asked: None,
             halfway: HashMap::new(),
-            is_busy: false,
             orders: Orders::default(),
-            count: 0,
-        }
-    }
-
-    /// Returns the pause before the next round.
-    fn pause(&self) -> Duration {
-        let usual = self.client.config().maintenance_every;
-        match self.is_busy {
-            true => self.orders.repair_rest(Instant::now()).min(usual).max(BUSY_PAUSE),
-            false => usual,
         }
     }
 
@@ -127,14 +108,7 @@ impl Rounds {
         if self.orders.allow(&self.client, JobKind::Repair).await {
             self.client.mend().await;
         }
-        self.is_busy = false;
-        let first = self.count % groups.len().max(1);
-        self.count = self.count.wrapping_add(1);
-        for &group in groups.iter().skip(first).chain(groups.iter().take(first)) {
-            match self.fill_in_group(group).await {
-                Ok(is_busy) => self.is_busy |= is_busy,
-                Err(failure) => tracing::info!(%group, %failure, "fill-in stopped for this round"),
-            }
+        for group in groups {
             if let Err(failure) = self.delete_in_group(group).await {
                 tracing::info!(%group, %failure, "deferred deletes stopped for this round");
             }
@@ -185,80 +159,6 @@ impl Rounds {
         let before =
             self.client.group_time(group).map_or(HybridTime(0), |time| time.before(age_ms).after(CLOCK_BOUND_MS));
         DueQuery { before, after, limit: PAGE_ROWS, age_ms: Some(age_ms) }
-    }
-
-    /// Writes what stripes owe: first those that bear no further loss. Returns whether there was more than a round takes.
-    async fn fill_in_group(&mut self, group: GroupId) -> Result<bool, Failure> {
-        self.client.learn_time(group, Instant::now() + META_TIMEOUT).await?;
-        // Shards of older versions don't know of exposed stripes.
-        let is_busy = self.client.map().feature_level >= FEATURE_LEVEL_THREE && self.fill_in_pages(group, true).await?;
-        Ok(self.fill_in_pages(group, false).await? || is_busy)
-    }
-
-    async fn fill_in_pages(&mut self, group: GroupId, exposed: bool) -> Result<bool, Failure> {
-        let filled = AtomicU64::new(0);
-        for _ in 0..PAGES_MAX {
-            let repairs = self.orders.allow(&self.client, JobKind::Repair).await;
-            let relocates = self.orders.allow(&self.client, JobKind::Relocation).await;
-            if !repairs && !relocates {
-                return Ok(false);
-            }
-            if !self.orders.repair_rest(Instant::now()).is_zero() {
-                return Ok(true);
-            }
-            let after = self.fill_ins.get(&(group, exposed)).cloned();
-            let due = self.due_query(group, self.client.config().fill_in_after, after);
-            let query = if exposed { Query::Exposed(due) } else { Query::FillIns(due) };
-            let mut page = match self.client.query(group, query, Instant::now() + META_TIMEOUT).await? {
-                Reply::FillIns(page) => page,
-                _ => return Err(unexpected("FillIns")),
-            };
-            let last = page.rows.last().map(|row| row.row.clone());
-            // What is owed and away at once is repair.
-            page.rows.retain(|row| if row.stripe.missing.is_some() { repairs } else { relocates });
-            self.fill_in_rows(group, page.rows, &filled).await;
-            if !self.orders.repair_rest(Instant::now()).is_zero() {
-                // Rows of this page may still wait for their turn: a later round begins with it.
-                return Ok(true);
-            }
-            match last.filter(|_| page.more) {
-                Some(last) => self.fill_ins.insert((group, exposed), last),
-                None => {
-                    self.fill_ins.remove(&(group, exposed));
-                    return Ok(false);
-                }
-            };
-        }
-        Ok(filled.into_inner() > 0)
-    }
-
-    async fn fill_in_rows(&self, group: GroupId, mut rows: Vec<FillInRow>, filled: &AtomicU64) {
-        if rows.is_empty() {
-            return;
-        }
-        // Gateways at the same page begin at different rows, and find done what another one has done.
-        let own = self.client.config().node.0 as usize;
-        let count = rows.len();
-        rows.rotate_left(own.wrapping_mul(ROWS_APART) % count);
-        let fill_in = |row: FillInRow| async move {
-            if !self.orders.repair_rest(Instant::now()).is_zero() {
-                return;
-            }
-            let bytes = row.stripe.payload_bytes;
-            match self.client.fill_in(group, row).await {
-                Ok(()) => {
-                    self.orders.count_repaired(Instant::now(), bytes);
-                    filled.fetch_add(1, Ordering::Relaxed);
-                }
-                Err(failure) => tracing::debug!(%group, %failure, "fragment still owed"),
-            }
-        };
-        let (begun, before) = (Instant::now(), filled.load(Ordering::Relaxed));
-        futures_util::stream::iter(rows).for_each_concurrent(FILL_INS_AT_A_TIME, fill_in).await;
-        // Waiting for disks that are down says nothing of how fast repair is.
-        if filled.load(Ordering::Relaxed) > before {
-            self.client.count_fill_in_time(begun.elapsed());
-        }
     }
 
     async fn delete_in_group(&mut self, group: GroupId) -> Result<(), Failure> {

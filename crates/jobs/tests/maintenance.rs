@@ -6,6 +6,7 @@
 
 #[path = "../../client/tests/fakes/mod.rs"]
 mod fakes;
+mod repair;
 
 use bytes::Bytes;
 use fakes::*;

@@ -19,11 +19,13 @@ const fn askers(query: &Query) -> &'static [Role] {
         | Query::Uploads(_)
         | Query::DueDeletes(_)
         | Query::Exposed(_)
+        | Query::Repairs(_)
         | Query::Bucket(_)
         | Query::AccessKey(_) => &[Role::Gateway],
         Query::Stripes(_) | Query::FillIns(_) => &[Role::Gateway, Role::Admin],
         Query::Buckets(_) | Query::ShardStat | Query::Jobs(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::AccessKeys | Query::Voters | Query::JoinTokens | Query::Certificates | Query::Disk(_) => &[Role::Admin],
+        Query::Ticket(_) => &[Role::Storage],
         Query::JoinToken(_) => &[Role::Meta],
         Query::Plans(_) => &[Role::Admin],
         Query::Map(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],

@@ -420,10 +420,11 @@ pub fn client_families(client: &Client) -> Vec<MetricFamily> {
     .collect()
 }
 
-fn repair_families(now: &CounterSnapshot) -> [MetricFamily; 5] {
+fn repair_families(now: &CounterSnapshot) -> [MetricFamily; 6] {
     let one = |value: u64| vec![(vec![], value)];
     [
         counter("plinth_fill_in_fragments_total", "Owed fragments rebuilt and stored.", one(now.fragments_filled_in)),
+        counter("plinth_fill_in_by_workers_total", "Those that storage nodes rebuilt.", one(now.fragments_by_workers)),
         counter("plinth_fill_in_bytes_total", "Bytes of these fragments.", one(now.fill_in_bytes)),
         counter_of(
             "plinth_fill_in_seconds_total",

@@ -3,6 +3,7 @@
 mod disk_reports;
 #[cfg(test)]
 pub mod fake;
+mod repair;
 #[cfg(test)]
 mod tests;
 pub mod trespass;
@@ -13,12 +14,15 @@ use bytes::Bytes;
 use disk_reports::DiskReports;
 use plinth_meta::MetaNode;
 use plinth_protocol::frame::FRAME_BYTES;
+use plinth_protocol::map::FEATURE_LEVEL;
 use plinth_protocol::meta::{AdminReply, AdminRequest, MetaRequest, NodeReport};
+use plinth_protocol::repair::RepairRequest;
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Epoch, Failure, FailureKind, Method};
 use plinth_storage::StorageNode;
 use plinth_transport::{BoxFuture, Request, Response, Service};
+use repair::RepairService;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::time::Instant;
@@ -50,6 +54,7 @@ pub struct Parts {
     /// Where the registry has the node, where that is another process under the same certificate.
     pub elsewhere: Mutex<Option<String>>,
     disk_reports: DiskReports,
+    repair: RepairService,
 }
 
 /// Says what a node knows of itself and of the cluster.
@@ -72,11 +77,16 @@ impl Service for NodeService {
     }
 
     fn reply_bytes(&self, method: Method, header: &[u8]) -> usize {
+        let of_disk = |request: StorageRequest| match request.action {
+            StorageAction::Read(read) => usize::from(read.count) * FRAME_BYTES,
+            _ => 0,
+        };
         match method {
-            Method::Storage => StorageRequest::decode(header).map_or(0, |request| match request.action {
-                StorageAction::Read(read) => usize::from(read.count) * FRAME_BYTES,
+            Method::Storage => StorageRequest::decode(header).map_or(0, of_disk),
+            Method::Repair => match RepairRequest::decode(header) {
+                Ok(RepairRequest::Ticketed(asked)) => of_disk(asked.request),
                 _ => 0,
-            }),
+            },
             _ => 0,
         }
     }
@@ -88,7 +98,7 @@ impl Parts {
             Method::Ping if self.leaving.load(Ordering::Acquire) => {
                 Err(Failure::new(FailureKind::Unavailable, "the node is stopping"))
             }
-            Method::Ping => Ok(Response::default()),
+            Method::Ping => Ok(header_only(&FEATURE_LEVEL)),
             Method::Meta => {
                 let meta = started(&self.meta, "metadata")?;
                 let asked = MetaRequest::decode(&request.header)?;
@@ -111,6 +121,13 @@ impl Parts {
                 Ok(Response { header: reply.to_bytes(), payload })
             }
             Method::Admin => self.operate(AdminRequest::decode(&request.header)?, request.deadline).await,
+            Method::Repair => {
+                let (peers, storage) = (started(&self.peers, "storage")?, started(&self.storage, "storage")?);
+                peers.check_data(&request.caller, request.certificate.as_deref(), request.deadline).await?;
+                let client = peers.client().expect("a peer is checked by the client's map");
+                // Boxed, so that the futures of all other requests stay small.
+                Box::pin(self.repair.serve(client, storage, request)).await
+            }
             Method::Join => {
                 let admission = started(&self.admission, "admission")?;
                 Ok(header_only(&admission.admit(&request.header, request.deadline).await?))

@@ -20,6 +20,7 @@ mod job;
 pub mod map;
 pub mod meta;
 pub mod object;
+pub mod repair;
 mod rights;
 pub mod rpc;
 pub mod storage;

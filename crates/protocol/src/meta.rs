@@ -12,6 +12,7 @@ use crate::ids::*;
 pub use crate::job::*;
 use crate::map::{ClusterMap, NodeRecord};
 use crate::object::{BucketRow, ObjectBody, ObjectRow, PartRow, UploadRow};
+use crate::repair::{JobTicket, RepairsPage, RepairsQuery};
 use crate::rpc::{Failure, Role};
 use crate::storage::DiskStat;
 use crate::stripe::{Owner, StripeRef};
@@ -107,6 +108,8 @@ choice! {
         110 => Job(Box<JobRow>),
         /// How many of the things that a command names it has changed.
         111 => Changed(u64),
+        /// The fencing number of a new ticket.
+        130 => Ticket(u64),
         150 => Plan(Box<PlanAnswer>),
     }
 }
@@ -216,6 +219,10 @@ choice! {
         99 => Jobs(JobsQuery),
         /// What is known of a disk beside the map.
         120 => Disk(DiskId),
+        /// The last ticket of a worker.
+        130 => Ticket(NodeId),
+        /// Of an object shard: stripes that have something to be written, by how much they have to spare.
+        131 => Repairs(RepairsQuery),
         /// One layout plan by its number, or all without their forecasts.
         150 => Plans(Option<u64>),
     }
@@ -332,6 +339,8 @@ choice! {
         98 => Certificates(CertificateList),
         99 => Jobs(JobList),
         120 => Disk(DiskHistory),
+        130 => Ticket(JobTicket),
+        131 => Repairs(RepairsPage),
         150 => Plans(PlanList),
     }
 }

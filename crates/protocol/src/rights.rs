@@ -10,8 +10,7 @@ impl StorageAction {
     ///
     /// Fragments are the gateways' affair: they write, read and delete them by the rows of the metadata, and a census lists
     /// them to compare them with these rows. A storage node reaches its own disks without a call and has no business on
-    /// another's. Repair will not widen these rows: a worker shows a ticket of group 0 that names job, stripe and end, and
-    /// [`check_caller`](StorageRequest::check_caller) is where it is checked.
+    /// another's. Repair does not widen these rows: a worker reads by a [`JobTicket`](crate::repair::JobTicket).
     pub const fn callers(&self) -> &'static [Role] {
         match self {
             StorageAction::Put(_)

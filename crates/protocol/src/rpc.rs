@@ -46,10 +46,12 @@ numbered! {
         Admin = 4,
         /// Admission of a new node by token: `meta::JoinRequest`.
         Join = 5,
-        /// Liveness and identity of a node; empty header.
+        /// Liveness and identity of a node; empty header. Nodes of feature level 4 and later answer with their level.
         Ping = 6,
         /// Renewal of the caller's own certificate: `meta::CertifyRequest`.
         Certify = 7,
+        /// An order for a repair worker, or a worker's request under its ticket: `repair::RepairRequest`.
+        Repair = 8,
     }
 }
 
@@ -61,6 +63,8 @@ impl Method {
             Method::Meta => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
             // What a role may order is a table of its own: `StorageAction::callers`.
             Method::Storage => &[Role::Gateway],
+            // The role admits a storage node to nothing: its ticket does.
+            Method::Repair => &[Role::Gateway, Role::Storage],
             Method::Admin => &[Role::Admin],
             Method::Join => &[Role::Joining],
             Method::Ping | Method::Certify => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],

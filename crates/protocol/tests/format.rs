@@ -20,6 +20,7 @@ fn messages() -> Samples {
     samples::storage::samples(&mut samples);
     samples::commands::samples(&mut samples);
     samples::queries::samples(&mut samples);
+    samples::repair::samples(&mut samples);
     samples::admin::samples(&mut samples);
     samples::layout::samples(&mut samples);
     samples::jobs::samples(&mut samples);

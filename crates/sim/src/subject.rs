@@ -2,6 +2,7 @@
 
 use plinth_protocol::Method;
 use plinth_protocol::meta::{AdminRequest, Command, JobCommand, MetaRequest, ObjectCommand, Query};
+use plinth_protocol::repair::RepairRequest;
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
 use std::fmt::Debug;
@@ -11,6 +12,10 @@ use std::fmt::Debug;
 pub(crate) fn subject(method: Method, header: &[u8]) -> String {
     let told = match method {
         Method::Storage => StorageRequest::decode(header).map(|request| of_storage(&request.action)),
+        Method::Repair => RepairRequest::decode(header).map(|request| match request {
+            RepairRequest::Rebuild(order) => format!("Rebuild {}", order.header.fragment),
+            RepairRequest::Ticketed(asked) => of_storage(&asked.request.action),
+        }),
         Method::Meta => MetaRequest::decode(header).map(|request| of_meta(&request)),
         Method::Admin => AdminRequest::decode(header).map(|request| variant(&request)),
         Method::Raft | Method::Join | Method::Ping | Method::Certify => Ok(String::new()),

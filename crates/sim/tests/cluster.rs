@@ -71,6 +71,7 @@ async fn a_stripe_written_without_a_node_is_filled_in_when_it_returns() {
         Maintenance::run_once(&client).await;
         assert!(Instant::now() < until, "owed fragments are filled in");
     }
+    assert!(client.counters().fragments_by_workers > 0, "the node has rebuilt them itself");
     // Now any two others may go.
     let storages = cluster.nodes_with(Role::Storage);
     for &other in storages.iter().filter(|&&other| other != node).take(2) {

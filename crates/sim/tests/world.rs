@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod objects;
+mod tickets;
 
 use objects::{bucket, content, deadline, get, put};
 use plinth_client::Client;

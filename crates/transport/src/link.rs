@@ -333,7 +333,7 @@ impl PeerLanes {
     /// Chooses the connection: disks' requests and large payloads take the bulk connection with the
     /// shortest queue, everything else the small one.
     fn choose(&self, method: Method, payload_bytes: usize) -> &Arc<LaneSlot> {
-        if method != Method::Storage && payload_bytes <= SMALL_PAYLOAD_BYTES_MAX {
+        if !matches!(method, Method::Storage | Method::Repair) && payload_bytes <= SMALL_PAYLOAD_BYTES_MAX {
             return &self.small;
         }
         // Among equals the turn decides.

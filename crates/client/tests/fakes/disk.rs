@@ -121,6 +121,10 @@ impl FakeDisk {
     }
 
     pub async fn serve(&self, request: Request) -> Result<Response, Failure> {
+        if request.method == Method::Ping {
+            // As a node that is no repair worker.
+            return Ok(Response::default());
+        }
         assert_eq!(request.method, Method::Storage);
         let head = StorageRequest::decode(&request.header)?;
         assert_eq!(head.disk, self.id);

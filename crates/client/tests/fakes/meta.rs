@@ -179,6 +179,7 @@ impl State {
                 self.parts.insert((put.upload, put.number), put.part.clone());
                 Outcome::Part(put.part)
             }
+            Command::Job(JobCommand::OweDamaged(_)) => Outcome::Changed(0),
             Command::Job(JobCommand::FillIn(filled)) => {
                 let bodies = self.objects.values_mut().filter_map(|(_, body)| match &mut body.body {
                     Body::Stripes(stripes) => Some(stripes.iter_mut()),
@@ -372,7 +373,13 @@ impl State {
                 });
                 Reply::FillIns(FillInPage { rows: page.collect(), more: rows.next().is_some() })
             }
-            Query::Exposed(_) => Reply::FillIns(FillInPage { rows: Vec::new(), more: false }),
+            Query::Repairs(query) => {
+                let mut page = plinth_protocol::repair::RepairsPage::EMPTY;
+                for (_, owner, stripe) in self.fill_ins.values().filter(|row| row.0 == group) {
+                    page.offer(&query, owner.clone(), stripe.clone());
+                }
+                Reply::Repairs(page)
+            }
             Query::DueDeletes(due) => {
                 let from = due.after.map_or(0, |after| row_number(&after) + 1);
                 let before = now.before(due.age_ms.unwrap());

@@ -45,6 +45,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Object(ObjectCommand::CompleteUpload(complete)) => EACH + UNLISTED_PARTS_USUAL + complete.parts.len(),
         Command::Job(JobCommand::FinishDeletes(finish)) => EACH + 2 * finish.rows.len(),
         Command::Job(JobCommand::Condemn(condemn)) => EACH + 5 * condemn.orphans.len(),
+        Command::Job(JobCommand::IssueTicket(scope)) => EACH + WIDTH_MAX * scope.stripes.len(),
         Command::Job(JobCommand::Restore(restore)) => EACH + 3 * restore.stripes.len(),
         Command::Job(JobCommand::TakeApart | JobCommand::OweMoved | JobCommand::SettleMoves(_)) => {
             EACH + TAKE_APART_ROWS_MAX
@@ -147,6 +148,8 @@ fn check_job(command: &JobCommand) -> Checked {
         JobCommand::Condemn(condemn) => check_condemned(condemn),
         JobCommand::Restore(restore) => check_that(restore.stripes.len() <= CONDEMNED_AT_A_TIME_MAX, "stripes"),
         JobCommand::CreateJob(create) => create.check(),
+        JobCommand::IssueTicket(scope) => scope.check(),
+        JobCommand::OweDamaged(damaged) => check_owner(&damaged.owner).and(damaged.stripe.check()),
         JobCommand::Repack(repack) => check_owner(&repack.owner).and(repack.body.check(repack.size_bytes)),
         JobCommand::LeaseJob(take) => take.check(),
         JobCommand::ReportJob(report) => report.check(),

@@ -143,6 +143,8 @@ commands! { apply, request:
     }
     Job(JobCommand) {
         FillIn(filled) => Shards, GATEWAYS, 1, apply.fill_in(filled);
+        IssueTicket(scope) => System, GATEWAYS, 4, apply.issue_ticket(scope);
+        OweDamaged(damaged) => Shards, GATEWAYS, 4, apply.owe_damaged(damaged);
         FinishDeletes(finish) => Shards, GATEWAYS, 1, apply.finish_deletes(finish);
         TakeApart => Shards, NOBODY, 2, apply.take_apart();
         Repack(repack) => Shards, GATEWAYS, 4, apply.repack(repack);
@@ -191,6 +193,7 @@ pub(crate) fn grows(command: &Command) -> bool {
 pub(crate) const fn speaks_of(command: &Command) -> Option<NodeId> {
     let command = match command {
         Command::Cluster(command) => command,
+        Command::Job(JobCommand::IssueTicket(scope)) => return Some(scope.gateway),
         Command::Job(JobCommand::LeaseJob(take)) => return Some(take.node),
         _ => return None,
     };

@@ -21,7 +21,7 @@
 //! | tokens       | kind 1 (1 request, 2 client token, 3 finished upload), id 16                      |
 //! | token-expiry | kind 1, expiry as hybrid time 8, id 16                                            |
 //! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe |
-//! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 40 disk's history 16; 150 layout plan 8 |
+//! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8 |
 
 use super::store::{KeyRange, successor};
 use plinth_protocol::wire::WireError;
@@ -305,6 +305,8 @@ pub mod registry {
     pub const BUCKETS_BY_ACCOUNT: u8 = 21;
     /// Jobs by id.
     pub const JOB: u8 = 30;
+    /// The last ticket of each repair worker, by node id.
+    pub const TICKET: u8 = 31;
     /// Layout plans by number.
     pub const PLAN: u8 = 150;
     /// What is known of disks beside the map, by id.
@@ -358,6 +360,10 @@ pub fn parse_writer(bytes: &[u8]) -> Result<WriterId, WireError> {
 /// Returns the key of a layout plan in the registry.
 pub fn plan(id: u64) -> Vec<u8> {
     tagged(registry::PLAN, &id.to_be_bytes())
+}
+/// Returns the key of a worker's ticket in the registry.
+pub fn ticket(worker: NodeId) -> Vec<u8> {
+    tagged(registry::TICKET, &worker.0.to_be_bytes())
 }
 /// Returns the key of a job in the registry.
 pub fn job(id: JobId) -> Vec<u8> {

@@ -49,6 +49,7 @@ mod query;
 mod recovery;
 mod registry;
 mod repack;
+mod repairs;
 mod row_check;
 mod uploads;
 

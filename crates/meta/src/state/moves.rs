@@ -20,6 +20,7 @@ use bytes::Bytes;
 use plinth_protocol::map::{FragmentPlace, MovedSlot, fragments_moved, place_fragment};
 use plinth_protocol::meta::{Outcome, RefusalKind, SlotMoves};
 use plinth_protocol::object::{Body, INLINE_BYTES_MAX, ObjectBody, ObjectRow, PartRow};
+use plinth_protocol::repair::OweDamaged;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{HybridTime, PgId, StripeId};
 use std::collections::BTreeMap;
@@ -333,9 +334,45 @@ impl<V: View> Apply<'_, V> {
             }
             offset = offset.saturating_add(stripe.object_bytes());
         }
-        if changes.is_empty() {
-            return Ok(lost);
+        if !changes.is_empty() {
+            self.owe_changes(holder, row, changes)?;
         }
+        Ok(lost)
+    }
+
+    /// Records a damaged fragment as owed. Does nothing if its slot has moved since it was looked for, or if the stripe
+    /// would owe more than its code bears: readers then still try all that may be there.
+    pub(super) fn owe_damaged(&mut self, damaged: &OweDamaged) -> Result<Outcome, StateError> {
+        let OweDamaged { owner, stripe: seen, index } = damaged;
+        let holder = Holder { bucket: owner.bucket, key: &owner.key, part: owner.upload.zip(owner.part) };
+        let family = if holder.part.is_some() { Family::Parts } else { Family::Bodies };
+        let Some(row) = self.get(family, &holder.row())? else { return Ok(Outcome::Changed(0)) };
+        let body = match holder.part {
+            None => rows::decode::<ObjectBody>(family, &row)?.body,
+            Some(_) => rows::decode::<PartRow>(family, &row)?.body,
+        };
+        let Body::Stripes(stripes) = body else { return Ok(Outcome::Changed(0)) };
+        let Some(ordinal) = stripes.iter().position(|stripe| stripe.stripe == seen.stripe) else {
+            return Ok(Outcome::Changed(0));
+        };
+        let before = stripes[ordinal].clone();
+        let is_in_place = before.generation == seen.generation
+            && before.indexes().any(|stored| stored == *index)
+            && !before.is_missing(*index)
+            && !before.is_away(*index)
+            && matches!(judge(&before, &self.moved_slots(before.pg)?), Since::Whole);
+        let bit = 1u32.checked_shl(u32::from(*index)).unwrap_or(0);
+        let after = StripeRef { missing: Some(before.missing.unwrap_or(0) | bit), ..before.clone() };
+        if !is_in_place || is_lost(&after) {
+            return Ok(Outcome::Changed(0));
+        }
+        let offset = stripes[..ordinal].iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
+        self.owe_changes(holder, &row, vec![Change { ordinal: ordinal as u32, offset, before, after }])?;
+        Ok(Outcome::Changed(1))
+    }
+
+    /// Writes the changed stripes into their row, and what they owe beside it.
+    fn owe_changes(&mut self, holder: Holder<'_>, row: &[u8], changes: Vec<Change>) -> Result<(), StateError> {
         let (family, tag) = match holder.part {
             None => (Family::Bodies, OBJECT_BODY_TAG),
             Some(_) => (Family::Parts, PART_BODY_TAG),
@@ -356,7 +393,7 @@ impl<V: View> Apply<'_, V> {
         for change in changes {
             self.owe_change(holder, &place, change)?;
         }
-        Ok(lost)
+        Ok(())
     }
 
     fn owe_change(&mut self, holder: Holder<'_>, place: &[u8], change: Change) -> Result<(), StateError> {

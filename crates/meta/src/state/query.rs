@@ -5,7 +5,7 @@ use super::rows::{
     self, BucketName, BucketsByAccount, DeferredDelete, MapHeader, NodeRow, OpenBucketRow, OwedFragments, ShardRow,
 };
 use super::store::{Cursor, Family, KeyRange, View};
-use super::{StateError, condemned, holders, jobs, keys, listing};
+use super::{StateError, condemned, holders, jobs, keys, listing, repairs};
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
 use plinth_protocol::map::{ClusterMap, NodeRecord};
@@ -69,6 +69,7 @@ fn of_system(query: &Query) -> bool {
         | Query::Plans(_)
         | Query::JoinToken(_)
         | Query::JoinTokens
+        | Query::Ticket(_)
         | Query::Certificates
         | Query::Jobs(_)
         | Query::Disk(_) => true,
@@ -80,6 +81,7 @@ fn of_system(query: &Query) -> bool {
         | Query::DueDeletes(_)
         | Query::FillIns(_)
         | Query::Exposed(_)
+        | Query::Repairs(_)
         | Query::Stripes(_)
         | Query::ShardStat => false,
     }
@@ -99,6 +101,11 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Uploads(query) => listing::uploads(view, query).map(Reply::Uploads),
         Query::DueDeletes(query) => due_deletes(view, query),
         Query::FillIns(query) => fill_ins(view, query, |_| true),
+        Query::Repairs(query) => repairs::page(view, query).map(Reply::Repairs),
+        Query::Ticket(worker) => {
+            let row = read(view, Family::Registry, &keys::ticket(*worker))?;
+            Ok(row.map_or(Reply::Absent(RefusalKind::NoSuchJob), Reply::Ticket))
+        }
         Query::Exposed(query) => exposed(view, query),
         Query::Stripes(query) => holders::stripes(view, query).map(Reply::Stripes),
         Query::ShardStat => shard_stat(view),

@@ -10,6 +10,7 @@ use super::store::Family;
 use plinth_protocol::map::{DiskRecord, PlacementGroup, ShardRecord};
 use plinth_protocol::meta::{AccessKeyRow, CertificateRow, DiskHistory, JobRow, JoinTokenRow, VoterRecord};
 use plinth_protocol::object::{BucketRow, ObjectBody, ObjectRow, PartRow, UploadRow};
+use plinth_protocol::repair::JobTicket;
 use plinth_protocol::wire::{Wire, WireError};
 
 /// Checks a row. The membership is its writer's own, and not looked at.
@@ -76,6 +77,7 @@ fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         registry::JOIN_TOKEN => read::<JoinTokenRow>(row),
         registry::CERTIFICATE => read::<CertificateRow>(row),
         registry::BUCKETS_BY_ACCOUNT => read::<BucketsByAccount>(row),
+        registry::TICKET => read::<JobTicket>(row),
         registry::JOB => read::<JobRow>(row),
         registry::PLAN => read::<plinth_protocol::meta::LayoutPlan>(row),
         registry::DISK_HISTORY => read::<DiskHistory>(row),

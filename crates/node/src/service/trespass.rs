@@ -3,6 +3,7 @@
 
 use plinth_protocol::map::{ClusterMap, DiskRecord};
 use plinth_protocol::meta::{ClusterCommand, Command, GroupQuery, MetaRequest, Mutation, Query};
+use plinth_protocol::repair::{RepairRequest, TicketedRequest};
 use plinth_protocol::storage::{IoClass, ListFragments, StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, FailureKind, GROUP_SYSTEM, Incarnation, Method, NodeId, RequestId, Role};
@@ -55,7 +56,7 @@ fn trespasses(map: &ClusterMap) -> Vec<Trespass> {
     };
     let order = |action| {
         let (disk, incarnation) = (disk.disk, disk.incarnation);
-        StorageRequest { disk, incarnation, class: IoClass::Read, action }.to_bytes()
+        StorageRequest { disk, incarnation, class: IoClass::Read, action }
     };
     vec![
         Trespass {
@@ -84,21 +85,29 @@ fn trespasses(map: &ClusterMap) -> Vec<Trespass> {
             denial: "may not call Storage",
             role: Role::Storage,
             method: Method::Storage,
-            header: order(StorageAction::Disk),
+            header: order(StorageAction::Disk).to_bytes(),
         },
         Trespass {
             what: "a metadata node lists a disk",
             denial: "may not call Storage",
             role: Role::Meta,
             method: Method::Storage,
-            header: order(StorageAction::List(ListFragments { after: None, limit: 1 })),
+            header: order(StorageAction::List(ListFragments { after: None, limit: 1 })).to_bytes(),
+        },
+        Trespass {
+            what: "a storage node makes up a ticket",
+            denial: "was never issued",
+            role: Role::Storage,
+            method: Method::Repair,
+            header: RepairRequest::Ticketed(TicketedRequest { fence: 1, request: order(StorageAction::Disk) })
+                .to_bytes(),
         },
     ]
 }
 
 /// Asks the nodes that could answer one by one until one of them judges. Fails with the answer where it is no denial.
 async fn ask(map: &ClusterMap, link: &dyn Link, trespass: &Trespass) -> Result<(), String> {
-    let role = if trespass.method == Method::Storage { Role::Storage } else { Role::Meta };
+    let role = if trespass.method == Method::Meta { Role::Meta } else { Role::Storage };
     let disk_node = map.disks.first().map(|disk| disk.node);
     let asked = map.nodes.iter().filter(|node| match role {
         Role::Storage => Some(node.node) == disk_node,

@@ -7,6 +7,7 @@ use crate::job::{
     JobProgress,
 };
 use crate::map::MovedSlot;
+use crate::repair::{OweDamaged, TicketScope};
 use crate::stripe::{Owner, StripeRef};
 use crate::wire::WireError;
 use crate::{choice, record};
@@ -46,6 +47,10 @@ choice! {
         112 => ReportJob(ReportJob),
         /// An operator's order for a job or for standing work.
         113 => ControlJob(ControlJob),
+        /// Gives a storage node a ticket for repair, in the place of its last one.
+        130 => IssueTicket(TicketScope),
+        /// Records a damaged or absent fragment as owed; answered with whether it has, as 1 or 0.
+        131 => OweDamaged(OweDamaged),
     }
 }
 

@@ -67,6 +67,8 @@ pub fn commands() -> Vec<Command> {
         Command::Job(JobCommand::LeaseJob(take())),
         Command::Job(JobCommand::ReportJob(report())),
         Command::Job(JobCommand::ControlJob(control(JobOrder::Pause))),
+        Command::Job(JobCommand::IssueTicket(super::repair::scope())),
+        Command::Job(JobCommand::OweDamaged(super::repair::damaged())),
     ]
 }
 

@@ -9,6 +9,7 @@ pub mod layout;
 pub mod object;
 pub mod queries;
 pub mod registry;
+pub mod repair;
 pub mod storage;
 
 use plinth_protocol::wire::{Choice, Fields, Record, Wire, WireError, decode_varint};

@@ -105,6 +105,8 @@ fn queries() -> Vec<Query> {
         Query::Certificates,
         Query::Jobs(JobsQuery { finished: true }),
         Query::Disk(DISK),
+        Query::Ticket(plinth_protocol::NodeId(4)),
+        Query::Repairs(super::repair::query()),
     ]
 }
 
@@ -126,6 +128,7 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::Replayed(Box::new(Outcome::Object(bare_object_row()))),
         Outcome::Job(Box::new(job())),
         Outcome::Changed(300),
+        Outcome::Ticket(300),
     ]
 }
 
@@ -237,6 +240,8 @@ fn replies() -> Vec<Reply> {
         Reply::Certificates(certificates()),
         Reply::Jobs(JobList { jobs: vec![job()] }),
         Reply::Disk(disk_history()),
+        Reply::Ticket(super::repair::ticket()),
+        Reply::Repairs(super::repair::page()),
     ]
 }
 

@@ -48,7 +48,7 @@ pub fn stat() -> DiskStat {
     }
 }
 
-fn request(action: StorageAction) -> StorageRequest {
+pub fn request(action: StorageAction) -> StorageRequest {
     StorageRequest { disk: DISK, incarnation: Incarnation(2), class: IoClass::DegradedRead, action }
 }
 

@@ -7,6 +7,7 @@ use plinth_models::slot_move::{Disks, Group, Known, Moved, Row, SlotMove};
 use plinth_protocol::map::{DiskRecord, MovedSlot, PlacementGroup, State};
 use plinth_protocol::meta::{ClusterCommand, Command, FilledIn, JobCommand, ObjectCommand, Outcome, SlotMoves};
 use plinth_protocol::object::Body;
+use plinth_protocol::repair::OweDamaged;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{DiskId, GROUP_SYSTEM, GroupId, PgId, StripeId};
 use std::collections::BTreeMap;
@@ -249,6 +250,7 @@ impl Shard {
                 }
                 Command::Job(JobCommand::LearnMoves(moves)) => self.learn(moves, &mut moved),
                 Command::Job(JobCommand::OweMoved) => self.search(&mut step),
+                Command::Job(JobCommand::OweDamaged(damaged)) => self.owe_damaged(damaged, &mut step),
                 Command::Job(JobCommand::FillIn(filled)) => self.fill_in(filled, &mut step),
                 Command::Job(JobCommand::SettleMoves(moves)) => {
                     if *moves != self.moves.unwrap_or(0) {
@@ -331,6 +333,17 @@ impl Shard {
         let owing = allowed.iter_mut().filter(|row| row.missing | row.away != 0);
         owing.for_each(|row| *row = MODEL.fill_in(&known, *row, parity(stripe), fragments, placed));
         step.places.push(Place::of(&filled.owner));
+    }
+
+    /// A damaged fragment may become owed, as far as the code bears it.
+    fn owe_damaged(&self, damaged: &OweDamaged, step: &mut Step) {
+        let Some(stripe) = self.stripes.get(&damaged.stripe.stripe) else { return };
+        let bit = by_slot(stripe, |index| index == damaged.index);
+        let allowed = step.allowed.entry(stripe.stripe).or_insert_with(|| vec![row_of(stripe)]);
+        let in_place = allowed.iter().filter(|row| row.away & bit == 0 && row.missing.count_ones() < parity(stripe));
+        let owing: Vec<Row> = in_place.map(|row| Row { missing: row.missing | bit, ..*row }).collect();
+        allowed.extend(owing);
+        step.places.push(Place::of(&damaged.owner));
     }
 }
 

@@ -19,6 +19,7 @@ mod objects;
 mod plans;
 mod recovery;
 mod repack;
+mod repairs;
 mod system;
 mod uploads;
 

@@ -1,0 +1,281 @@
+//! Repair: writing what stripes owe, and what is still on disks that their slots have left.
+//!
+//! A round goes through all shards once for each number of fragments that stripes have to spare, fewest first. Each page of
+//! stripes is divided among the storage nodes on which their fragments belong, and these work side by side, each at its own
+//! [`Pace`]. Work for a disk that does not take it is parked: shards leave it out of their pages.
+
+mod pace;
+mod parked;
+
+use crate::orders::Orders;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use pace::{Effort, Pace};
+use parked::Parked;
+use plinth_client::{Client, Unfilled};
+use plinth_protocol::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::meta::{DueQuery, JobKind, LIST_ENTRIES_MAX, Query, Reply};
+use plinth_protocol::repair::{Foreground, RepairsPage, RepairsQuery, TICKET_STRIPES_MAX};
+use plinth_protocol::stripe::{Owner, StripeRef};
+use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, HybridTime, NodeId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long one request to a shard may take.
+const META_TIMEOUT: Duration = Duration::from_secs(5);
+/// For how long work on a page is begun. The rest waits for the next round, so that a slow node does not hold up the others.
+const PAGE_TIME: Duration = Duration::from_secs(3);
+/// Shortest time after which work is interrupted to look for stripes that have less to spare.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+/// Work goes on for at least so many times as long as that look took.
+const WORK_PER_LOOK: u32 = 10;
+/// Pause between two rounds while work is left.
+const BUSY_PAUSE: Duration = Duration::from_millis(50);
+/// Workers that one gateway directs at a time.
+const WORKERS_MAX: usize = 64;
+
+/// One fragment to be written.
+struct Task<'a> {
+    of: &'a (Owner, StripeRef),
+    index: u8,
+    disk: DiskId,
+}
+
+/// What has come of some tasks.
+#[derive(Default)]
+struct Tally {
+    done: usize,
+    /// Whether some were not tried for want of time.
+    has_left: bool,
+}
+
+impl Tally {
+    fn and(self, other: Tally) -> Tally {
+        Tally { done: self.done + other.done, has_left: self.has_left || other.has_left }
+    }
+}
+
+/// What all workers of a page share.
+#[derive(Default)]
+struct Shared {
+    parked: Parked,
+    /// By what this gateway's own clients see.
+    own: Pace,
+    /// By what each worker's disks see.
+    workers: BTreeMap<NodeId, Pace>,
+}
+
+/// Rounds of repair, and where the next one goes on.
+pub(crate) struct Repair {
+    client: Client,
+    orders: Orders,
+    /// Of passes that were interrupted, by what their stripes have to spare: the shards left, each with its last row.
+    passes: BTreeMap<u8, VecDeque<(GroupId, Option<Bytes>)>>,
+    shared: Mutex<Shared>,
+}
+
+impl Repair {
+    pub(crate) fn new(client: &Client) -> Repair {
+        Repair { client: client.clone(), orders: Orders::default(), passes: BTreeMap::new(), shared: Mutex::default() }
+    }
+
+    /// Does rounds for ever.
+    pub(crate) async fn run(mut self) {
+        let mut is_busy = false;
+        loop {
+            let pause = if is_busy { BUSY_PAUSE } else { self.client.config().maintenance_every };
+            tokio::time::sleep(self.client.jitter(pause)).await;
+            is_busy = self.round().await;
+        }
+    }
+
+    /// Does one round; returns whether it has left work that can be done now.
+    pub(crate) async fn round(&mut self) -> bool {
+        let mut shards: BTreeSet<GroupId> = self.client.map().shards.iter().map(|shard| shard.group).collect();
+        let (begun, mut next) = (Instant::now(), Some(0));
+        while let Some(spare) = next.take() {
+            let until = Instant::now() + LOOK_AGAIN_AFTER.max(begun.elapsed() * WORK_PER_LOOK);
+            let resumed = self.passes.remove(&spare);
+            // What the earlier part of the pass has left is not known any more.
+            let mut tally = Tally { done: 0, has_left: resumed.is_some() };
+            let mut pass = resumed.unwrap_or_else(|| shards.iter().map(|group| (*group, None)).collect());
+            while let Some((group, after)) = pass.pop_front() {
+                match self.page(group, spare, after).await {
+                    Ok((page, done)) => {
+                        tally = tally.and(done);
+                        next = next.into_iter().chain(page.next_spare.filter(|more| *more > spare)).min();
+                        pass.extend(page.next.map(|last| (group, Some(last))));
+                    }
+                    Err(failure) => {
+                        tracing::info!(%group, %failure, "repair of a shard stopped for this round");
+                        shards.remove(&group);
+                    }
+                }
+                if spare > 0 && !pass.is_empty() && Instant::now() >= until {
+                    self.passes.insert(spare, pass);
+                    return true;
+                }
+            }
+            if tally.has_left && tally.done > 0 {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Reads a page of a shard and works on it.
+    async fn page(&mut self, group: GroupId, spare: u8, after: Option<Bytes>) -> Result<(RepairsPage, Tally), Failure> {
+        let (repairs, relocates) = loop {
+            let repairs = self.orders.allow(&self.client, JobKind::Repair).await;
+            let relocates = self.orders.allow(&self.client, JobKind::Relocation).await;
+            match self.orders.repair_rest(Instant::now()) {
+                _ if !repairs && !relocates => return Ok((RepairsPage::EMPTY, Tally::default())),
+                Duration::ZERO => break (repairs, relocates),
+                rest => tokio::time::sleep(rest.min(PAGE_TIME)).await,
+            }
+        };
+        let (query, mut page) = self.read_page(group, spare, after).await?;
+        // What is owed and away at once is repair.
+        page.stripes.retain(|(_, stripe)| if stripe.missing.is_some() { repairs } else { relocates });
+        let map = self.client.map();
+        if page.stripes.iter().any(|(_, stripe)| map.pg(stripe.pg).is_none_or(|pg| pg.generation < stripe.generation)) {
+            self.client.refresh_map().await?;
+        }
+        let mut shares: Vec<_> = self.divide(&query, &page).into_iter().collect();
+        let first = (self.client.draw() % shares.len().max(1) as u128) as usize;
+        shares.rotate_left(first);
+        let (begun, rest) = (Instant::now(), Tally { done: 0, has_left: shares.len() > WORKERS_MAX });
+        let work = shares.into_iter().take(WORKERS_MAX).map(|(node, tasks)| self.direct(group, spare, node, tasks));
+        let tally = join_all(work).await.into_iter().fold(rest, Tally::and);
+        // Waiting for disks that are down says nothing of how fast repair is.
+        if tally.done > 0 {
+            self.client.count_fill_in_time(begun.elapsed());
+        }
+        Ok((page, tally))
+    }
+
+    async fn read_page(
+        &self,
+        group: GroupId,
+        spare: u8,
+        after: Option<Bytes>,
+    ) -> Result<(RepairsQuery, RepairsPage), Failure> {
+        let (client, deadline) = (&self.client, Instant::now() + META_TIMEOUT);
+        client.learn_time(group, deadline).await?;
+        let before = match client.config().fill_in_after.as_millis() as u64 {
+            0 => HybridTime(u64::MAX),
+            age_ms => client.group_time(group).map_or(HybridTime(0), |time| time.before(age_ms)),
+        };
+        let parked = self.shared().parked.slots(&client.map(), Instant::now());
+        let query = RepairsQuery { before, after: after.clone(), spare, parked };
+        let asked = match client.map().feature_level >= FEATURE_LEVEL_FOUR {
+            true => Query::Repairs(query.clone()),
+            false => Query::FillIns(DueQuery { before, after, limit: LIST_ENTRIES_MAX, age_ms: None }),
+        };
+        match client.query(group, asked, deadline).await? {
+            Reply::Repairs(page) => Ok((query, page)),
+            Reply::FillIns(all) => {
+                let next = all.rows.last().filter(|_| all.more).map(|row| row.row.clone());
+                let mut page = RepairsPage { next, ..RepairsPage::EMPTY };
+                for row in all.rows {
+                    page.offer(&query, row.owner, row.stripe);
+                }
+                Ok((query, page))
+            }
+            _ => Err(Failure::new(FailureKind::Internal, "unexpected answer: Repairs")),
+        }
+    }
+
+    /// Returns the tasks of a page by the node on which their fragment belongs.
+    fn divide<'a>(&self, query: &RepairsQuery, page: &'a RepairsPage) -> BTreeMap<NodeId, VecDeque<Task<'a>>> {
+        let map = self.client.map();
+        let mut shares: BTreeMap<NodeId, VecDeque<Task>> = BTreeMap::new();
+        for of @ (_, stripe) in &page.stripes {
+            for index in query.writable(stripe) {
+                let disk = map.pg(stripe.pg).and_then(|pg| map.disk(*pg.disks.get(stripe.slot(index))?));
+                if let Some(disk) = disk {
+                    shares.entry(disk.node).or_default().push_back(Task { of, index, disk: disk.disk });
+                }
+            }
+        }
+        // Stripes that always fail must not always come first.
+        for tasks in shares.values_mut() {
+            tasks.rotate_left((self.client.draw() % tasks.len() as u128) as usize);
+        }
+        shares
+    }
+
+    /// Has one node do its tasks, for [`PAGE_TIME`] at most.
+    async fn direct(&self, group: GroupId, spare: u8, node: NodeId, mut tasks: VecDeque<Task<'_>>) -> Tally {
+        let mut tally = Tally { done: 0, has_left: tasks.len() > TICKET_STRIPES_MAX };
+        tasks.truncate(TICKET_STRIPES_MAX);
+        let mut stripes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        tasks.iter().for_each(|Task { of: (_, stripe), .. }| stripes.entry(stripe.pg).or_default().push(stripe.stripe));
+        let worker = match self.client.engage(node, stripes).await {
+            Ok(worker) => Some(worker),
+            Err(failure) if failure.kind == FailureKind::Conflict => return Tally::default(),
+            Err(failure) => {
+                tracing::debug!(%node, %failure, "no worker: the gateway rebuilds the node's fragments");
+                None
+            }
+        };
+        let (until, mut rest) = (Instant::now() + PAGE_TIME, Duration::ZERO);
+        while !tasks.is_empty() && Instant::now() + rest < until {
+            tokio::time::sleep(rest).await;
+            rest = self.orders.repair_rest(Instant::now());
+            if !rest.is_zero() {
+                continue;
+            }
+            let (effort, begun) = (self.effort(node, spare), Instant::now());
+            let wave: Vec<Task> = tasks.drain(..effort.at_a_time().min(tasks.len())).collect();
+            wave.iter().for_each(|task| self.orders.count_repaired(begun, task.of.1.payload_bytes));
+            let results = wave.iter().map(|task| self.client.fill_in(group, task.of, task.index, worker.as_ref()));
+            for (task, result) in wave.iter().zip(join_all(results).await) {
+                tally.done += usize::from(result.is_ok());
+                if matches!(result, Err(Unfilled::Disk(_))) {
+                    tasks.retain(|other| other.disk != task.disk);
+                }
+                self.note(node, task, result);
+            }
+            rest = effort.rest_after(begun.elapsed());
+        }
+        tally.has_left |= !tasks.is_empty();
+        tally
+    }
+
+    /// Returns how much a node may do now.
+    fn effort(&self, node: NodeId, spare: u8) -> Effort {
+        let counters = self.client.counters();
+        let mut shared = self.shared();
+        let load = Foreground { requests: counters.foreground_requests, sum_us: counters.foreground_us };
+        shared.own.observe(Instant::now(), load);
+        let effort = shared.own.effort().min(shared.workers.get(&node).map_or(Effort::FULL, Pace::effort));
+        if spare == 0 { effort.max(Effort::URGENT) } else { effort }
+    }
+
+    fn note(&self, node: NodeId, task: &Task<'_>, result: Result<Option<Foreground>, Unfilled>) {
+        let (mut shared, now) = (self.shared(), Instant::now());
+        match result {
+            Ok(load) => {
+                shared.parked.release(task.disk);
+                match load {
+                    Some(load) => shared.workers.entry(node).or_default().observe(now, load),
+                    None => drop(shared.workers.remove(&node)),
+                }
+            }
+            Err(Unfilled::Disk(failure)) => {
+                tracing::info!(disk = %task.disk, %failure, "repair waits for a disk");
+                shared.parked.park(task.disk, now, self.client.config().maintenance_every);
+            }
+            Err(Unfilled::Stripe(failure)) => {
+                tracing::debug!(stripe = %task.of.1.stripe, %failure, "fragment still owed");
+            }
+        }
+    }
+
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,66 @@
+//! The order of repair, and work that waits for a disk, on the fake cluster with paused time.
+
+use crate::fakes::*;
+use plinth_client::Client;
+use plinth_jobs::Maintenance;
+use plinth_protocol::stripe::{Code, StripeRef};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Writes an object, loses the fragments that these nodes have of it, and records them as owed.
+async fn owe(cluster: &Cluster, client: &Client, key: &str, nodes: &[u64]) {
+    let body = put(client, key, &noise(1, SIZE)).await.unwrap();
+    let (stripe, mut missing) = (&stripes(&body)[0], 0);
+    for disk in nodes.iter().map(|node| cluster.disk(*node)) {
+        let fragment = disk.fragments().into_iter().find(|fragment| fragment.stripe == stripe.stripe).unwrap();
+        disk.lose(fragment);
+        missing |= 1 << fragment.index;
+    }
+    let row = (client.group_of(BUCKET, key), owner(key), StripeRef { missing: Some(missing), ..stripe.clone() });
+    cluster.meta.state.lock().unwrap().fill_ins.insert(client.draw() as u64 >> 1, row);
+}
+
+fn owing(cluster: &Cluster) -> Vec<String> {
+    cluster.meta.state.lock().unwrap().fill_ins.values().map(|row| row.1.key.clone()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn stripes_with_fewest_fragments_come_first_in_all_shards() {
+    for level in [3, plinth_protocol::map::FEATURE_LEVEL] {
+        let cluster = Cluster::new(Shape { code: Code::new(3, 3), splits: vec!["b", "c"], ..Shape::default() });
+        cluster.meta.state.lock().unwrap().map.as_mut().unwrap().feature_level = level;
+        let client = cluster.client().await;
+        for (key, nodes) in [("a", &[11][..]), ("b", &[11, 12]), ("c", &[11, 12, 13])] {
+            owe(&cluster, &client, key, nodes).await;
+        }
+        cluster.disk(11).set_mood(Mood::SlowWrites(Duration::from_millis(100)));
+        let _maintenance = Maintenance::start(&client);
+        for (done, left) in [("c", 2), ("b", 1), ("a", 0)] {
+            eventually("a stripe is whole", || owing(&cluster).len() == left).await;
+            assert!(!owing(&cluster).contains(&done.to_owned()), "level {level}: {:?}", owing(&cluster));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_for_a_stalled_disk_waits_and_holds_up_no_other() {
+    let cluster = Cluster::new(Shape { nodes: 5, ..Shape::default() });
+    let client = cluster.client().await;
+    for number in 0..20 {
+        owe(&cluster, &client, &format!("stalled{number}"), &[11]).await;
+    }
+    owe(&cluster, &client, "other", &[12]).await;
+    cluster.disk(11).set_mood(Mood::Slow(Duration::from_secs(3600)));
+    let _maintenance = Maintenance::start(&client);
+    eventually("the other disk has its fragment", || owing(&cluster).len() == 20).await;
+    cluster.disk(11).set_mood(Mood::Full);
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    let tried = client.counters().fragment_writes_failed;
+    assert!((1..60).contains(&tried), "{tried} tries for 20 fragments in 60 rounds");
+    cluster.disk(11).set_mood(Mood::Well);
+    let back = Instant::now();
+    while !owing(&cluster).is_empty() {
+        assert!(back.elapsed() < Duration::from_secs(45), "parked work goes on");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}

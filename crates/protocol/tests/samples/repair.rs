@@ -1,0 +1,49 @@
+//! Repair and its tickets.
+
+use super::Samples;
+use super::fragment::{header, owner, stripe};
+use super::object::TIME;
+use bytes::Bytes;
+use plinth_protocol::repair::*;
+use plinth_protocol::storage::{ReadFrames, StorageAction};
+use plinth_protocol::{DiskId, Incarnation, NodeId, PgId};
+
+pub fn scope() -> TicketScope {
+    let stripes = [(PgId(3), vec![stripe().stripe])].into();
+    TicketScope { gateway: NodeId(9), worker: NodeId(4), action: TicketAction::Read, stripes }
+}
+
+pub fn ticket() -> JobTicket {
+    JobTicket { fence: 300, until: TIME, scope: scope() }
+}
+
+pub fn damaged() -> OweDamaged {
+    OweDamaged { owner: owner(), stripe: stripe(), index: 0 }
+}
+
+pub fn query() -> RepairsQuery {
+    RepairsQuery { before: TIME, after: Some(Bytes::from_static(b"row 1")), spare: 1, parked: [(PgId(3), 4)].into() }
+}
+
+pub fn page() -> RepairsPage {
+    RepairsPage { stripes: vec![(owner(), stripe())], next: Some(Bytes::from_static(b"row 2")), next_spare: Some(2) }
+}
+
+pub fn samples(samples: &mut Samples) {
+    let (disk, incarnation) = (DiskId(7), Incarnation(2));
+    let rebuild = RebuildFragment { fence: 300, disk, incarnation, generation: 5, stripe: stripe(), header: header() };
+    let read = StorageAction::Read(ReadFrames { fragment: stripe().fragment(0), first: 0, count: 1 });
+    let ticketed = TicketedRequest { fence: 300, request: super::storage::request(read) };
+    let foreground = Foreground { requests: 300, sum_us: 90_000 };
+    samples.numbered(TicketAction::ALL);
+    samples.record([scope()]);
+    samples.record([ticket()]);
+    samples.record([rebuild.clone()]);
+    samples.record([ticketed.clone()]);
+    samples.choice([RepairRequest::Rebuild(rebuild), RepairRequest::Ticketed(ticketed)]);
+    samples.record([foreground.clone()]);
+    samples.record([Rebuilt { damaged: 4, foreground }]);
+    samples.record([damaged()]);
+    samples.record([query()]);
+    samples.record([page(), RepairsPage::EMPTY]);
+}
