@@ -11,6 +11,27 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations: { summary: "{{ $labels.code }}: run plinth status" }
+      - alert: PlinthDataUnreadable
+        expr: max(plinth_stripes{remaining="lost"}) > 0
+        labels: { severity: critical }
+        annotations: { summary: "Objects can't be read: run plinth repair queue --below 0" }
+      - alert: PlinthRedundancyCritical
+        expr: max(plinth_stripes{remaining="0"}) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations: { summary: "One more lost disk loses objects: run plinth status" }
+      - alert: PlinthRepairStalled
+        expr: >
+          (max(plinth_repair_queue_stripes{priority!="moving"}) > 0 unless sum(increase(plinth_repair_stripes_total[15m])) > 0)
+          or max(plinth_health_check{code="R305"}) == 1
+        for: 15m
+        labels: { severity: critical }
+        annotations: { summary: "Stripes lack fragments, and nothing rebuilds them: run plinth status" }
+      - alert: PlinthCensusOld
+        expr: time() - max(plinth_census_last_success_timestamp_seconds) > 15 * 86400
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "No census has ended for 15 days: run plinth job list" }
       - alert: PlinthNoLeader
         expr: absent(plinth_cluster_health)
         for: 1m

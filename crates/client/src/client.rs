@@ -84,6 +84,7 @@ impl Client {
             let client = Client::unconnected(config, link);
             let deadline = Instant::now() + client.inner.config.connect_timeout;
             client.fetch_map(deadline).await?;
+            client.start_hinting();
             tokio::spawn(keep_map_fresh(Arc::downgrade(&client.inner)));
             Ok(client)
         })

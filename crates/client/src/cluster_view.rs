@@ -25,6 +25,10 @@ pub(crate) struct Location {
     pub(crate) readable: bool,
     /// Whether group 0 has given the disk up, and all that it held.
     pub(crate) given_up: bool,
+    /// Whether group 0 has it as slow or suspect: it is read last.
+    pub(crate) ejected: bool,
+    /// Whether it is ejected or cordoned: new stripes go elsewhere if they can.
+    marked: bool,
     pub(crate) health: Arc<DiskHealth>,
 }
 
@@ -60,6 +64,8 @@ impl ClusterView {
                 up: node_state == State::Up && disk.state == State::Up,
                 readable: !silent(node_state) && !silent(disk.state),
                 given_up: matches!(disk.state, State::Failed | State::Retired),
+                ejected: disk.ejection().is_some(),
+                marked: !disk.marks.is_empty(),
                 health: same.map_or_else(Arc::default, |location| location.health.clone()),
             };
             locations.insert(disk.disk, Arc::new(location));
@@ -174,7 +180,7 @@ impl ClusterView {
         for _ in 0..DRAWS_MAX {
             let draw = chance.below(total);
             let pg = &self.map.pgs[self.open[self.open.partition_point(|&(_, sum)| sum <= draw)].0];
-            if self.bad_disks(pg, now_ms, shunned) == 0 {
+            if self.bad_disks(pg, now_ms, shunned) == (0, 0) {
                 sound.push(pg);
             }
             if sound.len() == 2 {
@@ -196,11 +202,14 @@ impl ClusterView {
         groups.min_by_key(|pg| (self.bad_disks(pg, now_ms, shunned), self.load(pg)))
     }
 
-    fn bad_disks(&self, pg: &PlacementGroup, now_ms: u64, shunned: &[DiskId]) -> usize {
-        let bad = |disk: &&DiskId| {
-            shunned.contains(disk) || !self.locations[*disk].up || !self.locations[*disk].health.takes_stripes(now_ms)
-        };
-        pg.disks.iter().filter(bad).count()
+    /// Counts the disks that would fail a write, and those that are only marked: a mark never makes a group lose to
+    /// one that can't be written.
+    fn bad_disks(&self, pg: &PlacementGroup, now_ms: u64, shunned: &[DiskId]) -> (usize, usize) {
+        pg.disks.iter().fold((0, 0), |(bad, marked), disk| {
+            let location = &self.locations[disk];
+            let is_bad = shunned.contains(disk) || !location.up || !location.health.takes_stripes(now_ms);
+            (bad + usize::from(is_bad), marked + usize::from(location.marked))
+        })
     }
 
     fn load(&self, pg: &PlacementGroup) -> u64 {

@@ -178,6 +178,7 @@ impl Client {
                         self.inner.counters.foreground_requests.add(1);
                         self.inner.counters.foreground_us.add(took.as_micros() as u64);
                     }
+                    location.health.streak.answered(is_put, took);
                     return Ok((StorageReply::decode(&reply.header)?, reply));
                 }
                 Err(failure) => failure,
@@ -236,6 +237,10 @@ impl Client {
             // Overloaded or gone, fenced, or known to us under a stale incarnation.
             _ => {
                 self.strike(location);
+                location
+                    .health
+                    .streak
+                    .describe(is_put, !matches!(failure.kind, FailureKind::Busy | FailureKind::Unknown));
                 tracing::debug!(disk = %location.disk, %failure, "disk failed a request");
                 self.refresh_map_soon();
             }

@@ -97,7 +97,7 @@ impl Client {
         let view = self.view();
         let location = view.fragment_location(rows.stripe, rows.index).filter(|_| !rows.stripe.is_missing(rows.index));
         let Some(location) = location else { return self.rebuild(&view, rows, IoClass::DegradedRead).await };
-        if !location.readable || !location.health.admits(self.inner.uptime.ms()) {
+        if !location.readable || location.ejected || !location.health.admits(self.inner.uptime.ms()) {
             // Expected to fail or stall: the others first.
             return match self.rebuild(&view, rows, IoClass::DegradedRead).await {
                 Ok(frames) => Ok(frames),
@@ -147,7 +147,7 @@ impl Client {
             return;
         }
         tokio::time::sleep_until(started + stall).await;
-        location.health.strike(self.inner.uptime.ms());
+        self.strike(location);
     }
 
     /// Rebuilds rows of a fragment from the same rows of as many others as it takes. The frames'
@@ -229,7 +229,7 @@ impl Client {
             let location = known.or_else(|| view.fragment_place(stripe, index))?;
             let doubt = match known {
                 None => 2,
-                Some(_) => u8::from(!location.readable || !location.health.is_sound(now_ms)),
+                Some(_) => u8::from(!location.readable || location.ejected || !location.health.is_sound(now_ms)),
             };
             Some(((doubt, location.health.load() >> 20), index, location.clone()))
         });

@@ -6,6 +6,7 @@
 //! one read tries the disk again and the others go on avoiding it until that one succeeded. Writes
 //! never try: they do without the disk until a probe in the background has been answered.
 
+use crate::streak::Streak;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::time::Duration;
@@ -51,6 +52,7 @@ pub(crate) struct DiskHealth {
     /// A task probes the disk.
     is_probed: AtomicBool,
     full_until_ms: AtomicU64,
+    pub(crate) streak: Streak,
 }
 
 impl DiskHealth {
@@ -76,6 +78,10 @@ impl DiskHealth {
 
     /// Notes a failure or a stall.
     pub(crate) fn strike(&self, now_ms: u64) {
+        // A hundred requests that meet one stall double the time once.
+        if !self.streak.strike(now_ms) && self.strikes.load(Relaxed) != 0 && self.is_out.load(SeqCst) {
+            return;
+        }
         let strikes = self.strikes.fetch_add(1, Relaxed).min(16);
         let avoid = (AVOID_MS_MIN << strikes).min(AVOID_MS_MAX);
         self.avoid_until_ms.fetch_max(now_ms + avoid, Relaxed);
@@ -229,7 +235,9 @@ mod tests {
     fn strikes_never_avoid_for_longer_than_the_bound() {
         let disk = DiskHealth::default();
         (0..100).for_each(|_| disk.strike(0));
-        assert!(disk.is_sound(AVOID_MS_MAX));
+        assert!(disk.is_sound(AVOID_MS_MIN), "one stall");
+        (1..=100).for_each(|second| disk.strike(second * 1000));
+        assert!(disk.is_sound(100_000 + AVOID_MS_MAX));
     }
 
     #[test]

@@ -198,6 +198,7 @@ impl Client {
         let slow = locations.iter().enumerate().filter(|(position, _)| excused >> position & 1 == 0);
         let struck = slow.map(|(_, location)| {
             self.strike(location);
+            location.health.streak.describe(true, false);
             location.disk
         });
         struck.collect()

@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod fakes;
+mod slow_disks;
 
 use fakes::*;
 use plinth_client::Tenant;

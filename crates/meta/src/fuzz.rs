@@ -212,6 +212,7 @@ fn disk(disk: DiskId) -> DiskRecord {
         quarantined: None,
         write_stop_bytes: None,
         leaving: false,
+        marks: vec![],
     }
 }
 

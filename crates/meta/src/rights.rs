@@ -22,10 +22,11 @@ const fn askers(query: &Query) -> &'static [Role] {
         | Query::Repairs(_)
         | Query::Bucket(_)
         | Query::AccessKey(_) => &[Role::Gateway],
-        Query::Stripes(_) | Query::FillIns(_) => &[Role::Gateway, Role::Admin],
+        Query::Stripes(_) | Query::FillIns(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Buckets(_) | Query::ShardStat | Query::Jobs(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::AccessKeys | Query::Voters | Query::JoinTokens | Query::Certificates | Query::Disk(_) => &[Role::Admin],
         Query::Ticket(_) => &[Role::Storage],
+        Query::State(_) => &[Role::Admin],
         Query::JoinToken(_) => &[Role::Meta],
         Query::Plans(_) => &[Role::Admin],
         Query::Map(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
@@ -93,6 +94,7 @@ mod tests {
             quarantined: None,
             write_stop_bytes: None,
             leaving: false,
+            marks: vec![],
         })))
     }
 
@@ -132,6 +134,9 @@ mod tests {
         assert!(!is_denied(&disk(5), Role::Storage));
         assert!(is_denied(&disk(6), Role::Storage));
         assert!(is_denied(&disk(5), Role::Gateway));
+        let hint = |node| plinth_protocol::meta::DiskHint { node: NodeId(node), disk: DiskId(1), fails: false };
+        let [own, other] = [5, 6].map(|node| mutation(ClusterCommand::HintDisk(hint(node)).into()));
+        assert!(!is_denied(&own, Role::Gateway) && is_denied(&other, Role::Gateway) && is_denied(&own, Role::Storage));
         assert!(!is_denied(&mutation(Command::Cluster(ClusterCommand::RegisterWriter(NodeId(5)))), Role::Gateway));
         assert!(is_denied(&mutation(Command::Cluster(ClusterCommand::RegisterWriter(NodeId(6)))), Role::Gateway));
         for role in [Role::Gateway, Role::Meta, Role::Storage] {

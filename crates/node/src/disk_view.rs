@@ -5,7 +5,7 @@ use crate::view;
 use crate::wording::{bytes_text, time_text};
 use plinth_protocol::DiskId;
 use plinth_protocol::map::{ClusterMap, DiskRecord, MovedSlot, PlacementGroup, State};
-use plinth_protocol::meta::{DiskDetails, DiskHistory};
+use plinth_protocol::meta::{Cause, DiskDetails, DiskHistory};
 use plinth_protocol::stripe::StripeRef;
 use serde::Serialize;
 
@@ -37,6 +37,8 @@ pub struct DiskFacts {
     pub details: Option<DiskDetails>,
     /// What the system group knows of it.
     pub history: Option<DiskHistory>,
+    /// When and why it came into the state that is shown.
+    pub cause: Option<Cause>,
     /// What stripes owe it.
     pub owed: Option<OwedCount>,
 }
@@ -56,6 +58,8 @@ pub struct DiskShow {
     pub state: &'static str,
     /// Why it is in that state, where it does not simply serve.
     pub reason: Option<String>,
+    /// What the system group recorded when that state began.
+    pub cause: Option<String>,
     /// Since when it is in that state.
     pub since: Option<String>,
     /// Its incarnation.
@@ -110,7 +114,13 @@ pub fn disk(collected: &Collected<'_>, disk: &DiskRecord, facts: &DiskFacts) -> 
     Some(DiskShow {
         path: facts.details.as_ref().map(|details| details.path.clone()),
         reason: reason(collected, disk, facts).or(listed.reason),
-        since: history.and_then(|history| history.since).map(|since| time_text(since.millis())),
+        cause: facts.cause.as_ref().map(|cause| cause.reason.clone()),
+        since: facts
+            .cause
+            .as_ref()
+            .map(|cause| cause.at)
+            .or_else(|| history?.since)
+            .map(|since| time_text(since.millis())),
         boot: boot.or_else(|| history.and_then(|history| history.boot.as_ref()).map(|boot| boot.boot)),
         used_bytes: stat.map(|stat| stat.used_bytes).or(listed.used_bytes),
         fragments: stat.map(|stat| stat.fragments),
@@ -143,6 +153,7 @@ fn reason(collected: &Collected<'_>, disk: &DiskRecord, facts: &DiskFacts) -> Op
     }
     let is_replaced = collected.map.groups_of(disk.disk) == 0;
     match disk.state {
+        State::Retired if facts.cause.is_some() => None,
         State::Retired => Some("it was emptied by order, or its node was removed".into()),
         State::Failed if is_replaced => Some("it was given up, and other disks have its place".into()),
         _ if details.is_some_and(|details| details.obstacle.is_some()) => details?.obstacle.clone(),
@@ -159,7 +170,8 @@ impl DiskShow {
     pub fn text(&self) -> String {
         let count = |count: Option<u64>| count.map_or_else(|| "?".into(), |count| count.to_string());
         let since = self.since.as_ref().map_or(String::new(), |since| format!(" since {since}"));
-        let reason = self.reason.as_ref().map_or(String::new(), |reason| format!(": {reason}"));
+        let cause = self.cause.iter().filter(|_| self.cause != self.reason);
+        let reason: String = self.reason.iter().chain(cause).map(|reason| format!(": {reason}")).collect();
         let place = self.path.as_ref().map_or(String::new(), |path| format!(" at {path}"));
         let owed = if self.owed_complete { "" } else { "at least " };
         let unverified = match self.oldest_unverified_seconds {
@@ -237,6 +249,7 @@ mod tests {
             quarantined: None,
             write_stop_bytes: None,
             leaving: false,
+            marks: vec![],
         }
     }
 
@@ -280,8 +293,15 @@ mod tests {
         map.nodes.push(NodeRecord { node: fake::ASKER, name: "s1".into(), ..map.nodes[0].clone() });
         map.pgs = pgs;
         let answers = Answers::new();
-        let collected =
-            Collected { map: &map, confirmed: true, answers: &answers, shards: None, jobs: &[], demo: false };
+        let collected = Collected {
+            map: &map,
+            confirmed: true,
+            answers: &answers,
+            shards: None,
+            jobs: &[],
+            demo: false,
+            stripes: None,
+        };
         disk(&collected, &record, facts).unwrap()
     }
 
@@ -292,6 +312,7 @@ mod tests {
         let facts = DiskFacts {
             details: Some(details()),
             history: Some(DiskHistory { boot: Some(boot), since: Some(HybridTime::from_millis(86_400_000)) }),
+            cause: None,
             owed: Some(OwedCount { fragments: 6, complete: false }),
         };
         let shown = show(record(), vec![group([4, 5])], &facts);

@@ -769,6 +769,7 @@ impl Reporter {
             quarantined: Some(stat.quarantined),
             write_stop_bytes: stat.write_stop_bytes.filter(|_| map.feature_level >= FEATURE_LEVEL_TWO),
             leaving: false,
+            marks: vec![],
         };
         let Some(known) = map.disk(stat.disk) else {
             return Some(Command::Cluster(ClusterCommand::RegisterDisk(record(free_name(map, &self.name, number)))));
@@ -1028,6 +1029,7 @@ mod tests {
             quarantined: None,
             write_stop_bytes: None,
             leaving: false,
+            marks: vec![],
         };
         // Whichever comes first is another node's, as a copy would be.
         let stats = storage.disks();

@@ -7,6 +7,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+/// Returns a path without symbolic links.
+pub fn real_path(path: &Path) -> io::Result<PathBuf> {
+    fs::canonicalize(path)
+}
+
 /// Reads a text file.
 pub fn read_text(file: &Path) -> io::Result<String> {
     fs::read_to_string(file)

@@ -227,7 +227,8 @@ impl Measures {
         let client = self.parts.client().filter(|_| whole && overview::leads(&stats));
         *lock(&self.parts.meta) = stats;
         if let Some(client) = client {
-            let overview = Overview::ask(&client).await;
+            let pace = lock(&self.parts.overview).pace.clone();
+            let overview = Overview::ask(&client, pace).await;
             *lock(&self.parts.overview) = overview;
         }
     }
@@ -287,9 +288,12 @@ impl SelfReport for PartMeasures {
         };
         let (node, reasons) = (self.node, self.own_reasons_and_clock());
         let (voters, refused_by) = (vec![], vec![]);
-        let none = NodeReport { node, map: None, raft: None, voters, refused_by, reasons: vec![], repaired: None };
+        let none =
+            NodeReport { node, map: None, raft: None, voters, refused_by, reasons: vec![], repaired: None, pace: None };
         let report = meta.map_or(none, |meta| self.voter_report(meta));
-        NodeReport { map, reasons, repaired: self.repaired(), ..report }
+        let leads = overview::leads(&lock(&self.meta));
+        let pace = lock(&self.overview).pace.get().filter(|_| leads);
+        NodeReport { map, reasons, pace, repaired: self.repaired(), ..report }
     }
 }
 
@@ -382,7 +386,15 @@ impl PartMeasures {
     /// Judges the cluster by the map and what this node knows itself.
     fn verdict(&self, map: &ClusterMap) -> Verdict {
         let answers = self.own_answers();
-        verdict::judge(&Collected { map, confirmed: true, answers: &answers, shards: None, jobs: &[], demo: false })
+        verdict::judge(&Collected {
+            map,
+            confirmed: true,
+            answers: &answers,
+            shards: None,
+            jobs: &[],
+            demo: false,
+            stripes: None,
+        })
     }
 
     /// What this node can answer itself.
@@ -393,7 +405,16 @@ impl PartMeasures {
 
     fn voter_report(&self, meta: &MetaNode) -> NodeReport {
         let VoterReport { raft, voters, refused_by } = meta.report();
-        NodeReport { node: self.node, map: None, raft: Some(raft), voters, refused_by, reasons: vec![], repaired: None }
+        NodeReport {
+            node: self.node,
+            map: None,
+            raft: Some(raft),
+            voters,
+            refused_by,
+            reasons: vec![],
+            repaired: None,
+            pace: None,
+        }
     }
 
     /// What goes on no more at this node because of something that is wrong with itself.
@@ -553,6 +574,7 @@ impl PartMeasures {
             families.push(lags.family(self.node));
             if let Some(map) = map.filter(|_| overview::leads(&stats)) {
                 families.extend(lock(&self.overview).families(&map, self.own_answers()));
+                families.extend(lock(&self.overview).healing_families(&map, self.own_answers()));
             }
         }
         // A family without a line is left out: some scrapers refuse it.

@@ -2,6 +2,8 @@
 //! states of all nodes, the pool and the buckets.
 
 use crate::export::gauge;
+use crate::healing_metrics::{self, Pace};
+use crate::redundancy::{Question, Redundancy};
 use crate::verdict::{self, Answers, Collected, Verdict};
 use crate::{view, wording};
 use plinth_client::Client;
@@ -20,6 +22,8 @@ const LOOKS_MAX: usize = 120;
 const BUCKETS_MAX: usize = 100;
 /// How long the shards may take to answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long rows are read for one count of stripes.
+const COUNT_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// How far the peers of the groups that a node leads lag behind it, in time.
 #[derive(Default)]
@@ -79,23 +83,22 @@ pub struct Overview {
     shards: Vec<ShardStat>,
     names: BTreeMap<BucketId, String>,
     jobs: Vec<JobRow>,
+    stripes: Option<Redundancy>,
+    /// The pace of repair, which each overview hands to the next.
+    pub pace: Pace,
 }
 
 impl Overview {
     /// Asks the shards for their counts.
-    pub async fn ask(client: &Client) -> Overview {
+    pub async fn ask(client: &Client, pace: Pace) -> Overview {
+        let mut overview = Overview { pace, ..Overview::default() };
+        overview.ask_shards(client).await;
         let deadline = Instant::now() + ANSWER_TIME_MAX;
-        let mut overview = Overview::default();
-        for shard in &client.map().shards {
-            if let Ok(Reply::ShardStat(stat)) = client.query(shard.group, Query::ShardStat, deadline).await {
-                overview.shards.push(stat);
-            }
-        }
         let query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
         if let Ok(Reply::Buckets(page)) = client.query(GROUP_SYSTEM, Query::Buckets(query), deadline).await {
             overview.names = page.buckets.into_iter().map(|bucket| (bucket.bucket, bucket.name)).collect();
         }
-        let jobs = Query::Jobs(JobsQuery { finished: false });
+        let jobs = Query::Jobs(JobsQuery { finished: true });
         if client.map().feature_level >= FEATURE_LEVEL_THREE
             && let Ok(Reply::Jobs(list)) = client.query(GROUP_SYSTEM, jobs, deadline).await
         {
@@ -104,17 +107,52 @@ impl Overview {
         overview
     }
 
+    async fn ask_shards(&mut self, client: &Client) {
+        let (map, deadline) = (client.map(), Instant::now() + ANSWER_TIME_MAX);
+        let asked = map.shards.iter().map(|shard| client.query(shard.group, Query::ShardStat, deadline));
+        for answer in futures_util::future::join_all(asked).await {
+            if let Ok(Reply::ShardStat(stat)) = answer {
+                self.shards.push(stat);
+            }
+        }
+        if self.shards.len() == map.shards.len() {
+            self.pace.note(Instant::now(), self.shards.iter().map(|shard| shard.fill_ins).fold(0, u64::saturating_add));
+        }
+        if !self.shards.is_empty() {
+            let gone = self.collected(&map, &Answers::new()).gone_disks();
+            self.stripes = Some(Question::new(&map, gone).count(client, &self.shards, COUNT_TIME_MAX).await);
+        }
+    }
+
+    fn collected<'a>(&'a self, map: &'a ClusterMap, answers: &'a Answers) -> Collected<'a> {
+        // Before the first count the shards have not been asked.
+        let shards = (!self.shards.is_empty()).then_some(&self.shards[..]);
+        Collected {
+            map,
+            confirmed: true,
+            answers,
+            shards,
+            stripes: self.stripes.as_ref(),
+            jobs: &self.jobs,
+            demo: false,
+        }
+    }
+
     /// Judges the cluster by the map, the shards' counts and what this node knows itself.
     pub fn verdict(&self, map: &ClusterMap, answers: Answers) -> Verdict {
-        let shards = (!self.shards.is_empty()).then_some(&self.shards[..]);
-        verdict::judge(&Collected { map, confirmed: true, answers: &answers, shards, jobs: &self.jobs, demo: false })
+        verdict::judge(&self.collected(map, &answers))
+    }
+
+    /// Exports redundancy, repair, jobs and the states of disks.
+    pub fn healing_families(&self, map: &ClusterMap, mut answers: Answers) -> Vec<MetricFamily> {
+        answers.values_mut().flatten().for_each(|own| own.pace = self.pace.get());
+        let collected = self.collected(map, &answers);
+        healing_metrics::families(&collected, &view::status(&collected), &self.pace)
     }
 
     /// Exports the whole cluster's values.
     pub fn families(&self, map: &ClusterMap, answers: Answers) -> Vec<MetricFamily> {
-        // Before the first count the shards have not been asked.
-        let shards = (!self.shards.is_empty()).then_some(&self.shards[..]);
-        let collected = Collected { map, confirmed: true, answers: &answers, shards, jobs: &self.jobs, demo: false };
+        let collected = self.collected(map, &answers);
         let status = view::status(&collected);
         let pool = || vec![("pool", "default".to_string())];
         let one = |value: u64| vec![(vec![], value as f64)];

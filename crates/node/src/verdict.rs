@@ -13,6 +13,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 mod jobs;
+mod states;
 
 /// Share of a disk's bytes before its write stop, in percent, in which `status` warns of it.
 const WRITE_STOP_NEAR_PERCENT: u64 = 5;
@@ -24,6 +25,7 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("D203", &["WARN"]),
     ("D204", &["CRITICAL"]),
     ("D205", &["WARN"]),
+    ("D206", &["WARN"]),
     ("G501", &["CRITICAL"]),
     ("J601", &["WARN"]),
     ("L401", &["CRITICAL"]),
@@ -43,10 +45,12 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("M114", &["WARN"]),
     ("N201", &["WARN"]),
     ("N202", &["WARN"]),
+    ("N203", &["WARN"]),
     ("R301", &["WARN"]),
     ("R302", &["CRITICAL"]),
     ("R303", &["CRITICAL"]),
     ("R304", &["WARN"]),
+    ("R305", &["WARN"]),
     ("S203", &["CRITICAL"]),
 ];
 /// A voter that its leader has not heard for longer, in milliseconds, does not take part. Heartbeats come several times a second.
@@ -69,6 +73,8 @@ pub struct Collected<'a> {
     pub answers: &'a Answers,
     /// Counts of the object shards that answered, where they were asked.
     pub shards: Option<&'a [ShardStat]>,
+    /// Stripes by what they lack, where they were counted.
+    pub stripes: Option<&'a crate::redundancy::Redundancy>,
     /// Unfinished jobs, where they were asked for.
     pub jobs: &'a [JobRow],
     /// Whether the commands to run are a demo's.
@@ -173,6 +179,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
         found.critical("G501", format!("no gateway serves S3; there are {}", names.join(", ")), next, Stops::Nothing);
     }
     node_reasons(collected, &mut found);
+    collected.state_reasons(&mut found);
     for (text, resume) in jobs::paused(collected.jobs) {
         found.warn("J601", text, collected.command(&resume));
     }
@@ -631,9 +638,8 @@ struct Storage {
     best: usize,
     open: usize,
     owed: u64,
-    /// Stripes that would not survive another loss, and that have not survived the last one.
+    /// Stripes that would not survive another loss.
     exposed: u64,
-    lost: u64,
     /// Object shards that still look for what their stripes owe since slots have moved.
     searching: usize,
     /// The fewest disks that any placement group has beyond what reads need and [`Storage::reserve`]; codes that bear no
@@ -660,7 +666,6 @@ impl Storage {
             open: 0,
             owed,
             exposed: total(|shard| shard.exposed.unwrap_or(0)),
-            lost: total(|shard| shard.lost.unwrap_or(0)),
             searching: shards.iter().filter(|shard| shard.moves.unwrap_or(0) < moves).count(),
             spare: None,
             ends_reads: BTreeMap::new(),
@@ -755,14 +760,7 @@ impl Storage {
             );
             found.critical("S203", text, next.clone(), Stops::Writes);
         }
-        if self.lost > 0 {
-            let text = format!("{} stripes have lost too many fragments: their objects can't be read whole", self.lost);
-            found.critical("R303", text, collected.command("disk list"), Stops::Nothing);
-        }
-        if self.exposed > 0 {
-            let text = format!("{} stripes bear no further loss; they are filled in first", self.exposed);
-            found.critical("R302", text, next.clone(), Stops::Nothing);
-        }
+        collected.stripe_reasons(&next, found);
         if self.searching > 0 {
             let text = format!(
                 "{} of {} object shards still count what their stripes have lost with a disk",

@@ -1,8 +1,9 @@
 //! What operators are shown: pure functions from the map and the counters to views.
 
+use crate::redundancy::Redundancy;
 pub use crate::verdict::Reason;
 use crate::verdict::{self, Collected, StopAnswer};
-use crate::wording::{bytes_text, state_text};
+use crate::wording::{bytes_text, disk_state_text, state_text};
 use plinth_protocol::Role;
 use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, State};
 use plinth_protocol::meta::ShardStat;
@@ -57,7 +58,11 @@ pub struct StatusView {
     pub code: String,
     /// Stripes that owe fragments; nothing where the shards were not asked, and so for the other counts.
     pub owed_stripes: Option<u64>,
-    /// Those of them that would not survive another loss.
+    /// How long their repair still takes at the pace of the last minutes, if it has made progress.
+    pub repair_seconds: Option<u64>,
+    /// Stripes by the fragments that they lack: owed ones, and those on disks that don't serve.
+    pub stripes: Option<Redundancy>,
+    /// Stripes that lack fragments and would not survive another loss.
     pub exposed_stripes: Option<u64>,
     /// Stripes that have lost more fragments than their code bears.
     pub lost_stripes: Option<u64>,
@@ -113,8 +118,10 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         disks: disks.len(),
         code: map.code.to_string(),
         owed_stripes: total(|shard| shard.fill_ins),
-        exposed_stripes: total(|shard| shard.exposed.unwrap_or(0)),
-        lost_stripes: total(|shard| shard.lost.unwrap_or(0)),
+        repair_seconds: total(|shard| shard.fill_ins).and_then(|owed| repair_seconds(collected, owed)),
+        stripes: collected.stripes.cloned(),
+        exposed_stripes: collected.shards.map(|_| collected.endangered().0),
+        lost_stripes: collected.shards.map(|_| collected.endangered().1),
         away_stripes: total(|shard| shard.away.unwrap_or(0)),
         usable_bytes: usable_bytes(map, &serving),
         used_bytes: sum(&mut disks.iter().map(|disk| disk.used_bytes.unwrap_or(0))),
@@ -164,7 +171,24 @@ fn known(count: Option<u64>) -> String {
     count.map_or_else(|| "?".into(), |count| count.to_string())
 }
 
+fn repair_seconds(collected: &Collected<'_>, owed: u64) -> Option<u64> {
+    let pace = collected.map.voters.iter().find_map(|voter| collected.answers.get(voter)?.as_ref().ok()?.pace)?;
+    Some(owed.saturating_mul(pace.within_ms).checked_div(pace.stripes)?.div_ceil(1000))
+}
+
 impl StatusView {
+    fn redundancy_text(&self) -> String {
+        let stripes = self.stripes.as_ref().map_or_else(|| "? stripes".into(), Redundancy::text);
+        let Some(owed @ 1..) = self.owed_stripes else { return format!("REDUNDANCY {stripes}\n") };
+        let eta = match self.repair_seconds {
+            None => "not known".into(),
+            Some(seconds @ ..120) => format!("{seconds} s"),
+            Some(seconds @ ..7_200) => format!("{} min", seconds.div_ceil(60)),
+            Some(seconds) => format!("{:.1} h", seconds as f64 / 3_600.0),
+        };
+        format!("REDUNDANCY {stripes}\nREPAIR     {owed} stripes owe fragments   ETA {eta}\n")
+    }
+
     /// Returns the screen.
     pub fn text(&self) -> String {
         let count = match self.reasons.len() {
@@ -197,12 +221,7 @@ impl StatusView {
             "STORAGE    {}/{} nodes, {}/{} disks, code {}\n",
             self.storage_up, self.storage, self.disks_up, self.disks, self.code
         ));
-        text.push_str(&format!(
-            "REDUNDANCY {} stripes owe fragments, {} of them bear no further loss, {} lost\n",
-            known(self.owed_stripes),
-            known(self.exposed_stripes),
-            known(self.lost_stripes)
-        ));
+        text.push_str(&self.redundancy_text());
         text.push_str(&format!(
             "CAPACITY   usable {} (to the write stop)   on disks {} with parity   {}\n",
             bytes_text(self.usable_bytes),
@@ -361,8 +380,7 @@ pub fn disks(collected: &Collected<'_>) -> Vec<DiskView> {
                 id: disk.disk.to_string(),
                 node: node.map_or_else(|| disk.node.to_string(), |node| node.name.clone()),
                 state: match serving {
-                    true if disk.leaving && disk.state == State::Up => state_text(State::Draining),
-                    true => state_text(disk.state),
+                    true => disk_state_text(disk),
                     false => "NODE DOWN",
                 },
                 incarnation: disk.incarnation.0,

@@ -1,6 +1,6 @@
 //! Sizes, times and states as people and scripts read them: in tables, reasons and metrics alike.
 
-use plinth_protocol::map::State;
+use plinth_protocol::map::{DiskMark, DiskRecord, State};
 
 /// Returns bytes for people: `812 TiB`.
 pub fn bytes_text(bytes: u64) -> String {
@@ -30,6 +30,17 @@ pub fn state_text(state: State) -> &'static str {
         State::Failed => "FAILED",
         State::Draining => "DRAINING",
         State::Retired => "RETIRED",
+    }
+}
+
+/// Returns the state of a disk; of one that is up, what keeps new stripes off it.
+pub fn disk_state_text(disk: &DiskRecord) -> &'static str {
+    match (disk.state, disk.marks.first()) {
+        (State::Up, Some(DiskMark::Slow)) => "SLOW",
+        (State::Up, Some(DiskMark::Suspect)) => state_text(State::Suspect),
+        (State::Up, _) if disk.leaving => state_text(State::Draining),
+        (State::Up, Some(DiskMark::Cordoned)) => "CORDONED",
+        (state, _) => state_text(state),
     }
 }
 

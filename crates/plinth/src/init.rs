@@ -396,6 +396,7 @@ fn draw_disks(plan: &Plan) -> Vec<DiskRecord> {
                 quarantined: None,
                 write_stop_bytes: None,
                 leaving: false,
+                marks: vec![],
             });
         }
     }

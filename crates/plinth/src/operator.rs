@@ -15,8 +15,10 @@ pub mod jobs;
 pub mod layout;
 pub mod leader;
 pub mod look;
+pub mod nodes;
 pub mod report;
 pub mod run;
+pub mod stripes;
 
 pub use command::{Command, OutputFormat};
 pub use jobs::command::CensusCommand;

@@ -9,6 +9,7 @@ mod iam;
 mod job;
 mod layout;
 mod object;
+mod state;
 
 pub use bucket::*;
 pub use cluster::*;
@@ -16,6 +17,7 @@ pub use iam::*;
 pub use job::*;
 pub use layout::*;
 pub use object::*;
+pub use state::*;
 
 use crate::wire::{Choice, Wire, WireError, decode_varint};
 

@@ -74,6 +74,7 @@ pub fn storage_report(data: &[u8]) {
             quarantined: None,
             write_stop_bytes: stat.write_stop_bytes,
             leaving: false,
+            marks: vec![],
         };
         let _ = (disk.misleads(0, stat.quarantined), disk.misleads(u64::MAX, 0));
     }

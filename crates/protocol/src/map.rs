@@ -23,6 +23,18 @@ numbered! {
     }
 }
 
+numbered! {
+    /// Why a disk gets no new stripes while any placement group can do without it. What it holds counts as before.
+    pub enum DiskMark {
+        /// Requests to it stall. It is read last.
+        Slow = 1,
+        /// Requests to it fail, although its node answers. It is read last.
+        Suspect = 2,
+        /// An operator has cordoned its node.
+        Cordoned = 3,
+    }
+}
+
 record! {
     /// A node as group 0 knows it.
     pub struct NodeRecord {
@@ -61,6 +73,8 @@ record! {
         /// Being emptied by an operator's order: takes nothing new, and is `Retired` once it holds nothing that is needed.
         /// Beside the state, since a disk that is being emptied may be silent for a while like any other.
         10 -> leaving: bool,
+        /// Why it is avoided although it serves, in ascending order.
+        36 -> marks: Vec<DiskMark>,
     }
 }
 
@@ -72,6 +86,11 @@ pub const USED_BYTES_STEPS: u64 = 100;
 pub const WRITE_STOP_PERCENT: u64 = 85;
 
 impl DiskRecord {
+    /// Returns the mark of a disk that is slow or suspect.
+    pub fn ejection(&self) -> Option<DiskMark> {
+        self.marks.iter().copied().find(|mark| *mark != DiskMark::Cordoned)
+    }
+
     /// Returns the used bytes from which on the disk takes no new objects.
     pub fn write_stop(&self) -> u64 {
         self.write_stop_bytes.unwrap_or(self.size_bytes / 100 * WRITE_STOP_PERCENT)

@@ -225,6 +225,8 @@ choice! {
         131 => Repairs(RepairsQuery),
         /// One layout plan by its number, or all without their forecasts.
         150 => Plans(Option<u64>),
+        /// Why a disk or node is in its state.
+        170 => State(Member),
     }
 }
 
@@ -342,6 +344,7 @@ choice! {
         130 => Ticket(JobTicket),
         131 => Repairs(RepairsPage),
         150 => Plans(PlanList),
+        170 => State(StateNote),
     }
 }
 
@@ -614,6 +617,10 @@ choice! {
         150 => MakePlan(PlanOrder),
         /// Applies a layout plan.
         151 => ApplyPlan(PlanApproval),
+        /// Lets go of a disk that nothing needs. The leader of the system group answers.
+        170 => RetireDisk(RetireOrder),
+        /// Which device a disk is. The disk's own node answers.
+        171 => LocateDisk(DiskId),
     }
 }
 
@@ -628,6 +635,7 @@ choice! {
         32 => Certificate(String),
         40 => Disk(Box<DiskDetails>),
         150 => Plan(Box<PlanAnswer>),
+        171 => Place(DiskPlace),
     }
 }
 
@@ -743,6 +751,8 @@ record! {
         6 -> reasons: Vec<NodeReason>,
         /// What it has repaired since its start, on gateways that have.
         7 -> repaired: Option<Repaired>,
+        /// On the leader of the system group, while a repair makes progress.
+        36 -> pace: Option<RepairPace>,
     }
 }
 

@@ -209,5 +209,6 @@ fn format_disk(host: &Host, folder: &Path, node: &NodeRecord) -> DiskRecord {
         quarantined: None,
         write_stop_bytes: None,
         leaving: false,
+        marks: vec![],
     }
 }

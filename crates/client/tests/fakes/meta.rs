@@ -155,6 +155,7 @@ impl State {
             return refuse(RefusalKind::WriterFenced);
         }
         match mutation.command.clone() {
+            Command::Cluster(ClusterCommand::HintDisk(_)) => Outcome::Changed(0),
             Command::Cluster(ClusterCommand::RegisterWriter(_)) => {
                 self.writers += 1;
                 Outcome::Writer(WriterId(self.writers))

@@ -204,6 +204,7 @@ fn map_of(shape: &Shape) -> ClusterMap {
                 quarantined: None,
                 write_stop_bytes: None,
                 leaving: false,
+                marks: vec![],
             })
             .collect(),
         pgs,

@@ -38,7 +38,9 @@ pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<
         AdminRequest::ReturnDisk(name) => super::leaving_disks::take_back(inner, &name).await.map(AdminReply::Done),
         AdminRequest::Rebalance(order) => super::rebalancing::rebalance(inner, &order).await.map(AdminReply::Done),
         AdminRequest::RemoveNode(name) => super::leaving_disks::remove_node(inner, &name).await.map(AdminReply::Done),
+        AdminRequest::RetireDisk(order) => super::leaving_disks::retire(inner, &order).await.map(AdminReply::Done),
         AdminRequest::AddDisk(_)
+        | AdminRequest::LocateDisk(_)
         | AdminRequest::AddDiskFolder(_)
         | AdminRequest::StopNode(_)
         | AdminRequest::StartNode(_)

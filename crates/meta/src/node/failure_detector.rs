@@ -51,6 +51,16 @@ impl FailureDetector {
         self.pings = pings;
     }
 
+    /// Says what the pings have shown of a node.
+    pub(super) fn reason(&self, node: NodeId, now: Instant) -> String {
+        let silent = now.duration_since(self.heard.get(&node).copied().unwrap_or(self.since)).as_secs();
+        match self.pings.get(&node) {
+            Some(Ping::Answered) => "it answers the leader again".into(),
+            Some(Ping::Refused) => format!("it had not answered for {silent} s, and connections to it were refused"),
+            _ => format!("it had not answered for {silent} s"),
+        }
+    }
+
     /// Returns the state of a node, given the one that the map has.
     pub(super) fn state(&self, node: NodeId, known: State, limits: &MetaLimits, now: Instant) -> State {
         let seen = Seen {

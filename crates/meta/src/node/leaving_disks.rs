@@ -1,11 +1,12 @@
 //! An operator's orders about what leaves the cluster or comes back: disks that are emptied or taken back, nodes that are
 //! removed.
 
-use super::lost_disks::{COMMAND_MAX, move_slots, serves, set_state};
+use super::lost_disks::{COMMAND_MAX, move_slots, serves};
+use super::states::decide;
 use super::voter::Inner;
 use crate::state::replacement;
 use plinth_protocol::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_THREE, State};
-use plinth_protocol::meta::{ClusterCommand, Command, DrainOrder, Outcome, SetLeaving, SetNodeState};
+use plinth_protocol::meta::{ClusterCommand, Command, DrainOrder, Member, Outcome, RetireOrder, SetLeaving};
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, Role};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -135,7 +136,7 @@ pub(super) async fn take_back(inner: &Arc<Inner>, name: &str) -> Result<String, 
     let when = match disk.state {
         // Its node knows whether it works: the next report says so.
         State::Failed => {
-            set_state(inner, disk.disk, State::Down).await?;
+            decide(inner, Member::Disk(disk.disk), State::Down, "it was taken back by order").await?;
             "is taken back as soon as its node reports that it works, within seconds"
         }
         _ => "stays",
@@ -144,6 +145,35 @@ pub(super) async fn take_back(inner: &Arc<Inner>, name: &str) -> Result<String, 
         "{name} {when}. Slots that it has given away stay where they are; plinth layout plan --rebalance \
          moves data back to it"
     ))
+}
+
+/// Lets go of a disk for good. Refused while anything may still be read from it.
+pub(super) async fn retire(inner: &Arc<Inner>, order: &RetireOrder) -> Result<String, Failure> {
+    let map = inner.cluster_map().await?;
+    let Some(disk) = map.disk(order.disk) else {
+        return refuse(FailureKind::NotFound, format!("there is no disk {}", order.disk));
+    };
+    let (name, groups) = (&disk.name, map.groups_of(disk.disk));
+    if disk.state == State::Retired {
+        return Ok(format!("{name} was retired before: nothing was changed"));
+    }
+    if groups > 0 {
+        let remedy = if serves(&map, disk) { "drain" } else { "replace" };
+        let text = format!("{groups} placement groups would lose a disk: plinth disk {remedy} {name} first");
+        return refuse(FailureKind::Conflict, text);
+    }
+    let is_rebuilding = map.pgs.iter().flat_map(|pg| &pg.moved).any(|moved| moved.from.is_none() && !moved.settled);
+    if is_rebuilding {
+        let text = format!("fragments are still being rebuilt, and {name} may have some: plinth job watch repair");
+        return refuse(FailureKind::Conflict, text);
+    }
+    if order.dry_run {
+        return Ok(format!(
+            "{name} can be retired for good: plinth disk retire {name} --confirm {name}. Nothing was changed"
+        ));
+    }
+    decide(inner, Member::Disk(disk.disk), State::Retired, "it was retired by order").await?;
+    Ok(format!("{name} is retired for good; to destroy what is on it: plinth disk wipe {name}"))
 }
 
 /// Removes a node that holds nothing any more, for good.
@@ -169,12 +199,9 @@ pub(super) async fn remove_node(inner: &Arc<Inner>, name: &str) -> Result<String
         return refuse(FailureKind::Conflict, format!("{name} still runs: stop its process first"));
     }
     for disk in map.disks.iter().filter(|disk| disk.node == node.node && disk.state != State::Retired) {
-        set_state(inner, disk.disk, State::Retired).await?;
+        decide(inner, Member::Disk(disk.disk), State::Retired, "its node was removed").await?;
     }
-    let gone = Command::Cluster(ClusterCommand::SetNodeState(SetNodeState { node: node.node, state: State::Retired }));
-    if let Outcome::Refused(refusal) = inner.command(GROUP_SYSTEM, gone, COMMAND_MAX).await? {
-        return refuse(FailureKind::Conflict, refusal.text);
-    }
+    decide(inner, Member::Node(node.node), State::Retired, "it was removed by order").await?;
     let role = if node.roles.contains(&Role::Storage) { " and its disks" } else { "" };
     Ok(format!("{name}{role} removed: it can't come back under its identity"))
 }

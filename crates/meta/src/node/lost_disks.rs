@@ -4,10 +4,11 @@
 //! learn that stripes owe what they held there (`state::moves`). So the order is: the disk's state, the placement groups,
 //! the rows, the fragments; each step is decided by a commit, and whoever leads next goes on from there.
 
+use super::states::decide;
 use super::voter::Inner;
 use crate::state::replacement;
 use plinth_protocol::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_THREE, PlacementGroup, State};
-use plinth_protocol::meta::{ClusterCommand, Command, Outcome, SetDiskState};
+use plinth_protocol::meta::{ClusterCommand, Command, Member, Outcome};
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,6 +43,15 @@ pub(super) fn groups_that_need(map: &ClusterMap, disk: DiskId) -> usize {
     map.pgs.iter().filter(has_to_do).filter(is_short).count()
 }
 
+/// Returns the disks that are down if they are in so many failure domains that none is given up without an order.
+pub fn mass_failure(map: &ClusterMap) -> Vec<&DiskRecord> {
+    let away = || map.disks.iter().filter(|disk| !replacement::is_lost(disk) && !serves(map, disk));
+    let domain = |disk: &DiskRecord| map.node(disk.node).map(|node| &node.domain);
+    let domains: BTreeSet<_> = map.disks.iter().map(domain).collect();
+    let missing: BTreeSet<_> = away().map(domain).collect();
+    if missing.len() > (domains.len() / DOMAINS_PARTS).max(1) { away().collect() } else { Vec::new() }
+}
+
 /// Since when disks don't serve, as the leader of the system group has seen it.
 #[derive(Default)]
 pub(super) struct LostDisks(BTreeMap<DiskId, Instant>);
@@ -52,10 +62,7 @@ impl LostDisks {
         let away = map.disks.iter().filter(|disk| !replacement::is_lost(disk) && !serves(map, disk));
         let away: Vec<&DiskRecord> = away.collect();
         self.0 = away.iter().map(|disk| (disk.disk, self.0.get(&disk.disk).copied().unwrap_or(now))).collect();
-        let domain = |disk: &DiskRecord| map.node(disk.node).map(|node| node.domain.clone());
-        let domains: BTreeSet<_> = map.disks.iter().map(domain).collect();
-        let missing: BTreeSet<_> = away.iter().map(|disk| domain(disk)).collect();
-        if missing.len() > (domains.len() / DOMAINS_PARTS).max(1) {
+        if !mass_failure(map).is_empty() {
             return Vec::new();
         }
         let due = self.0.iter().filter(|(_, since)| now.duration_since(**since) >= give_up).map(|(disk, _)| *disk);
@@ -70,9 +77,10 @@ pub(super) async fn tend(inner: &Arc<Inner>, map: &ClusterMap, lost: &mut LostDi
     }
     let give_up = Duration::from_millis(inner.config.limits.give_up_ms);
     for disk in lost.handle_map(map, give_up, Instant::now()) {
+        let reason = format!("it was given up after {} s out of service", give_up.as_secs());
         let name = map.disk(disk).map_or("", |disk| &disk.name);
         tracing::error!(event = "disk_given_up", %disk, name, "disk given up: what it held is rebuilt on others");
-        if let Err(failure) = set_failed(inner, disk).await {
+        if let Err(failure) = decide(inner, Member::Disk(disk), State::Failed, &reason).await {
             tracing::debug!(%disk, %failure, "disk not given up yet; retrying");
         }
     }
@@ -84,18 +92,6 @@ pub(super) async fn tend(inner: &Arc<Inner>, map: &ClusterMap, lost: &mut LostDi
             Ok(_) => tracing::info!(event = "slots_moved", groups, "other disks take the places of lost ones"),
             Err(failure) => tracing::debug!(%failure, "slots not moved yet; retrying"),
         }
-    }
-}
-
-async fn set_failed(inner: &Arc<Inner>, disk: DiskId) -> Result<(), Failure> {
-    set_state(inner, disk, State::Failed).await
-}
-
-pub(super) async fn set_state(inner: &Arc<Inner>, disk: DiskId, state: State) -> Result<(), Failure> {
-    let set = SetDiskState { disk, state: Some(state), used_bytes: None, quarantined: None };
-    match inner.command(GROUP_SYSTEM, Command::Cluster(ClusterCommand::SetDiskState(set)), COMMAND_MAX).await? {
-        Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Conflict, refusal.text)),
-        _ => Ok(()),
     }
 }
 
@@ -137,7 +133,7 @@ pub(super) async fn replace(inner: &Arc<Inner>, name: &str) -> Result<String, Fa
         );
         return refuse(FailureKind::Conflict, text);
     }
-    set_failed(inner, disk.disk).await?;
+    decide(inner, Member::Disk(disk.disk), State::Failed, "it was given up by order").await?;
     let moved = move_slots(inner).await?;
     let map = inner.cluster_map().await?;
     let waiting = replacement::waiting(&map).filter(|pg| pg.disks.contains(&disk.disk)).count();
@@ -178,6 +174,7 @@ mod tests {
             quarantined: None,
             write_stop_bytes: None,
             leaving: false,
+            marks: vec![],
         };
         ClusterMap {
             cluster: ClusterId(1),

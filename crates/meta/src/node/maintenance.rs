@@ -13,8 +13,8 @@ use crate::state::{Background, commands};
 use plinth_env::{RarePath, reached};
 use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, FEATURE_LEVEL_THREE, NodeRecord};
 use plinth_protocol::meta::{
-    ClusterCommand, Command, JobCommand, MOVED_GROUPS_MAX, MovedGroup, Outcome, Query, RULES_STRICT, RefusalKind,
-    Reply, SetNodeState, SlotMoves,
+    ClusterCommand, Command, JobCommand, MOVED_GROUPS_MAX, Member, MovedGroup, Outcome, Query, RULES_STRICT,
+    RefusalKind, Reply, SlotMoves,
 };
 use plinth_protocol::{Epoch, Failure, FailureKind, GROUP_SYSTEM, GroupId, Method, NodeId};
 use plinth_transport::{Call, Peer};
@@ -237,6 +237,7 @@ async fn maintain(inner: &Arc<Inner>, leadership: &mut Leadership) {
     if leadership.pinged.is_none_or(|at| at.elapsed() >= interval) {
         leadership.pinged = Some(Instant::now());
         if let Some(map) = ping_nodes(inner, &mut leadership.failure_detector).await {
+            super::states::end_ejections(inner, &map).await;
             lost_disks::tend(inner, &map, &mut leadership.lost_disks).await;
             if let Err(failure) = super::rebalancing::tend(inner, &map).await {
                 tracing::debug!(%failure, "next round of the rebalance not begun yet; retrying");
@@ -314,8 +315,8 @@ async fn ping_nodes(inner: &Arc<Inner>, detector: &mut FailureDetector) -> Optio
         let state = detector.state(node.node, node.state, &inner.config.limits, now);
         if state != node.state {
             tracing::info!(node = %node.node, address = node.address, from = ?node.state, to = ?state, "node state");
-            let command = Command::Cluster(ClusterCommand::SetNodeState(SetNodeState { node: node.node, state }));
-            if let Err(failure) = inner.command(GROUP_SYSTEM, command, COMMAND_MAX).await {
+            let reason = detector.reason(node.node, now);
+            if let Err(failure) = super::states::decide(inner, Member::Node(node.node), state, &reason).await {
                 tracing::debug!(node = %node.node, %failure, "node state not recorded yet; retrying");
             }
         }

@@ -17,9 +17,12 @@ mod reads;
 mod rebalancing;
 mod recovery;
 mod requests;
+mod states;
 pub mod survivor;
 mod voter;
 mod voter_file;
+
+pub use lost_disks::mass_failure;
 
 use crate::lock::lock;
 use crate::raft::group::Answer;

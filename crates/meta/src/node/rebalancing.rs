@@ -175,6 +175,7 @@ mod tests {
             quarantined: None,
             write_stop_bytes: None,
             leaving: false,
+            marks: vec![],
         };
         let pg = |number: u32| PlacementGroup {
             pg: PgId(number),

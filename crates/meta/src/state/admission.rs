@@ -8,7 +8,8 @@ use plinth_protocol::map::{ClusterMap, DiskRecord, GROUP_MOVES_MAX, PlacementGro
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, BucketCommand, CONDEMNED_AT_A_TIME_MAX, ChangePlacement, ClusterCommand, Command,
     CompleteUpload, Condemn, FINISHED_DELETES_MAX, FilledIn, FinishDeletes, Founding, IamCommand, JobCommand,
-    LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectCommand, RegisterNode, SetDiskState,
+    LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectCommand, REASON_BYTES_MAX,
+    RegisterNode, SetDiskState,
 };
 use plinth_protocol::object::{Body, PART_NUMBER_MAX, check_key};
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
@@ -94,6 +95,13 @@ fn check_command(command: &Command) -> Checked {
         Command::Cluster(ClusterCommand::RecordCertificate(row)) => {
             check_that(row.operator.as_ref().is_none_or(|name| name.len() <= OPERATOR_NAME_BYTES_MAX), "operator")
         }
+        Command::Cluster(ClusterCommand::DecideState(set)) => {
+            check_that(set.reason.len() <= REASON_BYTES_MAX, "reason")
+        }
+        Command::Cluster(ClusterCommand::Cordon(order)) => {
+            check_that(order.reason.as_ref().is_none_or(|reason| reason.len() <= REASON_BYTES_MAX), "reason")
+        }
+        Command::Cluster(ClusterCommand::HintDisk(_) | ClusterCommand::EndEjection(_)) => Ok(()),
         Command::Cluster(ClusterCommand::RegisterDisk(disk)) => check_disk(disk),
         Command::Cluster(ClusterCommand::SetDiskState(set)) => check_report(set),
         Command::Cluster(ClusterCommand::SetLeaving(set)) => check_that(set.disks.len() <= LEAVING_DISKS_MAX, "disks"),

@@ -118,6 +118,10 @@ commands! { apply, request:
         SetNodeState(set) => System, NODES, 1, apply.set_node_state(set);
         SetDiskState(set) => System, STORAGE, 1, apply.set_disk_state(set);
         ChangePlacement(change) => System, NOBODY, if moves_slots(change) { 3 } else { 1 }, apply.change_placement(change);
+        DecideState(decide) => System, NOBODY, 4, apply.decide_state(decide);
+        HintDisk(hint) => System, GATEWAYS, 4, apply.hint_disk(hint);
+        EndEjection(disk) => System, NOBODY, 4, apply.end_ejection(*disk);
+        Cordon(order) => System, OPERATORS, 4, apply.cordon(order);
         SetVoters(set) => System, NOBODY, 1, apply.set_voters(set);
         CreatePlan(plan) => System, NOBODY, 4, apply.create_plan(plan);
         CommitPlan(commit) => System, NOBODY, 4, apply.commit_plan(commit);
@@ -202,6 +206,7 @@ pub(crate) const fn speaks_of(command: &Command) -> Option<NodeId> {
         ClusterCommand::RegisterDisk(disk) => Some(disk.node),
         ClusterCommand::RecordDisk(boot) => Some(boot.node),
         ClusterCommand::AnnounceAddress(announced) => Some(announced.node),
+        ClusterCommand::HintDisk(hint) => Some(hint.node),
         ClusterCommand::SetNodeState(set) => Some(set.node),
         _ => None,
     }

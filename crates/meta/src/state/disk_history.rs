@@ -11,7 +11,7 @@ use super::store::{Family, View};
 use super::{StateError, keys};
 use plinth_protocol::DiskId;
 use plinth_protocol::map::{DiskRecord, FEATURE_LEVEL_THREE};
-use plinth_protocol::meta::{DiskBoot, DiskHistory, Outcome, RefusalKind};
+use plinth_protocol::meta::{DiskBoot, DiskHistory, Member, Outcome, RefusalKind};
 
 impl<V: View> Apply<'_, V> {
     fn disk_history(&self, disk: DiskId) -> Result<Kept<DiskHistory>, StateError> {
@@ -54,7 +54,7 @@ impl<V: View> Apply<'_, V> {
         let mut row = self.disk_history(now.disk)?;
         row.record.since = Some(self.now);
         self.rewrite(keys::disk_history(now.disk), &row);
-        Ok(())
+        self.note_change(Member::Disk(now.disk), super::states::disk_reason(before, now))
     }
 }
 

@@ -24,6 +24,7 @@
 //! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8 |
 
 use super::store::{KeyRange, successor};
+use plinth_protocol::meta::Member;
 use plinth_protocol::wire::WireError;
 use plinth_protocol::{BucketId, DiskId, GroupId, HybridTime, JobId, NodeId, PgId, StripeId, UploadId, WriterId};
 use std::borrow::Cow;
@@ -303,6 +304,8 @@ pub mod registry {
     pub const BUCKET_OF_ACCOUNT: u8 = 20;
     /// How far [`BUCKET_OF_ACCOUNT`] is complete.
     pub const BUCKETS_BY_ACCOUNT: u8 = 21;
+    /// Why disks and nodes are in their states, by kind and id.
+    pub const STATE_NOTE: u8 = 170;
     /// Jobs by id.
     pub const JOB: u8 = 30;
     /// The last ticket of each repair worker, by node id.
@@ -323,6 +326,14 @@ fn tagged(tag: u8, rest: &[u8]) -> Vec<u8> {
 /// Returns the key of what is known of a disk beside the map.
 pub fn disk_history(id: DiskId) -> Vec<u8> {
     tagged(registry::DISK_HISTORY, &id.0.to_be_bytes())
+}
+
+/// Returns the key of the note on a state: 1 and a disk's id, or 2 and a node's.
+pub fn state_note(member: Member) -> Vec<u8> {
+    match member {
+        Member::Disk(id) => [&[registry::STATE_NOTE, 1][..], &id.0.to_be_bytes()].concat(),
+        Member::Node(id) => [&[registry::STATE_NOTE, 2][..], &id.0.to_be_bytes()].concat(),
+    }
 }
 
 /// Returns the key of the map's header in the registry.

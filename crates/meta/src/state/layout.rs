@@ -221,6 +221,7 @@ pub(crate) mod tests {
             quarantined: None,
             write_stop_bytes: None,
             leaving: false,
+            marks: vec![],
         }
     }
 

@@ -51,6 +51,7 @@ mod registry;
 mod repack;
 mod repairs;
 mod row_check;
+mod states;
 mod uploads;
 
 #[cfg(test)]

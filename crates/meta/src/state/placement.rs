@@ -358,6 +358,7 @@ mod tests {
             quarantined: None,
             write_stop_bytes: None,
             leaving: false,
+            marks: vec![],
         };
         let map = ClusterMap {
             cluster: ClusterId(1),

@@ -65,6 +65,7 @@ fn of_system(query: &Query) -> bool {
         | Query::Buckets(_)
         | Query::AccessKey(_)
         | Query::AccessKeys
+        | Query::State(_)
         | Query::Voters
         | Query::Plans(_)
         | Query::JoinToken(_)
@@ -124,6 +125,9 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
             Ok(Reply::AccessKeys(AccessKeyList { keys }))
         }
         Query::Plans(id) => Ok(Reply::Plans(super::plans::listed(registered(view, keys::registry::PLAN)?, *id))),
+        Query::State(member) => {
+            Ok(Reply::State(read(view, Family::Registry, &keys::state_note(*member))?.unwrap_or_default()))
+        }
         Query::Voters => {
             let voters = registered(view, keys::registry::VOTER)?;
             Ok(Reply::Voters(VoterList { voters }))

@@ -246,6 +246,7 @@ mod tests {
                     quarantined: None,
                     write_stop_bytes: None,
                     leaving: false,
+                    marks: vec![],
                 });
             }
         }

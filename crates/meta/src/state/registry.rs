@@ -9,7 +9,7 @@ use super::store::{Family, KeyRange, View};
 use super::{StateError, keys};
 use plinth_protocol::map::{DiskRecord, FEATURE_LEVEL, NodeRecord, PlacementGroup, ShardRecord, State};
 use plinth_protocol::meta::{
-    ADDRESS_BYTES_MAX, ChangePlacement, Founding, NodeAddress, Outcome, Refusal, RefusalKind, RegisterNode,
+    ADDRESS_BYTES_MAX, ChangePlacement, Founding, Member, NodeAddress, Outcome, Refusal, RefusalKind, RegisterNode,
     SetDiskState, SetNodeState, SetVoters, VoterRecord,
 };
 use plinth_protocol::wire::{Record, Wire};
@@ -156,6 +156,7 @@ impl<V: View> Apply<'_, V> {
             ..register.node.clone()
         };
         self.put(Family::Registry, keys::node(id), &NodeRow { node: node.clone(), public_key: register.public_key });
+        self.note_change(Member::Node(id), "it joined")?;
         self.bump_epoch(header);
         Ok(Outcome::Node(node))
     }
@@ -176,6 +177,7 @@ impl<V: View> Apply<'_, V> {
         row.record.node = node.clone();
         row.record.public_key = register.public_key.or(row.record.public_key);
         self.rewrite(keys::node(id), &row);
+        self.note_change(Member::Node(id), "it joined again")?;
         self.bump_epoch(header);
         Ok(Outcome::Node(node))
     }
@@ -209,7 +211,7 @@ impl<V: View> Apply<'_, V> {
         }
         let key = keys::disk(disk.disk);
         let Some(mut row) = self.read_kept::<DiskRecord>(Family::Registry, &key)? else {
-            self.put(Family::Registry, key, disk);
+            self.put(Family::Registry, key, &DiskRecord { marks: self.first_marks(disk.node)?, ..disk.clone() });
             self.note_disk_state(None, disk)?;
             self.bump_epoch(header);
             return Ok(Outcome::Done);
@@ -228,6 +230,8 @@ impl<V: View> Apply<'_, V> {
         // An operator's order outlives restarts; another disk under this id is not meant by it.
         let leaving = known.leaving && disk.incarnation == known.incarnation;
         row.record = DiskRecord { state, used_bytes, quarantined, write_stop_bytes, leaving, ..disk.clone() };
+        // Marks are not for the node to set.
+        row.record.marks.clone_from(&known.marks);
         if row.record != known {
             self.rewrite(key, &row);
             self.note_disk_state(Some(&known), &row.record)?;
@@ -244,6 +248,11 @@ impl<V: View> Apply<'_, V> {
         };
         if row.record.node.state != set.state {
             row.record.node.state = set.state;
+            // All other states come with a reason of their own (`decide_state`).
+            self.note_change(
+                Member::Node(set.node),
+                if set.state == State::Down { "it said that it stops" } else { "" },
+            )?;
             self.rewrite(key, &row);
             self.bump_epoch(header);
         }

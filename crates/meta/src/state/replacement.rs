@@ -226,6 +226,7 @@ mod tests {
             quarantined: None,
             write_stop_bytes: None,
             leaving: false,
+            marks: vec![],
         }
     }
 

@@ -78,6 +78,7 @@ fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         registry::CERTIFICATE => read::<CertificateRow>(row),
         registry::BUCKETS_BY_ACCOUNT => read::<BucketsByAccount>(row),
         registry::TICKET => read::<JobTicket>(row),
+        registry::STATE_NOTE => read::<plinth_protocol::meta::StateNote>(row),
         registry::JOB => read::<JobRow>(row),
         registry::PLAN => read::<plinth_protocol::meta::LayoutPlan>(row),
         registry::DISK_HISTORY => read::<DiskHistory>(row),

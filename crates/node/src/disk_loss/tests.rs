@@ -34,6 +34,7 @@ fn cluster(nodes: u64, code: Code) -> ClusterMap {
         quarantined: None,
         write_stop_bytes: None,
         leaving: false,
+        marks: vec![],
     };
     let mut map = ClusterMap {
         cluster: ClusterId(1),
@@ -58,7 +59,10 @@ fn cluster(nodes: u64, code: Code) -> ClusterMap {
 fn answer(node: u64, bytes: u64, busy_ms: u64) -> (NodeId, Result<NodeReport, String>) {
     let (voters, refused_by, reasons) = (vec![], vec![], vec![]);
     let repaired = Some(Repaired { bytes, busy_ms });
-    (NodeId(node), Ok(NodeReport { node: NodeId(node), map: None, raft: None, voters, refused_by, reasons, repaired }))
+    (
+        NodeId(node),
+        Ok(NodeReport { node: NodeId(node), map: None, raft: None, voters, refused_by, reasons, repaired, pace: None }),
+    )
 }
 
 fn repair(rate: Option<u64>, state: JobState) -> JobRow {

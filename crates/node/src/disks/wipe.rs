@@ -55,6 +55,7 @@ mod tests {
             quarantined: None,
             write_stop_bytes: None,
             leaving,
+            marks: vec![],
         }
     }
 

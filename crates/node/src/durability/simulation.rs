@@ -175,6 +175,7 @@ impl Simulation {
             quarantined: None,
             write_stop_bytes: None,
             leaving: false,
+            marks: vec![],
         });
         let life = self.chance.time(YEAR_SECONDS / self.assumptions.failures_per_year);
         self.after(life, Event::Fails(disk));

@@ -122,6 +122,7 @@ mod tests {
             quarantined: None,
             write_stop_bytes: None,
             leaving: false,
+            marks: vec![],
         }
     }
 

@@ -5,6 +5,8 @@ use plinth_protocol::meta::{NodeReason, RaftStatus, Recovery};
 use plinth_protocol::stripe::MATRIX_VANDERMONDE;
 use plinth_protocol::{BucketId, ClusterId, DiskId, Epoch, Incarnation, PgId, WriterId};
 
+mod states;
+
 const SHARD: GroupId = GroupId(1);
 
 /// A cluster and what was heard of it; tests hurt it and look at the verdict.
@@ -41,6 +43,7 @@ fn disk(id: u64) -> DiskRecord {
         quarantined: None,
         write_stop_bytes: None,
         leaving: false,
+        marks: vec![],
     }
 }
 
@@ -122,14 +125,14 @@ fn report(id: NodeId) -> NodeReport {
     let raft = is_meta.then(|| RaftStatus { groups: vec![group(GROUP_SYSTEM), group(SHARD)] });
     let sight = |node: u64| VoterSight { node: NodeId(node), heard_ms: Some(100), refused: None };
     let voters = if id == NodeId(1) { vec![sight(2), sight(3)] } else { vec![] };
-    NodeReport { node: id, map: None, raft, voters, refused_by: vec![], reasons: vec![], repaired: None }
+    NodeReport { node: id, map: None, raft, voters, refused_by: vec![], reasons: vec![], repaired: None, pace: None }
 }
 
 impl Scene {
     fn collected(&self) -> Collected<'_> {
         let shards = self.confirmed.then_some(&self.shards[..]);
         let Scene { map, confirmed, answers, .. } = self;
-        Collected { map, confirmed: *confirmed, answers, shards, jobs: &[], demo: false }
+        Collected { map, confirmed: *confirmed, answers, shards, jobs: &[], demo: false, stripes: None }
     }
 
     fn verdict(&self) -> Verdict {
@@ -255,7 +258,7 @@ const WOUNDS: [Row; 17] = [
         "two of six storage nodes down",
         |scene| scene.down(&["s1", "s2"]),
         "WARN",
-        &["N201", "N201"],
+        &["N201", "N201", "R305"],
         (3, 1),
         (true, true),
     ),
@@ -263,7 +266,7 @@ const WOUNDS: [Row; 17] = [
         "three of six storage nodes down",
         |scene| scene.down(&["s1", "s2", "s3"]),
         "CRITICAL",
-        &["D202", "S203", "N201", "N201", "N201"],
+        &["D202", "S203", "N201", "N201", "N201", "R305"],
         (3, 1),
         (true, false),
     ),
@@ -553,7 +556,7 @@ fn a_lost_disk_is_told_until_what_it_held_is_rebuilt() {
     assert!(codes.contains(&"R301") && codes.contains(&"R302") && !codes.contains(&"R304"), "{told:?}");
     assert!(told.iter().any(|(code, text)| code == "D201" && text.contains("being rebuilt")), "{told:?}");
     let text = view::status(&scene.collected()).text();
-    assert!(text.contains("REDUNDANCY 5 stripes owe fragments, 2 of them bear no further loss, 0 lost"), "{text}");
+    assert!(text.contains("REPAIR     5 stripes owe fragments   ETA not known"), "{text}");
     scene.shards[0] = ShardStat { fill_ins: 0, exposed: None, ..scene.shards[0].clone() };
     assert_eq!(reasons(&scene), [], "all is on other disks");
 }

@@ -57,6 +57,9 @@ pub enum Command {
     /// Disks: list and show them, add one to a running storage node, empty one, give up one that is lost.
     #[command(subcommand)]
     Disk(DiskCommand),
+    /// Repair: which objects lack fragments, and which are lost.
+    #[command(subcommand)]
+    Repair(RepairCommand),
     /// Buckets: list them with objects and bytes.
     #[command(subcommand)]
     Bucket(BucketCommand),
@@ -114,11 +117,47 @@ pub struct DurabilityArgs {
     pub repair_rate: Option<u64>,
 }
 
+/// Repair commands.
+#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
+pub enum RepairCommand {
+    /// Lists objects that lack fragments, the worst first. Reads all rows of the metadata; exits 8 if any object is lost.
+    ///
+    /// Example: plinth repair queue --below 0
+    Queue {
+        /// Only objects that bear fewer further losses than this; 0 lists the lost ones.
+        #[arg(long, value_name = "LOSSES")]
+        below: Option<u8>,
+        /// Most objects that are listed.
+        #[arg(long, default_value_t = 1_000)]
+        limit: u32,
+    },
+}
+
 /// Node commands.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum NodeCommand {
     /// Lists nodes with role, state and whether they may stop.
     List,
+    /// Shows one node: its state with reason and time, its disks, and whether it may stop.
+    Show {
+        /// The node's name.
+        name: String,
+    },
+    /// Keeps new stripes off a node's disks while the others can take them. What it holds stays and is read.
+    ///
+    /// Example: plinth node cordon s4 --reason "new fans"
+    Cordon {
+        /// The node's name.
+        name: String,
+        /// Why; `node show` tells it.
+        #[arg(long, default_value = "")]
+        reason: String,
+    },
+    /// Has a cordoned node take new stripes again.
+    Uncordon {
+        /// The node's name.
+        name: String,
+    },
     /// Stops a node of a demo.
     Stop {
         /// The node's name.
@@ -241,6 +280,23 @@ pub enum DiskCommand {
     ///
     /// Example: plinth disk drain s4/d0 && plinth status
     Drain(DrainArgs),
+    /// Lets go of a disk for good that was given up and rebuilt elsewhere, or was never used.
+    ///
+    /// Refused for any other disk, with what would be lost. Without --confirm it only checks.
+    ///
+    /// Example: plinth disk retire s4/d0 --confirm s4/d0
+    Retire {
+        /// The disk's name, as `disk list` shows it.
+        name: String,
+        /// The disk's name once more: it can't be taken back then.
+        #[arg(long, value_name = "NAME")]
+        confirm: Option<String>,
+    },
+    /// Tells which drive a disk is: node, folder, device, model and serial number.
+    Locate {
+        /// The disk's name or id, as `disk list` shows them.
+        name: String,
+    },
     /// Destroys what is on a disk that the cluster needs no more: one that is retired, or was given up and rebuilt
     /// elsewhere.
     ///

@@ -5,16 +5,17 @@ use crate::operator::command::{DiskCommand, DrainArgs};
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::{Look, mark};
 use crate::operator::report::{Report, table};
+use crate::operator::{nodes, stripes};
 use plinth_node::disk_view::{self, DiskFacts, OwedCount};
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::{verdict, view};
-use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, State};
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::view;
+use plinth_protocol::map::{ClusterMap, DiskMark, DiskRecord, NodeRecord, State};
 use plinth_protocol::meta::{
-    AdminReply, AdminRequest, DiskDetails, DiskFolder, DrainOrder, DueQuery, LIST_ENTRIES_MAX, Query, Reply, WipeOrder,
+    AdminReply, AdminRequest, Cause, DiskDetails, DiskFolder, DrainOrder, DueQuery, LIST_ENTRIES_MAX, Member, Query,
+    Reply, RetireOrder, WipeOrder,
 };
 use plinth_protocol::{DiskId, GROUP_SYSTEM, HybridTime, Role};
 use serde_json::json;
-use std::collections::BTreeSet;
 
 /// Carries out a command about disks.
 pub async fn run(operator: &Operator, command: &DiskCommand) -> Result<Report, Error> {
@@ -24,6 +25,8 @@ pub async fn run(operator: &Operator, command: &DiskCommand) -> Result<Report, E
         DiskCommand::Add { node, path, create } => add(operator, node, path, *create).await,
         DiskCommand::Replace { name } => change(operator, name, AdminRequest::ReplaceDisk(name.clone())).await,
         DiskCommand::Return { name } => change(operator, name, AdminRequest::ReturnDisk(name.clone())).await,
+        DiskCommand::Retire { name, confirm } => retire(operator, name, confirm.as_deref()).await,
+        DiskCommand::Locate { name } => locate(operator, name).await,
         DiskCommand::Drain(args) => drain(operator, args).await,
         DiskCommand::Wipe { name, confirm } => wipe(operator, name, confirm.as_deref()).await,
     }
@@ -56,25 +59,6 @@ pub async fn node_remove(operator: &Operator, name: &str) -> Result<Report, Erro
     }
 }
 
-/// Says whether nodes may stop at the same time; exits 8 where something would stop with them.
-pub async fn stop_check(operator: &Operator, names: &[String]) -> Result<Report, Error> {
-    let look = operator.look_confirmed().await?;
-    let shards = operator.shard_stats(&look).await;
-    let nodes = names.iter().map(|name| find_node(&look.map, name).map(|node| node.node));
-    let nodes: BTreeSet<_> = nodes.collect::<Result<_, Error>>()?;
-    let answer = verdict::stop_together(&look.collected(Some(&shards)), &nodes);
-    let is_safe = answer.stops.is_empty();
-    let stops: Vec<&str> = answer.stops.iter().map(|(what, _)| *what).collect();
-    let list = names.join(", ");
-    let text = match is_safe {
-        true => format!("{list} may stop together: reads, writes and service go on\n"),
-        false => format!("{list} must not stop together: {}\n", view::reason_text(&answer)),
-    };
-    let value = json!({"nodes": names, "safe_to_stop": is_safe, "stops": stops, "reason": text.trim_end()});
-    let exit = if is_safe { Exit::Done } else { Exit::Problem };
-    Ok(Report { kind: "StopCheck", value, text, exit })
-}
-
 async fn list(operator: &Operator) -> Result<Report, Error> {
     let look = operator.look().await?;
     let disks = view::disks(&look.collected(None));
@@ -89,30 +73,62 @@ async fn list(operator: &Operator) -> Result<Report, Error> {
     Ok(Report::done("DiskList", value, text))
 }
 
-async fn wipe(operator: &Operator, name: &str, confirm: Option<&str>) -> Result<Report, Error> {
-    if confirm.is_some_and(|confirm| confirm != name) {
-        return Err(Error::new(ErrorCode::Invalid, format!("--confirm must repeat {name}. Nothing was changed")));
+fn check_confirmation(name: &str, confirm: Option<&str>) -> Result<(), Error> {
+    match confirm.is_some_and(|confirm| confirm != name) {
+        true => Err(Error::new(ErrorCode::Invalid, format!("--confirm must repeat {name}. Nothing was changed"))),
+        false => Ok(()),
     }
-    let map = operator.map().await?;
-    let disk = find_disk(&map, name)?;
-    let node = find_node(&map, &disk.node.to_string())?;
+}
+
+async fn retire(operator: &Operator, name: &str, confirm: Option<&str>) -> Result<Report, Error> {
+    check_confirmation(name, confirm)?;
+    let look = operator.look_confirmed().await?;
+    nodes::require_upgraded(&look.map)?;
+    let disk = find_disk(&look.map, name)?;
+    stripes::guard(operator, &look, disk).await?;
+    change(operator, name, AdminRequest::RetireDisk(RetireOrder { disk: disk.disk, dry_run: confirm.is_none() })).await
+}
+
+async fn locate(operator: &Operator, name: &str) -> Result<Report, Error> {
+    let look = operator.look().await?;
+    let disk = find_disk(&look.map, name)?;
+    let node = find_node(&look.map, &disk.node.to_string())?;
+    if node.address.ends_with(":0") {
+        return Err(Error::new(ErrorCode::FixedInDemo, "a demo's disks are no devices"));
+    }
+    let AdminReply::Place(place) = operator.ask(node, &AdminRequest::LocateDisk(disk.disk), COMMAND_TIME_MAX).await?
+    else {
+        return Err(unexpected_answer());
+    };
+    let value = json!({"disk": disk.name, "node": node.name, "domain": node.domain, "address": node.address,
+        "path": place.path, "mount": place.mount_point, "device": place.device, "model": place.model,
+        "serial": place.serial});
+    let subjects = ["disk", "node", "domain", "address", "path", "mount", "device", "model", "serial"];
+    let lines =
+        subjects.map(|subject| format!("{:<10} {}\n", subject.to_uppercase(), value[subject].as_str().unwrap_or("?")));
+    Ok(Report::done("DiskPlace", value, lines.concat()))
+}
+
+/// Returns when and why a disk came into the state that is shown. That may be its node's doing.
+async fn cause(operator: &Operator, look: &Look, disk: &DiskRecord) -> Option<Cause> {
+    let of_node = nodes::note(operator, look, Member::Node(disk.node));
+    match disk.state {
+        State::Up if look.map.node(disk.node)?.state != State::Up => of_node.await.changed,
+        State::Up if !look.collected(None).disk_serves(disk) => None,
+        State::Up if !disk.leaving && disk.marks == [DiskMark::Cordoned] => of_node.await.cordon,
+        _ => nodes::note(operator, look, Member::Disk(disk.disk)).await.changed,
+    }
+}
+
+async fn wipe(operator: &Operator, name: &str, confirm: Option<&str>) -> Result<Report, Error> {
+    check_confirmation(name, confirm)?;
+    let look = operator.look_confirmed().await?;
+    let disk = find_disk(&look.map, name)?;
+    let node = find_node(&look.map, &disk.node.to_string())?;
     if node.address.ends_with(":0") {
         return Err(Error::new(ErrorCode::FixedInDemo, "a demo's disks are fixed"));
     }
-    if disk.state == State::Failed {
-        for shard in &map.shards {
-            let Reply::ShardStat(stat) = operator.client.query(shard.group, Query::ShardStat, deadline()).await? else {
-                return Err(unexpected_answer());
-            };
-            if let Some(lost @ 1..) = stat.lost {
-                let text = format!(
-                    "{lost} stripes are lost, and {name} may hold their last fragments: plinth census run names their \
-                     objects. Nothing was changed"
-                );
-                return Err(Error::new(ErrorCode::Conflict, text));
-            }
-        }
-    }
+    stripes::guard(operator, &look, disk).await?;
     let order = WipeOrder { disk: disk.disk, dry_run: confirm.is_none() };
     match operator.ask(node, &AdminRequest::WipeDisk(order), COMMAND_TIME_MAX).await? {
         AdminReply::Done(mut text) => {
@@ -149,6 +165,7 @@ async fn show(operator: &Operator, name: &str) -> Result<Report, Error> {
             _ => None,
         };
         facts.owed = owed;
+        facts.cause = cause(operator, &look, disk).await;
     }
     let collected = look.collected(None);
     let shown = disk_view::disk(&collected, disk, &facts).expect("the disk is one of the map's");

@@ -36,7 +36,10 @@ pub(crate) async fn run(operator: &Operator, command: &JobCommand) -> Result<Rep
     let (job, order, reason) = match command {
         JobCommand::List => return list(operator).await,
         JobCommand::Show { job } => return show(operator, *job).await,
-        JobCommand::Watch { job } => return watch(operator, *job).await,
+        JobCommand::Watch { job } => {
+            let output = if std::io::stdout().is_terminal() { operator.output } else { OutputFormat::Json };
+            return watch_as(operator, *job, output).await;
+        }
         JobCommand::Pause { job, reason } => (job, JobOrder::Pause, reason),
         JobCommand::Resume { job, reason } => (job, JobOrder::Resume, reason),
         JobCommand::Cancel { job, reason } => (job, JobOrder::Cancel, reason),
@@ -297,16 +300,20 @@ async fn show(operator: &Operator, name: JobName) -> Result<Report, Error> {
 }
 
 pub(crate) async fn watch(operator: &Operator, name: JobName) -> Result<Report, Error> {
+    watch_as(operator, name, operator.output).await
+}
+
+async fn watch_as(operator: &Operator, name: JobName, output: OutputFormat) -> Result<Report, Error> {
     let look = look(operator).await?;
     let mut job = shown(operator, &look, name).await?;
     // A new job of the kind may be made meanwhile: this one is watched.
     let id = JobName::Id(job.row.id);
     let (mut most, mut last) = (0, String::new());
     let mut out = std::io::stdout();
-    let is_terminal = operator.output == OutputFormat::Table && out.is_terminal();
+    let is_terminal = output == OutputFormat::Table && out.is_terminal();
     loop {
         most = most.max(job.left.as_ref().map_or(0, |left| left.count));
-        let line = match operator.output {
+        let line = match output {
             OutputFormat::Json => Report::done("Job", job.value(), "").json_line(),
             OutputFormat::Table => format!("{} {}", bar(job.share(most)), harmless(&summary(&job))),
         };

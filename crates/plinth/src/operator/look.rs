@@ -33,14 +33,16 @@ pub struct Look {
     pub answers: Answers,
     /// Unfinished jobs, where they were asked for.
     pub jobs: Vec<JobRow>,
+    /// Stripes by what they lack, where they were counted.
+    pub stripes: Option<plinth_node::redundancy::Redundancy>,
     demo: bool,
 }
 
 impl Look {
     /// Returns what is known, for the verdict.
     pub fn collected<'a>(&'a self, shards: Option<&'a [ShardStat]>) -> Collected<'a> {
-        let Look { map, confirmed, answers, jobs, demo } = self;
-        Collected { map, confirmed: *confirmed, answers, shards, jobs, demo: *demo }
+        let Look { map, confirmed, answers, jobs, stripes, demo } = self;
+        Collected { map, confirmed: *confirmed, answers, shards, jobs, stripes: stripes.as_ref(), demo: *demo }
     }
 
     /// Returns the reports of metadata nodes, in the order of the map.
@@ -81,10 +83,11 @@ impl Operator {
             if let Some(map) = confirmed {
                 let mut answers = seen.answers;
                 self.ask_missing(&map, &mut answers).await;
-                return Ok(Look { map, confirmed: true, answers, jobs: vec![], demo: self.demo });
+                return Ok(Look { map, confirmed: true, answers, jobs: vec![], stripes: None, demo: self.demo });
             }
             let Some(map) = seen.map else { return Err(nobody(&self.bootstrap, &seen.answers)) };
-            let look = Look { map, confirmed: false, answers: seen.answers, jobs: vec![], demo: self.demo };
+            let look =
+                Look { map, confirmed: false, answers: seen.answers, jobs: vec![], stripes: None, demo: self.demo };
             // A majority that answers will have a leader in a moment.
             if !majority_answers(&look) || Instant::now() >= until {
                 return Ok(look);
@@ -162,7 +165,7 @@ impl Operator {
             Err(failure) => return Err(plainly(&failure.text, peer)),
         };
         let (voters, refused_by, reasons) = (vec![], vec![], vec![]);
-        Ok(NodeReport { node: peer.node, map: None, raft, voters, refused_by, reasons, repaired: None })
+        Ok(NodeReport { node: peer.node, map: None, raft, voters, refused_by, reasons, repaired: None, pace: None })
     }
 
     async fn ask_peer(&self, peer: &Peer, request: &AdminRequest, time: Duration) -> Result<AdminReply, Failure> {
@@ -274,7 +277,16 @@ mod tests {
     #[test]
     fn an_operator_who_reaches_nobody_is_told_why_and_what_helps() {
         let (voters, refused_by, reasons) = (vec![], vec![], vec![]);
-        let report = NodeReport { node: NodeId(3), map: None, raft: None, voters, refused_by, reasons, repaired: None };
+        let report = NodeReport {
+            node: NodeId(3),
+            map: None,
+            raft: None,
+            voters,
+            refused_by,
+            reasons,
+            repaired: None,
+            pace: None,
+        };
         let gone = "connection: Connection refused (os error 111)";
         let first = nobody(&[peer(3), peer(4)], &Answers::from([(NodeId(3), Ok(report)), refused(4, gone)]));
         assert_eq!(first.code, ErrorCode::Unreachable);

@@ -2,8 +2,8 @@
 
 use crate::operator::client::{COMMAND_TIME_MAX, Operator, deadline, find_node, refused, unexpected};
 use crate::operator::command::{
-    BucketCommand, ClockCommand, ClusterCommand, Command, KeyCommand, NodeCommand, RaftCommand, RoleChoice, StatusArgs,
-    TokenCommand,
+    BucketCommand, ClockCommand, ClusterCommand, Command, KeyCommand, NodeCommand, RaftCommand, RepairCommand,
+    RoleChoice, StatusArgs, TokenCommand,
 };
 use crate::operator::disks;
 use crate::operator::durability;
@@ -12,7 +12,7 @@ use crate::operator::layout;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::{admitting, mark};
 use crate::operator::report::{Report, table};
-use crate::operator::{census, certificates};
+use crate::operator::{census, certificates, nodes, stripes};
 use plinth_iam::secret::{JoinToken, draw_access_key, wrap};
 use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::view;
@@ -35,7 +35,11 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
         Command::Node(NodeCommand::Start { name }) => demo_node(operator, AdminRequest::StartNode(name.clone())).await,
         Command::Node(NodeCommand::Deny { name }) => certificates::node_deny(operator, name, true).await,
         Command::Node(NodeCommand::Undeny { name }) => certificates::node_deny(operator, name, false).await,
-        Command::Node(NodeCommand::StopCheck { names }) => disks::stop_check(operator, names).await,
+        Command::Node(NodeCommand::StopCheck { names }) => stripes::stop_check(operator, names).await,
+        Command::Node(NodeCommand::Show { name }) => nodes::show(operator, name).await,
+        Command::Node(NodeCommand::Cordon { name, reason }) => nodes::cordon(operator, name, Some(reason)).await,
+        Command::Node(NodeCommand::Uncordon { name }) => nodes::cordon(operator, name, None).await,
+        Command::Repair(RepairCommand::Queue { below, limit }) => stripes::queue(operator, *below, *limit).await,
         Command::Node(NodeCommand::Drain(args)) => disks::drain(operator, args).await,
         Command::Node(NodeCommand::Remove { name }) => disks::node_remove(operator, name).await,
         Command::Disk(command) => disks::run(operator, command).await,
@@ -71,6 +75,7 @@ async fn status(operator: &Operator, args: &StatusArgs) -> Result<Report, Error>
     let mut look = operator.look().await?;
     let (shards, jobs) = tokio::join!(operator.shard_stats(&look), jobs::known(operator, &look));
     look.jobs = jobs;
+    look.stripes = stripes::count(operator, &look, &shards).await;
     let status = view::status(&look.collected(look.confirmed.then_some(&shards[..])));
     let exit = if args.exit_status && status.health != "OK" { Exit::Problem } else { Exit::Done };
     let value = serde_json::to_value(&status).expect("a status has a JSON form");

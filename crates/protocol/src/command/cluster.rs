@@ -2,6 +2,7 @@
 
 use super::iam::AccessKeyRow;
 use super::layout::{CommitPlan, LayoutPlan};
+use super::state::{Cordon, DecideState, DiskHint};
 use crate::admission::{AdmitNode, CertificateRow, ConsumeJoinToken, DenyNode, JoinTokenRow, RegisterNode};
 use crate::ids::{DiskId, Epoch, HybridTime, Incarnation, NodeId, PgId, WriterId};
 use crate::map::{ClusterMap, DiskRecord, PlacementGroup, ShardRecord, State};
@@ -66,6 +67,13 @@ choice! {
         /// Takes note of a start of a disk, and of how far its log has got. Refused where the disk is an old image, a
         /// copy or another node's: its node does not serve it then.
         120 => RecordDisk(DiskBoot),
+        /// Sets the state of a disk or node, with the reason.
+        170 => DecideState(DecideState),
+        /// May have a disk marked as slow or suspect for a while.
+        171 => HintDisk(DiskHint),
+        /// Ends such a mark if its time is over.
+        172 => EndEjection(DiskId),
+        173 => Cordon(Cordon),
     }
 }
 

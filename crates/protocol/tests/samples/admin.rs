@@ -108,6 +108,7 @@ fn report() -> NodeReport {
         refused_by: vec![(NodeId(3), "boot 2 is older than boot 3".into())],
         reasons: vec![reason()],
         repaired: Some(repaired()),
+        pace: None,
     }
 }
 
@@ -182,7 +183,7 @@ pub fn samples(samples: &mut Samples) {
     samples.record([sight(), VoterSight { heard_ms: None, refused: None, ..sight() }]);
     samples.record([reason()]);
     samples.record([repaired()]);
-    samples.record([report(), lone_report()]);
+    samples.record([report(), lone_report(), NodeReport { pace: Some(super::states::PACE), ..lone_report() }]);
     samples.record([layout_order(), LayoutOrder { code: None, ..layout_order() }]);
     samples.record([layout_outcome()]);
     samples.record([drain_order(), DrainOrder { names: vec![], dry_run: false }]);

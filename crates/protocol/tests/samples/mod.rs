@@ -10,6 +10,7 @@ pub mod object;
 pub mod queries;
 pub mod registry;
 pub mod repair;
+pub mod states;
 pub mod storage;
 
 use plinth_protocol::wire::{Choice, Fields, Record, Wire, WireError, decode_varint};

@@ -41,6 +41,7 @@ fn map() -> ClusterMap {
         quarantined: None,
         write_stop_bytes: None,
         leaving: false,
+        marks: vec![],
     };
     ClusterMap {
         cluster: ClusterId(1),

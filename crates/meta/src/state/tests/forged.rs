@@ -159,6 +159,7 @@ fn forged_registry_never_stops_the_system_group() {
             quarantined: Some(u64::MAX),
             write_stop_bytes: Some(u64::MAX),
             leaving: false,
+            marks: vec![],
         };
         let register = system.mutation(Command::Cluster(ClusterCommand::RegisterDisk(record)));
         assert_eq!(check(GROUP_SYSTEM, &register).unwrap_err().kind, FailureKind::Invalid);
@@ -248,6 +249,7 @@ fn corpus() -> Vec<Vec<u8>> {
             quarantined: Some(u64::MAX),
             write_stop_bytes: Some(u64::MAX),
             leaving: false,
+            marks: vec![],
         };
         add(Command::Cluster(ClusterCommand::RegisterDisk(disk)));
         let report = SetDiskState { disk: DiskId(1), state: None, used_bytes: Some(size_bytes), quarantined: Some(1) };

@@ -237,6 +237,7 @@ fn full_disk() -> DiskRecord {
         quarantined: Some(3),
         write_stop_bytes: None,
         leaving: false,
+        marks: vec![],
     }
 }
 

@@ -20,6 +20,7 @@ mod plans;
 mod recovery;
 mod repack;
 mod repairs;
+mod states;
 mod system;
 mod uploads;
 

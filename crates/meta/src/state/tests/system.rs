@@ -31,6 +31,7 @@ pub fn disk(id: u128, node: u64) -> DiskRecord {
         quarantined: None,
         write_stop_bytes: None,
         leaving: false,
+        marks: vec![],
     }
 }
 

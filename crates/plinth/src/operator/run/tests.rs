@@ -63,7 +63,16 @@ impl Voter {
     fn answer(&self, request: &Request) -> Result<Bytes, Failure> {
         if request.method == Method::Admin {
             let (voters, refused_by, reasons) = (vec![], vec![], vec![]);
-            let report = NodeReport { node: VOTER, map: None, raft: None, voters, refused_by, reasons, repaired: None };
+            let report = NodeReport {
+                node: VOTER,
+                map: None,
+                raft: None,
+                voters,
+                refused_by,
+                reasons,
+                repaired: None,
+                pace: None,
+            };
             return Ok(AdminReply::Report(Box::new(report)).to_bytes());
         }
         let (reply, is_timed) = match MetaRequest::decode(&request.header)? {

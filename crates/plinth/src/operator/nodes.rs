@@ -1,0 +1,92 @@
+//! One node: why it is in its state, and its cordon.
+
+use crate::operator::client::{Operator, deadline, find_node};
+use crate::operator::jobs::who;
+use crate::operator::look::{Look, mark};
+use crate::operator::report::Report;
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::view;
+use plinth_node::wording::{state_text, time_text};
+use plinth_protocol::map::{ClusterMap, DiskMark, FEATURE_LEVEL_FOUR};
+use plinth_protocol::meta::{Cause, ClusterCommand, Cordon, Member, Query, Reply, StateNote};
+use plinth_protocol::{DiskId, GROUP_SYSTEM, Role};
+use serde_json::json;
+
+/// Returns what the system group knows of a state; nothing if it can't be asked.
+pub(crate) async fn note(operator: &Operator, look: &Look, member: Member) -> StateNote {
+    if look.confirmed
+        && look.map.feature_level >= FEATURE_LEVEL_FOUR
+        && let Ok(Reply::State(note)) = operator.client.query(GROUP_SYSTEM, Query::State(member), deadline()).await
+    {
+        return note;
+    }
+    StateNote::default()
+}
+
+/// Fails while some metadata nodes don't know the orders of this version.
+pub(crate) fn require_upgraded(map: &ClusterMap) -> Result<(), Error> {
+    match map.feature_level >= FEATURE_LEVEL_FOUR {
+        true => Ok(()),
+        false => Err(Error::new(ErrorCode::Conflict, "some metadata nodes run an older version: upgrade them first")),
+    }
+}
+
+/// Shows all that is known of a node.
+pub(crate) async fn show(operator: &Operator, name: &str) -> Result<Report, Error> {
+    let look = operator.look().await?;
+    let node = find_node(&look.map, name)?;
+    let (shards, note) = tokio::join!(operator.shard_stats(&look), note(operator, &look, Member::Node(node.node)));
+    let collected = look.collected(look.confirmed.then_some(&shards[..]));
+    let listed = view::nodes(&collected).into_iter().find(|view| view.id == node.node.0).expect("a node of the map");
+    let disks: Vec<_> = view::disks(&collected).into_iter().filter(|disk| disk.node == node.name).collect();
+    // This look may know worse than the system group does.
+    let changed = note.changed.filter(|_| listed.state == state_text(node.state));
+    let problems: Vec<String> = match look.answers.get(&node.node) {
+        Some(Ok(report)) => report.reasons.iter().map(|reason| format!("{} {}", reason.code, reason.text)).collect(),
+        Some(Err(why)) => vec![why.clone()],
+        None => Vec::new(),
+    };
+    let since = |cause: &Cause| format!("since {}: {}", time_text(cause.at.millis()), cause.reason);
+    let mut lines = vec![
+        (
+            "NODE",
+            format!("{} ({}) at {}, failure domain {}", node.name, listed.roles.join(","), node.address, node.domain),
+        ),
+        ("STATE", format!("{} {}", listed.state, changed.as_ref().map(since).unwrap_or_default())),
+        ("MAY STOP", format!("{}{}", if listed.safe_to_stop { "" } else { "no: " }, listed.reason)),
+    ];
+    lines.extend(note.cordon.as_ref().map(|cordon| ("CORDONED", since(cordon))));
+    lines.extend(disks.iter().map(|disk| ("DISK", format!("{} {}", disk.name, disk.state))));
+    lines.extend(problems.iter().map(|problem| ("PROBLEM", problem.clone())));
+    let text = lines.iter().map(|(subject, text)| format!("{subject:<10} {}\n", text.trim_end())).collect();
+    let cause = |cause: Cause| json!({"at": time_text(cause.at.millis()), "reason": cause.reason});
+    let value = json!({"node": listed, "changed": changed.map(cause), "cordon": note.cordon.map(cause), "disks": disks,
+        "problems": problems});
+    let (value, text) = mark(&look, value, text);
+    Ok(Report::done("Node", value, text))
+}
+
+/// Cordons a node for a reason; without one, ends its cordon.
+pub(crate) async fn cordon(operator: &Operator, name: &str, why: Option<&str>) -> Result<Report, Error> {
+    let map = operator.map().await?;
+    require_upgraded(&map)?;
+    let node = find_node(&map, name)?;
+    if !node.roles.contains(&Role::Storage) {
+        return Err(Error::new(ErrorCode::Invalid, format!("{name} keeps no disks: there is nothing to cordon")));
+    }
+    let is_free = |disk: &DiskId| {
+        map.disk(*disk).is_some_and(|disk| disk.node != node.node && !disk.marks.contains(&DiskMark::Cordoned))
+    };
+    if why.is_some() && !map.pgs.iter().any(|pg| !pg.closed && pg.code == map.code && pg.disks.iter().all(is_free)) {
+        let text = format!("every placement group needs {name} or a node that is cordoned. Nothing was changed");
+        return Err(Error::new(ErrorCode::Conflict, text));
+    }
+    let by = who(operator).await?;
+    let reason = why.map(|why| if why.is_empty() { format!("by {by}") } else { format!("by {by}: {why}") });
+    operator.change(ClusterCommand::Cordon(Cordon { node: node.node, reason }).into()).await?;
+    let text = match why {
+        Some(_) => format!("{name} is cordoned: new stripes avoid its disks. To end that: plinth node uncordon {name}"),
+        None => format!("{name} takes new stripes"),
+    };
+    Ok(Report::done("NodeChange", json!({"node": name, "cordoned": why.is_some(), "message": text}), text))
+}

@@ -1,0 +1,165 @@
+//! What the rows of stripes say: which objects are in danger, and which would be without a disk or a node.
+
+use crate::operator::client::{Operator, deadline, find_node, unexpected};
+use crate::operator::look::Look;
+use crate::operator::report::{Report, table};
+use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::redundancy::{Question, Redundancy, Survey};
+use plinth_node::{verdict, view};
+use plinth_protocol::map::{DiskRecord, State};
+use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, ShardStat};
+use plinth_protocol::{DiskId, GROUP_SYSTEM};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long `status` reads rows.
+const STATUS_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long a guard reads rows to name what is at stake. What it has not read, the slots decide.
+const GUARD_TIME_MAX: Duration = Duration::from_secs(10);
+/// Objects that a refusal names.
+const EXAMPLES_MAX: usize = 3;
+
+/// Counts the stripes for `status`. Shards that were silent a moment ago are not waited for again.
+pub(crate) async fn count(operator: &Operator, look: &Look, shards: &[ShardStat]) -> Option<Redundancy> {
+    let question = Question::new(&look.map, look.collected(None).gone_disks());
+    match shards.len() {
+        0 => None,
+        answered if answered < look.map.shards.len() => Redundancy::of_counters(&look.map, &question.gone, shards),
+        _ => Some(question.count(&operator.client, shards, STATUS_TIME_MAX).await),
+    }
+}
+
+/// Returns `bucket/key` for each of the worst objects.
+async fn names(operator: &Operator, survey: &Survey) -> Result<Vec<String>, Error> {
+    let (mut buckets, mut after, mut more) = (BTreeMap::new(), None, !survey.worst.is_empty());
+    while more {
+        let query = BucketsQuery { prefix: String::new(), after, limit: LIST_ENTRIES_MAX, account: None };
+        let page = match operator.client.query(GROUP_SYSTEM, Query::Buckets(query), deadline()).await? {
+            Reply::Buckets(page) => page,
+            other => return Err(unexpected(&other)),
+        };
+        after = page.buckets.last().map(|bucket| bucket.name.clone());
+        more = page.more && after.is_some();
+        buckets.extend(page.buckets.into_iter().map(|bucket| (bucket.bucket, bucket.name)));
+    }
+    let named = survey.worst.iter().map(|object| match buckets.get(&object.bucket) {
+        Some(bucket) => format!("{bucket}/{}", object.key),
+        None => format!("{}/{}", object.bucket, object.key),
+    });
+    Ok(named.collect())
+}
+
+/// Lists the objects that lack fragments, the worst first. Exits 8 if any are lost.
+pub(crate) async fn queue(operator: &Operator, below: Option<u8>, limit: u32) -> Result<Report, Error> {
+    let look = operator.look_confirmed().await?;
+    let all = Question::new(&look.map, look.collected(None).gone_disks());
+    let question = Question { below: below.map_or(all.below, i16::from), names_max: limit as usize, ..all };
+    let survey = question.ask(&operator.client, None).await;
+    let (mut rows, mut items) = (Vec::new(), Vec::new());
+    for (object, name) in survey.worst.iter().zip(names(operator, &survey).await?) {
+        let is_lost = object.remaining < 0;
+        items.push(json!({"object": name, "part": object.part, "remaining": object.remaining, "lost": is_lost}));
+        let remaining = if is_lost { "lost".into() } else { object.remaining.to_string() };
+        rows.push(vec![remaining, object.part.map_or("-".into(), |part| part.to_string()), name]);
+    }
+    let more = survey.hurt - rows.len() as u64;
+    let figures = Redundancy { complete: true, ..survey.counts.clone() }.text();
+    let mut text = format!("STRIPES  {figures}\n{}", table(&["REMAINING", "PART", "OBJECT"], &rows));
+    if more > 0 {
+        text.push_str(&format!("and {more} more: raise --limit\n"));
+    }
+    if !survey.counts.complete {
+        text.push_str("NOT COMPLETE: a shard did not answer, or slots moved meanwhile. Try again\n");
+    }
+    let exit = if survey.counts.lost > 0 || !survey.counts.complete { Exit::Problem } else { Exit::Done };
+    Ok(Report {
+        kind: "RepairQueue",
+        value: json!({"stripes": survey.counts, "items": items, "more": more}),
+        text,
+        exit,
+    })
+}
+
+/// Counts the stripes that have fragments on these disks, as they would be without them; all stripes if there are none.
+async fn without(operator: &Operator, look: &Look, disks: BTreeSet<DiskId>, below: i16) -> Survey {
+    let gone = &look.collected(None).gone_disks() | &disks;
+    let question = Question { map: &look.map, gone, touching: disks, below, names_max: EXAMPLES_MAX };
+    question.ask(&operator.client, Some(GUARD_TIME_MAX)).await
+}
+
+/// Refuses to let go of a disk that stripes need, and names them. The cluster checks the slots once more itself.
+pub(crate) async fn guard(operator: &Operator, look: &Look, disk: &DiskRecord) -> Result<(), Error> {
+    if disk.state == State::Retired {
+        return Ok(());
+    }
+    let name = &disk.name;
+    let (survey, text) = if look.map.groups_of(disk.disk) > 0 {
+        let survey = without(operator, look, BTreeSet::from([disk.disk]), i16::MAX).await;
+        if survey.hurt == 0 || disk.leaving {
+            return Ok(());
+        }
+        let (lost, least) = (survey.counts.lost, if survey.counts.complete { "" } else { "at least " });
+        let all = survey.counts.lacking.values().sum::<u64>() + lost;
+        let remedy = if look.collected(None).disk_serves(disk) { "drain" } else { "replace" };
+        let text = format!(
+            "{least}{all} stripes would lose a fragment for good, and {lost} of them can't be read without {name}: plinth \
+             disk {remedy} {name} first"
+        );
+        (survey, text)
+    } else {
+        let shards = operator.shard_stats(look).await;
+        if shards.len() < look.map.shards.len() {
+            let text = format!("some object shards don't tell whether {name} is needed. Nothing was changed");
+            return Err(Error::new(ErrorCode::Unreachable, text));
+        }
+        let stripes = count(operator, look, &shards).await;
+        let (_, lost) = verdict::Collected { stripes: stripes.as_ref(), ..look.collected(Some(&shards)) }.endangered();
+        if lost == 0 {
+            return Ok(());
+        }
+        let text =
+            format!("{lost} stripes are lost, and {name} may hold their last fragments: plinth repair queue --below 0");
+        (without(operator, look, BTreeSet::new(), 0).await, text)
+    };
+    let examples = names(operator, &survey).await?;
+    Err(Error::new(ErrorCode::Conflict, format!("{text}. Worst off: {examples:?}. Nothing was changed")))
+}
+
+/// Says whether nodes may stop at the same time; exits 8 where something would stop with them.
+pub(crate) async fn stop_check(operator: &Operator, named: &[String]) -> Result<Report, Error> {
+    let look = operator.look_confirmed().await?;
+    let shards = operator.shard_stats(&look).await;
+    let nodes = named.iter().map(|name| find_node(&look.map, name).map(|node| node.node));
+    let nodes: BTreeSet<_> = nodes.collect::<Result<_, Error>>()?;
+    let collected = look.collected(Some(&shards));
+    let mut answer = verdict::stop_together(&collected, &nodes);
+    let disks = look.map.disks.iter().filter(|disk| nodes.contains(&disk.node) && collected.disk_serves(disk));
+    let disks: BTreeSet<DiskId> = disks.map(|disk| disk.disk).collect();
+    // Slots and counters assume the worst of stripes that owe fragments. Their rows know.
+    let is_silent = shards.len() < look.map.shards.len();
+    if !disks.is_empty() && (is_silent || answer.stops.iter().any(|(what, _)| *what == "reads")) {
+        let survey = without(operator, &look, disks, 0).await;
+        if survey.counts.complete {
+            answer = verdict::stop_together(&look.collected(None), &nodes);
+        } else if is_silent {
+            answer.stops.push(("reads", "some object shards don't tell what their stripes lack".into()));
+        }
+        if let lost @ 1.. = survey.counts.lost {
+            let examples = names(operator, &survey).await?;
+            answer
+                .stops
+                .push(("reads", format!("{lost} stripes would have too few fragments, such as those of {examples:?}")));
+        }
+    }
+    let is_safe = answer.stops.is_empty();
+    let stops: BTreeSet<&str> = answer.stops.iter().map(|(what, _)| *what).collect();
+    let list = named.join(", ");
+    let text = match is_safe {
+        true => format!("{list} may stop together: reads, writes and service go on\n"),
+        false => format!("{list} must not stop together: {}\n", view::reason_text(&answer)),
+    };
+    let value = json!({"nodes": named, "safe_to_stop": is_safe, "stops": stops, "reason": text.trim_end()});
+    let exit = if is_safe { Exit::Done } else { Exit::Problem };
+    Ok(Report { kind: "StopCheck", value, text, exit })
+}

@@ -1,0 +1,109 @@
+//! Why disks and nodes are in their states, and the marks of disks that serve but are avoided.
+
+use crate::ids::{DiskId, HybridTime, NodeId};
+use crate::map::{DiskMark, State};
+use crate::{choice, record};
+
+/// Longest reason for a state, in bytes.
+pub const REASON_BYTES_MAX: usize = 512;
+
+choice! {
+    /// Something that has a state.
+    #[derive(Copy)]
+    pub enum Member {
+        1 => Disk(DiskId),
+        2 => Node(NodeId),
+    }
+}
+
+record! {
+    /// A state that the leader of the system group has decided on.
+    pub struct DecideState {
+        1 => member: Member,
+        2 => state: State,
+        3 => reason: String,
+    }
+}
+
+record! {
+    /// A gateway's word that a disk keeps stalling or failing while the others answer.
+    pub struct DiskHint {
+        /// The gateway.
+        1 => node: NodeId,
+        2 => disk: DiskId,
+        /// Requests fail, and are not merely late.
+        3 => fails: bool,
+    }
+}
+
+record! {
+    /// An operator's order to keep new stripes off a node's disks, or its end.
+    pub struct Cordon {
+        1 => node: NodeId,
+        /// Who orders it and why; absent to end it.
+        2 => reason: Option<String>,
+    }
+}
+
+record! {
+    /// When something happened, in the time of the system group, and why.
+    pub struct Cause {
+        1 => at: HybridTime,
+        2 => reason: String,
+    }
+}
+
+record! {
+    /// The last time that a disk was marked as slow or suspect.
+    pub struct Ejection {
+        1 => mark: DiskMark,
+        /// How long the mark lasts after a hint.
+        2 => hold_ms: u64,
+        /// When it ends without another hint.
+        3 => until: HybridTime,
+    }
+}
+
+record! {
+    /// What the system group knows of the state of a disk or node beside the map.
+    #[derive(Default)]
+    pub struct StateNote {
+        /// The last change; absent if there was none since the group keeps these rows.
+        1 -> changed: Option<Cause>,
+        /// Of a node that is cordoned.
+        2 -> cordon: Option<Cause>,
+        /// Of a disk; kept after the mark has ended.
+        3 -> ejection: Option<Ejection>,
+    }
+}
+
+record! {
+    /// A disk that is to leave the cluster for good.
+    pub struct RetireOrder {
+        1 => disk: DiskId,
+        /// Say whether it may and do nothing.
+        2 => dry_run: bool,
+    }
+}
+
+record! {
+    /// Where a disk is on its node, as far as the operating system tells.
+    #[derive(Default)]
+    pub struct DiskPlace {
+        1 => path: String,
+        2 => mount_point: Option<String>,
+        3 => device: Option<String>,
+        4 => model: Option<String>,
+        /// The serial number, or else the World Wide Identifier.
+        5 => serial: Option<String>,
+    }
+}
+
+record! {
+    /// How fast the object shards' count of stripes that owe fragments has fallen lately.
+    #[derive(Copy)]
+    pub struct RepairPace {
+        1 => stripes: u64,
+        2 => within_ms: u64,
+    }
+}

@@ -1,0 +1,45 @@
+//! Reasons for states, marks of disks, and the orders about them.
+
+use super::Samples;
+use super::object::TIME;
+use plinth_protocol::map::{DiskMark, State};
+use plinth_protocol::meta::*;
+use plinth_protocol::{DiskId, NodeId};
+
+pub const PACE: RepairPace = RepairPace { stripes: 300, within_ms: 20_000 };
+
+pub fn samples(samples: &mut Samples) {
+    let (disk, node) = (DiskId(5), NodeId(7));
+    let decide = DecideState { member: Member::Disk(disk), state: State::Failed, reason: "by order".into() };
+    let hint = DiskHint { node, disk, fails: true };
+    let cordon = Cordon { node, reason: Some("mai: new fans".into()) };
+    let cause = Cause { at: TIME, reason: "by order".into() };
+    let ejection = Ejection { mark: DiskMark::Slow, hold_ms: 30_000, until: TIME };
+    let note =
+        StateNote { changed: Some(cause.clone()), cordon: Some(cause.clone()), ejection: Some(ejection.clone()) };
+    let retire = RetireOrder { disk, dry_run: true };
+    let [mount_point, device, model, serial] = ["/disks/0", "/dev/sdb1", "ST16", "ZR5"].map(|text| Some(text.into()));
+    let place = DiskPlace { path: "/disks/0/plinth".into(), mount_point, device, model, serial };
+    samples.numbered(DiskMark::ALL);
+    samples.choice([Member::Disk(disk), Member::Node(node)]);
+    samples.record([decide.clone()]);
+    samples.record([hint.clone()]);
+    samples.record([cordon.clone()]);
+    samples.record([cause]);
+    samples.record([ejection]);
+    samples.record([note.clone()]);
+    samples.record([retire.clone()]);
+    samples.record([place.clone()]);
+    samples.record([PACE]);
+    let commands = [
+        ClusterCommand::DecideState(decide),
+        ClusterCommand::HintDisk(hint),
+        ClusterCommand::EndEjection(disk),
+        ClusterCommand::Cordon(cordon),
+    ];
+    samples.families(commands.map(Command::Cluster));
+    samples.choice([Query::State(Member::Node(node))]);
+    samples.choice([Reply::State(note)]);
+    samples.choice([AdminRequest::RetireDisk(retire), AdminRequest::LocateDisk(disk)]);
+    samples.choice([AdminReply::Place(place)]);
+}

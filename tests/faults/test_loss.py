@@ -1,0 +1,185 @@
+"""What operators are told of disks that are lost or slow, and what they are kept from doing."""
+
+import concurrent.futures
+import json
+import os
+import pty
+import shutil
+import subprocess
+import threading
+import time
+
+import wire
+from cluster import ClusterError
+from faults import FaultTest, takes_minutes
+from load import body
+
+OBJECTS = 2_000 if os.environ.get("PLINTH_FULL") else 160
+# In the metadata, in one data fragment, and in three. None has more than one stripe.
+SIZES = [100, 5_000, 20_000, 300_000]
+STRIPES = OBJECTS // 4 * 3
+TOLD_SECONDS_MAX = 15
+HEALED_SECONDS_MAX = 120
+
+
+def wait_for(what, holds, seconds):
+    deadline = time.monotonic() + seconds
+    while not holds():
+        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
+        time.sleep(0.3)
+
+
+class LossTest(FaultTest):
+    def s3(self, **options):
+        return wire.S3(self.cluster.endpoint, self.cluster.access_key, self.cluster.secret_key, **options)
+
+    def status(self):
+        return self.cluster.command("status")
+
+    def reasons(self):
+        return {reason["code"]: reason for reason in self.status()["reasons"]}
+
+    def disk(self, name):
+        return self.cluster.command("disk", "show", name)
+
+    def metric(self, name):
+        return [value for node in self.cluster.of_role("meta") for value in node.metric(name)]
+
+
+class TestThreeAtOnce(LossTest):
+    client = "one disk lost and rebuilt, then three at once"
+
+    def test_exactly_the_unreadable_objects_are_reported_lost(self):
+        command = self.cluster.command
+        objects = self.put_objects()
+        check = command("node", "stop-check", "s2", "s3", "s4", wanted=8)
+        assert "loss/o/" in check["reason"], check
+        self.lose_one_and_rebuild()
+
+        self.lose("s2", "s3", "s4")
+        queue = command("repair", "queue", "--below", 0, "--limit", OBJECTS, wanted=8)
+        reported = {item["object"].removeprefix("loss/") for item in queue["items"]}
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            read = dict(zip(objects, pool.map(self.read, objects), strict=True))
+        assert reported == {key for key in objects if read[key] is None}
+        assert all(read[key] == objects[key] for key in objects.keys() - reported)
+        assert 0 < len(reported) < STRIPES
+        assert self.status()["lost_stripes"] == len(reported)
+        print(f"    {len(reported)} of {STRIPES} stripes are lost; all other objects read", flush=True)
+        assert self.reasons()["R305"]["next"] == "plinth disk replace s2/d0"
+        wait_for("the metric", lambda: self.metric("plinth_stripes")[-1:] == [len(reported)], 30)
+        for verb in ("wipe", "retire"):
+            refusal = str(command("disk", verb, "s1/d0", "--confirm", "s1/d0", wanted=6))
+            assert f"{len(reported)} stripes are lost" in refusal and "loss/o/" in refusal, refusal
+
+        s3 = self.s3()
+        for key in reported:
+            s3.delete("loss", key)
+        assert command("repair", "queue", "--below", 0)["items"] == []
+        command("disk", "retire", "s1/d0", "--confirm", "s1/d0")
+        retired = self.disk("s1/d0")
+        assert (retired["state"], retired["cause"]) == ("RETIRED", "it was retired by order")
+
+    def put_objects(self):
+        s3 = self.s3()
+        s3.make_bucket("loss")
+        objects = {f"o/{index:05}": body("loss", index, SIZES[index % 4]) for index in range(OBJECTS)}
+        for key, content in objects.items():
+            s3.put("loss", key, content)
+        wait_for("nothing is owed", lambda: self.status()["owed_stripes"] == 0, HEALED_SECONDS_MAX)
+        return objects
+
+    def lose_one_and_rebuild(self):
+        command = self.cluster.command
+        held = self.disk("s1/d0")["fragments"]
+        assert f"{held} stripes would lose a fragment" in str(command("disk", "retire", "s1/d0", wanted=6))
+        self.lose("s1")
+        stripes = self.status()["stripes"]
+        assert (stripes["full"], stripes["lacking"], stripes["lost"]) == (STRIPES - held, {"1": held}, 0)
+        command("disk", "add", "--create", "s1", self.cluster.node("s1").folder / "new")
+        command("disk", "replace", "s1/d0")
+        assert self.disk("s1/d0")["cause"] == "it was given up by order"
+        watch = [self.cluster.plinth, "--profile", self.cluster.profile, "job", "watch", "repair"]
+        lines = subprocess.check_output(watch, timeout=HEALED_SECONDS_MAX).splitlines()
+        assert [json.loads(line) for line in lines][-1]["left"]["count"] == 0
+        ours, terminal = pty.openpty()
+        subprocess.run(watch, stdout=terminal, timeout=HEALED_SECONDS_MAX, check=True)
+        assert b"###] 100 %" in os.read(ours, 4096)
+        os.close(ours)
+        os.close(terminal)
+        wait_for("nothing needs the disk", lambda: self.may_retire("s1/d0"), HEALED_SECONDS_MAX)
+
+    def may_retire(self, name):
+        try:
+            return "can be retired" in self.cluster.command("disk", "retire", name)["message"]
+        except ClusterError:
+            return False
+
+    def lose(self, *names):
+        """The nodes run on with empty folders where their disks were."""
+        nodes = [self.cluster.node(name) for name in names]
+        for node in nodes:
+            node.kill()
+        for node in nodes:
+            shutil.rmtree(node.folder / "d0")
+            (node.folder / "d0").mkdir()
+            node.start()
+        wait_for("the loss", lambda: all(self.disk(f"{name}/d0")["state"] == "DOWN" for name in names), TOLD_SECONDS_MAX)
+
+    def read(self, key):
+        try:
+            return self.s3(attempts=2).get("loss", key)
+        except (wire.Refused, wire.Unknown):
+            return None
+
+
+class TestAvoidedDisks(LossTest):
+    client = "a cordoned node, a slow disk"
+
+    def test_a_cordoned_node_gets_no_stripes_and_tells_why(self):
+        command, s3 = self.cluster.command, self.s3()
+        s3.make_bucket("avoid")
+
+        def takes_stripes():
+            before = self.disk("s1/d0")["fragments"]
+            for index in range(20):
+                s3.put("avoid", f"o/{index}", bytes(5_000))
+            return self.disk("s1/d0")["fragments"] > before
+
+        command("node", "cordon", "s1", "--reason", "new fans")
+        assert "every placement group" in str(command("node", "cordon", "s2", wanted=6))
+        assert "new fans" in command("node", "show", "s1")["cordon"]["reason"]
+        assert "N203" in self.reasons()
+        wait_for("no new stripes", lambda: not takes_stripes(), TOLD_SECONDS_MAX)
+        command("node", "uncordon", "s1")
+        wait_for("new stripes", takes_stripes, TOLD_SECONDS_MAX)
+        place = command("disk", "locate", "s1/d0")
+        assert place["path"] == str(self.cluster.node("s1").folder / "d0") and place["device"], place
+        self.cluster.node("s1").kill()
+        wait_for("a reason", lambda: "refused" in str(command("node", "show", "s1")["changed"]), TOLD_SECONDS_MAX)
+
+    @takes_minutes
+    def test_a_slow_disk_is_ejected_and_comes_back(self):
+        s3, node, done = self.s3(), self.cluster.node("s1"), threading.Event()
+        s3.make_bucket("avoid")
+
+        def hold_up():
+            # In time for the leader's pings, too late for most requests.
+            while not done.wait(0.03):
+                node.pause()
+                done.wait(1.5)
+                node.resume()
+
+        def is_ejected():
+            for index in range(5):
+                s3.put("avoid", f"o/{index}", bytes(5_000))
+            return self.disk("s1/d0")["state"] == "SLOW"
+
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            pool.submit(hold_up)
+            try:
+                wait_for("the disk is slow", is_ejected, HEALED_SECONDS_MAX)
+            finally:
+                done.set()
+        assert "D206" in self.reasons() and "g1 stall" in self.disk("s1/d0")["cause"]
+        wait_for("the disk is back", lambda: self.disk("s1/d0")["state"] == "UP", HEALED_SECONDS_MAX)
