@@ -122,8 +122,17 @@ class TestFastGateway(FaultTest):
 class TestSlowReader(FaultTest):
     client = "a GET of an object that is deleted meanwhile"
 
+    @pytest.fixture(autouse=True)
+    def cluster_of_its_own(self, new_cluster):
+        self.cluster = new_cluster()
+        self.cluster.set_retention(4)
+        self.cluster.start(self.cluster.nodes)
+
     def read_slowly(self, s3, key, seconds):
-        """Reads an object that is deleted after its first MiB, in steps over so many seconds; returns its bytes."""
+        """Reads an object that is deleted after its first MiB, in steps over so many seconds.
+
+        Returns how many bytes came, and what `gc status` said near the end.
+        """
         content = bytes(OBJECT_BYTES)
         s3.put(BUCKET, key, content)
         with urllib.request.urlopen(self.url(s3, key), timeout=60) as answer:
@@ -134,30 +143,31 @@ class TestSlowReader(FaultTest):
                 time.sleep(0.5)
                 piece = answer.read(OBJECT_BYTES // (steps * 4))
                 got += len(piece)
+            status = self.cluster.command("gc", "status")
             try:
                 while piece := answer.read(MIB):
                     got += len(piece)
             except (http.client.IncompleteRead, OSError) as error:
                 print(f"    {key}: cut after {got} bytes: {error!r}", flush=True)
-        return got
+        return got, status
 
     def url(self, s3, key):
         return self.cluster.endpoint.rstrip("/") + s3.presigned("GET", f"/{BUCKET}/{key}")
 
-    def test_it_reads_on_within_the_retention_and_says_when_it_is_cut(self):
-        gateway = self.cluster.node("g1")
+    def test_it_reads_on_far_beyond_the_retention(self):
         s3 = wire.S3(self.cluster.endpoint, self.cluster.access_key, self.cluster.secret_key)
         s3.make_bucket(BUCKET)
-        assert self.read_slowly(s3, "kept", 12) == OBJECT_BYTES, "within the retention"
-        assert "read_cut" not in gateway.log.read_text(errors="replace")
-        gateway.stop()
-        gateway.settings = {"PLINTH__GATEWAY__DEFERRED_DELETE_SECONDS": "1"}
-        gateway.start()
-        self.cluster.wait_ready([gateway])
-        s3 = wire.S3(self.cluster.endpoint, self.cluster.access_key, self.cluster.secret_key)
-        assert self.read_slowly(s3, "cut", 15) < OBJECT_BYTES, "far beyond the retention"
-        lines = [line for line in gateway.log.read_text(errors="replace").splitlines() if "read_cut" in line]
-        assert lines and '"cut"' in lines[0], f"the log says which read was cut: {lines}"
+        got, status = self.read_slowly(s3, "kept", 15)
+        assert got == OBJECT_BYTES
+        assert (status["retention_seconds"], status["holds"], status["pending_bytes"]) == (4, 1, OBJECT_BYTES)
+        assert 'g1 reads "kept"' in status["held_back"][0]
+        deadline = time.monotonic() + 30
+        while self.cluster.command("gc", "status")["pending_bytes"] != 0:
+            assert time.monotonic() < deadline, "it is destroyed once the read has ended"
+            time.sleep(0.2)
+        assert self.cluster.command("gc", "condemned", "list")["items"] == []
+        self.cluster.command("job", "pause", "buckets", "--reason", "a test")
+        assert self.cluster.command("job", "show", "buckets")["state"] == "paused"
 
 
 def readiness(node):

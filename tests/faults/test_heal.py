@@ -102,7 +102,7 @@ class TestHealing(HealTest):
     def cluster_of_its_own(self, new_cluster):
         self.cluster = new_cluster()
         # Each round of a rebalance lasts until the old copies are deleted.
-        self.cluster.node("g1").settings["PLINTH__GATEWAY__DEFERRED_DELETE_SECONDS"] = "2"
+        self.cluster.set_retention(2)
         self.cluster.start(self.cluster.nodes)
 
     def test_every_stripe_is_whole_after_each_whoever_is_killed(self):

@@ -181,6 +181,15 @@ class Cluster:
             node.start()
         self.wait_ready(nodes)
 
+    def set_retention(self, seconds):
+        """Has deleted data kept for so long. Metadata nodes and gateways that run are restarted."""
+        for node in self.of_role("meta") + self.of_role("gateway"):
+            node.settings["PLINTH__META__RETENTION_SECONDS"] = str(seconds)
+            node.settings["PLINTH__GATEWAY__DEFERRED_DELETE_SECONDS"] = str(seconds)
+            if node.is_running():
+                node.stop()
+                self.start([node])
+
     def wait_ready(self, nodes=None, seconds=READY_SECONDS_MAX):
         deadline = time.monotonic() + seconds
         for node in nodes or self.nodes:

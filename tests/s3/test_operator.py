@@ -258,6 +258,7 @@ class TestMetrics(OfOurOwn):
     # There once something has been asked.
     OF_THE_GATEWAY_IN_USE = "s3_requests_total s3_request_duration_seconds s3_first_byte_seconds".split()
     OF_THE_LEADER = """raft_peer_lag_seconds cluster_health node_state pool_usable_bytes pool_used_bytes fill_in_fragments
+        gc_pending_bytes gc_condemned_stripes gc_safe_point_timestamp_seconds gc_stopped
         gc_pending_stripes bucket_objects bucket_bytes""".split()
 
     def page(self, node):

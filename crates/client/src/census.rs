@@ -9,8 +9,10 @@ use plinth_protocol::meta::{
     StripesPage, StripesPlace, StripesQuery, StripesRow,
 };
 use plinth_protocol::object::{Body, check_key};
-use plinth_protocol::storage::{FragmentPage, IoClass, ListFragments, StorageAction, StorageReply, StorageRequest};
-use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::storage::{
+    DAMAGED_FRAGMENTS_MAX, FragmentPage, IoClass, ListFragments, StorageAction, StorageReply, StorageRequest,
+};
+use plinth_protocol::stripe::{FragmentHeader, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, GroupId, Method, StripeId};
 use plinth_transport::Call;
@@ -120,6 +122,28 @@ impl Client {
             Err(failure) if failure.kind == FailureKind::NotFound => return Ok(None),
             Err(failure) => return Err(failure),
         };
+        Self::orphan_of(fragment, header)
+    }
+
+    /// Returns the stripes of which a disk keeps a damaged fragment whose header is whole, from so many pages at most.
+    pub async fn describe_damaged(&self, disk: DiskId, pages_max: usize) -> Result<Vec<Orphan>, Failure> {
+        let view = self.view();
+        let (mut described, mut after) = (Vec::new(), None);
+        let Some(location) = view.location(disk) else { return Ok(described) };
+        for _ in 0..pages_max {
+            let mut page = self.damaged_fragments(location, after).await?;
+            page.fragments.truncate(DAMAGED_FRAGMENTS_MAX as usize);
+            after = page.fragments.last().map(|damaged| damaged.fragment);
+            let fragments = page.fragments.into_iter();
+            described.extend(fragments.filter_map(|damaged| Self::orphan_of(damaged.fragment, damaged.header?).ok()?));
+            if !page.more {
+                break;
+            }
+        }
+        Ok(described)
+    }
+
+    fn orphan_of(fragment: FragmentId, header: FragmentHeader) -> Result<Option<Orphan>, Failure> {
         if header.fragment != fragment || header.stripe.stripe != fragment.stripe {
             return Err(unexpected("Stat, which describes another fragment"));
         }

@@ -17,7 +17,7 @@ use plinth_protocol::{
     BucketId, ClusterId, Epoch, Failure, FailureKind, FragmentId, GROUP_SYSTEM, GroupId, HybridTime, NodeId,
 };
 use plinth_transport::{BoxFuture, Link, Peer};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -66,6 +66,8 @@ pub(crate) struct Inner {
     /// Bytes that are being fetched at a time.
     pub(crate) fetch_turns: Shared,
     pub(crate) readers: Readers,
+    /// Disks that have failed a delete, and not answered since.
+    pub(crate) silent_disks: Mutex<BTreeSet<plinth_protocol::DiskId>>,
     /// Inputs of ranges that are being rebuilt, beside what their readers hold.
     pub(crate) rebuild_budget: Shared,
     pub(crate) pool: Arc<Pool>,
@@ -86,6 +88,7 @@ impl Client {
             client.fetch_map(deadline).await?;
             client.start_hinting();
             tokio::spawn(keep_map_fresh(Arc::downgrade(&client.inner)));
+            client.start_holds();
             Ok(client)
         })
     }
@@ -207,6 +210,7 @@ impl Inner {
             read_budget: Shared::new(config.read_bytes_max),
             fetch_turns: Shared::new(config.fetch_bytes_max),
             readers: Readers::default(),
+            silent_disks: Mutex::default(),
             rebuild_budget: Shared::new(REBUILD_BYTES_MAX),
             pool: Pool::new(config.pool_bytes_max),
             read_latency: Percentile95::new(READ_LATENCY_FIRST),

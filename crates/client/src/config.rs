@@ -54,7 +54,7 @@ pub const WRITER_ROTATION: Duration = Duration::from_secs(6 * 3600);
 pub const WRITER_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Default of [`ClientConfig::deferred_delete_after`].
-pub const RETENTION: Duration = Duration::from_secs(15 * 60);
+pub const RETENTION: Duration = Duration::from_millis(plinth_protocol::meta::RETENTION_MS);
 
 /// What a client is told at its start.
 #[derive(Clone)]
@@ -83,8 +83,8 @@ pub struct ClientConfig {
     /// Bytes of buffers, in use and idle, above which none is kept for the next stripe. Less than
     /// `write_bytes_max` costs page faults under load: three times the processor time of large puts.
     pub pool_bytes_max: usize,
-    /// Age, by the shard's own time, at which a deferred delete is carried out: the retention of deleted data. A read
-    /// that began before the deletion and goes on for longer is cut.
+    /// Age, by the shard's own time, at which this client carries a deferred delete out at the earliest. The shard's
+    /// safe point must have passed it, too.
     pub deferred_delete_after: Duration,
     /// Age, by the shard's own time, at which an owed fragment is filled in.
     pub fill_in_after: Duration,

@@ -6,23 +6,25 @@ use crate::config::{
 };
 use crate::fetch::Rows;
 use crate::layout::{Piece, pieces};
-use crate::readers::Reclaimable;
+use crate::readers::{LongRead, Reclaimable};
 use crate::share::{Share, with_held};
 use crate::task::Task;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES};
+use plinth_protocol::map::FEATURE_LEVEL_FOUR;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectView, PartsPage, PartsQuery, Query, Reply};
 use plinth_protocol::object::{Body, PartSpan};
 use plinth_protocol::stripe::StripeRef;
-use plinth_protocol::{BucketId, Failure, FailureKind, UploadId};
+use plinth_protocol::{BucketId, Failure, FailureKind, HybridTime, UploadId};
 use plinth_transport::BoxFuture;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// How long the question for a page of part rows may take.
@@ -44,6 +46,8 @@ impl Client {
             client: self.clone(),
             opened: Instant::now(),
             whose: (bucket, key.into()),
+            version: view.row.modified,
+            alive: None,
             sources: VecDeque::new(),
             parts: None,
             pieces: VecDeque::new(),
@@ -111,8 +115,12 @@ impl Drop for ObjectReader {
 struct Window {
     client: Client,
     opened: Instant,
-    /// Bucket and key, for the log.
+    /// Bucket and key.
     whose: (BucketId, String),
+    /// When the object was committed.
+    version: HybridTime,
+    /// Of a long read: its hold ends when this is dropped.
+    alive: Option<oneshot::Sender<()>>,
     /// What follows, not yet cut into pieces.
     sources: VecDeque<Source>,
     /// Parts whose rows are not yet fetched.
@@ -149,6 +157,17 @@ struct Chunk {
 }
 
 impl Reclaimable for Window {
+    fn as_long_read(&mut self) -> LongRead {
+        let ((bucket, key), (alive, ended)) = (self.whose.clone(), oneshot::channel());
+        self.alive = Some(alive);
+        LongRead { bucket, key, version: self.version, opened: self.opened, ended }
+    }
+
+    fn break_off(&mut self, failure: Failure) {
+        // A caller that waits is woken by what is under way.
+        self.failure.get_or_insert(failure);
+    }
+
     fn is_stalled(&self, now: Instant, after: Duration) -> bool {
         !self.is_awaited && now >= self.asked + after && (self.fetching_bytes > 0 || !self.ready.is_empty())
     }
@@ -200,7 +219,7 @@ impl Window {
         let (read_for, retention) = (self.opened.elapsed(), self.client.inner.config.deferred_delete_after);
         let gone = match failure.kind {
             FailureKind::NotFound => read_for >= retention.saturating_sub(RETENTION_DOUBT),
-            // Part rows are those of another object, or of none.
+            // Part rows are those of another object, or of none; or the read has no hold.
             FailureKind::Conflict => true,
             _ => false,
         };
@@ -212,8 +231,7 @@ impl Window {
                 read_for_s = read_for.as_secs(),
                 retention_s = retention.as_secs(),
                 %failure,
-                "read cut: the object was deleted or overwritten and its data destroyed while it was read; \
-                 gateway.deferred_delete_seconds says how long it is kept"
+                "read cut: it has outlasted the retention period without a hold, or its object has gone"
             );
         }
     }
@@ -453,7 +471,12 @@ impl Parts {
         };
         async move {
             let group = client.group_of(query.bucket, &query.key);
-            match client.query(group, Query::Parts(query), Instant::now() + PARTS_TIMEOUT).await? {
+            let ask = |query| client.query(group, query, Instant::now() + PARTS_TIMEOUT);
+            let mut reply = ask(Query::Parts(query.clone())).await?;
+            if matches!(reply, Reply::Absent(_)) && client.has_level(FEATURE_LEVEL_FOUR) {
+                reply = ask(Query::KeptParts(query)).await?;
+            }
+            match reply {
                 Reply::Parts(page) => Ok(page),
                 Reply::Absent(_) => Err(Failure::new(FailureKind::Conflict, "the object changed while it was read")),
                 _ => Err(unexpected("Parts")),

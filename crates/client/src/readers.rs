@@ -5,15 +5,28 @@
 //! and where memory is scarce the others take back what stalled readers have fetched: they fetch it again when they are
 //! asked. What a caller has already been given is not touched.
 
+use plinth_protocol::{BucketId, Failure, HybridTime};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// A reader that nobody has asked for so long, although it has bytes, is stalled.
 const STALLED_AFTER: Duration = Duration::from_millis(250);
 /// How often stalled readers are looked for at most: a look costs a walk over all readers.
 const RECLAIM_EVERY: Duration = Duration::from_millis(50);
+
+/// A read that has gone on for a while.
+pub(crate) struct LongRead {
+    pub(crate) bucket: BucketId,
+    pub(crate) key: String,
+    pub(crate) version: HybridTime,
+    pub(crate) opened: Instant,
+    /// Ready when the reader is dropped.
+    pub(crate) ended: oneshot::Receiver<()>,
+}
 
 /// What a reader has fetched ahead, as far as others may take it back.
 pub(crate) trait Reclaimable: Send {
@@ -22,6 +35,12 @@ pub(crate) trait Reclaimable: Send {
 
     /// Gives back what has been fetched and not handed out; it is fetched again when the caller asks.
     fn give_back(&mut self);
+
+    /// Returns what is being read. It is asked once, when the read has gone on for a while.
+    fn as_long_read(&mut self) -> LongRead;
+
+    /// Ends the read with a failure.
+    fn break_off(&mut self, failure: Failure);
 }
 
 /// The readers of one client that have anything to fetch.
@@ -49,6 +68,12 @@ impl Readers {
         let number = open.next;
         open.windows.insert(number, Arc::downgrade(&window));
         number
+    }
+
+    /// Returns the open readers among those with these numbers, and the number that the next new one gets.
+    pub(crate) fn among(&self, numbers: Range<u64>) -> (Vec<Weak<Mutex<dyn Reclaimable>>>, u64) {
+        let open = self.lock();
+        (open.windows.range(numbers).map(|(_, window)| window.clone()).collect(), open.next + 1)
     }
 
     /// Forgets a reader.

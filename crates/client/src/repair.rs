@@ -1,26 +1,19 @@
-//! What background jobs do to single stripes: writing the fragments that a hedged write left out, and deleting those of
-//! objects that are gone. When and where it is done is decided by the jobs; every step may be repeated.
+//! What background jobs do to single stripes: writing the fragments that a hedged write left out.
+//! When and where it is done is decided by the jobs; every step may be repeated.
 
 use crate::client::Client;
 use crate::cluster_view::{ClusterView, Location};
 use crate::config::CHUNK_BYTES_MAX;
 use crate::fetch::Rows;
 use crate::layout::{frame_range, run_bytes};
-use crate::read::check_stripe;
 use bytes::Bytes;
-use plinth_env::{InjectedFault, RarePath, injected, reached};
+use plinth_env::{RarePath, reached};
 use plinth_protocol::frame::{FRAME_BYTES, frame_count, write_trailer};
-use plinth_protocol::meta::{Command, DueDelete, FinishDeletes, JobCommand, Outcome};
-use plinth_protocol::storage::{DELETE_FRAGMENTS_MAX, IoClass};
+use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{FragmentHeader, StripeRef};
-use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, GroupId};
-use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, PoisonError};
+use plinth_protocol::{Failure, FailureKind};
+use std::sync::PoisonError;
 use std::time::Duration;
-use tokio::time::Instant;
-
-/// How long one request to a group may take.
-const META_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Most damaged fragments that a client keeps in mind: the next read of the others finds them again.
 const DAMAGED_MAX: usize = 1024;
@@ -148,83 +141,4 @@ impl Client {
         }
         Ok(whole.freeze())
     }
-
-    /// Deletes the fragments of a page of rows, disk by disk; forgets the rows all of whose disks
-    /// have acknowledged.
-    pub async fn delete_page(&self, group: GroupId, rows: Vec<DueDelete>) -> Result<(), Failure> {
-        let view = self.view();
-        let mut by_disk: HashMap<DiskId, (Arc<Location>, Vec<FragmentId>)> = HashMap::new();
-        let mut held_back: HashSet<usize> = HashSet::new();
-        let mut disks_of_row: Vec<Vec<DiskId>> = Vec::with_capacity(rows.len());
-        for (position, row) in rows.iter().enumerate() {
-            let (doomed, is_all) = doomed(&view, row);
-            if !is_all {
-                held_back.insert(position);
-            }
-            let mut disks = Vec::new();
-            // Disks that were given up are gone for good, and their fragments with them.
-            for (location, fragment) in doomed.into_iter().filter(|(location, _)| !location.given_up) {
-                disks.push(location.disk);
-                by_disk.entry(location.disk).or_insert_with(|| (location.clone(), Vec::new())).1.push(fragment);
-            }
-            disks_of_row.push(disks);
-        }
-        let mut silent: HashSet<DiskId> = HashSet::new();
-        for (disk, (location, fragments)) in by_disk {
-            for batch in fragments.chunks(DELETE_FRAGMENTS_MAX) {
-                match self.delete_fragments(&location, batch.to_vec()).await {
-                    Ok(found) => self.inner.counters.fragments_deleted.add(u64::from(found)),
-                    Err(failure) => {
-                        tracing::debug!(%disk, %failure, "delete not acknowledged");
-                        silent.insert(disk);
-                        break;
-                    }
-                }
-            }
-        }
-        let acknowledged = |position: usize| {
-            !held_back.contains(&position) && disks_of_row[position].iter().all(|d| !silent.contains(d))
-        };
-        let done = rows.into_iter().enumerate().filter(|(position, _)| acknowledged(*position));
-        let done: Vec<Bytes> = done.map(|(_, row)| row.row).collect();
-        if done.is_empty() {
-            return Ok(());
-        }
-        let count = done.len() as u64;
-        let command = Command::Job(JobCommand::FinishDeletes(FinishDeletes { rows: done }));
-        match self.mutate(group, command, None, Instant::now() + META_TIMEOUT).await? {
-            Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Conflict, refusal.text)),
-            _ => {
-                reached(RarePath::StripeDeleted);
-                self.inner.counters.deletes_finished.add(count);
-                Ok(())
-            }
-        }
-    }
-}
-
-/// Returns the fragments that a row has deleted, each with its disk, and whether these are all of them.
-fn doomed<'a>(view: &'a ClusterView, row: &DueDelete) -> (Vec<(&'a Arc<Location>, FragmentId)>, bool) {
-    if let Some(failure) = row.stripes.iter().find_map(|stripe| check_stripe(stripe).err()) {
-        tracing::error!(%failure, "delete names an impossible stripe: kept");
-        return (Vec::new(), false);
-    }
-    let (mut doomed, mut is_all) = (Vec::new(), true);
-    for stripe in &row.stripes {
-        if let Some(left) = row.copies.as_ref().filter(|_| !injected(InjectedFault::DeleteMovedStripe)) {
-            let copies = view.left_copies(stripe, left);
-            is_all &= copies.is_some();
-            doomed.extend(copies.into_iter().flatten());
-            continue;
-        }
-        for index in stripe.indexes() {
-            let Some(places) = view.fragment_places(stripe, index) else {
-                tracing::warn!(stripe = %stripe.stripe, pg = %stripe.pg, "delete names no known disk: kept");
-                is_all = false;
-                continue;
-            };
-            doomed.extend(places.into_iter().map(|location| (location, stripe.fragment(index))));
-        }
-    }
-    (doomed, is_all)
 }

@@ -73,6 +73,10 @@ faults! {
     ForgetRequests,
     /// Deleted data is destroyed at once, also while it is being read.
     DeleteWithoutRetention,
+    /// Garbage collection destroys what a slow reader holds.
+    IgnoreHolds,
+    /// A census takes the rows' word for what is on the disks.
+    CensusFromRows,
     /// A shard follows a step of a bucket change that a later change has overtaken.
     FollowOvertakenChange,
     /// Counters of a shard overflow.

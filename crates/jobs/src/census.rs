@@ -33,9 +33,10 @@ mod stripe_file;
 mod worker;
 
 pub use list::{FragmentList, ListedDisk, write_list};
+pub use plinth_protocol::meta::ANY_ORPHANS;
 pub use report::{CensusReport, FragmentCounts, LostObject, StripeCounts, Unclaimed, UncountedDisk};
 pub use stripe_file::StripeFileWriter;
-pub use worker::{ANY_ORPHANS, CensusWorker};
+pub use worker::CensusWorker;
 
 use compare::{Judged, Mark, Part, Place, Seen, Verdict, judge, place_of};
 use futures_util::future::BoxFuture;
@@ -114,6 +115,9 @@ pub fn run<'a>(
         loop {
             // Before the lists: from now on nothing of older writers is published.
             let fence = census.fence().await?;
+            if from == StripeId(0) {
+                census.orphans.list_damaged(client, fence).await;
+            }
             let mut part = census.lists(from).await;
             for group in groups(&client.map()) {
                 census.rows(group, &mut part, report).await?;
@@ -194,6 +198,10 @@ impl<'a> Census<'a> {
     /// Lists the fragments of all disks from a stripe on, until memory is taken or the lists end.
     async fn lists(&mut self, from: StripeId) -> Part {
         let mut part = Part::new(&self.client.map(), from);
+        for disk in self.orphans.doubted_disks(self.limits.fragments_max) {
+            part.leave_out(disk);
+            self.silent.insert(disk, "it lists too many fragments that no row refers to".into());
+        }
         let fragments_max = self.limits.fragments_max.max(1);
         let each = fragments_max.min(WINDOW_FRAGMENTS) / part.asked().len().max(1);
         let mut limit = u32::try_from(each).unwrap_or(u32::MAX).clamp(1, LIST_FRAGMENTS_MAX);
@@ -243,6 +251,7 @@ impl<'a> Census<'a> {
                 let mut stripes = Vec::new();
                 for stripe in row.stripes {
                     part.claim(&map, &stripe, row.holder);
+                    self.orphans.claim(stripe.stripe);
                     if row.condemned.is_some() {
                         referred.condemned += 1;
                         self.condemned.push((group, stripe.stripe));
@@ -404,10 +413,14 @@ impl<'a> Census<'a> {
     /// Counts what the lists of a part have and no row wants there, as far as it is still there.
     async fn leftovers(&mut self, part: &Part, fence: WriterId) {
         self.found.deleted += part.deleted();
+        let map = self.client.map();
         for begin in (0..part.len()).step_by(LEFTOVERS_AT_A_TIME) {
             let leftovers = part.leftovers(begin..part.len().min(begin + LEFTOVERS_AT_A_TIME));
             let mut wanted: BTreeMap<DiskId, BTreeSet<FragmentId>> = BTreeMap::new();
             for leftover in &leftovers {
+                if leftover.mark == Mark::Unclaimed {
+                    self.orphans.count_unclaimed(leftover.disk);
+                }
                 wanted.entry(leftover.disk).or_default().insert(leftover.fragment);
             }
             let looked = self.look_again(wanted).await;
@@ -418,7 +431,8 @@ impl<'a> Census<'a> {
                     Mark::Misplaced => self.found.misplaced += 1,
                     _ if leftover.fragment.stripe.writer() < fence => {
                         self.found.orphans.count(leftover.bytes);
-                        self.orphans.note(leftover.disk, leftover.fragment, self.limits.condemned_max);
+                        let node = map.disk(leftover.disk).map(|disk| disk.node);
+                        self.orphans.note(node, leftover.disk, leftover.fragment, self.limits.condemned_max);
                     }
                     _ => self.found.unpublished.count(leftover.bytes),
                 }

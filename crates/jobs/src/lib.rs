@@ -18,6 +18,7 @@
 
 pub mod census;
 mod emptied;
+mod garbage;
 mod maintenance;
 mod orders;
 mod repack;

@@ -4,26 +4,21 @@
 //! still on a disk that is being emptied; writing fragments anew that a read or their disk has found damaged; garbage
 //! collection of deleted stripes whose retention period is over; and finishing bucket changes that a crash interrupted. Any
 //! client may do it, and several may do it at once: every step is idempotent, and a row is removed only after its work is
-//! acknowledged. Work per round is bounded; what fails is retried in the next round. Operators may pause the first three
-//! kinds, and limit the rate of the first one.
+//! acknowledged. Work per round is bounded; what fails is retried in the next round. Operators may pause each
+//! kind, and limit the rate of the first one.
 
 use crate::orders::Orders;
 use crate::repair::Repair;
-use bytes::Bytes;
 use plinth_client::Client;
 use plinth_protocol::map::FEATURE_LEVEL_THREE;
-use plinth_protocol::meta::{BucketsQuery, CLOCK_BOUND_MS, DueQuery, JobKind, Query, Reply};
+use plinth_protocol::meta::{BucketsQuery, JobKind};
 use plinth_protocol::object::BucketState;
-use plinth_protocol::{BucketId, DiskId, Failure, FailureKind, FragmentId, GroupId, HybridTime};
-use std::collections::{BTreeSet, HashMap};
+use plinth_protocol::{BucketId, DiskId, Failure, FragmentId};
+use std::collections::HashMap;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Rows in one page of work.
-const PAGE_ROWS: u32 = 64;
-/// Pages of one kind of work and one group in one round.
-const PAGES_MAX: usize = 32;
 /// How often disks are asked what they keep as damaged.
 const DAMAGE_INTERVAL: Duration = Duration::from_secs(60);
 /// Pages of damaged fragments, each of at most 32, that are written anew at such a time.
@@ -32,8 +27,6 @@ const DAMAGE_PAGES_MAX: usize = 8;
 const BUCKET_PAGES_MAX: usize = 10;
 /// How long a bucket must have stood half-way before it counts as left there.
 const HALFWAY_FOR: Duration = Duration::from_secs(30);
-/// How long one request to a group may take.
-const META_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The background task of a client; ends when this is dropped or stopped.
 pub struct Maintenance {
@@ -45,6 +38,7 @@ impl Maintenance {
     pub fn start(client: &Client) -> Maintenance {
         let mut rounds = Rounds::new(client);
         let repair = Repair::new(client).run();
+        let garbage = crate::garbage::run(client.clone());
         let others = async move {
             loop {
                 tokio::time::sleep(rounds.client.jitter(rounds.client.config().maintenance_every)).await;
@@ -53,7 +47,7 @@ impl Maintenance {
         };
         // Side by side: nothing else that is slow or stuck delays repair.
         let task = tokio::spawn(async move {
-            tokio::join!(repair, others);
+            tokio::join!(repair, garbage, others);
         });
         Maintenance { task }
     }
@@ -61,6 +55,7 @@ impl Maintenance {
     /// Runs one round of maintenance now. For tests and the demo.
     pub async fn run_once(client: &Client) {
         Repair::new(client).round().await;
+        crate::garbage::run_once(client).await;
         Rounds::new(client).run().await;
     }
 
@@ -81,7 +76,6 @@ impl Drop for Maintenance {
 /// Rounds of maintenance, and where each kind of work goes on in the next one.
 struct Rounds {
     client: Client,
-    deletes: HashMap<GroupId, Bytes>,
     /// Of each disk that keeps more damaged fragments than one time takes.
     damage: HashMap<DiskId, FragmentId>,
     /// When disks were last asked for them.
@@ -95,7 +89,6 @@ impl Rounds {
     fn new(client: &Client) -> Self {
         Rounds {
             client: client.clone(),
-            deletes: HashMap::new(),
             damage: HashMap::new(),
             damage_asked: None,
             halfway: HashMap::new(),
@@ -104,14 +97,8 @@ impl Rounds {
     }
 
     async fn run(&mut self) {
-        let groups: BTreeSet<GroupId> = self.client.map().shards.iter().map(|shard| shard.group).collect();
         if self.orders.allow(&self.client, JobKind::Repair).await {
             self.client.mend().await;
-        }
-        for group in groups {
-            if let Err(failure) = self.delete_in_group(group).await {
-                tracing::info!(%group, %failure, "deferred deletes stopped for this round");
-            }
         }
         if let Err(failure) = crate::emptied::end_moves(&self.client).await {
             tracing::debug!(%failure, "emptied disks are looked for in the next round");
@@ -152,47 +139,11 @@ impl Rounds {
         }
     }
 
-    /// Asks a group for rows of this age by the group's own time: its leader decides what is that old. A leader of a
-    /// version that knows no `age_ms` goes by `before`, the time that the group told last; one that tells none gives no rows.
-    fn due_query(&self, group: GroupId, age: Duration, after: Option<Bytes>) -> DueQuery {
-        let age_ms = age.as_millis() as u64;
-        let before =
-            self.client.group_time(group).map_or(HybridTime(0), |time| time.before(age_ms).after(CLOCK_BOUND_MS));
-        DueQuery { before, after, limit: PAGE_ROWS, age_ms: Some(age_ms) }
-    }
-
-    async fn delete_in_group(&mut self, group: GroupId) -> Result<(), Failure> {
-        self.client.learn_time(group, Instant::now() + META_TIMEOUT).await?;
-        for _ in 0..PAGES_MAX {
-            if !self.orders.allow(&self.client, JobKind::Garbage).await {
-                return Ok(());
-            }
-            let after = self.deletes.get(&group).cloned();
-            let query = Query::DueDeletes(self.due_query(group, self.client.config().deferred_delete_after, after));
-            let mut page = match self.client.query(group, query, Instant::now() + META_TIMEOUT).await? {
-                Reply::DueDeletes(page) => page,
-                _ => return Err(unexpected("DueDeletes")),
-            };
-            let last = page.rows.last().map(|row| row.row.clone());
-            // A slot may have returned to its old disk: what it has there is no old copy any more.
-            if page.rows.iter().any(|row| row.copies.is_some()) && self.client.refresh_map().await.is_err() {
-                page.rows.retain(|row| row.copies.is_none());
-            }
-            self.client.delete_page(group, page.rows).await?;
-            // A row that a silent disk holds back must not hold back those behind it.
-            match last.filter(|_| page.more) {
-                Some(last) => self.deletes.insert(group, last),
-                None => {
-                    self.deletes.remove(&group);
-                    return Ok(());
-                }
-            };
-        }
-        Ok(())
-    }
-
     /// Goes on with buckets that have stood half-way for [`HALFWAY_FOR`] as seen from here.
     async fn resume_buckets(&mut self) -> Result<(), Failure> {
+        if !self.orders.allow(&self.client, JobKind::Buckets).await {
+            return Ok(());
+        }
         let mut query = BucketsQuery {
             prefix: String::new(),
             after: None,
@@ -217,8 +168,4 @@ impl Rounds {
         self.halfway = halfway;
         Ok(())
     }
-}
-
-fn unexpected(what: &str) -> Failure {
-    Failure::new(FailureKind::Internal, format!("unexpected answer: {what}"))
 }

@@ -256,6 +256,49 @@ async fn what_failed_uploads_have_left_is_destroyed_two_weeks_after_a_census_has
     gets(&client, 6).await;
 }
 
+#[test]
+fn a_census_from_rows_alone_is_noticed() {
+    plinth_tests::catches(plinth_env::InjectedFault::CensusFromRows, "census", || {
+        missing_fragments_are_found_and_written_anew();
+        Ok::<(), String>(())
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_lists_without_end_neither_stalls_a_census_nor_hides_orphans() {
+    let cluster = Cluster::new(Shape::default());
+    let client = cluster.client().await;
+    puts(&client, 3).await;
+    abandon(&client, "a").await;
+    cluster.meta.state.lock().unwrap().fence = 100;
+    cluster.disk(12).invents.store(true, Relaxed);
+    let found = count_with(&client, CensusLimits { fragments_max: 6_000, orphans_percent_max: 100, ..FEW }).await;
+    assert_eq!(found.disks_not_counted.iter().map(|disk| disk.name.as_str()).collect::<Vec<_>>(), ["node12/d0"]);
+    assert_eq!((found.condemned, found.fragments.missing), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_orphan_with_damaged_fragments_only_is_condemned() {
+    let cluster = Cluster::new(Shape::default());
+    let client = cluster.client().await;
+    let live = stripes(&put(&client, "live", &noise(7, SIZE)).await.unwrap())[0].clone();
+    let orphan = abandon(&client, "a").await;
+    for fragment in (0..5).flat_map(|index| [live.fragment(index), orphan.fragment(index)]) {
+        cluster.disks[&cluster.holder(fragment).unwrap()].quarantine(fragment, true);
+    }
+    {
+        let mut state = cluster.meta.state.lock().unwrap();
+        state.fence = 100;
+        let map = state.map.as_mut().unwrap();
+        map.epoch.0 += 1;
+        map.disks.iter_mut().for_each(|disk| disk.quarantined = Some(1));
+    }
+    let found = count_with(&cluster.client().await, CensusLimits { orphans_percent_max: 100, ..FEW }).await;
+    assert_eq!((found.orphan_stripes, found.condemned), (1, 1));
+    collect_after(&cluster, &client, 14).await;
+    assert_eq!((cluster.fragments_of(&orphan).len(), cluster.fragments_of(&live).len()), (0, 5));
+}
+
 #[tokio::test(start_paused = true)]
 async fn nothing_is_condemned_where_rows_may_be_missing() {
     let cluster = Cluster::new(Shape::default());
@@ -358,7 +401,7 @@ async fn a_cluster_that_is_written_to_gives_no_false_alarm() {
         }
     };
     let counting = async {
-        for _ in 0..5 {
+        for _ in 0..10 {
             let found = count_with(&client, FEW).await;
             assert_eq!((found.fragments.missing, found.stripes.lost, found.misplaced), (0, 0, 0));
             assert!(found.stripes.whole > 0);

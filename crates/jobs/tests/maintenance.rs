@@ -277,7 +277,11 @@ async fn half_way_buckets_are_taken_to_where_they_were_going() {
         state.buckets.get_mut("closing").unwrap().state = BucketState::Closing;
     }
     assert_eq!(client.bucket_now("opening").await.unwrap(), None, "not visible yet");
+    order(&cluster, JobKind::Buckets, |row| row.state = JobState::Paused);
     let _maintenance = Maintenance::start(&client);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(cluster.meta.state.lock().unwrap().buckets["opening"].state, BucketState::Opening, "it is paused");
+    cluster.meta.state.lock().unwrap().jobs.clear();
     tokio::time::sleep(Duration::from_secs(60)).await;
     {
         let state = cluster.meta.state.lock().unwrap();
@@ -351,6 +355,7 @@ async fn copies_are_deleted_from_the_disk_that_their_slot_has_left_and_from_no_o
         row: Bytes::copy_from_slice(&77u64.to_be_bytes()),
         at: HybridTime(0),
         stripes: vec![moved.clone()],
+        condemned: None,
         copies: Some(LeftCopies { disk, fragments: 1 }),
     };
     let has = |disk: DiskId| cluster.disks[&disk].fragments().contains(&stripe.fragment(0));

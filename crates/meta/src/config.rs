@@ -104,6 +104,10 @@ pub struct MetaLimits {
     /// taken any more, and what it has left without a row is garbage. Longer than a gateway uses an id, and longer than
     /// an upload takes.
     pub writer_age_ms: u64,
+    /// Milliseconds for which deleted data is kept in the shards that this voter leads.
+    pub retention_ms: u64,
+    /// Milliseconds for which a condemned stripe waits before that: 14 days at most. Tests shorten it.
+    pub condemned_ms: u64,
     /// Records by which a voter's durable floor must have moved before group 0 is told.
     pub floor_step: u64,
     /// Milliseconds that a new learner may take to catch up.
@@ -154,6 +158,8 @@ impl Default for MetaLimits {
             down_ms: 30_000,
             give_up_ms: 60 * 60 * 1000,
             writer_age_ms: 48 * 60 * 60 * 1000,
+            retention_ms: plinth_protocol::meta::RETENTION_MS,
+            condemned_ms: crate::state::CONDEMNED_MS,
             floor_step: 10_000,
             catch_up_ms: 600_000,
         }

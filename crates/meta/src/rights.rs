@@ -15,6 +15,8 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Object(_)
         | Query::Parts(_)
         | Query::Upload(_)
+        | Query::KeptParts(_)
+        | Query::ParkedDeletes(_)
         | Query::List(_)
         | Query::Uploads(_)
         | Query::DueDeletes(_)
@@ -29,6 +31,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::State(_) => &[Role::Admin],
         Query::JoinToken(_) => &[Role::Meta],
         Query::Plans(_) => &[Role::Admin],
+        Query::Garbage => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Map(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
     }
 }

@@ -21,14 +21,14 @@ fn explore_timed<P: Protocol>(what: &str, protocol: &P, properties: &[Property<P
 }
 
 /// Proves a protocol's promises; then, for each rule, that its promise breaks without it.
-fn prove<P: Protocol, G: Copy + Debug>(without: impl Fn(Option<G>) -> P, needed: &[(G, &str)]) {
+fn prove<P: Protocol, G: Copy + Debug>(without: impl Fn(Option<G>) -> P, needed: &[(G, &str)]) -> Explored {
     let protocol = without(None);
     let properties = protocol.properties();
     let name = std::any::type_name::<P>();
     let (explored, volume) = explore_timed(name, &protocol, &properties);
     // Past the test harness, which shows the output of failed tests only.
     writeln!(std::io::stderr(), "{volume}").expect("there is a standard error");
-    if let Some(broken) = explored.broken {
+    if let Some(broken) = &explored.broken {
         panic!("{name}\n{broken}");
     }
     let breakable: BTreeSet<&str> = needed.iter().map(|(_, promise)| *promise).collect();
@@ -48,6 +48,7 @@ fn prove<P: Protocol, G: Copy + Debug>(without: impl Fn(Option<G>) -> P, needed:
         let broken = explored.broken.unwrap_or_else(|| panic!("{name} keeps its promise without {rule:?}: {promise}"));
         println!("{volume}\n{broken}");
     }
+    explored
 }
 
 #[test]
@@ -130,5 +131,7 @@ fn only_garbage_is_destroyed() {
         (OrphansAudited, "every stripe can end with a row or destroyed"),
         (SplitInherits, referred),
     ];
-    prove(|without| Garbage { without }, &needed);
+    let explored = prove(|without| Garbage { without }, &needed);
+    // Each state is reached by an interleaving of its own.
+    assert!(explored.states >= 1_000_000, "only {} states", explored.states);
 }

@@ -138,6 +138,9 @@ pub struct MetaSection {
     /// Bytes of rows that the node keeps in memory, over all its shards: 16 MiB to 64 GiB. Rows that do not fit
     /// are read from files again; about 350 bytes an object keep all of them.
     pub cache_bytes: u64,
+    /// How long deleted and overwritten data is kept, in seconds of the cluster's own time. The leader of each shard goes
+    /// by its own value, so give all metadata nodes the same.
+    pub retention_seconds: u64,
 }
 
 impl MetaSection {
@@ -147,7 +150,7 @@ impl MetaSection {
 
 impl Default for MetaSection {
     fn default() -> Self {
-        MetaSection { cache_bytes: 512 << 20 }
+        MetaSection { cache_bytes: 512 << 20, retention_seconds: plinth_client::RETENTION.as_secs() }
     }
 }
 
@@ -186,8 +189,8 @@ pub struct GatewaySection {
     /// Body bytes in flight, all requests together, each counted with at most 12 MiB; beyond it `SlowDown`. At least
     /// 32 MiB.
     pub body_bytes_max: u64,
-    /// How long deleted and overwritten data is kept before it is destroyed, in seconds of the cluster's own time: a
-    /// GET that began before the deletion reads on for as long.
+    /// How old deleted data must be before this gateway destroys it, in seconds of the cluster's own time. It can only
+    /// lengthen `meta.retention_seconds` of the metadata nodes.
     pub deferred_delete_seconds: u64,
 }
 

@@ -21,6 +21,7 @@ pub mod export;
 pub mod files;
 pub mod founding;
 pub mod fsck;
+pub mod garbage;
 pub mod healing_metrics;
 pub mod https;
 pub mod identity;

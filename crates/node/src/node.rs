@@ -146,7 +146,10 @@ pub fn meta_config(config: &Config, identity: &Identity, voters: &Voters, env: E
         peers: known.map(|(node, address)| (NodeId(node), address)).collect(),
         env,
         seed: u64::from_le_bytes(draw()),
-        limits: MetaLimits::default(),
+        limits: MetaLimits {
+            retention_ms: config.meta.retention_seconds.saturating_mul(1000),
+            ..MetaLimits::default()
+        },
     })
 }
 

@@ -82,6 +82,7 @@ impl Lags {
 pub struct Overview {
     shards: Vec<ShardStat>,
     names: BTreeMap<BucketId, String>,
+    garbage: crate::garbage::Garbage,
     jobs: Vec<JobRow>,
     stripes: Option<Redundancy>,
     /// The pace of repair, which each overview hands to the next.
@@ -104,6 +105,7 @@ impl Overview {
         {
             overview.jobs = list.jobs;
         }
+        overview.garbage = crate::garbage::Garbage::ask(client).await;
         overview
     }
 
@@ -199,6 +201,9 @@ impl Overview {
             gauge("plinth_bucket_objects", "Live objects.", objects),
             gauge("plinth_bucket_bytes", "Bytes of live objects.", bytes),
         ]
+        .into_iter()
+        .chain(self.garbage.families(&self.shards, &self.jobs))
+        .collect()
     }
 
     #[allow(clippy::type_complexity)]

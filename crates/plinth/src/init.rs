@@ -510,7 +510,7 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
             certificate_lifetime_seconds: plan.certificate_life.as_secs(),
         },
         cluster: ClusterSection { meta, founding: is_meta.then(|| "founding".into()) },
-        meta: MetaSection { cache_bytes: plan.cache_bytes },
+        meta: MetaSection { cache_bytes: plan.cache_bytes, retention_seconds: plan.deferred_delete_seconds },
         storage: StorageSection {
             disks: node.disks.iter().map(|disk| disk.strip_prefix(folder).unwrap_or(disk).to_path_buf()).collect(),
             segment_bytes: plan.segment_bytes,

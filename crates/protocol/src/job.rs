@@ -31,6 +31,8 @@ numbered! {
         Garbage = 2,
         /// Moves fragments to other disks by order.
         Relocation = 3,
+        /// Finishes creations and deletions of buckets that a crash has interrupted.
+        Buckets = 4,
         /// Compares the fragments on the disks with the rows of the metadata.
         Census = 16,
         /// Rewrites stored data with the code of new objects.
@@ -57,6 +59,7 @@ impl JobKind {
             JobKind::Repair => "repair",
             JobKind::Garbage => "garbage",
             JobKind::Relocation => "relocation",
+            JobKind::Buckets => "buckets",
             JobKind::Census => "census",
             JobKind::Repack => "repack",
             JobKind::Rebalance => "rebalance",
@@ -211,7 +214,7 @@ record! {
 }
 
 record! {
-    /// Jobs by id. Standing work is always among them.
+    /// Jobs by id. Standing work is always among them, but [`JobKind::Buckets`] only after its first order.
     pub struct JobList {
         1 => jobs: Vec<JobRow>,
     }

@@ -14,6 +14,7 @@ mod command;
 pub mod frame;
 #[doc(hidden)]
 pub mod fuzz;
+mod garbage;
 mod hidden;
 pub mod ids;
 mod job;

@@ -7,6 +7,7 @@
 
 pub use crate::admission::*;
 pub use crate::command::*;
+pub use crate::garbage::*;
 use crate::hidden::Hidden;
 use crate::ids::*;
 pub use crate::job::*;
@@ -111,6 +112,8 @@ choice! {
         /// The fencing number of a new ticket.
         130 => Ticket(u64),
         150 => Plan(Box<PlanAnswer>),
+        /// A read is held for so many milliseconds.
+        160 => Held(u64),
     }
 }
 
@@ -225,6 +228,12 @@ choice! {
         131 => Repairs(RepairsQuery),
         /// One layout plan by its number, or all without their forecasts.
         150 => Plans(Option<u64>),
+        /// Of an object shard: its safe point, and what garbage collection waits for.
+        160 => Garbage,
+        /// Of an object shard: deletes that wait for a disk; answered as `DueDeletes`.
+        161 => ParkedDeletes(ParkedQuery),
+        /// Of an object shard: as `Parts`, for a read whose object has been deleted or replaced meanwhile.
+        162 => KeptParts(PartsQuery),
         /// Why a disk or node is in its state.
         170 => State(Member),
     }
@@ -344,6 +353,7 @@ choice! {
         130 => Ticket(JobTicket),
         131 => Repairs(RepairsPage),
         150 => Plans(PlanList),
+        160 => Garbage(GarbageStat),
         170 => State(StateNote),
     }
 }
@@ -419,6 +429,8 @@ record! {
         3 => stripes: Vec<StripeRef>,
         /// Only these copies of the one stripe: it lives on.
         4 => copies: Option<LeftCopies>,
+        /// Of a condemned stripe: whose rows the shard has looked at. The fragments must name the same owner.
+        32 -> condemned: Option<Owner>,
     }
 }
 

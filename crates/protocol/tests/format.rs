@@ -22,6 +22,7 @@ fn messages() -> Samples {
     samples::queries::samples(&mut samples);
     samples::repair::samples(&mut samples);
     samples::states::samples(&mut samples);
+    samples::garbage::samples(&mut samples);
     samples::admin::samples(&mut samples);
     samples::layout::samples(&mut samples);
     samples::jobs::samples(&mut samples);

@@ -64,6 +64,8 @@ pub struct Cluster {
     pub network: LocalNetwork,
     /// The cluster as it was founded.
     pub map: ClusterMap,
+    /// The retention period of metadata nodes that start from now on.
+    pub retention_ms: u64,
     folder: tempfile::TempDir,
     nodes: BTreeMap<NodeId, Node>,
 }
@@ -73,7 +75,13 @@ impl Cluster {
     pub async fn start(shape: Shape) -> Cluster {
         let folder = tempfile::tempdir().expect("the temporary folder takes a cluster");
         let map = found(&shape, folder.path(), |_| Host::system());
-        let mut cluster = Cluster { network: LocalNetwork::new(), map, folder, nodes: BTreeMap::new() };
+        let mut cluster = Cluster {
+            network: LocalNetwork::new(),
+            map,
+            retention_ms: meta::RETENTION_MS,
+            folder,
+            nodes: BTreeMap::new(),
+        };
         for node in cluster.nodes_with(Role::Storage).into_iter().chain(cluster.nodes_with(Role::Meta)) {
             cluster.start_node(node).await;
         }
@@ -95,13 +103,18 @@ impl Cluster {
             folder: self.folder.path().to_owned(),
             link: self.link(identity.clone()),
             seed: node.0 ^ wall_clock_ms(),
-            limits: MetaLimits { log_segment_bytes: 4 << 20, ..MetaLimits::default() },
+            limits: MetaLimits { log_segment_bytes: 4 << 20, retention_ms: self.retention_ms, ..MetaLimits::default() },
             map_refresh_every: None,
             bytes_in_flight_max: plinth_storage::BYTES_IN_FLIGHT_MAX,
         };
         let running = Node::start(record, place).await.expect("the node starts");
         self.network.attach(identity, Arc::new(running.service.clone()));
         self.nodes.insert(node, running);
+    }
+
+    /// Returns the folder of a metadata node.
+    pub fn folder(&self, node: NodeId) -> std::path::PathBuf {
+        self.folder.path().join(node.to_string())
     }
 
     /// Stops a node: calls to it fail from now on.

@@ -72,6 +72,7 @@ fn limits() -> MetaLimits {
         down_ms: 4_000,
         give_up_ms: 60_000,
         writer_age_ms: 25_000,
+        retention_ms: RETENTION.as_millis() as u64,
         ..MetaLimits::default()
     }
 }
@@ -152,6 +153,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl World {
     /// Founds a cluster on machines with disks of this speed, and starts all its nodes and the background work.
     pub fn start(seed: u64, shape: Shape, speed: Speed, trace: Trace) -> World {
+        World::start_with(seed, shape, speed, trace, |_| {})
+    }
+
+    /// As [`World::start`], with other limits of the metadata nodes.
+    pub fn start_with(seed: u64, shape: Shape, speed: Speed, trace: Trace, change: fn(&mut MetaLimits)) -> World {
         let mut chance = Chance::new(seed);
         let nodes = (1..=shape.metas + shape.storages).map(NodeId).chain([CLIENT_NODE]);
         let machines: BTreeMap<NodeId, Machine> =
@@ -182,7 +188,7 @@ impl World {
         };
         world.judge_messages();
         for node in world.nodes() {
-            world.add(node);
+            world.add(node, change);
         }
         world.add_jobs();
         world
@@ -236,7 +242,7 @@ impl World {
     }
 
     /// Makes a node's machine a host; turmoil runs this again at each restart.
-    fn add(&mut self, node: NodeId) {
+    fn add(&mut self, node: NodeId, change: fn(&mut MetaLimits)) {
         let (machines, services, map) = (self.machines.clone(), self.services.clone(), self.map.clone());
         let (wall_ms, network, seed) = (self.wall_ms.clone(), self.network.clone(), self.chance.draw());
         let failed = self.failed.clone();
@@ -246,7 +252,7 @@ impl World {
             async move {
                 let record = map.node(node).expect("the node is in the founding map");
                 let (identity, machine) = (identity(&map, record), &machines[&node]);
-                let place = Place {
+                let mut place = Place {
                     map: (*map).clone(),
                     env: machine.env(&wall_ms),
                     folder: FOLDER.into(),
@@ -256,6 +262,7 @@ impl World {
                     map_refresh_every: Some(STALE_MAP),
                     bytes_in_flight_max: BYTES_IN_FLIGHT_MAX,
                 };
+                change(&mut place.limits);
                 let started = Node::start(record, place).await;
                 match &started {
                     Ok(running) => {
@@ -281,7 +288,8 @@ impl World {
         }
         config.fill_in_after = Duration::from_secs(1);
         config.maintenance_every = Duration::from_secs(2);
-        config.deferred_delete_after = RETENTION;
+        // Shorter than the shards allow: it must not count.
+        config.deferred_delete_after = RETENTION / 2;
         config
     }
 

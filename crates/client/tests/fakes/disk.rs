@@ -52,6 +52,8 @@ pub struct FakeDisk {
     pub frames: AtomicUsize,
     /// Acknowledges puts and forgets them, for measurements of the sender alone.
     pub forgets: AtomicBool,
+    /// Lists fragments that it does not have, without end.
+    pub invents: AtomicBool,
 }
 
 impl FakeDisk {
@@ -67,6 +69,7 @@ impl FakeDisk {
             reads: AtomicUsize::new(0),
             frames: AtomicUsize::new(0),
             forgets: AtomicBool::new(false),
+            invents: AtomicBool::new(false),
         }
     }
 
@@ -195,6 +198,12 @@ impl FakeDisk {
     }
 
     fn list(&self, list: &ListFragments) -> FragmentPage {
+        if self.invents.load(Ordering::Relaxed) {
+            let stripes = (list.after.map_or(0, |after| after.stripe.0 + 1)..).map(plinth_protocol::StripeId);
+            let entries =
+                stripes.map(|stripe| FragmentEntry { fragment: FragmentId { stripe, index: 0 }, bytes: 4096 });
+            return FragmentPage { fragments: entries.take(list.limit as usize).collect(), more: true };
+        }
         let (fragments, damaged) = (self.fragments.lock().unwrap(), self.quarantined());
         let after = list.after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut entries = fragments

@@ -194,6 +194,9 @@ impl State {
                 self.fill_ins.retain(|_, row| row.2.has_work());
                 Outcome::Done
             }
+            // The fake has no safe point: the simulator's tests have real shards for that.
+            Command::Job(JobCommand::ParkDeletes(_) | JobCommand::ReleaseRead(_)) => Outcome::Changed(0),
+            Command::Job(JobCommand::HoldRead(_)) => Outcome::Held(RETENTION_MS),
             Command::Job(JobCommand::FinishDeletes(finish)) => {
                 finish.rows.iter().for_each(|row| drop(self.deletes.remove(&row_number(row))));
                 self.condemned.retain(|number| self.deletes.contains_key(number));
@@ -391,9 +394,12 @@ impl State {
                     at: *at,
                     stripes: stripes.clone(),
                     copies: None,
+                    condemned: None,
                 });
                 Reply::DueDeletes(DuePage { rows: page.collect(), more: rows.next().is_some() })
             }
+            Query::KeptParts(_) => Reply::Absent(RefusalKind::NoSuchUpload),
+            Query::Garbage => Reply::Garbage(NO_GARBAGE),
             Query::ShardStat => Reply::ShardStat(self.stat()),
             Query::Jobs(_) => Reply::Jobs(JobList { jobs: self.jobs.clone() }),
             Query::Stripes(stripes) => Reply::Stripes(self.stripes(group, &stripes)),
@@ -503,3 +509,12 @@ pub fn object_row(size_bytes: u64) -> ObjectRow {
         request: RequestId(0),
     }
 }
+
+const NO_GARBAGE: GarbageStat = GarbageStat {
+    safe_point: None,
+    retention_ms: Some(RETENTION_MS),
+    pending_bytes: 0,
+    holds: 0,
+    first_holds: Vec::new(),
+    parked: Vec::new(),
+};

@@ -1,5 +1,6 @@
 //! What the lists of the disks and the rows of the metadata say together. This file decides, and asks nobody.
 
+use plinth_env::{InjectedFault, injected};
 use plinth_protocol::map::{ClusterMap, FragmentPlace, State, place_fragment};
 use plinth_protocol::meta::StripeHolder;
 use plinth_protocol::storage::FragmentPage;
@@ -102,6 +103,7 @@ pub(super) fn judge(map: &ClusterMap, stripe: &StripeRef, seen: impl Fn(DiskId, 
         let bits = match place_of(map, stripe, index) {
             Place::Owed(_) => &mut judged.owed,
             Place::Unknown => &mut judged.unknown,
+            Place::On(_) if injected(InjectedFault::CensusFromRows) => &mut judged.there,
             Place::On(disk) => match seen(disk, stripe.fragment(index)) {
                 Seen::There => &mut judged.there,
                 Seen::Absent => &mut judged.missing,
@@ -201,6 +203,13 @@ impl Part {
     pub(super) fn asked(&self) -> Vec<(u16, DiskId)> {
         let numbered = self.disks.ids.iter().zip(0..).map(|(disk, number)| (number, *disk));
         numbered.filter(|(number, _)| !self.silent[usize::from(*number)]).collect()
+    }
+
+    /// Treats a disk as one that has not answered.
+    pub(super) fn leave_out(&mut self, disk: DiskId) {
+        if let Some(number) = self.disks.numbers.get(&disk) {
+            self.silent[usize::from(*number)] = true;
+        }
     }
 
     /// Takes one page of each disk's list, all of them from `to` on: the part then ends where the first of them ends. A

@@ -9,17 +9,24 @@
 //!   be. Those that earlier censuses have condemned count, too: several censuses condemn no more than one.
 //! - Nothing is condemned while garbage collection is paused, or while a recovery or a jump of time is not confirmed.
 //! - Each census looks at the stripes that earlier ones have condemned, and takes back what a row refers to after all.
+//!
+//! A storage node may invent fragments. So stripes that two nodes list are condemned first, and a disk that lists too many
+//! without a row is not asked for more.
 
 use super::report::CensusReport;
 use crate::orders::Orders;
 use futures_util::future::join_all;
 use plinth_client::Client;
 use plinth_protocol::meta::{CONDEMNED_AT_A_TIME_MAX, JobKind, Orphan};
-use plinth_protocol::{DiskId, FragmentId, GroupId, StripeId};
-use std::collections::BTreeMap;
+use plinth_protocol::{DiskId, FragmentId, GroupId, NodeId, StripeId, WriterId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Orphans whose disks are asked at a time.
 const DESCRIBED_AT_A_TIME: usize = 100;
+/// Pages of damaged fragments, of 32 each, that are read from one disk.
+const DAMAGED_PAGES_MAX: usize = 32;
+/// Fragments without a row that a disk may list, however little memory a census has.
+const UNCLAIMED_MIN: usize = 10_000;
 
 /// What the rows of a shard, or of several, refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -46,17 +53,60 @@ pub(super) struct Orphans {
     last: Option<StripeId>,
     /// The first of them, each with some of its fragments: as many as one census has condemned.
     stripes: BTreeMap<StripeId, Vec<(DiskId, FragmentId)>>,
+    /// Those of them that only one node lists, and the first node that has listed the last one.
+    lone: BTreeSet<StripeId>,
+    last_node: Option<NodeId>,
+    /// Stripes of fenced writers with a damaged fragment, as long as neither a row nor a list has shown them.
+    damaged: BTreeSet<StripeId>,
+    /// How many fragments without a row each disk has listed.
+    unclaimed: BTreeMap<DiskId, usize>,
 }
 
 impl Orphans {
     /// Notes a fragment. They come in the order of their stripes.
-    pub(super) fn note(&mut self, disk: DiskId, fragment: FragmentId, condemned_max: usize) {
-        if self.last != Some(fragment.stripe) {
-            (self.last, self.count) = (Some(fragment.stripe), self.count + 1);
+    pub(super) fn note(&mut self, node: Option<NodeId>, disk: DiskId, fragment: FragmentId, condemned_max: usize) {
+        let stripe = fragment.stripe;
+        if self.last != Some(stripe) {
+            (self.last, self.last_node, self.count) = (Some(stripe), node, self.count + 1);
+            self.damaged.remove(&stripe);
+            if self.stripes.len() < condemned_max {
+                self.stripes.insert(stripe, Vec::new());
+                self.lone.insert(stripe);
+            }
+        } else if node != self.last_node {
+            self.lone.remove(&stripe);
+            if !self.stripes.contains_key(&stripe)
+                && let Some(lone) = self.lone.pop_last()
+            {
+                self.stripes.remove(&lone);
+                self.stripes.insert(stripe, Vec::new());
+            }
         }
-        if self.stripes.len() < condemned_max || self.stripes.contains_key(&fragment.stripe) {
-            self.stripes.entry(fragment.stripe).or_default().push((disk, fragment));
+        if let Some(fragments) = self.stripes.get_mut(&stripe) {
+            fragments.push((disk, fragment));
         }
+    }
+
+    /// Counts a fragment that a disk has listed and no row refers to.
+    pub(super) fn count_unclaimed(&mut self, disk: DiskId) {
+        *self.unclaimed.entry(disk).or_default() += 1;
+    }
+
+    /// Returns the disks that have listed as many of those as half a part holds. What rows refer to is bounded by the
+    /// rows, so a census ends without these disks.
+    pub(super) fn doubted_disks(&self, fragments_max: usize) -> Vec<DiskId> {
+        let bound = (fragments_max / 2).max(UNCLAIMED_MIN);
+        self.unclaimed.iter().filter(|(_, count)| **count >= bound).map(|(disk, _)| *disk).collect()
+    }
+
+    /// Asks for damaged fragments, which are in no list. It comes before any row is read.
+    pub(super) async fn list_damaged(&mut self, client: &Client, fence: WriterId) {
+        self.damaged = damaged(client).await.into_keys().filter(|stripe| stripe.writer() < fence).collect();
+    }
+
+    /// Notes that a row refers to a stripe.
+    pub(super) fn claim(&mut self, stripe: StripeId) {
+        self.damaged.remove(&stripe);
     }
 
     /// Returns how many orphans a shard has, by those that were kept.
@@ -67,12 +117,17 @@ impl Orphans {
 
     /// Has the orphans condemned, unless they are more than this share of all stripes; or says in the report why not.
     pub(super) async fn condemn(
-        self,
+        mut self,
         client: &Client,
         percent_max: u64,
         shards: &BTreeMap<GroupId, Referred>,
         found: &mut CensusReport,
     ) {
+        // They are asked for again: what was deleted meanwhile has no row either.
+        let mut damaged = if self.damaged.is_empty() { BTreeMap::new() } else { damaged(client).await };
+        damaged.retain(|stripe, _| self.damaged.contains(stripe));
+        self.count += damaged.len() as u64;
+        self.stripes.extend(damaged.keys().map(|stripe| (*stripe, Vec::new())));
         found.orphan_stripes = self.count;
         if self.count == 0 {
             found.not_condemned = None;
@@ -88,7 +143,11 @@ impl Orphans {
             return;
         }
         let mut orders = Orders::default();
-        for (group, orphans) in self.describe(client).await {
+        let mut described = self.describe(client).await;
+        for orphan in damaged.into_values() {
+            described.entry(client.group_of(orphan.owner.bucket, &orphan.owner.key)).or_default().push(orphan);
+        }
+        for (group, orphans) in described {
             let (count, shard) = (self.of_shard(orphans.len()), shards.get(&group).copied().unwrap_or_default());
             if shard.has_too_many(count, percent_max) {
                 tracing::warn!(%group, count, ?shard, "too many stripes of a shard without a row: none is condemned");
@@ -123,6 +182,18 @@ impl Orphans {
     }
 }
 
+/// Returns the stripes of which disks keep damaged fragments.
+async fn damaged(client: &Client) -> BTreeMap<StripeId, Orphan> {
+    let mut stripes = BTreeMap::new();
+    for disk in client.damaged_disks() {
+        match client.describe_damaged(disk, DAMAGED_PAGES_MAX).await {
+            Ok(found) => stripes.extend(found.into_iter().map(|orphan| (orphan.stripe.stripe, orphan))),
+            Err(failure) => tracing::debug!(%disk, %failure, "damaged fragments are left to the next census"),
+        }
+    }
+    stripes
+}
+
 /// Says why nothing was condemned, and what to do about it.
 fn too_many(of: &str, percent_max: u64) -> String {
     format!(
@@ -147,14 +218,13 @@ async fn describe(client: &Client, fragments: &[(DiskId, FragmentId)]) -> Option
 #[cfg(test)]
 mod tests {
     use super::*;
-    use plinth_protocol::WriterId;
 
     fn orphans(stripes: u64) -> Orphans {
         let mut orphans = Orphans::default();
         for number in 0..stripes {
             for index in 0..5 {
                 let fragment = FragmentId { stripe: StripeId::new(WriterId(1), number, 0), index };
-                orphans.note(DiskId(index.into()), fragment, 3);
+                orphans.note(Some(NodeId(index.into())), DiskId(index.into()), fragment, 3);
             }
         }
         orphans

@@ -6,10 +6,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
 use plinth_protocol::Failure;
-use plinth_protocol::meta::{JOB_RESULT_BYTES_MAX, JobKind};
-
-/// The cursor from which a census begins that condemns any number of orphans. An operator orders it.
-pub const ANY_ORPHANS: &[u8] = b"any orphans";
+use plinth_protocol::meta::{ANY_ORPHANS, JOB_RESULT_BYTES_MAX, JobKind};
 
 /// Runs a census in one step: if its gateway stops, another one begins anew.
 pub struct CensusWorker;

@@ -127,6 +127,7 @@ async fn tell_moves(inner: &Arc<Inner>, group: GroupId) -> Result<(), Failure> {
 /// apart what heavy commands have put off, and record what stripes owe since slots have moved.
 pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
     let (mut seen, mut fences) = (SeenMoves::default(), Fences::default());
+    let mut safe_point = super::safe_point::Steps::default();
     loop {
         tokio::time::sleep(MAINTENANCE_INTERVAL).await;
         let Some(inner) = node.upgrade() else { return };
@@ -142,6 +143,7 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
         if open.raft.is_leader() && inner.level() >= FEATURE_LEVEL_THREE {
             fences.tend(&inner, &open).await;
         }
+        safe_point.tend(&inner, &open).await;
         let raise = Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT));
         for _ in 0..COMMANDS_PER_ROUND_MAX {
             let Ok(background) = open.raft.shard().reader().background() else { break };

@@ -17,6 +17,7 @@ mod reads;
 mod rebalancing;
 mod recovery;
 mod requests;
+mod safe_point;
 mod states;
 pub mod survivor;
 mod voter;

@@ -77,7 +77,7 @@ impl Inner {
     /// Answers a query at a read index.
     pub(crate) async fn query(&self, group: GroupId, query: Query, deadline: Instant) -> Result<Reply, Failure> {
         let open = self.readable(group, deadline).await?;
-        let query = by_own_time(query, open.proposer.now(None));
+        let query = by_own_time(query, open.proposer.now(None), self.config.limits.retention_ms);
         let reader = open.raft.shard().reader();
         let answer = match walks(&query) {
             true => self.wires.env.blocking(move || Ok(reader.query(&query))).await?,
@@ -94,7 +94,7 @@ impl Inner {
         deadline: Instant,
     ) -> Result<Bytes, Failure> {
         let open = self.readable(group, deadline).await?;
-        let query = by_own_time(query, open.proposer.now(None));
+        let query = by_own_time(query, open.proposer.now(None), self.config.limits.retention_ms);
         let reader = open.raft.shard().reader();
         let walks = walks(&query);
         let answer = move || {
@@ -110,10 +110,11 @@ impl Inner {
 }
 
 /// Holds the age of rows that are asked for to the group's own time: no sender's clock makes deleted data old.
-fn by_own_time(mut query: Query, now: HybridTime) -> Query {
+fn by_own_time(mut query: Query, now: HybridTime, retention_ms: u64) -> Query {
     match &mut query {
         Query::DueDeletes(due) => {
-            let age_ms = due.age_ms.unwrap_or(RETENTION_MS_UNTOLD);
+            // Also where the shard has no safe point yet.
+            let age_ms = due.age_ms.unwrap_or(RETENTION_MS_UNTOLD).max(retention_ms);
             due.before = due.before.min(now.before(age_ms).next());
         }
         Query::FillIns(due) | Query::Exposed(due) => {

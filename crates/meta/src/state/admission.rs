@@ -7,9 +7,8 @@ use super::discards::TAKE_APART_ROWS_MAX;
 use plinth_protocol::map::{ClusterMap, DiskRecord, GROUP_MOVES_MAX, PlacementGroup};
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, BucketCommand, CONDEMNED_AT_A_TIME_MAX, ChangePlacement, ClusterCommand, Command,
-    CompleteUpload, Condemn, FINISHED_DELETES_MAX, FilledIn, FinishDeletes, Founding, IamCommand, JobCommand,
-    LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectCommand, REASON_BYTES_MAX,
-    RegisterNode, SetDiskState,
+    CompleteUpload, Condemn, FINISHED_DELETES_MAX, FilledIn, Founding, IamCommand, JobCommand, LEAVING_DISKS_MAX,
+    MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectCommand, REASON_BYTES_MAX, RegisterNode, SetDiskState,
 };
 use plinth_protocol::object::{Body, PART_NUMBER_MAX, check_key};
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
@@ -45,6 +44,8 @@ pub fn row_operations(command: &Command) -> usize {
         // More parts may be there than are listed: those are passed over.
         Command::Object(ObjectCommand::CompleteUpload(complete)) => EACH + UNLISTED_PARTS_USUAL + complete.parts.len(),
         Command::Job(JobCommand::FinishDeletes(finish)) => EACH + 2 * finish.rows.len(),
+        Command::Job(JobCommand::ParkDeletes(park)) => EACH + 4 * park.rows.len(),
+        Command::Job(JobCommand::AdvanceSafePoint(_)) => EACH + super::KEPT_ROWS_MAX,
         Command::Job(JobCommand::Condemn(condemn)) => EACH + 5 * condemn.orphans.len(),
         Command::Job(JobCommand::IssueTicket(scope)) => EACH + WIDTH_MAX * scope.stripes.len(),
         Command::Job(JobCommand::Restore(restore)) => EACH + 3 * restore.stripes.len(),
@@ -148,7 +149,12 @@ fn check_command(command: &Command) -> Checked {
 fn check_job(command: &JobCommand) -> Checked {
     match command {
         JobCommand::FillIn(filled) => check_filled(filled),
-        JobCommand::FinishDeletes(finish) => check_finished(finish),
+        JobCommand::FinishDeletes(finish) => check_deletes(&finish.rows),
+        JobCommand::ParkDeletes(park) => check_deletes(&park.rows),
+        JobCommand::AdvanceSafePoint(periods) => {
+            check_that(periods.condemned_ms <= super::CONDEMNED_MS, "condemned_ms")
+        }
+        JobCommand::HoldRead(hold) | JobCommand::ReleaseRead(hold) => check_key(&hold.key),
         JobCommand::LearnMoves(moves) => {
             check_that(moves.groups.len() <= MOVED_GROUPS_MAX, "groups")?;
             check_that(moves.groups.iter().all(|group| group.slots.len() <= GROUP_MOVES_MAX), "slots")
@@ -202,9 +208,9 @@ fn check_condemned(condemn: &Condemn) -> Checked {
     Ok(())
 }
 
-fn check_finished(finish: &FinishDeletes) -> Checked {
-    check_that(finish.rows.len() <= FINISHED_DELETES_MAX, "rows")?;
-    check_that(finish.rows.iter().all(|row| row.len() <= ROW_KEY_BYTES_MAX), "rows")
+fn check_deletes(rows: &[bytes::Bytes]) -> Checked {
+    check_that(rows.len() <= FINISHED_DELETES_MAX, "rows")?;
+    check_that(rows.iter().all(|row| row.len() <= ROW_KEY_BYTES_MAX), "rows")
 }
 
 fn check_founding(founding: &Founding) -> Checked {

@@ -32,6 +32,8 @@ pub(super) struct Apply<'a, V: View> {
     pub(super) attempts: u64,
     /// Row operations of this entry that took something apart.
     pub(super) taken_apart: usize,
+    /// The version of the object that is losing its rows, within [`Apply::displacing`].
+    pub(super) displaced: Option<HybridTime>,
 }
 
 /// An open bucket's row, before the entry and now; none where the bucket is closed.
@@ -98,6 +100,7 @@ impl<'a, V: View> Apply<'a, V> {
             deferred: 0,
             attempts: 0,
             taken_apart: 0,
+            displaced: None,
         })
     }
 
@@ -293,6 +296,7 @@ const EMPTY_SHARD: ShardRow = ShardRow {
     unsettled: None,
     settled: None,
     left_at: None,
+    safe_point: None,
     recovered: None,
     indexes_skipped: None,
     condemned: None,

@@ -150,6 +150,10 @@ commands! { apply, request:
         IssueTicket(scope) => System, GATEWAYS, 4, apply.issue_ticket(scope);
         OweDamaged(damaged) => Shards, GATEWAYS, 4, apply.owe_damaged(damaged);
         FinishDeletes(finish) => Shards, GATEWAYS, 1, apply.finish_deletes(finish);
+        ParkDeletes(park) => Shards, GATEWAYS, 4, apply.park_deletes(park);
+        AdvanceSafePoint(periods) => Shards, NOBODY, 4, apply.advance_safe_point(periods);
+        HoldRead(hold) => Shards, GATEWAYS, 4, apply.hold_read(hold);
+        ReleaseRead(hold) => Shards, GATEWAYS, 4, apply.release_read(hold);
         TakeApart => Shards, NOBODY, 2, apply.take_apart();
         Repack(repack) => Shards, GATEWAYS, 4, apply.repack(repack);
         LearnMoves(moves) => Shards, NOBODY, 3, apply.learn_moves(moves);
@@ -196,6 +200,7 @@ pub(crate) fn grows(command: &Command) -> bool {
 /// Returns the node that alone may send the command, where it speaks of one.
 pub(crate) const fn speaks_of(command: &Command) -> Option<NodeId> {
     let command = match command {
+        Command::Job(JobCommand::HoldRead(hold) | JobCommand::ReleaseRead(hold)) => return Some(hold.node),
         Command::Cluster(command) => command,
         Command::Job(JobCommand::IssueTicket(scope)) => return Some(scope.gateway),
         Command::Job(JobCommand::LeaseJob(take)) => return Some(take.node),

@@ -25,7 +25,7 @@ use plinth_protocol::object::{Body, ObjectBody, PartRow};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a condemned stripe is kept, in milliseconds of the shard's time: 14 days.
+/// How long a condemned stripe is kept by default, in milliseconds of the shard's time: 14 days.
 pub const CONDEMNED_MS: u64 = 14 * 24 * 60 * 60 * 1000;
 
 /// Bytes of rows that one command reads, but for the last one: the row of a large object names thousands of stripes.
@@ -94,7 +94,8 @@ impl<V: View> Apply<'_, V> {
         }
         reached(RarePath::OrphanCondemned);
         let Orphan { owner, stripe } = orphan;
-        let at = self.now.after(CONDEMNED_MS);
+        let periods = self.shard.record.safe_point.as_ref().map(|point| &point.periods);
+        let at = self.now.after(periods.map_or(CONDEMNED_MS, |periods| periods.condemned_ms));
         let row = DeferredDelete {
             at,
             bucket: owner.bucket,
@@ -103,6 +104,7 @@ impl<V: View> Apply<'_, V> {
             upload: owner.upload,
             part: owner.part,
             copies: None,
+            version: None,
         };
         self.put(Family::Deletes, keys::condemned_delete(at, stripe.stripe), &row);
         self.put(Family::State, keys::condemned(stripe.stripe), &CondemnedStripe { at });

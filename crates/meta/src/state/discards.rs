@@ -95,7 +95,7 @@ impl<V: View> Apply<'_, V> {
         let number = keys::parse_part_number(&place).map_err(rows::unreadable(Family::Parts))?;
         let part: PartRow = rows::decode(Family::Parts, &row)?;
         self.free(Holder { bucket, key, part: Some((upload, number)) }, &part.body)?;
-        self.batch.delete(Family::Parts, place);
+        self.remove_part(bucket, key, upload, place, &part);
         Ok(())
     }
 
@@ -116,7 +116,7 @@ impl<V: View> Apply<'_, V> {
             count_up(self.discards(), 1);
         }
         // From the first part on, also where a row was there: what was kept then may go now.
-        self.put(Family::State, place, &DiscardedUpload { at: self.now, from: None });
+        self.put(Family::State, place, &DiscardedUpload { at: self.now, from: None, version: self.displaced });
         Ok(())
     }
 
@@ -223,9 +223,9 @@ impl<V: View> Apply<'_, V> {
         let mut doomed = Vec::new();
         for (number, place, part) in parts {
             doomed.extend(self.forget_owed(Holder { bucket, key, part: Some((upload, number)) }, &part.body)?);
-            self.batch.delete(Family::Parts, place);
+            self.displacing(discarded.version, |apply| apply.remove_part(bucket, key, upload, place, &part));
         }
-        self.doom(Holder { bucket, key, part: None }, doomed.into_iter());
+        self.displacing(discarded.version, |apply| apply.doom(Holder { bucket, key, part: None }, doomed.into_iter()));
         self.end_or_keep(place, done, &discarded);
         Ok(())
     }

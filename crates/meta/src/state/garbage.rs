@@ -84,7 +84,9 @@ impl<V: View> Apply<'_, V> {
 
     fn defer(&mut self, holder: Holder<'_>, stripes: Vec<StripeRef>, copies: Option<LeftCopies>) {
         let (at, bucket, key) = (self.now, holder.bucket, holder.key.to_owned());
-        let row = DeferredDelete { at, bucket, key, stripes, upload: None, part: None, copies };
+        let row =
+            DeferredDelete { at, bucket, key, stripes, upload: None, part: None, copies, version: self.displaced };
+        self.count_pending(&row, count_up);
         self.put(Family::Deletes, keys::deferred(self.now, self.index, self.deferred), &row);
         self.deferred += 1;
         count_up(&mut self.shard.record.deferred_deletes, 1);
@@ -168,12 +170,11 @@ impl<V: View> Apply<'_, V> {
     /// Forgets deferred deletes that are done; unknown ones are passed over.
     pub(super) fn finish_deletes(&mut self, finish: &FinishDeletes) -> Result<Outcome, StateError> {
         for key in &finish.rows {
-            if self.get(Family::Deletes, key)?.is_some() {
-                self.batch.delete(Family::Deletes, key.to_vec());
-                count_down(&mut self.shard.record.deferred_deletes, 1);
-                if let Some(stripe) = keys::parse_condemned_delete(key) {
-                    self.forget_condemned(stripe);
-                }
+            let Some(row) = self.read::<DeferredDelete>(Family::Deletes, key)? else { continue };
+            self.dequeue(key)?;
+            count_down(&mut self.shard.record.deferred_deletes, 1);
+            if !super::deletes::is_condemned(key) {
+                self.count_pending(&row, count_down);
             }
         }
         Ok(Outcome::Done)

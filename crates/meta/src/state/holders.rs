@@ -109,7 +109,7 @@ impl Filling<'_> {
 
     fn take_deleted(&mut self, place: &[u8], row: &[u8]) -> Result<(), StateError> {
         self.read_bytes += row.len();
-        let DeferredDelete { at, bucket, key, stripes, upload, part, copies } = rows::decode(Family::Deletes, row)?;
+        let DeferredDelete { at, bucket, key, stripes, upload, part, copies, .. } = rows::decode(Family::Deletes, row)?;
         if copies.is_some() {
             // The stripe lives on, and has another row.
             return Ok(());

@@ -17,16 +17,18 @@ use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::rows::{Kept, NodeRow};
 use super::store::{Family, View};
 use super::{StateError, keys};
+use plinth_protocol::map::FEATURE_LEVEL_FOUR;
 use plinth_protocol::meta::{
-    ControlJob, CreateJob, FINISHED_JOBS_MAX, JOB_ID_FIRST, JobChange, JobEnd, JobKind, JobLease, JobList, JobOrder,
-    JobRate, JobRow, JobState, JobsQuery, LeaseJob, Outcome, RefusalKind, ReportJob,
+    ANY_ORPHANS, ControlJob, CreateJob, FINISHED_JOBS_MAX, JOB_ID_FIRST, JobChange, JobEnd, JobKind, JobLease, JobList,
+    JobOrder, JobRate, JobRow, JobState, JobsQuery, LeaseJob, Outcome, RefusalKind, ReportJob,
 };
 use plinth_protocol::{JobId, NodeId};
 
 impl<V: View> Apply<'_, V> {
     fn job(&self, id: JobId) -> Decided<Kept<JobRow>> {
         let row = self.read_kept(Family::Registry, &keys::job(id))?;
-        let row = row.or_else(|| JobRow::standing(id).map(Kept::new));
+        let is_known = Some(id) != JobKind::Buckets.standing_id() || self.has_level(FEATURE_LEVEL_FOUR)?;
+        let row = row.or_else(|| JobRow::standing(id).filter(|_| is_known).map(Kept::new));
         Ok(row.ok_or_else(|| refusal(RefusalKind::NoSuchJob, format!("there is no job {id}"))))
     }
 
@@ -104,6 +106,10 @@ impl<V: View> Apply<'_, V> {
         let Some(lease) = job.lease.as_mut().filter(|lease| lease.fence == report.fence) else {
             return Ok(refuse(RefusalKind::JobConflict, format!("another worker has taken {} over", job.id)));
         };
+        let lifts_limit = report.cursor.as_deref() == Some(ANY_ORPHANS) && job.cursor != report.cursor;
+        if lifts_limit && self.has_level(FEATURE_LEVEL_FOUR)? {
+            return Ok(refuse(RefusalKind::Invalid, "only an operator lets a census condemn any number of orphans"));
+        }
         if let Some(end) = &report.end {
             let (state, result) = match end {
                 JobEnd::Done(result) => (JobState::Done, result),
@@ -160,6 +166,8 @@ impl<V: View> Apply<'_, V> {
 /// Returns the jobs that a query asks for, standing work without a row among them.
 pub(super) fn listed(mut rows: Vec<JobRow>, query: &JobsQuery) -> JobList {
     let standing = JobKind::ALL.iter().filter_map(|kind| JobRow::standing(kind.standing_id()?));
+    // Gateways of older versions could not read a list with this kind. So it is listed only once it has had an order.
+    let standing = standing.filter(|work| work.kind != JobKind::Buckets);
     let missing: Vec<JobRow> = standing.filter(|work| rows.iter().all(|row| row.id != work.id)).collect();
     rows.extend(missing);
     rows.retain(|row| query.finished || !row.state.is_finished());

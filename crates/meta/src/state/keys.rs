@@ -16,11 +16,11 @@
 //!
 //! | family       | key                                                                               |
 //! |--------------|-----------------------------------------------------------------------------------|
-//! | deletes      | hybrid time 8, log index 8, number within the entry 4; all big-endian. Of a condemned stripe: hybrid time 8, stripe id 16 |
+//! | deletes      | hybrid time 8, log index 8, number within the entry 4; all big-endian. Of a condemned stripe: hybrid time 8, stripe id 16. Parked: FF, disk id 16, the key that it had |
 //! | fill-ins     | stripe id 16, big-endian, then the key of the row that refers to the stripe       |
 //! | tokens       | kind 1 (1 request, 2 client token, 3 finished upload), id 16                      |
 //! | token-expiry | kind 1, expiry as hybrid time 8, id 16                                            |
-//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe |
+//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes |
 //! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8 |
 
 use super::store::{KeyRange, successor};
@@ -247,7 +247,53 @@ pub const MOVE_SEARCH: &[u8] = &[21];
 pub const MOVED_GROUP: u8 = 20;
 
 /// What a condemned stripe's key in the state family begins with.
-const CONDEMNED: u8 = 40;
+pub const CONDEMNED: u8 = 40;
+/// What the keys of holds begin with in the state family.
+pub const HOLD: u8 = 42;
+/// What the keys of the parts of deleted objects begin with in the state family.
+pub const KEPT_PART: u8 = 43;
+/// What the keys of their uploads begin with.
+pub const KEPT_UPLOAD: u8 = 44;
+/// What the keys of the counts of parked deletes begin with in the state family.
+pub const PARKED_COUNT: u8 = 45;
+/// What the keys of parked deletes begin with. No time begins with it, so they follow all other deletes.
+pub const PARKED: u8 = 0xff;
+
+/// Returns what the keys of the holds on an object key begin with.
+pub fn holds(bucket: BucketId, key: &str) -> Vec<u8> {
+    tagged(HOLD, &object(bucket, key))
+}
+
+/// Returns the key of a hold.
+pub fn hold(bucket: BucketId, key: &str, node: NodeId, read: u128) -> Vec<u8> {
+    [&holds(bucket, key)[..], &node.0.to_be_bytes(), &read.to_be_bytes()].concat()
+}
+
+/// Returns the key of a kept part, from the key that the part had.
+pub fn kept_part(part: &[u8]) -> Vec<u8> {
+    tagged(KEPT_PART, part)
+}
+
+/// Returns the key of an upload whose parts are kept since a time, from the key that the upload had.
+pub fn kept_upload(at: HybridTime, upload: &[u8]) -> Vec<u8> {
+    [&[KEPT_UPLOAD][..], &at.0.to_be_bytes(), upload].concat()
+}
+
+/// Returns the key of the count of a disk's parked deletes.
+pub fn parked_count(disk: DiskId) -> Vec<u8> {
+    tagged(PARKED_COUNT, &disk.0.to_be_bytes())
+}
+
+/// Returns the key of a delete that waits for a disk, from the key that it had before it was first parked.
+pub fn parked(disk: DiskId, deferred: &[u8]) -> Vec<u8> {
+    [&[PARKED][..], &disk.0.to_be_bytes(), deferred].concat()
+}
+
+/// Takes the key of a parked delete apart; none for that of any other.
+pub fn parse_parked(bytes: &[u8]) -> Option<(DiskId, &[u8])> {
+    let (disk, deferred) = bytes.strip_prefix(&[PARKED])?.split_first_chunk()?;
+    Some((DiskId(u128::from_be_bytes(*disk)), deferred))
+}
 
 /// Returns the key of a condemned stripe in the state family.
 pub fn condemned(stripe: StripeId) -> Vec<u8> {

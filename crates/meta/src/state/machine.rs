@@ -38,6 +38,8 @@ pub struct Background {
     pub rules: u32,
     /// Dropped uploads and buckets that wait to be taken apart.
     pub discards: u64,
+    /// Whether deletes or holds wait for the safe point to move on.
+    pub has_garbage: bool,
     /// The moves of slots that the shard knows of.
     pub moves: u64,
     /// Whether rows wait to be looked through since.
@@ -257,6 +259,9 @@ impl<S: Store> Reader<S> {
         Ok(Background {
             rules: shard.as_ref().and_then(|row| row.rules).unwrap_or(0),
             discards: shard.as_ref().and_then(|row| row.discards).unwrap_or(0),
+            has_garbage: shard.as_ref().is_some_and(|row| {
+                row.deferred_deletes > 0 || row.safe_point.as_ref().is_some_and(|point| point.holds > 0)
+            }),
             moves: shard.as_ref().and_then(|row| row.moves).unwrap_or(0),
             fence: shard.as_ref().map_or(WriterId(0), |row| row.fence),
             searches: shard.is_some_and(|row| row.searches),

@@ -139,11 +139,11 @@ impl<V: View> Apply<'_, V> {
         count_down(&mut self.shard.record.objects, 1);
         count_down(&mut self.shard.record.object_bytes, old.size_bytes);
         if let Some(upload) = old.upload {
-            return self.drop_parts(bucket, key, upload);
+            return self.displacing(Some(old.modified), |apply| apply.drop_parts(bucket, key, upload));
         }
         let body: Option<ObjectBody> = self.read(Family::Bodies, &keys::object(bucket, key))?;
         if let Some(body) = body {
-            self.free(Holder { bucket, key, part: None }, &body.body)?;
+            self.displacing(Some(old.modified), |apply| apply.free(Holder { bucket, key, part: None }, &body.body))?;
         }
         Ok(())
     }

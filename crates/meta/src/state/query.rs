@@ -1,27 +1,22 @@
 //! Queries: what a group answers from its rows, changing nothing.
 
 use super::moves::is_exposed;
-use super::rows::{
-    self, BucketName, BucketsByAccount, DeferredDelete, MapHeader, NodeRow, OpenBucketRow, OwedFragments, ShardRow,
-};
+use super::paging::{Taken, after, each_row, read};
+use super::rows::{self, BucketName, BucketsByAccount, MapHeader, NodeRow, OpenBucketRow, OwedFragments, ShardRow};
 use super::store::{Cursor, Family, KeyRange, View};
-use super::{StateError, condemned, holders, jobs, keys, listing, repairs};
+use super::{StateError, deletes, holders, jobs, keys, listing, repairs, safe_point};
 use bytes::Bytes;
-use plinth_env::{InjectedFault, injected};
 use plinth_protocol::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::{
-    AccessKeyList, BucketUsage, BucketsPage, BucketsQuery, CertificateList, DiskHistory, DueDelete, DuePage, DueQuery,
-    FillInPage, FillInRow, JoinTokenList, LIST_ENTRIES_MAX, ObjectQuery, ObjectView, PartsPage, PartsQuery, Query,
-    RefusalKind, Reply, ShardStat, UploadQuery, VoterList,
+    AccessKeyList, BucketUsage, BucketsPage, BucketsQuery, CertificateList, DiskHistory, DueQuery, FillInPage,
+    FillInRow, JoinTokenList, ObjectQuery, ObjectView, PartsPage, PartsQuery, Query, RefusalKind, Reply, ShardStat,
+    UploadQuery, VoterList,
 };
 use plinth_protocol::object::{BucketRow, ObjectBody, ObjectRow, PartRow, UploadRow};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::{Wire, WireError, encode_varint};
-use plinth_protocol::{BucketId, Epoch, Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, UploadId, WriterId};
+use plinth_protocol::{BucketId, Epoch, Failure, FailureKind, GROUP_SYSTEM, GroupId, UploadId, WriterId};
 
-/// Bytes of rows in one page of parts or work rows, but for the last row: a reply has room for 1 MiB, and the largest row
-/// names the stripes of 5 GiB.
-const PAGE_BYTES_MAX: usize = 512 << 10;
 /// The variant of `Reply` that holds a listing; a test holds it to the protocol's.
 const REPLY_LIST: u64 = 4;
 
@@ -80,6 +75,9 @@ fn of_system(query: &Query) -> bool {
         | Query::List(_)
         | Query::Uploads(_)
         | Query::DueDeletes(_)
+        | Query::ParkedDeletes(_)
+        | Query::KeptParts(_)
+        | Query::Garbage
         | Query::FillIns(_)
         | Query::Exposed(_)
         | Query::Repairs(_)
@@ -100,7 +98,10 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Upload(query) => upload(view, query),
         Query::List(query) => listing::list(view, query).map(Reply::List),
         Query::Uploads(query) => listing::uploads(view, query).map(Reply::Uploads),
-        Query::DueDeletes(query) => due_deletes(view, query),
+        Query::DueDeletes(query) => deletes::due(view, query).map(Reply::DueDeletes),
+        Query::ParkedDeletes(query) => deletes::parked(view, query).map(Reply::DueDeletes),
+        Query::KeptParts(query) => safe_point::kept_parts(view, query).map(Reply::Parts),
+        Query::Garbage => safe_point::stat(view).map(Reply::Garbage),
         Query::FillIns(query) => fill_ins(view, query, |_| true),
         Query::Repairs(query) => repairs::page(view, query).map(Reply::Repairs),
         Query::Ticket(worker) => {
@@ -181,10 +182,6 @@ fn open_upload<V: View>(
     Ok(row.filter(|row| opened.is_some_and(|opened| row.initiated >= opened)))
 }
 
-fn read<V: View, T: Wire>(view: &V, family: Family, key: &[u8]) -> Result<Option<T>, StateError> {
-    view.get(family, key)?.map(|row| rows::decode(family, &row)).transpose()
-}
-
 fn registered<V: View, T: Wire>(view: &V, tag: u8) -> Result<Vec<T>, StateError> {
     let mut cursor = view.cursor(Family::Registry, &KeyRange::of_prefix(&[tag]))?;
     let mut records = Vec::new();
@@ -239,71 +236,6 @@ fn parts<V: View>(view: &V, query: &PartsQuery) -> Answered {
     Ok(Reply::Parts(page))
 }
 
-/// What a row became in its page.
-enum Taken {
-    Line,
-    Nothing,
-    /// Neither this row nor any after it belongs to the page.
-    End,
-}
-
-/// Shows the rows of a range until the page is full, in lines or in bytes; returns whether more follow.
-fn each_row<V: View>(
-    view: &V,
-    family: Family,
-    range: &KeyRange,
-    limit: u32,
-    mut take: impl FnMut(&[u8], &[u8]) -> Result<Taken, StateError>,
-) -> Result<bool, StateError> {
-    let (mut lines, mut bytes) = (0, 0);
-    let mut cursor = view.cursor(family, range)?;
-    while let Some((place, row)) = cursor.item() {
-        if lines == limit.min(LIST_ENTRIES_MAX) || bytes >= PAGE_BYTES_MAX {
-            return Ok(true);
-        }
-        match take(place, row)? {
-            Taken::Line => (lines, bytes) = (lines + 1, bytes + row.len()),
-            Taken::Nothing => {}
-            Taken::End => return Ok(false),
-        }
-        cursor.step()?;
-    }
-    Ok(false)
-}
-
-fn after(key: &Option<Bytes>) -> KeyRange {
-    let start = key.as_ref().map(|key| [key, &[0][..]].concat()).unwrap_or_default();
-    KeyRange { start, end: None }
-}
-
-fn due_deletes<V: View>(view: &V, query: &DueQuery) -> Answered {
-    let shard: Option<ShardRow> = read(view, Family::State, keys::SHARD)?;
-    let mut page = DuePage { rows: Vec::new(), more: false };
-    if shard.as_ref().is_some_and(|shard| shard.recovered.is_some()) {
-        return Ok(Reply::DueDeletes(page));
-    }
-    let before = query.before.before(shard.and_then(|shard| shard.expiry_held_ms).unwrap_or(0));
-    page.more = each_row(view, Family::Deletes, &after(&query.after), query.limit, |place, row| {
-        let row: DeferredDelete = rows::decode(Family::Deletes, row)?;
-        if row.at >= before && !injected(InjectedFault::DeleteWithoutRetention) {
-            return Ok(Taken::End);
-        }
-        if keys::parse_condemned_delete(place).is_some() && condemned::is_needed(view, &row)? {
-            let stripe = row.stripes.first().map(|stripe| stripe.stripe);
-            tracing::error!(
-                event = "condemned_stripe_needed",
-                ?stripe,
-                "a row refers to a condemned stripe: it is kept"
-            );
-            return Ok(Taken::Nothing);
-        }
-        let DeferredDelete { at, stripes, copies, .. } = row;
-        page.rows.push(DueDelete { row: Bytes::copy_from_slice(place), at, stripes, copies });
-        Ok(Taken::Line)
-    })?;
-    Ok(Reply::DueDeletes(page))
-}
-
 /// Answers with the stripes that bear no further loss; where there are none, without a look at the others.
 fn exposed<V: View>(view: &V, query: &DueQuery) -> Answered {
     let shard: Option<ShardRow> = read(view, Family::State, keys::SHARD)?;
@@ -351,22 +283,12 @@ fn shard_stat<V: View>(view: &V) -> Answered {
         lost: shard.as_ref().and_then(|shard| shard.lost),
         away: shard.as_ref().and_then(|shard| shard.away),
         unsettled: shard.as_ref().and_then(|shard| shard.unsettled),
-        leftovers: has_leftovers(view, shard.as_ref().and_then(|shard| shard.left_at))?,
+        leftovers: deletes::has_leftovers(view, shard.as_ref().and_then(|shard| shard.left_at))?,
         recovered: shard.as_ref().and_then(|shard| shard.recovered.clone()),
         condemned: shard.as_ref().and_then(|shard| shard.condemned),
         // What the last move means is known once all rows have been looked through.
         moves: shard.filter(|shard| !shard.searches).and_then(|shard| shard.moves),
     }))
-}
-
-/// Tells whether deletes wait that were ordered when something was last left behind, or before.
-fn has_leftovers<V: View>(view: &V, left_at: Option<HybridTime>) -> Result<Option<bool>, StateError> {
-    let Some(left_at) = left_at else { return Ok(None) };
-    let cursor = view.cursor(Family::Deletes, &after(&None))?;
-    // They are in the order of their times.
-    let Some((_, oldest)) = cursor.item() else { return Ok(None) };
-    let oldest: DeferredDelete = rows::decode(Family::Deletes, oldest)?;
-    Ok((oldest.at <= left_at).then_some(true))
 }
 
 fn map<V: View>(view: &V, known: Option<Epoch>) -> Result<Option<Reply>, StateError> {

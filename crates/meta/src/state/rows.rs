@@ -15,7 +15,7 @@
 //! | fill-ins     | [`OwedFragments`]                                              |
 //! | tokens       | [`Remembered`]                                                 |
 //! | token-expiry | [`Expiring`] of a request with an issue time, else zero bytes   |
-//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`] |
+//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`] |
 //! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 `meta::JobRow`, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan` |
 //!
 //! A row that is rewritten in place goes through [`Kept`], which carries the ignorable fields that
@@ -26,11 +26,11 @@ use super::StateError;
 use super::store::Family;
 use bytes::Bytes;
 use plinth_protocol::map::{MovedSlot, NodeRecord};
-use plinth_protocol::meta::{LeftCopies, Outcome, Recovery, RevokedCertificate};
+use plinth_protocol::meta::{GarbagePeriods, LeftCopies, Outcome, ReadHold, Recovery, RevokedCertificate};
 use plinth_protocol::record;
 use plinth_protocol::stripe::{Code, Owner, StripeRef};
 use plinth_protocol::wire::{Fields, Record, Wire, WireError, encode_varint};
-use plinth_protocol::{BucketId, ClusterId, Epoch, HybridTime, NodeId, PgId, UploadId, WriterId};
+use plinth_protocol::{BucketId, ClusterId, DiskId, Epoch, HybridTime, NodeId, PgId, UploadId, WriterId};
 
 /// The format version that this code writes and reads.
 pub const ROW_VERSION: u8 = 1;
@@ -48,6 +48,48 @@ record! {
         6 -> part: Option<u16>,
         /// Only these copies of the one stripe: it lives on.
         7 => copies: Option<LeftCopies>,
+        /// When the object was committed that has gone with them. Without it, every hold on the key counts.
+        32 -> version: Option<HybridTime>,
+    }
+}
+
+record! {
+    /// The safe point of a shard, and what is counted since it has one.
+    pub struct SafePoint {
+        1 => at: HybridTime,
+        2 => periods: GarbagePeriods,
+        /// Rows of [`HoldRow`].
+        3 => holds: u64,
+        /// Bytes of the deleted objects in deferred deletes that were ordered after `counted_after`.
+        4 => pending_bytes: u64,
+        5 => counted_after: HybridTime,
+    }
+}
+
+record! {
+    /// A hold, and when it ends unless it is renewed.
+    pub struct HoldRow {
+        1 => hold: ReadHold,
+        2 => until: HybridTime,
+    }
+}
+
+record! {
+    /// A deleted object whose part rows are kept for those who still read it.
+    pub struct KeptUpload {
+        1 => bucket: BucketId,
+        2 => key: String,
+        3 => upload: UploadId,
+        /// When the object was committed.
+        4 => version: HybridTime,
+    }
+}
+
+record! {
+    /// How many deletes wait for a disk.
+    pub struct ParkedCount {
+        1 => disk: DiskId,
+        2 => rows: u64,
     }
 }
 
@@ -153,6 +195,8 @@ record! {
         32 -> settled: Option<u64>,
         /// When something was last left on a disk that its slot has left: a copy, or a stripe to be deleted.
         33 -> left_at: Option<HybridTime>,
+        /// Absent before feature level 4.
+        34 => safe_point: Option<SafePoint>,
         /// Rows of [`CondemnedStripe`]. Each has a deferred delete.
         40 -> condemned: Option<u64>,
     }
@@ -204,6 +248,8 @@ record! {
         1 => at: HybridTime,
         /// Parts below this number have been seen.
         2 -> from: Option<u16>,
+        /// When it was committed as an object, where that object has gone.
+        32 -> version: Option<HybridTime>,
     }
 }
 

@@ -164,7 +164,7 @@ async fn deleted_data_grows_old_by_the_groups_time_alone() {
     let far = HybridTime::from_millis(wall_ms() + 24 * 3600 * 1000);
     assert_eq!(due(far, Some(60_000)).await, 0, "a gateway's clock a day ahead");
     assert_eq!(due(far, None).await, 0, "that of a gateway of an older version");
-    assert_eq!(due(far, Some(0)).await, 1);
+    until(|| async { (due(far, Some(0)).await == 1).then_some(()) }).await.expect("the safe point passes it");
     assert_eq!(due(HybridTime(0), Some(0)).await, 0);
     tokio::time::sleep(Duration::from_millis(20)).await;
     assert_eq!(due(far, Some(10)).await, 1, "its time goes on though nobody writes");

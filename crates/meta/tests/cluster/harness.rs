@@ -131,6 +131,7 @@ pub fn quick_limits() -> MetaLimits {
         heartbeat_ms: 100,
         log_segment_bytes: 1 << 20,
         log_segments_max: 64,
+        retention_ms: 0,
         ..MetaLimits::default()
     }
 }

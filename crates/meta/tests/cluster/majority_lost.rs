@@ -91,7 +91,7 @@ async fn one_voter_goes_on_with_all_that_it_had_and_grows_again() {
 
     assert_eq!(due_deletes(&cluster).await, 0, "nothing is destroyed yet");
     assert_eq!(cluster.run(SHARD, Command::Cluster(ClusterCommand::ConfirmTime)).await, Outcome::Done);
-    assert_eq!(due_deletes(&cluster).await, 1);
+    until(|| async { (due_deletes(&cluster).await == 1).then_some(()) }).await.expect("the safe point moves again");
 
     let Outcome::Node(new) = cluster.run(GROUP_SYSTEM, cluster.register(NodeId(5))).await else { panic!() };
     assert!(new.node.0 > 1_000, "an id that the lost ones can't have given out: {}", new.node);

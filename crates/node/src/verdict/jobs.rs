@@ -10,6 +10,7 @@ pub(super) fn paused(jobs: &[JobRow]) -> impl Iterator<Item = (String, String)> 
         let (what, effect) = match job.kind {
             JobKind::Repair => ("repair", "stripes stay without the fragments that they owe"),
             JobKind::Garbage => ("garbage collection", "deleted objects keep their space"),
+            JobKind::Buckets => ("work on buckets", "interrupted creations and deletions stay unfinished"),
             _ => (job.kind.name(), "it waits"),
         };
         let JobChange { by, at, reason } = &job.changed;

@@ -2,18 +2,20 @@
 
 use crate::operator::client::{Operator, deadline, unexpected};
 use crate::operator::command::OutputFormat;
-use crate::operator::jobs::command::{GcCommand, JobCommand, JobName};
+use crate::operator::jobs::command::{CondemnedCommand, GcCommand, JobCommand, JobName, Restored};
 use crate::operator::look::Look;
 use crate::operator::report::{Report, harmless, table};
 use plinth_jobs::census::CensusReport;
 use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::garbage::Garbage;
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE};
+use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_THREE};
 use plinth_protocol::meta::{
-    Command as Change, ControlJob, JobChange, JobCommand as JobChanges, JobKind, JobOrder, JobRow, JobState, JobsQuery,
-    Outcome, Query, Reply, ShardStat,
+    BucketsQuery, Command as Change, ControlJob, JobChange, JobCommand as JobChanges, JobKind, JobOrder, JobRow,
+    JobState, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply, ShardStat,
 };
+use plinth_protocol::object::BucketState;
 use serde_json::{Value, json};
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -21,6 +23,7 @@ use tokio::time::Instant;
 
 pub mod command;
 mod condemned;
+mod garbage;
 
 /// Pause between two looks at a job that is watched.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -52,15 +55,26 @@ pub(crate) async fn run(operator: &Operator, command: &JobCommand) -> Result<Rep
 pub(crate) async fn run_gc(operator: &Operator, command: &GcCommand) -> Result<Report, Error> {
     let job = JobName::Kind(JobKind::Garbage);
     match command {
-        GcCommand::Status => show(operator, job).await,
+        GcCommand::Status => gc_status(operator).await,
         GcCommand::Pause { reason } => steer(operator, job, JobOrder::Pause, reason).await,
         GcCommand::Resume { reason } => steer(operator, job, JobOrder::Resume, reason).await,
-        GcCommand::Condemned => condemned::list(operator, &look(operator).await?.map).await,
-        GcCommand::Restore { stripes, all } => {
+        GcCommand::Condemned { command: None | Some(CondemnedCommand::List) } => {
+            condemned::list(operator, &look(operator).await?.map).await
+        }
+        GcCommand::Restore(Restored { stripes, all })
+        | GcCommand::Condemned { command: Some(CondemnedCommand::Restore(Restored { stripes, all })) } => {
             let wanted = (!all).then_some(&stripes[..]);
             condemned::restore(operator, &look(operator).await?.map, wanted).await
         }
     }
+}
+
+async fn gc_status(operator: &Operator) -> Result<Report, Error> {
+    let look = look(operator).await?;
+    let row = find(rows(operator, false, deadline()).await?, JobName::Kind(JobKind::Garbage))?;
+    let (shards, garbage) = tokio::join!(operator.shard_stats(&look), Garbage::ask(&operator.client));
+    let job = Shown::new(row, &look.map, &shards);
+    Ok(garbage::report(&look.map, &shards, &garbage, job.row.state, job.text(), job.value()))
 }
 
 /// What standing work has left to do, as the object shards count it.
@@ -93,6 +107,7 @@ impl Left {
                 let count = total(|shard| shard.deferred_deletes.saturating_sub(shard.condemned.unwrap_or(0)));
                 Some(Left { count, unit: "deletes", exposed: 0, lost: 0, is_exact: all_tell })
             }
+            JobKind::Buckets => None,
             JobKind::Relocation => {
                 let is_exact = all_tell && shards.iter().all(|shard| shard.moves.unwrap_or(0) >= map.slot_moves());
                 let count = total(|shard| shard.away.unwrap_or(0));
@@ -133,6 +148,23 @@ impl Shown {
         let name = |node| map.node(node).map_or_else(|| node.to_string(), |node| node.name.clone());
         let node = lease.map(|lease| name(lease.node));
         Shown { row, left, node }
+    }
+
+    /// Counts the buckets that are being created or deleted, if that is this job's work.
+    async fn count_buckets(&mut self, operator: &Operator) -> Result<(), Error> {
+        if self.row.kind != JobKind::Buckets {
+            return Ok(());
+        }
+        let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
+        let left = self.left.insert(Left { count: 0, unit: "buckets", exposed: 0, lost: 0, is_exact: true });
+        loop {
+            let page = operator.client.buckets(query.clone()).await?;
+            left.count += page.buckets.iter().filter(|row| row.state != BucketState::Active).count() as u64;
+            query.after = page.buckets.last().filter(|_| page.more).map(|row| row.name.clone());
+            if query.after.is_none() {
+                return Ok(());
+            }
+        }
     }
 
     fn progress_text(&self) -> String {
@@ -250,7 +282,15 @@ pub(crate) async fn look(operator: &Operator) -> Result<Look, Error> {
 
 pub(crate) async fn rows(operator: &Operator, finished: bool, until: Instant) -> Result<Vec<JobRow>, Error> {
     match operator.client.query(GROUP_SYSTEM, Query::Jobs(JobsQuery { finished }), until).await? {
-        Reply::Jobs(list) => Ok(list.jobs),
+        Reply::Jobs(mut list) => {
+            // The cluster lists this work only after its first order.
+            let is_listed = list.jobs.iter().any(|row| row.kind == JobKind::Buckets);
+            if !is_listed && operator.client.map().feature_level >= FEATURE_LEVEL_FOUR {
+                list.jobs.extend(JobKind::Buckets.standing_id().and_then(JobRow::standing));
+                list.jobs.sort_by_key(|row| row.id);
+            }
+            Ok(list.jobs)
+        }
         other => Err(unexpected(&other)),
     }
 }
@@ -282,7 +322,10 @@ async fn list(operator: &Operator) -> Result<Report, Error> {
     let look = look(operator).await?;
     let shards = operator.shard_stats(&look).await;
     let rows = rows(operator, true, deadline()).await?;
-    let jobs: Vec<Shown> = rows.into_iter().map(|row| Shown::new(row, &look.map, &shards)).collect();
+    let mut jobs: Vec<Shown> = rows.into_iter().map(|row| Shown::new(row, &look.map, &shards)).collect();
+    for job in &mut jobs {
+        job.count_buckets(operator).await?;
+    }
     let cells: Vec<Vec<String>> = jobs.iter().map(Shown::cells).collect();
     let items: Vec<Value> = jobs.iter().map(Shown::value).collect();
     let text = table(&["ID", "JOB", "STATE", "PROGRESS", "RATE", "CHANGED", "BY", "REASON"], &cells);
@@ -291,7 +334,9 @@ async fn list(operator: &Operator) -> Result<Report, Error> {
 
 async fn shown(operator: &Operator, look: &Look, name: JobName) -> Result<Shown, Error> {
     let row = find(rows(operator, true, deadline()).await?, name)?;
-    Ok(Shown::new(row, &look.map, &operator.shard_stats(look).await))
+    let mut job = Shown::new(row, &look.map, &operator.shard_stats(look).await);
+    job.count_buckets(operator).await?;
+    Ok(job)
 }
 
 async fn show(operator: &Operator, name: JobName) -> Result<Report, Error> {

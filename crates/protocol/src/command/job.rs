@@ -1,6 +1,7 @@
 //! Commands by which background work reports what it has done, and by which jobs are made, done and steered.
 
 use super::layout::Repack;
+use crate::garbage::{GarbagePeriods, ParkDeletes, ReadHold};
 use crate::ids::{JobId, NodeId, PgId, StripeId};
 use crate::job::{
     JOB_CURSOR_BYTES_MAX, JOB_LEASE_MS_MAX, JOB_RATE_BYTES_MIN, JOB_RESULT_BYTES_MAX, JOB_TEXT_BYTES_MAX, JobKind,
@@ -51,6 +52,15 @@ choice! {
         130 => IssueTicket(TicketScope),
         /// Records a damaged or absent fragment as owed; answered with whether it has, as 1 or 0.
         131 => OweDamaged(OweDamaged),
+        /// Moves a shard's safe point on, and forgets what has ended; answered with how many part rows have gone. The
+        /// leader sends it.
+        160 => AdvanceSafePoint(GarbagePeriods),
+        /// Takes a hold, or renews it.
+        161 => HoldRead(ReadHold),
+        /// Ends a hold.
+        162 => ReleaseRead(ReadHold),
+        /// Moves deletes that are due to the queue of a disk that does not answer.
+        163 => ParkDeletes(ParkDeletes),
     }
 }
 

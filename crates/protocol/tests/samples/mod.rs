@@ -4,6 +4,7 @@
 pub mod admin;
 pub mod commands;
 pub mod fragment;
+pub mod garbage;
 pub mod jobs;
 pub mod layout;
 pub mod object;

@@ -157,7 +157,13 @@ fn uploads_page() -> UploadsPage {
 }
 
 fn due_delete() -> DueDelete {
-    DueDelete { row: Bytes::from_static(b"\x00row 1"), at: TIME, stripes: vec![bare_stripe(), stripe()], copies: None }
+    DueDelete {
+        row: Bytes::from_static(b"\x00row 1"),
+        at: TIME,
+        stripes: vec![bare_stripe(), stripe()],
+        copies: None,
+        condemned: None,
+    }
 }
 
 fn left_copies() -> LeftCopies {
@@ -290,6 +296,7 @@ pub fn samples(samples: &mut Samples) {
         due_delete(),
         DueDelete { stripes: vec![], ..due_delete() },
         DueDelete { copies: Some(left_copies()), ..due_delete() },
+        DueDelete { condemned: Some(owner()), ..due_delete() },
     ]);
     samples.record([left_copies()]);
     samples.record([due_page(), DuePage { rows: vec![], more: false }]);

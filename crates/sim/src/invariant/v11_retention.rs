@@ -6,6 +6,7 @@ use crate::World;
 use crate::replica::Replica;
 use crate::world::RETENTION;
 use plinth_meta::state::Family;
+use plinth_meta::state::keys::parse_parked;
 use plinth_meta::state::rows::DeferredDelete;
 use plinth_protocol::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +53,9 @@ impl Seen {
     /// Returns how long something was kept that was destroyed too early.
     fn look(&mut self, world: &World, replica: &Replica) -> Option<Duration> {
         let now = world.elapsed();
-        let keys: BTreeSet<Vec<u8>> = replica.keys(Family::Deletes).into_iter().collect();
+        // A delete that is parked has been carried out on the other disks.
+        let waiting = replica.keys(Family::Deletes).into_iter().filter(|key| parse_parked(key).is_none());
+        let keys: BTreeSet<Vec<u8>> = waiting.collect();
         let mut early = None;
         self.since.retain(|key, since| {
             let stays = keys.contains(key);

@@ -11,7 +11,7 @@ const ROWS_MAX: usize = 25_000;
 const PUT_OFF_ROWS_MAX: usize = 20;
 const PARTS_MAX: u16 = PART_NUMBER_MAX;
 
-fn ruled() -> Replica<MemoryStore> {
+pub(super) fn ruled() -> Replica<MemoryStore> {
     let mut shard = shard();
     assert_eq!(shard.run(Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT))), Outcome::Done);
     shard
@@ -55,7 +55,7 @@ fn part(key: &str, upload: u128, number: u16) -> Command {
     }))
 }
 
-fn complete(key: &str, upload: u128, numbers: impl Iterator<Item = u16>) -> Command {
+pub(super) fn complete(key: &str, upload: u128, numbers: impl Iterator<Item = u16>) -> Command {
     let line = |number: u16| {
         let etag = Etag { md5: md5_of(&number.to_be_bytes()), parts: None }.to_string();
         CompletePart { number, etag, checksum: None }
@@ -82,7 +82,7 @@ fn abort(key: &str, upload: u128) -> Command {
 }
 
 /// Opens an upload with parts 1 to `count`.
-fn upload(shard: &mut Replica<MemoryStore>, key: &str, upload: u128, count: u16) {
+pub(super) fn upload(shard: &mut Replica<MemoryStore>, key: &str, upload: u128, count: u16) {
     assert_eq!(shard.run(create(key, upload)), Outcome::Done);
     let numbers: Vec<u16> = (1..=count).collect();
     for numbers in numbers.chunks(500) {
@@ -92,7 +92,7 @@ fn upload(shard: &mut Replica<MemoryStore>, key: &str, upload: u128, count: u16)
 }
 
 /// Takes everything apart that waits, entry by bounded entry; returns how many it took.
-fn take_apart(shard: &mut Replica<MemoryStore>) -> usize {
+pub(super) fn take_apart(shard: &mut Replica<MemoryStore>) -> usize {
     for count in 0..1_000 {
         if shard.stat().discards.is_none() {
             return count;

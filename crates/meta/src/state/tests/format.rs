@@ -117,6 +117,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         upload: None,
         part: None,
         copies: None,
+        version: None,
     };
     let condemned = DeferredDelete { upload: Some(UploadId(6)), part: Some(2), ..deferred.clone() };
     let left = LeftCopies { disk: DiskId(7), fragments: 2 };
@@ -151,6 +152,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         unsettled: None,
         settled: None,
         left_at: None,
+        safe_point: None,
         recovered: None,
         indexes_skipped: None,
         condemned: None,
@@ -197,7 +199,7 @@ fn shard_rows_are_those_of_the_golden_file() {
             ("shard-with-rules", rows::encode(&ruled)),
             ("open-bucket-by-attempt", rows::encode(&OpenBucketRow { attempt: Some(3 << 16 | 1), ..open.clone() })),
             ("closed-bucket", rows::encode(&ClosedBucketRow { attempt: 3 << 16 | 1 })),
-            ("discarded-upload", rows::encode(&DiscardedUpload { at: object.modified, from: Some(7) })),
+            ("discarded-upload", rows::encode(&DiscardedUpload { at: object.modified, from: Some(7), version: None })),
             (
                 "discarded-bucket",
                 rows::encode(&DiscardedBucket { at: object.modified, after: Some(Bytes::from_static(b"row")) }),
@@ -625,4 +627,32 @@ proptest! {
             let _ = rows::decode::<ObjectRow>(Family::Objects, &row);
         }
     }
+}
+
+#[test]
+fn rows_of_garbage_collection_keep_their_bytes() {
+    let (at, version, bucket, key) = (HybridTime(9), HybridTime(8), BUCKET, || "k".to_string());
+    let periods = GarbagePeriods { retention_ms: 1, condemned_ms: 2 };
+    let point = rows::SafePoint { at, periods, holds: 3, pending_bytes: 4, counted_after: version };
+    let hold = ReadHold { bucket, key: key(), version, node: NodeId(5), read: 6, since: at };
+    let (upload, disk) = (UploadId(6), DiskId(7));
+    let (stripes, known) = (vec![stripe(1, 9)], Some(version));
+    let delete =
+        DeferredDelete { at, bucket, key: key(), stripes, upload: None, part: None, copies: None, version: known };
+    assert_golden(
+        "meta_garbage_rows.hex",
+        &[
+            ("safe-point", rows::encode(&point)),
+            ("deferred-delete", rows::encode(&delete)),
+            ("discarded-upload", rows::encode(&DiscardedUpload { at, from: None, version: known })),
+            ("hold-key", keys::hold(bucket, "k", hold.node, hold.read)),
+            ("hold", rows::encode(&rows::HoldRow { hold, until: at })),
+            ("kept-part-key", keys::kept_part(&keys::part(bucket, "k", upload, 2))),
+            ("kept-upload-key", keys::kept_upload(at, &keys::upload(bucket, "k", upload))),
+            ("kept-upload", rows::encode(&rows::KeptUpload { bucket, key: key(), upload, version })),
+            ("parked-key", keys::parked(disk, &keys::deferred(at, 1, 2))),
+            ("parked-count-key", keys::parked_count(disk)),
+            ("parked-count", rows::encode(&rows::ParkedCount { disk, rows: 3 })),
+        ],
+    );
 }

@@ -260,3 +260,13 @@ fn gateways_make_a_job_only_where_none_has_ended_for_long() {
     let now = CreateJob { kind: JobKind::Census, by, reason, idle_ms: None, cursor: cursor.clone() };
     assert_eq!(job(system.run(Command::Job(JobCommand::CreateJob(now)))).cursor, cursor);
 }
+
+#[test]
+fn a_worker_can_not_let_a_census_condemn_any_number_of_orphans() {
+    let mut system = system();
+    job(system.run(create("weekly")));
+    job(system.run(take(FIRST, 1)));
+    let cursor = Some(Bytes::from_static(ANY_ORPHANS));
+    let forged = ReportJob { job: FIRST, fence: 1, lease_ms: 0, progress: None, cursor, end: None };
+    assert_refused(system.run(Command::Job(JobCommand::ReportJob(forged))), RefusalKind::Invalid);
+}

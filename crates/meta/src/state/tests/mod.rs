@@ -20,6 +20,7 @@ mod plans;
 mod recovery;
 mod repack;
 mod repairs;
+mod safe_point;
 mod states;
 mod system;
 mod uploads;
@@ -166,6 +167,9 @@ impl<S: Store> Replica<S> {
         assert_eq!(self.rows(Family::FillIns) as u64, count(StripeRef::has_work), "no row without work");
         let tags = [keys::DISCARDED_UPLOADS, keys::DISCARDED_BUCKETS].concat();
         let rows = dump(&self.machine.store().view()).unwrap();
+        for (family, key, row) in rows.iter().filter(|row| row.0 == Family::State) {
+            assert_eq!(super::check_row(*family, key, row), Ok(()), "fsck knows the row under {key:?}");
+        }
         let discards = rows.iter().filter(|row| row.0 == Family::State && tags.contains(&row.1[0])).count();
         assert_eq!(stat.discards.unwrap_or(0), discards as u64);
         let is_condemned = |row: &&(Family, Vec<u8>, Vec<u8>)| {

@@ -66,10 +66,10 @@ pub enum JobCommand {
     },
 }
 
-/// Garbage collection commands. The first three are short for `job … garbage`.
+/// Garbage collection commands. Pause and resume are short for `job … garbage`.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum GcCommand {
-    /// Shows whether deleted objects are being destroyed, and how many wait.
+    /// Shows how many deleted objects wait, the safe point, and what holds garbage collection back.
     Status,
     /// Has the whole cluster stop within seconds to destroy what was deleted.
     Pause {
@@ -84,16 +84,33 @@ pub enum GcCommand {
         reason: String,
     },
     /// Lists what failed uploads have left and a census has condemned: it is destroyed 14 days later.
-    Condemned,
-    /// Keeps condemned stripes. The next census looks at them again.
-    Restore {
-        /// The stripes, as `gc condemned` shows them.
-        #[arg(required_unless_present = "all", conflicts_with = "all", value_parser = stripe_id)]
-        stripes: Vec<StripeId>,
-        /// All condemned stripes.
-        #[arg(long)]
-        all: bool,
+    Condemned {
+        /// What to do with them; `list` by default.
+        #[command(subcommand)]
+        command: Option<CondemnedCommand>,
     },
+    /// Keeps condemned stripes: short for `gc condemned restore`.
+    Restore(Restored),
+}
+
+/// Commands for condemned stripes.
+#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
+pub enum CondemnedCommand {
+    /// Lists condemned stripes.
+    List,
+    /// Keeps condemned stripes. The next census looks at them again.
+    Restore(Restored),
+}
+
+/// Which condemned stripes are to be kept.
+#[derive(Debug, Clone, PartialEq, Eq, clap::Args)]
+pub struct Restored {
+    /// The stripes, as `gc condemned` shows them.
+    #[arg(required_unless_present = "all", conflicts_with = "all", value_parser = stripe_id)]
+    pub stripes: Vec<StripeId>,
+    /// All condemned stripes.
+    #[arg(long)]
+    pub all: bool,
 }
 
 /// Census commands.
