@@ -1,11 +1,13 @@
-//! What is done from time to time without an order: a census each week.
+//! What is done from time to time without an order: a census each week, and one after disks have started again.
 //!
 //! Every gateway looks whether one is due. The system group makes the job only if none has ended meanwhile, so that
 //! several gateways make one.
 
 use plinth_client::Client;
-use plinth_protocol::map::FEATURE_LEVEL_THREE;
-use plinth_protocol::meta::{Command, CreateJob, JobCommand, JobKind, JobRow, JobsQuery, Outcome, Query, Reply};
+use plinth_protocol::map::{FEATURE_LEVEL_FOUR, FEATURE_LEVEL_THREE};
+use plinth_protocol::meta::{
+    Command, CreateJob, JobCommand, JobKind, JobRow, JobState, JobsQuery, Outcome, Query, Reply,
+};
 use plinth_protocol::{Failure, GROUP_SYSTEM, HybridTime};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -14,6 +16,8 @@ use tokio::time::Instant;
 const CENSUS_EVERY: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How long a gateway must have run before it orders the first census of a cluster: new clusters have little to count.
 const FIRST_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// How long after the last census a disk's start makes another one due.
+const AFTER_START_EVERY: Duration = Duration::from_secs(6 * 3600);
 /// Pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
 /// How long a request for jobs may take.
@@ -39,21 +43,25 @@ async fn look(client: &Client, running_for: Duration) -> Result<(), Failure> {
         return Ok(());
     };
     let now = client.group_time(GROUP_SYSTEM).unwrap_or(HybridTime(0));
-    if !is_due(&list.jobs, now, running_for) {
+    let (reason, idle) = if is_due(&list.jobs, now, running_for) {
+        ("the weekly census", CENSUS_EVERY)
+    } else if last_restart(client).await?.is_some_and(|restarted| is_due_after(&list.jobs, now, restarted)) {
+        ("a disk has started again, perhaps from an image", AFTER_START_EVERY)
+    } else {
         return Ok(());
-    }
+    };
     let map = client.map();
     let own = client.config().node;
     let create = CreateJob {
         kind: JobKind::Census,
         by: map.node(own).map_or_else(|| own.to_string(), |node| node.name.clone()),
-        reason: "the weekly census".into(),
-        idle_ms: Some(CENSUS_EVERY.as_millis() as u64),
+        reason: reason.into(),
+        idle_ms: Some(idle.as_millis() as u64),
         cursor: None,
     };
     let command = Command::Job(JobCommand::CreateJob(create));
     if let Outcome::Job(row) = client.mutate(GROUP_SYSTEM, command, None, Instant::now() + META_TIMEOUT).await? {
-        tracing::info!(job = %row.id, "the weekly census is ordered");
+        tracing::info!(job = %row.id, reason, "a census is ordered");
     }
     // Otherwise another gateway was faster, or an operator.
     Ok(())
@@ -69,11 +77,34 @@ fn is_due(jobs: &[JobRow], now: HybridTime, running_for: Duration) -> bool {
     censuses.all(|job| job.state.is_finished() && job.changed.at.after(every) <= now)
 }
 
+/// Returns when some disk was last started again.
+async fn last_restart(client: &Client) -> Result<Option<HybridTime>, Failure> {
+    let (map, mut last) = (client.map(), None);
+    if map.feature_level < FEATURE_LEVEL_FOUR {
+        return Ok(None);
+    }
+    for disk in &map.disks {
+        let reply = client.query(GROUP_SYSTEM, Query::Disk(disk.disk), Instant::now() + META_TIMEOUT).await?;
+        if let Reply::Disk(history) = reply {
+            last = last.max(history.restarted);
+        }
+    }
+    Ok(last)
+}
+
+/// Returns whether a disk's start makes a census due. Only a census tells a recent image from a disk that has crashed.
+fn is_due_after(jobs: &[JobRow], now: HybridTime, restarted: HybridTime) -> bool {
+    jobs.iter().filter(|job| job.kind == JobKind::Census).all(|job| {
+        let has_counted = job.state == JobState::Done && job.created.at > restarted;
+        !has_counted && job.state.is_finished() && job.changed.at.after(AFTER_START_EVERY.as_millis() as u64) <= now
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use plinth_protocol::JobId;
-    use plinth_protocol::meta::{JobChange, JobState};
+    use plinth_protocol::meta::JobChange;
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -91,6 +122,15 @@ mod tests {
         assert!(!due(&[census(JobState::Done, 3), census(JobState::Done, 14)]));
         assert!(!due(&[census(JobState::Paused, 1)]), "an operator has a reason");
         assert!(due(&[census(JobState::Failed, 2), census(JobState::Cancelled, 3)]));
+    }
+
+    #[test]
+    fn a_census_follows_the_start_of_a_disk_once() {
+        let day = |day: u64| HybridTime::from_millis(day * DAY.as_millis() as u64);
+        let due = |jobs: &[JobRow]| is_due_after(jobs, day(20), day(18));
+        assert!(due(&[]) && due(&[census(JobState::Done, 17), census(JobState::Failed, 19)]));
+        assert!(!due(&[census(JobState::Done, 17), census(JobState::Done, 19)]));
+        assert!(!due(&[census(JobState::Failed, 20)]) && !due(&[census(JobState::Running, 17)]));
     }
 
     #[test]

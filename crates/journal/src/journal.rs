@@ -4,6 +4,8 @@
 //! So at each crash only the records of one batch can be torn, and every record of a batch can say
 //! that all before the batch is durable: the durable floor.
 
+mod verify;
+
 use crate::batch::{Append, BATCH_RECORDS_MAX, Batch, Flying, Opening, Tail};
 use crate::disk::{Action, Area, Completion, DiskError, Done, Fill, OPERATIONS_MAX, OpId, Operation, SegmentIndex};
 use crate::error::Refused;
@@ -125,6 +127,10 @@ pub struct JournalStats {
     pub syncs: u64,
     /// Reads that ended.
     pub reads: u64,
+    /// Copies of the superblock that were found damaged, by the mount too.
+    pub superblocks_damaged: u64,
+    /// Those of them that were written anew.
+    pub superblocks_repaired: u64,
 }
 
 /// What an operation in flight is for.
@@ -136,6 +142,8 @@ enum Purpose {
     Create(SegmentIndex),
     Slot,
     Super,
+    VerifyCopy(u8),
+    RepairCopy(u8),
 }
 
 /// A superblock update under way: two copies, a sync, two copies, a sync.
@@ -189,6 +197,8 @@ pub struct Journal {
     reads_with_disk: usize,
     events: VecDeque<Event>,
     super_update: Option<SuperUpdate>,
+    /// The copies of the superblock are being verified: an update waits for that.
+    is_verifying: bool,
     slot: FloorSlot,
     slot_in_flight: bool,
     /// Since when a floor waits to be written to a slot.
@@ -226,6 +236,7 @@ impl Journal {
             reads_with_disk: 0,
             events: VecDeque::new(),
             super_update: None,
+            is_verifying: false,
             slot,
             slot_in_flight: false,
             slot_due: None,
@@ -430,7 +441,9 @@ impl Journal {
         superblock.sequence += 1;
         superblock.checkpoint = Some(checkpoint);
         self.super_update = Some(SuperUpdate { superblock, step: 0, left: 0 });
-        self.step_super_update();
+        if !self.is_verifying {
+            self.step_super_update();
+        }
         Ok(())
     }
 
@@ -590,6 +603,8 @@ impl Journal {
                 });
                 self.events.push_back(Event::Read(token, result));
             }
+            (Purpose::VerifyCopy(copy), result) => self.handle_copy_read(copy, result.ok()),
+            (Purpose::RepairCopy(copy), Ok(_)) => self.handle_copy_repaired(copy),
             (Purpose::Create(segment), Err(DiskError::NoSpace)) => {
                 // At most one line in the time after which it is tried again.
                 tracing::warn!(disk = %self.superblock.identity.disk, "no room for a segment that the disk may have: its file system is full");

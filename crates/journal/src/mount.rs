@@ -55,6 +55,7 @@ impl<D: Disk> Recovery<D> {
             superblock: self.superblock,
         };
         let mut journal = Journal::new(beginning, options);
+        journal.note_repaired_by_mount(self.copies.iter().filter(|copy| copy.is_none()).count() as u64);
         for segment in void {
             journal.queue_release(segment);
         }

@@ -44,7 +44,8 @@ pub const PAYLOAD_BYTES_MAX: usize = 8 << 20;
 /// The lowest kind that a consumer may give its records.
 pub const KIND_CONSUMER_MIN: u8 = 16;
 
-pub(crate) const KIND_END: u8 = 1;
+/// The kind of the record that finishes a segment.
+pub const KIND_END: u8 = 1;
 pub(crate) const KIND_MOUNT: u8 = 2;
 /// Bytes of a mount's body: the sequence that it has kept.
 pub(crate) const MOUNT_BODY_BYTES: usize = 8;

@@ -108,6 +108,8 @@ pub struct MetaLimits {
     pub retention_ms: u64,
     /// Milliseconds for which a condemned stripe waits before that: 14 days at most. Tests shorten it.
     pub condemned_ms: u64,
+    /// Milliseconds within which each database is verified again; the Raft log is verified 21 times as often.
+    pub scrub_ms: u64,
     /// Records by which a voter's durable floor must have moved before group 0 is told.
     pub floor_step: u64,
     /// Milliseconds that a new learner may take to catch up.
@@ -160,6 +162,7 @@ impl Default for MetaLimits {
             writer_age_ms: 48 * 60 * 60 * 1000,
             retention_ms: plinth_protocol::meta::RETENTION_MS,
             condemned_ms: crate::state::CONDEMNED_MS,
+            scrub_ms: 21 * 24 * 60 * 60 * 1000,
             floor_step: 10_000,
             catch_up_ms: 600_000,
         }

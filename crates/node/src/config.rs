@@ -29,6 +29,9 @@ pub struct Config {
     /// The S3 socket of the gateway role.
     #[serde(default)]
     pub gateway: GatewaySection,
+    /// Verification of what is stored.
+    #[serde(default)]
+    pub scrub: ScrubSection,
     /// Metrics and health.
     #[serde(default)]
     pub observability: ObservabilitySection,
@@ -205,6 +208,25 @@ impl Default for GatewaySection {
             body_bytes_max: plinth_gateway::BODY_BYTES_IN_FLIGHT,
             deferred_delete_seconds: plinth_client::RETENTION.as_secs(),
         }
+    }
+}
+
+/// Verification of what is stored, on storage and metadata nodes.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ScrubSection {
+    /// Within which time all of it is read again, in seconds: 1 second to 90 days.
+    pub every_seconds: u64,
+}
+
+impl ScrubSection {
+    /// What `every_seconds` may be.
+    pub const SECONDS: std::ops::RangeInclusive<u64> = 1..=90 * 24 * 3600;
+}
+
+impl Default for ScrubSection {
+    fn default() -> Self {
+        ScrubSection { every_seconds: 21 * 24 * 3600 }
     }
 }
 
@@ -393,6 +415,9 @@ impl Config {
         if !CERTIFICATE_LIFETIMES.contains(&self.security.certificate_lifetime_seconds) {
             return fail("security.certificate_lifetime_seconds must be between 10 s and 400 days");
         }
+        if !ScrubSection::SECONDS.contains(&self.scrub.every_seconds) {
+            return fail("scrub.every_seconds must be between 1 s and 90 days");
+        }
         if !(16 << 20..=64 << 30).contains(&self.meta.cache_bytes) {
             return fail("meta.cache_bytes must be between 16 MiB and 64 GiB");
         }
@@ -525,6 +550,7 @@ pub fn default_text() -> String {
         },
         observability: ObservabilitySection::default(),
         log: LogSection::default(),
+        scrub: Default::default(),
         test: TestSection::default(),
     };
     let text = toml::to_string_pretty(&config).expect("the configuration's types all have a TOML form");

@@ -311,8 +311,12 @@ mod tests {
             DiskBoot { disk: DISK, node: fake::ASKER, incarnation: Incarnation(1), boot: 11, session: 1, floor: 2 };
         let facts = DiskFacts {
             details: Some(details()),
-            history: Some(DiskHistory { boot: Some(boot), since: Some(HybridTime::from_millis(86_400_000)) }),
             cause: None,
+            history: Some(DiskHistory {
+                boot: Some(boot),
+                since: Some(HybridTime::from_millis(86_400_000)),
+                restarted: None,
+            }),
             owed: Some(OwedCount { fragments: 6, complete: false }),
         };
         let shown = show(record(), vec![group([4, 5])], &facts);

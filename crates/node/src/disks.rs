@@ -389,15 +389,20 @@ pub async fn open(
     let preparing = (host.clone(), config.clone(), identity.clone(), memory.clone());
     let disks = blocking(move || prepare(&preparing.0, &preparing.1, &preparing.2, &preparing.3)).await?;
     let deadline = Instant::now() + LOCK_TIME_MAX;
+    let storage_config = |disks| {
+        let mut storage = StorageConfig::new(identity.cluster, disks, host.clone());
+        storage.engine.scrub_every = Duration::from_secs(config.scrub.every_seconds);
+        storage
+    };
     let storage = loop {
-        match StorageNode::open(StorageConfig::new(identity.cluster, disks.clone(), host.clone())).await {
+        match StorageNode::open(storage_config(disks.clone())).await {
             Err(error) if error.is_locked() && Instant::now() < deadline => tokio::time::sleep(LOCK_PAUSE).await,
             // Each disk's error is logged. A node that has had disks stays up to be told of another.
             Err(error) if !error.is_locked() && memory.had_disks() => {
                 for disk in &disks {
                     memory.note_error(&disk.path, &error.to_string());
                 }
-                let none = StorageNode::open(StorageConfig::new(identity.cluster, Vec::new(), host.clone())).await;
+                let none = StorageNode::open(storage_config(Vec::new())).await;
                 break none.map_err(|error| Error::new(ErrorCode::Start, error.to_string()))?;
             }
             opened => break opened.map_err(|error| Error::new(ErrorCode::Start, error.to_string()))?,

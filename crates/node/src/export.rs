@@ -48,7 +48,8 @@ pub fn gauge(name: &str, help: &str, values: Vec<(Labels, f64)>) -> MetricFamily
     family(name, help, MetricType::GAUGE, metrics.collect())
 }
 
-fn counter(name: &str, help: &str, values: Vec<(Labels, u64)>) -> MetricFamily {
+/// Makes a family of counters.
+pub fn counter(name: &str, help: &str, values: Vec<(Labels, u64)>) -> MetricFamily {
     let metrics = values.iter().map(|(labels, value)| {
         let mut counter = Counter::default();
         counter.set_value(*value as f64);
@@ -128,7 +129,6 @@ pub fn disk_families(storage: &StorageNode, name: impl Fn(DiskId) -> String) -> 
     let with = |id, name, value: &str| [disk(id), vec![(name, value.to_string())]].concat();
     let (mut syncs, mut batches, mut operations) = (Vec::new(), Vec::new(), Vec::new());
     let (mut errors, mut bytes, mut refused) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut verified, mut corruptions, mut unverified) = (Vec::new(), Vec::new(), Vec::new());
     for one in &metrics {
         syncs.push((disk(one.disk), buckets(&one.stats.sync, MICROSECOND)));
         batches.push((disk(one.disk), buckets(&one.stats.batch_records, 1.0)));
@@ -143,9 +143,6 @@ pub fn disk_families(storage: &StorageNode, name: impl Fn(DiskId) -> String) -> 
         bytes.push((with(one.disk, "direction", "moved"), one.stats.moved_bytes));
         refused.push((with(one.disk, "reason", "busy"), one.stats.refused_busy));
         refused.push((with(one.disk, "reason", "full"), one.stats.refused_full));
-        verified.push((disk(one.disk), one.stats.scrub_verified_bytes));
-        corruptions.push((disk(one.disk), one.stats.scrub_corruptions));
-        unverified.push((disk(one.disk), one.stats.scrub_oldest_unverified_seconds as f64));
     }
     let states = stats.iter().flat_map(|stat| {
         let fenced = stat.fenced.is_some();
@@ -161,13 +158,6 @@ pub fn disk_families(storage: &StorageNode, name: impl Fn(DiskId) -> String) -> 
         counter("plinth_disk_errors_total", "Errors by kind.", errors),
         counter("plinth_disk_bytes_total", "Bytes of frames stored, returned and moved by compaction.", bytes),
         counter("plinth_disk_refused_requests_total", "Requests refused by reason.", refused),
-        counter("plinth_scrub_verified_bytes_total", "Bytes that the scrub has read and found whole.", verified),
-        counter("plinth_scrub_corruptions_total", "Damaged fragments that the scrub has found.", corruptions),
-        gauge(
-            "plinth_scrub_oldest_unverified_seconds",
-            "Time since the scrub came to the part of the disk that it verified least recently, or since the start.",
-            unverified,
-        ),
         gauge(
             "plinth_storage_in_flight_bytes",
             "Bytes of requests and answers in flight.",

@@ -36,6 +36,7 @@ pub mod process_metrics;
 pub mod redundancy;
 pub mod registry;
 pub mod renewal;
+pub mod scrub;
 pub mod service;
 pub mod verdict;
 pub mod view;

@@ -557,6 +557,8 @@ impl PartMeasures {
         families.push(gauge("plinth_node_ready", "Whether traffic may be sent here.", values.to_vec()));
         families.push(gauge("plinth_health_check", "Checks that found a problem: 1.", self.checks(&ready)));
         families.extend(process_metrics::families());
+        let map = self.client().map(|client| client.map());
+        families.extend(crate::scrub::families(&self.service.parts.scrubs(), map.as_deref()));
         families.extend(certificate_families(&lock(&self.certificates), crate::clock::wall_clock()));
         families.extend(wire_families(&lock(&self.wires)));
         if let Some(storage) = self.service.parts.storage.get() {

@@ -148,6 +148,7 @@ pub fn meta_config(config: &Config, identity: &Identity, voters: &Voters, env: E
         seed: u64::from_le_bytes(draw()),
         limits: MetaLimits {
             retention_ms: config.meta.retention_seconds.saturating_mul(1000),
+            scrub_ms: config.scrub.every_seconds.saturating_mul(1000),
             ..MetaLimits::default()
         },
     })

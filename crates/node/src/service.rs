@@ -93,6 +93,11 @@ impl Service for NodeService {
 }
 
 impl Parts {
+    /// Returns what the node's scrubs have found.
+    pub fn scrubs(&self) -> crate::scrub::Scrubs {
+        crate::scrub::collect(self.storage.get(), self.meta.get())
+    }
+
     async fn dispatch(&self, request: Request) -> Result<Response, Failure> {
         match request.method {
             Method::Ping if self.leaving.load(Ordering::Acquire) => {
@@ -146,7 +151,10 @@ impl Parts {
                 let admission = started(&self.admission, "admission")?;
                 AdminReply::Certificate(admission.certify_operator(&order, deadline).await?)
             }
-            AdminRequest::StopNode(_)
+            AdminRequest::Scrub => AdminReply::Scrub(self.scrubs().into_values().collect()),
+            AdminRequest::ScrubOfDemo
+            | AdminRequest::Corrupt(_)
+            | AdminRequest::StopNode(_)
             | AdminRequest::StartNode(_)
             | AdminRequest::AddDisk(_)
             | AdminRequest::AddDiskFolder(_)

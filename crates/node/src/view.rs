@@ -80,6 +80,8 @@ pub struct StatusView {
     pub deferred_deletes: Option<u64>,
     /// Milliseconds by which expiry waits since a jump of time that nobody has confirmed.
     pub expiry_held_ms: u64,
+    /// What scrubs have found, where nodes were asked for it.
+    pub scrub: Option<crate::scrub::ScrubView>,
     /// The program's version.
     pub version: &'static str,
 }
@@ -129,6 +131,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         object_bytes: total(|shard| shard.object_bytes),
         deferred_deletes: total(|shard| shard.deferred_deletes),
         expiry_held_ms: shards.iter().filter_map(|shard| shard.expiry_held_ms).max().unwrap_or(0),
+        scrub: None,
         version: env!("CARGO_PKG_VERSION"),
         reasons: verdict.reasons,
     }
@@ -234,6 +237,7 @@ impl StatusView {
             }
         ));
         text.push_str(&format!("DELETED    {} stripes wait for the safe point\n", known(self.deferred_deletes)));
+        text.extend(self.scrub.iter().map(crate::scrub::ScrubView::line));
         text.push_str(&format!("VERSION    {}\n", self.version));
         text
     }

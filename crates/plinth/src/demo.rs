@@ -5,7 +5,8 @@
 //! Ctrl-C unless it is to be kept.
 
 pub mod caller;
-pub mod kept;
+pub mod corrupt;
+mod kept;
 pub mod nodes;
 pub mod selftest;
 
@@ -16,6 +17,7 @@ use crate::profile::{PROFILE_FILE, Profile};
 use clap::Args;
 use kept::Kept;
 use nodes::{BUCKET, Demo, plan};
+use plinth_node::config::ScrubSection;
 use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
 use plinth_node::logging;
@@ -37,6 +39,9 @@ pub struct DemoArgs {
     /// Writes the lines to paste into this file too.
     #[arg(long)]
     env_file: Option<PathBuf>,
+    /// Seconds within which everything that is stored is verified again. A real cluster takes 21 days.
+    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(ScrubSection::SECONDS))]
+    scrub_seconds: u64,
     /// Ends after the self-test: exit 0 where it passed.
     #[arg(long)]
     exit_after_selftest: bool,
@@ -80,7 +85,7 @@ async fn run_in(args: &DemoArgs, folder: &Path, human: bool) -> Result<(), Error
             (plan, laid)
         }
     };
-    let demo = Demo::start(&laid).await?;
+    let demo = Demo::start(&laid, args.scrub_seconds).await?;
     let profile = publish_profile(&laid)?;
     if is_again {
         // Secrets are shown once: a demo that is started again gets one more key. The earlier ones go on working.

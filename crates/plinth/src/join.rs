@@ -260,6 +260,7 @@ fn write_node(args: &JoinArgs, folder: &Path, key: &NodeKey, admitted: &JoinRepl
         },
         observability: ObservabilitySection { listen: args.health.to_string() },
         log: LogSection::default(),
+        scrub: Default::default(),
         test: TestSection::default(),
     };
     let text = toml::to_string_pretty(&config).map_err(|error| Error::new(ErrorCode::NotLaidOut, error.to_string()))?;

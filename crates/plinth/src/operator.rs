@@ -18,6 +18,7 @@ pub mod look;
 pub mod nodes;
 pub mod report;
 pub mod run;
+mod scrub;
 pub mod stripes;
 
 pub use command::{Command, OutputFormat};

@@ -24,6 +24,7 @@ pub mod object;
 pub mod repair;
 mod rights;
 pub mod rpc;
+pub mod scrub;
 pub mod storage;
 pub mod stripe;
 pub mod wire;

@@ -633,6 +633,12 @@ choice! {
         170 => RetireDisk(RetireOrder),
         /// Which device a disk is. The disk's own node answers.
         171 => LocateDisk(DiskId),
+        /// What the node's scrubs have found.
+        180 => Scrub,
+        /// Demo only: the same of all nodes of the process.
+        181 => ScrubOfDemo,
+        /// Demo only: damages stored bytes.
+        182 => Corrupt(crate::scrub::CorruptOrder),
     }
 }
 
@@ -648,6 +654,7 @@ choice! {
         40 => Disk(Box<DiskDetails>),
         150 => Plan(Box<PlanAnswer>),
         171 => Place(DiskPlace),
+        180 => Scrub(Vec<crate::scrub::ScrubReport>),
     }
 }
 

@@ -163,6 +163,18 @@ counters! {
     scrub_verified_bytes,
     /// Fragments that the scrub has found damaged.
     scrub_corruptions,
+    /// Fragments that were quarantined, whoever found them; with those that were so at the start.
+    fragments_damaged,
+    /// Quarantined fragments whose place a whole copy has taken.
+    fragments_repaired,
+    /// Checkpoints of the index that were found damaged.
+    checkpoints_damaged,
+    /// Those whose place a new one has taken.
+    checkpoints_repaired,
+    /// Copies of the superblock that were found damaged.
+    superblocks_damaged,
+    /// Those that were written anew.
+    superblocks_repaired,
     /// Seconds since the scrub came to the part of the disk that it verified least recently, or since the start.
     scrub_oldest_unverified_seconds,
 }

@@ -224,3 +224,16 @@ fn damaged_fragments_are_listed_with_the_headers_that_are_whole() {
         assert_eq!(damaged(&mut sim, None, limit), Err(FailureKind::Invalid));
     }
 }
+
+#[test]
+fn rot_in_a_superblock_is_repaired_within_a_day() {
+    let mut sim = Sim::new(1, 1 << 20, 48, small_options());
+    for (count, offset) in (1..).zip(plinth_journal::superblock::COPY_OFFSETS) {
+        let whole = sim.disk.durable_bytes(Area::Super, offset, 4096);
+        sim.disk.rot(Area::Super, offset + 100, 3);
+        pass(&mut sim, DAY);
+        sim.turns(20);
+        assert_eq!((stats(&sim).superblocks_damaged, stats(&sim).superblocks_repaired), (count, count));
+        assert!(sim.disk.durable_bytes(Area::Super, offset, 4096) == whole);
+    }
+}

@@ -20,6 +20,7 @@ use super::record::{
     VoteWords, decode_entries, encode_entries, encode_entries_into,
 };
 use super::replay::Replay;
+use super::scrub::{LogScrub, LogScrubStat, SCRUB_READ, in_use};
 use super::view::{Groups, Place};
 use crate::MetaError;
 use crate::config::share;
@@ -133,6 +134,7 @@ pub(crate) struct RaftLog<T, R> {
     scratch: Vec<u8>,
     /// Records with live entries that can't be read back, found while their segment was to go.
     damaged: BTreeSet<Sequence>,
+    scrub: LogScrub,
 }
 
 /// Changes that wait for room, and what may pass them.
@@ -223,6 +225,7 @@ impl<T, R> RaftLog<T, R> {
             is_stopping: false,
             scratch: Vec::new(),
             damaged: BTreeSet::new(),
+            scrub: LogScrub::default(),
         };
         Ok(Opened { log, disk, log_id, boot, cut_records })
     }
@@ -244,6 +247,12 @@ impl<T, R> RaftLog<T, R> {
         self.reads.insert(token, ReadFor::Caller { reply, place });
         self.read_backlog.push_back((token, place));
         self.drain_reads();
+    }
+
+    /// Takes the scrub one step further, and returns what it has done so far.
+    pub(crate) fn handle_scrub(&mut self) -> LogScrubStat {
+        self.release_due |= self.scrub.step(&mut self.journal);
+        self.scrub.stat
     }
 
     /// Takes the end of a disk operation.
@@ -316,8 +325,14 @@ impl<T, R> RaftLog<T, R> {
     fn handle_event(&mut self, event: Event) {
         match event {
             Event::Durable(sequence) => self.handle_durable(sequence),
+            Event::Read(SCRUB_READ, result) => {
+                self.scrub.handle_read(&self.journal, result.as_deref().map_err(ToString::to_string));
+            }
             Event::Read(token, result) => self.handle_read_end(token, result),
             Event::Released(_) => {
+                // A segment's life is the sequence of its first record.
+                let first = in_use(&self.journal).map(|info| info.generation.0).min();
+                self.damaged.retain(|sequence| first.is_some_and(|first| sequence.0 >= first));
                 self.release = None;
                 self.release_due = true;
             }

@@ -6,6 +6,7 @@
 use super::LogId;
 use super::engine::{Change, LogLimits, Opened, RaftLog, ReadResult, journal_error};
 use super::record::{LogEntry, VoteWords, decode_entries};
+use super::scrub::LogScrubStat;
 use super::view::{GroupView, Groups, Place};
 use crate::MetaError;
 use crate::lock::lock;
@@ -41,6 +42,7 @@ pub(crate) enum Request {
     Change(Change, Done),
     Read(Place, ReadDone),
     Stat(oneshot::Sender<LogStat>),
+    Scrub(oneshot::Sender<(LogScrubStat, JournalStats)>),
 }
 
 /// Counters of the log since the start.
@@ -108,6 +110,10 @@ impl Engine for LogEngine {
         match request {
             Request::Change(change, done) => self.log.handle_change(change, done),
             Request::Read(place, done) => self.log.handle_read(place, done),
+            Request::Scrub(reply) => {
+                // The asker may have given up.
+                let _ = reply.send((self.log.handle_scrub(), self.log.journal().stats()));
+            }
             Request::Stat(reply) => {
                 // The asker may have given up.
                 let _ = reply.send(self.stat());
@@ -187,6 +193,13 @@ impl NodeLog {
     pub(crate) async fn stat(&self) -> Option<LogStat> {
         let (reply, answer) = oneshot::channel();
         self.handle.send(Request::Stat(reply), 0).ok()?;
+        answer.await.ok()
+    }
+
+    /// Takes the scrub one step further, and returns what it has done so far.
+    pub(crate) async fn scrub(&self) -> Option<(LogScrubStat, JournalStats)> {
+        let (reply, answer) = oneshot::channel();
+        self.handle.send(Request::Scrub(reply), 0).ok()?;
         answer.await.ok()
     }
 

@@ -10,6 +10,7 @@ pub(crate) mod handle;
 pub(crate) mod live_records;
 pub(crate) mod record;
 pub(crate) mod replay;
+pub(crate) mod scrub;
 pub(crate) mod view;
 
 #[cfg(test)]

@@ -501,6 +501,47 @@ fn a_live_entry_that_cannot_be_read_when_it_is_to_be_carried_is_counted_and_its_
 }
 
 #[test]
+fn the_scrub_finds_nothing_in_a_sound_log_whatever_happens_to_it() {
+    seed::each(SEQUENCES / 10, |seed| {
+        let (mut world, mut verified_bytes) = (World::new(seed).unwrap(), 0);
+        for _ in 0..OPERATIONS {
+            world.operate().unwrap();
+            for _ in 0..world.chance.below(8) {
+                let log = world.log.as_mut().unwrap();
+                let stat = log.handle_scrub();
+                assert_eq!((stat.found, log.journal().fenced()), (0, None));
+                verified_bytes += stat.verified_bytes;
+                world.turn().unwrap();
+            }
+        }
+        assert!(verified_bytes > 0);
+    });
+}
+
+#[test]
+fn the_scrub_finds_rot_in_any_record_and_the_log_starts_again_after_its_release() {
+    for (victim, offset) in (0..8).flat_map(|victim| [(victim, 13), (victim, 9_000)]) {
+        let (mut world, group) = (World::new(3).unwrap(), GroupId(1));
+        (0..8).for_each(|index| append_one(&mut world, group, index, 14_000).unwrap());
+        append_one(&mut world, GroupId(2), 0, 300).unwrap();
+        let at = lock(&world.groups.get(group)).slot_mut(victim).and_then(|slot| slot.place).unwrap().position;
+        world.disk.as_mut().unwrap().rot(Area::Segment(at.segment), u64::from(at.offset) + offset, 3);
+        let scrub = |world: &mut World| {
+            for _ in 0..50 {
+                world.log.as_mut().unwrap().handle_scrub();
+                world.settle().unwrap();
+            }
+            let stat = world.log.as_mut().unwrap().handle_scrub();
+            (stat.found, stat.repaired)
+        };
+        assert_eq!(scrub(&mut world), (1, 0), "entry {victim} is still needed");
+        world.change(Change::Purge(group, LogId { term: 1, leader: NodeId(1), index: 7 })).unwrap();
+        assert_eq!((scrub(&mut world), world.log.as_ref().unwrap().damaged()), ((1, 1), 0), "entry {victim}");
+        world.crash().unwrap();
+    }
+}
+
+#[test]
 fn every_crash_state_of_a_short_run_recovers() {
     let (first, wanted) = (seed::seed(), seed::sequences(STATES) as usize);
     let mut tried = 0;

@@ -42,6 +42,9 @@ pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<
         AdminRequest::AddDisk(_)
         | AdminRequest::LocateDisk(_)
         | AdminRequest::AddDiskFolder(_)
+        | AdminRequest::Scrub
+        | AdminRequest::ScrubOfDemo
+        | AdminRequest::Corrupt(_)
         | AdminRequest::StopNode(_)
         | AdminRequest::StartNode(_)
         | AdminRequest::Report(_)

@@ -75,18 +75,20 @@ pub(super) fn judge_read<T>(inner: &Inner, open: &OpenGroup, answer: Result<T, F
 
 /// Fences a replica whose database is damaged, and starts to rebuild it. Where no peer has the rows, nothing would be won
 /// by silence: what can be read is answered.
-fn fence(inner: &Inner, open: &OpenGroup, why: String) -> Failure {
+pub(super) fn fence(inner: &Inner, open: &OpenGroup, why: String) -> Failure {
     let group = open.raft.group;
     if open.raft.status().voters.len() < 2 {
         let text = format!("its database is damaged and no other replica has its rows: {why}");
         if lock(&inner.conditions).contains_key(&group) {
             return Failure::new(FailureKind::Corrupt, text);
         }
+        lock(&inner.scrubbed).note_damaged(group);
         tracing::error!(%group, why, "database is damaged; there is no peer to rebuild it from");
         inner.set_condition(group, Condition { text: text.clone(), is_fenced: false, is_closed: false });
         return Failure::new(FailureKind::Corrupt, text);
     }
     if !open.is_fenced.swap(true, Ordering::AcqRel) {
+        lock(&inner.scrubbed).note_damaged(group);
         tracing::error!(%group, why, "database is damaged: the replica is fenced and rebuilt from a peer");
         let text = format!("its database is damaged and is being rebuilt from a peer: {why}");
         inner.set_condition(group, Condition { text, is_fenced: true, is_closed: false });

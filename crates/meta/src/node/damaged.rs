@@ -104,6 +104,7 @@ pub(super) async fn reopen(inner: &Arc<Inner>, group: GroupId) -> Result<(), Met
     log.settle().await?;
     groups::join(inner, group).await?;
     lock(&inner.conditions).remove(&group);
+    lock(&inner.scrubbed).note_opened(group, tokio::time::Instant::now());
     tracing::info!(%group, "replica is back in service");
     Ok(())
 }
@@ -113,6 +114,7 @@ fn note(inner: &Inner, group: GroupId, text: String) {
 }
 
 fn note_damage(inner: &Inner, group: GroupId, reason: &str) {
+    lock(&inner.scrubbed).note_damaged(group);
     tracing::error!(%group, reason, "database can't be opened: the replica is rebuilt from a peer");
     note(inner, group, format!("its database is damaged and is being rebuilt from a peer: {reason}"));
 }

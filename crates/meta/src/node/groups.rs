@@ -70,6 +70,7 @@ pub(super) async fn open_node(
         conditions: Mutex::default(),
         fenced,
         background: Mutex::default(),
+        scrubbed: Mutex::new(super::scrubbed::Scrubbed::new(tokio::time::Instant::now())),
         requests: AtomicU64::new(0),
         voters: tokio::sync::Mutex::default(),
         leaving: AtomicBool::new(false),

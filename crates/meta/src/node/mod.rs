@@ -18,6 +18,8 @@ mod rebalancing;
 mod recovery;
 mod requests;
 mod safe_point;
+mod scrub;
+mod scrubbed;
 mod states;
 pub mod survivor;
 mod voter;
@@ -83,6 +85,7 @@ impl MetaNode {
             let leader = tokio::spawn(maintenance::run(Arc::downgrade(&inner)));
             let room = tokio::spawn(maintenance::watch_room(Arc::downgrade(&inner)));
             lock(&inner.background).extend([leader, room]);
+            lock(&inner.background).extend(scrub::start(&inner));
             Ok(MetaNode { inner })
         })
     }
@@ -189,6 +192,12 @@ impl MetaNode {
     /// Ends the leader's watch over the nodes: this one is stopping, and shall not call itself up again.
     pub fn leave(&self) {
         self.inner.leaving.store(true, Ordering::Release);
+    }
+
+    /// Returns what has been verified of the log and the databases, and what was damaged.
+    pub fn scrub_report(&self) -> plinth_protocol::scrub::ScrubReport {
+        let groups = self.inner.open_groups();
+        lock(&self.inner.scrubbed).report(Instant::now(), groups.iter().map(|open| open.raft.group))
     }
 
     /// Returns the voter's counters.

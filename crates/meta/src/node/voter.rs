@@ -2,6 +2,7 @@
 
 use super::proposer::Proposer;
 use super::reads::Reads;
+use super::scrubbed::Scrubbed;
 use crate::log::handle::NodeLog;
 use crate::raft::group::RaftGroup;
 use crate::raft::network::Wires;
@@ -37,6 +38,7 @@ pub(crate) struct Inner {
     /// Takes fenced replicas to `recovery`. Each open one goes once, so no more wait than there are groups.
     pub(super) fenced: UnboundedSender<Fenced>,
     pub(super) background: Mutex<Vec<JoinHandle<()>>>,
+    pub(super) scrubbed: Mutex<Scrubbed>,
     pub(super) requests: AtomicU64,
     /// Held while voters change: of two orders at once each would write the map that it read first.
     pub(super) voters: tokio::sync::Mutex<()>,

@@ -265,6 +265,17 @@ impl RaftGroup {
         due
     }
 
+    /// Flushes, and purges all that was flushed before, whoever lacks it: a member that lags behind gets a snapshot.
+    pub(crate) async fn shorten_log(&self) {
+        // An error means that the replica has stopped, which its metrics tell.
+        if self.may_flush(self.shard.unflushed_bytes.load(Ordering::Relaxed)) {
+            let _ = self.raft.trigger().snapshot().await;
+        }
+        if let Some(flushed) = self.shard.flushed().filter(|_| !self.shard.is_log_held()) {
+            let _ = self.raft.trigger().purge_log(flushed.index).await;
+        }
+    }
+
     /// Whether a flush finds room: one that does not would stop the database.
     fn may_flush(&self, unflushed_bytes: u64) -> bool {
         let needed_bytes = unflushed_bytes.saturating_mul(2).saturating_add(FLUSH_ROOM_BYTES);

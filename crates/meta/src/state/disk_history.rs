@@ -10,13 +10,13 @@ use super::rows::Kept;
 use super::store::{Family, View};
 use super::{StateError, keys};
 use plinth_protocol::DiskId;
-use plinth_protocol::map::{DiskRecord, FEATURE_LEVEL_THREE};
+use plinth_protocol::map::{DiskRecord, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_THREE};
 use plinth_protocol::meta::{DiskBoot, DiskHistory, Member, Outcome, RefusalKind};
 
 impl<V: View> Apply<'_, V> {
     fn disk_history(&self, disk: DiskId) -> Result<Kept<DiskHistory>, StateError> {
         let row = self.read_kept(Family::Registry, &keys::disk_history(disk))?;
-        Ok(row.unwrap_or_else(|| Kept::new(DiskHistory { boot: None, since: None })))
+        Ok(row.unwrap_or_else(|| Kept::new(DiskHistory { boot: None, since: None, restarted: None })))
     }
 
     /// Takes note of a start of a disk, or of how far its log has got since. Of a disk that no start is known of, any
@@ -37,6 +37,9 @@ impl<V: View> Apply<'_, V> {
         // Reports of one start may overtake each other.
         let told = known.filter(|known| is_same_start(known, boot)).map_or(0, |known| known.floor);
         let now = Some(DiskBoot { floor: boot.floor.max(told), ..boot.clone() });
+        if known.is_some_and(|known| !is_same_start(known, boot)) && self.has_level(FEATURE_LEVEL_FOUR)? {
+            row.record.restarted = Some(self.now);
+        }
         if row.record.boot != now {
             row.record.boot = now;
             self.rewrite(keys::disk_history(boot.disk), &row);

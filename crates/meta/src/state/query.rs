@@ -150,7 +150,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Jobs(query) => Ok(Reply::Jobs(jobs::listed(registered(view, keys::registry::JOB)?, query))),
         Query::Disk(disk) => {
             let row = read(view, Family::Registry, &keys::disk_history(*disk))?;
-            Ok(Reply::Disk(row.unwrap_or(DiskHistory { boot: None, since: None })))
+            Ok(Reply::Disk(row.unwrap_or(DiskHistory { boot: None, since: None, restarted: None })))
         }
     }
 }

@@ -68,6 +68,9 @@ const INFO_LOG_BYTES: usize = 1 << 20;
 /// Checksum bytes per row in memtables and cached blocks.
 const PROTECTION_BYTES: u8 = 8;
 
+/// What the system says of a file that is damaged or gone.
+const DAMAGE_WORDS: [&str; 4] = ["Input/output error", "No such file", "Structure needs cleaning", "Bad message"];
+
 /// Cache and write buffers that the databases of a process share. Cheap to clone.
 #[derive(Clone)]
 pub struct RocksMemory {
@@ -113,11 +116,7 @@ impl Fault {
         }
         match error.kind() {
             ErrorKind::Corruption => Some(Fault::Damaged(text)),
-            ErrorKind::IOError
-                if says(&["Input/output error", "No such file", "Structure needs cleaning", "Bad message"]) =>
-            {
-                Some(Fault::Damaged(text))
-            }
+            ErrorKind::IOError if says(&DAMAGE_WORDS) => Some(Fault::Damaged(text)),
             _ => None,
         }
     }
@@ -377,6 +376,10 @@ impl Store for RocksStore {
             ffi::rocksdb_free(error.cast());
             text
         };
+        if text.starts_with("Corruption") || DAMAGE_WORDS.iter().any(|word| text.contains(word)) {
+            // The first one counts.
+            let _ = self.fault.set(Fault::Damaged(text.clone()));
+        }
         Err(StateError::Database(text))
     }
 }

@@ -6,6 +6,7 @@ use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::node::{Network, Node};
 use plinth_node::service::ProcessControl;
 use plinth_protocol::meta::{AdminReply, AdminRequest};
+use plinth_protocol::scrub::{CorruptOrder, ScrubPart};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{Failure, FailureKind};
 use plinth_transport::{BoxFuture, LocalNetwork};
@@ -104,11 +105,12 @@ async fn free_port(next: &mut u16) -> Result<SocketAddr, Error> {
 
 impl Demo {
     /// Starts all nodes; the gateway last.
-    pub async fn start(laid: &Laid) -> Result<Arc<Demo>, Error> {
+    pub async fn start(laid: &Laid, scrub_seconds: u64) -> Result<Arc<Demo>, Error> {
         let mut configs = BTreeMap::new();
         for (node, file) in &laid.nodes {
-            let config =
+            let mut config =
                 Config::load(file, &[]).map_err(|error| Error::new(ErrorCode::Configuration, error.to_string()))?;
+            config.scrub.every_seconds = scrub_seconds;
             configs.insert(node.name.clone(), config);
         }
         let names: Vec<String> = configs.keys().cloned().collect();
@@ -173,6 +175,27 @@ impl Demo {
         }
     }
 
+    /// Damages what a node stores, whether it runs or not.
+    async fn corrupt(&self, order: &CorruptOrder) -> Result<String, Error> {
+        let name = order.name.strip_suffix("/d0").unwrap_or(&order.name);
+        let config = self.configs.get(name).ok_or_else(|| no_node(name))?;
+        let mut count = super::corrupt::damage(config, order).await?;
+        let mut restarted = String::new();
+        if count == 0 && matches!(order.part, ScrubPart::Index | ScrubPart::Database) {
+            self.stop_node(name).await?;
+            self.start_node(name).await?;
+            restarted = format!(" ({name} was restarted to write one)");
+            count = super::corrupt::damage(config, order).await?;
+        }
+        let (part, seconds) = (order.part.name(), config.scrub.every_seconds);
+        if count == 0 {
+            return Err(Error::new(ErrorCode::NotFound, format!("{name} has no {part} yet: upload something first")));
+        }
+        Ok(format!(
+            "{name}: {count} × {part} damaged{restarted}; the scrub finds it within {seconds} s: see plinth --demo status"
+        ))
+    }
+
     /// Returns a running node's client, where it has one.
     pub async fn gateway_client(&self) -> Option<plinth_client::Client> {
         self.nodes.lock().await.values().find_map(|node| node.client.clone())
@@ -209,6 +232,7 @@ impl ProcessControl for Demo {
             let demo = demo.ok_or_else(|| Failure::new(FailureKind::Unavailable, "the demo is stopping"))?;
             let failed = |error: Error| match error.exit() {
                 Exit::NotFound => Failure::new(FailureKind::NotFound, error.text),
+                Exit::Usage => Failure::new(FailureKind::Invalid, error.text),
                 Exit::Conflict => Failure::new(FailureKind::Conflict, error.text),
                 _ => Failure::new(FailureKind::Unavailable, error.text),
             };
@@ -217,6 +241,11 @@ impl ProcessControl for Demo {
                 let found = found.map(|details| AdminReply::Disk(Box::new(details)));
                 return found.ok_or_else(|| Failure::new(FailureKind::NotFound, "no node that runs has the disk"));
             }
+            if request == AdminRequest::ScrubOfDemo {
+                let nodes = demo.nodes.lock().await;
+                let reports = nodes.values().flat_map(|node| node.service.parts.scrubs().into_values());
+                return Ok(AdminReply::Scrub(reports.collect()));
+            }
             // A task of its own: stopping a node must not end with the connection that asked for it.
             let task = tokio::spawn(async move {
                 match request {
@@ -224,6 +253,7 @@ impl ProcessControl for Demo {
                         demo.stop_node(&name).await.map(|()| format!("node {name} is stopped"))
                     }
                     AdminRequest::StartNode(name) => demo.start_node(&name).await.map(|()| format!("node {name} runs")),
+                    AdminRequest::Corrupt(order) => demo.corrupt(&order).await,
                     _ => Err(Error::new(ErrorCode::DemoDisks, "a demo's disks are fixed")),
                 }
             });
@@ -258,7 +288,7 @@ mod tests {
         let ports = PORTS.lock().await;
         let folder = tempfile::tempdir().unwrap();
         let laid = init::lay(&plan(folder.path(), 1).await.unwrap()).unwrap();
-        let demo = Demo::start(&laid).await.unwrap();
+        let demo = Demo::start(&laid, 300).await.unwrap();
         drop(ports);
         let map = demo.gateway_client().await.expect("a gateway runs").map();
         let granted = trespass::granted(&map, |identity| Arc::new(demo.network.link(identity))).await;
@@ -279,7 +309,7 @@ mod tests {
         let laid = init::lay(&plan).unwrap();
         let (gateway, meta) = (&plan.nodes[0], &plan.nodes[1]);
         let taken = TcpListener::bind(gateway.health).await.unwrap();
-        let error = Demo::start(&laid).await.err().expect("a port that is taken");
+        let error = Demo::start(&laid, 300).await.err().expect("a port that is taken");
         assert_eq!(
             (error.code, error.text.contains(&gateway.health.to_string())),
             (ErrorCode::Listen, true),

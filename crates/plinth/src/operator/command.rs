@@ -4,6 +4,7 @@ use crate::operator::durability::command::{FailureRate, bytes_a_second, time_spa
 use crate::operator::jobs::command::{CensusCommand, GcCommand, JobCommand};
 use clap::{Args, Subcommand, ValueEnum};
 use plinth_protocol::meta::PlanName;
+use plinth_protocol::scrub::ScrubPart;
 use plinth_protocol::stripe::Code;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -253,6 +254,19 @@ pub enum DiskCommand {
         /// The disk's name or id, as `disk list` shows them.
         name: String,
     },
+    /// Damages what a disk or a metadata node of a demo stores, so that you can watch the scrub. Refused elsewhere.
+    ///
+    /// Example: plinth --demo disk corrupt s1/d0 --part superblock && plinth --demo status
+    Corrupt {
+        /// A disk, or a metadata node.
+        name: String,
+        /// Of a disk: fragment, index or superblock. Of a metadata node: database, log or superblock.
+        #[arg(long, default_value = "fragment", value_parser = scrub_part)]
+        part: ScrubPart,
+        /// How many fragments, from the newest one on.
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
+        count: u16,
+    },
     /// Opens one more disk folder on a running storage node; run `layout plan` to use it.
     Add {
         /// The node's name.
@@ -315,6 +329,11 @@ pub enum DiskCommand {
         /// The disk's name, as `disk list` shows it.
         name: String,
     },
+}
+
+fn scrub_part(text: &str) -> Result<ScrubPart, &'static str> {
+    let part = ScrubPart::ALL.iter().find(|part| part.name() == text);
+    part.copied().ok_or("wanted fragment, index, superblock, database or log")
 }
 
 /// What is to be emptied.

@@ -20,6 +20,7 @@ use serde_json::json;
 /// Carries out a command about disks.
 pub async fn run(operator: &Operator, command: &DiskCommand) -> Result<Report, Error> {
     match command {
+        DiskCommand::Corrupt { name, part, count } => super::scrub::corrupt(operator, name, *part, *count).await,
         DiskCommand::List => list(operator).await,
         DiskCommand::Show { name } => show(operator, name).await,
         DiskCommand::Add { node, path, create } => add(operator, node, path, *create).await,

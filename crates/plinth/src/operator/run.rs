@@ -73,10 +73,12 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
 
 async fn status(operator: &Operator, args: &StatusArgs) -> Result<Report, Error> {
     let mut look = operator.look().await?;
-    let (shards, jobs) = tokio::join!(operator.shard_stats(&look), jobs::known(operator, &look));
+    let (scrub, shards, jobs) =
+        tokio::join!(super::scrub::view(operator, &look), operator.shard_stats(&look), jobs::known(operator, &look));
     look.jobs = jobs;
     look.stripes = stripes::count(operator, &look, &shards).await;
     let status = view::status(&look.collected(look.confirmed.then_some(&shards[..])));
+    let status = view::StatusView { scrub, ..status };
     let exit = if args.exit_status && status.health != "OK" { Exit::Problem } else { Exit::Done };
     let value = serde_json::to_value(&status).expect("a status has a JSON form");
     Ok(Report { kind: "Status", value, text: status.text(), exit })

@@ -135,6 +135,8 @@ record! {
         1 -> boot: Option<DiskBoot>,
         /// Since when it is in its present state; absent where that has not changed since group 0 keeps this.
         2 -> since: Option<HybridTime>,
+        /// When it was last started again: it may have come back as a recent image of itself.
+        40 -> restarted: Option<HybridTime>,
     }
 }
 

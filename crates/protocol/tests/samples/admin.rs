@@ -5,8 +5,18 @@ use super::registry::{DISK, map, node};
 use super::storage::stat;
 use bytes::Bytes;
 use plinth_protocol::meta::*;
+use plinth_protocol::scrub::*;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{Epoch, Failure, FailureKind, GroupId, Method, NodeId, Role};
+
+fn scrub_report() -> ScrubReport {
+    let damage = vec![ScrubCount { part: ScrubPart::Index, found: 2, repaired: 1 }];
+    ScrubReport { verified_bytes: 1 << 30, oldest_unverified_seconds: 86_400, damage }
+}
+
+fn corrupt_order() -> CorruptOrder {
+    CorruptOrder { name: "s1/d0".into(), part: ScrubPart::Fragment, count: 5 }
+}
 
 fn failure() -> Failure {
     Failure {
@@ -166,6 +176,9 @@ pub fn samples(samples: &mut Samples) {
         AdminRequest::CertifyOperator(certify_operator()),
         AdminRequest::DescribeDisk(DISK),
         AdminRequest::WipeDisk(WipeOrder { disk: DISK, dry_run: true }),
+        AdminRequest::Scrub,
+        AdminRequest::ScrubOfDemo,
+        AdminRequest::Corrupt(corrupt_order()),
     ]);
     let condition = Some("no room for growth".into());
     samples.record([group(), lone_group(), RaftGroupStatus { condition, ..group() }]);
@@ -177,10 +190,15 @@ pub fn samples(samples: &mut Samples) {
         AdminReply::Report(Box::new(lone_report())),
         AdminReply::Certificate("-----BEGIN".into()),
         AdminReply::Disk(Box::new(disk_details())),
+        AdminReply::Scrub(vec![scrub_report()]),
     ]);
     samples
         .record([disk_details(), DiskDetails { stat: None, obstacle: Some("an old image".into()), ..disk_details() }]);
     samples.record([sight(), VoterSight { heard_ms: None, refused: None, ..sight() }]);
+    samples.numbered(ScrubPart::ALL);
+    samples.record([scrub_report().damage.remove(0)]);
+    samples.record([scrub_report(), ScrubReport { damage: vec![], ..scrub_report() }]);
+    samples.record([corrupt_order()]);
     samples.record([reason()]);
     samples.record([repaired()]);
     samples.record([report(), lone_report(), NodeReport { pace: Some(super::states::PACE), ..lone_report() }]);

@@ -154,7 +154,7 @@ pub fn disk_boot() -> DiskBoot {
 }
 
 pub fn disk_history() -> DiskHistory {
-    DiskHistory { boot: Some(disk_boot()), since: Some(TIME) }
+    DiskHistory { boot: Some(disk_boot()), since: Some(TIME), restarted: None }
 }
 
 pub fn founding() -> Founding {
@@ -187,6 +187,10 @@ pub fn samples(samples: &mut Samples) {
     samples.record([revoked()]);
     samples.record([voter()]);
     samples.record([disk_boot()]);
-    samples.record([disk_history(), DiskHistory { boot: None, since: None }]);
+    samples.record([
+        disk_history(),
+        DiskHistory { boot: None, since: None, restarted: None },
+        DiskHistory { restarted: Some(TIME), ..disk_history() },
+    ]);
     samples.record([founding(), Founding { map: bare_map(), keys: vec![] }]);
 }

@@ -215,6 +215,8 @@ impl<T: Ticket> Engine<T> {
         }
         self.reclaim_due = true;
         add(&self.stats.checkpoints, 1);
+        self.checkpointing.unverified.clear();
+        add(&self.stats.checkpoints_repaired, std::mem::take(&mut self.checkpointing.is_damaged).into());
     }
 
     /// The journal has no room for it: what was written of it is dead, the old one stays in force.

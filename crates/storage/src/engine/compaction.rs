@@ -31,7 +31,7 @@ const PRESSURE_SEGMENTS: u64 = 2;
 
 impl<T: Ticket> Engine<T> {
     /// Returns whether few segments are left for puts.
-    fn is_pressed(&self) -> bool {
+    pub(super) fn is_pressed(&self) -> bool {
         self.journal.free_bytes() <= PRESSURE_SEGMENTS * self.segment_bytes
     }
 

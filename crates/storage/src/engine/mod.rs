@@ -17,6 +17,7 @@ mod recovery;
 mod request;
 mod round;
 mod scrub;
+mod scrub_index;
 
 pub use fsck::{DiskCheck, DiskPart, DiskProblem, PROBLEMS_TOLD_MAX, ScannedDisk, check_disk, scan_disk};
 pub use recovery::{Opened, RecoveryReport};
@@ -493,6 +494,7 @@ impl<T: Ticket> Engine<T> {
         self.flush_deletes(now);
         if self.fenced.is_none() && self.phase != Phase::Stopping {
             self.reclaim(now);
+            self.step_index_scrub(now);
             self.step_checkpoint(now);
             self.step_scrub(now);
         }
@@ -515,7 +517,7 @@ impl<T: Ticket> Engine<T> {
         let reclaims = self.reclaim_due && self.fenced.is_none() && self.phase != Phase::Stopping;
         let reclaim_at = self.next_look().filter(|_| reclaims);
         let due = [self.journal.deadline(), self.turn_again, self.expiry_at, reclaim_at, self.scrub_at()];
-        due.into_iter().flatten().min()
+        due.into_iter().flatten().chain(self.index_scrub_at()).min()
     }
 
     /// Returns whether the end has come: nothing is under way any more.

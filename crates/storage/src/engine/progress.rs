@@ -67,6 +67,8 @@ pub(super) enum ReadWork<T> {
     Move { entry: IndexEntry, tries: u8 },
     /// A whole record that the scrub verifies.
     Scrub { entry: IndexEntry, tries: u8 },
+    /// A record of the checkpoint that the scrub verifies.
+    Checkpoint { place: Place, tries: u8 },
     /// The header of a quarantined fragment, for a list of them.
     Damaged { waiter: Waiter<T>, list: DamageList },
 }
@@ -182,6 +184,10 @@ pub(super) struct Checkpointing {
     pub(super) changes: u64,
     /// Whether somebody has asked for one.
     pub(super) is_asked: bool,
+    /// Whether the one in force is damaged.
+    pub(super) is_damaged: bool,
+    /// Its records that the scrub has yet to verify in this round, from the last to the first.
+    pub(super) unverified: Vec<Place>,
 }
 
 impl Checkpointing {

@@ -134,6 +134,9 @@ impl<T: Ticket> Engine<T> {
             }
         }
         if let Some(old) = self.index.insert(IndexEntry { fragment, place, quarantined: false }) {
+            if old.quarantined {
+                add(&self.stats.fragments_repaired, 1);
+            }
             self.bury_record(&old);
         }
         self.dead.revive(fragment);

@@ -145,6 +145,7 @@ impl<T: Ticket> Engine<T> {
             ReadWork::Compare { .. } => self.finish_compare(now, work, result),
             ReadWork::Move { entry, tries } => self.finish_move_read(now, entry, tries, result),
             ReadWork::Scrub { entry, tries } => self.finish_scrub(now, entry, tries, result),
+            ReadWork::Checkpoint { place, tries } => self.finish_checkpoint_read(place, tries, result.ok()),
             ReadWork::Damaged { waiter, list } => self.finish_damaged(now, waiter, list, result),
         }
     }
@@ -239,6 +240,7 @@ impl<T: Ticket> Engine<T> {
             Some(entry) if entry.place == place => {
                 if !entry.quarantined {
                     tracing::warn!(%fragment, disk = %self.disk, why, "fragment quarantined");
+                    add(&self.stats.fragments_damaged, 1);
                     self.index.insert(IndexEntry { quarantined: true, ..entry });
                     self.space.pin(place.segment);
                     // A graceful end writes it down, so that the next start knows.

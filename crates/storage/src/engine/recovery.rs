@@ -15,7 +15,7 @@ use crate::dead::DeadRecords;
 use crate::index::{Index, IndexEntry, Place, SEGMENT_BYTES_MAX};
 use crate::queue::Queues;
 use crate::space::Space;
-use crate::stats::DiskStats;
+use crate::stats::{DiskStats, add};
 use crate::tombstone::{KIND_FRAGMENT, KIND_TOMBSTONE, TombstoneBody};
 use plinth_journal::{
     Cut, Damage, Disk, Generation, Journal, JournalError, Position, Recovered, Recovery, SegmentIndex, SegmentInfo,
@@ -96,7 +96,11 @@ impl<T: Ticket> Engine<T> {
         let boot = u64::from(journal.superblock().mount);
         rebuild.finish(|segment| journal.segment(segment));
         let report = std::mem::take(&mut rebuild.report);
-        let engine = rebuild.into_engine(now, journal, options, &report);
+        let mut engine = rebuild.into_engine(now, journal, options, &report);
+        add(&engine.stats.fragments_damaged, engine.index.quarantined() as u64);
+        if report.checkpoint_rejected.is_some() {
+            engine.replace_checkpoint();
+        }
         let report = RecoveryReport { boot, log_end, fragments: engine.index.count(), ..report };
         engine.publish();
         Ok(Opened { engine, disk, report })

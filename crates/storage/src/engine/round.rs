@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 /// By default every fragment is read again within this time.
 pub(super) const SCRUB_EVERY: Duration = Duration::from_secs(21 * 24 * 3600);
+/// How often superblock and checkpoint are verified in that time: they are small, and each start needs them.
+pub(super) const INDEX_ROUNDS: u32 = 21;
 /// What a round takes of that time by plan, in percent: the rest makes up for delays.
 const ROUND_PERCENT: u32 = 90;
 /// Longest pause between two fragments. Disks that hold little are read more often than they need to be.
@@ -82,6 +84,8 @@ pub(super) struct Scrub {
     planned: Instant,
     /// When it is due.
     pub(super) due: Instant,
+    /// When superblock and checkpoint are verified next.
+    pub(super) index_due: Instant,
     /// A fragment that the device could not read.
     pub(super) doubted: Option<FragmentId>,
     /// The part that the scrub is in, and since when.
@@ -105,6 +109,7 @@ impl Scrub {
             is_reading: false,
             planned: due,
             due,
+            index_due: now + every / INDEX_ROUNDS,
             doubted: None,
             part: 0,
             part_begun: now,

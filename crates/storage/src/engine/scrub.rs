@@ -127,6 +127,8 @@ impl<T: Ticket> Engine<T> {
         let oldest = self.scrub.begun.iter().min().copied().unwrap_or(now);
         let seconds = now.saturating_duration_since(oldest).as_secs();
         self.stats.scrub_oldest_unverified_seconds.store(seconds, Relaxed);
+        self.stats.superblocks_damaged.store(self.journal.stats().superblocks_damaged, Relaxed);
+        self.stats.superblocks_repaired.store(self.journal.stats().superblocks_repaired, Relaxed);
     }
 }
 

@@ -43,6 +43,16 @@ fn a_disk_that_was_rolled_back_or_copied_is_refused() {
 }
 
 #[test]
+fn a_start_that_may_be_of_a_recent_image_is_noted_for_a_census() {
+    let mut system = system();
+    system.run(Command::Cluster(ClusterCommand::RaiseFeatureLevel(plinth_protocol::map::FEATURE_LEVEL)));
+    for (start, is_noted) in [(boot(1, 1, 10), false), (boot(1, 1, 20), false), (boot(2, 2, 20), true)] {
+        assert_eq!(system.run(record(start)), Outcome::Done);
+        assert_eq!(history(&system, DISK).restarted.is_some(), is_noted);
+    }
+}
+
+#[test]
 fn a_report_that_was_overtaken_does_not_lower_the_floor() {
     let mut system = system();
     for floor in [10, 30, 20] {

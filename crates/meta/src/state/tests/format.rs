@@ -386,7 +386,14 @@ fn registry_rows_are_those_of_the_golden_file() {
             ("used-join-token", rows::encode(&used_token)),
             ("certificate", rows::encode(&full_certificate())),
             ("job", rows::encode(&full_job())),
-            ("disk-history", rows::encode(&DiskHistory { boot: Some(full_disk_boot()), since: Some(HybridTime(5)) })),
+            (
+                "disk-history",
+                rows::encode(&DiskHistory {
+                    boot: Some(full_disk_boot()),
+                    since: Some(HybridTime(5)),
+                    restarted: None,
+                }),
+            ),
         ],
     );
 }

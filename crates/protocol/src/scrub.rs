@@ -1,0 +1,62 @@
+//! What scrubs have found, and the order that gives those of a demo something to find.
+
+use crate::{numbered, record};
+
+numbered! {
+    /// A kind of stored bytes that is verified.
+    pub enum ScrubPart {
+        /// Fragments on a disk.
+        Fragment = 1,
+        /// The checkpoint of a disk's index.
+        Index = 2,
+        /// The copies of the superblock of a disk or of a Raft log.
+        Superblock = 3,
+        /// The files of a group's database.
+        Database = 4,
+        /// The records of a Raft log.
+        Log = 5,
+    }
+}
+
+impl ScrubPart {
+    /// Returns the name that commands and metrics use.
+    pub const fn name(self) -> &'static str {
+        match self {
+            ScrubPart::Fragment => "fragment",
+            ScrubPart::Index => "index",
+            ScrubPart::Superblock => "superblock",
+            ScrubPart::Database => "database",
+            ScrubPart::Log => "log",
+        }
+    }
+}
+
+record! {
+    /// Damage of one kind since a node's start.
+    pub struct ScrubCount {
+        1 => part: ScrubPart,
+        /// By the scrub, a read or the start.
+        2 => found: u64,
+        3 => repaired: u64,
+    }
+}
+
+record! {
+    /// The scrub of one disk, or of one node's metadata, since the node's start.
+    pub struct ScrubReport {
+        1 => verified_bytes: u64,
+        2 => oldest_unverified_seconds: u64,
+        3 => damage: Vec<ScrubCount>,
+    }
+}
+
+record! {
+    /// What is to be damaged in a demo.
+    pub struct CorruptOrder {
+        /// A disk, or a metadata node.
+        1 => name: String,
+        2 => part: ScrubPart,
+        /// How many fragments; of the other parts one is damaged.
+        3 => count: u16,
+    }
+}
