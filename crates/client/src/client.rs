@@ -175,10 +175,13 @@ impl Client {
     }
 
     /// Takes a map over, unless a newer one is known.
-    pub(crate) fn take_map(&self, map: ClusterMap) {
+    pub(crate) fn take_map(&self, map: ClusterMap, revision: u64) {
         let mut view = self.inner.view.write().unwrap_or_else(PoisonError::into_inner);
-        if map.epoch > view.map.epoch {
-            *view = Arc::new(ClusterView::new(map, Some(&view)));
+        if (map.epoch, revision) > (view.map.epoch, view.revision) {
+            self.inner.counters.maps_taken.add(1);
+            let mut next = ClusterView::new(map, Some(&view));
+            next.revision = revision;
+            *view = Arc::new(next);
         }
     }
 

@@ -3,10 +3,11 @@
 
 use crate::chance::Chance;
 use crate::health::DiskHealth;
-use plinth_protocol::map::{ClusterMap, FragmentPlace, PlacementGroup, State, place_fragment};
-use plinth_protocol::meta::LeftCopies;
+use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_FOUR, FragmentPlace, PlacementGroup, State, place_fragment};
+use plinth_protocol::map_changes::MapCursor;
+use plinth_protocol::meta::{DueDelete, LeftCopies, Query};
 use plinth_protocol::stripe::{Code, StripeRef};
-use plinth_protocol::{DiskId, FragmentId, GROUP_SYSTEM, GroupId, Incarnation, NodeId};
+use plinth_protocol::{DiskId, FragmentId, GROUP_SYSTEM, GroupId, Incarnation, NodeId, PgId};
 use plinth_transport::Peer;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub(crate) struct Location {
 /// The map under one epoch, indexed.
 pub(crate) struct ClusterView {
     pub(crate) map: Arc<ClusterMap>,
+    /// The map's revision; 0 if the cluster has told none.
+    pub(crate) revision: u64,
     locations: HashMap<DiskId, Arc<Location>>,
     peers: HashMap<NodeId, Arc<Peer>>,
     /// Positions in `map.pgs` of the groups that take new stripes, each with the sum of free bytes
@@ -70,7 +73,7 @@ impl ClusterView {
             };
             locations.insert(disk.disk, Arc::new(location));
         }
-        let mut view = ClusterView { map: Arc::new(map), locations, peers, open: Vec::new() };
+        let mut view = ClusterView { map: Arc::new(map), revision: 0, locations, peers, open: Vec::new() };
         view.open = view.weigh();
         view
     }
@@ -95,6 +98,14 @@ impl ClusterView {
             }
         }
         open
+    }
+
+    /// Returns the question for what has changed since this map.
+    pub(crate) fn map_query(&self) -> Query {
+        match self.map.feature_level {
+            1..FEATURE_LEVEL_FOUR => Query::Map(Some(self.map.epoch)),
+            _ => Query::MapChanges(MapCursor { revision: self.revision, after: None }),
+        }
     }
 
     /// Returns the code of new stripes.
@@ -138,7 +149,7 @@ impl ClusterView {
     }
 
     /// Returns the copies that slots have left behind on a disk. What belongs there by now is none of them: its slot
-    /// has returned. None where this map is older than the copies.
+    /// has returned, and may be leaving again. None where this map is older than the copies.
     pub(crate) fn left_copies(
         &self,
         stripe: &StripeRef,
@@ -147,10 +158,19 @@ impl ClusterView {
         let pg = self.map.pg(stripe.pg).filter(|pg| pg.generation >= stripe.generation)?;
         let location = self.locations.get(&left.disk)?;
         let is_left = |index: &u8| {
+            let mut later = pg.moved.iter().filter(|moved| moved.since > stripe.generation);
             left.fragments & 1 << *index != 0
+                && !later.any(|moved| moved.slot as usize == stripe.slot(*index) && moved.from == Some(left.disk))
                 && pg.disks.get(stripe.slot(*index)).is_some_and(|disk| *disk != left.disk)
         };
         Some(stripe.indexes().filter(is_left).map(|index| (location, stripe.fragment(index))).collect())
+    }
+
+    /// Returns the placement groups of the old copies that rows name on a disk, each with its generation in this map.
+    pub(crate) fn generations_of_copies(&self, rows: &[DueDelete], disk: DiskId) -> Vec<(PgId, u32)> {
+        let rows = rows.iter().filter(|row| row.copies.as_ref().is_some_and(|left| left.disk == disk));
+        let groups = rows.flat_map(|row| &row.stripes).filter_map(|stripe| self.map.pg(stripe.pg));
+        groups.map(|pg| (pg.pg, pg.generation)).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Returns how to reach a node.

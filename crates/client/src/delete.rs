@@ -11,7 +11,7 @@ use plinth_protocol::map::FEATURE_LEVEL_FOUR;
 use plinth_protocol::meta::{Command, DueDelete, FinishDeletes, JobCommand, Outcome, ParkDeletes};
 use plinth_protocol::storage::DELETE_FRAGMENTS_MAX;
 use plinth_protocol::stripe::Owner;
-use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, GroupId};
+use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, GroupId, PgId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -36,7 +36,8 @@ impl Client {
         let (view, silent) = (self.view(), self.silent_disks().clone());
         let serving = silent.iter().filter_map(|disk| view.location(*disk)).filter(|location| location.readable);
         let serving: Vec<&Arc<Location>> = serving.collect();
-        let answers = join_all(serving.iter().map(|location| self.delete_fragments(location, Vec::new()))).await;
+        let answers =
+            join_all(serving.iter().map(|location| self.delete_fragments(location, Vec::new(), Vec::new()))).await;
         for (location, _) in serving.iter().zip(answers).filter(|(_, answer)| answer.is_ok()) {
             self.silent_disks().remove(&location.disk);
         }
@@ -67,7 +68,10 @@ impl Client {
         }
         silent.extend(by_disk.keys().filter(|disk| self.blocks_deletes(**disk)));
         by_disk.retain(|disk, _| !silent.contains(disk));
-        let answers = join_all(by_disk.values().map(|(location, fragments)| self.delete_on(location, fragments))).await;
+        let answers = join_all(by_disk.values().map(|(location, fragments)| {
+            self.delete_on(location, fragments, view.generations_of_copies(&rows, location.disk))
+        }))
+        .await;
         silent.extend(by_disk.keys().zip(answers).filter(|(_, is_done)| !is_done).map(|(disk, _)| *disk));
         let mut by_obstacle: BTreeMap<Option<DiskId>, Vec<Bytes>> = BTreeMap::new();
         for (row, disks) in awaited {
@@ -81,9 +85,9 @@ impl Client {
     }
 
     /// Deletes fragments of one disk; returns whether it has acknowledged all.
-    async fn delete_on(&self, location: &Location, fragments: &[FragmentId]) -> bool {
+    async fn delete_on(&self, location: &Location, fragments: &[FragmentId], generations: Vec<(PgId, u32)>) -> bool {
         for batch in fragments.chunks(DELETE_FRAGMENTS_MAX) {
-            match self.delete_fragments(location, batch.to_vec()).await {
+            match self.delete_fragments(location, batch.to_vec(), generations.clone()).await {
                 Ok(found) => self.inner.counters.fragments_deleted.add(u64::from(found)),
                 Err(failure) => {
                     tracing::debug!(disk = %location.disk, %failure, "delete not acknowledged");

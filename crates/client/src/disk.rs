@@ -13,7 +13,7 @@ use plinth_protocol::storage::{
 };
 use plinth_protocol::stripe::FragmentHeader;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, Method, StripeId};
+use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, Method, PgId, StripeId};
 use plinth_transport::{Call, Reply};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -102,9 +102,10 @@ impl Client {
         &self,
         location: &Location,
         fragments: Vec<FragmentId>,
+        generations: Vec<(PgId, u32)>,
     ) -> Result<u32, Failure> {
         let started = Instant::now();
-        let action = StorageAction::Delete(DeleteFragments { fragments });
+        let action = StorageAction::Delete(DeleteFragments { fragments, generations });
         match self.ask_disk(location, IoClass::Background, action, None, OTHER_TIMEOUT).await? {
             (StorageReply::Deleted(deleted), _) => {
                 self.inner.counters.times[Timed::Other as usize].note(started.elapsed());
@@ -228,8 +229,8 @@ impl Client {
         let now_ms = self.inner.uptime.ms();
         match failure.kind {
             FailureKind::Full => location.health.is_full(now_ms),
-            // The fragment is there, or was deleted. It may also be that we know the disk under a stale incarnation.
-            FailureKind::Conflict if is_put => self.refresh_map_soon(),
+            // The fragment is there, or was deleted. It may also be that our map is too old for this request.
+            FailureKind::Conflict => self.refresh_map_soon(),
             // The disk answered; the error concerns one fragment or the request.
             FailureKind::NotFound | FailureKind::Corrupt | FailureKind::Invalid => {}
             // A worker may not probe a disk, so a strike would never end.

@@ -31,6 +31,7 @@ mod hints;
 mod holds;
 mod layout;
 mod list;
+mod map_changes;
 mod read;
 mod readers;
 mod repack;

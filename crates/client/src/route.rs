@@ -115,7 +115,7 @@ impl Client {
     pub async fn learn_time(&self, group: GroupId, deadline: Instant) -> Result<(), Failure> {
         if self.has_level(FEATURE_LEVEL_TWO) && !self.inner.times.knows(group) {
             let query = match group {
-                GROUP_SYSTEM => Query::Map(Some(self.view().map.epoch)),
+                GROUP_SYSTEM => self.view().map_query(),
                 _ => Query::ShardStat,
             };
             self.query(group, query, deadline).await?;
@@ -266,21 +266,6 @@ impl Client {
         self.fetch_map(Instant::now() + REFRESH_TIMEOUT).await?;
         *last = Some(Instant::now());
         Ok(())
-    }
-
-    pub(crate) async fn fetch_map(&self, deadline: Instant) -> Result<(), Failure> {
-        // Always the known epoch, 0 at first: as a choice's whole value, an absent option has no bytes to decode.
-        let known = self.view().map.epoch;
-        match self.query(GROUP_SYSTEM, Query::Map(Some(known)), deadline).await? {
-            Reply::MapUnchanged => Ok(()),
-            Reply::Map(map) => {
-                self.inner.counters.maps_taken.add(1);
-                self.take_map(map);
-                // Before the first map it was not known whether the group may be asked for its time.
-                self.learn_time(GROUP_SYSTEM, deadline).await
-            }
-            _ => Err(Failure::new(FailureKind::Internal, "the question for the map was answered otherwise")),
-        }
     }
 }
 

@@ -26,13 +26,6 @@ fn is_awaited(map: &ClusterMap) -> bool {
     map.pgs.iter().flat_map(|pg| &pg.moved).any(|moved| !moved.settled) || map.disks.iter().any(is_emptied)
 }
 
-/// Whether a slot has left a disk that stays in the cluster.
-fn has_copies_to_delete(map: &ClusterMap) -> bool {
-    let stays = |disk: &DiskRecord| !disk.leaving && !matches!(disk.state, State::Failed | State::Retired);
-    let sources: BTreeSet<_> = map.pgs.iter().flat_map(|pg| &pg.moved).filter_map(|moved| moved.from).collect();
-    map.disks.iter().filter(|disk| sources.contains(&disk.disk)).any(stays)
-}
-
 /// Whether a shard has nothing left to write since these moves, and nothing to delete where that matters.
 fn is_over(stat: &ShardStat, moves: u64, has_copies: bool) -> bool {
     stat.moves.unwrap_or(0) >= moves
@@ -43,7 +36,7 @@ fn is_over(stat: &ShardStat, moves: u64, has_copies: bool) -> bool {
 
 /// Asks all shards whether these moves are over for them.
 async fn are_over(client: &Client, shards: &BTreeSet<GroupId>, moves: u64, deadline: Instant) -> Result<bool, Failure> {
-    let has_copies = has_copies_to_delete(&client.map());
+    let has_copies = client.map().has_copies_to_delete();
     for &shard in shards {
         match client.query(shard, Query::ShardStat, deadline).await? {
             Reply::ShardStat(stat) if is_over(&stat, moves, has_copies) => {}

@@ -364,6 +364,9 @@ async fn copies_are_deleted_from_the_disk_that_their_slot_has_left_and_from_no_o
     client.refresh_map().await.unwrap();
     Maintenance::run_once(&client).await;
     assert!(has(from) && has(to));
+    // The copy that an earlier move has left is the source of this one.
+    client.delete_page(GroupId(1), vec![DueDelete { stripes: vec![stripe.clone()], ..row(from) }]).await.unwrap();
+    assert!(has(from));
     // A slot that has returned to a disk needs what is there.
     client.delete_page(GroupId(1), vec![row(from), row(to)]).await.unwrap();
     assert_eq!((has(from), has(to)), (false, true));

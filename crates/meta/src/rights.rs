@@ -33,7 +33,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::JoinToken(_) => &[Role::Meta],
         Query::Plans(_) => &[Role::Admin],
         Query::Garbage => &[Role::Gateway, Role::Meta, Role::Admin],
-        Query::Map(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
+        Query::Map(_) | Query::MapChanges(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
     }
 }
 

@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | [`late_retry`] | retries that come after their outcome was forgotten | built; replayed in `meta` and in the simulator |
 //! | [`bucket_saga`] | creation and deletion of buckets | built; replayed in `meta` |
+//! | [`old_copies`] | old copies are deleted while their slot may return | built |
 //! | [`slot_move`] | slots move away from disks that are lost or emptied, while stripes are written | built; replayed in the simulator |
 //! | [`garbage`] | when a stripe may be destroyed | a design, deferred deletes apart |
 //!
@@ -19,6 +20,7 @@ pub mod bucket_saga;
 pub mod explorer;
 pub mod garbage;
 pub mod late_retry;
+pub mod old_copies;
 pub mod slot_move;
 
 pub use explorer::{Protocol, explore};

@@ -9,6 +9,8 @@
 //! Moves end in two phases. When no row has anything away, the shard *settles* them: from then on it counts on no earlier
 //! disk, and what comes late is missing. Only then the system group forgets the earlier disks, and emptied ones are retired.
 //!
+//! A slot that has lost its disk is settled by itself once it is rebuilt. If it was moving then, it may return to its source.
+//!
 //! The model has one stripe of one data and one parity fragment, a fragment in each of two slots, and five disks. One
 //! fragment may go: with a disk, or because its gateway left it out. Orders to empty disks, or to take them back,
 //! come at any time. The model proves:
@@ -56,6 +58,8 @@ pub enum Guard {
     SettlesFirst,
     /// The end of moves counts only if the shard has settled all moves that there are.
     EndNamesMoves,
+    /// A slot counts as rebuilt only after the shard has looked through its rows for this generation.
+    RebuiltAfterSearch,
 }
 
 /// The protocol, whole or without one of its rules.
@@ -196,6 +200,10 @@ pub enum Action {
     TakeBack(u8),
     /// The system group gives the slots of lost and leaving disks to others.
     Replace,
+    /// The same where no other disk is free than the source of a slot.
+    Return,
+    /// The system group notes that a slot is rebuilt.
+    SettleRebuilt(u8),
     /// The shard learns which slots have moved.
     Learn,
     /// The shard looks through its rows.
@@ -253,8 +261,8 @@ impl SlotMove {
     }
 
     /// Returns whether a disk may get a slot of a group.
-    pub fn may_take(&self, group: &Group, disk: u8) -> bool {
-        let is_source = |moved: &Moved| moved.from == Some(disk) && self.has(Guard::OwnDisk);
+    pub fn may_take(&self, group: &Group, slot: u8, disk: u8) -> bool {
+        let is_source = |moved: &Moved| moved.from == Some(disk) && moved.slot != slot && self.has(Guard::OwnDisk);
         !group.disks.contains(&disk) && !group.moved.iter().any(is_source)
     }
 
@@ -294,6 +302,20 @@ impl SlotMove {
         next.moved.iter_mut().for_each(|moved| moved.settled = true);
         forget_sources(&mut next.moved, |_| true);
         next
+    }
+
+    /// Settles the moves after a loss of these slots, a bit for each.
+    pub fn settle_rebuilt(&self, group: &Group, slots: u32) -> Group {
+        let mut next = group.clone();
+        next.moved.iter_mut().for_each(|moved| moved.settled |= moved.from.is_none() && has_bit(slots, moved.slot));
+        next
+    }
+
+    fn is_rebuilt(&self, state: &State, slot: u8) -> bool {
+        let has_searched = state.known.generation == state.group.generation && !state.searches;
+        (has_searched || !self.has(Guard::RebuiltAfterSearch))
+            && state.row.is_none_or(|row| !has_bit(row.missing, slot))
+            && self.settle_rebuilt(&state.group, 1 << slot) != state.group
     }
 
     /// Returns where the fragment of a slot is, given the slots that have moved.
@@ -355,16 +377,18 @@ impl SlotMove {
 
     /// The system group's next change of the group. Of several disks that may take a slot the first one does: one that was
     /// taken back, and still has old fragments, comes before a new one.
-    fn next_group(&self, state: &State) -> Group {
+    fn next_group(&self, state: &State, action: Action) -> Group {
         let barred = state.gone() | state.disks.leaving;
-        self.replace(&state.group, state.disks, |group, _| {
-            (0..DISKS).find(|disk| !has_bit(barred, *disk) && self.may_take(group, *disk))
+        self.replace(&state.group, state.disks, |group, slot| {
+            let is_source = |disk| group.moved.iter().any(|moved| moved.slot == slot && moved.from == Some(disk));
+            let mut free = (0..DISKS).filter(|disk| is_source(*disk) == (action == Action::Return));
+            free.find(|disk| !has_bit(barred, *disk) && self.may_take(group, slot, *disk))
         })
     }
 
-    fn can_replace(&self, state: &State) -> bool {
+    fn can_replace(&self, state: &State, action: Action) -> bool {
         let is_lost = state.group.disks.iter().any(|disk| has_bit(state.disks.lost, *disk));
-        (state.group.generation <= self.changes || is_lost) && self.next_group(state) != state.group
+        (state.group.generation <= self.changes || is_lost) && self.next_group(state, action) != state.group
     }
 
     /// Whether the shard counts on earlier disks, and does not need them any more.
@@ -461,7 +485,10 @@ impl Protocol for SlotMove {
             actions.extend((!state.is_spent).then_some(Action::Fail(disk)));
         }
         let may = [
-            (Action::Replace, self.can_replace(state)),
+            (Action::Replace, self.can_replace(state, Action::Replace)),
+            (Action::Return, self.can_replace(state, Action::Return)),
+            (Action::SettleRebuilt(0), self.is_rebuilt(state, 0)),
+            (Action::SettleRebuilt(1), self.is_rebuilt(state, 1)),
             (Action::Learn, state.known.generation < state.group.generation),
             (Action::Search, state.searches),
             (Action::Settle, self.can_settle(state)),
@@ -504,7 +531,8 @@ impl Protocol for SlotMove {
                 state.orders -= 1;
             }
             Action::TakeBack(disk) => state.disks.leaving &= !(1 << disk),
-            Action::Replace => state.group = self.next_group(state),
+            Action::Replace | Action::Return => state.group = self.next_group(state, action),
+            Action::SettleRebuilt(slot) => state.group = self.settle_rebuilt(&state.group, 1 << slot),
             Action::Learn => {
                 state.known = Known { generation: state.group.generation, moved: state.group.moved.clone() };
                 state.searches = state.row.is_some() && self.has(Guard::SearchesRows);
@@ -552,6 +580,16 @@ impl Protocol for SlotMove {
                 (0..state.group.disks.len() as u8).any(is_read)
             }),
             Property::always_possible("a stripe can become whole on the disks that its group has", State::is_whole),
+            Property::always("a settled slot has its fragment, or the row says that it is owed", |state| {
+                let is_settled = |slot| state.group.moved.iter().all(|moved| moved.slot != slot || moved.settled);
+                let is_told =
+                    |row: &Row, slot| has_bit(row.missing, slot) || WHOLE.reads_from(state, row, slot).is_some();
+                state.row.is_none_or(|row| (0..2).all(|slot| !is_settled(slot) || is_told(&row, slot)))
+            }),
+            Property::sometimes("a slot has returned to its source, and its stripe is whole", |state| {
+                let has_returned = |moved: &Moved| moved.from == Some(state.group.disks[usize::from(moved.slot)]);
+                state.group.moved.iter().any(has_returned) && state.is_whole()
+            }),
             Property::sometimes("a fragment is away", |state| state.row.is_some_and(|row| row.away != 0)),
             Property::sometimes("an emptied disk is retired, and its stripe whole", |state| {
                 state.retired != 0 && state.is_whole()

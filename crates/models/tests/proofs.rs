@@ -6,6 +6,7 @@ use plinth_models::bucket_saga::{self, BucketSaga};
 use plinth_models::explorer::{Claim, Explored, Property, Protocol, explore};
 use plinth_models::garbage::{self, Garbage};
 use plinth_models::late_retry::{self, LateRetry};
+use plinth_models::old_copies::{self, OldCopies};
 use plinth_models::slot_move::{self, SlotMove};
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -87,6 +88,13 @@ fn buckets_come_and_go_whole() {
 }
 
 #[test]
+fn old_copies_are_not_deleted_after_their_slot_has_returned() {
+    use old_copies::Guard::*;
+    let rules = [Floor, FloorIsCurrent, HiddenMeanwhile, LaterSourceKept];
+    prove(|without| OldCopies { without }, &rules.map(|rule| (rule, "a disk has the fragment that a row counts on")));
+}
+
+#[test]
 fn slots_move_without_losing_a_fragment() {
     use slot_move::Guard::*;
     let somewhere = "a fragment that a row counts on is on some disk, unless that was lost";
@@ -106,6 +114,7 @@ fn slots_move_without_losing_a_fragment() {
         (SettlesFirst, "a shard counts on no disk that the map has forgotten"),
         (SettlesFirst, read),
         (EndNamesMoves, read),
+        (RebuiltAfterSearch, "a settled slot has its fragment, or the row says that it is owed"),
     ];
     prove(|without| SlotMove { changes: 2, orders: 2, without }, &needed);
 }

@@ -270,11 +270,10 @@ impl Admission {
         }
     }
 
+    /// Returns the map without disks and placement groups: admission needs neither, and they may not fit into a reply.
     async fn map(&self, deadline: Instant) -> Result<ClusterMap, Failure> {
-        match self.client.query(GROUP_SYSTEM, Query::Map(None), deadline).await? {
-            Reply::Map(map) => Ok(map),
-            other => Err(unexpected(&other)),
-        }
+        let map = self.client.current_map(deadline).await?;
+        Ok(ClusterMap { disks: Vec::new(), pgs: Vec::new(), ..ClusterMap::clone(&map) })
     }
 }
 

@@ -25,8 +25,8 @@ use plinth_iam::secret::draw;
 use plinth_journal::Host;
 use plinth_protocol::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_THREE, FEATURE_LEVEL_TWO, State};
 use plinth_protocol::meta::{
-    AdminReply, AdminRequest, ClusterCommand, Command, DiskDetails, DiskFolder, NodeReason, Outcome, Query, Refusal,
-    RefusalKind, Reply, SetDiskState, WipeOrder,
+    AdminReply, AdminRequest, ClusterCommand, Command, DiskDetails, DiskFolder, NodeReason, Outcome, Refusal,
+    RefusalKind, SetDiskState, WipeOrder,
 };
 use plinth_protocol::storage::DiskStat;
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, Incarnation, NodeId};
@@ -630,10 +630,7 @@ impl Reporter {
     /// where the cluster can't be asked at all.
     async fn report(&self, reported: &mut BTreeSet<DiskId>, starts: &mut Starts) -> Result<(), Failure> {
         let deadline = Instant::now() + REPORT_TIME_MAX;
-        let mut map = match self.client.query(GROUP_SYSTEM, Query::Map(None), deadline).await? {
-            Reply::Map(map) => map,
-            _ => return Err(Failure::new(FailureKind::Unavailable, "the cluster has not been founded")),
-        };
+        let mut map = ClusterMap::clone(&*self.client.current_map(deadline).await?);
         self.memory.note_map(&map);
         for (number, stat) in self.storage.disks().iter().enumerate() {
             // Voters of an older version can't read a start.
@@ -675,9 +672,7 @@ impl Reporter {
     async fn wipe(&self, order: &WipeOrder) -> Result<String, Failure> {
         let failed = |text: String| Failure::new(FailureKind::Internal, text);
         let deadline = Instant::now() + REPORT_TIME_MAX;
-        let Reply::Map(map) = self.client.query(GROUP_SYSTEM, Query::Map(None), deadline).await? else {
-            return Err(Failure::new(FailureKind::Unavailable, "the cluster has not been founded"));
-        };
+        let map = self.client.current_map(deadline).await?;
         let known = map.disk(order.disk).filter(|disk| disk.node == self.node);
         let (Some(disk), Some(details)) = (known, self.memory.describe(&self.storage, order.disk)) else {
             return Err(Failure::new(FailureKind::NotFound, format!("{} has no disk {}", self.name, order.disk)));
@@ -760,7 +755,7 @@ impl Reporter {
     }
 
     /// Decides what is to be said of a disk, if anything: exact figures at a process's first report,
-    /// later on only what is worth an epoch of the map.
+    /// later on only what is worth a commit.
     fn judge(&self, map: &ClusterMap, number: usize, stat: &DiskStat, is_first: bool) -> Option<Command> {
         let wanted = if stat.fenced.is_some() { State::Failed } else { State::Up };
         let record = |name: String| DiskRecord {

@@ -16,7 +16,7 @@ use plinth_client::Client;
 use plinth_meta::{MetaNode, MetaStats, VoterReport};
 use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, State};
 use plinth_protocol::meta::{CLOCK_BOUND_MS, DueQuery, NodeReason, NodeReport, Query, Repaired};
-use plinth_protocol::{Epoch, GROUP_SYSTEM, HybridTime, NodeId, Role};
+use plinth_protocol::{Epoch, HybridTime, NodeId, Role};
 use plinth_transport::BoxFuture;
 use prometheus::Registry;
 use prometheus::core::{Collector, Desc};
@@ -184,7 +184,7 @@ impl Measures {
         let none = DueQuery { before: HybridTime(0), after: None, limit: 1, age_ms: None };
         let shards = map.shards.iter().filter(|_| self.parts.is_gateway);
         let asked = shards.map(|shard| client.query(shard.group, Query::FillIns(none.clone()), deadline));
-        let system = client.query(GROUP_SYSTEM, Query::Map(Some(map.epoch)), deadline);
+        let system = client.current_map(deadline);
         let (system, shards) = tokio::join!(system, futures_util::future::join_all(asked));
         let asked = shards.len();
         let mut silent = shards.into_iter().filter_map(Result::err).peekable();
@@ -293,7 +293,7 @@ impl SelfReport for PartMeasures {
         let report = meta.map_or(none, |meta| self.voter_report(meta));
         let leads = overview::leads(&lock(&self.meta));
         let pace = lock(&self.overview).pace.get().filter(|_| leads);
-        NodeReport { map, reasons, pace, repaired: self.repaired(), ..report }
+        NodeReport { map: map.map(ClusterMap::abridged), reasons, pace, repaired: self.repaired(), ..report }
     }
 }
 

@@ -3,6 +3,7 @@
 mod disk_reports;
 #[cfg(test)]
 pub mod fake;
+mod floors;
 mod repair;
 #[cfg(test)]
 mod tests;
@@ -55,6 +56,7 @@ pub struct Parts {
     pub elsewhere: Mutex<Option<String>>,
     disk_reports: DiskReports,
     repair: RepairService,
+    floors: floors::Floors,
 }
 
 /// Says what a node knows of itself and of the cluster.
@@ -122,7 +124,10 @@ impl Parts {
                 let peers = started(&self.peers, "storage")?;
                 peers.check_data(&request.caller, request.certificate.as_deref(), request.deadline).await?;
                 let storage = started(&self.storage, "storage")?;
-                let (reply, payload) = storage.handle(header, request.payload, request.deadline).await?;
+                let (reply, payload) = match self.floors.admit(&header)? {
+                    None => storage.handle(header, request.payload, request.deadline).await?,
+                    Some(copies) => Box::pin(copies.delete(storage, peers.client(), header, request.deadline)).await?,
+                };
                 Ok(Response { header: reply.to_bytes(), payload })
             }
             Method::Admin => self.operate(AdminRequest::decode(&request.header)?, request.deadline).await,

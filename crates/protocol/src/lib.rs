@@ -19,6 +19,7 @@ mod hidden;
 pub mod ids;
 mod job;
 pub mod map;
+pub mod map_changes;
 pub mod meta;
 pub mod object;
 pub mod repair;

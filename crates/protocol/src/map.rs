@@ -4,6 +4,7 @@ use crate::ids::{BucketId, ClusterId, DiskId, Epoch, GroupId, Incarnation, NodeI
 use crate::rpc::Role;
 use crate::stripe::{Code, StripeRef, WIDTH_MAX};
 use crate::{numbered, record};
+use std::collections::BTreeSet;
 
 numbered! {
     /// What group 0 holds of a node or a disk. Only group 0 changes it.
@@ -79,7 +80,7 @@ record! {
 }
 
 /// Share of a disk's size, as one part in so many, from which a change of its used bytes is worth a
-/// new epoch of the map.
+/// report to the system group.
 pub const USED_BYTES_STEPS: u64 = 100;
 
 /// Share of a disk's size, in percent, at which writes stop where the disk does not say otherwise.
@@ -286,6 +287,13 @@ impl ClusterMap {
         let has_part =
             |pg: &&PlacementGroup| pg.disks.contains(&disk) || pg.moved.iter().any(|moved| moved.from == Some(disk));
         self.pgs.iter().filter(has_part).count()
+    }
+
+    /// Whether a slot has left a disk that stays in the cluster: its old copies must be deleted before the moves end.
+    pub fn has_copies_to_delete(&self) -> bool {
+        let stays = |disk: &DiskRecord| !disk.leaving && !matches!(disk.state, State::Failed | State::Retired);
+        let sources: BTreeSet<_> = self.pgs.iter().flat_map(|pg| &pg.moved).filter_map(|moved| moved.from).collect();
+        self.disks.iter().filter(|disk| sources.contains(&disk.disk)).any(stays)
     }
 
     /// Returns how often placement groups have got other disks, all together: it only grows.

@@ -12,6 +12,7 @@ use crate::hidden::Hidden;
 use crate::ids::*;
 pub use crate::job::*;
 use crate::map::{ClusterMap, NodeRecord};
+use crate::map_changes::{MapCursor, MapPage};
 use crate::object::{BucketRow, ObjectBody, ObjectRow, PartRow, UploadRow};
 use crate::repair::{JobTicket, RepairsPage, RepairsQuery};
 use crate::rpc::{Failure, Role};
@@ -226,6 +227,8 @@ choice! {
         130 => Ticket(NodeId),
         /// Of an object shard: stripes that have something to be written, by how much they have to spare.
         131 => Repairs(RepairsQuery),
+        /// What has changed in the map. Below feature level 4 it is answered with the whole map.
+        140 => MapChanges(MapCursor),
         /// One layout plan by its number, or all without their forecasts.
         150 => Plans(Option<u64>),
         /// Of an object shard: its safe point, and what garbage collection waits for.
@@ -352,6 +355,7 @@ choice! {
         120 => Disk(DiskHistory),
         130 => Ticket(JobTicket),
         131 => Repairs(RepairsPage),
+        140 => MapChanges(Box<MapPage>),
         150 => Plans(PlanList),
         160 => Garbage(GarbageStat),
         170 => State(StateNote),
@@ -758,7 +762,7 @@ record! {
     /// What one node knows. Nothing in it was confirmed by a majority.
     pub struct NodeReport {
         1 => node: NodeId,
-        /// The newest cluster map that it has seen, where newer than the one asked for.
+        /// The newest cluster map that it has seen, where newer than the one asked for; [abridged](ClusterMap::abridged).
         2 -> map: Option<ClusterMap>,
         /// The groups that it takes part in; only metadata nodes do.
         3 -> raft: Option<RaftStatus>,
@@ -855,6 +859,7 @@ record! {
         /// The node's certificate and the cluster's CA, PEM.
         2 => certificate: String,
         3 => ca: String,
+        /// Without disks and placement groups.
         4 => map: ClusterMap,
         /// The key that wraps access keys, for gateways and metadata nodes only.
         5 => wrapping_key: Option<Hidden<Bytes>>,

@@ -1,6 +1,6 @@
 //! Requests to a disk. The payload of a put and of a read reply is a run of frames.
 
-use crate::ids::{DiskId, FragmentId, Incarnation};
+use crate::ids::{DiskId, FragmentId, Incarnation, PgId};
 use crate::stripe::FragmentHeader;
 use crate::{choice, numbered, record};
 
@@ -66,6 +66,9 @@ record! {
     /// Fragments to delete, at most [`DELETE_FRAGMENTS_MAX`].
     pub struct DeleteFragments {
         1 => fragments: Vec<FragmentId>,
+        /// If some are old copies of stripes that live on: their placement groups, each with the generation in which the
+        /// copies are not needed. In any other generation the disk's node refuses the request with `Conflict`.
+        24 -> generations: Vec<(PgId, u32)>,
     }
 }
 

@@ -21,6 +21,7 @@ fn messages() -> Samples {
     samples::commands::samples(&mut samples);
     samples::queries::samples(&mut samples);
     samples::repair::samples(&mut samples);
+    samples::moves::samples(&mut samples);
     samples::states::samples(&mut samples);
     samples::garbage::samples(&mut samples);
     samples::admin::samples(&mut samples);

@@ -74,7 +74,7 @@ impl Cluster {
     /// Founds a cluster and starts all its nodes.
     pub async fn start(shape: Shape) -> Cluster {
         let folder = tempfile::tempdir().expect("the temporary folder takes a cluster");
-        let map = found(&shape, folder.path(), |_| Host::system());
+        let map = found(&shape, None, folder.path(), |_| Host::system());
         let mut cluster = Cluster {
             network: LocalNetwork::new(),
             map,
@@ -153,7 +153,7 @@ fn env() -> Env {
 }
 
 /// Formats the disks, each on its node's host, and makes the founding map.
-pub(crate) fn found(shape: &Shape, folder: &Path, host: impl Fn(NodeId) -> Host) -> ClusterMap {
+pub(crate) fn found(shape: &Shape, new: Option<NodeId>, folder: &Path, host: impl Fn(NodeId) -> Host) -> ClusterMap {
     let node = |id: u64, role: Role| NodeRecord {
         node: NodeId(id),
         name: format!("{role}{id}"),
@@ -195,7 +195,9 @@ pub(crate) fn found(shape: &Shape, folder: &Path, host: impl Fn(NodeId) -> Host)
         revoked_certificates: vec![],
         next_pg: None,
     };
-    map.pgs = placement::plan(&map, shape.code).expect("the shape fits its code").add;
+    let mut old = map.clone();
+    old.disks.retain(|disk| Some(disk.node) != new);
+    map.pgs = placement::plan(&old, shape.code).expect("the shape fits its code").add;
     map
 }
 

@@ -45,7 +45,7 @@ impl Coverage {
             let lasted = |event: &&Event| {
                 let begins_ns = event.begins.as_nanos();
                 let ends_ns = match event.fault.kind() {
-                    FaultKind::Drain | FaultKind::BitRot | FaultKind::Repack => u128::MAX,
+                    FaultKind::Drain | FaultKind::Rebalance | FaultKind::BitRot | FaultKind::Repack => u128::MAX,
                     _ => (event.begins + event.lasts).as_nanos(),
                 };
                 u128::from(began_ns) < ends_ns && begins_ns < u128::from(ended_ns)

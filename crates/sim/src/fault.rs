@@ -5,7 +5,7 @@ use crate::replica::Replica;
 use crate::{Shape, World};
 use plinth_journal::sim::Chance;
 use plinth_protocol::NodeId;
-use plinth_protocol::meta::{AdminRequest, DrainOrder, PlanOrder};
+use plinth_protocol::meta::{AdminRequest, DrainOrder, PlanOrder, RebalanceOrder};
 use plinth_protocol::stripe::Code;
 use plinth_transport::Fault as Passing;
 use std::fmt;
@@ -42,6 +42,8 @@ pub enum Fault {
     Repack(Code),
     /// An operator has a storage node's disk emptied. It goes on to the end of the run, whatever else happens.
     Drain(NodeId),
+    /// An operator has data moved to a storage node's disk, which was in no placement group so far.
+    Rebalance(NodeId),
     /// A bit flips in each fragment that a storage node holds of a whole stripe.
     BitRot(NodeId),
 }
@@ -92,13 +94,15 @@ pub enum FaultKind {
     Repack,
     /// [`Fault::Drain`].
     Drain,
+    /// [`Fault::Rebalance`].
+    Rebalance,
     /// [`Fault::BitRot`].
     BitRot,
 }
 
 impl FaultKind {
     /// All kinds.
-    pub const ALL: [FaultKind; 16] = [
+    pub const ALL: [FaultKind; 17] = [
         FaultKind::None,
         FaultKind::PowerCut,
         FaultKind::PowerCutEverywhere,
@@ -114,6 +118,7 @@ impl FaultKind {
         FaultKind::LostDisk,
         FaultKind::Repack,
         FaultKind::Drain,
+        FaultKind::Rebalance,
         FaultKind::BitRot,
     ];
 }
@@ -165,6 +170,7 @@ impl Fault {
             Fault::LostDisk(_) => FaultKind::LostDisk,
             Fault::Repack(_) => FaultKind::Repack,
             Fault::Drain(_) => FaultKind::Drain,
+            Fault::Rebalance(_) => FaultKind::Rebalance,
             Fault::BitRot(_) => FaultKind::BitRot,
         }
     }
@@ -210,6 +216,7 @@ impl World {
                 }));
             }
             Fault::BitRot(node) => self.rot(node),
+            Fault::Rebalance(_) => self.order(AdminRequest::Rebalance(RebalanceOrder { dry_run: false })),
             Fault::Drain(node) => {
                 let names = vec![self.name(node)];
                 self.order(AdminRequest::Drain(DrainOrder { names, dry_run: false }));
@@ -225,7 +232,12 @@ impl World {
             Fault::PowerCutEverywhere => self.nodes().into_iter().for_each(|node| self.restart(node)),
             Fault::PowerCutOfJobs => self.restart(crate::cluster::CLIENT_NODE),
             Fault::Isolation(_) | Fault::Muteness(_) | Fault::Deafness(_) => self.network.heal_all(),
-            Fault::Pause(_) | Fault::LostDisk(_) | Fault::Drain(_) | Fault::BitRot(_) | Fault::Repack(_) => {}
+            Fault::Pause(_)
+            | Fault::LostDisk(_)
+            | Fault::Drain(_)
+            | Fault::BitRot(_)
+            | Fault::Repack(_)
+            | Fault::Rebalance(_) => {}
             Fault::ClockJump(node, _) => self.machines[&node].clock.jump(0),
             Fault::ClockDrift(node, _) => self.machines[&node].clock.drift(self.now_ms(), 0),
             Fault::SickDisk(node, _) => {
@@ -284,6 +296,7 @@ impl fmt::Display for Fault {
             Fault::LostDisk(node) => write!(out, "{node} is lost for good, with its disk"),
             Fault::Repack(code) => write!(out, "stored data gets code {code}, from now on"),
             Fault::BitRot(node) => write!(out, "bits flip on the disk of {node}"),
+            Fault::Rebalance(node) => write!(out, "data moves to the new disk of {node}, from now on"),
             Fault::Drain(node) => write!(out, "the disk of {node} is emptied, from now on"),
         }
     }

@@ -35,6 +35,10 @@ const LOSS: u64 = 0x105e;
 const DRAINS_ONE_IN: u64 = 2;
 /// Keeps what that is drawn from apart, too.
 const DRAIN: u64 = 0xd2a1;
+/// Of the others that can do without a disk and keep their code, one in so many begins without it and is rebalanced.
+const REBALANCES_ONE_IN: u64 = 2;
+/// Keeps what that is drawn from apart, too.
+const REBALANCE: u64 = 0xba1a;
 /// One cluster in so many has bits flip on a disk.
 const ROTS_ONE_IN: u64 = 3;
 /// Keeps what that is drawn from apart, too.
@@ -116,12 +120,13 @@ impl Plan {
             begins += lasts + Duration::from_millis(500 + chance.below(8_000));
         }
         let drain = Plan::draw_before_fault(seed ^ DRAIN, DRAINS_ONE_IN, Fault::Drain, &shape, &events);
+        let rebalance = Plan::draw_before_fault(seed ^ REBALANCE, REBALANCES_ONE_IN, Fault::Rebalance, &shape, &events);
         let removal = loss.or(drain).filter(|_| shape.storages > shape.code.width() as u64);
         let rot = Plan::draw_before_fault(seed ^ ROT, ROTS_ONE_IN, Fault::BitRot, &shape, &events);
         let other = if storages == 6 && removal.is_none() { Code::new(4, 2) } else { Code::new(2, 2) };
         let repack = Plan::draw_before_fault(seed ^ REPACK, REPACKS_ONE_IN, |_| Fault::Repack(other), &shape, &events);
         let repack = repack.filter(|_| storages >= other.width() as u64);
-        events.extend(removal);
+        events.extend(removal.or(rebalance.filter(|_| storages > code.width() as u64 && repack.is_none())));
         events.extend(rot);
         events.extend(repack);
         events.sort_by_key(|event| event.begins);
@@ -154,6 +159,14 @@ impl Plan {
         (chance.below(one_in) == 0).then_some(event)
     }
 
+    /// Returns the node whose disk gets its first slots by a rebalance.
+    fn new_disk(&self) -> Option<NodeId> {
+        self.events.iter().find_map(|event| match event.fault {
+            Fault::Rebalance(node) => Some(node),
+            _ => None,
+        })
+    }
+
     fn has(&self, fault: Fault) -> bool {
         self.events.iter().any(|event| event.fault == fault)
     }
@@ -165,7 +178,7 @@ impl Plan {
     }
 
     fn run_heard(&self, trace: Trace) -> Run {
-        let mut world = World::start(self.seed, self.shape, self.speed, trace);
+        let mut world = World::start_grown(self.new_disk(), self.seed, self.shape, self.speed, trace);
         let (mut watch, mut broken) = (Watch::default(), Vec::new());
         let (records, caches) = (Records::default(), Caches::default());
         let durability = Durability::new(world.machines.clone(), world.map.clone());

@@ -123,7 +123,8 @@ struct Sky {
 /// A cluster of simulated machines.
 pub struct World {
     sim: turmoil::Sim<'static>,
-    pub(crate) map: Arc<ClusterMap>,
+    /// The cluster as it was founded.
+    pub map: Arc<ClusterMap>,
     /// Messages between single nodes are cut here.
     pub network: LocalNetwork,
     /// Everything that happens.
@@ -158,11 +159,27 @@ impl World {
 
     /// As [`World::start`], with other limits of the metadata nodes.
     pub fn start_with(seed: u64, shape: Shape, speed: Speed, trace: Trace, change: fn(&mut MetaLimits)) -> World {
+        World::begin_with(None, seed, shape, speed, trace, change)
+    }
+
+    /// As [`World::start`], with a node whose disk is in no placement group yet.
+    pub fn start_grown(new: Option<NodeId>, seed: u64, shape: Shape, speed: Speed, trace: Trace) -> World {
+        World::begin_with(new, seed, shape, speed, trace, |_| {})
+    }
+
+    fn begin_with(
+        new: Option<NodeId>,
+        seed: u64,
+        shape: Shape,
+        speed: Speed,
+        trace: Trace,
+        change: fn(&mut MetaLimits),
+    ) -> World {
         let mut chance = Chance::new(seed);
         let nodes = (1..=shape.metas + shape.storages).map(NodeId).chain([CLIENT_NODE]);
         let machines: BTreeMap<NodeId, Machine> =
             nodes.map(|node| (node, Machine::new(chance.draw(), speed, trace.about(node)))).collect();
-        let map = Arc::new(found(&shape, Path::new(FOLDER), |node| machines[&node].host()));
+        let map = Arc::new(found(&shape, new, Path::new(FOLDER), |node| machines[&node].host()));
         let mut builder = turmoil::Builder::new();
         builder.tick_duration(STEP).simulation_duration(RUN_MAX).rng_seed(chance.draw());
         let sky = Sky {
@@ -381,6 +398,12 @@ impl World {
     {
         let record = self.map.node(CLIENT_NODE).expect("the founding map has the client's node");
         self.client_as(identity(&self.map, record), work);
+    }
+
+    /// Returns the link of a gateway.
+    pub fn gateway_link(&self) -> Arc<dyn Link> {
+        let record = self.map.node(CLIENT_NODE).expect("the founding map has the client's node");
+        Arc::new(self.network.link(identity(&self.map, record)))
     }
 
     /// Returns who the operator is.

@@ -168,7 +168,13 @@ async fn main() {
         run.measure(&format!("read {name}"), bytes, 0, u64::MAX, 0.0, read).await;
         let delete = move |node: StorageNode, number: u64| async move {
             let fragments = (number * 64..(number + 1) * 64).map(|at| header(first + at, payload).fragment).collect();
-            ask(&node, IoClass::Background, StorageAction::Delete(DeleteFragments { fragments }), Bytes::new()).await;
+            ask(
+                &node,
+                IoClass::Background,
+                StorageAction::Delete(DeleteFragments { fragments, generations: vec![] }),
+                Bytes::new(),
+            )
+            .await;
         };
         run.measure(&format!("delete 64 of {name}"), 64 * bytes, 0, count.div_ceil(64), 0.0, delete).await;
         base += count + 64;

@@ -64,7 +64,7 @@ impl Asker {
     }
 
     async fn delete(&self, fragments: Vec<FragmentId>) -> u32 {
-        match self.ask(StorageAction::Delete(DeleteFragments { fragments }), Bytes::new()).await {
+        match self.ask(StorageAction::Delete(DeleteFragments { fragments, generations: vec![] }), Bytes::new()).await {
             Ok((StorageReply::Deleted(deleted), _)) => deleted.found,
             other => panic!("a delete answered {other:?}"),
         }

@@ -349,7 +349,7 @@ impl State {
         let map = self.map.as_ref().unwrap();
         match query {
             Query::Map(known) if known == Some(map.epoch) => Reply::MapUnchanged,
-            Query::Map(_) => Reply::Map(map.clone()),
+            Query::Map(_) | Query::MapChanges(_) => Reply::Map(map.clone()),
             Query::Bucket(name) => match self.buckets.get(&name) {
                 Some(row) => Reply::Bucket(row.clone()),
                 None => Reply::Absent(RefusalKind::NoSuchBucket),

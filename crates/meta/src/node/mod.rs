@@ -20,6 +20,7 @@ mod requests;
 mod safe_point;
 mod scrub;
 mod scrubbed;
+mod settling;
 mod states;
 pub mod survivor;
 mod voter;
@@ -84,7 +85,8 @@ impl MetaNode {
             damaged::open_all(&inner, groups).await?;
             let leader = tokio::spawn(maintenance::run(Arc::downgrade(&inner)));
             let room = tokio::spawn(maintenance::watch_room(Arc::downgrade(&inner)));
-            lock(&inner.background).extend([leader, room]);
+            let settling = tokio::spawn(settling::run(Arc::downgrade(&inner)));
+            lock(&inner.background).extend([leader, room, settling]);
             lock(&inner.background).extend(scrub::start(&inner));
             Ok(MetaNode { inner })
         })

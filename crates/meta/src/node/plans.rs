@@ -11,11 +11,12 @@ mod tests;
 
 use super::lost_disks::COMMAND_MAX;
 use super::voter::Inner;
+use crate::state::placement::in_parts;
 use crate::state::plans::{find, overtaken};
 use draft::Draft;
 use plinth_protocol::meta::{
-    ClusterCommand, CommitPlan, LayoutPlan, Outcome, PlanAnswer, PlanApproval, PlanName, PlanOrder, PlanSteps, Query,
-    RefusalKind, Reply,
+    ChangePlacement, ClusterCommand, CommitPlan, LayoutPlan, Outcome, PlanAnswer, PlanApproval, PlanName, PlanOrder,
+    PlanSteps, Query, RefusalKind, Reply,
 };
 use plinth_protocol::{Epoch, Failure, FailureKind, GROUP_SYSTEM, HybridTime};
 use std::sync::Arc;
@@ -58,6 +59,21 @@ pub(super) async fn make(inner: &Arc<Inner>, order: PlanOrder) -> Result<Box<Pla
     }
 }
 
+/// Commits the placement groups that did not fit into the commit of their plan.
+async fn commit_rest(inner: &Arc<Inner>, parts: impl Iterator<Item = ChangePlacement>) -> Result<(), Failure> {
+    for part in parts {
+        let why = match inner.command(GROUP_SYSTEM, ClusterCommand::ChangePlacement(part).into(), COMMAND_MAX).await {
+            Ok(Outcome::Refused(refusal)) => refusal.text,
+            Ok(_) => continue,
+            Err(failure) => failure.text,
+        };
+        let text =
+            format!("the plan is applied with a part of its placement groups: {why}; run plinth layout plan again");
+        return Err(Failure::new(FailureKind::Conflict, text));
+    }
+    Ok(())
+}
+
 /// Applies a plan, unless that was done before. Fails with `Conflict` where it is stale.
 pub(super) async fn apply(inner: &Arc<Inner>, approval: PlanApproval) -> Result<Box<PlanAnswer>, Failure> {
     let name = approval.name;
@@ -81,13 +97,18 @@ pub(super) async fn apply(inner: &Arc<Inner>, approval: PlanApproval) -> Result<
         if let Some(why) = overtaken(&plan, version) {
             return Err(stale(&why));
         }
-        let Draft { steps, basis, .. } = draft.map_err(|failure| stale(&failure.text))?;
+        let Draft { mut steps, basis, .. } = draft.map_err(|failure| stale(&failure.text))?;
         if basis != plan.basis {
             return Err(stale("disks or placement groups have changed since it was made"));
         }
+        let mut parts = steps.placement.take().map(in_parts).unwrap_or_default().into_iter();
+        steps.placement = parts.next();
         let commit = Box::new(CommitPlan { approval: approval.clone(), checked_on, steps });
         match inner.command(GROUP_SYSTEM, ClusterCommand::CommitPlan(commit).into(), COMMAND_MAX).await? {
             Outcome::Plan(answer) => {
+                if answer.changed {
+                    commit_rest(inner, parts).await?;
+                }
                 tracing::info!(event = "layout_applied", plan = %name, by = approval.by, "layout plan applied");
                 return Ok(answer);
             }

@@ -35,6 +35,7 @@ impl Inner {
         let fitted = self.fit_level(mutation)?;
         let mutation = fitted.as_ref().unwrap_or(mutation);
         fences::check_condemned(self, mutation)?;
+        super::settling::check_end(self, mutation)?;
         if state::grows(&mutation.command) {
             self.wires.room.check_growth(self.config.node, || group.raft.status().voters)?;
         }
@@ -134,6 +135,7 @@ fn walks(query: &Query) -> bool {
             | Query::Bucket(_)
             | Query::AccessKey(_)
             | Query::Map(_)
+            | Query::MapChanges(_)
             | Query::Voters
             | Query::Disk(_)
     )

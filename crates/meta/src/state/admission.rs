@@ -52,6 +52,8 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Job(JobCommand::TakeApart | JobCommand::OweMoved | JobCommand::SettleMoves(_)) => {
             EACH + TAKE_APART_ROWS_MAX
         }
+        Command::Cluster(ClusterCommand::SettleRebuilt(groups)) => EACH + 6 * groups.len(),
+        Command::Cluster(ClusterCommand::ChangePlacement(change)) => EACH + 6 * (change.add.len() + change.close.len()),
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
         _ => EACH,
     }
@@ -111,6 +113,7 @@ fn check_command(command: &Command) -> Checked {
         Command::Cluster(ClusterCommand::CommitPlan(commit)) => {
             commit.check().and(commit.steps.placement.iter().try_for_each(check_placement))
         }
+        Command::Cluster(ClusterCommand::SettleRebuilt(pgs)) => check_that(pgs.len() <= MOVED_GROUPS_MAX, "groups"),
         Command::Cluster(ClusterCommand::RecordVoter(voter)) => check_count(voter.node.0, "node"),
         Command::Cluster(ClusterCommand::RecordDisk(boot)) => check_count(boot.node.0, "node"),
         Command::Cluster(ClusterCommand::Recover(recovery)) => check_count(recovery.node.0, "node"),

@@ -16,7 +16,8 @@ use std::collections::btree_map::Entry;
 
 /// One log entry while it is applied to a view.
 pub(super) struct Apply<'a, V: View> {
-    view: &'a V,
+    /// The rows before the entry.
+    pub(super) view: &'a V,
     pub(super) group: GroupId,
     pub(super) index: u64,
     pub(super) now: HybridTime,
@@ -24,7 +25,7 @@ pub(super) struct Apply<'a, V: View> {
     pub(super) expiry_now: HybridTime,
     pub(super) batch: Batch,
     pub(super) shard: Kept<ShardRow>,
-    shard_before: ShardRow,
+    pub(super) shard_before: ShardRow,
     buckets: BTreeMap<BucketId, Bucket>,
     /// Deferred deletes queued so far by this entry: part of their keys.
     pub(super) deferred: u32,

@@ -137,7 +137,8 @@ commands! { apply, request:
         // Who sends it has made sure that every voter can read it.
         RaiseFeatureLevel(level) => System, NOBODY, 1, apply.raise_feature_level(*level);
         SetLeaving(set) => System, NOBODY, 3, apply.set_leaving(set);
-        // Whoever copies the last fragment sees that it was the last.
+        SettleRebuilt(groups) => System, NOBODY, 4, apply.settle_rebuilt(groups);
+        // Whoever copies the last fragment sees that it was the last. The leader checks it (`node::settling`).
         EndMoves(moves) => System, GATEWAYS, 3, apply.end_moves(*moves);
         RecordDisk(boot) => System, STORAGE, 3, apply.record_disk(boot);
     }

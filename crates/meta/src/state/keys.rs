@@ -22,6 +22,7 @@
 //! | token-expiry | kind 1, expiry as hybrid time 8, id 16                                            |
 //! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes |
 //! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8 |
+//! | registry     | changes of the map: 140 its revision; 141 and the key of a node, disk or placement group; 142, revision 8 and such a key |
 
 use super::store::{KeyRange, successor};
 use plinth_protocol::meta::Member;
@@ -360,6 +361,12 @@ pub mod registry {
     pub const PLAN: u8 = 150;
     /// What is known of disks beside the map, by id.
     pub const DISK_HISTORY: u8 = 40;
+    /// The revision of the map.
+    pub const MAP_REVISION: u8 = 140;
+    /// When nodes, disks and placement groups have changed last, by their keys.
+    pub const MAP_STAMP: u8 = 141;
+    /// The same by revision (8 bytes) and key.
+    pub const MAP_CHANGE: u8 = 142;
 }
 
 fn tagged(tag: u8, rest: &[u8]) -> Vec<u8> {
@@ -397,6 +404,22 @@ pub fn disk(id: DiskId) -> Vec<u8> {
 /// Returns the key of a placement group in the registry.
 pub fn pg(id: PgId) -> Vec<u8> {
     tagged(registry::PG, &id.0.to_be_bytes())
+}
+/// Returns the key of the map's revision in the registry.
+pub fn map_revision() -> Vec<u8> {
+    tagged(registry::MAP_REVISION, &[])
+}
+/// Returns the key that tells when a row of the map has changed last.
+pub fn map_stamp(row: &[u8]) -> Vec<u8> {
+    tagged(registry::MAP_STAMP, row)
+}
+/// Returns the key under which a row of the map is listed among the changes of a revision.
+pub fn map_change(revision: u64, row: &[u8]) -> Vec<u8> {
+    tagged(registry::MAP_CHANGE, &[&revision.to_be_bytes(), row].concat())
+}
+/// Takes the key of the row out of such a key.
+pub fn parse_map_change(key: &[u8]) -> Result<&[u8], WireError> {
+    key.get(1 + size_of::<u64>()..).ok_or(WireError::Truncated)
 }
 /// Returns the key of a shard in the registry.
 pub fn shard(id: GroupId) -> Vec<u8> {

@@ -201,6 +201,7 @@ impl<S: Store> Machine<S> {
         let view = if rows_max.is_some() { self.store.view_in_memory() } else { self.store.view() };
         let mut apply = Apply::begin(&view, self.group, at.index, now)?;
         let result = body(&mut apply)?;
+        apply.note_map_changes()?;
         let mut batch: Batch = apply.finish();
         let applied = AppliedRow { position: at.clone(), time: now };
         // The injected fault forgets the position of every other entry.
@@ -294,6 +295,17 @@ impl<S: Store> Reader<S> {
             cursor.step()?;
         }
         Ok(next)
+    }
+
+    /// The moves of slots that a shard has settled.
+    pub fn settled_moves(&self) -> Result<Option<u64>, StateError> {
+        let shard: Option<ShardRow> = super::paging::read(&self.store.view(), Family::State, keys::SHARD)?;
+        Ok(shard.and_then(|shard| shard.settled))
+    }
+
+    /// Removes from `rebuilt` the slots in which a stripe of this shard owes a fragment, or may owe one.
+    pub(crate) fn keep_rebuilt(&self, rebuilt: &mut super::rebuilt::Rebuilt) -> Result<(), StateError> {
+        rebuilt.check_shard(&self.store.view())
     }
 
     /// The cluster's feature level, from the system group's rows; 0 before its founding.

@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 pub const MEMBERSHIPS: u64 = 100;
 /// Most placement groups in one plan.
 pub const GROUPS_MAX: u64 = 1 << 20;
+/// Most placement groups that one command adds, and most that it closes.
+pub const PART_GROUPS_MAX: usize = 3_000;
 /// Domains weighed against each other for one slot.
 const WINDOW: usize = 16;
 /// One slot, in the fixed-point units of shares.
@@ -63,6 +65,21 @@ pub fn plan_over(map: &ClusterMap, candidates: Vec<Candidate>, code: Code) -> Re
     let close = map.pgs.iter().filter(|pg| !pg.closed).map(|pg| pg.pg).collect();
     let code = (code != map.code).then_some(code);
     Ok(ChangePlacement { planned_on: map.epoch, add, close, code })
+}
+
+/// Cuts a change into commands that fit into the log; most changes stay whole. The first new groups come with the code,
+/// and the old groups are closed last: there are open groups of the map's code after each part.
+pub fn in_parts(change: ChangePlacement) -> Vec<ChangePlacement> {
+    if change.add.len().max(change.close.len()) <= PART_GROUPS_MAX {
+        return vec![change];
+    }
+    let none = ChangePlacement { planned_on: change.planned_on, add: Vec::new(), close: Vec::new(), code: None };
+    let adds = change.add.chunks(PART_GROUPS_MAX).map(|add| ChangePlacement { add: add.to_vec(), ..none.clone() });
+    let closes =
+        change.close.chunks(PART_GROUPS_MAX).map(|close| ChangePlacement { close: close.to_vec(), ..none.clone() });
+    let mut parts: Vec<ChangePlacement> = adds.chain(closes).collect();
+    parts[0].code = change.code;
+    parts
 }
 
 /// Returns how many slots of each placement group the disks are due, in units of [`SLOT`]; none where the code needs

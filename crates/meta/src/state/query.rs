@@ -7,6 +7,7 @@ use super::store::{Cursor, Family, KeyRange, View};
 use super::{StateError, deletes, holders, jobs, keys, listing, repairs, safe_point};
 use bytes::Bytes;
 use plinth_protocol::map::{ClusterMap, NodeRecord};
+use plinth_protocol::map_changes::MapCursor;
 use plinth_protocol::meta::{
     AccessKeyList, BucketUsage, BucketsPage, BucketsQuery, CertificateList, DiskHistory, DueQuery, FillInPage,
     FillInRow, JoinTokenList, ObjectQuery, ObjectView, PartsPage, PartsQuery, Query, RefusalKind, Reply, ShardStat,
@@ -27,9 +28,8 @@ pub(super) fn answer<V: View>(view: &V, group: GroupId, query: &Query) -> Result
     if of_system(query) != (group == GROUP_SYSTEM) {
         return Err(Failure::new(FailureKind::Invalid, "the query is for another kind of group"));
     }
-    if let Query::Map(known) = query {
-        return map(view, *known)?
-            .ok_or_else(|| Failure::new(FailureKind::Unavailable, "the cluster is not founded yet"));
+    if matches!(query, Query::Map(_) | Query::MapChanges(_)) && view.get(Family::Registry, &keys::header())?.is_none() {
+        return Err(Failure::new(FailureKind::Unavailable, "the cluster is not founded yet"));
     }
     Ok(answer_from(view, query)?)
 }
@@ -56,6 +56,7 @@ pub(super) fn answer_encoded<V: View>(
 fn of_system(query: &Query) -> bool {
     match query {
         Query::Map(_)
+        | Query::MapChanges(_)
         | Query::Bucket(_)
         | Query::Buckets(_)
         | Query::AccessKey(_)
@@ -112,6 +113,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Stripes(query) => holders::stripes(view, query).map(Reply::Stripes),
         Query::ShardStat => shard_stat(view),
         Query::Map(known) => map(view, *known).map(|reply| reply.unwrap_or(Reply::MapUnchanged)),
+        Query::MapChanges(cursor) => map_changes(view, cursor),
         Query::Bucket(name) => {
             let row = read(view, Family::Registry, &keys::bucket_name(name))?;
             Ok(row.map_or(Reply::Absent(RefusalKind::NoSuchBucket), Reply::Bucket))
@@ -299,14 +301,34 @@ fn map<V: View>(view: &V, known: Option<Epoch>) -> Result<Option<Reply>, StateEr
         return Ok(Some(Reply::MapUnchanged));
     }
     let nodes: Vec<NodeRow> = registered(view, keys::registry::NODE)?;
-    let mut shards: Vec<plinth_protocol::map::ShardRecord> = registered(view, keys::registry::SHARD)?;
-    shards.sort_by(|a, b| (a.start.bucket, &a.start.key).cmp(&(b.start.bucket, &b.start.key)));
     Ok(Some(Reply::Map(ClusterMap {
-        cluster: header.cluster,
-        epoch: header.epoch,
         nodes: nodes.into_iter().map(|row| NodeRecord { public_key: row.public_key, ..row.node }).collect(),
         disks: registered(view, keys::registry::DISK)?,
         pgs: registered(view, keys::registry::PG)?,
+        ..bare_map(view, header)?
+    })))
+}
+
+fn map_changes<V: View>(view: &V, cursor: &MapCursor) -> Answered {
+    let header = read(view, Family::Registry, &keys::header())?;
+    let known: Option<rows::MapRevision> = read(view, Family::Registry, &keys::map_revision())?;
+    let Some((header, known)) = header.zip(known) else { return answer_from(view, &Query::Map(None)) };
+    if cursor.revision == known.revision && cursor.after.is_none() {
+        return Ok(Reply::MapUnchanged);
+    }
+    Ok(Reply::MapChanges(Box::new(super::map_changes::page(view, &known, cursor, bare_map(view, header)?)?)))
+}
+
+/// Returns the map without nodes, disks and placement groups.
+fn bare_map<V: View>(view: &V, header: MapHeader) -> Result<ClusterMap, StateError> {
+    let mut shards: Vec<plinth_protocol::map::ShardRecord> = registered(view, keys::registry::SHARD)?;
+    shards.sort_by(|a, b| (a.start.bucket, &a.start.key).cmp(&(b.start.bucket, &b.start.key)));
+    Ok(ClusterMap {
+        cluster: header.cluster,
+        epoch: header.epoch,
+        nodes: Vec::new(),
+        disks: Vec::new(),
+        pgs: Vec::new(),
         shards,
         code: header.code,
         fragment_bytes_max: header.fragment_bytes_max,
@@ -316,7 +338,7 @@ fn map<V: View>(view: &V, known: Option<Epoch>) -> Result<Option<Reply>, StateEr
         denied_nodes: header.denied,
         revoked_certificates: header.revoked.into_iter().map(|revoked| revoked.serial).collect(),
         next_pg: header.next_pg,
-    })))
+    })
 }
 
 /// Answers from the list by account.

@@ -1,7 +1,7 @@
 //! The system group's registry: the cluster map row by row, writers, voters.
 //!
 //! Every change of the map bumps its epoch in the same batch; a command that changes nothing
-//! leaves the epoch alone, so that equal epochs always mean equal maps.
+//! leaves the epoch alone, so that equal epochs always mean equal maps, but for the statistics of disks (`map_changes`).
 
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::rows::{self, Kept, MapHeader, NodeRow, WriterRow};
@@ -235,7 +235,7 @@ impl<V: View> Apply<'_, V> {
         if row.record != known {
             self.rewrite(key, &row);
             self.note_disk_state(Some(&known), &row.record)?;
-            self.bump_epoch(header);
+            self.bump_epoch_for(header, known, row.record);
         }
         Ok(Outcome::Done)
     }
@@ -277,18 +277,14 @@ impl<V: View> Apply<'_, V> {
         if row.record != before {
             self.rewrite(key, &row);
             self.note_disk_state(Some(&before), &row.record)?;
-            self.bump_epoch(header);
+            self.bump_epoch_for(header, before, row.record);
         }
         Ok(Outcome::Done)
     }
 
     pub(super) fn change_placement(&mut self, change: &ChangePlacement) -> Result<Outcome, StateError> {
         let mut header = decided!(self.header());
-        let epoch = header.record.epoch;
-        if change.planned_on != epoch {
-            let text = format!("planned on {}, the map is at {epoch}", change.planned_on);
-            return Ok(refuse(RefusalKind::StaleEpoch, text));
-        }
+        decided!(self.check_planned_on(change, header.record.epoch));
         let mut named = BTreeSet::new();
         for pg in &change.add {
             if !named.insert(pg.pg) {

@@ -3,11 +3,12 @@
 //! Pure and deterministic, as [`placement`](super::placement) is. A slot goes to a disk in a failure domain that its group
 //! does not have yet, the one with the fewest slots for its size. What the slot held is rebuilt there, or copied where its
 //! disk is being emptied. A group with too few disks left to read from keeps its disks: some of them may come back, and
-//! nothing could be rebuilt without them.
+//! nothing could be rebuilt without them. A slot that loses its next disk while it moves returns to its source if no other disk
+//! is free.
 
 use super::placement::{Candidate, candidates, mix};
 use plinth_protocol::DiskId;
-use plinth_protocol::map::{ClusterMap, DiskRecord, MovedSlot, PlacementGroup, State};
+use plinth_protocol::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_FOUR, MovedSlot, PlacementGroup, State};
 use plinth_protocol::meta::ChangePlacement;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,6 +100,8 @@ struct Planner<'a> {
     leaving: BTreeSet<DiskId>,
     /// Disks that may take slots.
     targets: BTreeMap<DiskId, Target>,
+    /// Whether slots may return to their sources.
+    may_return: bool,
 }
 
 impl<'a> Planner<'a> {
@@ -122,7 +125,8 @@ impl<'a> Planner<'a> {
         }
         let lost = map.disks.iter().filter(|disk| is_lost(disk)).map(|disk| disk.disk).collect();
         let leaving = map.disks.iter().filter(|disk| disk.leaving && !is_lost(disk)).map(|disk| disk.disk).collect();
-        Planner { domains: domains.collect(), serving, lost, leaving, targets }
+        let may_return = map.feature_level >= FEATURE_LEVEL_FOUR;
+        Planner { domains: domains.collect(), serving, lost, leaving, targets, may_return }
     }
 
     /// Returns a group with other disks in the slots of lost ones; none where no slot can move.
@@ -162,14 +166,18 @@ impl<'a> Planner<'a> {
         // A disk from which fragments of the group are still being copied must not get others of the same stripes.
         let is_in_use =
             |disk: &DiskId| pg.disks.contains(disk) || pg.moved.iter().any(|moved| moved.from.as_ref() == Some(disk));
-        let is_free = |disk: &DiskId| !is_in_use(disk) && self.domains.get(disk).is_some_and(|d| !taken.contains(d));
-        let free = self.targets.iter().filter(|(disk, _)| is_free(disk));
+        let is_apart = |disk: &DiskId| self.domains.get(disk).is_some_and(|domain| !taken.contains(domain));
+        let free = self.targets.iter().filter(|(disk, _)| !is_in_use(disk) && is_apart(disk));
         let share = |target: &Target| u128::from(target.slots) * SHARE / u128::from(target.weight);
-        let (disk, _) = free.min_by_key(|(disk, target)| {
+        let best = free.min_by_key(|(disk, target)| {
             (share(target), mix(u64::from(pg.pg.0), slot, (disk.0 ^ disk.0 >> 64) as usize))
-        })?;
-        let disk = *disk;
-        self.targets.get_mut(&disk)?.slots += 1;
+        });
+        // The source may be full: it has most of the slot's fragments still.
+        let source = pg.moved.iter().filter(|moved| moved.slot as usize == slot).find_map(|moved| moved.from);
+        let stays = |disk: &DiskId| self.serving.contains(disk) && !self.leaving.contains(disk);
+        let source = source.filter(|disk| self.may_return && stays(disk) && is_apart(disk));
+        let disk = best.map(|(disk, _)| *disk).or(source)?;
+        self.targets.entry(disk).and_modify(|target| target.slots += 1);
         Some(disk)
     }
 }
@@ -322,6 +330,19 @@ mod tests {
         map.pgs.iter_mut().for_each(|pg| settle(&mut pg.moved));
         apply(&mut map);
         assert_eq!(map.pgs.iter().filter(has_slot).count(), 0);
+    }
+
+    #[test]
+    fn a_slot_that_loses_its_next_disk_returns_to_its_source_however_full_that_is() {
+        let mut map = ClusterMap { feature_level: FEATURE_LEVEL_FOUR, ..cluster(5, Code::new(3, 2)) };
+        map.disks.push(disk(9, 1));
+        map.disks[0].leaving = true;
+        apply(&mut map);
+        map.disks[5].state = State::Failed;
+        assert_eq!(plan(&map), None, "not to a disk that is to be emptied");
+        (map.disks[0].leaving, map.disks[0].used_bytes) = (false, Some(map.disks[0].write_stop()));
+        assert_eq!(apply(&mut map), map.pgs.len());
+        assert!(waiting(&map).count() == 0 && map.pgs.iter().all(|pg| pg.disks.contains(&DiskId(1))));
     }
 
     #[test]

@@ -70,6 +70,8 @@ fn check_state(key: &[u8], row: &[u8]) -> Result<(), WireError> {
 fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
     match tag_of(key)? {
         registry::HEADER => read::<MapHeader>(row),
+        registry::MAP_REVISION => read::<rows::MapRevision>(row),
+        registry::MAP_STAMP | registry::MAP_CHANGE => read::<rows::MapStamp>(row),
         registry::NODE => read::<NodeRow>(row),
         registry::DISK => read::<DiskRecord>(row),
         registry::PG => read::<PlacementGroup>(row),

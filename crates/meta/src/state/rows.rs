@@ -17,6 +17,7 @@
 //! | token-expiry | [`Expiring`] of a request with an issue time, else zero bytes   |
 //! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`] |
 //! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 `meta::JobRow`, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan` |
+//! | registry     | changes of the map: 140 [`MapRevision`], 141 and 142 [`MapStamp`] |
 //!
 //! A row that is rewritten in place goes through [`Kept`], which carries the ignorable fields that
 //! this version does not know from the old bytes to the new ones. Rows that replace another row of
@@ -283,6 +284,24 @@ record! {
         17 -> revoked: Vec<RevokedCertificate>,
         /// The lowest number of the next placement group; none = one more than the highest.
         18 -> next_pg: Option<PgId>,
+    }
+}
+
+record! {
+    /// The revision of the map, and since when its changes are known.
+    pub struct MapRevision {
+        1 => revision: u64,
+        /// Readers of an earlier revision get the whole map, and plans of an earlier epoch are refused.
+        2 => first: MapStamp,
+    }
+}
+
+record! {
+    /// When a node, a disk or a placement group has changed last.
+    pub struct MapStamp {
+        1 => revision: u64,
+        /// The epoch of its last change in more than statistics.
+        2 => epoch: Epoch,
     }
 }
 

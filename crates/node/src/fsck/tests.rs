@@ -155,7 +155,7 @@ async fn disk_in_use(path: &Path) -> StorageNode {
         ask(&node, StorageAction::Put(header(number)), frames(number)).await;
     }
     let fragments = (0..FRAGMENTS.1).map(fragment).collect();
-    ask(&node, StorageAction::Delete(DeleteFragments { fragments }), Bytes::new()).await;
+    ask(&node, StorageAction::Delete(DeleteFragments { fragments, generations: vec![] }), Bytes::new()).await;
     node
 }
 

@@ -1,6 +1,6 @@
 //! What a storage node may report of disks.
 //!
-//! Reports go into the cluster map, which every node needs and which must fit into one message. So a stolen node must not
+//! Reports go into the cluster map, which every node needs and keeps in memory. So a stolen node must not
 //! be able to fill the map, pass a disk off as another node's, or undo what operators have decided.
 
 use plinth_meta::MetaNode;

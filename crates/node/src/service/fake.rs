@@ -30,7 +30,9 @@ where
     fn serve(&self, request: Request) -> BoxFuture<'static, Result<Response, Failure>> {
         let reply = match MetaRequest::decode(&request.header).unwrap() {
             MetaRequest::Mutate(mutation) => (self.decide)(mutation.command).map(Reply::Outcome),
-            MetaRequest::Query(GroupQuery { query: Query::Map(_), .. }) => Ok(Reply::Map(self.map.clone())),
+            MetaRequest::Query(GroupQuery { query: Query::Map(_) | Query::MapChanges(_), .. }) => {
+                Ok(Reply::Map(self.map.clone()))
+            }
             MetaRequest::Query(GroupQuery { query, .. }) => (self.answer)(query),
         };
         Box::pin(async move { Ok(Response { header: reply?.to_bytes(), payload: Vec::<Bytes>::new() }) })

@@ -60,7 +60,7 @@ fn actions() -> Vec<(StorageAction, bool)> {
     vec![
         (StorageAction::Put(FragmentHeader { fragment, stripe, owner: None, made: 1 }), true),
         (StorageAction::Read(ReadFrames { fragment, first: 0, count: 1 }), true),
-        (StorageAction::Delete(DeleteFragments { fragments: vec![fragment] }), true),
+        (StorageAction::Delete(DeleteFragments { fragments: vec![fragment], generations: vec![] }), true),
         (StorageAction::List(ListFragments { after: None, limit: 1 }), true),
         (StorageAction::Stat(fragment), true),
         (StorageAction::Disk, true),

@@ -32,7 +32,7 @@ choice! {
         72 => RegisterDisk(DiskRecord),
         73 => SetNodeState(SetNodeState),
         74 => SetDiskState(SetDiskState),
-        /// Adds placement groups and closes others, against the epoch they were planned on.
+        /// Adds placement groups and closes others. Refused if one of them, or one of their disks, has changed since the plan.
         75 => ChangePlacement(ChangePlacement),
         /// Keeps a layout plan, and gives it its name, version and times. This command and the next one are answered with
         /// the plan.
@@ -67,6 +67,9 @@ choice! {
         /// Takes note of a start of a disk, and of how far its log has got. Refused where the disk is an old image, a
         /// copy or another node's: its node does not serve it then.
         120 => RecordDisk(DiskBoot),
+        /// Takes note that slots are rebuilt, while other moves go on. The leader sends it, for at most
+        /// [`MOVED_GROUPS_MAX`](super::MOVED_GROUPS_MAX) placement groups.
+        140 => SettleRebuilt(Vec<RebuiltSlots>),
         /// Sets the state of a disk or node, with the reason.
         170 => DecideState(DecideState),
         /// May have a disk marked as slow or suspect for a while.
@@ -158,6 +161,17 @@ record! {
         2 => add: Vec<PlacementGroup>,
         3 => close: Vec<PgId>,
         4 => code: Option<Code>,
+    }
+}
+
+record! {
+    /// Slots of a placement group in which no stripe owes a fragment since their disks were lost.
+    pub struct RebuiltSlots {
+        1 => pg: PgId,
+        /// The generation for which that holds. In any other the group is left as it is.
+        2 => generation: u32,
+        /// Bit i: slot i.
+        3 => slots: u32,
     }
 }
 

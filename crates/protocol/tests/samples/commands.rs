@@ -219,6 +219,7 @@ fn system_commands() -> Vec<Command> {
         Command::Cluster(ClusterCommand::RaiseFeatureLevel(2)),
         Command::Cluster(ClusterCommand::SetLeaving(set_leaving())),
         Command::Cluster(ClusterCommand::EndMoves(300)),
+        Command::Cluster(ClusterCommand::SettleRebuilt(vec![super::moves::rebuilt()])),
         Command::Cluster(ClusterCommand::RecordDisk(disk_boot())),
     ]
 }

@@ -7,6 +7,7 @@ pub mod fragment;
 pub mod garbage;
 pub mod jobs;
 pub mod layout;
+pub mod moves;
 pub mod object;
 pub mod queries;
 pub mod registry;

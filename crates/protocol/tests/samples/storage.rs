@@ -4,14 +4,14 @@ use super::Samples;
 use super::fragment::{fragment, header};
 use super::registry::DISK;
 use plinth_protocol::storage::*;
-use plinth_protocol::{FragmentId, Incarnation};
+use plinth_protocol::{FragmentId, Incarnation, PgId};
 
 fn read() -> ReadFrames {
     ReadFrames { fragment: fragment(), first: 2, count: 64 }
 }
 
 fn delete() -> DeleteFragments {
-    DeleteFragments { fragments: vec![fragment(), FragmentId { index: 0, ..fragment() }] }
+    DeleteFragments { fragments: vec![fragment(), FragmentId { index: 0, ..fragment() }], generations: vec![] }
 }
 
 fn list() -> ListFragments {
@@ -55,7 +55,11 @@ pub fn request(action: StorageAction) -> StorageRequest {
 pub fn samples(samples: &mut Samples) {
     samples.numbered(IoClass::ALL);
     samples.record([read()]);
-    samples.record([delete(), DeleteFragments { fragments: vec![] }]);
+    samples.record([
+        delete(),
+        DeleteFragments { fragments: vec![], generations: vec![] },
+        DeleteFragments { generations: vec![(PgId(300), 2)], ..delete() },
+    ]);
     samples.record([list(), ListFragments { after: None, ..list() }]);
     samples.choice([
         StorageAction::Put(header()),

@@ -112,6 +112,15 @@ impl Moves {
                     is_changed = true;
                 }
                 ClusterCommand::CommitPlan(_) => is_changed = true,
+                ClusterCommand::SettleRebuilt(groups) => {
+                    for rebuilt in groups {
+                        let group = self.groups.get_mut(&rebuilt.pg);
+                        if let Some(group) = group.filter(|group| group.generation == generation(rebuilt.generation)) {
+                            *group = MODEL.settle_rebuilt(group, rebuilt.slots);
+                        }
+                    }
+                    is_changed = true;
+                }
                 ClusterCommand::EndMoves(moves) => {
                     for (group, _) in self.shards.iter().filter(|(_, shard)| shard.settled != Some(*moves)) {
                         broken.push(format!("moves end that {group} has not settled"));
@@ -132,9 +141,13 @@ impl Moves {
     fn change(&mut self, pg: &PlacementGroup) {
         let after = group_of(&mut self.numbers, pg);
         let Some(before) = self.groups.get_mut(&pg.pg).filter(|before| **before != after) else { return };
-        *before = MODEL.replace(before, self.disks, |next, slot| {
+        // To the model, a disk that gives a slot away in a rebalance is one that is emptied and taken back at once.
+        let mut disks = self.disks;
+        let given = before.disks.iter().zip(&after.disks).find(|(old, new)| old != new);
+        disks.leaving |= given.map_or(0, |(old, _)| 1 << old);
+        *before = MODEL.replace(before, disks, |next, slot| {
             let (old, new) = (before.disks[usize::from(slot)], after.disks[usize::from(slot)]);
-            (old != new && MODEL.may_take(next, new)).then_some(new)
+            (old != new && MODEL.may_take(next, slot, new)).then_some(new)
         });
     }
 

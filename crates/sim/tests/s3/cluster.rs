@@ -72,7 +72,9 @@ impl Asked {
             return Some(Asked::Disk(StorageRequest::decode(&call.header).expect("a request").action));
         }
         match MetaRequest::decode(&call.header).expect("a request") {
-            MetaRequest::Query(GroupQuery { query: Query::Map(_) | Query::ShardStat, .. }) => None,
+            MetaRequest::Query(GroupQuery {
+                query: Query::Map(_) | Query::MapChanges(_) | Query::ShardStat, ..
+            }) => None,
             MetaRequest::Query(asked) => Some(Asked::Query(asked.query)),
             MetaRequest::Mutate(mutation) => match mutation.command {
                 Command::Cluster(_) => None,

@@ -130,7 +130,11 @@ impl Sim {
 
     pub fn delete(&mut self, fragments: &[FragmentId]) -> u64 {
         let fragments = fragments.to_vec();
-        self.ask_as(IoClass::Background, StorageAction::Delete(DeleteFragments { fragments }), Bytes::new())
+        self.ask_as(
+            IoClass::Background,
+            StorageAction::Delete(DeleteFragments { fragments, generations: vec![] }),
+            Bytes::new(),
+        )
     }
 
     pub fn read(&mut self, fragment: FragmentId) -> u64 {

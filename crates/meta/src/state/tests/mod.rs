@@ -13,6 +13,7 @@ mod format;
 mod holders;
 mod jobs;
 mod listing;
+mod map_changes;
 mod models;
 mod moves;
 mod objects;

@@ -167,7 +167,7 @@ fn disks_are_known_by_id_and_incarnation() {
 }
 
 #[test]
-fn epoch_moves_with_every_change_and_with_nothing_else() {
+fn epoch_moves_with_every_change_but_of_statistics() {
     let mut system = system();
     let report = SetDiskState { disk: DiskId(1), state: None, used_bytes: None, quarantined: None };
     let used = |bytes| {
@@ -214,7 +214,11 @@ fn epoch_moves_with_every_change_and_with_nothing_else() {
         (Command::Iam(IamCommand::CreateAccessKey(access_key("x"))), 0),
     ];
     for (command, bumps) in cases {
-        assert_eq!(moved(&mut system, command.clone()).1, bumps, "{command:?}");
+        let is_statistics =
+            matches!(&command, Command::Cluster(ClusterCommand::SetDiskState(set)) if set.state.is_none());
+        let before = map(&system);
+        assert_eq!(moved(&mut system, command.clone()).1, if is_statistics { 0 } else { bumps }, "{command:?}");
+        assert_eq!(map(&system) != before, bumps > 0, "{command:?}");
     }
     let now = map(&system);
     assert_eq!((now.voters.len(), now.shards.len()), (2, 2));
@@ -223,7 +227,7 @@ fn epoch_moves_with_every_change_and_with_nothing_else() {
 }
 
 #[test]
-fn placement_changes_only_on_the_epoch_it_was_planned_on() {
+fn placement_changes_only_over_disks_that_are_as_planned() {
     let mut system = system();
     let plan = placement::plan(&map(&system), Code::new(1, 2)).unwrap();
     assert_eq!(plan.add.len(), 100);

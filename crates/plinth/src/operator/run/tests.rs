@@ -80,7 +80,9 @@ impl Voter {
                 self.commits.lock().unwrap().push(mutation.command);
                 (Reply::Outcome(Outcome::Done), mutation.seen.is_some())
             }
-            MetaRequest::Query(GroupQuery { query: Query::Map(_), seen, .. }) => (Reply::Map(map()), seen.is_some()),
+            MetaRequest::Query(GroupQuery { query: Query::Map(_) | Query::MapChanges(_), seen, .. }) => {
+                (Reply::Map(map()), seen.is_some())
+            }
             MetaRequest::Query(GroupQuery { query, .. }) => panic!("nobody asks {query:?} here"),
         };
         if !is_timed {

@@ -1,0 +1,22 @@
+//! Changes of the map, and slots that are rebuilt.
+
+use super::Samples;
+use super::registry::map;
+use bytes::Bytes;
+use plinth_protocol::PgId;
+use plinth_protocol::map_changes::{MapCursor, MapPage};
+use plinth_protocol::meta::{Query, RebuiltSlots, Reply};
+
+pub fn rebuilt() -> RebuiltSlots {
+    RebuiltSlots { pg: PgId(300), generation: 3, slots: 0b101 }
+}
+
+pub fn samples(samples: &mut Samples) {
+    let cursor = MapCursor { revision: 300, after: Some(Bytes::from_static(&[4, 0, 0, 1, 44])) };
+    let page = MapPage { part: map(), restarts: true, next: cursor.clone() };
+    samples.record([cursor.clone(), MapCursor::default()]);
+    samples.record([page.clone()]);
+    samples.choice([Query::MapChanges(cursor)]);
+    samples.choice([Reply::MapChanges(Box::new(page))]);
+    samples.record([rebuilt()]);
+}
