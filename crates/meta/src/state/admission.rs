@@ -75,6 +75,10 @@ pub fn check(group: GroupId, mutation: &Mutation) -> Result<(), Failure> {
     Ok(check_command(&mutation.command)?)
 }
 
+fn check_reason(reason: &str) -> Checked {
+    check_that(reason.len() <= REASON_BYTES_MAX, "reason")
+}
+
 fn check_command(command: &Command) -> Checked {
     match command {
         Command::Object(ObjectCommand::PutObject(put)) => {
@@ -98,12 +102,8 @@ fn check_command(command: &Command) -> Checked {
         Command::Cluster(ClusterCommand::RecordCertificate(row)) => {
             check_that(row.operator.as_ref().is_none_or(|name| name.len() <= OPERATOR_NAME_BYTES_MAX), "operator")
         }
-        Command::Cluster(ClusterCommand::DecideState(set)) => {
-            check_that(set.reason.len() <= REASON_BYTES_MAX, "reason")
-        }
-        Command::Cluster(ClusterCommand::Cordon(order)) => {
-            check_that(order.reason.as_ref().is_none_or(|reason| reason.len() <= REASON_BYTES_MAX), "reason")
-        }
+        Command::Cluster(ClusterCommand::DecideState(set)) => check_reason(&set.reason),
+        Command::Cluster(ClusterCommand::Cordon(order)) => order.reason.as_deref().map_or(Ok(()), check_reason),
         Command::Cluster(ClusterCommand::HintDisk(_) | ClusterCommand::EndEjection(_)) => Ok(()),
         Command::Cluster(ClusterCommand::RegisterDisk(disk)) => check_disk(disk),
         Command::Cluster(ClusterCommand::SetDiskState(set)) => check_report(set),
