@@ -1,4 +1,4 @@
-//! A node's disks: which it has, which of them are there, and what the cluster is told of them.
+//! A node's disks: which it has, which of them are there, and what the cluster is told of them (`reporter`).
 //!
 //! A node remembers in `disks.toml`, in its data folder, every disk that it has ever opened and under
 //! which folder. A remembered folder that is empty is a file system that is not mounted, or a disk that was
@@ -11,37 +11,33 @@
 //! up, until they looked newer than they are.
 
 mod folder;
+mod reporter;
 mod starts;
 mod wipe;
 
+pub use reporter::Reporter;
 pub use starts::Starts;
 
 use crate::config::Config;
 use crate::error::{Error, ErrorCode, Exit, file_error};
 use crate::files;
 use crate::service::ProcessControl;
-use plinth_client::Client;
 use plinth_iam::secret::draw;
 use plinth_journal::Host;
-use plinth_protocol::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_THREE, FEATURE_LEVEL_TWO, State};
-use plinth_protocol::meta::{
-    AdminReply, AdminRequest, ClusterCommand, Command, DiskDetails, DiskFolder, NodeReason, Outcome, Refusal,
-    RefusalKind, SetDiskState, WipeOrder,
-};
+use plinth_protocol::map::{ClusterMap, DiskRecord, State};
+use plinth_protocol::meta::{AdminReply, AdminRequest, DiskDetails, DiskFolder, NodeReason, WipeOrder};
 use plinth_protocol::storage::DiskStat;
-use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, Incarnation, NodeId};
-use plinth_storage::{DiskConfig, DiskMetrics, FormatConfig, StorageConfig, StorageError, StorageNode};
+use plinth_protocol::{DiskId, Failure, FailureKind, Incarnation};
+use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageError, StorageNode};
 use plinth_transport::{BoxFuture, Identity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-/// How often a storage node reports its disks to the system group.
-const REPORT_EVERY: Duration = Duration::from_secs(10);
 /// How long one report of all disks may take.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a disk may still be held by the process that served it last.
@@ -584,235 +580,6 @@ fn at(storage: &StorageNode, path: &Path) -> Option<DiskStat> {
     storage.disks().into_iter().find(|stat| stat.disk == open.disk)
 }
 
-/// What a storage node tells the system group, again and again.
-pub struct Reporter {
-    /// The node's client.
-    pub client: Client,
-    /// Its disks.
-    pub storage: StorageNode,
-    /// What it knows of them.
-    pub memory: Arc<Memory>,
-    /// Its id.
-    pub node: NodeId,
-    /// Its name, in front of its disks' names.
-    pub name: String,
-}
-
-impl Reporter {
-    /// Registers disks and reports how full they are, until the node stops.
-    pub async fn run(self, mut orders: mpsc::Receiver<ReportOrder>, mut stop: watch::Receiver<bool>) {
-        let mut order: Option<oneshot::Sender<BTreeSet<DiskId>>> = None;
-        let (mut reported, mut starts) = (BTreeSet::new(), Starts::new(u64::from_le_bytes(draw())));
-        loop {
-            match self.report(&mut reported, &mut starts).await {
-                // An operator that no longer waits is not told.
-                Ok(()) => drop(order.take().map(|order| order.send(reported.clone()))),
-                Err(failure) => tracing::warn!(%failure, "disk report failed"),
-            }
-            let next = tokio::select! {
-                () = tokio::time::sleep(REPORT_EVERY) => None,
-                Some(next) = orders.recv() => Some(next),
-                _ = stop.wait_for(|stop| *stop) => return,
-            };
-            order = match next {
-                None => None,
-                Some(ReportOrder::Report(order)) => Some(order),
-                Some(ReportOrder::Wipe(order, reply)) => {
-                    // An operator that no longer waits is not told.
-                    let _ = reply.send(self.wipe(&order).await);
-                    None
-                }
-            };
-        }
-    }
-
-    /// Tells the system group of each disk; one that is refused, a copy or an old image say, silences no other. Fails
-    /// where the cluster can't be asked at all.
-    async fn report(&self, reported: &mut BTreeSet<DiskId>, starts: &mut Starts) -> Result<(), Failure> {
-        let deadline = Instant::now() + REPORT_TIME_MAX;
-        let mut map = ClusterMap::clone(&*self.client.current_map(deadline).await?);
-        self.memory.note_map(&map);
-        for (number, stat) in self.storage.disks().iter().enumerate() {
-            // Voters of an older version can't read a start.
-            if map.feature_level >= FEATURE_LEVEL_THREE && !self.record_start(starts, stat, deadline).await {
-                continue;
-            }
-            let is_first = !reported.contains(&stat.disk);
-            let Some(command) = self.judge(&map, number, stat, is_first) else {
-                reported.insert(stat.disk);
-                continue;
-            };
-            if let Command::Cluster(ClusterCommand::RegisterDisk(record)) = &command {
-                // The next disk's name is chosen against this one's.
-                map.disks.push(record.clone());
-            }
-            match self.send(command, deadline).await {
-                Ok(()) => drop(reported.insert(stat.disk)),
-                Err(failure) => tracing::warn!(disk = %stat.disk, %failure, "disk report refused"),
-            }
-        }
-        // Whatever the node itself remembers: a disk that group 0 has here and that is not here is not up.
-        let here: BTreeSet<DiskId> = self.storage.disks().iter().map(|stat| stat.disk).collect();
-        let own = map.disks.iter().filter(|record| record.node == self.node).map(|record| record.disk);
-        let gone: BTreeSet<DiskId> =
-            own.chain(self.memory.missing(&self.storage)).filter(|disk| !here.contains(disk)).collect();
-        for disk in gone {
-            if map.disk(disk).is_some_and(|record| record.node == self.node && record.state == State::Up) {
-                tracing::error!(%disk, "disk is missing");
-                let down = SetDiskState { disk, state: Some(State::Down), used_bytes: None, quarantined: None };
-                if let Err(failure) = self.send(Command::Cluster(ClusterCommand::SetDiskState(down)), deadline).await {
-                    tracing::warn!(%disk, %failure, "disk report refused");
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Destroys what is on a disk, where the newest map needs nothing of it.
-    async fn wipe(&self, order: &WipeOrder) -> Result<String, Failure> {
-        let failed = |text: String| Failure::new(FailureKind::Internal, text);
-        let deadline = Instant::now() + REPORT_TIME_MAX;
-        let map = self.client.current_map(deadline).await?;
-        let known = map.disk(order.disk).filter(|disk| disk.node == self.node);
-        let (Some(disk), Some(details)) = (known, self.memory.describe(&self.storage, order.disk)) else {
-            return Err(Failure::new(FailureKind::NotFound, format!("{} has no disk {}", self.name, order.disk)));
-        };
-        wipe::check(&map, disk)?;
-        let path = PathBuf::from(&details.path);
-        let what = format!("{} ({}) at {} on {}", disk.name, order.disk, details.path, self.name);
-        if order.dry_run {
-            return Ok(format!("{what} can be wiped: the cluster needs nothing of it. Nothing was changed"));
-        }
-        if !self.storage.close_disk(order.disk).await {
-            // Somebody may have mounted another one there.
-            let (host, folder) = (self.storage.host().clone(), path.clone());
-            let found = blocking(move || folder::disk_in(&host, &folder)).await;
-            let found = found.map_err(|error| failed(format!("{what}: {error}. Nothing was changed")))?;
-            if let Some(other) = found.filter(|found| *found != order.disk) {
-                let text = format!("{} holds disk {other} by now. Nothing was changed", details.path);
-                return Err(Failure::new(FailureKind::Conflict, text));
-            }
-        }
-        let removed = blocking(move || folder::remove_disk(&path)).await;
-        if removed.map_err(|error| failed(format!("{what}: {error}")))? == 0 {
-            let text = format!("{what} is not there: it was wiped before, or is not mounted. Nothing was changed");
-            return Err(Failure::new(FailureKind::NotFound, text));
-        }
-        tracing::warn!(event = "disk_wiped", disk = %order.disk, path = details.path, "disk wiped by order");
-        Ok(format!("{what} is wiped; to use the folder again: {}", add_command(&self.name, Path::new(&details.path))))
-    }
-
-    /// Has the system group record a disk's start, or how far its log has got. Returns whether the disk may be
-    /// reported: one that is refused is closed.
-    async fn record_start(&self, starts: &mut Starts, stat: &DiskStat, deadline: Instant) -> bool {
-        let Some(open) = self.storage.metrics().into_iter().find(|open| open.disk == stat.disk) else { return false };
-        let Some(boot) = starts.due(self.node, stat, &open, Instant::now()) else { return true };
-        let command = Command::Cluster(ClusterCommand::RecordDisk(boot.clone()));
-        match self.client.mutate(GROUP_SYSTEM, command, None, deadline).await {
-            Ok(Outcome::Refused(refusal))
-                if matches!(refusal.kind, RefusalKind::OutdatedDisk | RefusalKind::ForeignDisk) =>
-            {
-                self.close_refused(&open, &refusal).await;
-                false
-            }
-            Ok(Outcome::Refused(refusal)) => {
-                tracing::warn!(disk = %stat.disk, reason = refusal.text, "start of a disk refused");
-                false
-            }
-            Ok(_) => {
-                starts.note_told(&boot, Instant::now());
-                true
-            }
-            // The voters' version is an older one of the same level.
-            Err(failure) if failure.kind == FailureKind::Invalid => true,
-            Err(failure) => {
-                tracing::warn!(disk = %stat.disk, %failure, "start of a disk not recorded yet; retrying");
-                false
-            }
-        }
-    }
-
-    /// Closes a disk that the cluster refuses, and marks it where no later start may be accepted.
-    async fn close_refused(&self, open: &DiskMetrics, refusal: &Refusal) {
-        let (disk, path) = (open.disk, open.path.clone());
-        let why = format!("the cluster refuses it: {}", refusal.text);
-        tracing::error!(event = "disk_refused", %disk, path = %path.display(), reason = why, "disk closed");
-        let next = match refusal.kind {
-            RefusalKind::ForeignDisk => {
-                let add = add_command(&self.name, &path);
-                format!("take it back to its node, or empty its folder and then: {add}")
-            }
-            _ => {
-                let (folder, text) = (path.clone(), why.clone());
-                if let Err(error) = blocking(move || folder::mark_refused(&folder, &text)).await {
-                    tracing::warn!(%disk, %error, "the refusal can't be written down on the disk");
-                }
-                replace_command(disk)
-            }
-        };
-        self.memory.note_obstacle(&path, Obstacle { why, next: Some(next) });
-        self.storage.close_disk(disk).await;
-    }
-
-    /// Decides what is to be said of a disk, if anything: exact figures at a process's first report,
-    /// later on only what is worth a commit.
-    fn judge(&self, map: &ClusterMap, number: usize, stat: &DiskStat, is_first: bool) -> Option<Command> {
-        let wanted = if stat.fenced.is_some() { State::Failed } else { State::Up };
-        let record = |name: String| DiskRecord {
-            disk: stat.disk,
-            node: self.node,
-            incarnation: stat.incarnation,
-            state: wanted,
-            name,
-            size_bytes: stat.size_bytes,
-            used_bytes: Some(stat.used_bytes),
-            quarantined: Some(stat.quarantined),
-            write_stop_bytes: stat.write_stop_bytes.filter(|_| map.feature_level >= FEATURE_LEVEL_TWO),
-            leaving: false,
-            marks: vec![],
-        };
-        let Some(known) = map.disk(stat.disk) else {
-            return Some(Command::Cluster(ClusterCommand::RegisterDisk(record(free_name(map, &self.name, number)))));
-        };
-        let is_back = matches!(known.state, State::Suspect | State::Down);
-        let figures = (Some(stat.used_bytes), Some(stat.quarantined));
-        // Whether the largest fragment fits is told at once, however little that changes.
-        let now = record(known.name.clone());
-        let is_news = (is_first && (known.used_bytes, known.quarantined) != figures)
-            || (now.write_stop_bytes.is_some() && now.write_stop_bytes != known.write_stop_bytes);
-        let turns = known.takes(map.fragment_bytes_max) != now.takes(map.fragment_bytes_max);
-        if wanted == State::Up && (is_back || is_news || turns) {
-            // New processes know their disks better than the map does.
-            return Some(Command::Cluster(ClusterCommand::RegisterDisk(now)));
-        }
-        // A restarted process has a healthy ring again, but only an operator brings a failed disk back.
-        let state = (wanted == State::Failed && known.state == State::Up).then_some(State::Failed);
-        if state.is_none() && !known.misleads(stat.used_bytes, stat.quarantined) {
-            return None;
-        }
-        let (used_bytes, quarantined) = figures;
-        Some(Command::Cluster(ClusterCommand::SetDiskState(SetDiskState {
-            disk: stat.disk,
-            state,
-            used_bytes,
-            quarantined,
-        })))
-    }
-
-    async fn send(&self, command: Command, deadline: Instant) -> Result<(), Failure> {
-        match self.client.mutate(GROUP_SYSTEM, command, None, deadline).await? {
-            Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Conflict, refusal.text)),
-            _ => Ok(()),
-        }
-    }
-}
-
-/// A name that no disk of the map has: the node's own count, which is no stable order, or the next free number.
-fn free_name(map: &ClusterMap, base: &str, number: usize) -> String {
-    let mut names = (number..).map(|number| format!("{base}/d{number}"));
-    names.find(|name| map.disks.iter().all(|disk| disk.name != *name)).expect("there are more numbers than disks")
-}
-
 #[cfg(test)]
 #[allow(clippy::disallowed_methods)]
 mod tests {
@@ -820,6 +587,8 @@ mod tests {
 
     use super::*;
     use crate::service;
+    use plinth_protocol::NodeId;
+    use plinth_protocol::meta::{ClusterCommand, Command, Outcome};
 
     /// A node's configuration with disks of these names; all its folders are there, and empty.
     fn config(folder: &Path, disks: &[&str]) -> Config {
