@@ -12,7 +12,7 @@ use plinth_env::InjectedFault;
 use plinth_jobs::Maintenance;
 use plinth_jobs::census::{self, CensusLimits};
 use plinth_meta::state::rows::{self, DeferredDelete, ParkedCount, ShardRow};
-use plinth_meta::state::{Batch, Cursor, Family, KeyRange, RocksMemory, RocksStore, Store, View, keys};
+use plinth_meta::state::{Batch, Cursor, Family, KeyRange, RocksMemory, RocksStore, StateError, Store, View, keys};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, Etag, ObjectBody, PartRow, StoredHeaders};
 use plinth_protocol::stripe::Owner;
@@ -270,18 +270,24 @@ fn multiply_parked(voter: &Path, count: u64) {
     let (place, row) = cursor.item().expect("the voter has flushed its rows");
     let (disk, _) = keys::parse_parked(place).unwrap();
     let mut row: DeferredDelete = rows::decode(Family::Deletes, row).unwrap();
+    let write = |batch: &Batch| {
+        while let Err(error) = store.write(batch) {
+            assert!(matches!(error, StateError::Stalled), "{error}");
+            store.flush().unwrap();
+        }
+    };
     let mut batch = Batch::new();
     for number in 1..count {
         (row.at, row.stripes[0].stripe) = (HybridTime(number), StripeId(number.into()));
         batch.put(Family::Deletes, keys::parked(disk, &keys::deferred(row.at, 0, 0)), rows::encode(&row));
         if number % 10_000 == 0 {
-            store.write(&std::mem::take(&mut batch)).unwrap();
+            write(&std::mem::take(&mut batch));
         }
     }
     let shard = rows::decode(Family::State, &view.get(Family::State, keys::SHARD).unwrap().unwrap()).unwrap();
     batch.put(Family::State, keys::SHARD.to_vec(), rows::encode(&ShardRow { deferred_deletes: count, ..shard }));
     batch.put(Family::State, keys::parked_count(disk), rows::encode(&ParkedCount { disk, rows: count }));
-    store.write(&batch).unwrap();
+    write(&batch);
     store.flush().unwrap();
 }
 
