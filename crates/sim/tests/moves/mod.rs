@@ -51,8 +51,8 @@ fn await_map(world: &mut World, what: &str, is_wanted: impl Fn(&ClusterMap) -> b
     })
 }
 
-/// Returns a cluster in which a rebalance has copied everything. The old copies are not deleted yet.
-fn rebalanced(storages: u64) -> (World, Arc<ClusterMap>) {
+/// Returns a cluster with objects on all disks but the new one.
+fn grown(storages: u64) -> World {
     let shape = Shape { metas: 1, storages, ..Shape::default() };
     let mut world = World::start_grown(Some(NEW), 7, shape, Speed::FLASH, Trace::default());
     ask(&mut world, "objects are written", async |client| {
@@ -61,6 +61,12 @@ fn rebalanced(storages: u64) -> (World, Arc<ClusterMap>) {
             put(&client, bucket, &format!("o{number}"), &content(number, BYTES)).await;
         }
     });
+    world
+}
+
+/// Returns a cluster in which a rebalance has copied everything. The old copies are not deleted yet.
+fn rebalanced(storages: u64) -> (World, Arc<ClusterMap>) {
+    let mut world = grown(storages);
     world.order(AdminRequest::Rebalance(RebalanceOrder { dry_run: false }));
     let map = await_map(&mut world, "fragments are copied", ClusterMap::has_copies_to_delete);
     (world, map)
@@ -111,7 +117,20 @@ async fn old_copies(client: &Client) -> Vec<DueDelete> {
 }
 
 #[test]
-fn slots_return_to_their_sources_and_a_late_delete_leaves_their_fragments_alone() {
+fn slots_return_to_their_sources_if_their_next_disk_is_lost_before_they_are_copied() {
+    let mut world = grown(6);
+    let (gateway, map) = (world.nodes_with(Role::Gateway)[0], world.map.clone());
+    world.crash(gateway);
+    world.order(AdminRequest::Rebalance(RebalanceOrder { dry_run: false }));
+    assert!(world.run(STEP_MAX), "the order is carried out");
+    let new = map.disks.iter().find(|disk| disk.node == NEW).unwrap().disk;
+    lose(&mut world, &map, new);
+    world.restart(gateway);
+    await_end_without(&mut world, new);
+}
+
+#[test]
+fn a_late_delete_leaves_fragments_alone_whose_slots_have_returned() {
     let (mut world, map) = rebalanced(6);
     let rows = ask(&mut world, "old copies are found", async |client| old_copies(&client).await);
     let (link, is_stalled) = (world.gateway_link(), Rc::new(Cell::new(true)));
