@@ -115,7 +115,7 @@ class TestHealing(HealTest):
             client.s3.attempts = 20
         with load:
             load.wait_for_answers()
-            load.rest_seconds = 0.2
+            load.rest_seconds = 0.4
             for change, then_lost in [
                 (self.replace_disk, ["s2", "s3"]),
                 (self.change_code, ["s4", "s5"]),
@@ -216,10 +216,10 @@ class TestHealing(HealTest):
         return shown
 
     def count(self):
-        report = self.cluster.command("census", "run", "--wait")
-        whole = report["stripes"].pop("whole")
-        assert whole > 0.8 * OBJECTS and not any(report["stripes"].values()), report
-        self.tell(f"{whole} stripes counted")
+        report = self.cluster.offline_census()
+        assert report["whole"] and report["stripes"]["whole"] > 0.8 * OBJECTS, report
+        self.wait_for(lambda _: self.are_all_up(), HEALED_SECONDS_MAX, "all nodes are back")
+        self.tell(f"{report['stripes']['whole']} stripes counted offline")
 
     def are_all_up(self):
         disks = [disk for disk in self.cluster.command("disk", "list")["items"] if disk["state"] == "UP"]

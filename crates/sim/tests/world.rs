@@ -6,13 +6,14 @@ mod moves;
 mod objects;
 mod tickets;
 
-use objects::{bucket, content, deadline, get, put};
+use objects::{bucket, commit, content, deadline, get, put};
 use plinth_client::Client;
 use plinth_protocol::meta::{
     AdminRequest, DrainOrder, JobKind, JobState, JobsQuery, PlanOrder, Query, RebalanceOrder, Reply, ShardStat,
     StripeHolder, StripesQuery,
 };
-use plinth_protocol::stripe::Code;
+use plinth_protocol::object::Body;
+use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::{GROUP_SYSTEM, Role, StripeId};
 use plinth_sim::{Shape, Speed, Trace, Weather, World};
 use std::cell::{Cell, RefCell};
@@ -102,14 +103,46 @@ fn what_a_lost_disk_held_is_rebuilt_on_others() {
     assert!(world.run(Duration::from_secs(120)), "everything is read back");
 }
 
-async fn await_job(client: &Client, kind: JobKind, state: JobState) {
+/// Waits until a job is in a state; returns its result.
+async fn await_job(client: &Client, kind: JobKind, state: JobState) -> Option<String> {
     loop {
         let jobs = client.query(GROUP_SYSTEM, Query::Jobs(JobsQuery { finished: true }), deadline()).await.unwrap();
-        if matches!(jobs, Reply::Jobs(list) if list.jobs.iter().any(|job| (job.kind, job.state) == (kind, state))) {
-            return;
+        let Reply::Jobs(list) = jobs else { panic!("{jobs:?}") };
+        if let Some(job) = list.jobs.into_iter().find(|job| (job.kind, job.state) == (kind, state)) {
+            return job.result;
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        // A job runs only for a moment, and stays as it has ended.
+        tokio::time::sleep(Duration::from_millis(if state.is_finished() { 1_000 } else { 20 })).await;
     }
+}
+
+async fn stripes_of_objects(client: &Client) -> Vec<StripeRef> {
+    let all = StripesQuery { after: None, from: StripeId(0), to: None };
+    let page = client.stripes_page(client.map().shards[0].group, all).await.unwrap();
+    page.rows.into_iter().filter(|row| row.holder == StripeHolder::Object).flat_map(|row| row.stripes).collect()
+}
+
+#[test]
+fn a_repack_passes_a_lost_object_over_and_names_it() {
+    let mut world = World::start(8, Shape { metas: 1, ..Shape::default() }, Speed::FLASH, Trace::default());
+    world.client(async |client| {
+        let bucket = bucket(&client).await;
+        for number in 0..20 {
+            put(&client, bucket, &format!("o{number}"), &content(number, 5_000)).await;
+        }
+        let mut nowhere = stripes_of_objects(&client).await.remove(0);
+        nowhere.stripe.0 ^= 1;
+        commit(&client, bucket, "a lost one", 5_000, Body::Stripes(vec![nowhere])).await;
+    });
+    assert!(world.run(Duration::from_secs(60)), "the client is done");
+    let code = Code::new(4, 2);
+    world.order(AdminRequest::MakePlan(PlanOrder { code: Some(code), repack: true, ..PlanOrder::default() }));
+    world.client(async move |client| {
+        let result = await_job(&client, JobKind::Repack, JobState::Failed).await.unwrap();
+        assert!(result.contains("a lost one"), "{result}");
+        assert_eq!(stripes_of_objects(&client).await.iter().filter(|stripe| stripe.code == code).count(), 20);
+    });
+    assert!(world.run(Duration::from_secs(900)), "the job ends");
 }
 
 #[test]
@@ -128,7 +161,7 @@ fn a_repack_outlasts_crashes_and_gains_the_space_of_the_new_code() {
     assert!(world.run(Duration::from_secs(60)), "the client is done");
     let code = Code::new(4, 2);
     world.order(AdminRequest::MakePlan(PlanOrder { code: Some(code), repack: true, ..PlanOrder::default() }));
-    world.client(async |client| await_job(&client, JobKind::Repack, JobState::Running).await);
+    world.client(async |client| drop(await_job(&client, JobKind::Repack, JobState::Running).await));
     assert!(world.run(Duration::from_secs(60)), "the job begins");
     let storages = world.nodes_with(Role::Storage);
     for node in [storages[0], world.nodes_with(Role::Gateway)[0]] {
@@ -136,15 +169,14 @@ fn a_repack_outlasts_crashes_and_gains_the_space_of_the_new_code() {
         world.wait(Duration::from_secs(3));
         world.restart(node);
     }
-    world.client(async |client| await_job(&client, JobKind::Repack, JobState::Done).await);
+    world.client(async |client| drop(await_job(&client, JobKind::Repack, JobState::Done).await));
     assert!(world.run(Duration::from_secs(120)), "the job ends");
     storages[1..3].iter().for_each(|node| world.crash(*node));
     world.client(async move |client| {
-        let all = StripesQuery { after: None, from: StripeId(0), to: None };
-        let page = client.stripes_page(client.map().shards[0].group, all).await.unwrap();
-        let live = page.rows.iter().filter(|row| row.holder == StripeHolder::Object).flat_map(|row| &row.stripes);
-        assert!(live.clone().all(|stripe| stripe.code == code && !stripe.has_work()));
-        let stored: usize = live.flat_map(|stripe| stripe.indexes().map(|index| stripe.fragment_payload(index))).sum();
+        let live = stripes_of_objects(&client).await;
+        assert!(live.iter().all(|stripe| stripe.code == code && !stripe.has_work()));
+        let stored: usize =
+            live.iter().flat_map(|stripe| stripe.indexes().map(|index| stripe.fragment_payload(index))).sum();
         assert_eq!(stored, OBJECTS as usize * SIZE * 6 / 4);
         let bucket = bucket_of(&client).await;
         for number in 0..OBJECTS {

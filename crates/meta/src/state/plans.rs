@@ -10,8 +10,8 @@ use aws_lc_rs::digest;
 use bytes::Bytes;
 use plinth_protocol::map::{DiskRecord, State};
 use plinth_protocol::meta::{
-    CommitPlan, ControlJob, CreateJob, JobChange, JobKind, JobOrder, JobRow, LayoutPlan, Outcome, PLAN_VALID_MS,
-    PLANS_KEPT_MAX, PlanAnswer, PlanList, PlanName, RefusalKind, RepackCursor, SetDiskState, SetLeaving,
+    CommitPlan, ControlJob, CreateJob, DecideState, JobChange, JobKind, JobOrder, JobRow, LayoutPlan, Member, Outcome,
+    PLAN_VALID_MS, PLANS_KEPT_MAX, PlanAnswer, PlanList, PlanName, RefusalKind, RepackCursor, SetLeaving,
 };
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
@@ -117,12 +117,8 @@ impl<V: View> Apply<'_, V> {
         }
         self.set_leaving(&SetLeaving { disks: steps.drain.clone(), leaving: true })?;
         for &disk in &steps.replace {
-            self.set_disk_state(&SetDiskState {
-                disk,
-                state: Some(State::Failed),
-                used_bytes: None,
-                quarantined: None,
-            })?;
+            let reason = format!("it was given up by layout plan {}", approval.name);
+            self.decide_state(&DecideState { member: Member::Disk(disk), state: State::Failed, reason })?;
         }
         self.start_jobs(commit)?;
         plan.applied = Some(JobChange { by: approval.by.clone(), at: self.now, reason: approval.reason.clone() });

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use plinth_client::Client;
 use plinth_protocol::BucketId;
 use plinth_protocol::meta::{Command, ObjectCommand, ObjectQuery, Outcome, PutObject, Query, Reply};
-use plinth_protocol::object::{Etag, ObjectBody, StoredHeaders};
+use plinth_protocol::object::{Body, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::stripe::Owner;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -44,10 +44,14 @@ pub async fn put(client: &Client, bucket: BucketId, key: &str, bytes: &[u8]) {
         writer.write(piece).await.unwrap();
     }
     let body = writer.finish().await.unwrap();
+    commit(client, bucket, key, bytes.len() as u64, body).await;
+}
+
+pub async fn commit(client: &Client, bucket: BucketId, key: &str, size_bytes: u64, body: Body) {
     let command = Command::Object(ObjectCommand::PutObject(PutObject {
         bucket,
         key: key.into(),
-        size_bytes: bytes.len() as u64,
+        size_bytes,
         etag: Etag { md5: [7; 16], parts: None },
         checksum: None,
         body: ObjectBody { headers: StoredHeaders { standard: vec![], user: vec![] }, body },
