@@ -160,8 +160,11 @@ class TestHealing(HealTest):
         assert self.apply("--rebalance")["rounds"] > 1
         self.kill_in_the_middle("relocation", "s7")
         self.wait_for_job("rebalance")
-        shares = [row["closed_groups"] for row in self.cluster.command("layout", "show")["disks"] if row["open_groups"]]
-        assert len(shares) == 9 and max(shares) < 1.1 * min(shares), shares
+        # A disk's size is what the file system had free when the disk was made.
+        sizes = {disk["name"]: disk["size_bytes"] for disk in self.cluster.command("disk", "list")["items"]}
+        rows = self.cluster.command("layout", "show")["disks"]
+        shares = [row["closed_groups"] / sizes[row["disk"]] for row in rows if row["open_groups"]]
+        assert len(shares) == 9 and max(shares) < 1.1 * min(shares), (rows, sizes)
 
     def remove_node(self):
         assert self.cluster.command("node", "stop-check", "s1", "s2")["safe_to_stop"]

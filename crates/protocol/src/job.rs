@@ -219,3 +219,24 @@ record! {
         1 => jobs: Vec<JobRow>,
     }
 }
+
+numbered! {
+    /// The rows of a shard that refer to stripes, in the order in which they are gone through. Stripes only ever pass from
+    /// an earlier kind to a later one, so that one pass meets every stripe that has a row all the time.
+    pub enum StripeHolder {
+        /// An object with stripes of its own.
+        Object = 1,
+        /// A part of an open upload or of a finished object.
+        Part = 2,
+        /// A deferred delete: fragments of its stripes may be gone already.
+        Deleted = 3,
+    }
+}
+
+record! {
+    /// The last row that a page of stripes has looked at.
+    pub struct StripesPlace {
+        1 => holder: StripeHolder,
+        2 => row: Bytes,
+    }
+}

@@ -464,27 +464,6 @@ record! {
     }
 }
 
-numbered! {
-    /// The rows of a shard that refer to stripes, in the order in which they are gone through. Stripes only ever pass from
-    /// an earlier kind to a later one, so that one pass meets every stripe that has a row all the time.
-    pub enum StripeHolder {
-        /// An object with stripes of its own.
-        Object = 1,
-        /// A part of an open upload or of a finished object.
-        Part = 2,
-        /// A deferred delete: fragments of its stripes may be gone already.
-        Deleted = 3,
-    }
-}
-
-record! {
-    /// The last row that a page of stripes has looked at.
-    pub struct StripesPlace {
-        1 => holder: StripeHolder,
-        2 => row: Bytes,
-    }
-}
-
 record! {
     /// A page of the rows that refer to stripes.
     pub struct StripesQuery {
@@ -732,29 +711,6 @@ record! {
         3 => less_redundancy: bool,
         /// Say what would be done and do nothing.
         4 => dry_run: bool,
-    }
-}
-
-record! {
-    /// What was done, or would be.
-    pub struct LayoutOutcome {
-        /// Whether anything changes: false where the groups are over these disks with this code already.
-        1 => changed: bool,
-        /// Placement groups added.
-        2 => added: u64,
-        /// Placement groups closed.
-        3 => closed: u64,
-        /// The code of new stripes.
-        4 => code: crate::stripe::Code,
-        /// The code before.
-        5 => code_before: crate::stripe::Code,
-        /// Names of the disks that the open groups are over.
-        6 => disks: Vec<String>,
-        /// Those of them that are down or on a node that is down.
-        7 => kept_down: Vec<String>,
-        /// Names of disks that are in no open group: failed, draining, or down and left out by order.
-        8 => left_out: Vec<String>,
-        9 => dry_run: bool,
     }
 }
 

@@ -2,8 +2,7 @@
 
 use super::cluster::{ChangePlacement, LEAVING_DISKS_MAX};
 use crate::ids::{DiskId, Epoch, HybridTime, StripeId};
-use crate::job::{JOB_TEXT_BYTES_MAX, JobChange};
-use crate::meta::{LayoutOutcome, StripesPlace};
+use crate::job::{JOB_TEXT_BYTES_MAX, JobChange, StripesPlace};
 use crate::object::Body;
 use crate::record;
 use crate::stripe::{Code, Owner};
@@ -38,6 +37,29 @@ record! {
         /// Who wants it, and why.
         8 => by: String,
         9 => reason: String,
+    }
+}
+
+record! {
+    /// What was done, or would be.
+    pub struct LayoutOutcome {
+        /// Whether anything changes: false where the groups are over these disks with this code already.
+        1 => changed: bool,
+        /// Placement groups added.
+        2 => added: u64,
+        /// Placement groups closed.
+        3 => closed: u64,
+        /// The code of new stripes.
+        4 => code: Code,
+        /// The code before.
+        5 => code_before: Code,
+        /// Names of the disks that the open groups are over.
+        6 => disks: Vec<String>,
+        /// Those of them that are down or on a node that is down.
+        7 => kept_down: Vec<String>,
+        /// Names of disks that are in no open group: failed, draining, or down and left out by order.
+        8 => left_out: Vec<String>,
+        9 => dry_run: bool,
     }
 }
 
