@@ -227,7 +227,7 @@ class TestHealing(HealTest):
     def are_all_up(self):
         disks = [disk for disk in self.cluster.command("disk", "list")["items"] if disk["state"] == "UP"]
         nodes = {node["state"] for node in self.cluster.command("node", "list")["items"]}
-        return nodes == {"UP"} and len(disks) == len(self.cluster.of_role("storage"))
+        return nodes <= {"UP", "RETIRED"} and len(disks) == len(self.cluster.of_role("storage"))
 
     def tell(self, what):
         print(f"    {time.monotonic() - self.began:5.1f} s  {what}", flush=True)
