@@ -24,7 +24,8 @@ impl<V: View> Apply<'_, V> {
         for place in &park.rows {
             let Some(bytes) = self.get(Family::Deletes, place)? else { continue };
             let row: DeferredDelete = rows::decode(Family::Deletes, &bytes)?;
-            if row.at >= safe_point || self.is_held(row.bucket, &row.key, |hold| safe_point::covers(hold, &row))? {
+            let hold = self.oldest_hold(row.bucket, &row.key, row.version)?;
+            if row.at >= safe_point || hold.is_some_and(|hold| safe_point::covers(&hold, &row, safe_point)) {
                 continue;
             }
             self.dequeue(place)?;
@@ -87,7 +88,7 @@ pub(super) fn due<V: View>(view: &V, query: &DueQuery) -> Result<DuePage, StateE
         if row.at >= before && !injected(InjectedFault::DeleteWithoutRetention) {
             return Ok(Taken::End);
         }
-        if holds > 0 && safe_point::is_held(view, &row)? && !injected(InjectedFault::IgnoreHolds) {
+        if holds > 0 && safe_point::is_held(view, &row, before)? && !injected(InjectedFault::IgnoreHolds) {
             return Ok(Taken::Nothing);
         }
         hand_out(view, place, row, &mut page.rows)

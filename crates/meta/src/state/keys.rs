@@ -20,12 +20,13 @@
 //! | fill-ins     | stripe id 16, big-endian, then the key of the row that refers to the stripe       |
 //! | tokens       | kind 1 (1 request, 2 client token, 3 finished upload), id 16                      |
 //! | token-expiry | kind 1, expiry as hybrid time 8, id 16                                            |
-//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes |
+//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes |
 //! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8 |
 //! | registry     | changes of the map: 140 its revision; 141 and the key of a node, disk or placement group; 142, revision 8 and such a key |
 
 use super::store::{KeyRange, successor};
 use plinth_protocol::meta::Member;
+use plinth_protocol::meta::ReadHold;
 use plinth_protocol::wire::WireError;
 use plinth_protocol::{BucketId, DiskId, GroupId, HybridTime, JobId, NodeId, PgId, StripeId, UploadId, WriterId};
 use std::borrow::Cow;
@@ -261,13 +262,16 @@ pub const PARKED_COUNT: u8 = 45;
 pub const PARKED: u8 = 0xff;
 
 /// Returns what the keys of the holds on an object key begin with.
-pub fn holds(bucket: BucketId, key: &str) -> Vec<u8> {
-    tagged(HOLD, &object(bucket, key))
+pub fn holds(bucket: BucketId, key: &str, version: Option<HybridTime>) -> Vec<u8> {
+    let mut out = tagged(HOLD, &object(bucket, key));
+    out.extend(version.into_iter().flat_map(|version| version.0.to_be_bytes()));
+    out
 }
 
-/// Returns the key of a hold.
-pub fn hold(bucket: BucketId, key: &str, node: NodeId, read: u128) -> Vec<u8> {
-    [&holds(bucket, key)[..], &node.0.to_be_bytes(), &read.to_be_bytes()].concat()
+/// Returns the key of a hold, as its gateway has asked for it. The oldest read of an object comes first.
+pub fn hold(hold: &ReadHold) -> Vec<u8> {
+    let version = holds(hold.bucket, &hold.key, Some(hold.version));
+    [&version[..], &hold.since.0.to_be_bytes(), &hold.node.0.to_be_bytes(), &hold.read.to_be_bytes()].concat()
 }
 
 /// Returns the key of a kept part, from the key that the part had.

@@ -72,6 +72,8 @@ record! {
     pub struct HoldRow {
         1 => hold: ReadHold,
         2 => until: HybridTime,
+        /// When the read began, or an earlier time.
+        3 => began: HybridTime,
     }
 }
 

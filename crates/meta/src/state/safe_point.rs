@@ -53,7 +53,10 @@ impl<V: View> Apply<'_, V> {
         let mut removed = 0;
         for (place, row) in self.scan(Family::State, &passed, KEPT_ROWS_MAX)? {
             let KeptUpload { bucket, key, upload, version } = rows::decode(Family::State, &row)?;
-            if self.is_held(bucket, &key, |hold| hold.version == version)? {
+            if self.oldest_hold(bucket, &key, Some(version))?.is_some() {
+                // To the end of the queue, so that it holds up no others.
+                self.batch.delete(Family::State, place);
+                self.batch.put(Family::State, keys::kept_upload(self.now, &keys::upload(bucket, &key, upload)), row);
                 continue;
             }
             let parts = KeyRange::of_prefix(&keys::kept_part(&keys::upload(bucket, &key, upload)));
@@ -72,15 +75,16 @@ impl<V: View> Apply<'_, V> {
 
     /// Takes a hold or renews it, and tells for how long.
     pub(super) fn hold_read(&mut self, hold: &ReadHold) -> Result<Outcome, StateError> {
-        let place = keys::hold(hold.bucket, &hold.key, hold.node, hold.read);
+        let place = keys::hold(hold);
         let known: Option<HoldRow> = self.read(Family::State, &place)?;
         let object: Option<ObjectRow> = self.read(Family::Objects, &keys::object(hold.bucket, &hold.key))?;
         let Some(point) = &mut self.shard.record.safe_point else {
             return Ok(refuse(RefusalKind::Invalid, "the shard has no safe point yet"));
         };
+        let is_live = object.is_some_and(|row| row.modified == hold.version);
         let since = match &known {
-            _ if object.is_some_and(|row| row.modified == hold.version) => self.now,
-            Some(known) if known.hold.version == hold.version => known.hold.since,
+            _ if is_live => self.now,
+            Some(known) => known.hold.since,
             _ if hold.since >= point.at => hold.since.min(self.now),
             _ => {
                 return Ok(refuse(
@@ -94,18 +98,22 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::NoSuchKey, "the object has been gone for 24 hours"));
         }
         if known.is_none() {
+            if point.holds >= HOLDS_MAX as u64 && is_live {
+                // Other readers must not end this read. The safe point protects its object for so long.
+                return Ok(Outcome::Held(point.periods.retention_ms));
+            }
             if point.holds >= HOLDS_MAX as u64 {
                 return Ok(refuse(RefusalKind::Invalid, format!("the shard has {HOLDS_MAX} holds already")));
             }
             count_up(&mut point.holds, 1);
         }
-        self.put(Family::State, place, &HoldRow { hold: ReadHold { since, ..hold.clone() }, until });
+        self.put(Family::State, place, &HoldRow { hold: ReadHold { since, ..hold.clone() }, until, began: hold.since });
         Ok(Outcome::Held(until.millis() - self.now.millis()))
     }
 
     /// Ends a hold, where there is one.
     pub(super) fn release_read(&mut self, hold: &ReadHold) -> Result<Outcome, StateError> {
-        let place = keys::hold(hold.bucket, &hold.key, hold.node, hold.read);
+        let place = keys::hold(hold);
         if self.get(Family::State, &place)?.is_some()
             && let Some(point) = &mut self.shard.record.safe_point
         {
@@ -115,21 +123,18 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Done)
     }
 
-    /// Returns whether a key has a hold that counts.
-    pub(super) fn is_held(
+    /// Returns the hold of the oldest read of a key, or of one of its versions.
+    pub(super) fn oldest_hold(
         &self,
         bucket: BucketId,
         key: &str,
-        counts: impl Fn(&ReadHold) -> bool,
-    ) -> Result<bool, StateError> {
-        let mut is_held = false;
-        if self.shard.record.safe_point.as_ref().is_some_and(|point| point.holds > 0) {
-            self.each(Family::State, &KeyRange::of_prefix(&keys::holds(bucket, key)), |_, row| {
-                is_held = counts(&rows::decode::<HoldRow>(Family::State, row)?.hold);
-                Ok(!is_held)
-            })?;
+        version: Option<HybridTime>,
+    ) -> Result<Option<HoldRow>, StateError> {
+        if self.shard.record.safe_point.as_ref().is_none_or(|point| point.holds == 0) {
+            return Ok(None);
         }
-        Ok(is_held)
+        let first = self.scan(Family::State, &KeyRange::of_prefix(&keys::holds(bucket, key, version)), 1)?;
+        first.first().map(|(_, row)| rows::decode(Family::State, row)).transpose()
     }
 
     /// Does work by which a version of an object loses its rows: the deletes that it queues name that version.
@@ -159,22 +164,19 @@ impl<V: View> Apply<'_, V> {
     }
 }
 
-/// Returns whether a read of the same key may need what a delete would destroy. A delete without a version may be of
-/// old copies or old stripes of the object that is being read.
-pub(super) fn covers(hold: &ReadHold, row: &DeferredDelete) -> bool {
-    row.version.map_or(row.at >= hold.version, |version| version == hold.version)
+/// Returns whether the oldest read of a delete's key and version holds it back.
+///
+/// A delete without a version may be of old copies or old stripes of the object that is being read. Moves of slots wait for
+/// it. So reads that began later don't hold it, and none does for more than a day.
+pub(super) fn covers(oldest: &HoldRow, row: &DeferredDelete, safe_point: HybridTime) -> bool {
+    row.version.is_some() || oldest.began.max(oldest.hold.version) <= row.at && safe_point < row.at.after(HOLD_MS_MAX)
 }
 
 /// Returns whether a reader holds a delete back.
-pub(super) fn is_held<V: View>(view: &V, row: &DeferredDelete) -> Result<bool, StateError> {
-    let mut cursor = view.cursor(Family::State, &KeyRange::of_prefix(&keys::holds(row.bucket, &row.key)))?;
-    while let Some((_, held)) = cursor.item() {
-        if covers(&rows::decode::<HoldRow>(Family::State, held)?.hold, row) {
-            return Ok(true);
-        }
-        cursor.step()?;
-    }
-    Ok(false)
+pub(super) fn is_held<V: View>(view: &V, row: &DeferredDelete, safe_point: HybridTime) -> Result<bool, StateError> {
+    let cursor = view.cursor(Family::State, &KeyRange::of_prefix(&keys::holds(row.bucket, &row.key, row.version)))?;
+    let Some((_, oldest)) = cursor.item() else { return Ok(false) };
+    Ok(covers(&rows::decode(Family::State, oldest)?, row, safe_point))
 }
 
 /// Returns part rows of an object that has gone. Parts are taken apart in the order of their numbers, so the kept ones

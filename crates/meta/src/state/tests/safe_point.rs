@@ -4,6 +4,7 @@ use super::discards::{complete, ruled, take_apart, upload};
 use super::*;
 use crate::state::safe_point::HOLDS_MAX;
 use crate::state::{CONDEMNED_MS, KEPT_ROWS_MAX};
+use plinth_protocol::stripe::Owner;
 
 type Shard = Replica<MemoryStore>;
 
@@ -89,9 +90,29 @@ fn a_read_outlives_its_object_by_a_day_at_most() {
 fn holds_are_bounded() {
     let mut shard = started();
     let first = put(&mut shard, 1);
+    let live = put(&mut shard, 2);
     let granted = (0..10).filter(|read| hold(&mut shard, &ReadHold { read: *read, ..first.clone() }));
     assert_eq!(granted.count(), HOLDS_MAX);
     assert!(hold(&mut shard, &first), "a renewal needs no room");
+    assert!(hold(&mut shard, &live), "nor does a read of an object that is still there");
+    assert_eq!(garbage(&shard).holds, HOLDS_MAX as u64);
+}
+
+#[test]
+fn old_stripes_of_a_live_object_wait_only_for_earlier_reads_and_for_a_day() {
+    for (began_after_ms, waits) in [(0, HOLD_MS_MAX / A_WHILE + 1), (A_WHILE / 2, 1)] {
+        let mut shard = started();
+        let read = put(&mut shard, 1);
+        let read = ReadHold { since: read.since.after(began_after_ms), ..read };
+        let owner = Owner { bucket: BUCKET, key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0 };
+        let (old, body) = (vec![stripe(1, BYTES).stripe], Body::Stripes(vec![stripe(2, BYTES)]));
+        shard.run(JobCommand::Repack(Repack { owner, old, size_bytes: BYTES, body }).into());
+        let is_kept = |_: &u64| {
+            advance(&mut shard, A_WHILE);
+            hold(&mut shard, &read) && shard.doomed().is_empty()
+        };
+        assert_eq!((0..200).take_while(is_kept).count() as u64, waits);
+    }
 }
 
 #[test]
@@ -125,7 +146,7 @@ fn parts_are_kept_for_readers_and_go_in_bounded_steps() {
         assert_eq!(shard.doomed().len(), usize::from(count));
         for _ in 0..5 {
             let before = shard.rows(Family::State);
-            advance(&mut shard, 1);
+            advance(&mut shard, 2 * A_WHILE);
             assert!(before - shard.rows(Family::State) <= KEPT_ROWS_MAX);
         }
         assert_eq!(shard.rows(Family::State), started().rows(Family::State));
