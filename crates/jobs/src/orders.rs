@@ -58,7 +58,7 @@ impl Orders {
             self.answered_at = Some(Instant::now());
             return;
         }
-        let query = Query::Jobs(JobsQuery { finished: false });
+        let query = Query::Jobs(JobsQuery::new(false));
         let time = if self.answered_at.is_some() { ANSWER_TIME_MAX } else { FIRST_ANSWER_TIME_MAX };
         match client.query(GROUP_SYSTEM, query, Instant::now() + time).await {
             Ok(Reply::Jobs(list)) => self.follow(&list.jobs),

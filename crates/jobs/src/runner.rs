@@ -141,7 +141,7 @@ async fn take(client: &Client, kind: JobKind) -> Result<Option<Held<'_>>, Failur
         return Ok(None);
     }
     let unexpected = || Failure::new(FailureKind::Internal, "unexpected answer: Jobs");
-    let query = Query::Jobs(JobsQuery { finished: false });
+    let query = Query::Jobs(JobsQuery::new(false));
     let Reply::Jobs(list) = client.query(GROUP_SYSTEM, query, Instant::now() + META_TIMEOUT).await? else {
         return Err(unexpected());
     };

@@ -6,7 +6,7 @@
 use plinth_client::Client;
 use plinth_protocol::map::{FEATURE_LEVEL_FOUR, FEATURE_LEVEL_THREE};
 use plinth_protocol::meta::{
-    Command, CreateJob, JobCommand, JobKind, JobRow, JobState, JobsQuery, Outcome, Query, Reply,
+    Command, CreateJob, JOB_IDLE_MS_MIN, JobCommand, JobKind, JobRow, JobState, JobsQuery, Outcome, Query, Reply,
 };
 use plinth_protocol::{Failure, GROUP_SYSTEM, HybridTime};
 use std::time::Duration;
@@ -17,7 +17,7 @@ const CENSUS_EVERY: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How long a gateway must have run before it orders the first census of a cluster: new clusters have little to count.
 const FIRST_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// How long after the last census a disk's start makes another one due.
-const AFTER_START_EVERY: Duration = Duration::from_secs(6 * 3600);
+const AFTER_START_EVERY: Duration = Duration::from_millis(JOB_IDLE_MS_MIN);
 /// Pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
 /// How long a request for jobs may take.
@@ -38,7 +38,7 @@ async fn look(client: &Client, running_for: Duration) -> Result<(), Failure> {
     if client.map().feature_level < FEATURE_LEVEL_THREE {
         return Ok(());
     }
-    let query = Query::Jobs(JobsQuery { finished: true });
+    let query = Query::Jobs(JobsQuery::new(true));
     let Reply::Jobs(list) = client.query(GROUP_SYSTEM, query, Instant::now() + META_TIMEOUT).await? else {
         return Ok(());
     };

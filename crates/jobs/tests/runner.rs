@@ -181,7 +181,7 @@ impl World {
     }
 
     fn job(&self, id: JobId) -> JobRow {
-        let query = Query::Jobs(JobsQuery { finished: true });
+        let query = Query::Jobs(JobsQuery::new(true));
         let Reply::Jobs(list) = self.system.machine.lock().unwrap().0.query(&query).unwrap() else { panic!() };
         list.jobs.into_iter().find(|row| row.id == id).unwrap()
     }
@@ -287,7 +287,7 @@ async fn gateways_order_one_census_between_them_without_an_operator() {
     let world = World::new();
     let _runners = [world.start(GATEWAYS[0]).await, world.start(GATEWAYS[1]).await];
     tokio::time::sleep(Duration::from_secs(27 * 3600)).await;
-    let query = Query::Jobs(JobsQuery { finished: true });
+    let query = Query::Jobs(JobsQuery::new(true));
     let Reply::Jobs(list) = world.system.machine.lock().unwrap().0.query(&query).unwrap() else { panic!() };
     let censuses: Vec<JobRow> = list.jobs.into_iter().filter(|row| row.kind == JobKind::Census).collect();
     let [census] = &censuses[..] else { panic!("{censuses:?}") };

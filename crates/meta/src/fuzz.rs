@@ -143,7 +143,7 @@ impl Replica {
         let due = || DueQuery { before: HybridTime(u64::MAX), after: None, limit: LIST_ENTRIES_MAX, age_ms: None };
         let queries = match self.group {
             GROUP_SYSTEM => {
-                let jobs = Query::Jobs(JobsQuery { finished: true });
+                let jobs = Query::Jobs(JobsQuery::new(true));
                 vec![Query::Map(None), Query::Voters, Query::AccessKeys, jobs]
             }
             _ => vec![

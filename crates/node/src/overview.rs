@@ -99,7 +99,7 @@ impl Overview {
         if let Ok(Reply::Buckets(page)) = client.query(GROUP_SYSTEM, Query::Buckets(query), deadline).await {
             overview.names = page.buckets.into_iter().map(|bucket| (bucket.bucket, bucket.name)).collect();
         }
-        let jobs = Query::Jobs(JobsQuery { finished: true });
+        let jobs = Query::Jobs(JobsQuery::new(true));
         if client.map().feature_level >= FEATURE_LEVEL_THREE
             && let Ok(Reply::Jobs(list)) = client.query(GROUP_SYSTEM, jobs, deadline).await
         {

@@ -3,6 +3,7 @@
 //! Standing work always exists and every gateway does its part of it. A one-off job has an end and one worker at a time.
 
 use crate::ids::{HybridTime, JobId, NodeId};
+use crate::map::{FEATURE_LEVEL, FEATURE_LEVEL_FOUR};
 use crate::{numbered, record};
 use bytes::Bytes;
 use std::fmt;
@@ -210,6 +211,23 @@ record! {
     pub struct JobsQuery {
         /// Those that have ended too.
         1 => finished: bool,
+        /// The feature level of the asker; none = 3. Kinds that it could not read are left out.
+        2 -> level: Option<u32>,
+    }
+}
+
+impl JobsQuery {
+    /// Asks for all kinds that this version knows, with or without the jobs that have ended.
+    pub const fn new(finished: bool) -> Self {
+        JobsQuery { finished, level: Some(FEATURE_LEVEL) }
+    }
+
+    /// Returns whether the asker can read a job of this kind.
+    pub fn knows(&self, kind: JobKind) -> bool {
+        match kind {
+            JobKind::Repair | JobKind::Garbage | JobKind::Relocation | JobKind::Census => true,
+            JobKind::Buckets | JobKind::Repack | JobKind::Rebalance => self.level >= Some(FEATURE_LEVEL_FOUR),
+        }
     }
 }
 

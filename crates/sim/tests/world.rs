@@ -106,7 +106,7 @@ fn what_a_lost_disk_held_is_rebuilt_on_others() {
 /// Waits until a job is in a state; returns its result.
 async fn await_job(client: &Client, kind: JobKind, state: JobState) -> Option<String> {
     loop {
-        let jobs = client.query(GROUP_SYSTEM, Query::Jobs(JobsQuery { finished: true }), deadline()).await.unwrap();
+        let jobs = client.query(GROUP_SYSTEM, Query::Jobs(JobsQuery::new(true)), deadline()).await.unwrap();
         let Reply::Jobs(list) = jobs else { panic!("{jobs:?}") };
         if let Some(job) = list.jobs.into_iter().find(|job| (job.kind, job.state) == (kind, state)) {
             return job.result;

@@ -97,7 +97,7 @@ pub(super) async fn rebalance(inner: &Arc<Inner>, order: &RebalanceOrder) -> Res
 
 /// Begins the next round of a rebalance job once the last one has ended, and ends the job when nothing is left to move.
 pub(super) async fn tend(inner: &Arc<Inner>, seen: &ClusterMap) -> Result<(), Failure> {
-    let jobs = inner.group(GROUP_SYSTEM)?.raft.shard().reader().query(&Query::Jobs(JobsQuery { finished: false }))?;
+    let jobs = inner.group(GROUP_SYSTEM)?.raft.shard().reader().query(&Query::Jobs(JobsQuery::new(false)))?;
     let Reply::Jobs(list) = jobs else { return Ok(()) };
     let job = list.jobs.iter().find(|job| job.kind == JobKind::Rebalance && job.state != JobState::Paused);
     let Some(job) = job.filter(|_| obstacle(seen).is_none()) else { return Ok(()) };

@@ -166,11 +166,9 @@ impl<V: View> Apply<'_, V> {
 /// Returns the jobs that a query asks for, standing work without a row among them.
 pub(super) fn listed(mut rows: Vec<JobRow>, query: &JobsQuery) -> JobList {
     let standing = JobKind::ALL.iter().filter_map(|kind| JobRow::standing(kind.standing_id()?));
-    // Gateways of older versions could not read a list with this kind. So it is listed only once it has had an order.
-    let standing = standing.filter(|work| work.kind != JobKind::Buckets);
     let missing: Vec<JobRow> = standing.filter(|work| rows.iter().all(|row| row.id != work.id)).collect();
     rows.extend(missing);
-    rows.retain(|row| query.finished || !row.state.is_finished());
+    rows.retain(|row| query.knows(row.kind) && (query.finished || !row.state.is_finished()));
     rows.sort_by_key(|row| row.id);
     JobList { jobs: rows }
 }

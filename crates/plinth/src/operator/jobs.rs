@@ -281,7 +281,7 @@ pub(crate) async fn look(operator: &Operator) -> Result<Look, Error> {
 }
 
 pub(crate) async fn rows(operator: &Operator, finished: bool, until: Instant) -> Result<Vec<JobRow>, Error> {
-    match operator.client.query(GROUP_SYSTEM, Query::Jobs(JobsQuery { finished }), until).await? {
+    match operator.client.query(GROUP_SYSTEM, Query::Jobs(JobsQuery::new(finished)), until).await? {
         Reply::Jobs(mut list) => {
             // The cluster lists this work only after its first order.
             let is_listed = list.jobs.iter().any(|row| row.kind == JobKind::Buckets);

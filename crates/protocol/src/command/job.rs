@@ -140,7 +140,7 @@ record! {
 }
 
 /// Shortest time without a job of a kind, in milliseconds, after which a gateway makes one by itself.
-pub const JOB_IDLE_MS_MIN: u64 = 24 * 60 * 60 * 1000;
+pub const JOB_IDLE_MS_MIN: u64 = 6 * 60 * 60 * 1000;
 
 record! {
     /// A new one-off job.

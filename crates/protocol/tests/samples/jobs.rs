@@ -80,14 +80,14 @@ pub fn samples(samples: &mut Samples) {
     samples.record([lease()]);
     samples.record([progress(), JobProgress { total: None, ..progress() }]);
     samples.record([job(), JobRow::standing(JobId(1)).unwrap()]);
-    samples.record([JobsQuery { finished: true }, JobsQuery { finished: false }]);
+    samples.record([
+        JobsQuery { finished: true, level: None },
+        JobsQuery { finished: false, level: None },
+        JobsQuery { finished: false, level: Some(4) },
+    ]);
     samples.record([JobList { jobs: vec![job()] }, JobList { jobs: vec![] }]);
     let cursor = Some(Bytes::from_static(b"\x00row 1"));
-    samples.record([
-        create(),
-        CreateJob { idle_ms: Some(JOB_IDLE_MS_MIN), ..create() },
-        CreateJob { cursor, ..create() },
-    ]);
+    samples.record([create(), CreateJob { idle_ms: Some(86_400_000), ..create() }, CreateJob { cursor, ..create() }]);
     samples.record([take()]);
     samples.record([report(), ReportJob { progress: None, cursor: None, end: None, ..report() }]);
     samples.choice([JobEnd::Done("nothing is missing".into()), JobEnd::Failed("a disk is away".into())]);

@@ -103,7 +103,7 @@ fn queries() -> Vec<Query> {
         Query::JoinToken(join_token().hash),
         Query::JoinTokens,
         Query::Certificates,
-        Query::Jobs(JobsQuery { finished: true }),
+        Query::Jobs(JobsQuery { finished: true, level: None }),
         Query::Disk(DISK),
         Query::Ticket(plinth_protocol::NodeId(4)),
         Query::Repairs(super::repair::query()),

@@ -38,7 +38,7 @@ fn job(outcome: Outcome) -> JobRow {
 }
 
 fn jobs<S: Store>(system: &Replica<S>, finished: bool) -> Vec<JobRow> {
-    match system.query(Query::Jobs(JobsQuery { finished })) {
+    match system.query(Query::Jobs(JobsQuery::new(finished))) {
         Reply::Jobs(list) => list.jobs,
         other => panic!("{other:?}"),
     }
@@ -269,4 +269,17 @@ fn a_worker_can_not_let_a_census_condemn_any_number_of_orphans() {
     let cursor = Some(Bytes::from_static(ANY_ORPHANS));
     let forged = ReportJob { job: FIRST, fence: 1, lease_ms: 0, progress: None, cursor, end: None };
     assert_refused(system.run(Command::Job(JobCommand::ReportJob(forged))), RefusalKind::Invalid);
+}
+
+#[test]
+fn older_gateways_are_told_only_of_kinds_that_they_can_read() {
+    let mut system = system();
+    let (by, reason) = ("mai".into(), "a test".into());
+    system.run(
+        JobCommand::CreateJob(CreateJob { kind: JobKind::Repack, by, reason, idle_ms: None, cursor: None }).into(),
+    );
+    let Reply::Jobs(list) = system.query(Query::Jobs(JobsQuery { finished: true, level: None })) else { panic!() };
+    let kinds: Vec<JobKind> = list.jobs.iter().map(|job| job.kind).collect();
+    assert_eq!(kinds, [JobKind::Repair, JobKind::Garbage, JobKind::Relocation]);
+    assert_eq!(jobs(&system, true).len(), 5);
 }

@@ -46,7 +46,7 @@ fn a_plan_is_applied_once_and_makes_the_others_stale() {
     assert!(answer(commit(&mut system, third, 2, 1)).changed);
     let Reply::Plans(list) = system.query(Query::Plans(None)) else { panic!("no plans") };
     assert_eq!((list.version, list.plans.len(), list.plans[0].name), (3, PLANS_KEPT_MAX + 1, first));
-    let Reply::Jobs(list) = system.query(Query::Jobs(JobsQuery { finished: true })) else { panic!("no jobs") };
+    let Reply::Jobs(list) = system.query(Query::Jobs(JobsQuery::new(true))) else { panic!("no jobs") };
     let states: Vec<_> = list.jobs.iter().filter(|job| job.kind == JobKind::Repack).map(|job| job.state).collect();
     assert_eq!(states, [JobState::Cancelled, JobState::Queued], "the first one is for a code that is gone");
 }
