@@ -67,8 +67,9 @@ impl Client {
         }
         let like =
             like.ok_or_else(|| Failure::new(FailureKind::NotFound, "no other fragment of the stripe is there"))?;
-        let owed = self.owe_damaged(location, like.owner.as_ref(), stripe, index).await;
         let frames = self.rebuild_fragment(stripe, index).await?;
+        // Not before: what can't be rebuilt would be owed for ever, and no move of slots would end.
+        let owed = self.owe_damaged(location, like.owner.as_ref(), stripe, index).await;
         let whole = StripeRef { missing: None, away: None, ..stripe.clone() };
         let header = FragmentHeader { fragment: stripe.fragment(index), stripe: whole, ..like };
         self.put_fragment(location, IoClass::Repair, header, frames).await?;

@@ -31,6 +31,8 @@ const PAGE_TIME: Duration = Duration::from_secs(3);
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// Work goes on for at least so many times as long as that look took.
 const WORK_PER_LOOK: u32 = 10;
+/// How often less urgent stripes get a turn, unless some have nothing to spare.
+const TURN_EVERY: Duration = Duration::from_secs(60);
 /// Pause between two rounds while work is left.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 /// Workers that one gateway directs at a time.
@@ -73,12 +75,20 @@ pub(crate) struct Repair {
     orders: Orders,
     /// Of passes that were interrupted, by what their stripes have to spare: the shards left, each with its last row.
     passes: BTreeMap<u8, VecDeque<(GroupId, Option<Bytes>)>>,
+    /// When a round last went on to less urgent stripes although it had left work, or ended without any.
+    turn_at: Instant,
     shared: Mutex<Shared>,
 }
 
 impl Repair {
     pub(crate) fn new(client: &Client) -> Repair {
-        Repair { client: client.clone(), orders: Orders::default(), passes: BTreeMap::new(), shared: Mutex::default() }
+        Repair {
+            client: client.clone(),
+            orders: Orders::default(),
+            passes: BTreeMap::new(),
+            turn_at: Instant::now(),
+            shared: Mutex::default(),
+        }
     }
 
     /// Does rounds for ever.
@@ -94,7 +104,7 @@ impl Repair {
     /// Does one round; returns whether it has left work that can be done now.
     pub(crate) async fn round(&mut self) -> bool {
         let mut shards: BTreeSet<GroupId> = self.client.map().shards.iter().map(|shard| shard.group).collect();
-        let (begun, mut next) = (Instant::now(), Some(0));
+        let (begun, mut next, mut is_busy) = (Instant::now(), Some(0), false);
         while let Some(spare) = next.take() {
             let until = Instant::now() + LOOK_AGAIN_AFTER.max(begun.elapsed() * WORK_PER_LOOK);
             let resumed = self.passes.remove(&spare);
@@ -119,10 +129,14 @@ impl Repair {
                 }
             }
             if tally.has_left && tally.done > 0 {
-                return true;
+                if spare == 0 || self.turn_at.elapsed() < TURN_EVERY {
+                    return true;
+                }
+                (self.turn_at, is_busy) = (Instant::now(), true);
             }
         }
-        false
+        self.turn_at = Instant::now();
+        is_busy
     }
 
     /// Reads a page of a shard and works on it.
@@ -239,6 +253,10 @@ impl Repair {
                 }
                 self.note(node, task, result);
             }
+            if begun.elapsed() > PAGE_TIME {
+                // The other nodes have waited for this one.
+                wave.iter().for_each(|task| self.park(task.disk));
+            }
             rest = effort.rest_after(begun.elapsed());
         }
         tally.has_left |= !tasks.is_empty();
@@ -256,9 +274,9 @@ impl Repair {
     }
 
     fn note(&self, node: NodeId, task: &Task<'_>, result: Result<Option<Foreground>, Unfilled>) {
-        let (mut shared, now) = (self.shared(), Instant::now());
         match result {
             Ok(load) => {
+                let (mut shared, now) = (self.shared(), Instant::now());
                 shared.parked.release(task.disk);
                 match load {
                     Some(load) => shared.workers.entry(node).or_default().observe(now, load),
@@ -267,12 +285,16 @@ impl Repair {
             }
             Err(Unfilled::Disk(failure)) => {
                 tracing::info!(disk = %task.disk, %failure, "repair waits for a disk");
-                shared.parked.park(task.disk, now, self.client.config().maintenance_every);
+                self.park(task.disk);
             }
             Err(Unfilled::Stripe(failure)) => {
                 tracing::debug!(stripe = %task.of.1.stripe, %failure, "fragment still owed");
             }
         }
+    }
+
+    fn park(&self, disk: DiskId) {
+        self.shared().parked.park(disk, Instant::now(), self.client.config().maintenance_every);
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {

@@ -151,12 +151,13 @@ impl RepairsQuery {
         stripe.indexes().filter(has_work).filter(|index| !self.is_parked(stripe, *index))
     }
 
-    /// Returns how many further losses a stripe would survive; none if nothing of it can be written now.
+    /// Returns how many further losses a stripe would survive; none if nothing of it can be written now. One that
+    /// seems to have too few fragments counts as `u8::MAX`, so that it is tried last.
     pub fn spare_of(&self, stripe: &StripeRef) -> Option<u8> {
         self.writable(stripe).next()?;
         let is_gone =
             |index: &u8| stripe.is_missing(*index) || !stripe.is_away(*index) && self.is_parked(stripe, *index);
-        Some(stripe.code.m.saturating_sub(stripe.indexes().filter(is_gone).count() as u8))
+        Some(stripe.code.m.checked_sub(stripe.indexes().filter(is_gone).count() as u8).unwrap_or(u8::MAX))
     }
 }
 

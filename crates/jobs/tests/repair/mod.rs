@@ -64,3 +64,23 @@ async fn work_for_a_stalled_disk_waits_and_holds_up_no_other() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_node_does_not_stop_less_urgent_work() {
+    let cluster = Cluster::new(Shape { code: Code::new(3, 3), ..Shape::default() });
+    let client = cluster.client().await;
+    for number in 0..40 {
+        owe(&cluster, &client, &format!("slow{number}"), &[11, 12]).await;
+    }
+    owe(&cluster, &client, "other", &[13]).await;
+    let urgent =
+        cluster.meta.state.lock().unwrap().fill_ins.clone().into_iter().filter(|(_, row)| row.1.key != "other");
+    let urgent: Vec<_> = urgent.collect();
+    cluster.disk(11).set_mood(Mood::Slow(Duration::from_secs(1)));
+    let (_maintenance, begun) = (Maintenance::start(&client), Instant::now());
+    while owing(&cluster).contains(&"other".to_owned()) {
+        assert!(begun.elapsed() < Duration::from_secs(90));
+        cluster.meta.state.lock().unwrap().fill_ins.extend(urgent.clone());
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}

@@ -75,6 +75,7 @@ fn stripes_are_listed_by_what_they_have_to_spare() {
     assert_eq!(listed(&shard, 0, 0), (vec!["k9".to_owned()], Some(1)));
     assert_eq!(listed(&shard, 1, 0).0.len(), 9);
     let slot_of = |index| 1 << stripe(0, BYTES).slot(index);
-    assert_eq!(listed(&shard, 0, slot_of(4)).0.len(), 10, "a fragment on a silent disk does not count");
+    assert_eq!(listed(&shard, 0, slot_of(4)).0.len(), 9, "a fragment on a silent disk does not count");
+    assert_eq!(listed(&shard, u8::MAX, slot_of(4)).0, ["k9"], "what seems lost comes last");
     assert_eq!(listed(&shard, 0, slot_of(0)), (vec!["k9".to_owned()], None), "work for a silent disk waits");
 }
