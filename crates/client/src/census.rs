@@ -8,7 +8,7 @@ use plinth_protocol::meta::{
     Command, Condemn, JobCommand, ObjectQuery, Orphan, Outcome, PartsQuery, Query, Reply, Restore, StripeHolder,
     StripesPage, StripesPlace, StripesQuery, StripesRow,
 };
-use plinth_protocol::object::{Body, check_key};
+use plinth_protocol::object::{Body, PART_NUMBER_MAX, check_key};
 use plinth_protocol::storage::{
     DAMAGED_FRAGMENTS_MAX, FragmentPage, IoClass, ListFragments, StorageAction, StorageReply, StorageRequest,
 };
@@ -150,6 +150,12 @@ impl Client {
         check_stripe(&header.stripe)?;
         let Some(owner) = header.owner else { return Ok(None) };
         check_key(&owner.key)?;
+        // A shard would refuse all that is condemned together with it.
+        if owner.upload.is_some() != owner.part.is_some()
+            || owner.part.is_some_and(|part| !(1..=PART_NUMBER_MAX).contains(&part))
+        {
+            return Err(unexpected("Stat, which names an impossible part"));
+        }
         Ok(Some(Orphan { owner, stripe: header.stripe }))
     }
 

@@ -91,7 +91,10 @@ impl Client {
                 Ok(found) => self.inner.counters.fragments_deleted.add(u64::from(found)),
                 Err(failure) => {
                     tracing::debug!(disk = %location.disk, %failure, "delete not acknowledged");
-                    self.silent_disks().insert(location.disk);
+                    // After a conflict over old copies the disk takes other deletes.
+                    if failure.kind != FailureKind::Conflict {
+                        self.silent_disks().insert(location.disk);
+                    }
                     return false;
                 }
             }

@@ -33,7 +33,8 @@ const FRUITLESS_PASSES_MAX: u64 = 10;
 /// Pause after the first such pass. It doubles with each, so that together they outlast a restart.
 const FRUITLESS_PAUSE: Duration = Duration::from_secs(1);
 /// Share of each disk, as one part in so many, that is left to clients: old stripes go only after the retention period.
-const HEADROOM_PARTS: u64 = 100;
+/// Several times the steps in which disks report their used bytes.
+const HEADROOM_PARTS: u64 = 25;
 /// Longest description of a row that failed, in bytes: the cursor holds it.
 const OBSTACLE_BYTES_MAX: usize = 1_500;
 /// How long a shard may take to tell its size.
@@ -182,7 +183,7 @@ async fn rewrite(
             }
             Some((row, Err(failure))) => {
                 tracing::debug!(bucket = %row.bucket, key = row.key, %failure, "not repacked in this pass");
-                let mut text = format!("{} in bucket {}: {failure}", row.key, row.bucket);
+                let mut text = format!("{:?} in bucket {}: {failure}", row.key, row.bucket);
                 text.truncate(text.floor_char_boundary(OBSTACLE_BYTES_MAX));
                 (cursor.obstacle, cursor.skipped) = (Some(text), cursor.skipped + 1);
             }

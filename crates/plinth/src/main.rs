@@ -149,7 +149,7 @@ fn print_report(report: &Report, output: OutputFormat) -> ExitCode {
 
 fn print_error(error: &Error, output: OutputFormat) -> ExitCode {
     match output {
-        OutputFormat::Table => eprintln!("{error}"),
+        OutputFormat::Table => eprintln!("{}", operator::report::harmless(&error.to_string())),
         OutputFormat::Json => eprintln!("{}", error.to_json()),
     }
     ExitCode::from(error.exit() as u8)

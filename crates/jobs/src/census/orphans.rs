@@ -18,13 +18,17 @@ use crate::orders::Orders;
 use futures_util::future::join_all;
 use plinth_client::Client;
 use plinth_protocol::meta::{CONDEMNED_AT_A_TIME_MAX, JobKind, Orphan};
+use plinth_protocol::storage::DAMAGED_FRAGMENTS_MAX;
 use plinth_protocol::{DiskId, FragmentId, GroupId, NodeId, StripeId, WriterId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Orphans whose disks are asked at a time.
 const DESCRIBED_AT_A_TIME: usize = 100;
-/// Pages of damaged fragments, of 32 each, that are read from one disk.
+/// Pages of damaged fragments, of 32 each, that are read from one node, and how long that may take.
 const DAMAGED_PAGES_MAX: usize = 32;
+const DAMAGED_TIME_MAX: Duration = Duration::from_secs(60);
 /// Fragments without a row that a disk may list, however little memory a census has.
 const UNCLAIMED_MIN: usize = 10_000;
 
@@ -182,14 +186,23 @@ impl Orphans {
     }
 }
 
-/// Returns the stripes of which disks keep damaged fragments.
+/// Returns stripes of which disks keep damaged fragments. Each node has one share of them and of the time, however many
+/// disks it claims to have.
 async fn damaged(client: &Client) -> BTreeMap<StripeId, Orphan> {
-    let mut stripes = BTreeMap::new();
+    let (map, mut stripes) = (client.map(), BTreeMap::new());
+    let mut shares: BTreeMap<Option<NodeId>, (usize, Duration)> = BTreeMap::new();
     for disk in client.damaged_disks() {
-        match client.describe_damaged(disk, DAMAGED_PAGES_MAX).await {
-            Ok(found) => stripes.extend(found.into_iter().map(|orphan| (orphan.stripe.stripe, orphan))),
-            Err(failure) => tracing::debug!(%disk, %failure, "damaged fragments are left to the next census"),
+        let node = map.disk(disk).map(|disk| disk.node);
+        let (pages, time) = shares.entry(node).or_insert((DAMAGED_PAGES_MAX, DAMAGED_TIME_MAX));
+        let begun = Instant::now();
+        match tokio::time::timeout(*time, client.describe_damaged(disk, *pages)).await {
+            Ok(Ok(found)) => {
+                *pages = pages.saturating_sub(found.len().div_ceil(DAMAGED_FRAGMENTS_MAX as usize));
+                stripes.extend(found.into_iter().map(|orphan| (orphan.stripe.stripe, orphan)));
+            }
+            failed => tracing::debug!(%disk, ?failed, "damaged fragments are left to the next census"),
         }
+        *time = time.saturating_sub(begun.elapsed());
     }
     stripes
 }

@@ -84,7 +84,8 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     }
     let line = |cells: Vec<&str>| {
         let padded: Vec<String> = cells.iter().zip(&widths).map(|(cell, &width)| format!("{cell:<width$}")).collect();
-        format!("{}\n", padded.join("  ").trim_end())
+        // A cell may be a tenant's key, which must not add lines.
+        format!("{}\n", padded.join("  ").replace('\n', "\u{fffd}").trim_end())
     };
     let mut text = line(header.to_vec());
     for row in rows {
@@ -96,6 +97,11 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cell_adds_no_line_to_a_table() {
+        assert_eq!(table(&["OBJECT"], &[vec!["x\nlost  other".into()]]).lines().count(), 2);
+    }
 
     #[test]
     fn json_carries_version_and_kind() {

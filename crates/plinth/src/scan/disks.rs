@@ -91,7 +91,8 @@ fn note(keys: &mut Keys, disk: usize, header: FragmentHeader) {
     };
     // Fragments that disagree about their stripe are never decoded together.
     let order = |piece: &Piece, stripe: &StripeRef| {
-        (piece.stripe, piece.part, piece.offset, piece.bytes, stripe.code, stripe.fragment_payload_bytes)
+        let form = (stripe.plain_bytes, stripe.sealing.is_some(), stripe.pack_offset);
+        (piece.stripe, piece.part, piece.offset, piece.bytes, stripe.code, stripe.fragment_payload_bytes, form)
     };
     let known = keys.entry((owner.bucket, owner.key)).or_insert_with(|| Vec::with_capacity(1));
     let at = known.binary_search_by_key(&order(&piece, &stripe), |found| order(&found.piece, &found.stripe));
