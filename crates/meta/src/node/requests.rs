@@ -13,6 +13,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Time after which a page of a listing ends with the keys that it has.
+const LIST_TIME_MAX: Duration = Duration::from_millis(250);
 /// How long the system group may take to answer with the cluster map.
 const MAP_MAX: Duration = Duration::from_secs(5);
 /// Retention of deleted data where the asker does not tell its own, as gateways before this field did not.
@@ -100,7 +102,9 @@ impl Inner {
         let walks = walks(&query);
         let answer = move || {
             let mut out = Vec::new();
-            reader.query_encoded(&query, &mut out).map(|()| Bytes::from(out))
+            let begun = walks.then(Instant::now);
+            let is_late = || begun.is_some_and(|begun| begun.elapsed() >= LIST_TIME_MAX);
+            reader.query_encoded(&query, &is_late, &mut out).map(|()| Bytes::from(out))
         };
         let answer = match walks {
             true => self.wires.env.blocking(move || Ok(answer())).await?,

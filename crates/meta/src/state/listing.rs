@@ -32,18 +32,23 @@ impl Lines for ListPage {
 /// Answers a listing of objects.
 pub(super) fn list<V: View>(view: &V, query: &ListQuery) -> Result<ListPage, StateError> {
     let mut page = ListPage { entries: Vec::new(), prefixes: Vec::new(), more: false };
-    page.more = walk(view, query, &mut page)?;
+    page.more = walk(view, query, &|| false, &mut page)?;
     Ok(page)
 }
 
 /// Answers a listing in the wire form of [`ListPage`]. Rows are copied as they stand: a row's
 /// fields and an `ObjectRow` on the wire are the same bytes.
-pub(super) fn list_encoded<V: View>(view: &V, query: &ListQuery, out: &mut Vec<u8>) -> Result<(), StateError> {
+pub(super) fn list_encoded<V: View>(
+    view: &V,
+    query: &ListQuery,
+    is_late: &dyn Fn() -> bool,
+    out: &mut Vec<u8>,
+) -> Result<(), StateError> {
     let mut lines = EncodedLines {
         entries: Vec::with_capacity(ENTRY_BYTES_USUAL * query.limit.min(1000) as usize),
         prefixes: Vec::new(),
     };
-    let more = walk(view, query, &mut lines)?;
+    let more = walk(view, query, is_late, &mut lines)?;
     if !lines.entries.is_empty() {
         encode_varint(ENTRIES_TAG << 1, out);
         encode_varint(lines.entries.len() as u64, out);
@@ -60,6 +65,8 @@ const PREFIXES_TAG: u64 = 2;
 const MORE_TAG: u64 = 3;
 /// Bytes of keys and rows after which a page ends early: a reply has room for [`PAGE_BYTES_MAX`] and one line more.
 const PAGE_BYTES_MAX: usize = 512 << 10;
+/// After how many lines a page is ended if its time is over.
+const LINES_PER_LOOK: u32 = 16;
 /// Room for one line: what most rows and keys fit in.
 const ENTRY_BYTES_USUAL: usize = 160;
 
@@ -93,7 +100,12 @@ fn counted_bytes(length: usize) -> usize {
 }
 
 /// Walks over the lines of a page; returns whether anything follows it.
-fn walk<V: View>(view: &V, query: &ListQuery, lines: &mut impl Lines) -> Result<bool, StateError> {
+fn walk<V: View>(
+    view: &V,
+    query: &ListQuery,
+    is_late: &dyn Fn() -> bool,
+    lines: &mut impl Lines,
+) -> Result<bool, StateError> {
     let limit = query.limit.min(LIST_ENTRIES_MAX);
     let mut range = keys::prefix(query.bucket, &query.prefix);
     if let Some(after) = &query.after {
@@ -112,7 +124,7 @@ fn walk<V: View>(view: &V, query: &ListQuery, lines: &mut impl Lines) -> Result<
     let mut cursor = view.cursor(Family::Objects, &range)?;
     let (mut shown, mut bytes) = (0, 0);
     while let Some((place, row)) = cursor.item() {
-        if shown == limit || bytes >= PAGE_BYTES_MAX {
+        if shown == limit || bytes >= PAGE_BYTES_MAX || shown > 0 && shown % LINES_PER_LOOK == 0 && is_late() {
             return Ok(true);
         }
         (shown, bytes) = (shown + 1, bytes + place.len() + row.len());

@@ -248,9 +248,9 @@ impl<S: Store> Reader<S> {
     }
 
     /// Answers a query in wire form: `Reply`'s bytes. Listings are copied row by row without being
-    /// taken apart.
-    pub fn query_encoded(&self, query: &Query, out: &mut Vec<u8>) -> Result<(), Failure> {
-        query::answer_encoded(&self.store.view(), self.group, query, out)
+    /// taken apart, and end early once `is_late` says so.
+    pub fn query_encoded(&self, query: &Query, is_late: &dyn Fn() -> bool, out: &mut Vec<u8>) -> Result<(), Failure> {
+        query::answer_encoded(&self.store.view(), self.group, query, is_late, out)
     }
 
     /// What a shard's leader has to see to.

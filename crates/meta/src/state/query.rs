@@ -39,12 +39,13 @@ pub(super) fn answer_encoded<V: View>(
     view: &V,
     group: GroupId,
     query: &Query,
+    is_late: &dyn Fn() -> bool,
     out: &mut Vec<u8>,
 ) -> Result<(), Failure> {
     match query {
         Query::List(list) if group != GROUP_SYSTEM && is_open(view, list.bucket)? => {
             encode_varint(REPLY_LIST, out);
-            Ok(listing::list_encoded(view, list, out)?)
+            Ok(listing::list_encoded(view, list, is_late, out)?)
         }
         _ => {
             answer(view, group, query)?.encode(out);

@@ -34,7 +34,7 @@ fn list_all(reader: &crate::state::Reader<RocksStore>, encoded: bool) -> (u64, u
         });
         let reply = if encoded {
             out.clear();
-            reader.query_encoded(&query, &mut out).unwrap();
+            reader.query_encoded(&query, &|| false, &mut out).unwrap();
             // Finding the last key is the gateway's part of the work: not counted here.
             keys += 1000;
             after = (keys < KEYS).then(|| key(keys - 1));
@@ -137,7 +137,7 @@ fn costs_at(keys: u64) {
                 limit: 1000,
             };
             let mut out = Vec::new();
-            reader.query_encoded(&Query::List(query), &mut out).unwrap();
+            reader.query_encoded(&Query::List(query), &|| false, &mut out).unwrap();
         }
     });
     let get = |range: u64| {

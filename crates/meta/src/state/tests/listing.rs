@@ -185,3 +185,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_page_whose_time_is_over_is_short_but_not_empty() {
+    let mut shard = shard();
+    for number in 0..40 {
+        shard.run(ObjectCommand::PutObject(put_inline(&format!("k{number}"), b"bytes")).into());
+    }
+    let (prefix, mut out) = (String::new(), Vec::new());
+    let query = ListQuery { bucket: BUCKET, prefix, delimiter: None, after: None, after_prefix: false, limit: 1000 };
+    shard.machine.reader().query_encoded(&Query::List(query), &|| true, &mut out).unwrap();
+    let Ok(Reply::List(page)) = Reply::decode(&out) else { panic!("no page") };
+    assert_eq!((page.entries.len(), page.more), (16, true));
+}

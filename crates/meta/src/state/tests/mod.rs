@@ -96,7 +96,7 @@ impl<S: Store> Replica<S> {
     pub fn query(&self, query: Query) -> Reply {
         let typed = self.machine.query(&query).unwrap();
         let mut encoded = Vec::new();
-        self.machine.reader().query_encoded(&query, &mut encoded).unwrap();
+        self.machine.reader().query_encoded(&query, &|| false, &mut encoded).unwrap();
         assert_eq!(Reply::decode(&encoded).as_ref(), Ok(&typed), "both forms of an answer agree");
         typed
     }
