@@ -10,7 +10,7 @@ use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::garbage::Garbage;
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_THREE};
+use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE};
 use plinth_protocol::meta::{
     BucketsQuery, Command as Change, ControlJob, JobChange, JobCommand as JobChanges, JobKind, JobOrder, JobRow,
     JobState, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply, ShardStat,
@@ -282,15 +282,7 @@ pub(crate) async fn look(operator: &Operator) -> Result<Look, Error> {
 
 pub(crate) async fn rows(operator: &Operator, finished: bool, until: Instant) -> Result<Vec<JobRow>, Error> {
     match operator.client.query(GROUP_SYSTEM, Query::Jobs(JobsQuery::new(finished)), until).await? {
-        Reply::Jobs(mut list) => {
-            // The cluster lists this work only after its first order.
-            let is_listed = list.jobs.iter().any(|row| row.kind == JobKind::Buckets);
-            if !is_listed && operator.client.map().feature_level >= FEATURE_LEVEL_FOUR {
-                list.jobs.extend(JobKind::Buckets.standing_id().and_then(JobRow::standing));
-                list.jobs.sort_by_key(|row| row.id);
-            }
-            Ok(list.jobs)
-        }
+        Reply::Jobs(list) => Ok(list.jobs),
         other => Err(unexpected(&other)),
     }
 }
