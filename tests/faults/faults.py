@@ -6,8 +6,10 @@ import pytest
 
 # Seconds that each fault lasts; the ordinary run is short, `make chaos` takes longer ones.
 FAULT_SECONDS = float(os.environ.get("PLINTH_FAULT_SECONDS", "4"))
-# What takes minutes: `make chaos` runs it.
-takes_minutes = pytest.mark.skipif(FAULT_SECONDS < 60, reason="takes minutes: make chaos")
+# What takes minutes: `make chaos` and `make faults PLINTH_FULL=1` run it.
+takes_minutes = pytest.mark.skipif(
+    FAULT_SECONDS < 60 and os.environ.get("PLINTH_FULL") != "1", reason="takes minutes: make faults PLINTH_FULL=1"
+)
 # Writes must go on within this time after a process died.
 RESUME_SECONDS_MAX = 5.0
 

@@ -143,7 +143,8 @@ class Cluster:
             arguments = ["cluster", "--dir", self.folder / "nodes", "--base-port", self.base_port]
             arguments += ["--meta", meta, "--storage", storage, "--gateway", gateway]
             arguments += options or ["--segment-mib", SEGMENT_MIB]
-        arguments += ["--shards", self.shards]
+        # Early versions, from which upgrades are tested, don't know the option.
+        arguments += ["--shards", self.shards] if self.shards > 1 else []
         if certificate_lifetime:
             arguments += ["--certificate-lifetime", certificate_lifetime]
         command = [self.plinth, "init", *arguments, "--output", "json"]

@@ -1,0 +1,44 @@
+"""A cluster of an earlier version is upgraded node by node under load, and then heals. PLINTH_OLD is that version's program."""
+
+import os
+
+import pytest
+
+from cluster import Cluster
+from load import Load
+from test_heal import HEALED_SECONDS_MAX, TOLD_SECONDS_MAX, HealTest, codes, is_whole
+
+OLD = os.environ.get("PLINTH_OLD")
+
+
+@pytest.mark.skipif(not OLD, reason="needs an earlier version: make faults PLINTH_OLD=PROGRAM")
+class TestUpgrade(HealTest):
+    client = "a cluster of an earlier version"
+
+    @pytest.fixture(autouse=True)
+    def cluster_of_its_own(self):
+        with Cluster(OLD) as self.cluster:
+            yield
+
+    def test_it_opens_heals_and_keeps_every_object(self, plinth):
+        self.put_objects()
+        self.cluster.plinth = plinth
+        load = Load(self.cluster, clients=2)
+        for client in load.clients:
+            # They outlast an election and the start of the only gateway.
+            client.s3.attempts = 20
+        with load:
+            # Old gateways meet new storage nodes, and new gateways old ones.
+            for node in map(self.cluster.node, ["m1", "m2", "m3", "s1", "s2", "s3", "g1", "s4", "s5", "s6"]):
+                node.kill()
+                node.plinth = plinth
+                self.cluster.start([node])
+                load.wait_for_answers()
+            self.wait_for(lambda status: "M113" not in codes(status), HEALED_SECONDS_MAX, "the level is raised")
+            self.lose_disk("s1")
+            self.wait_for(lambda status: "D201" in codes(status), TOLD_SECONDS_MAX, "the loss is told")
+            self.cluster.command("disk", "replace", "s1/d0")
+        self.wait_for(is_whole, HEALED_SECONDS_MAX, "everything is rebuilt")
+        stripes = self.cluster.command("census", "run", "--wait")["stripes"]
+        assert stripes.pop("whole") and not any(stripes.values()), stripes
+        self.read_without(["s2", "s3"], load)
