@@ -1,12 +1,14 @@
 //! Commands for the cluster itself: nodes, disks, placement groups, voters, certificates, and the rules that groups follow.
 
 use super::iam::AccessKeyRow;
-use super::layout::{CommitPlan, LayoutPlan};
+use super::layout::{LayoutPlan, PlanApproval, check_that};
 use super::state::{Cordon, DecideState, DiskHint};
 use crate::admission::{AdmitNode, CertificateRow, ConsumeJoinToken, DenyNode, JoinTokenRow, RegisterNode};
 use crate::ids::{DiskId, Epoch, HybridTime, Incarnation, NodeId, PgId, WriterId};
+use crate::job::JOB_TEXT_BYTES_MAX;
 use crate::map::{ClusterMap, DiskRecord, PlacementGroup, ShardRecord, State};
 use crate::stripe::Code;
+use crate::wire::WireError;
 use crate::{choice, record};
 
 choice! {
@@ -208,5 +210,38 @@ record! {
         2 => lost: Vec<NodeId>,
         /// When, by the wall clock of the voter's machine, in milliseconds.
         3 => at_ms: u64,
+    }
+}
+
+record! {
+    /// What applying a plan commits. Everything else follows from it.
+    #[derive(Default)]
+    pub struct PlanSteps {
+        1 => placement: Option<ChangePlacement>,
+        2 => drain: Vec<DiskId>,
+        3 => replace: Vec<DiskId>,
+        /// Makes a rebalance job.
+        4 => rebalance: bool,
+        /// Makes a repack job for this code.
+        5 => repack: Option<Code>,
+    }
+}
+
+record! {
+    /// A plan is applied: all of its steps, or none.
+    pub struct CommitPlan {
+        1 => approval: PlanApproval,
+        /// The map on which the leader has checked the plan once more.
+        2 => checked_on: Epoch,
+        3 => steps: PlanSteps,
+    }
+}
+
+impl CommitPlan {
+    /// Checks what can be checked without any state, but for the placement groups.
+    pub fn check(&self) -> Result<(), WireError> {
+        check_that(self.steps.drain.len() + self.steps.replace.len() <= LEAVING_DISKS_MAX, "disks")?;
+        check_that(self.approval.by.len() <= JOB_TEXT_BYTES_MAX, "by")?;
+        check_that(self.approval.reason.len() <= JOB_TEXT_BYTES_MAX, "reason")
     }
 }

@@ -1,7 +1,6 @@
 //! Layout plans, and the commit by which stored data gets another code.
 
-use super::cluster::{ChangePlacement, LEAVING_DISKS_MAX};
-use crate::ids::{DiskId, Epoch, HybridTime, StripeId};
+use crate::ids::{HybridTime, StripeId};
 use crate::job::{JOB_TEXT_BYTES_MAX, JobChange, StripesPlace};
 use crate::object::Body;
 use crate::record;
@@ -169,30 +168,6 @@ record! {
 }
 
 record! {
-    /// What applying a plan commits. Everything else follows from it.
-    #[derive(Default)]
-    pub struct PlanSteps {
-        1 => placement: Option<ChangePlacement>,
-        2 => drain: Vec<DiskId>,
-        3 => replace: Vec<DiskId>,
-        /// Makes a rebalance job.
-        4 => rebalance: bool,
-        /// Makes a repack job for this code.
-        5 => repack: Option<Code>,
-    }
-}
-
-record! {
-    /// A plan is applied: all of its steps, or none.
-    pub struct CommitPlan {
-        1 => approval: PlanApproval,
-        /// The map on which the leader has checked the plan once more.
-        2 => checked_on: Epoch,
-        3 => steps: PlanSteps,
-    }
-}
-
-record! {
     /// The bytes of an object or part in other stripes.
     pub struct Repack {
         /// Whose row it is; ordinal and offset are 0.
@@ -244,7 +219,7 @@ impl RepackCursor {
     }
 }
 
-fn check_that(holds: bool, field: &'static str) -> Result<(), WireError> {
+pub(super) fn check_that(holds: bool, field: &'static str) -> Result<(), WireError> {
     if holds { Ok(()) } else { Err(WireError::OutOfRange(field)) }
 }
 
@@ -255,14 +230,5 @@ impl PlanOrder {
         check_that(names <= PLAN_NAMES_BYTES_MAX, "names")?;
         check_that(self.by.len() <= JOB_TEXT_BYTES_MAX, "by")?;
         check_that(self.reason.len() <= JOB_TEXT_BYTES_MAX, "reason")
-    }
-}
-
-impl CommitPlan {
-    /// Checks what can be checked without any state, but for the placement groups.
-    pub fn check(&self) -> Result<(), WireError> {
-        check_that(self.steps.drain.len() + self.steps.replace.len() <= LEAVING_DISKS_MAX, "disks")?;
-        check_that(self.approval.by.len() <= JOB_TEXT_BYTES_MAX, "by")?;
-        check_that(self.approval.reason.len() <= JOB_TEXT_BYTES_MAX, "reason")
     }
 }
