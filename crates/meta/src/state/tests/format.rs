@@ -637,6 +637,14 @@ proptest! {
 }
 
 #[test]
+fn stamps_of_the_map_keep_their_bytes() {
+    let first = rows::MapStamp { revision: 3, epoch: Epoch(2) };
+    let stamp = rows::encode(&first);
+    let revision = rows::encode(&rows::MapRevision { revision: 300, first });
+    assert_golden("meta_map_rows.hex", &[("map-stamp", stamp), ("map-revision", revision)]);
+}
+
+#[test]
 fn rows_of_garbage_collection_keep_their_bytes() {
     let (at, version, bucket, key) = (HybridTime(9), HybridTime(8), BUCKET, || "k".to_string());
     let periods = GarbagePeriods { retention_ms: 1, condemned_ms: 2 };
