@@ -775,10 +775,19 @@ impl Storage {
             let mut placed = map.disks.iter().filter(|disk| members.contains(&disk.disk));
             let whole = placed.all(|disk| collected.disk_serves(disk));
             let (how, next) = match whole {
+                true if jobs::is_repair_paused(collected.jobs) => {
+                    ("repair is paused", collected.command("job resume repair"))
+                }
                 true => ("fill-in is under way", collected.command("disk list")),
                 false => ("they are filled in once their disks serve again", next),
             };
-            found.warn("R301", format!("{} stripes owe fragments; {how}", self.owed), next);
+            let damaged =
+                map.disks.iter().filter(|disk| members.contains(&disk.disk)).filter_map(|disk| disk.quarantined);
+            let more = match damaged.fold(0, u64::saturating_add) {
+                0 => String::new(),
+                count => format!(". {count} damaged fragments may not be counted yet: stop no storage node"),
+            };
+            found.warn("R301", format!("{} stripes owe fragments; {how}{more}", self.owed), next);
         }
     }
 
@@ -888,13 +897,13 @@ fn disk_reasons(collected: &Collected<'_>, found: &mut Found) {
                 let mut text = format!("disk {} is {}", disk.name, state_text(disk.state));
                 let next = match node {
                     _ if disk.state == State::Failed && !in_use => {
-                        text.push_str(" and given up: what it held is being rebuilt on other disks");
-                        collected.command("status")
+                        text.push_str(" and given up: repair rebuilds what it held on other disks");
+                        collected.command("job show repair")
                     }
                     Some(node) if !collected.serves(node) => collected.start_of(node),
                     Some(node) if disk.state == State::Failed => {
                         text.push_str(
-                            "; what it held can't be rebuilt before there is a disk in a free failure domain",
+                            "; some placement groups have no disk in its place before there is one in a free failure domain",
                         );
                         let add = collected.command(&format!("disk add {} PATH", node.name));
                         format!("{add} && {}", collected.command("layout plan --apply"))

@@ -236,7 +236,7 @@ impl StatusView {
                 _ => "objects not known".into(),
             }
         ));
-        text.push_str(&format!("DELETED    {} stripes wait for the safe point\n", known(self.deferred_deletes)));
+        text.push_str(&format!("DELETED    {} deletes wait for the safe point\n", known(self.deferred_deletes)));
         text.extend(self.scrub.iter().map(crate::scrub::ScrubView::line));
         text.push_str(&format!("VERSION    {}\n", self.version));
         text

@@ -3,6 +3,10 @@
 use crate::wording::time_text;
 use plinth_protocol::meta::{JobChange, JobKind, JobRow, JobState};
 
+pub(super) fn is_repair_paused(jobs: &[JobRow]) -> bool {
+    jobs.iter().any(|job| job.kind == JobKind::Repair && job.state == JobState::Paused)
+}
+
 /// Returns what it means that some standing work is paused, each with the command that has it go on.
 pub(super) fn paused(jobs: &[JobRow]) -> impl Iterator<Item = (String, String)> {
     let paused = jobs.iter().filter(|job| job.kind.is_standing() && job.state == JobState::Paused);

@@ -542,7 +542,7 @@ fn a_lost_disk_is_told_until_what_it_held_is_rebuilt() {
         let reasons = scene.verdict().reasons;
         reasons.into_iter().map(|reason| (reason.code, reason.text)).collect::<Vec<_>>()
     };
-    assert!(reasons(&scene)[0].1.contains("can't be rebuilt before there is a disk"), "{:?}", reasons(&scene));
+    assert!(reasons(&scene)[0].1.contains("no disk in its place"), "{:?}", reasons(&scene));
     for pg in &mut scene.map.pgs {
         pg.disks.iter_mut().filter(|disk| **disk == lost).for_each(|disk| *disk = DiskId(99));
         pg.generation += 1;
@@ -554,7 +554,12 @@ fn a_lost_disk_is_told_until_what_it_held_is_rebuilt() {
     let told = reasons(&scene);
     let codes: Vec<&str> = told.iter().map(|(code, _)| code.as_str()).collect();
     assert!(codes.contains(&"R301") && codes.contains(&"R302") && !codes.contains(&"R304"), "{told:?}");
-    assert!(told.iter().any(|(code, text)| code == "D201" && text.contains("being rebuilt")), "{told:?}");
+    assert!(told.iter().any(|(code, text)| code == "D201" && text.contains("repair rebuilds")), "{told:?}");
+    let repair = JobRow::standing(plinth_protocol::JobId(1)).unwrap();
+    let jobs = [JobRow { state: plinth_protocol::meta::JobState::Paused, ..repair }];
+    scene.map.disks.iter_mut().find(|disk| disk.disk != lost).unwrap().quarantined = Some(3);
+    let told = format!("{:?}", judge(&Collected { jobs: &jobs, ..scene.collected() }).reasons);
+    assert!(told.contains("3 damaged fragments") && !told.contains("under way"), "{told}");
     let text = view::status(&scene.collected()).text();
     assert!(text.contains("REPAIR     5 stripes owe fragments   ETA not known"), "{text}");
     scene.shards[0] = ShardStat { fill_ins: 0, exposed: None, ..scene.shards[0].clone() };
