@@ -58,6 +58,15 @@ groups:
         expr: sum(increase(plinth_fragments_corrupt_total[1h])) > 0
         labels: { severity: warning }
         annotations: { summary: "Damaged fragments were read and served from parity: see plinth disk list" }
+      - alert: PlinthScrubFoundDamage
+        expr: increase(plinth_scrub_corruptions_total{result="found"}[1h]) > 0
+        labels: { severity: warning }
+        annotations: { summary: "Damage was found on {{ $labels.disk }} of {{ $labels.instance }}" }
+      - alert: PlinthScrubLate
+        expr: plinth_scrub_oldest_unverified_seconds > 30 * 24 * 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "{{ $labels.disk }} of {{ $labels.instance }} has not been verified for 30 days" }
       - alert: PlinthCertificateOld
         expr: plinth_certificate_life_ratio{purpose="node"} > 0.8
         for: 1h
