@@ -154,8 +154,8 @@ async fn assert_holds_all(cluster: &Cluster, node: NodeId) {
     await_level(cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_stay_readable_while_the_leaders_database_rots_and_the_replica_comes_back() {
+/// Reads all keys of a new cluster whose leader's files rot. Returns that leader and what it has told of itself, if anything.
+async fn read_from_rotten_leader() -> Option<(Arc<Cluster>, NodeId, String)> {
     let cluster = flushed_cluster().await;
     let leader = cluster.await_leader(SHARD).await;
     rot(&cluster, leader);
@@ -173,7 +173,16 @@ async fn keys_stay_readable_while_the_leaders_database_rots_and_the_replica_come
     for number in 0..KEYS {
         assert!(cluster.has(&key(number)).await, "{} is on two sound replicas", key(number));
     }
-    let told = told.await.unwrap().expect("the status says so");
+    Some((cluster, leader, told.await.unwrap()?))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_stay_readable_while_the_leaders_database_rots_and_the_replica_comes_back() {
+    // No read meets the damage if a compaction replaces the files, or another voter takes the lead.
+    let (cluster, leader, told) = match read_from_rotten_leader().await {
+        Some(met) => met,
+        None => read_from_rotten_leader().await.expect("the status says so"),
+    };
     cluster.network.heal_all();
     assert!(told.contains("damaged"), "{told}");
     cluster.put("meanwhile", 100).await;
