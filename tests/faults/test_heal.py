@@ -140,6 +140,7 @@ class TestHealing(HealTest):
         self.cluster.command("disk", "replace", "s1/d0")
         self.kill_in_the_middle("repair", "s1")
         self.wait_for(is_whole, HEALED_SECONDS_MAX, "everything is rebuilt")
+        assert sum(self.cluster.node("g1").metric("plinth_fill_in_fragments_total")) > 0, "after a start without a leader"
         durability = self.cluster.command("durability")
         assert all(loss["nines"] > 5 for loss in durability["items"]), durability
 
@@ -243,6 +244,7 @@ class TestThreeLossesInTurn(HealTest):
     def test_repair_between_them_loses_nothing(self):
         self.put_objects()
         with Load(self.cluster) as load:
+            load.rest_seconds = 0.2
             for name in ("s1", "s2", "s3"):
                 began = time.monotonic()
                 self.lose_disk(name)

@@ -134,8 +134,13 @@ impl Measures {
         self.parts.client()
     }
 
-    /// Adds the node's client once it is connected.
+    /// Adds the node's client once it is connected, unless the gateway's is there already.
     pub fn set_client(&self, client: Client) {
+        lock(&self.parts.client).get_or_insert(client);
+    }
+
+    /// Takes the gateway's client in the place of the node's: its counters are those of the data.
+    pub fn set_gateway_client(&self, client: Client) {
         *lock(&self.parts.client) = Some(client);
     }
 

@@ -326,7 +326,7 @@ impl Node {
             let Some(client) = connect(config, self.link.clone(), &self.measures, self.stop.subscribe()).await else {
                 return Ok(());
             };
-            self.measures.set_client(client.clone());
+            self.measures.set_gateway_client(client.clone());
             self.maintenance = Some(Maintenance::start(&client));
             self.runner = Some(Runner::start(&client, plinth_jobs::workers()));
             let keys = Arc::new(ClusterKeys::new(client.clone(), wrapping_key));
