@@ -2,6 +2,7 @@
 //!
 //! The effort is halved when recent requests were clearly slower than is usual for their process, and grows step by step
 //! when they were not (additive increase and multiplicative decrease: Chiu and Jain, 1989). It never reaches zero.
+//! What is usual is learned while repair does little: slowness that stays then has other causes, such as larger requests.
 
 use plinth_protocol::repair::Foreground;
 use std::time::Duration;
@@ -15,6 +16,8 @@ const FORGET_AFTER: Duration = Duration::from_secs(30);
 const REQUESTS_MIN: u64 = 4;
 /// Mean duration of recent requests, in percent of the usual one, above which repair yields.
 const SLOW_PERCENT: u128 = 120;
+/// Windows over which the usual duration is averaged.
+const LEARNING_WINDOWS: u64 = 8;
 /// Longest rest after one fragment.
 const REST_MAX: Duration = Duration::from_secs(1);
 
@@ -45,11 +48,13 @@ impl Effort {
 pub(super) struct Pace {
     effort: Effort,
     last: Option<(Instant, Foreground)>,
+    /// Mean duration of requests that repair does not disturb, in microseconds. At first that of all earlier ones.
+    usual_us: Option<u64>,
 }
 
 impl Default for Pace {
     fn default() -> Self {
-        Pace { effort: Effort::FIRST, last: None }
+        Pace { effort: Effort::FIRST, last: None, usual_us: None }
     }
 }
 
@@ -65,7 +70,10 @@ impl Pace {
             Some((at, before)) if now < *at + FORGET_AFTER && totals.requests >= before.requests => {
                 let requests = totals.requests - before.requests;
                 let recent = totals.sum_us.saturating_sub(before.sum_us) / requests.max(1);
-                let usual = before.sum_us.checked_div(before.requests).unwrap_or(recent);
+                let usual = self.usual_us.or(before.sum_us.checked_div(before.requests)).unwrap_or(recent);
+                if self.effort <= Effort::FIRST && requests >= REQUESTS_MIN {
+                    self.usual_us = Some((usual - usual / LEARNING_WINDOWS).saturating_add(recent / LEARNING_WINDOWS));
+                }
                 let next = match self.effort.0 {
                     effort if requests < REQUESTS_MIN => effort * 4,
                     effort if u128::from(recent) * 100 > u128::from(usual) * SLOW_PERCENT => effort / 2,
@@ -73,7 +81,7 @@ impl Pace {
                 };
                 self.effort = Effort(next).clamp(Effort::LEAST, Effort::FULL);
             }
-            _ => self.effort = Effort::FIRST,
+            _ => *self = Pace::default(),
         }
         self.last = Some((now, totals));
     }
@@ -100,7 +108,9 @@ mod tests {
     fn repair_takes_what_clients_do_not_notice() {
         assert_eq!(efforts(0, |_| 0)[3], Effort::FULL, "idle disks");
         assert_eq!(efforts(100, |_| 1_000)[99], Effort::FULL);
-        assert_eq!(efforts(100, |_| 9_000)[99], Effort::LEAST, "it never stops");
+        let slower = efforts(100, |_| 9_000);
+        assert_eq!(slower[5], Effort::LEAST, "it yields, but never stops");
+        assert_eq!(slower[99], Effort::FULL, "yielding has not helped");
         let bounded = efforts(100, |effort| if effort > Effort(20) { 2_000 } else { 1_000 });
         assert!(bounded[20..].iter().all(|effort| (Effort(10)..=Effort(21)).contains(effort)), "{bounded:?}");
     }
