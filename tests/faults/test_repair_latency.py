@@ -5,19 +5,22 @@ loss, so they are whole: with repair paused they are served as by a healthy clus
 """
 
 import os
+import shutil
 import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import wire
 from faults import FaultTest
+from polling import until
 
 FULL = bool(os.environ.get("PLINTH_FULL"))
-PAIRS = 7 if FULL else 3
-# Enough that repair outlasts the measurements.
-OBJECTS = 2_000 * PAIRS
+PAIRS = 9 if FULL else 5
+# Enough for several pairs. If the repair ends before the last one, another disk is lost.
+OBJECTS = 8_000
 BODY = os.urandom(100_000)
 CLIENTS = 4
+NODES = ["s1", "s2", "s3", "s4", "s5", "s6"]
 SAMPLE_SECONDS = 2.5
 # With no fragment written for so long, repair rests.
 QUIET_SECONDS = 1.2
@@ -34,22 +37,47 @@ class TestRepairLatency(FaultTest):
         with ThreadPoolExecutor(CLIENTS) as pool:
             list(pool.map(fill, clients, range(CLIENTS)))
             self.cluster.command("job", "pause", "repair", "--reason", "a test")
-            self.cluster.node("s1").stop()
-            self.cluster.command("disk", "replace", "s1/d0")
-            ratios, rates = [], []
-            for _ in range(PAIRS):
+            ratios, rates, lost = [], [], 0
+            while len(ratios) < PAIRS:
+                if not self.owed():
+                    assert lost < len(NODES), f"repairs end too soon to be measured: {rates}"
+                    self.lose_disk(NODES[lost], is_first=lost == 0)
+                    lost += 1
                 self.order(pool, clients, "resume")
                 before = self.repaired()
                 during = sample(pool, clients, SAMPLE_SECONDS)
-                rates.append(round((self.repaired() - before) / SAMPLE_SECONDS))
-                assert rates[-1] > 0 and self.cluster.command("status")["owed_stripes"], f"repair ran throughout: {rates}"
+                rate, has_lasted = round((self.repaired() - before) / SAMPLE_SECONDS), self.owed()
                 self.order(pool, clients, "pause", "--reason", "a test")
-                without = sample(pool, clients, SAMPLE_SECONDS)
-                ratios.append([round(slow / usual, 2) for slow, usual in zip(during, without, strict=True)])
+                if rate and has_lasted:
+                    without = sample(pool, clients, SAMPLE_SECONDS)
+                    ratios.append([round(slow / usual, 2) for slow, usual in zip(during, without, strict=True)])
+                    rates.append(rate)
         put, get = (statistics.median(column) for column in zip(*ratios, strict=True))
         print(f"    p99 during repair: PUT {put} x, GET {get} x of {ratios}; fragments a second: {rates}", flush=True)
         assert max(put, get) <= P99_RATIO_MAX
         assert self.repaired("by_workers") > 0.9 * self.repaired(), "storage nodes rebuild, not the gateway"
+
+    def owed(self):
+        """Whether more is owed than hedged writes leave."""
+        return self.cluster.command("status")["owed_stripes"] > OBJECTS // 50
+
+    def lose_disk(self, name, is_first):
+        """The first disk's slots go to all other nodes. After that, only a new disk of the same node is free."""
+        if not is_first:
+            self.cluster.command("disk", "add", "--create", name, self.cluster.node(name).folder / "new")
+        node = self.cluster.node(name)
+        node.stop()
+        shutil.rmtree(node.folder / "d0")
+        (node.folder / "d0").mkdir()
+        node.start()
+        until(lambda: self.is_missed(name), "the loss is known")
+        self.cluster.command("disk", "replace", f"{name}/d0")
+        until(self.owed, "the shard has counted")
+
+    def is_missed(self, name):
+        items = self.cluster.command("node", "list")["items"] + self.cluster.command("disk", "list")["items"]
+        states = {item["name"]: item["state"] for item in items}
+        return states[name] == "UP" and states[f"{name}/d0"] != "UP"
 
     def repaired(self, kind="fragments"):
         return sum(self.cluster.node("g1").metric(f"plinth_fill_in_{kind}_total"))
@@ -73,11 +101,11 @@ def fill(s3, first):
 
 def sample(pool, clients, seconds):
     """Returns the 99th percentiles of PUT and GET."""
-    until = time.monotonic() + seconds
+    end = time.monotonic() + seconds
 
     def run(s3, number):
         times = []
-        while time.monotonic() < until or not times:
+        while time.monotonic() < end or not times:
             began = time.monotonic()
             s3.put("paced", f"new/{number}", BODY)
             stored = time.monotonic()
