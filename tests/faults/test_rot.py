@@ -78,7 +78,8 @@ class TestRotInADemo:
             command("disk", "corrupt", name, "--part", part)
         command("disk", "corrupt", "s1/d0", "--count", "3")
         assert_repaired(command, {"fragment": 3, "index": 1, "superblock": 2, "database": 1, "log": 2})
-        until(lambda: command("status")["scrub"]["oldest_unverified_seconds"] <= 3, "everything is verified on time")
+        # A disk keeps one age for each 64th of its space. With all data in one of them, that age is one to two rounds.
+        until(lambda: command("status")["scrub"]["oldest_unverified_seconds"] <= 2 * 3, "everything is verified on time")
         # A start would refuse a log that is still damaged.
         command("node", "stop", "m2")
         command("node", "start", "m2")
