@@ -338,6 +338,9 @@ class TestTruth:
         expect("reads and writes", (status.get("reads"), status.get("writes")), row.works)
         expect("authoritative", status.get("authoritative"), row.works[0])
         for name, stops in row.stops.items():
+            # A write may have left a fragment out. While that is owed, the answer is one disk more cautious.
+            if stops == {"writes"} and status.get("owed_stripes") and "owe a fragment" in nodes[name]["reason"]:
+                stops = {"reads", "writes"}
             expect(f"what stops with {name} ({nodes[name]['reason']})", set(nodes[name].get("stops", ["unsaid"])), stops)
         for name, state in row.states.items():
             if nodes[name]["state"] not in state.split("|"):
