@@ -16,6 +16,7 @@ pub mod frame;
 pub mod fuzz;
 mod garbage;
 mod hidden;
+pub mod iam;
 pub mod ids;
 mod job;
 pub mod map;

@@ -215,17 +215,20 @@ record! {
 /// | 1 | 0.1.0 of November 2026 (02a86df) | what that version knew |
 /// | 2 | 0.1.0 of December 2026 (bc286d7) | numbered changes of buckets, issue times, strict rules, announced addresses, recorded certificates, admission in one commit, the deny list, where a disk's writes stop |
 /// | 3 | 0.1.0 of December 2026 (0d47c52) | slots of placement groups that move to other disks, disks that are being emptied, jobs |
-/// | 4 | this version | job tickets, layout plans, repacking, the safe point and reader holds, slow disks, changes of the map |
+/// | 4 | 0.1.0 of December 2026 (7590b5a) | job tickets, layout plans, repacking, the safe point and reader holds, slow disks, changes of the map |
+/// | 5 | this version | the IAM directory, ACLs of objects, quotas |
 ///
 /// A cluster is at the level that its map names. The leader of the system group raises it once every voter has told that
 /// it knows the next one; until then nobody sends what an older voter could not read, or would apply otherwise.
-pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_FOUR;
+pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_FIVE;
 /// The second level.
 pub const FEATURE_LEVEL_TWO: u32 = 2;
 /// The third level.
 pub const FEATURE_LEVEL_THREE: u32 = 3;
 /// The fourth level.
 pub const FEATURE_LEVEL_FOUR: u32 = 4;
+/// The fifth level.
+pub const FEATURE_LEVEL_FIVE: u32 = 5;
 
 record! {
     /// The first place that a shard owns.
