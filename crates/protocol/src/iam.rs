@@ -6,9 +6,10 @@
 
 use crate::hidden::Hidden;
 use crate::ids::NodeId;
+use crate::wire::{Wire, WireError};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The account that a cluster is founded with.
 pub const ACCOUNT_ROOT: &str = "root";
@@ -20,6 +21,10 @@ pub const ENTITY_NAME_BYTES_MAX: usize = 512;
 pub const ENTITY_BYTES_MAX: usize = 192 << 10;
 /// Most edits in one change.
 pub const EDITS_MAX: usize = 1000;
+/// Highest limit on the buckets of an account: they are counted for each new one.
+pub const BUCKETS_LIMIT_MAX: u64 = 10_000;
+/// Longest principal or source of an [`Actor`], in bytes.
+pub const ACTOR_BYTES_MAX: usize = 2048;
 /// Most bytes of the whole directory, of which every gateway holds a copy.
 pub const DIRECTORY_BYTES_MAX: u64 = 64 << 20;
 /// Most bytes of the root account's entities, unless its limits say otherwise.
@@ -413,6 +418,29 @@ choice! {
     }
 }
 
+impl Edit {
+    /// Returns the key of the entity that is edited.
+    pub fn key(&self, account: &str) -> EntityKey {
+        match self {
+            Edit::Put(entity) => entity.key(account),
+            Edit::Remove((kind, name)) => EntityKey { account: account.to_owned(), kind: *kind, name: name.clone() },
+        }
+    }
+
+    /// Returns the entity as the edit leaves it.
+    pub fn entity(&self) -> Option<&Entity> {
+        match self {
+            Edit::Put(entity) => Some(entity),
+            Edit::Remove(_) => None,
+        }
+    }
+
+    /// Returns whether the entity exceeds [`ENTITY_BYTES_MAX`].
+    pub fn is_too_large(&self) -> bool {
+        self.entity().is_some_and(|entity| entity.to_wire().len() > ENTITY_BYTES_MAX)
+    }
+}
+
 record! {
     /// Changes entities of one account, all or none. Refused as `StaleEpoch` if the account has changed since the epoch
     /// that the sender decided by.
@@ -420,6 +448,33 @@ record! {
         1 => account: String,
         2 => seen: DirectoryEpoch,
         3 => edits: Vec<Edit>,
+    }
+}
+
+impl DirectoryChange {
+    /// Returns whether the change writes the account's own row.
+    pub fn sets_account(&self) -> bool {
+        self.edits.iter().any(|edit| matches!(edit, Edit::Put(Entity::Account(_))))
+    }
+
+    /// Checks the bounds, and that no entity is edited twice or in the wrong place.
+    pub fn check(&self) -> Result<(), WireError> {
+        let check = |holds: bool, field| if holds { Ok(()) } else { Err(WireError::OutOfRange(field)) };
+        check(self.account.len() <= ENTITY_NAME_BYTES_MAX, "account")?;
+        check(self.edits.len() <= EDITS_MAX, "edits")?;
+        let mut edited = BTreeSet::new();
+        for edit in &self.edits {
+            let EntityKey { kind, name, .. } = edit.key(&self.account);
+            check((kind == EntityKind::SessionKey) == (self.account == ACCOUNT_NONE), "kind")?;
+            check(name.len() <= ENTITY_NAME_BYTES_MAX && edited.insert((kind, name)), "name")?;
+            check(!edit.is_too_large(), "entity")?;
+            match edit.entity() {
+                Some(Entity::Account(row)) => check(row.limits.buckets <= Some(BUCKETS_LIMIT_MAX), "buckets")?,
+                Some(_) => {}
+                None => check(kind != EntityKind::Account, "kind")?,
+            }
+        }
+        Ok(())
     }
 }
 
@@ -452,8 +507,6 @@ record! {
         2 => horizon: u64,
         3 => rows: Vec<DirectoryRow>,
         4 => more: bool,
-        /// Every access key of an older version is in the directory.
-        5 => adopted: bool,
     }
 }
 
