@@ -1,10 +1,20 @@
-//! Who may ask: access keys and join tokens, without I/O.
+//! Who asks, and what they may do: credentials, identities and policies, without I/O.
 //!
 //! [`secret`] draws keys and tokens, which their owners see once, and wraps secrets for the cluster's registry. [`keys`] has
-//! the credential that a signature is checked with, and the [`KeyRing`] through which a gateway finds it. Principals,
-//! policies and session tokens belong here too; whoever asks the cluster for a row does so from a higher floor.
+//! the credential that a signature is checked with. A [`Directory`] holds all accounts with their [`policy`] documents, and
+//! [`authorise`] decides by it whether a [`Principal`] gets a [`Grant`]. DESIGN.md gives the reasons.
 
+pub mod arn;
+pub mod authorisation;
+pub mod directory;
 pub mod keys;
+mod managed;
+pub mod policy;
+pub mod principal;
 pub mod secret;
 
+pub use authorisation::{Denial, Grant, ObjectAcl, Resource, authorise, explain};
+pub use directory::Directory;
 pub use keys::{Credential, KeyRing, StaticKeys};
+pub use policy::Action;
+pub use principal::Principal;

@@ -1,0 +1,268 @@
+//! The one function that says who may do what. docs/policies.md states its rules.
+
+mod acl;
+mod evaluation;
+mod request;
+
+pub use request::{Denial, Explanation, Layer, Matched, ObjectAcl, Resource};
+
+use crate::directory::{Account, Directory};
+use crate::policy::{Action, Budget, ConditionKey, Context, Reach, Values};
+use crate::principal::{Principal, Resolved, Session, has_provider, id_of};
+use evaluation::Evaluation;
+use plinth_protocol::iam::{AccountState, BucketAccess, Ownership};
+use plinth_protocol::object::BucketRow;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Proof that an action on a resource is allowed. Only [`authorise`] makes one.
+#[derive(Debug, Clone)]
+pub struct Grant {
+    action: Action,
+    target: Target,
+}
+
+#[derive(Debug, Clone)]
+enum Target {
+    Bucket(Arc<BucketRow>),
+    Object(Arc<BucketRow>, Box<str>),
+    NewBucket(Box<str>),
+    Other,
+}
+
+impl Grant {
+    /// Returns what is allowed.
+    pub fn action(&self) -> Action {
+        self.action
+    }
+
+    /// Returns the bucket, if the resource is a bucket or an object.
+    pub fn bucket(&self) -> Option<&Arc<BucketRow>> {
+        if let Target::Bucket(bucket) | Target::Object(bucket, _) = &self.target { Some(bucket) } else { None }
+    }
+
+    /// Returns the key, if the resource is an object.
+    pub fn key(&self) -> Option<&str> {
+        if let Target::Object(_, key) = &self.target { Some(key) } else { None }
+    }
+
+    /// Returns the name, if the resource is a new bucket.
+    pub fn new_bucket(&self) -> Option<&str> {
+        if let Target::NewBucket(name) = &self.target { Some(name) } else { None }
+    }
+}
+
+/// Decides a request. The keys about the principal and the resource's account come from the directory, never from
+/// `context`.
+pub fn authorise(
+    directory: &Directory,
+    principal: &Principal,
+    action: Action,
+    resource: Resource<'_>,
+    context: &dyn Context,
+) -> Result<Grant, Denial> {
+    let request = Request::new(directory, principal, action, resource, context)?;
+    request.decide(&request, None)?;
+    let target = match resource {
+        Resource::Bucket(bucket) => Target::Bucket(bucket.clone()),
+        Resource::Object { bucket, key, .. } => Target::Object(bucket.clone(), key.into()),
+        Resource::NewBucket(name) => Target::NewBucket(name.into()),
+        Resource::Account { .. } | Resource::Role { .. } => Target::Other,
+    };
+    Ok(Grant { action, target })
+}
+
+/// Simulates [`authorise`] and names the statements. Here `context` can also replace the keys about the principal. To try
+/// other documents, edit a clone of the directory.
+pub fn explain(
+    directory: &Directory,
+    principal: &Principal,
+    action: Action,
+    resource: Resource<'_>,
+    context: &dyn Context,
+) -> Explanation {
+    let (mut matched, missing) = (Vec::new(), RefCell::default());
+    let outcome = Request::new(directory, principal, action, resource, context)
+        .and_then(|request| request.decide(&Simulated { request: &request, missing: &missing }, Some(&mut matched)));
+    Explanation { outcome, matched, missing_keys: missing.into_inner().into_iter().collect() }
+}
+
+struct Simulated<'a> {
+    request: &'a Request<'a>,
+    missing: &'a RefCell<BTreeSet<String>>,
+}
+
+impl Context for Simulated<'_> {
+    fn get(&self, key: &ConditionKey<'_>) -> Option<Values<'_>> {
+        let values = self.request.context.get(key).or_else(|| self.request.get(key));
+        self.missing.borrow_mut().extend(values.is_none().then(|| key.to_string()));
+        values
+    }
+}
+
+struct Request<'a> {
+    directory: &'a Directory,
+    caller: Resolved<'a>,
+    action: Action,
+    resource: Resource<'a>,
+    context: &'a dyn Context,
+    /// The name of the resource's account.
+    owner: &'a str,
+    owner_account: Option<&'a Account>,
+}
+
+impl Context for Request<'_> {
+    fn get(&self, key: &ConditionKey<'_>) -> Option<Values<'_>> {
+        self.caller.fact(key, || match (key, self.resource) {
+            (ConditionKey::S3ResourceAccount, _) if self.action.service() != "s3" => None,
+            (ConditionKey::ResourceAccount | ConditionKey::S3ResourceAccount, _) => {
+                Some(Values::One(id_of(self.owner_account, self.owner)))
+            }
+            (ConditionKey::ResourceTag(tag) | ConditionKey::IamResourceTag(tag), Resource::Role { role, .. }) => {
+                Values::of_tag(&self.owner_account?.roles.get(role)?.row.label.tags, tag)
+            }
+            _ => self.context.get(key),
+        })
+    }
+}
+
+fn require(holds: bool, denial: Denial) -> Result<(), Denial> {
+    if holds { Ok(()) } else { Err(denial) }
+}
+
+impl<'a> Request<'a> {
+    fn new(
+        directory: &'a Directory,
+        principal: &'a Principal,
+        action: Action,
+        resource: Resource<'a>,
+        context: &'a dyn Context,
+    ) -> Result<Self, Denial> {
+        let caller = Resolved::find(directory, principal).filter(Resolved::is_active).ok_or(Denial::Inactive)?;
+        let owner: &str = match resource {
+            Resource::Bucket(bucket) | Resource::Object { bucket, .. } => &bucket.owner,
+            Resource::Account { account, .. } | Resource::Role { account, .. } => account,
+            Resource::NewBucket(_) => principal.account().ok_or(Denial::Implicit(Layer::Identity))?,
+        };
+        let owner_account = if caller.belongs_to(owner) { caller.account } else { directory.account(owner) };
+        require(owner_account.is_none_or(|account| account.row.state == AccountState::Active), Denial::OwnerSuspended)?;
+        Ok(Request { directory, caller, action, resource, context, owner, owner_account })
+    }
+
+    fn decide(&self, context: &dyn Context, matched: Option<&mut Vec<Matched>>) -> Result<(), Denial> {
+        let Request { directory, ref caller, action, resource, .. } = *self;
+        require(self.credentials_fit(), Denial::Credentials)?;
+        let budget = Budget::new();
+        let mut evaluation =
+            Evaluation { directory, caller, action, resource, context, matched, budget, arn: None, denied: None };
+        match resource {
+            Resource::Bucket(bucket) => self.decide_in_bucket(evaluation, bucket, ObjectAcl::Known(None)),
+            Resource::Object { bucket, acl, .. } => self.decide_in_bucket(evaluation, bucket, acl),
+            Resource::Role { role, .. } => self.decide_trust(evaluation, role),
+            // As in AWS, these need no permission: they give the caller nothing that it lacks.
+            _ if matches!(action, Action::GetCallerIdentity | Action::GetSessionToken) => {
+                self.combine(self.owner, true, Reach::None)
+            }
+            Resource::NewBucket(_) | Resource::Account { .. } => {
+                let by_identity = evaluation.identity_allows();
+                evaluation.finish()?;
+                self.combine(self.owner, by_identity, Reach::None)
+            }
+        }
+    }
+
+    /// Says whether this kind of credentials can be used for the action at all. A restriction would be worth nothing if its
+    /// holder could make a key, change a policy or begin a session that is free of it.
+    fn credentials_fit(&self) -> bool {
+        let Resolved { principal, session, service_account, role, .. } = self.caller;
+        if let Principal::Federated { provider_arn, .. } = principal {
+            return matches!(
+                self.action,
+                Action::AssumeRoleWithWebIdentity | Action::TagSession | Action::SetSourceIdentity
+            ) && self.owner_account.is_some_and(|account| has_provider(account, provider_arn));
+        }
+        let is_restricted =
+            session.is_some_and(Session::is_restricted) || service_account.is_some_and(|own| own.policy.is_some());
+        let only_reads =
+            || ["iam:Get", "iam:List", "iam:Simulate"].iter().any(|verb| self.action.name().starts_with(verb));
+        match (self.action.service(), self.action) {
+            ("s3", _) => true,
+            _ if principal.identity().is_none() => false,
+            ("iam", _) if session.is_some() && role.is_none() => false,
+            ("iam", _) => (!is_restricted && service_account.is_none()) || only_reads(),
+            (_, Action::GetCallerIdentity | Action::GetAccessKeyInfo) => true,
+            (_, Action::GetSessionToken) => session.is_none(),
+            (_, Action::AssumeRoleWithWebIdentity) => false,
+            _ => !is_restricted,
+        }
+    }
+
+    /// Within an account either side can allow. Across accounts both must.
+    fn combine(&self, owner: &str, by_identity: bool, by_resource: Reach) -> Result<(), Denial> {
+        if self.caller.belongs_to(owner) {
+            return require(by_identity || by_resource == Reach::Caller, Denial::Implicit(Layer::Identity));
+        }
+        require(by_identity || self.caller.principal.identity().is_none(), Denial::Implicit(Layer::Identity))?;
+        require(by_resource != Reach::None, Denial::Implicit(Layer::Resource))
+    }
+
+    fn decide_trust(&self, mut evaluation: Evaluation<'_>, name: &str) -> Result<(), Denial> {
+        let untrusted = Denial::Implicit(Layer::Resource);
+        let role = self.owner_account.and_then(|account| account.roles.get(name)).ok_or(untrusted)?;
+        let by_identity = evaluation.identity_allows();
+        let by_trust =
+            evaluation.resource_allows(("role", name), role.policy.as_ref().ok_or(untrusted)?, &role.row.trust);
+        evaluation.finish()?;
+        require(by_trust != Reach::None && self.action.service() == "sts", untrusted)?;
+        self.combine(self.owner, by_identity, by_trust)
+    }
+
+    fn decide_in_bucket(
+        &self,
+        mut evaluation: Evaluation<'_>,
+        bucket: &BucketRow,
+        object: ObjectAcl<'_>,
+    ) -> Result<(), Denial> {
+        let (caller, action) = (&self.caller, self.action);
+        let is_own = caller.belongs_to(self.owner);
+        let is_on_policy =
+            matches!(action, Action::GetBucketPolicy | Action::PutBucketPolicy | Action::DeleteBucketPolicy);
+        if is_on_policy && is_own && caller.is_root() {
+            // No bucket policy locks its owner out for good.
+            return evaluation.finish();
+        }
+        let entry = self.owner_account.and_then(|account| account.bucket(bucket.bucket));
+        let private = BucketAccess::private(bucket.bucket);
+        let access = entry.map_or(&private, |entry| &entry.row);
+        let block = access.public_access.unwrap_or_default();
+        let by_identity = evaluation.identity_allows();
+        let mut by_policy = Reach::None;
+        if let Some((policy, stored)) = entry.and_then(|entry| entry.policy.as_ref()).zip(access.policy.as_ref()) {
+            by_policy = evaluation.resource_allows(("bucket", &bucket.name), policy, stored);
+            if block.restrict_buckets && policy.is_public() && !is_own {
+                by_policy = Reach::None;
+            }
+        }
+        evaluation.finish()?;
+        let (owner, acl) = match (acl::on_object(action), object) {
+            _ if access.ownership == Some(Ownership::BucketOwnerEnforced) => (self.owner, None),
+            (None, _) => (self.owner, access.acl.as_ref().zip(acl::on_bucket(action))),
+            (Some(_), ObjectAcl::Known(None)) => (self.owner, None),
+            (Some(needed), ObjectAcl::Known(Some(acl))) => (acl.owner.as_str(), Some((acl, needed))),
+            (Some(_), ObjectAcl::Unknown) => {
+                self.combine(self.owner, by_identity, Reach::Caller)?;
+                return Err(Denial::NeedsObjectAcl);
+            }
+        };
+        if owner != self.owner {
+            // The bucket's policy cannot give away an object of another account, and only identity policies let that
+            // account's users into this bucket.
+            by_policy = Reach::None;
+            self.combine(self.owner, by_identity, Reach::Caller)?;
+        }
+        let by_acl = acl.map_or(Reach::None, |(acl, needed)| acl::reach(acl, needed, caller, block.ignore_acls));
+        self.combine(owner, by_identity, by_policy.max(by_acl))?;
+        require(is_own || !is_on_policy, Denial::OwnerOnly)
+    }
+}
