@@ -2,6 +2,7 @@
 
 use crate::client::{Client, unexpected};
 use crate::saga::{self, Groups};
+use plinth_protocol::iam::BucketAccess;
 use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{BucketsPage, BucketsQuery, Command, CreateBucket, Outcome, Query, Reply};
 use plinth_protocol::object::{BucketRow, BucketState};
@@ -45,12 +46,23 @@ impl Client {
     }
 
     /// Creates a bucket in group 0 and every shard. The outcome is the active row, or the refusal
-    /// `BucketExists` or `BucketOwnedByYou`.
-    pub async fn create_bucket(&self, name: &str, owner: &str, location: Option<String>) -> Result<Outcome, Failure> {
+    /// `BucketExists`, `BucketOwnedByYou` or `TooManyBuckets`. Without `access` the bucket is private.
+    pub async fn create_bucket(
+        &self,
+        name: &str,
+        owner: &str,
+        location: Option<String>,
+        access: Option<BucketAccess>,
+    ) -> Result<Outcome, Failure> {
         self.check_numbers()?;
         let bucket = BucketId(self.inner.chance.u64());
-        let create = CreateBucket { bucket, name: name.into(), owner: owner.into(), location, numbered: true };
-        saga::create(&self.groups(), create).await
+        let create = CreateBucket { bucket, name: name.into(), owner: owner.into(), location, numbered: true, access };
+        let changes_directory = create.access.is_some();
+        let outcome = saga::create(&self.groups(), create).await?;
+        if changes_directory {
+            self.learn_own_change().await;
+        }
+        Ok(outcome)
     }
 
     /// Deletes an empty bucket from every shard and group 0. The outcome is `Done`, or the refusal

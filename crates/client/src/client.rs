@@ -5,6 +5,7 @@ use crate::chance::Chance;
 use crate::cluster_view::ClusterView;
 use crate::config::{ClientConfig, META_CALLS_MAX, REBUILD_BYTES_MAX};
 use crate::counters::{CounterSnapshot, Counters};
+use crate::directory_copy::DirectoryCopy;
 use crate::health::{ExtraShare, Percentile95, Uptime};
 use crate::readers::Readers;
 use crate::share::{Shared, Tenant};
@@ -18,6 +19,7 @@ use plinth_protocol::{
 };
 use plinth_transport::{BoxFuture, Link, Peer};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -39,6 +41,8 @@ pub struct Client {
     pub(crate) tenant: Tenant,
     /// The fencing number of the ticket that this clone shows to disks, if it is a repair worker's.
     pub(crate) ticket: Option<u64>,
+    /// The principal that this clone's mutations are recorded for, and its address.
+    pub(crate) actor: Option<(Arc<str>, IpAddr)>,
 }
 
 /// What all clones share.
@@ -60,6 +64,7 @@ pub(crate) struct Inner {
     /// Calls of the metadata that are answered at a time, as far as they are answered soon.
     pub(crate) meta_turns: Shared,
     pub(crate) buckets: BucketCache,
+    pub(crate) directory: DirectoryCopy,
     pub(crate) writer: WriterSlot,
     pub(crate) write_budget: Shared,
     pub(crate) read_budget: Shared,
@@ -100,13 +105,18 @@ impl Client {
     }
 
     pub(crate) fn own(inner: Arc<Inner>) -> Client {
-        Client { inner, tenant: Tenant::own(), ticket: None }
+        Client { inner, tenant: Tenant::own(), ticket: None, actor: None }
     }
 
     /// Returns a clone that works for a tenant: what its readers and writers need of memory and of turns counts as the
     /// tenant's.
     pub fn on_behalf_of(&self, tenant: Tenant) -> Client {
-        Client { inner: self.inner.clone(), tenant, ticket: None }
+        Client { inner: self.inner.clone(), tenant, ticket: None, actor: None }
+    }
+
+    /// Has every mutation of this clone name the ARN of the principal that has asked for it, and its address.
+    pub fn acting_as(self, principal: Arc<str>, address: IpAddr) -> Client {
+        Client { actor: Some((principal, address)), ..self }
     }
 
     /// Returns the configuration that the client was made with.
@@ -208,6 +218,7 @@ impl Inner {
             meta_calls: Shared::new(META_CALLS_MAX),
             meta_turns: Shared::new(config.meta_turns_max),
             buckets: BucketCache::default(),
+            directory: DirectoryCopy::default(),
             writer: WriterSlot::default(),
             write_budget: Shared::new(config.write_bytes_max),
             read_budget: Shared::new(config.read_bytes_max),

@@ -22,6 +22,8 @@ mod counters;
 mod damage;
 mod decode;
 mod delete;
+mod directory;
+mod directory_copy;
 mod disk;
 mod fetch;
 mod fill_in;
@@ -56,6 +58,7 @@ pub use config::{
 };
 pub use counters::{CALL_TIME_BOUNDS_US, CallTimes, CounterSnapshot};
 pub use decode::decode_stripe;
+pub use directory::DIRECTORY_AGE_MAX;
 pub use fill_in::{Unfilled, Worker};
 pub use read::ObjectReader;
 pub use share::Tenant;

@@ -4,6 +4,7 @@ use crate::client::Client;
 use crate::cluster_view::ClusterView;
 use crate::counters::Timed;
 use bytes::Bytes;
+use plinth_protocol::iam::Actor;
 use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{
     ClientToken, Command, GroupQuery, MetaRequest, Mutation, ObjectCommand, Outcome, Query, RefusalKind, Reply,
@@ -59,7 +60,12 @@ impl Client {
         let request = fresh_request((self.inner.config.clock)(), self.inner.chance.u128());
         let issued = self.issue_time(group, deadline).await?;
         let seen = self.seen();
-        let mut mutation = Mutation { group, request, writer, token, command, issued, seen };
+        let actor = self.actor.as_ref().map(|(principal, address)| Actor {
+            principal: Some(String::from(&**principal)),
+            source: Some(address.to_string()),
+            ..Actor::default()
+        });
+        let mut mutation = Mutation { group, request, writer, token, command, issued, seen, actor };
         let (mut outcome, alone) = self.ask_outcome(&mutation, deadline).await?;
         if is_out_of_time(&outcome) && alone {
             // Nothing of this request is under way any more: it may be issued anew, in the time that came with the answer.

@@ -85,6 +85,7 @@ codes! {
 
     BucketAlreadyExists 409 "The requested bucket name is not available. Select a different name and try again.";
     BucketAlreadyOwnedByYou 409 "Your previous request to create the named bucket succeeded and you already own it.";
+    TooManyBuckets 400 "You have attempted to create more buckets than allowed.";
     BucketNotEmpty 409 "The bucket you tried to delete is not empty.";
     OperationAborted 409 "A conflicting operation is in progress against this resource. Try again.";
     ConditionalRequestConflict 409 "A conflicting operation occurred during this request. Nothing was changed; try again.";
@@ -305,6 +306,9 @@ impl From<Refusal> for S3Error {
             RefusalKind::NoSuchKey => Code::NoSuchKey,
             RefusalKind::NoSuchBucket => Code::NoSuchBucket,
             RefusalKind::NoSuchUpload => Code::NoSuchUpload,
+            RefusalKind::TooManyBuckets => Code::TooManyBuckets,
+            RefusalKind::NoSuchAccount => Code::AccessDenied,
+            RefusalKind::LimitExceeded => Code::InvalidRequest,
             RefusalKind::BucketNotEmpty => Code::BucketNotEmpty,
             RefusalKind::BucketExists | RefusalKind::AlreadyExists => Code::BucketAlreadyExists,
             RefusalKind::BucketOwnedByYou => Code::BucketAlreadyOwnedByYou,

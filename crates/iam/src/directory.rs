@@ -260,6 +260,9 @@ impl Account {
     }
 }
 
+/// An access key with the name of its account.
+type OwnedKey = (Arc<str>, Arc<Entry<KeyRow>>);
+
 /// All accounts at one epoch. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Directory {
@@ -267,8 +270,8 @@ pub struct Directory {
     accounts: Map<Arc<str>, Account>,
     /// Names of accounts by their ids.
     account_ids: Map<Arc<str>, Arc<str>>,
-    /// Access keys by their ids, each with the name of its account.
-    keys: Map<Arc<str>, (Arc<str>, Arc<Entry<KeyRow>>)>,
+    /// Access keys by their ids.
+    keys: Map<Arc<str>, OwnedKey>,
     session_keys: Table<SessionKeyRow>,
 }
 

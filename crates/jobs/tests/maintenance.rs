@@ -267,7 +267,7 @@ async fn half_way_buckets_are_taken_to_where_they_were_going() {
     let cluster = Cluster::new(Shape { splits: vec!["h"], ..Shape::default() });
     let client = cluster.client().await;
     for name in ["opening", "closing"] {
-        client.create_bucket(name, "me", None).await.unwrap();
+        client.create_bucket(name, "me", None, None).await.unwrap();
     }
     {
         // As a crash after the first step of each saga leaves them.
@@ -291,9 +291,9 @@ async fn half_way_buckets_are_taken_to_where_they_were_going() {
     }
     // A request for the same name need not wait for maintenance.
     cluster.meta.state.lock().unwrap().buckets.get_mut("opening").unwrap().state = BucketState::Opening;
-    assert!(matches!(client.create_bucket("opening", "me", None).await.unwrap(), Outcome::Bucket(_)));
+    assert!(matches!(client.create_bucket("opening", "me", None, None).await.unwrap(), Outcome::Bucket(_)));
     cluster.meta.state.lock().unwrap().buckets.get_mut("opening").unwrap().state = BucketState::Closing;
-    assert!(matches!(client.create_bucket("opening", "you", None).await.unwrap(), Outcome::Bucket(_)));
+    assert!(matches!(client.create_bucket("opening", "you", None, None).await.unwrap(), Outcome::Bucket(_)));
 }
 
 /// Has the slot of a stripe's fragment move to the disk of another node while its present one is being emptied.

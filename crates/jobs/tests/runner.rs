@@ -43,7 +43,16 @@ impl SystemGroup {
     fn run(&self, command: Command) -> Outcome {
         let request = RequestId(u128::from(self.machine.lock().unwrap().1) + 1);
         let group = GROUP_SYSTEM;
-        self.apply(Mutation { group, request, writer: None, token: None, command, issued: None, seen: None })
+        self.apply(Mutation {
+            group,
+            request,
+            writer: None,
+            token: None,
+            command,
+            issued: None,
+            seen: None,
+            actor: None,
+        })
     }
 
     fn now(&self) -> HybridTime {

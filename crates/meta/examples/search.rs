@@ -23,7 +23,7 @@ fn apply(shard: &mut Machine<RocksStore>, commands: impl IntoIterator<Item = Com
     let index = shard.position().map_or(1, |position| position.index + 1);
     let mutation = |(number, command): (u128, Command)| {
         let request = RequestId(u128::from(index) << 64 | number);
-        Mutation { group: SHARD, request, writer: None, token: None, command, issued: None, seen: None }
+        Mutation { group: SHARD, request, writer: None, token: None, command, issued: None, seen: None, actor: None }
     };
     let mutations: Vec<Mutation> = (0..).zip(commands).map(mutation).collect();
     let outcomes =

@@ -83,6 +83,7 @@ mod tests {
             command: Command::Bucket(BucketCommand::OpenBucket(BucketId(9))),
             issued: None,
             seen: None,
+            actor: None,
         }
     }
 

@@ -84,6 +84,7 @@ pub fn storage_report(data: &[u8]) {
             command,
             issued: None,
             seen: None,
+            actor: None,
         };
         self::command(&mutation.to_wire());
     }
@@ -135,6 +136,7 @@ impl Replica {
             command,
             issued: None,
             seen: None,
+            actor: None,
         })
     }
 

@@ -40,5 +40,5 @@ pub use error::MetaError;
 pub use files::sim::{Fate, SimFiles};
 pub use files::{Files, SystemFiles};
 pub use node::{MetaNode, VoterReport, fsck, mass_failure, survivor};
-pub use rights::check_caller;
+pub use rights::{check_caller, record_actor};
 pub use stats::{COMMIT_BUCKETS_MS, GroupStats, MetaStats, ReplicaState};

@@ -6,6 +6,7 @@
 //! the metadata nodes themselves and never over the wire.
 
 use crate::state::commands::{claims_state, rule, speaks_of};
+use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{MetaRequest, Query};
 use plinth_protocol::{Failure, FailureKind, NodeId, Role};
 
@@ -29,7 +30,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Ticket(_) => &[Role::Storage],
         Query::State(_) => &[Role::Admin],
         Query::AccessKeys | Query::Voters | Query::JoinTokens | Query::Certificates => &[Role::Admin],
-        Query::Disk(_) => &[Role::Gateway, Role::Admin],
+        Query::Disk(_) | Query::Directory(_) => &[Role::Gateway, Role::Admin],
         Query::JoinToken(_) => &[Role::Meta],
         Query::Plans(_) => &[Role::Admin],
         Query::Garbage => &[Role::Gateway, Role::Meta, Role::Admin],
@@ -57,6 +58,15 @@ pub fn check_caller(request: &MetaRequest, caller: NodeId, roles: &[Role]) -> Re
     }
 }
 
+/// Records in a mutation who has sent it. The node is the caller that the transport has proved, whatever the request says,
+/// and only a gateway may name a principal: it has verified that principal's signature.
+pub fn record_actor(request: &mut MetaRequest, caller: NodeId, roles: &[Role]) {
+    if let MetaRequest::Mutate(mutation) = request {
+        let told = mutation.actor.take().filter(|_| roles.contains(&Role::Gateway));
+        mutation.actor = Some(Actor { node: Some(caller), ..told.unwrap_or_default() });
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -79,11 +89,37 @@ mod tests {
             command,
             issued: None,
             seen: None,
+            actor: None,
         })
     }
 
     fn is_denied(request: &MetaRequest, role: Role) -> bool {
         check_caller(request, NodeId(5), &[role]).is_err_and(|failure| failure.kind == FailureKind::Denied)
+    }
+
+    #[test]
+    fn actor_is_the_proved_caller_and_only_gateways_name_principals() {
+        let claim = Actor { principal: Some("arn".into()), source: Some("10.0.0.1".into()), node: Some(NodeId(9)) };
+        for (role, kept) in [(Role::Gateway, claim.clone()), (Role::Storage, Actor::default())] {
+            let MetaRequest::Mutate(sent) = disk(5) else { unreachable!() };
+            let with = |actor| MetaRequest::Mutate(Mutation { actor: Some(actor), ..sent.clone() });
+            let mut request = with(claim.clone());
+            record_actor(&mut request, NodeId(5), &[role]);
+            assert_eq!(request, with(Actor { node: Some(NodeId(5)), ..kept }));
+        }
+    }
+
+    #[test]
+    fn only_operators_change_accounts() {
+        use plinth_protocol::iam::{AccountRow, DirectoryChange, Edit, Entity, UserRow};
+        let put = |entity| {
+            let change =
+                DirectoryChange { account: "a".into(), seen: Default::default(), edits: vec![Edit::Put(entity)] };
+            mutation(IamCommand::ChangeDirectory(change).into())
+        };
+        let (account, user) = (put(Entity::Account(AccountRow::new(0))), put(Entity::User(UserRow::default())));
+        assert!(is_denied(&account, Role::Gateway) && !is_denied(&account, Role::Admin));
+        assert!(is_denied(&user, Role::Storage) && !is_denied(&user, Role::Gateway));
     }
 
     fn disk(node: u64) -> MetaRequest {

@@ -88,6 +88,7 @@ pub fn put_object() -> Mutation {
         command: Command::Object(ObjectCommand::PutObject(put)),
         issued: Some(time(0)),
         seen: Some(time(1)),
+        actor: None,
     }
 }
 

@@ -62,7 +62,7 @@ families! {
     Bucket(BucketCommand),
     /// Nodes, disks, placement, voters, certificates.
     Cluster(ClusterCommand),
-    /// Access keys.
+    /// Accounts, identities, policies, access keys.
     Iam(IamCommand),
     /// Reports of background work.
     Job(JobCommand),

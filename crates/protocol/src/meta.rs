@@ -9,6 +9,7 @@ pub use crate::admission::*;
 pub use crate::command::*;
 pub use crate::garbage::*;
 use crate::hidden::Hidden;
+use crate::iam::{Actor, DirectoryPage};
 use crate::ids::*;
 pub use crate::job::*;
 use crate::map::{ClusterMap, NodeRecord};
@@ -73,6 +74,8 @@ record! {
         6 -> issued: Option<HybridTime>,
         /// The highest time that the sender has seen in any group, as in `GroupQuery`. Not part of the log.
         7 -> seen: Option<HybridTime>,
+        /// Who has asked for it; absent in a voter's own commands. It is part of the log, and decides nothing.
+        44 -> actor: Option<Actor>,
     }
 }
 
@@ -179,6 +182,10 @@ numbered! {
         OutdatedDisk = 120,
         /// The disk is another node's.
         ForeignDisk = 121,
+        NoSuchAccount = 190,
+        /// The IAM directory has no room for the change.
+        LimitExceeded = 191,
+        TooManyBuckets = 192,
     }
 }
 
@@ -239,6 +246,8 @@ choice! {
         162 => KeptParts(PartsQuery),
         /// Why a disk or node is in its state.
         170 => State(Member),
+        /// What has changed in the IAM directory after this number.
+        190 => Directory(u64),
     }
 }
 
@@ -359,6 +368,7 @@ choice! {
         150 => Plans(PlanList),
         160 => Garbage(GarbageStat),
         170 => State(StateNote),
+        190 => Directory(DirectoryPage),
     }
 }
 

@@ -93,7 +93,16 @@ mod tests {
 
     fn mutation(command: Command) -> MetaRequest {
         let (group, request) = (GroupId(1), RequestId(7));
-        MetaRequest::Mutate(Mutation { group, request, writer: None, token: None, command, issued: None, seen: None })
+        MetaRequest::Mutate(Mutation {
+            group,
+            request,
+            writer: None,
+            token: None,
+            command,
+            issued: None,
+            seen: None,
+            actor: None,
+        })
     }
 
     #[test]

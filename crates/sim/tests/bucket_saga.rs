@@ -120,6 +120,7 @@ impl Actor {
             owner: "me".into(),
             location: None,
             numbered: true,
+            access: None,
         };
         let running: Running = match part {
             Part::Create => Box::pin(async move { saga::create(&own, create).await }),
@@ -262,8 +263,16 @@ impl World {
         self.entries += 1;
         let at = LogPosition { term: 1, leader: NodeId(1), index: self.entries };
         let request = RequestId(u128::from(self.entries));
-        let mutation =
-            Mutation { group, request, writer: None, token: None, command: command.clone(), issued: None, seen: None };
+        let mutation = Mutation {
+            group,
+            request,
+            writer: None,
+            token: None,
+            command: command.clone(),
+            issued: None,
+            seen: None,
+            actor: None,
+        };
         let machine = match SHARDS.iter().position(|shard| *shard == group) {
             Some(shard) => &mut self.shards[shard],
             None => &mut self.system,
@@ -407,8 +416,14 @@ fn exhaust(exists: bool, parts: &[Part]) -> usize {
 #[test]
 fn a_step_that_the_model_does_not_allow_is_noticed() {
     let mut world = World::new();
-    let create =
-        CreateBucket { bucket: BucketId(1), name: NAME.into(), owner: "me".into(), location: None, numbered: true };
+    let create = CreateBucket {
+        bucket: BucketId(1),
+        name: NAME.into(),
+        owner: "me".into(),
+        location: None,
+        numbered: true,
+        access: None,
+    };
     let Outcome::Bucket(row) = world.apply(GROUP_SYSTEM, Command::Bucket(BucketCommand::CreateBucket(create))) else {
         panic!("the name is free")
     };

@@ -40,7 +40,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         }
     };
     let owner = call.verified.credential.account.clone();
-    let outcome = call.client().create_bucket(&name, &owner, location).await?;
+    let outcome = call.client().create_bucket(&name, &owner, location, None).await?;
     call.trace.end(Stage::Commit);
     decided(outcome)?;
     let mut response = reply::empty(StatusCode::OK);

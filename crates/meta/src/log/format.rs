@@ -32,6 +32,7 @@ fn batch() -> Bytes {
         command: Command::Bucket(BucketCommand::OpenBucket(BucketId(9))),
         issued: None,
         seen: None,
+        actor: None,
     };
     let mut builder = BatchBuilder::with_capacity(0);
     builder.push(&encode_mutation(&mutation));

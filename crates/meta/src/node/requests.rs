@@ -54,7 +54,8 @@ impl Inner {
         let own = u128::from(self.config.seed) << 16 | u128::from(count as u16);
         let request = RequestId(u128::from((self.config.env.clock)()) << 80 | own);
         // Never repeated: each has an id of its own, so nothing depends on when it was issued.
-        let mutation = Mutation { group, request, writer: None, token: None, command, issued: None, seen: None };
+        let mutation =
+            Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None };
         self.mutate(&mutation, None, Instant::now() + wait).await
     }
 

@@ -287,7 +287,8 @@ async fn go_on_in_group(
 fn batch(config: &MetaConfig, group: GroupId, recovery: &Recovery, time: HybridTime) -> Bytes {
     let request = RequestId(u128::from(recovery.at_ms) << 80 | u128::from(config.seed) << 16);
     let command = Command::Cluster(ClusterCommand::Recover(recovery.clone()));
-    let mutation = Mutation { group, request, writer: None, token: None, command, issued: None, seen: None };
+    let mutation =
+        Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None };
     let mut batch = BatchBuilder::with_capacity(0);
     batch.push(&encode_mutation(&mutation));
     batch.finish(time)

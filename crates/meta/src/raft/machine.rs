@@ -495,7 +495,16 @@ mod tests {
 
     fn mutation(command: Command) -> Mutation {
         let request = RequestId(1);
-        Mutation { group: GROUP_SYSTEM, request, writer: None, token: None, command, issued: None, seen: None }
+        Mutation {
+            group: GROUP_SYSTEM,
+            request,
+            writer: None,
+            token: None,
+            command,
+            issued: None,
+            seen: None,
+            actor: None,
+        }
     }
 
     fn env() -> Env {

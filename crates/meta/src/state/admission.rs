@@ -4,6 +4,7 @@
 
 use super::commands::rule;
 use super::discards::TAKE_APART_ROWS_MAX;
+use plinth_protocol::iam::{ACTOR_BYTES_MAX, ENTITY_BYTES_MAX, ENTITY_NAME_BYTES_MAX};
 use plinth_protocol::map::{ClusterMap, DiskRecord, GROUP_MOVES_MAX, PlacementGroup};
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, BucketCommand, CONDEMNED_AT_A_TIME_MAX, ChangePlacement, ClusterCommand, Command,
@@ -12,7 +13,7 @@ use plinth_protocol::meta::{
 };
 use plinth_protocol::object::{Body, PART_NUMBER_MAX, check_key};
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
-use plinth_protocol::wire::WireError;
+use plinth_protocol::wire::{Wire, WireError};
 use plinth_protocol::{Failure, FailureKind, GroupId};
 
 /// Largest disk in bytes: a sum over all disks of a cluster stays far below 2^64.
@@ -55,6 +56,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Cluster(ClusterCommand::SettleRebuilt(groups)) => EACH + 6 * groups.len(),
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => EACH + 6 * (change.add.len() + change.close.len()),
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
+        Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
         _ => EACH,
     }
 }
@@ -72,6 +74,8 @@ pub fn check(group: GroupId, mutation: &Mutation) -> Result<(), Failure> {
     if !rule(&mutation.command).group.is(group) {
         return refuse("the command is for another kind of group");
     }
+    let mut told = mutation.actor.iter().flat_map(|actor| [&actor.principal, &actor.source]).flatten();
+    check_that(told.all(|text| text.len() <= ACTOR_BYTES_MAX), "actor")?;
     Ok(check_command(&mutation.command)?)
 }
 
@@ -95,6 +99,8 @@ fn check_command(command: &Command) -> Checked {
         Command::Object(ObjectCommand::CompleteUpload(complete)) => check_complete(complete),
         Command::Object(ObjectCommand::AbortUpload(abort)) => check_key(&abort.key),
         Command::Job(command) => check_job(command),
+        Command::Iam(command) => check_iam(command),
+        Command::Bucket(command) => check_bucket(command),
         Command::Cluster(ClusterCommand::RegisterWriter(node)) => check_count(node.0, "node"),
         Command::Cluster(ClusterCommand::Found(founding)) => check_founding(founding),
         Command::Cluster(ClusterCommand::RegisterNode(register)) => check_node(register),
@@ -120,32 +126,46 @@ fn check_command(command: &Command) -> Checked {
         Command::Cluster(ClusterCommand::AnnounceAddress(announced)) => {
             check_that(announced.address.len() <= ADDRESS_BYTES_MAX, "address")
         }
-        Command::Bucket(BucketCommand::OpenAttempt(change))
-        | Command::Bucket(BucketCommand::CloseAttempt(change))
-        | Command::Bucket(BucketCommand::ActivateAttempt(change))
-        | Command::Bucket(BucketCommand::ReopenBucket(change))
-        | Command::Bucket(BucketCommand::RemoveAttempt(change)) => check_that(change.attempt < u64::MAX, "attempt"),
-        Command::Bucket(BucketCommand::OpenBucket(_))
-        | Command::Bucket(BucketCommand::CloseBucket(_))
-        | Command::Cluster(ClusterCommand::ConfirmTime | ClusterCommand::EndMoves(_))
-        | Command::Bucket(BucketCommand::BeginDeleteAttempt(_))
+        Command::Cluster(ClusterCommand::ConfirmTime | ClusterCommand::EndMoves(_))
         | Command::Cluster(ClusterCommand::RaiseFence(_))
         | Command::Cluster(ClusterCommand::RaiseRules(_))
-        | Command::Bucket(BucketCommand::CreateBucket(_))
-        | Command::Bucket(BucketCommand::ActivateBucket(_))
-        | Command::Bucket(BucketCommand::BeginDeleteBucket(_))
-        | Command::Bucket(BucketCommand::KeepBucket(_))
-        | Command::Bucket(BucketCommand::RemoveBucket(_))
         | Command::Cluster(ClusterCommand::SetNodeState(_))
         | Command::Cluster(ClusterCommand::SetVoters(_))
-        | Command::Iam(IamCommand::CreateAccessKey(_))
-        | Command::Iam(IamCommand::RevokeAccessKey(_))
         | Command::Cluster(ClusterCommand::CreateJoinToken(_))
         | Command::Cluster(ClusterCommand::ConsumeJoinToken(_))
         | Command::Cluster(ClusterCommand::RevokeJoinToken(_))
         | Command::Cluster(ClusterCommand::RevokeCertificate(_))
         | Command::Cluster(ClusterCommand::DenyNode(_))
         | Command::Cluster(ClusterCommand::RaiseFeatureLevel(_)) => Ok(()),
+    }
+}
+
+fn check_bucket(command: &BucketCommand) -> Checked {
+    match command {
+        BucketCommand::OpenAttempt(change)
+        | BucketCommand::CloseAttempt(change)
+        | BucketCommand::ActivateAttempt(change)
+        | BucketCommand::ReopenBucket(change)
+        | BucketCommand::RemoveAttempt(change) => check_that(change.attempt < u64::MAX, "attempt"),
+        BucketCommand::CreateBucket(create) => check_that(create.to_wire().len() <= ENTITY_BYTES_MAX, "access"),
+        BucketCommand::OpenBucket(_)
+        | BucketCommand::CloseBucket(_)
+        | BucketCommand::BeginDeleteAttempt(_)
+        | BucketCommand::ActivateBucket(_)
+        | BucketCommand::BeginDeleteBucket(_)
+        | BucketCommand::KeepBucket(_)
+        | BucketCommand::RemoveBucket(_) => Ok(()),
+    }
+}
+
+fn check_iam(command: &IamCommand) -> Checked {
+    match command {
+        IamCommand::CreateAccessKey(key) => {
+            check_that((1..=ENTITY_NAME_BYTES_MAX).contains(&key.account.len()), "account")?;
+            check_that(key.to_wire().len() <= ENTITY_BYTES_MAX, "description")
+        }
+        IamCommand::RevokeAccessKey(_) => Ok(()),
+        IamCommand::ChangeDirectory(change) => change.check(),
     }
 }
 

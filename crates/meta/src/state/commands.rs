@@ -94,7 +94,7 @@ commands! { apply, request:
         CloseBucket(bucket) => Shards, GATEWAYS, 1, apply.close_bucket(*bucket, 0);
         OpenAttempt(change) => Shards, GATEWAYS, 2, apply.open_bucket(change.bucket, change.attempt);
         CloseAttempt(change) => Shards, GATEWAYS, 2, apply.close_bucket(change.bucket, change.attempt);
-        CreateBucket(create) => System, GATEWAYS, if create.numbered { 2 } else { 1 }, apply.create_bucket(create);
+        CreateBucket(create) => System, GATEWAYS, bucket_level(create), apply.create_bucket(create);
         ActivateBucket(bucket) => System, GATEWAYS, 1, apply.activate_bucket(*bucket);
         BeginDeleteBucket(bucket) => System, GATEWAYS, 1, apply.begin_delete_bucket(*bucket);
         KeepBucket(bucket) => System, GATEWAYS, 1, apply.keep_bucket(*bucket);
@@ -145,6 +145,7 @@ commands! { apply, request:
     Iam(IamCommand) {
         CreateAccessKey(key) => System, OPERATORS, 1, apply.create_access_key(key);
         RevokeAccessKey(id) => System, OPERATORS, 1, apply.revoke_access_key(id);
+        ChangeDirectory(change) => System, if change.sets_account() { OPERATORS } else { GATEWAYS_AND_OPERATORS }, 5, apply.change_directory(change);
     }
     Job(JobCommand) {
         FillIn(filled) => Shards, GATEWAYS, 1, apply.fill_in(filled);
@@ -177,6 +178,14 @@ fn creators(create: &CreateJob) -> &'static [Role] {
         JobKind::Repack | JobKind::Rebalance => NOBODY,
         _ if create.idle_ms.is_some() => GATEWAYS,
         _ => OPERATORS,
+    }
+}
+
+fn bucket_level(create: &CreateBucket) -> u32 {
+    match (&create.access, create.numbered) {
+        (Some(_), _) => 5,
+        (None, true) => 2,
+        (None, false) => 1,
     }
 }
 

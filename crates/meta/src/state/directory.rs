@@ -1,4 +1,4 @@
-//! The system group's directory: buckets by name, access keys, join tokens.
+//! The system group's directory: buckets by name, and join tokens.
 //!
 //! A bucket lives in two places: its name here, its openness in the shards. Creating goes Opening
 //! → (shards open) → Active, deleting Active → Closing → (shards close) → gone, or, where a shard is not empty,
@@ -12,8 +12,7 @@ use super::store::{Family, KeyRange, View};
 use super::{StateError, keys, rows};
 use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{
-    AccessKeyRow, AdmitNode, BucketAttempt, ConsumeJoinToken, CreateBucket, JoinTokenRow, Outcome, RefusalKind,
-    UsedToken,
+    AdmitNode, BucketAttempt, ConsumeJoinToken, CreateBucket, JoinTokenRow, Outcome, RefusalKind, UsedToken,
 };
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::{BucketId, NodeId};
@@ -40,6 +39,7 @@ impl<V: View> Apply<'_, V> {
         if self.get(Family::Registry, &keys::bucket_id(create.bucket))?.is_some() {
             return Ok(refuse(RefusalKind::AlreadyExists, "the bucket id is taken"));
         }
+        decided!(self.admit_bucket(create));
         let row = BucketRow {
             bucket: create.bucket,
             name: create.name.clone(),
@@ -180,14 +180,15 @@ impl<V: View> Apply<'_, V> {
         if row.record.state != BucketState::Closing || row.record.reopening {
             return Ok(refuse(RefusalKind::Invalid, "only a closing bucket can be removed"));
         }
-        Ok(self.drop_bucket(&row.record))
+        self.drop_bucket(&row.record)
     }
 
-    fn drop_bucket(&mut self, row: &BucketRow) -> Outcome {
+    fn drop_bucket(&mut self, row: &BucketRow) -> Result<Outcome, StateError> {
+        self.drop_bucket_access(row)?;
         self.batch.delete(Family::Registry, keys::bucket_name(&row.name));
         self.batch.delete(Family::Registry, keys::bucket_of_account(&row.owner, &row.name));
         self.batch.delete(Family::Registry, keys::bucket_id(row.bucket));
-        Outcome::Done
+        Ok(Outcome::Done)
     }
 
     pub(super) fn activate_bucket(&mut self, bucket: BucketId) -> Result<Outcome, StateError> {
@@ -217,25 +218,7 @@ impl<V: View> Apply<'_, V> {
         if row.record.state != BucketState::Closing {
             return Ok(refuse(RefusalKind::Invalid, "only a closing bucket can be removed"));
         }
-        Ok(self.drop_bucket(&row.record))
-    }
-
-    pub(super) fn create_access_key(&mut self, key: &AccessKeyRow) -> Result<Outcome, StateError> {
-        let place = keys::access_key(&key.id);
-        if self.get(Family::Registry, &place)?.is_some() {
-            return Ok(refuse(RefusalKind::AlreadyExists, "the access key id is taken"));
-        }
-        self.put(Family::Registry, place, &AccessKeyRow { created: self.now, ..key.clone() });
-        Ok(Outcome::Done)
-    }
-
-    pub(super) fn revoke_access_key(&mut self, id: &str) -> Result<Outcome, StateError> {
-        let place = keys::access_key(id);
-        if self.get(Family::Registry, &place)?.is_none() {
-            return Ok(refuse(RefusalKind::NoSuchAccessKey, "there is no such access key"));
-        }
-        self.batch.delete(Family::Registry, place);
-        Ok(Outcome::Done)
+        self.drop_bucket(&row.record)
     }
 
     pub(super) fn create_join_token(&mut self, token: &JoinTokenRow) -> Result<Outcome, StateError> {

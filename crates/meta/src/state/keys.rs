@@ -23,8 +23,10 @@
 //! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes |
 //! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8 |
 //! | registry     | changes of the map: 140 its revision; 141 and the key of a node, disk or placement group; 142, revision 8 and such a key |
+//! | registry     | the IAM directory: 190 its header; 191 row by number 8; 192 account as in 20, kind 1, name; 193 account; 194 removal by number 8; 195 access key id |
 
 use super::store::{KeyRange, successor};
+use plinth_protocol::iam::EntityKey;
 use plinth_protocol::meta::Member;
 use plinth_protocol::meta::ReadHold;
 use plinth_protocol::wire::WireError;
@@ -371,6 +373,18 @@ pub mod registry {
     pub const MAP_STAMP: u8 = 141;
     /// The same by revision (8 bytes) and key.
     pub const MAP_CHANGE: u8 = 142;
+    /// The header of the IAM directory.
+    pub const DIRECTORY_HEADER: u8 = 190;
+    /// Entities by the numbers of their latest changes.
+    pub const DIRECTORY_ROW: u8 = 191;
+    /// Those numbers by the keys of the entities.
+    pub const DIRECTORY_STAMP: u8 = 192;
+    /// The latest change and the weight of each account, by name.
+    pub const DIRECTORY_ACCOUNT: u8 = 193;
+    /// The numbers of the rows that are removals.
+    pub const DIRECTORY_REMOVAL: u8 = 194;
+    /// Accounts by the ids of their access keys.
+    pub const KEY_OWNER: u8 = 195;
 }
 
 fn tagged(tag: u8, rest: &[u8]) -> Vec<u8> {
@@ -476,6 +490,35 @@ pub fn buckets_by_account() -> Vec<u8> {
 /// Returns the key of an access key in the registry.
 pub fn access_key(id: &str) -> Vec<u8> {
     tagged(registry::ACCESS_KEY, id.as_bytes())
+}
+/// Returns the key of the IAM directory's header.
+pub fn directory_header() -> Vec<u8> {
+    tagged(registry::DIRECTORY_HEADER, &[])
+}
+/// Returns the key of a change in the IAM directory.
+pub fn directory_row(number: u64) -> Vec<u8> {
+    tagged(registry::DIRECTORY_ROW, &number.to_be_bytes())
+}
+/// Returns the key of an entity's stamp.
+pub fn directory_stamp(key: &EntityKey) -> Vec<u8> {
+    let mut out = tagged(registry::DIRECTORY_STAMP, &[]);
+    escape(key.account.as_bytes(), &mut out);
+    out.extend_from_slice(&END);
+    out.push(key.kind as u8);
+    out.extend_from_slice(key.name.as_bytes());
+    out
+}
+/// Returns the key of an account's stamp.
+pub fn directory_account(account: &str) -> Vec<u8> {
+    tagged(registry::DIRECTORY_ACCOUNT, account.as_bytes())
+}
+/// Returns the key that marks a change as a removal.
+pub fn directory_removal(number: u64) -> Vec<u8> {
+    tagged(registry::DIRECTORY_REMOVAL, &number.to_be_bytes())
+}
+/// Returns the key under which the account of an access key stands.
+pub fn key_owner(id: &str) -> Vec<u8> {
+    tagged(registry::KEY_OWNER, id.as_bytes())
 }
 /// Returns the key of a join token in the registry.
 pub fn join_token(hash: &[u8; 32]) -> Vec<u8> {

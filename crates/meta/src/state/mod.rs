@@ -40,6 +40,7 @@ mod disk_history;
 mod error;
 mod garbage;
 mod holders;
+mod iam;
 mod jobs;
 mod leaving;
 mod listing;

@@ -4,7 +4,7 @@ use super::moves::is_exposed;
 use super::paging::{Taken, after, each_row, read};
 use super::rows::{self, BucketName, BucketsByAccount, MapHeader, NodeRow, OpenBucketRow, OwedFragments, ShardRow};
 use super::store::{Cursor, Family, KeyRange, View};
-use super::{StateError, deletes, holders, jobs, keys, listing, repairs, safe_point};
+use super::{StateError, deletes, holders, iam, jobs, keys, listing, repairs, safe_point};
 use bytes::Bytes;
 use plinth_protocol::map::{ClusterMap, NodeRecord};
 use plinth_protocol::map_changes::MapCursor;
@@ -62,6 +62,7 @@ fn of_system(query: &Query) -> bool {
         | Query::Buckets(_)
         | Query::AccessKey(_)
         | Query::AccessKeys
+        | Query::Directory(_)
         | Query::State(_)
         | Query::Voters
         | Query::Plans(_)
@@ -120,10 +121,8 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
             Ok(row.map_or(Reply::Absent(RefusalKind::NoSuchBucket), Reply::Bucket))
         }
         Query::Buckets(query) => buckets(view, query),
-        Query::AccessKey(id) => {
-            let row = read(view, Family::Registry, &keys::access_key(id))?;
-            Ok(row.map_or(Reply::Absent(RefusalKind::NoSuchAccessKey), Reply::AccessKey))
-        }
+        Query::AccessKey(id) => iam::access_key(view, id),
+        Query::Directory(after) => iam::changes(view, *after).map(Reply::Directory),
         Query::AccessKeys => {
             let keys = registered(view, keys::registry::ACCESS_KEY)?;
             Ok(Reply::AccessKeys(AccessKeyList { keys }))

@@ -7,7 +7,9 @@ use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::rows::{self, Kept, MapHeader, NodeRow, WriterRow};
 use super::store::{Family, KeyRange, View};
 use super::{StateError, keys};
-use plinth_protocol::map::{DiskRecord, FEATURE_LEVEL, NodeRecord, PlacementGroup, ShardRecord, State};
+use plinth_protocol::map::{
+    DiskRecord, FEATURE_LEVEL, FEATURE_LEVEL_FIVE, NodeRecord, PlacementGroup, ShardRecord, State,
+};
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, ChangePlacement, Founding, Member, NodeAddress, Outcome, Refusal, RefusalKind, RegisterNode,
     SetDiskState, SetNodeState, SetVoters, VoterRecord,
@@ -48,6 +50,9 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::Invalid, format!("feature level {level} is not known here")));
         }
         if header.record.feature_level < level {
+            if header.record.feature_level < FEATURE_LEVEL_FIVE && level >= FEATURE_LEVEL_FIVE {
+                self.found_directory()?;
+            }
             header.record.feature_level = level;
             self.bump_epoch(header);
         }
@@ -109,6 +114,9 @@ impl<V: View> Apply<'_, V> {
         }
         for key in &founding.keys {
             self.put(Family::Registry, keys::access_key(&key.id), key);
+        }
+        if map.feature_level >= FEATURE_LEVEL_FIVE {
+            self.found_directory()?;
         }
         Ok(Outcome::Done)
     }

@@ -81,6 +81,12 @@ fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         registry::BUCKET => read::<BucketRow>(row),
         registry::BUCKET_ID | registry::BUCKET_OF_ACCOUNT => read::<BucketName>(row),
         registry::ACCESS_KEY => read::<AccessKeyRow>(row),
+        registry::DIRECTORY_HEADER => read::<rows::DirectoryHeader>(row),
+        registry::DIRECTORY_ROW => read::<plinth_protocol::iam::DirectoryRow>(row),
+        registry::DIRECTORY_STAMP | registry::DIRECTORY_ACCOUNT | registry::DIRECTORY_REMOVAL => {
+            read::<rows::DirectoryStamp>(row)
+        }
+        registry::KEY_OWNER => read::<rows::KeyOwner>(row),
         registry::JOIN_TOKEN => read::<JoinTokenRow>(row),
         registry::CERTIFICATE => read::<CertificateRow>(row),
         registry::BUCKETS_BY_ACCOUNT => read::<BucketsByAccount>(row),

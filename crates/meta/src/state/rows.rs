@@ -18,6 +18,7 @@
 //! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`] |
 //! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 `meta::JobRow`, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan` |
 //! | registry     | changes of the map: 140 [`MapRevision`], 141 and 142 [`MapStamp`] |
+//! | registry     | the IAM directory: 190 [`DirectoryHeader`], 191 `iam::DirectoryRow`, 192 to 194 [`DirectoryStamp`], 195 [`KeyOwner`] |
 //!
 //! A row that is rewritten in place goes through [`Kept`], which carries the ignorable fields that
 //! this version does not know from the old bytes to the new ones. Rows that replace another row of
@@ -295,6 +296,37 @@ record! {
         1 => revision: u64,
         /// Readers of an earlier revision get the whole map, and plans of an earlier epoch are refused.
         2 => first: MapStamp,
+    }
+}
+
+record! {
+    /// The counters of the IAM directory.
+    #[derive(Default)]
+    pub struct DirectoryHeader {
+        /// The number of the latest change.
+        1 => number: u64,
+        /// What all entities weigh.
+        2 => bytes: u64,
+        /// Removals that are remembered.
+        3 => removals: u64,
+        /// The number of the latest removal that is forgotten.
+        4 => horizon: u64,
+    }
+}
+
+record! {
+    /// The latest change of an entity or an account, and what it weighs.
+    #[derive(Default)]
+    pub struct DirectoryStamp {
+        1 => number: u64,
+        2 => bytes: u64,
+    }
+}
+
+record! {
+    /// The account that an access key belongs to.
+    pub struct KeyOwner {
+        1 => account: String,
     }
 }
 

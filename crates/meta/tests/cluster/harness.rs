@@ -350,7 +350,7 @@ impl Cluster {
         // The time first, as clients do.
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
         let request = RequestId(now << 80 | u128::from(self.requests.fetch_add(1, Ordering::Relaxed)));
-        Mutation { group, request, writer: None, token: None, command, issued: None, seen: None }
+        Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None }
     }
 
     pub fn register(&self, node: NodeId) -> Command {

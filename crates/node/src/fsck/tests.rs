@@ -239,7 +239,8 @@ fn founding() -> Founding {
 async fn decide(node: &MetaNode, number: u128, command: Command) -> Outcome {
     let now = u128::from(crate::clock::wall_clock_ms());
     let request = RequestId(now << 80 | number);
-    let mutation = Mutation { group: SHARD, request, writer: None, token: None, command, issued: None, seen: None };
+    let mutation =
+        Mutation { group: SHARD, request, writer: None, token: None, command, issued: None, seen: None, actor: None };
     let until = Instant::now() + PATIENCE;
     loop {
         let asked = MetaRequest::Mutate(mutation.clone());

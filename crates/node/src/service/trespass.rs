@@ -51,7 +51,8 @@ fn trespasses(map: &ClusterMap) -> Vec<Trespass> {
     let register = |record| {
         let command = Command::Cluster(ClusterCommand::RegisterDisk(DiskRecord { node: CALLER, ..record }));
         let (group, request) = (GROUP_SYSTEM, RequestId(1));
-        let mutation = Mutation { group, request, writer: None, token: None, command, issued: None, seen: None };
+        let mutation =
+            Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None };
         MetaRequest::Mutate(mutation).to_bytes()
     };
     let order = |action| {

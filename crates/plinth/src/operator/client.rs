@@ -91,6 +91,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Error {
         | RefusalKind::NoSuchDisk
         | RefusalKind::NoSuchAccessKey
         | RefusalKind::NoSuchCertificate
+        | RefusalKind::NoSuchAccount
         | RefusalKind::NoSuchJob
         | RefusalKind::InvalidToken => ErrorCode::NotFound,
         RefusalKind::AlreadyExists | RefusalKind::StaleEpoch | RefusalKind::JobConflict => ErrorCode::Conflict,

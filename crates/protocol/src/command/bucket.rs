@@ -6,6 +6,7 @@ use crate::{choice, record};
 
 choice! {
     /// A step of a bucket's creation or deletion.
+    #[allow(clippy::large_enum_variant)]
     pub enum BucketCommand {
         /// Makes a shard accept the bucket. Idempotent.
         7 => OpenBucket(BucketId),
@@ -42,6 +43,8 @@ record! {
         4 => location: Option<String>,
         /// The sender goes on by `OpenAttempt` and `ActivateAttempt`: the row gets a number.
         5 -> numbered: bool,
+        /// Who may use the bucket, unless it is private. The bucket id in it is not read.
+        44 => access: Option<crate::iam::BucketAccess>,
     }
 }
 

@@ -6,10 +6,11 @@ use crate::{choice, record};
 use bytes::Bytes;
 
 choice! {
-    /// A change of access keys.
+    /// A change of accounts, identities, policies or access keys.
     pub enum IamCommand {
         77 => CreateAccessKey(AccessKeyRow),
         78 => RevokeAccessKey(String),
+        190 => ChangeDirectory(crate::iam::DirectoryChange),
     }
 }
 

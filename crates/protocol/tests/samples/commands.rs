@@ -111,6 +111,7 @@ fn create_bucket() -> CreateBucket {
         owner: "root".into(),
         location: Some("eu-central-1".into()),
         numbered: true,
+        access: None,
     }
 }
 
@@ -242,6 +243,7 @@ pub fn mutation() -> Mutation {
         command: Command::Object(ObjectCommand::DeleteObject(delete_object())),
         issued: None,
         seen: None,
+        actor: None,
     }
 }
 
@@ -251,7 +253,16 @@ fn timed_mutation() -> Mutation {
 
 fn bare_mutation() -> Mutation {
     let command = Command::Cluster(ClusterCommand::RegisterWriter(NodeId(7)));
-    Mutation { group: GROUP_SYSTEM, request: REQUEST, writer: None, token: None, command, issued: None, seen: None }
+    Mutation {
+        group: GROUP_SYSTEM,
+        request: REQUEST,
+        writer: None,
+        token: None,
+        command,
+        issued: None,
+        seen: None,
+        actor: None,
+    }
 }
 
 pub fn samples(samples: &mut Samples) {

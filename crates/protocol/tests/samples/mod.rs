@@ -5,6 +5,7 @@ pub mod admin;
 pub mod commands;
 pub mod fragment;
 pub mod garbage;
+pub mod iam;
 pub mod jobs;
 pub mod layout;
 pub mod moves;

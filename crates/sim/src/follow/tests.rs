@@ -36,7 +36,7 @@ impl Shard {
     fn mutation(&self, request: u64, command: Command) -> Mutation {
         let (group, request) = (GROUP, RequestId(request.into()));
         let issued = Some(HybridTime::from_millis(self.now_ms));
-        Mutation { group, request, writer: None, token: None, command, issued, seen: None }
+        Mutation { group, request, writer: None, token: None, command, issued, seen: None, actor: None }
     }
 
     fn apply(&mut self, mutations: &[Mutation]) -> Vec<Outcome> {

@@ -65,7 +65,7 @@ impl Caches {
     async fn remove_buckets(&self, client: &Client, lasts: Duration, clock: &WorldClock) {
         let end = Instant::now() + lasts;
         while Instant::now() < end {
-            if let Ok(Outcome::Bucket(row)) = client.create_bucket(FLEETING, "root", None).await {
+            if let Ok(Outcome::Bucket(row)) = client.create_bucket(FLEETING, "root", None, None).await {
                 tokio::time::sleep(client.jitter(Duration::from_secs(2))).await;
                 if let Ok(Outcome::Done) = client.delete_bucket(FLEETING, row.bucket).await {
                     self.0.borrow_mut().removed.insert(row.bucket, clock());

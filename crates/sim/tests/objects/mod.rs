@@ -31,7 +31,7 @@ pub fn deadline() -> Instant {
 }
 
 pub async fn bucket(client: &Client) -> BucketId {
-    match client.create_bucket("warehouse", "root", None).await.unwrap() {
+    match client.create_bucket("warehouse", "root", None, None).await.unwrap() {
         Outcome::Bucket(row) => row.bucket,
         other => panic!("{other:?}"),
     }

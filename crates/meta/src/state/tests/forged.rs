@@ -188,6 +188,7 @@ fn corpus() -> Vec<Vec<u8>> {
             command,
             issued: None,
             seen: None,
+            actor: None,
         };
         corpus.push(mutation.to_wire());
     };
@@ -291,8 +292,17 @@ fn read_commands(text: &str) -> Vec<Vec<u8>> {
     let lines = text.lines().filter_map(|line| line.split_once(' '));
     let commands = lines.filter_map(|(_, digits)| Command::decode(&bytes(digits)).ok());
     let mutation = |command| {
-        Mutation { group: SHARD, request: RequestId(3), writer: None, token: None, command, issued: None, seen: None }
-            .to_wire()
+        Mutation {
+            group: SHARD,
+            request: RequestId(3),
+            writer: None,
+            token: None,
+            command,
+            issued: None,
+            seen: None,
+            actor: None,
+        }
+        .to_wire()
     };
     let found: Vec<Vec<u8>> = commands.map(mutation).collect();
     assert!(found.len() > 5);

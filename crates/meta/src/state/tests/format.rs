@@ -446,6 +446,7 @@ fn object_commands_are_those_of_the_golden_file() {
         command: Command::Bucket(BucketCommand::OpenBucket(bucket)),
         issued: None,
         seen: None,
+        actor: None,
     };
     assert_golden(
         "meta_object_commands.hex",
@@ -500,7 +501,7 @@ fn object_commands_are_those_of_the_golden_file() {
 fn system_commands_are_those_of_the_golden_file() {
     let bucket = BUCKET;
     let (name, owner, location) = ("photos".into(), "root".into(), Some("eu".into()));
-    let create = CreateBucket { bucket, name, owner, location, numbered: false };
+    let create = CreateBucket { bucket, name, owner, location, numbered: false, access: None };
     let attempt = || BucketAttempt { bucket, attempt: 3 << 16 | 1 };
     let placement = ChangePlacement {
         planned_on: Epoch(2),
@@ -668,6 +669,26 @@ fn rows_of_garbage_collection_keep_their_bytes() {
             ("parked-key", keys::parked(disk, &keys::deferred(at, 1, 2))),
             ("parked-count-key", keys::parked_count(disk)),
             ("parked-count", rows::encode(&rows::ParkedCount { disk, rows: 3 })),
+        ],
+    );
+}
+
+#[test]
+fn rows_of_the_iam_directory_keep_their_bytes() {
+    use plinth_protocol::iam::{EntityKey, EntityKind};
+    let entity = EntityKey { account: "a".into(), kind: EntityKind::User, name: "u".into() };
+    assert_golden(
+        "meta_directory_rows.hex",
+        &[
+            ("header-key", keys::directory_header()),
+            ("header", rows::encode(&rows::DirectoryHeader { number: 1, bytes: 2, removals: 3, horizon: 4 })),
+            ("row-key", keys::directory_row(300)),
+            ("stamp-key", keys::directory_stamp(&entity)),
+            ("account-key", keys::directory_account("a")),
+            ("removal-key", keys::directory_removal(300)),
+            ("stamp", rows::encode(&rows::DirectoryStamp { number: 300, bytes: 2 })),
+            ("key-owner-key", keys::key_owner("K")),
+            ("key-owner", rows::encode(&rows::KeyOwner { account: "a".into() })),
         ],
     );
 }

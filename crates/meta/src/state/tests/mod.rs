@@ -11,6 +11,7 @@ mod disk_history;
 mod forged;
 mod format;
 mod holders;
+mod iam;
 mod jobs;
 mod listing;
 mod map_changes;
@@ -70,6 +71,7 @@ impl<S: Store> Replica<S> {
             command,
             issued: None,
             seen: None,
+            actor: None,
         }
     }
 

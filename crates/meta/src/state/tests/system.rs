@@ -298,7 +298,14 @@ fn wiped_or_rolled_back_voters_are_refused() {
 
 fn create(id: u64, name: &str, owner: &str) -> Command {
     let (bucket, name, owner) = (BucketId(id), name.into(), owner.into());
-    Command::Bucket(BucketCommand::CreateBucket(CreateBucket { bucket, name, owner, location: None, numbered: false }))
+    Command::Bucket(BucketCommand::CreateBucket(CreateBucket {
+        bucket,
+        name,
+        owner,
+        location: None,
+        numbered: false,
+        access: None,
+    }))
 }
 
 fn bucket_row(outcome: Outcome) -> BucketRow {
@@ -350,6 +357,7 @@ fn numbered(system: &mut Replica<MemoryStore>) -> u64 {
         owner: "me".into(),
         location: None,
         numbered: true,
+        access: None,
     };
     let attempt = bucket_row(system.run(Command::Bucket(BucketCommand::CreateBucket(create)))).attempt.unwrap();
     let change = BucketAttempt { bucket: BucketId(10), attempt };

@@ -39,8 +39,16 @@ impl Cluster {
         *index += 1;
         let at = LogPosition { term: 1, leader: fake::VOTER, index: *index };
         let request = RequestId(u128::from(*index));
-        let mutation =
-            Mutation { group: GROUP_SYSTEM, request, writer: None, token: None, command, issued: None, seen: None };
+        let mutation = Mutation {
+            group: GROUP_SYSTEM,
+            request,
+            writer: None,
+            token: None,
+            command,
+            issued: None,
+            seen: None,
+            actor: None,
+        };
         machine.apply(at, HybridTime(*index << 16), &[mutation]).unwrap().remove(0)
     }
 

@@ -36,7 +36,7 @@ impl Twin {
             Action::Crash | Action::Resume => return None,
             Action::Create => {
                 let (bucket, name, owner) = (bucket_id(before.buckets.len()), NAME.into(), "me".into());
-                let create = CreateBucket { bucket, name, owner, location: None, numbered: true };
+                let create = CreateBucket { bucket, name, owner, location: None, numbered: true, access: None };
                 (None, Command::Bucket(BucketCommand::CreateBucket(create)))
             }
             Action::BeginDelete { bucket } => {
