@@ -1,5 +1,7 @@
 //! What an operator sets of a gateway.
 
+use plinth_iam::oidc::Issuers;
+use plinth_iam::secret::WrappingKey;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,11 +38,15 @@ pub struct GatewayConfig {
     pub drain: Duration,
     /// Where access keys come from.
     pub keys: Arc<dyn KeyRing>,
+    /// The key that wraps the secrets of access keys and session keys.
+    pub wrapping_key: WrappingKey,
+    /// The OpenID Connect issuers whose tokens accounts may trust.
+    pub issuers: Option<Arc<dyn Issuers>>,
 }
 
 impl GatewayConfig {
     /// Makes the default configuration over a key ring.
-    pub fn new(keys: Arc<dyn KeyRing>) -> Self {
+    pub fn new(keys: Arc<dyn KeyRing>, wrapping_key: WrappingKey) -> Self {
         GatewayConfig {
             region: "us-east-1".into(),
             region_is_strict: false,
@@ -54,6 +60,8 @@ impl GatewayConfig {
             log_keys: KeyLogging::Hash,
             drain: Duration::from_secs(25),
             keys,
+            wrapping_key,
+            issuers: None,
         }
     }
 }

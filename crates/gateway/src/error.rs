@@ -65,6 +65,7 @@ codes! {
     AuthorizationHeaderMalformed 400 "The authorization header that you provided is not valid.";
     AuthorizationQueryParametersError 400 "The authorization query parameters that you provided are not valid.";
     InvalidToken 400 "The provided token is malformed or otherwise not valid.";
+    ExpiredToken 400 "The provided token has expired.";
     RequestTimeout 400 "Your socket connection to the server was not read from or written to within the timeout period.";
     InvalidStorageClass 400 "The storage class you specified is not valid.";
     AccessControlListNotSupported 400 "The bucket does not allow ACLs.";

@@ -125,23 +125,23 @@ impl Gateway {
         trace.set_operation(row.name);
         trace.set_target(&head.target, inner.config.log_keys);
         let now = Seconds::from_millis(inner.client.now().millis());
-        let mut verified = match inner.verifier.verify(head, now).await {
+        let mut verified = match inner.verifier.verify(head, source, now).await {
             Ok(verified) => verified,
             Err(error) => {
                 trace.set_access_key(error.element_text("AWSAccessKeyId").unwrap_or_default());
                 return Err(self.unproved(error, source).await);
             }
         };
-        trace.set_access_key(&verified.credential.access_key);
+        trace.set_access_key(verified.access_key());
         trace.end(Stage::Authentication);
-        let tenant = Tenant { source, account: verified.credential.account.clone() };
+        let tenant = Tenant { source, account: verified.principal.account().ok_or(Code::AccessDenied)?.clone() };
         // From here on all that the request asks of the cluster counts as its account's.
         let client = inner.client.on_behalf_of(tenant.clone());
         let bucket = match (&head.target.bucket, row.operation) {
             (None, _) | (_, Some(Operation::CreateBucket)) => None,
             (Some(name), operation) => {
                 let fresh = matches!(operation, Some(Operation::HeadBucket | Operation::DeleteBucket));
-                authorised_bucket(&client, name, &verified.credential.account, fresh).await?
+                authorised_bucket(&client, name, &tenant.account, fresh).await?
             }
         };
         let operation = support::check(head, row)?;
@@ -169,10 +169,10 @@ impl Gateway {
             Code::ServiceUnavailable => "not_ready",
             _ => "auth",
         });
-        if matches!(error.code(), Code::SignatureDoesNotMatch | Code::InvalidAccessKeyId) {
+        if matches!(error.code(), Code::SignatureDoesNotMatch | Code::InvalidAccessKeyId | Code::InvalidToken) {
             // An id that nobody has may be a new one each time: such count together.
             let access_key = match error.code() {
-                Code::InvalidAccessKeyId => "",
+                Code::InvalidAccessKeyId | Code::InvalidToken => "",
                 _ => error.element_text("AWSAccessKeyId").unwrap_or_default(),
             };
             let delay = inner.throttle.failed(Instant::now(), source, access_key);

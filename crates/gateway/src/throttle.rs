@@ -1,7 +1,8 @@
 //! Slows down who fails to prove who they are: guessing must not be cheap, and must not lock out the owner.
 //!
 //! A token bucket for each pair of access key and source address; made-up keys of a source share one. A failure takes a token; once there
-//! is none, the refusal comes late. Whoever signs right is never delayed, also with the same key.
+//! is none, the refusal comes late. Whoever signs right is never delayed, also with the same key. This also covers what the
+//! cluster's lockout (`plinth_iam::activity`) does not count: sessions, forged tokens and keys that do not exist.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};

@@ -106,7 +106,7 @@ impl TokenScope {
 
 fn scope(head: &Head, verified: &Verified, operation: Operation, kind: &str, token: &str) -> u128 {
     let mut hash = FieldHash::new(kind);
-    hash.field(verified.credential.account.as_bytes())
+    hash.field(verified.arn.as_bytes())
         .field(operation.name().as_bytes())
         .field(head.target.bucket.as_deref().unwrap_or_default().as_bytes())
         .field(head.target.key.as_deref().unwrap_or_default().as_bytes())

@@ -1,30 +1,212 @@
 //! Access keys, and the signing keys derived from them.
 
+use crate::directory::{Account, Directory};
+use crate::principal::{Identity, Principal};
+use crate::secret::{self, SecretError};
 use aws_lc_rs::hmac;
 use plinth_protocol::Failure;
+use plinth_protocol::iam::{AccountState, KeyRow, Subject};
+use plinth_protocol::key_activity::SourceActivity;
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::{Arc, RwLock};
 use zeroize::Zeroizing;
 
 /// Most derived keys kept; when full, all are forgotten and derived anew.
-const DERIVED_KEYS_MAX: usize = 1024;
+const DERIVED_KEYS_MAX: usize = 4096;
+/// Days without use after which a key of a user or a service account is refused, unless the account has its own limit.
+pub const KEY_IDLE_DAYS: u32 = 45;
+const DAY_MS: u64 = 24 * 3_600_000;
 
-/// An access key with its secret. The secret is wiped when dropped, and never shown.
+/// The service that a signature is made for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Service {
+    /// Buckets and objects.
+    S3,
+    /// Identities and policies.
+    Iam,
+    /// Sessions.
+    Sts,
+}
+
+impl Service {
+    /// Returns the name in a signature's scope.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Service::S3 => "s3",
+            Service::Iam => "iam",
+            Service::Sts => "sts",
+        }
+    }
+}
+
+/// Whether an access key works.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyState {
+    /// It works.
+    Active,
+    /// It was switched off.
+    Inactive,
+    /// Its lifetime is over.
+    Expired,
+    /// It was not used for too long. Activating it makes it work again.
+    Idle,
+    /// Its user is disabled or gone, or its account is not active.
+    Disabled,
+}
+
+impl KeyState {
+    /// Returns the state as operators see it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            KeyState::Active => "ACTIVE",
+            KeyState::Inactive => "INACTIVE",
+            KeyState::Expired => "EXPIRED",
+            KeyState::Idle => "IDLE",
+            KeyState::Disabled => "DISABLED",
+        }
+    }
+}
+
+/// Returns whether a key of an account works at a time.
+pub fn key_state(account: &Account, key: &KeyRow, now_ms: u64) -> KeyState {
+    let is_enabled = |id: &str| account.users.by_id(id).is_some_and(|user| !user.row.disabled);
+    let has_owner = match &key.subject {
+        Subject::Root => true,
+        Subject::User(id) => is_enabled(id),
+        Subject::ServiceAccount(id) => {
+            account.service_accounts.by_id(id).is_some_and(|own| is_enabled(&own.row.parent))
+        }
+        Subject::Role(_) => false,
+    };
+    if key.inactive {
+        KeyState::Inactive
+    } else if key.expires_ms.is_some_and(|at| at <= now_ms) {
+        KeyState::Expired
+    } else if !has_owner || account.row.state != AccountState::Active {
+        KeyState::Disabled
+    } else if key_ends_ms(account, key) <= now_ms {
+        KeyState::Idle
+    } else {
+        KeyState::Active
+    }
+}
+
+/// Returns when a key expires or becomes idle.
+pub(crate) fn key_ends_ms(account: &Account, key: &KeyRow) -> u64 {
+    // Keys of older versions are root keys, and an upgrade must not end them.
+    let days = account.row.limits.key_idle_days.unwrap_or(if key.subject == Subject::Root { 0 } else { KEY_IDLE_DAYS });
+    let used_ms = account.activity.get(&key.id).and_then(|activity| activity.row.used_ms);
+    let since_ms = used_ms.max(key.activated_ms).unwrap_or(0).max(key.created_ms);
+    let idle_ms = if days == 0 { u64::MAX } else { since_ms.saturating_add(u64::from(days) * DAY_MS) };
+    idle_ms.min(key.expires_ms.unwrap_or(u64::MAX))
+}
+
+/// The credentials that a request names, before its signature is checked.
+#[derive(Clone, Copy)]
+pub struct Attempt<'a> {
+    /// The access key id.
+    pub access_key: &'a str,
+    /// The session token.
+    pub token: Option<&'a str>,
+    /// The client's address; of an IPv6 address the first 64 bits.
+    pub source: IpAddr,
+    /// The service in the signature's scope.
+    pub service: Service,
+    /// The wall clock.
+    pub now_ms: u64,
+}
+
+/// Why credentials are refused, whatever the signature.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum KeyError {
+    /// The key does not exist or does not work. Key ids are public, so the two are not told apart.
+    #[error("no working access key has this id")]
+    UnknownKey,
+    /// The token is malformed, forged, or that of another access key id.
+    #[error("the session token is not valid")]
+    InvalidToken,
+    /// The directory does not back the token: its signing key, principal or access key is unknown, disabled or revoked.
+    #[error("the session token is revoked")]
+    RevokedToken,
+    /// The session is over.
+    #[error("the session token has expired")]
+    ExpiredToken,
+    /// The source has sent too many wrong signatures for the key.
+    #[error("the access key is locked for this source")]
+    Locked,
+    /// The cluster can't tell.
+    #[error(transparent)]
+    Failed(#[from] Failure),
+}
+
+impl From<SecretError> for KeyError {
+    fn from(error: SecretError) -> Self {
+        KeyError::Failed(error.into())
+    }
+}
+
+/// An access key or a session with its secret. The secret is wiped when dropped, and never shown.
 pub struct Credential {
     /// The access key id.
-    pub access_key: String,
-    /// The account that the key acts for.
-    pub account: Arc<str>,
+    pub access_key: Arc<str>,
+    /// Who acts.
+    pub principal: Arc<Principal>,
+    /// The principal's ARN.
+    pub arn: Arc<str>,
+    /// When it stops working, unless the directory changes.
+    pub ends_ms: u64,
+    /// What the directory records of the key's sources. Absent for sessions, and for keys outside the directory.
+    sources: Option<Vec<(IpAddr, SourceActivity)>>,
     secret: Zeroizing<String>,
 }
 
 impl Credential {
-    /// Puts a credential together.
-    pub fn new(access_key: impl Into<String>, secret: impl Into<String>, account: impl Into<Arc<str>>) -> Self {
-        Credential { access_key: access_key.into(), account: account.into(), secret: Zeroizing::new(secret.into()) }
+    /// Makes a root key that is not in the directory.
+    pub fn new(access_key: impl AsRef<str>, secret: impl Into<String>, account: impl Into<Arc<str>>) -> Self {
+        let identity = Identity { account: account.into(), subject: Subject::Root, session: None };
+        Credential::of_identity(&Directory::default(), identity, access_key.as_ref(), secret.into(), u64::MAX)
+    }
+
+    pub(crate) fn of_identity(
+        directory: &Directory,
+        identity: Identity,
+        id: &str,
+        secret: String,
+        ends_ms: u64,
+    ) -> Self {
+        let principal = Arc::new(Principal::Identity(identity));
+        let arn = principal.arn(directory).into();
+        Credential { access_key: id.into(), principal, arn, ends_ms, sources: None, secret: secret.into() }
+    }
+
+    /// Reads an access key from the directory.
+    ///
+    /// # Errors
+    /// `UnknownKey` unless the key is [`KeyState::Active`].
+    pub fn of_key(directory: &Directory, attempt: &Attempt<'_>, wrapping_key: &[u8]) -> Result<Self, KeyError> {
+        let works = |(account, key): &(&Account, &KeyRow)| key_state(account, key, attempt.now_ms) == KeyState::Active;
+        let (account, key) = directory.key(attempt.access_key).filter(works).ok_or(KeyError::UnknownKey)?;
+        let identity = Identity { account: account.name.clone(), subject: key.subject.clone(), session: None };
+        let secret = secret::unwrap(wrapping_key, &key.wrapped_secret)?;
+        let rows = account.activity.get(&key.id).into_iter().flat_map(|activity| &activity.row.sources);
+        let sources = Some(rows.filter_map(|row| Some((row.source.parse().ok()?, row.clone()))).collect());
+        Ok(Credential {
+            sources,
+            ..Credential::of_identity(directory, identity, &key.id, secret, key_ends_ms(account, key))
+        })
+    }
+
+    /// Returns whether the directory records uses and failures of this credential.
+    pub fn is_tracked(&self) -> bool {
+        self.sources.is_some()
+    }
+
+    pub(crate) fn activity(&self, source: IpAddr) -> Option<&SourceActivity> {
+        self.sources.as_ref()?.iter().find(|(address, _)| *address == source).map(|(_, row)| row)
     }
 }
 
@@ -39,14 +221,17 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Where access keys come from: the system group, in a running cluster.
 pub trait KeyRing: Send + Sync + 'static {
-    /// Finds an access key by its id. The same `Arc` for the same key spares comparing secrets.
-    fn find<'a>(&'a self, access_key: &'a str) -> BoxFuture<'a, Result<Option<Arc<Credential>>, Failure>>;
+    /// Finds the credential that a request names. The same `Arc` for the same key spares comparing secrets.
+    fn find<'a>(&'a self, attempt: &'a Attempt<'a>) -> BoxFuture<'a, Result<Arc<Credential>, KeyError>>;
+
+    /// Notes whether the request's signature was correct.
+    fn record(&self, _credential: &Credential, _attempt: &Attempt<'_>, _is_correct: bool) {}
 }
 
 /// A fixed set of access keys.
 #[derive(Default)]
 pub struct StaticKeys {
-    keys: HashMap<String, Arc<Credential>>,
+    keys: HashMap<Arc<str>, Arc<Credential>>,
 }
 
 impl StaticKeys {
@@ -58,13 +243,15 @@ impl StaticKeys {
 }
 
 impl KeyRing for StaticKeys {
-    fn find<'a>(&'a self, access_key: &'a str) -> BoxFuture<'a, Result<Option<Arc<Credential>>, Failure>> {
-        let found = self.keys.get(access_key).cloned();
-        Box::pin(async move { Ok(found) })
+    fn find<'a>(&'a self, attempt: &'a Attempt<'a>) -> BoxFuture<'a, Result<Arc<Credential>, KeyError>> {
+        Box::pin(std::future::ready(match attempt.token {
+            Some(_) => Err(KeyError::InvalidToken),
+            None => self.keys.get(attempt.access_key).cloned().ok_or(KeyError::UnknownKey),
+        }))
     }
 }
 
-/// Signing keys by `access-key/date/region`: deriving one costs four HMACs, finding it none.
+/// Signing keys by `access-key/date/region/service`: deriving one costs four HMACs, finding it none.
 #[derive(Default)]
 pub struct DerivedKeys {
     known: RwLock<HashMap<String, Derived>>,
@@ -83,15 +270,22 @@ impl Derived {
 }
 
 impl DerivedKeys {
-    /// Returns the signing key of a credential for a day and region.
-    pub fn get(&self, credential: &Arc<Credential>, name: &str, date: &str, region: &str) -> Arc<hmac::Key> {
+    /// Returns the signing key of a credential for a day, region and service.
+    pub fn get(
+        &self,
+        credential: &Arc<Credential>,
+        name: &str,
+        date: &str,
+        region: &str,
+        service: Service,
+    ) -> Arc<hmac::Key> {
         {
             let known = self.known.read().expect("no holder of this lock panics");
             if let Some(found) = known.get(name).filter(|found| found.belongs_to(credential)) {
                 return Arc::clone(&found.key);
             }
         }
-        let key = Arc::new(derive(&credential.secret, date, region));
+        let key = Arc::new(derive(&credential.secret, date, region, service));
         let mut known = self.known.write().expect("no holder of this lock panics");
         if known.len() >= DERIVED_KEYS_MAX {
             known.clear();
@@ -101,12 +295,12 @@ impl DerivedKeys {
     }
 }
 
-fn derive(secret: &str, date: &str, region: &str) -> hmac::Key {
+fn derive(secret: &str, date: &str, region: &str, service: Service) -> hmac::Key {
     let start = Zeroizing::new(format!("AWS4{secret}"));
     let step = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
     let day = step(start.as_bytes(), date);
     let place = step(day.as_ref(), region);
-    let service = step(place.as_ref(), "s3");
+    let service = step(place.as_ref(), service.name());
     let last = step(service.as_ref(), "aws4_request");
     hmac::Key::new(hmac::HMAC_SHA256, last.as_ref())
 }

@@ -4,14 +4,17 @@
 //! the credential that a signature is checked with. A [`Directory`] holds all accounts with their [`policy`] documents, and
 //! [`authorise`] decides by it whether a [`Principal`] gets a [`Grant`]. DESIGN.md gives the reasons.
 
+pub mod activity;
 pub mod arn;
 pub mod authorisation;
 pub mod directory;
 pub mod keys;
 mod managed;
+pub mod oidc;
 pub mod policy;
 pub mod principal;
 pub mod secret;
+pub mod session;
 
 pub use authorisation::{Denial, Grant, ObjectAcl, Resource, authorise, explain};
 pub use directory::Directory;

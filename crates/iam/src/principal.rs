@@ -61,6 +61,8 @@ pub struct Session {
     pub policy_arns: Vec<String>,
     /// Session tags, which take precedence over the role's.
     pub tags: BTreeMap<String, String>,
+    /// The keys of the tags that pass to the next role.
+    pub transitive_tags: Vec<String>,
     /// Who began the chain of sessions.
     pub source_identity: Option<String>,
     /// The provider whose token was exchanged for the session.

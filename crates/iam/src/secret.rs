@@ -5,12 +5,15 @@ use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use plinth_protocol::Hidden;
+use plinth_protocol::{Failure, FailureKind, Hidden};
 
 /// Bytes of the key that wraps secrets (AES-256-KWP, RFC 5649).
 pub const WRAPPING_KEY_BYTES: usize = 32;
 /// Longest secret that is unwrapped, in bytes.
 const SECRET_BYTES_MAX: usize = 256;
+
+/// The key that wraps secrets, as a gateway holds it.
+pub type WrappingKey = std::sync::Arc<zeroize::Zeroizing<Vec<u8>>>;
 
 /// A fresh access key, as shown to its owner once.
 pub struct FreshKey {
@@ -29,6 +32,12 @@ pub enum SecretError {
     /// The bytes were not wrapped under this key.
     #[error("the secret was not wrapped under this key")]
     Unwrap,
+}
+
+impl From<SecretError> for Failure {
+    fn from(error: SecretError) -> Self {
+        Failure::new(FailureKind::Internal, error.to_string())
+    }
 }
 
 /// Draws an access key: 85 random bits in the id, 240 in the secret.

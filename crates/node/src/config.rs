@@ -4,7 +4,9 @@
 //! the environment; later layers win key by key. A key that is not known is an error with file,
 //! line and the nearest known key: a misspelt setting must never be silently without effect.
 
+use crate::issuers::IssuerSection;
 use plinth_protocol::Role;
+use plinth_protocol::key_activity::{LOCK_MS_MAX, LockoutRules};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -195,6 +197,27 @@ pub struct GatewaySection {
     /// How old deleted data must be before this gateway destroys it, in seconds of the cluster's own time. It can only
     /// lengthen `meta.retention_seconds` of the metadata nodes.
     pub deferred_delete_seconds: u64,
+    /// Consecutive wrong signatures that lock an access key for an address from which it has not succeeded lately;
+    /// 0 = never. Give all gateways the same lockout settings.
+    pub lockout_failures: u32,
+    /// The same for an address from which it has.
+    pub lockout_known_source_failures: u32,
+    /// How long a lock lasts, in seconds: 1 second to 7 days.
+    pub lockout_seconds: u64,
+    /// The OpenID Connect issuers whose tokens accounts may trust.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub oidc_issuers: Vec<IssuerSection>,
+}
+
+impl GatewaySection {
+    /// Returns the lockout settings.
+    pub fn lockout(&self) -> LockoutRules {
+        LockoutRules {
+            failures: self.lockout_failures,
+            known_source_failures: self.lockout_known_source_failures,
+            lock_ms: self.lockout_seconds.saturating_mul(1000),
+        }
+    }
 }
 
 impl Default for GatewaySection {
@@ -207,6 +230,10 @@ impl Default for GatewaySection {
             tls_private_key: None,
             body_bytes_max: plinth_gateway::BODY_BYTES_IN_FLIGHT,
             deferred_delete_seconds: plinth_client::RETENTION.as_secs(),
+            lockout_failures: LockoutRules::default().failures,
+            lockout_known_source_failures: LockoutRules::default().known_source_failures,
+            lockout_seconds: LockoutRules::default().lock_ms / 1000,
+            oidc_issuers: Vec::new(),
         }
     }
 }
@@ -435,6 +462,9 @@ impl Config {
         if self.gateway.body_bytes_max < plinth_gateway::BODY_BYTES_IN_FLIGHT_MIN {
             return fail("gateway.body_bytes_max must be at least 32 MiB: one body of any kind has to fit");
         }
+        if !(1..=LOCK_MS_MAX).contains(&self.gateway.lockout().lock_ms) {
+            return fail("gateway.lockout_seconds must be between 1 s and 7 days");
+        }
         if self.gateway.tls_certificate.is_some() != self.gateway.tls_private_key.is_some() {
             return fail("gateway.tls_certificate and gateway.tls_private_key go together");
         }
@@ -450,6 +480,7 @@ impl Config {
         fix(&mut self.security.certificate);
         fix(&mut self.security.private_key);
         self.storage.disks.iter_mut().for_each(fix);
+        self.gateway.oidc_issuers.iter_mut().filter_map(|issuer| issuer.ca_certificate.as_mut()).for_each(fix);
         let options = [
             &mut self.security.ca_private_key,
             &mut self.security.wrapping_key,
@@ -546,6 +577,11 @@ pub fn default_text() -> String {
         gateway: GatewaySection {
             tls_certificate: Some("s3.crt".into()),
             tls_private_key: Some("s3.key".into()),
+            oidc_issuers: vec![IssuerSection {
+                url: "https://id.example.com".into(),
+                algorithms: vec!["RS256".into()],
+                ca_certificate: Some("issuer-ca.crt".into()),
+            }],
             ..GatewaySection::default()
         },
         observability: ObservabilitySection::default(),

@@ -1,102 +1,193 @@
-//! Access keys for the gateway: asked of the system group, unwrapped, kept for seconds.
+//! Credentials for the gateway: access keys and sessions, checked against the IAM directory, and reports of their use.
+//!
+//! Until the directory has adopted the keys of older versions, a key that it lacks is asked of the system group.
 
-use bytes::Bytes;
 use plinth_client::Client;
-use plinth_env::{InjectedFault, injected};
-use plinth_iam::secret;
+use plinth_iam::activity::Activity;
+use plinth_iam::directory::Directory;
+use plinth_iam::keys::{Attempt, KeyError};
+use plinth_iam::secret::{self, WrappingKey};
+use plinth_iam::session::SessionToken;
 use plinth_iam::{Credential, KeyRing};
-use plinth_protocol::meta::{ACCESS_KEY_ID_BYTES_MAX, AccessKeyRow, Query, Reply, is_access_key_id};
+use plinth_protocol::iam::DirectoryEpoch;
+use plinth_protocol::key_activity::LockoutRules;
+use plinth_protocol::meta::{IamCommand, Outcome, Query, Reply, is_access_key_id};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
 use plinth_transport::BoxFuture;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
-use zeroize::Zeroizing;
 
-/// How long an answer is cached: a revoked key works for so long at most.
-const CACHE_TIME_MAX: Duration = Duration::from_secs(3);
+/// How long the answer about a key outside the directory is cached: a revoked one works for so long at most.
+const OLD_KEY_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long the system group may take to answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// Most keys kept at once: with the longest ids and secrets 6 MiB at most.
-const KEYS_KEPT_MAX: usize = 10_000;
-const _: () = assert!(KEYS_KEPT_MAX * (2 * ACCESS_KEY_ID_BYTES_MAX + WRAPPED_BYTES_MAX) <= 6 << 20);
-/// Most bytes of a wrapped secret.
-const WRAPPED_BYTES_MAX: usize = 256;
+/// Estimated bytes of the cache at which it is emptied.
+const CACHE_BYTES_MAX: usize = 64 << 20;
+/// What an entry counts as, and how much more for each byte of its token, whose policy is kept parsed.
+const ENTRY_BYTES: usize = 2048;
+const BYTES_PER_TOKEN_BYTE: usize = 8;
+/// Pause between two reports: it bounds the commits that a flood of wrong signatures causes.
+const REPORT_EVERY: Duration = Duration::from_millis(500);
 
-/// The keys of the cluster's accounts.
+type Found = Result<Arc<Credential>, KeyError>;
+
+/// The credentials of the cluster's accounts.
 pub struct ClusterKeys {
     client: Client,
-    wrapping_key: Zeroizing<Vec<u8>>,
-    kept: Mutex<BTreeMap<String, Kept>>,
+    wrapping_key: WrappingKey,
+    state: Mutex<State>,
 }
 
-struct Kept {
-    key: Option<Arc<Credential>>,
-    wrapped: Bytes,
-    asked: Instant,
+struct State {
+    cache: BTreeMap<String, Cached>,
+    cache_bytes: usize,
+    activity: Activity,
+}
+
+struct Cached {
+    /// Absent if the system group knows no such key.
+    credential: Option<Arc<Credential>>,
+    /// The state of the directory for which the entry holds.
+    epoch: DirectoryEpoch,
+    token: Option<Arc<SessionToken>>,
+    /// When the system group was asked, for a key outside the directory.
+    asked: Option<Instant>,
+}
+
+impl Cached {
+    fn answer(&self, epoch: DirectoryEpoch, attempt: &Attempt<'_>) -> Option<Found> {
+        let is_fresh = self.epoch == epoch && self.asked.is_none_or(|asked| asked.elapsed() < OLD_KEY_TIME_MAX);
+        let holds = is_fresh
+            && self.token.as_ref().map(|token| token.text()) == attempt.token
+            && self.credential.as_ref().is_none_or(|credential| attempt.now_ms < credential.ends_ms);
+        holds.then(|| self.credential.clone().ok_or(KeyError::UnknownKey))
+    }
+
+    fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.token.as_ref().map_or(0, |token| token.text().len() * BYTES_PER_TOKEN_BYTE)
+    }
 }
 
 impl ClusterKeys {
-    /// Makes a key ring over the system group.
-    pub fn new(client: Client, wrapping_key: Zeroizing<Vec<u8>>) -> Self {
-        ClusterKeys { client, wrapping_key, kept: Mutex::new(BTreeMap::new()) }
+    /// Makes a key ring, and starts the task that reports its use for as long as it exists.
+    pub fn start(client: Client, wrapping_key: WrappingKey, lockout: LockoutRules) -> Arc<Self> {
+        let state = Mutex::new(State { cache: BTreeMap::new(), cache_bytes: 0, activity: Activity::new(lockout) });
+        let keys = Arc::new(ClusterKeys { client, wrapping_key, state });
+        tokio::spawn(keep_reporting(Arc::downgrade(&keys)));
+        keys
     }
 
-    fn kept(&self, id: &str) -> Option<Option<Arc<Credential>>> {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_fresh =
-            |kept: &&Kept| kept.asked.elapsed() < CACHE_TIME_MAX || injected(InjectedFault::CacheKeysForEver);
-        kept.get(id).filter(is_fresh).map(|kept| kept.key.clone())
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn unwrap(&self, row: &AccessKeyRow) -> Result<Credential, Failure> {
-        let secret = secret::unwrap(&self.wrapping_key, &row.wrapped_secret)
-            .map_err(|error| Failure::new(FailureKind::Internal, error.to_string()))?;
-        Ok(Credential::new(row.id.clone(), secret, row.account.clone()))
+    fn group_ms(&self) -> u64 {
+        self.client.group_time(GROUP_SYSTEM).unwrap_or_else(|| self.client.now()).millis()
     }
 
-    async fn ask(&self, id: &str) -> Result<Option<Arc<Credential>>, Failure> {
-        let asked = Instant::now();
-        let reply = self.client.query(GROUP_SYSTEM, Query::AccessKey(id.to_string()), asked + ANSWER_TIME_MAX).await?;
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let (key, wrapped) = match reply {
-            Reply::AccessKey(row) => {
-                // The same row gives the same credential, so that keys derived from it stay known.
-                let known =
-                    kept.get(id).filter(|kept| kept.wrapped == *row.wrapped_secret).and_then(|kept| kept.key.clone());
-                let key = match known {
-                    Some(key) => key,
-                    None => Arc::new(self.unwrap(&row)?),
-                };
-                (Some(key), row.wrapped_secret.0)
-            }
-            Reply::Absent(_) => (None, Bytes::new()),
-            other => return Err(Failure::new(FailureKind::Internal, format!("unexpected reply {other:?}"))),
-        };
-        if kept.len() >= KEYS_KEPT_MAX {
-            // A scan with made-up ids must not grow the ring: what is stale goes, and if nothing is, everything.
-            kept.retain(|_, kept| kept.asked.elapsed() < CACHE_TIME_MAX);
-            if kept.len() >= KEYS_KEPT_MAX {
-                kept.clear();
-            }
+    fn keep(&self, id: &str, entry: Cached) -> Found {
+        let (found, mut state) = (entry.credential.clone(), self.state());
+        if state.cache_bytes >= CACHE_BYTES_MAX {
+            (state.cache, state.cache_bytes) = (BTreeMap::new(), 0);
         }
-        kept.insert(id.to_string(), Kept { key: key.clone(), wrapped, asked });
-        Ok(key)
+        state.cache_bytes += entry.bytes();
+        let replaced = state.cache.insert(id.to_owned(), entry);
+        state.cache_bytes -= replaced.map_or(0, |entry| entry.bytes());
+        found.ok_or(KeyError::UnknownKey)
+    }
+
+    fn unless_locked(&self, state: &State, credential: Arc<Credential>, attempt: &Attempt<'_>) -> Found {
+        match state.activity.is_locked(&credential, attempt.source, || self.group_ms()) {
+            true => Err(KeyError::Locked),
+            false => Ok(credential),
+        }
+    }
+
+    fn cached(&self, directory: &Directory, attempt: &Attempt<'_>) -> Option<Found> {
+        let state = self.state();
+        let found = state.cache.get(attempt.access_key)?.answer(directory.epoch(), attempt)?;
+        Some(found.and_then(|credential| self.unless_locked(&state, credential, attempt)))
+    }
+
+    fn read(&self, directory: &Directory, attempt: &Attempt<'_>) -> Found {
+        let (credential, token) = match attempt.token {
+            None => (Credential::of_key(directory, attempt, &self.wrapping_key)?, None),
+            Some(text) => {
+                // A change of the directory does not change whether the token's signature is right.
+                let known = self.state().cache.get(attempt.access_key).and_then(|entry| entry.token.clone());
+                let token = match known.filter(|token| token.text() == text) {
+                    Some(token) => token,
+                    None => Arc::new(SessionToken::verify(directory, text)?),
+                };
+                (token.credential(directory, attempt, &self.wrapping_key)?, Some(token))
+            }
+        };
+        let credential = Some(Arc::new(credential));
+        self.keep(attempt.access_key, Cached { credential, epoch: directory.epoch(), token, asked: None })
+    }
+
+    async fn look_up(&self, directory: &Directory, attempt: &Attempt<'_>) -> Found {
+        match self.read(directory, attempt) {
+            // The key, the role or the signing key may be newer than this gateway's copy.
+            Err(KeyError::UnknownKey | KeyError::RevokedToken) => {}
+            found => return found,
+        }
+        let directory = self.client.directory_now().await?;
+        if directory.is_adopted() || attempt.token.is_some() || directory.key(attempt.access_key).is_some() {
+            return self.read(&directory, attempt);
+        }
+        let (asked, query) = (Instant::now(), Query::AccessKey(attempt.access_key.to_owned()));
+        let credential = match self.client.query(GROUP_SYSTEM, query, asked + ANSWER_TIME_MAX).await? {
+            Reply::AccessKey(row) => {
+                let secret = secret::unwrap(&self.wrapping_key, &row.wrapped_secret)?;
+                Some(Arc::new(Credential::new(row.id, secret, row.account)))
+            }
+            Reply::Absent(_) => None,
+            other => return Err(Failure::new(FailureKind::Internal, format!("unexpected reply {other:?}")).into()),
+        };
+        self.keep(attempt.access_key, Cached { credential, epoch: directory.epoch(), token: None, asked: Some(asked) })
     }
 }
 
 impl KeyRing for ClusterKeys {
-    fn find<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Arc<Credential>>, Failure>> {
+    fn find<'a>(&'a self, attempt: &'a Attempt<'a>) -> BoxFuture<'a, Found> {
         Box::pin(async move {
-            // Such an id is nobody's: it costs neither a question nor a place in the memory of answers.
-            if !is_access_key_id(id) {
-                return Ok(None);
+            // Such an id is nobody's: it costs neither a question nor a place in the cache.
+            if !is_access_key_id(attempt.access_key) {
+                return Err(KeyError::UnknownKey);
             }
-            match self.kept(id) {
-                Some(key) => Ok(key),
-                None => self.ask(id).await,
+            let directory = self.client.directory().await?;
+            if let Some(found) = self.cached(&directory, attempt) {
+                return found;
             }
+            let credential = Box::pin(self.look_up(&directory, attempt)).await?;
+            self.unless_locked(&self.state(), credential, attempt)
         })
+    }
+
+    fn record(&self, credential: &Credential, attempt: &Attempt<'_>, is_correct: bool) {
+        match is_correct {
+            _ if !credential.is_tracked() => {}
+            true => self.state().activity.handle_success(credential, attempt),
+            false => self.state().activity.handle_failure(credential, attempt, self.group_ms()),
+        }
+    }
+}
+
+async fn keep_reporting(keys: Weak<ClusterKeys>) {
+    loop {
+        tokio::time::sleep(REPORT_EVERY).await;
+        let Some(keys) = keys.upgrade() else { return };
+        let Some(report) = keys.state().activity.poll_report() else { continue };
+        let (command, deadline) = (IamCommand::ReportKeys(report).into(), Instant::now() + ANSWER_TIME_MAX);
+        let outcome = keys.client.mutate(GROUP_SYSTEM, command, None, deadline).await;
+        // The gateway's own counts hold until its copy of the directory has the group's.
+        let committed = matches!(outcome, Ok(Outcome::Done)) && keys.client.directory_now().await.is_ok();
+        if !committed {
+            tracing::debug!(?outcome, "the use of access keys may not be recorded");
+        }
+        keys.state().activity.handle_reported(committed);
     }
 }

@@ -25,6 +25,7 @@ pub mod garbage;
 pub mod healing_metrics;
 pub mod https;
 pub mod identity;
+pub mod issuers;
 pub mod keyring;
 pub mod logging;
 pub mod measure;

@@ -10,6 +10,7 @@ use crate::error::{Error, ErrorCode, file_error};
 use crate::founding;
 use crate::https;
 use crate::identity::{Secrets, check_validity};
+use crate::issuers::PinnedIssuers;
 use crate::keyring::ClusterKeys;
 use crate::measure::Measures;
 use crate::observe::{self, Observed};
@@ -130,6 +131,7 @@ pub fn check(config: &Config) -> Result<(), Error> {
     }
     if config.has_role(RoleName::Gateway) {
         https::open(config)?;
+        PinnedIssuers::open(&config.gateway.oidc_issuers)?;
     }
     Ok(())
 }
@@ -329,9 +331,10 @@ impl Node {
             self.measures.set_gateway_client(client.clone());
             self.maintenance = Some(Maintenance::start(&client));
             self.runner = Some(Runner::start(&client, plinth_jobs::workers()));
-            let keys = Arc::new(ClusterKeys::new(client.clone(), wrapping_key));
-            let section = &self.config.gateway;
-            let mut settings = GatewayConfig::new(keys);
+            let (section, wrapping_key) = (&self.config.gateway, Arc::new(wrapping_key));
+            let keys = ClusterKeys::start(client.clone(), wrapping_key.clone(), section.lockout());
+            let mut settings = GatewayConfig::new(keys, wrapping_key);
+            settings.issuers = Some(Arc::new(PinnedIssuers::open(&section.oidc_issuers)?));
             settings.region = section.region.clone();
             settings.base_domains = section.base_domains.clone();
             settings.in_flight_bytes_max = section.body_bytes_max;

@@ -9,6 +9,7 @@ pub mod census;
 pub mod certificates;
 pub mod client;
 pub mod command;
+mod credentials;
 pub mod disks;
 pub mod durability;
 pub mod jobs;

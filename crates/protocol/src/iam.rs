@@ -303,6 +303,8 @@ record! {
         2 => used_ms: Option<u64>,
         /// The service of the last use: `s3`, `iam` or `sts`.
         3 => service: Option<String>,
+        /// The least recently reported first.
+        4 => sources: Vec<crate::key_activity::SourceActivity>,
     }
 }
 
@@ -470,6 +472,8 @@ impl DirectoryChange {
             check(!edit.is_too_large(), "entity")?;
             match edit.entity() {
                 Some(Entity::Account(row)) => check(row.limits.buckets <= Some(BUCKETS_LIMIT_MAX), "buckets")?,
+                // Only reports write these, within bounds of their own.
+                Some(Entity::KeyActivity(_)) => check(false, "kind")?,
                 Some(_) => {}
                 None => check(kind != EntityKind::Account, "kind")?,
             }

@@ -19,6 +19,7 @@ mod hidden;
 pub mod iam;
 pub mod ids;
 mod job;
+pub mod key_activity;
 pub mod map;
 pub mod map_changes;
 pub mod meta;

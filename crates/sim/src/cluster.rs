@@ -137,14 +137,24 @@ impl Cluster {
 
     /// Connects a client of its own over what `wire` makes of its link.
     pub async fn client_over(&self, wire: impl FnOnce(Arc<dyn Link>) -> Arc<dyn Link>) -> Client {
-        static CLIENTS: AtomicU64 = AtomicU64::new(0);
         let record = self.map.node(CLIENT_NODE).expect("the founding map has the client's node");
+        self.connect(wire(self.link(identity(&self.map, record)))).await
+    }
+
+    /// Connects a client with an operator's rights over what `wire` makes of its link.
+    pub async fn operator_over(&self, wire: impl FnOnce(Arc<dyn Link>) -> Arc<dyn Link>) -> Client {
+        let (node, roles) = (NodeId(meta::OPERATOR_NODE_MIN), vec![Role::Admin]);
+        self.connect(wire(self.link(Identity { cluster: CLUSTER, node, roles, incarnation: Incarnation(1) }))).await
+    }
+
+    async fn connect(&self, link: Arc<dyn Link>) -> Client {
+        static CLIENTS: AtomicU64 = AtomicU64::new(0);
         // Clients that connect within one millisecond must not draw the same ids.
         let seed = wall_clock_ms() << 16 ^ CLIENTS.fetch_add(1, Ordering::Relaxed);
         let mut config = client_config(&self.map, CLIENT_NODE, &env(), seed);
         config.fill_in_after = Duration::ZERO;
         config.deferred_delete_after = Duration::ZERO;
-        Client::connect(config, wire(self.link(identity(&self.map, record)))).await.expect("the cluster answers")
+        Client::connect(config, link).await.expect("the cluster answers")
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
             location_constraint(&body)?
         }
     };
-    let owner = call.verified.credential.account.clone();
+    let owner = call.tenant.account.clone();
     let outcome = call.client().create_bucket(&name, &owner, location, None).await?;
     call.trace.end(Stage::Commit);
     decided(outcome)?;
@@ -165,7 +165,7 @@ pub(super) fn owner_only(owner: &str) -> Writer {
 
 /// ListBuckets: the caller's own, by name.
 pub(super) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let account = call.verified.credential.account.clone();
+    let account = call.tenant.account.clone();
     let query = &call.head.query;
     let most = query.number("max-buckets", 1, BUCKETS_MAX)?.unwrap_or(BUCKETS_MAX) as usize;
     let prefix = query.get("prefix").unwrap_or_default().to_owned();

@@ -80,7 +80,7 @@ async fn source(call: &mut Call<'_>) -> S3Result<Source> {
     if key.len() > KEY_BYTES_MAX {
         return Err(Code::KeyTooLongError.into());
     }
-    let account = call.verified.credential.account.clone();
+    let account = call.tenant.account.clone();
     let client = call.client();
     let bucket = authorised_bucket(&client, &name, &account, false).await?;
     let bucket = bucket.ok_or_else(|| S3Error::from(Code::NoSuchBucket).element("BucketName", name))?;

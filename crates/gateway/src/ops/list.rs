@@ -151,7 +151,7 @@ pub(super) async fn list_v2(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     };
     let token = token.map(str::to_owned);
     let page = page(call, &terms, place).await?;
-    let owner = fetch_owner.then(|| call.verified.credential.account.clone());
+    let owner = fetch_owner.then(|| call.tenant.account.clone());
 
     let mut xml = Writer::document(600 + page.entries.len() * 320 + page.prefixes.len() * 80);
     xml.root("ListBucketResult");
@@ -182,7 +182,7 @@ pub(super) async fn list_v1(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let place =
         (!marker.is_empty()).then(|| Place { is_prefix: is_common_prefix(&marker, &terms), after: marker.clone() });
     let page = page(call, &terms, place).await?;
-    let owner = call.verified.credential.account.clone();
+    let owner = call.tenant.account.clone();
 
     let mut xml = Writer::document(600 + page.entries.len() * 420 + page.prefixes.len() * 80);
     xml.root("ListBucketResult");

@@ -41,7 +41,7 @@ pub(super) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         }
     };
     call.trace.end(Stage::Row);
-    let account = &call.verified.credential.account;
+    let account = &call.tenant.account;
     let mut xml = Writer::document(800 + page.parts.len() * 240);
     xml.root("ListPartsResult");
     xml.text("Bucket", call.head.bucket());
@@ -114,7 +114,7 @@ pub(super) async fn list_uploads(call: &mut Call<'_>) -> S3Result<Response<Body>
         page.more = false;
     }
     call.trace.end(Stage::Row);
-    let account = &call.verified.credential.account;
+    let account = &call.tenant.account;
     let mut xml = Writer::document(600 + page.uploads.len() * 400);
     xml.root("ListMultipartUploadsResult");
     xml.text("Bucket", call.head.bucket());

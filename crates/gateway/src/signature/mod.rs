@@ -10,16 +10,20 @@ use aws_lc_rs::{constant_time, digest, hmac};
 use http::header;
 use plinth_protocol::meta::is_access_key_id;
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::Head;
 use canonical::{canonical_request, check_headers_are_signed};
-use plinth_iam::keys::DerivedKeys;
+use plinth_iam::keys::{Attempt, DerivedKeys, KeyError, Service};
+use plinth_iam::principal::Principal;
 pub use plinth_iam::{Credential, KeyRing, StaticKeys};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+const TOKEN: &str = "x-amz-security-token";
+const PAYLOAD_HASH: &str = "x-amz-content-sha256";
 /// Largest difference between a header-signed request's time and ours.
 const SKEW_S_MAX: i64 = 15 * 60;
 /// Longest life of a presigned URL: 7 days.
@@ -77,8 +81,15 @@ fn hex_32(text: &str) -> Option<[u8; 32]> {
 
 /// Who sent a request, and what remains to be proved about its body.
 pub struct Verified {
-    /// The access key and its account.
-    pub credential: Arc<Credential>,
+    /// Who sent it: anonymous if the request has no credentials.
+    pub principal: Arc<Principal>,
+    /// The principal's ARN, or `anonymous`.
+    pub arn: Arc<str>,
+    /// The service that it is signed for.
+    pub service: Service,
+    /// The time that it is signed with.
+    pub signed_at: Option<Seconds>,
+    credential: Option<Arc<Credential>>,
     /// How the body is proved.
     pub payload: PayloadProof,
     /// Whether the credentials stood in the query.
@@ -89,6 +100,33 @@ pub struct Verified {
 }
 
 impl Verified {
+    fn anonymous(head: &Head, service: Service) -> S3Result<Self> {
+        if head.has(TOKEN) {
+            return Err(Code::InvalidToken.into());
+        }
+        let payload =
+            head.header(PAYLOAD_HASH)?.map_or(Ok(PayloadProof::Unsigned), |text| PayloadProof::parse(&text))?;
+        if matches!(payload, PayloadProof::Chunked { signed: true, .. }) {
+            return Code::AccessDenied.fail("Signed chunks need a signed request.");
+        }
+        Ok(Verified {
+            principal: Arc::new(Principal::Anonymous),
+            arn: "anonymous".into(),
+            service,
+            signed_at: None,
+            credential: None,
+            payload,
+            presigned: false,
+            chunks: None,
+            signed_headers: String::new(),
+        })
+    }
+
+    /// Returns the access key id; that of an anonymous request is empty.
+    pub fn access_key(&self) -> &str {
+        self.credential.as_ref().map_or("", |credential| &credential.access_key)
+    }
+
     /// Returns whether a header was covered by the signature.
     pub fn is_signed(&self, name: &str) -> bool {
         self.signed_headers.split(';').any(|signed| signed == name)
@@ -154,7 +192,7 @@ pub fn hex(bytes: &[u8]) -> String {
 
 /// What a request claims about its signature, from the header or the query.
 struct Claim<'a> {
-    /// `access-key/date/region/s3/aws4_request`.
+    /// `access-key/date/region/service/aws4_request`.
     credential: &'a str,
     signed_headers: &'a str,
     signature: &'a str,
@@ -165,11 +203,10 @@ struct Claim<'a> {
 
 struct Scope<'a> {
     access_key: &'a str,
-    /// `access-key/date/region`: names a derived key.
-    derived: &'a str,
+    service: Service,
     date: &'a str,
     region: &'a str,
-    /// `date/region/s3/aws4_request`.
+    /// `date/region/service/aws4_request`.
     text: &'a str,
 }
 
@@ -187,48 +224,78 @@ impl Verifier {
         Verifier { region, region_is_strict, keys, derived: DerivedKeys::default() }
     }
 
-    /// Proves a request's signature at the time `now`.
+    /// Proves the signature of an S3 request at the time `now`. A request without credentials is anonymous.
     ///
     /// # Errors
-    /// The code that section 3 (SigV4) of the S3 contract names for each fault; a request without
-    /// credentials is denied.
-    pub async fn verify(&self, head: &Head, now: Seconds) -> S3Result<Verified> {
-        let claim = claim(head)?;
+    /// The code that section 3 (SigV4) of the S3 contract names for each fault.
+    pub async fn verify(&self, head: &Head, source: IpAddr, now: Seconds) -> S3Result<Verified> {
+        self.verify_request(head, None, source, now).await
+    }
+
+    /// Proves the signature of an IAM or STS request, which always covers the body.
+    ///
+    /// # Errors
+    /// As [`Verifier::verify`].
+    pub async fn verify_form(&self, head: &Head, body: &[u8], source: IpAddr, now: Seconds) -> S3Result<Verified> {
+        self.verify_request(head, Some(body), source, now).await
+    }
+
+    async fn verify_request(
+        &self,
+        head: &Head,
+        form: Option<&[u8]>,
+        source: IpAddr,
+        now: Seconds,
+    ) -> S3Result<Verified> {
+        let services: &[Service] = if form.is_some() { &[Service::Sts, Service::Iam] } else { &[Service::S3] };
+        let Some(claim) = claim(head)? else { return Verified::anonymous(head, services[0]) };
         let presigned = claim.expires.is_some();
-        let scope = self.scope(&claim)?;
+        let scope = self.scope(&claim, services)?;
         check_times(&claim, &scope, now)?;
-        if head.has("x-amz-security-token") {
-            return Err(Code::InvalidToken.into());
-        }
         check_headers_are_signed(head, claim.signed_headers)?;
-        let payload_text = match head.header("x-amz-content-sha256")? {
-            Some(text) => text.into_owned(),
-            None if presigned => "UNSIGNED-PAYLOAD".to_owned(),
-            None => {
+        let payload_text = match (form, head.header(PAYLOAD_HASH)?) {
+            (Some(body), _) => hex(digest::digest(&digest::SHA256, body).as_ref()).into(),
+            (None, Some(text)) => text,
+            (None, None) if presigned => "UNSIGNED-PAYLOAD".into(),
+            (None, None) => {
                 return Code::InvalidRequest.fail("Missing required header for this request: x-amz-content-sha256");
             }
         };
         let payload = PayloadProof::parse(&payload_text)?;
+        let Scope { access_key, service, .. } = scope;
         // No key has such an id: nobody need be asked, and nothing remembered.
-        if !is_access_key_id(scope.access_key) {
+        if !is_access_key_id(access_key) {
             return Err(Code::InvalidAccessKeyId.into());
         }
-        let credential = self.keys.find(scope.access_key).await.map_err(S3Error::from)?;
-        let credential = credential
-            .ok_or_else(|| S3Error::from(Code::InvalidAccessKeyId).element("AWSAccessKeyId", scope.access_key))?;
-        let key = self.derived.get(&credential, scope.derived, scope.date, scope.region);
+        let (token, now_ms) = (head.header(TOKEN)?, now.0.unsigned_abs().saturating_mul(1000));
+        let attempt = Attempt { access_key, token: token.as_deref(), source, service, now_ms };
+        // A lock is found before the signature is looked at: neither the answer nor its time tells whether it was right.
+        let credential = self.keys.find(&attempt).await.map_err(|error| refusal(error, &attempt))?;
+        let key = self.derived.get(&credential, claim.credential, scope.date, scope.region, service);
 
-        check_signature(head, &claim, &scope, &payload_text, &key)?;
+        let checked = check_signature(head, &claim, &scope, &payload_text, &key);
+        self.keys.record(&credential, &attempt, checked.is_ok());
+        checked?;
         let chunks = matches!(payload, PayloadProof::Chunked { signed: true, .. }).then(|| ChunkSigner {
             key,
             date: claim.date.amz(),
             scope: scope.text.to_owned(),
             previous: claim.signature.to_owned(),
         });
-        Ok(Verified { credential, payload, presigned, chunks, signed_headers: claim.signed_headers.to_owned() })
+        Ok(Verified {
+            principal: credential.principal.clone(),
+            arn: credential.arn.clone(),
+            service,
+            signed_at: Some(claim.date),
+            credential: Some(credential),
+            payload,
+            presigned,
+            chunks,
+            signed_headers: claim.signed_headers.to_owned(),
+        })
     }
 
-    fn scope<'a>(&self, claim: &Claim<'a>) -> S3Result<Scope<'a>> {
+    fn scope<'a>(&self, claim: &Claim<'a>, services: &[Service]) -> S3Result<Scope<'a>> {
         let malformed = |text: &str| {
             let code = match claim.expires {
                 Some(_) => Code::AuthorizationQueryParametersError,
@@ -245,12 +312,15 @@ impl Verifier {
         if terminator != "aws4_request" {
             return Err(malformed("The Credential must end with \"aws4_request\"."));
         }
-        if service != "s3" {
-            return Err(malformed("The Credential names a service other than \"s3\"."));
-        }
+        let Some(&service) = services.iter().find(|known| known.name() == service) else {
+            let names: Vec<&str> = services.iter().map(|known| known.name()).collect();
+            return Err(malformed(&format!("The Credential names a service other than {}.", names.join(" or "))));
+        };
+        // IAM and STS have global endpoints, for which clients sign with this region whatever their own is.
+        let is_global = service != Service::S3 && region == "us-east-1";
         let region_is_well_formed = (1..=64).contains(&region.len())
             && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
-        if !region_is_well_formed || self.region_is_strict && region != self.region {
+        if !region_is_well_formed || self.region_is_strict && region != self.region && !is_global {
             let text = format!("The region '{region}' is wrong; expecting '{}'.", self.region);
             return Err(malformed(&text).element("Region", self.region.clone()));
         }
@@ -258,9 +328,23 @@ impl Verifier {
             return Err(malformed("The Credential is malformed: access key or date."));
         }
         let text = &claim.credential[access_key.len() + 1..];
-        let derived = &claim.credential[..access_key.len() + 1 + date.len() + 1 + region.len()];
-        Ok(Scope { access_key, derived, date, region, text })
+        Ok(Scope { access_key, service, date, region, text })
     }
+}
+
+fn refusal(error: KeyError, attempt: &Attempt<'_>) -> S3Error {
+    let Attempt { access_key, source, .. } = *attempt;
+    let error: S3Error = match error {
+        KeyError::UnknownKey => Code::InvalidAccessKeyId.into(),
+        KeyError::InvalidToken | KeyError::RevokedToken => Code::InvalidToken.into(),
+        KeyError::ExpiredToken => Code::ExpiredToken.into(),
+        KeyError::Locked => {
+            tracing::warn!(event = "key_locked", access_key, %source, "request from a locked source");
+            Code::AccessDenied.with("The access key is locked for your address after too many wrong signatures.")
+        }
+        KeyError::Failed(failure) => return failure.into(),
+    };
+    error.element("AWSAccessKeyId", access_key)
 }
 
 fn check_times(claim: &Claim<'_>, scope: &Scope<'_>, now: Seconds) -> S3Result<()> {
@@ -323,7 +407,7 @@ fn forms(head: &Head) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
     std::iter::once((path, Cow::Owned(query))).chain(as_sent)
 }
 
-fn claim(head: &Head) -> S3Result<Claim<'_>> {
+fn claim(head: &Head) -> S3Result<Option<Claim<'_>>> {
     let mut authorizations = head.headers.get_all(header::AUTHORIZATION).iter();
     let authorization = authorizations.next();
     if authorizations.next().is_some() {
@@ -344,11 +428,11 @@ fn claim(head: &Head) -> S3Result<Claim<'_>> {
         }
         (Some(value), false) => {
             let text = value.to_str().map_err(|_| S3Error::from(Code::AuthorizationHeaderMalformed))?;
-            header_claim(head, text)
+            header_claim(head, text).map(Some)
         }
-        (None, true) => query_claim(head),
+        (None, true) => query_claim(head).map(Some),
         (None, false) if head.query.has("AWSAccessKeyId") || head.query.has("Signature") => Err(outdated()),
-        (None, false) => Err(Code::AccessDenied.into()),
+        (None, false) => Ok(None),
     }
 }
 

@@ -7,6 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 
 const ACCESS_KEY: &str = "AKIAIOSFODNN7EXAMPLE";
 const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
+const SOURCE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 const NOW: &str = "20130524T000000Z";
 const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
@@ -28,7 +29,7 @@ fn verifier(region_is_strict: bool) -> Verifier {
 fn verify_at(head: &Head, now: &str) -> S3Result<Verified> {
     let now = Seconds::parse_amz(now).expect("a date");
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    runtime.block_on(verifier(false).verify(head, now))
+    runtime.block_on(verifier(false).verify(head, SOURCE, now))
 }
 
 fn verify(head: &Head) -> S3Result<Verified> {
@@ -67,7 +68,7 @@ fn code(result: S3Result<Verified>) -> Code {
 #[test]
 fn published_get_object_verifies() {
     let verified = verify(&get_with(&[])).expect("the published signature");
-    assert_eq!(verified.credential.access_key, ACCESS_KEY);
+    assert_eq!(verified.access_key(), ACCESS_KEY);
     assert!(matches!(verified.payload, PayloadProof::Hash(_)));
 }
 
@@ -249,9 +250,6 @@ fn s2_every_known_header_unsigned_is_refused() {
             continue;
         }
         let Err(error) = verify(&presigned(PRESIGNED, &[(name.as_str(), "v")])) else { panic!("{name} was obeyed") };
-        if name == "x-amz-security-token" {
-            continue;
-        }
         assert_eq!(error.code(), Code::AccessDenied, "{name}");
         assert!(error.has_element("HeadersNotSigned"), "{name}");
     }
@@ -295,12 +293,9 @@ fn s2_signed_headers_are_sorted_unique_and_bounded() {
 struct Counting(std::sync::atomic::AtomicUsize);
 
 impl KeyRing for Counting {
-    fn find<'a>(
-        &'a self,
-        _: &'a str,
-    ) -> plinth_iam::keys::BoxFuture<'a, Result<Option<Arc<Credential>>, plinth_protocol::Failure>> {
+    fn find<'a>(&'a self, _: &'a Attempt<'a>) -> plinth_iam::keys::BoxFuture<'a, Result<Arc<Credential>, KeyError>> {
         self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        Box::pin(async { Ok(None) })
+        Box::pin(async { Err(KeyError::UnknownKey) })
     }
 }
 
@@ -315,7 +310,9 @@ fn impossible_access_key_ids_are_never_looked_up() {
         [(long.as_str(), 0), (&long[..129], 0), ("a%20b", 0), ("%C3%A9", 0), (&long[..128], 1), ("Ab_9-", 2)]
     {
         let uri = PRESIGNED.replace(ACCESS_KEY, id);
-        let Err(error) = runtime.block_on(verifier.verify(&presigned(&uri, &[]), now)) else { panic!("accepted") };
+        let Err(error) = runtime.block_on(verifier.verify(&presigned(&uri, &[]), SOURCE, now)) else {
+            panic!("accepted")
+        };
         assert_eq!(error.code(), Code::InvalidAccessKeyId, "{id}");
         assert_eq!(ring.0.load(std::sync::atomic::Ordering::Relaxed), asked, "{id}");
     }
@@ -381,7 +378,7 @@ fn s6_any_region_is_accepted_unless_strict() {
     assert_eq!(code(verify(&request)), Code::SignatureDoesNotMatch);
     let now = Seconds::parse_amz(NOW).expect("a date");
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let Err(error) = runtime.block_on(verifier(true).verify(&request, now)) else { panic!("accepted") };
+    let Err(error) = runtime.block_on(verifier(true).verify(&request, SOURCE, now)) else { panic!("accepted") };
     assert_eq!(error.code(), Code::AuthorizationHeaderMalformed);
     assert!(error.has_element("Region"));
 }
@@ -405,9 +402,12 @@ fn s8_a_mismatch_shows_what_we_computed() {
 }
 
 #[test]
-fn anonymous_and_outdated_requests_are_refused() {
+fn only_requests_without_any_credentials_are_anonymous() {
     let bare = head("GET", "/b/k", &[("host", "h")]);
-    assert_eq!(code(verify(&bare)), Code::AccessDenied);
+    assert!(matches!(*verify(&bare).expect("anonymous").principal, Principal::Anonymous));
+    assert_eq!(code(verify(&head("GET", "/b/k", &[(TOKEN, "t")]))), Code::InvalidToken);
+    let chunked = head("PUT", "/b/k", &[(PAYLOAD_HASH, "STREAMING-AWS4-HMAC-SHA256-PAYLOAD")]);
+    assert_eq!(code(verify(&chunked)), Code::AccessDenied);
     let second = head("GET", "/b/k", &[("host", "h"), ("authorization", "AWS key:signature")]);
     assert_eq!(code(verify(&second)), Code::InvalidRequest);
     let query = head("GET", "/b/k?AWSAccessKeyId=a&Signature=b&Expires=1", &[("host", "h")]);
@@ -436,7 +436,7 @@ fn s9_any_flipped_byte_of_a_presigned_url_is_refused() {
             // query, and fails like one.
             let is_digit = bytes[at.saturating_sub(2)..at].contains(&b'%');
             let is_same = flip == 0x20 && is_digit && bytes[at].is_ascii_alphabetic();
-            assert_eq!(verify(&head).is_ok(), is_same, "{text}");
+            assert_eq!(verify(&head).is_ok_and(|verified| verified.presigned), is_same, "{text}");
         }
     }
 }

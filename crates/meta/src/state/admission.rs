@@ -57,6 +57,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => EACH + 6 * (change.add.len() + change.close.len()),
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
         Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
+        Command::Iam(IamCommand::ReportKeys(report)) => EACH + EACH * report.uses.len(),
         _ => EACH,
     }
 }
@@ -164,7 +165,8 @@ fn check_iam(command: &IamCommand) -> Checked {
             check_that((1..=ENTITY_NAME_BYTES_MAX).contains(&key.account.len()), "account")?;
             check_that(key.to_wire().len() <= ENTITY_BYTES_MAX, "description")
         }
-        IamCommand::RevokeAccessKey(_) => Ok(()),
+        IamCommand::RevokeAccessKey(_) | IamCommand::ClearLockout(_) => Ok(()),
+        IamCommand::ReportKeys(report) => report.check(),
         IamCommand::ChangeDirectory(change) => change.check(),
     }
 }

@@ -146,6 +146,8 @@ commands! { apply, request:
         CreateAccessKey(key) => System, OPERATORS, 1, apply.create_access_key(key);
         RevokeAccessKey(id) => System, OPERATORS, 1, apply.revoke_access_key(id);
         ChangeDirectory(change) => System, if change.sets_account() { OPERATORS } else { GATEWAYS_AND_OPERATORS }, 5, apply.change_directory(change);
+        ReportKeys(report) => System, GATEWAYS, 5, apply.report_keys(report);
+        ClearLockout(clear) => System, OPERATORS, 5, apply.clear_lockout(clear);
     }
     Job(JobCommand) {
         FillIn(filled) => Shards, GATEWAYS, 1, apply.fill_in(filled);

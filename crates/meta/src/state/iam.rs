@@ -30,6 +30,8 @@ const ENTITY_OVERHEAD_BYTES: u64 = 256;
 const SMALL_GROWTH_BYTES: u64 = 32;
 
 fn weight(entity: Option<&Entity>) -> u64 {
+    // Anybody can make a key's activity grow to its bound. That must not use up an account's budget.
+    let entity = entity.filter(|entity| !matches!(entity, Entity::KeyActivity(_)));
     entity.map_or(0, |entity| entity.to_wire().len() as u64 + ENTITY_OVERHEAD_BYTES)
 }
 

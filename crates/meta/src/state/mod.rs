@@ -42,6 +42,7 @@ mod garbage;
 mod holders;
 mod iam;
 mod jobs;
+mod key_activity;
 mod leaving;
 mod listing;
 mod map_changes;

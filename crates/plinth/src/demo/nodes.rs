@@ -107,9 +107,12 @@ impl Demo {
     /// Starts all nodes; the gateway last.
     pub async fn start(laid: &Laid, scrub_seconds: u64) -> Result<Arc<Demo>, Error> {
         let mut configs = BTreeMap::new();
+        // A demo has no file to edit before it starts.
+        let name = "PLINTH__GATEWAY__OIDC_ISSUERS";
+        let issuers = std::env::var(name).ok().map(|value| (name.to_owned(), value));
         for (node, file) in &laid.nodes {
-            let mut config =
-                Config::load(file, &[]).map_err(|error| Error::new(ErrorCode::Configuration, error.to_string()))?;
+            let mut config = Config::load(file, issuers.as_slice())
+                .map_err(|error| Error::new(ErrorCode::Configuration, error.to_string()))?;
             config.scrub.every_seconds = scrub_seconds;
             configs.insert(node.name.clone(), config);
         }

@@ -73,6 +73,12 @@ pub enum Command {
     /// Certificates of nodes and operators: list, revoke, make.
     #[command(subcommand)]
     Cert(CertCommand),
+    /// The keys that sign session tokens: list, rotate, revoke.
+    #[command(subcommand)]
+    SessionKey(SessionKeyCommand),
+    /// Addresses that wrong signatures have locked out: list them, clear the locks of an access key.
+    #[command(subcommand)]
+    Lockout(LockoutCommand),
     /// Raft groups and their voters.
     #[command(subcommand)]
     Raft(RaftCommand),
@@ -116,6 +122,37 @@ pub struct DurabilityArgs {
     /// Bytes a second that repair writes in the whole cluster, such as 200MiB, instead of what was measured.
     #[arg(long, value_name = "BYTES", value_parser = bytes_a_second)]
     pub repair_rate: Option<u64>,
+}
+
+/// Commands for the keys that sign session tokens.
+#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
+pub enum SessionKeyCommand {
+    /// Lists the keys. The first session creates one.
+    List,
+    /// Creates the key that signs from now on, and removes keys that were replaced more than a day ago.
+    Rotate,
+    /// Removes a key, and so ends all sessions that it has signed.
+    Revoke {
+        /// The key's id, from `plinth session-key list`.
+        id: String,
+    },
+}
+
+/// Commands for lockouts.
+#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
+pub enum LockoutCommand {
+    /// Lists which access keys are locked for which addresses, and until when.
+    List,
+    /// Ends the locks of an access key, and forgets its failures.
+    ///
+    /// Example: plinth lockout clear PLKAOFL3UJ5HXT37EKYU --source 192.0.2.7
+    Clear {
+        /// The access key id.
+        key: String,
+        /// Only for this address.
+        #[arg(long, value_name = "ADDRESS")]
+        source: Option<std::net::IpAddr>,
+    },
 }
 
 /// Repair commands.

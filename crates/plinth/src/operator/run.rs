@@ -57,6 +57,8 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
             certificates::token_revoke(operator, id).await
         }
         Command::Cert(command) => certificates::run(operator, command).await,
+        Command::SessionKey(command) => super::credentials::session_key(operator, command).await,
+        Command::Lockout(command) => super::credentials::lockout(operator, command).await,
         Command::Raft(RaftCommand::Status) => raft_status(operator).await,
         Command::Raft(RaftCommand::Add { name }) => voter(operator, name, AdminRequest::AddVoter).await,
         Command::Raft(RaftCommand::Remove { name }) => voter(operator, name, AdminRequest::RemoveVoter).await,

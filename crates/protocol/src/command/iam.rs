@@ -11,6 +11,8 @@ choice! {
         77 => CreateAccessKey(AccessKeyRow),
         78 => RevokeAccessKey(String),
         190 => ChangeDirectory(crate::iam::DirectoryChange),
+        220 => ReportKeys(crate::key_activity::KeyReport),
+        221 => ClearLockout(crate::key_activity::ClearLockout),
     }
 }
 

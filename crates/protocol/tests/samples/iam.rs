@@ -4,6 +4,7 @@ use super::Samples;
 use super::commands::mutation;
 use bytes::Bytes;
 use plinth_protocol::iam::*;
+use plinth_protocol::key_activity::*;
 use plinth_protocol::meta::{Command, CreateBucket, IamCommand, Mutation, Query, Reply};
 use plinth_protocol::wire::Record;
 use plinth_protocol::{BucketId, Hidden, NodeId};
@@ -86,7 +87,16 @@ fn keys(samples: &mut Samples) -> Vec<Entity> {
     let public_key = Bytes::from_static(b"public");
     let signing =
         SessionKeyRow { id: id(), created_ms: 300, public_key, wrapped_private_key: secret(), wrapped_seed: secret() };
-    let activity = KeyActivity { id: id(), used_ms: Some(300), service: Some("s3".into()) };
+    let (source, service) = (|| "10.0.0.1".to_owned(), || Some("s3".to_owned()));
+    let locked = SourceActivity { source: source(), succeeded_ms: Some(300), failures: 5, until_ms: 900, locked: true };
+    let activity =
+        KeyActivity { id: id(), used_ms: Some(300), service: service(), sources: vec![shown(samples, locked)] };
+    let uses =
+        vec![shown(samples, KeyUse { key: id(), source: source(), service: service(), failures: 2, known: true })];
+    let rules = shown(samples, LockoutRules { failures: 5, known_source_failures: 100, lock_ms: 600 });
+    let report = IamCommand::ReportKeys(shown(samples, KeyReport { rules, uses }));
+    let clear = IamCommand::ClearLockout(shown(samples, ClearLockout { key: id(), source: Some(source()) }));
+    samples.families([Command::Iam(report), Command::Iam(clear)]);
     vec![
         Entity::Key(shown(samples, key)),
         Entity::SessionKey(shown(samples, signing)),

@@ -1,11 +1,11 @@
 //! Stale caches: a gateway remembers buckets and access keys. Nothing is written to a bucket after its deletion, and a
 //! revoked key is refused everywhere after a few seconds. Placement and leaders are remembered too: V1 to V5 judge them.
-//!
-//! The cache of policies has no subject yet.
+//! Keys and policies are in the same copy of the IAM directory.
 
 use crate::World;
 use crate::recorder::WorldClock;
 use plinth_client::Client;
+use plinth_iam::keys::{Attempt, Service};
 use plinth_iam::{KeyRing, secret};
 use plinth_node::keyring::ClusterKeys;
 use plinth_protocol::meta::{AccessKeyRow, Command, DeleteObject, IamCommand, ObjectCommand, Outcome, PutObject};
@@ -14,6 +14,7 @@ use plinth_protocol::{BucketId, GROUP_SYSTEM, Hidden, HybridTime};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -137,11 +138,15 @@ impl Caches {
 
     async fn use_keys(&self, client: &Client, lasts: Duration, clock: &WorldClock) {
         let end = Instant::now() + lasts;
-        let ring = ClusterKeys::new(client.clone(), WRAPPING_KEY.to_vec().into());
+        let ring = ClusterKeys::start(client.clone(), Arc::new(WRAPPING_KEY.to_vec().into()), Default::default());
         while Instant::now() < end {
             tokio::time::sleep(client.jitter(Duration::from_millis(300))).await;
             let (id, began) = (self.0.borrow().newest_key.clone(), clock());
-            if let Ok(Some(_)) = ring.find(&id).await {
+            let (source, now_ms) = ([10, 0, 0, 1].into(), client.now().millis());
+            let attempt = Attempt { access_key: &id, token: None, source, service: Service::S3, now_ms };
+            if let Ok(credential) = ring.find(&attempt).await {
+                // Reports of use race with revocations, and replicas must agree on what remains.
+                ring.record(&credential, &attempt, true);
                 let mut state = self.0.borrow_mut();
                 if state.revoked.get(&id).is_some_and(|revoked| revoked + REVOKED_NS_MAX < began) {
                     state.broken.push(format!("the key {id} was accepted long after its revocation"));

@@ -3,8 +3,13 @@
 use crate::cluster::Wire;
 use plinth_client::Client;
 use plinth_gateway::{Credential, Gateway, GatewayConfig, Metrics, StaticKeys, serve};
+use plinth_iam::keys::{Attempt, BoxFuture, KeyError};
+use plinth_iam::{KeyRing, secret};
 use plinth_node::clock::wall_clock_ms;
-use plinth_protocol::meta::ListQuery;
+use plinth_node::keyring::ClusterKeys;
+use plinth_protocol::GROUP_SYSTEM;
+use plinth_protocol::iam::{AccountRow, DirectoryChange, Edit, Entity, KeyRow, Subject};
+use plinth_protocol::meta::{IamCommand, ListQuery, Outcome};
 use plinth_sigv4::{CanonicalRequest, Signer, canonical_query, sha256_hex};
 use prometheus::Registry;
 use std::collections::BTreeMap;
@@ -22,6 +27,35 @@ pub const OTHER_KEY: &str = "PLTEST0000000000002B";
 /// Generous: tests on a paused clock jump ahead while bytes are on their way.
 const WAIT: Duration = Duration::from_secs(600);
 
+const WRAPPING_KEY: [u8; 32] = [7; 32];
+
+/// The cluster's keys, and two root keys whose ids are the same in every test. These two are never locked.
+struct TestKeys(StaticKeys, Arc<ClusterKeys>);
+
+impl KeyRing for TestKeys {
+    fn find<'a>(&'a self, attempt: &'a Attempt<'a>) -> BoxFuture<'a, Result<Arc<Credential>, KeyError>> {
+        if [ACCESS_KEY, OTHER_KEY].contains(&attempt.access_key) { self.0.find(attempt) } else { self.1.find(attempt) }
+    }
+
+    fn record(&self, credential: &Credential, attempt: &Attempt<'_>, is_correct: bool) {
+        self.1.record(credential, attempt, is_correct);
+    }
+}
+
+/// A new access key with the secret [`SECRET`].
+pub fn key_row(subject: Subject) -> KeyRow {
+    KeyRow {
+        id: secret::draw_access_key().id,
+        wrapped_secret: secret::wrap(&WRAPPING_KEY, SECRET).expect("256 bits").into(),
+        subject,
+        created_ms: wall_clock_ms(),
+        description: None,
+        inactive: false,
+        expires_ms: None,
+        activated_ms: None,
+    }
+}
+
 /// A gateway to the cluster that all tests share.
 ///
 /// Tests name buckets and accounts as if they were alone. The client puts the server's prefix before these names where it
@@ -30,7 +64,8 @@ pub struct Server {
     pub address: SocketAddr,
     pub wire: Arc<Wire>,
     pub registry: Registry,
-    client: Client,
+    pub operator: Client,
+    pub client: Client,
     prefix: String,
     stop: Option<oneshot::Sender<()>>,
     pub done: tokio::task::JoinHandle<()>,
@@ -53,10 +88,12 @@ impl Server {
             Credential::new(ACCESS_KEY, SECRET, format!("{prefix}account-1")),
             Credential::new(OTHER_KEY, SECRET, format!("{prefix}account-2")),
         ]);
-        let mut config = GatewayConfig::new(Arc::new(keys));
+        let (client, wire) = Wire::connect().await;
+        let wrapping_key: secret::WrappingKey = Arc::new(WRAPPING_KEY.to_vec().into());
+        let keys = TestKeys(keys, ClusterKeys::start(client.clone(), wrapping_key.clone(), Default::default()));
+        let mut config = GatewayConfig::new(Arc::new(keys), wrapping_key);
         config.base_domains = vec!["s3.test".into()];
         change(&mut config);
-        let (client, wire) = Wire::connect().await;
         let registry = Registry::new();
         let metrics = Metrics::register(&registry).expect("fresh registry");
         let gateway = Gateway::new(config, client.clone(), metrics);
@@ -66,7 +103,28 @@ impl Server {
         let done = tokio::spawn(serve(listener, tls, gateway, async move {
             let _ = stopped.await;
         }));
-        Server { address, wire, registry, client, prefix, stop: Some(stop), done }
+        let operator = wire.operator().await;
+        let server = Server { address, wire, registry, operator, client, prefix, stop: Some(stop), done };
+        for account in ["account-1", "account-2"] {
+            server.edit(account, vec![Edit::Put(Entity::Account(AccountRow::new(wall_clock_ms())))]).await;
+        }
+        server
+    }
+
+    /// Changes an account of this test as an operator. The gateway knows of it on return.
+    pub async fn edit(&self, account: &str, edits: Vec<Edit>) {
+        let (account, seen) = (self.own(account), self.client.directory_now().await.expect("an answer").epoch());
+        let change = IamCommand::ChangeDirectory(DirectoryChange { account, seen, edits });
+        let outcome = self.operator.mutate(GROUP_SYSTEM, change.into(), None, tokio::time::Instant::now() + WAIT).await;
+        assert_eq!(outcome, Ok(Outcome::Done));
+        self.client.directory_now().await.expect("an answer");
+    }
+
+    /// Gives a subject an access key with the secret [`SECRET`], and returns its id.
+    pub async fn add_key(&self, account: &str, subject: Subject) -> String {
+        let key = key_row(subject);
+        self.edit(account, vec![Edit::Put(Entity::Key(key.clone()))]).await;
+        key.id
     }
 
     /// A server with a bucket called `bucket`.

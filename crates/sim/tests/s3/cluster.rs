@@ -1,7 +1,7 @@
 //! The cluster behind the gateways of all tests, and the wire on which a test holds or fails what its own gateway asks.
 
 use plinth_client::Client;
-use plinth_protocol::meta::{Command, GroupQuery, MetaRequest, Query};
+use plinth_protocol::meta::{Command, GroupQuery, IamCommand, MetaRequest, Query};
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::wire::Wire as _;
@@ -73,11 +73,12 @@ impl Asked {
         }
         match MetaRequest::decode(&call.header).expect("a request") {
             MetaRequest::Query(GroupQuery {
-                query: Query::Map(_) | Query::MapChanges(_) | Query::ShardStat, ..
+                query: Query::Map(_) | Query::MapChanges(_) | Query::ShardStat | Query::Directory(_),
+                ..
             }) => None,
             MetaRequest::Query(asked) => Some(Asked::Query(asked.query)),
             MetaRequest::Mutate(mutation) => match mutation.command {
-                Command::Cluster(_) => None,
+                Command::Cluster(_) | Command::Iam(IamCommand::ReportKeys(_)) => None,
                 command => Some(Asked::Commit(command)),
             },
         }
@@ -129,6 +130,12 @@ impl Wire {
         });
         let client = connecting.await;
         (client, made.expect("made to connect"))
+    }
+
+    /// Connects an operator, whose calls are neither recorded nor failed.
+    pub async fn operator(&self) -> Client {
+        let cluster = Arc::downgrade(&self.cluster);
+        self.cluster.running().1.operator_over(|link| Arc::new(OperatorLink { cluster, link })).await
     }
 
     /// Returns all that has been asked.
@@ -201,11 +208,28 @@ impl Link for Wire {
                 self.asked.lock().expect("not poisoned").push(asked.clone());
                 self.pass(&asked).await?;
             }
-            let (cluster, link, peer) = (self.cluster.clone(), self.link.clone(), peer.clone());
-            // What serves the call belongs to the cluster's runtime. And while a thread blocks, a paused clock stands
-            // still: no time-out passes because a disk takes its time.
-            let answer = tokio::task::spawn_blocking(move || cluster.running().0.block_on(link.call(&peer, call)));
-            answer.await.unwrap_or_else(|ended| Err(Failure::new(FailureKind::Unknown, ended.to_string())))
+            forward(self.cluster.clone(), self.link.clone(), peer.clone(), call).await
         })
     }
+}
+
+struct OperatorLink {
+    cluster: Weak<SharedCluster>,
+    link: Arc<dyn Link>,
+}
+
+impl Link for OperatorLink {
+    fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<Reply, Failure>> {
+        Box::pin(async move {
+            let cluster = self.cluster.upgrade().ok_or(Failure::new(FailureKind::Unavailable, "the test is over"))?;
+            forward(cluster, self.link.clone(), peer.clone(), call).await
+        })
+    }
+}
+
+/// What serves a call belongs to the cluster's runtime. And while a thread blocks, a paused clock stands still: no time-out
+/// passes because a disk takes its time.
+async fn forward(cluster: Arc<SharedCluster>, link: Arc<dyn Link>, peer: Peer, call: Call) -> Result<Reply, Failure> {
+    let answer = tokio::task::spawn_blocking(move || cluster.running().0.block_on(link.call(&peer, call)));
+    answer.await.unwrap_or_else(|ended| Err(Failure::new(FailureKind::Unknown, ended.to_string())))
 }

@@ -10,6 +10,7 @@ mod client;
 mod cluster;
 mod copies;
 mod http;
+mod keys;
 mod lists;
 mod multipart;
 mod objects;

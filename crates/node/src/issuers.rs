@@ -1,0 +1,215 @@
+//! Fetches and caches the keys of the OpenID Connect issuers that the configuration names.
+//!
+//! No request of a tenant makes a gateway connect anywhere else. Redirects are not followed.
+
+use crate::error::{Error, ErrorCode};
+use crate::files;
+use bytes::Bytes;
+use http::{Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper_util::rt::TokioIo;
+use plinth_iam::oidc::{self, Algorithm, Issuers, KeySet, UNKNOWN_ISSUER, WebTokenError};
+use plinth_transport::{BoxFuture, tls_provider};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
+use tokio_rustls::TlsConnector;
+
+/// Largest discovery document or key set, in bytes.
+const DOCUMENT_BYTES_MAX: usize = 256 << 10;
+/// How long fetching both may take.
+const FETCH_TIME_MAX: Duration = Duration::from_secs(5);
+/// Least time between two fetches from one issuer.
+const FETCH_PAUSE: Duration = Duration::from_secs(5);
+/// Age at which keys are fetched again.
+const KEYS_FRESH_FOR: Duration = Duration::from_secs(300);
+/// Age up to which they are used while the issuer does not answer.
+const KEYS_AGE_MAX: Duration = Duration::from_secs(3600);
+
+type AnyError = Box<dyn std::error::Error + Send + Sync>;
+
+/// An OpenID Connect issuer whose tokens accounts may trust.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct IssuerSection {
+    /// The issuer, exactly as its tokens name it: `https`, or `http` on loopback.
+    pub url: String,
+    /// The algorithms that its tokens may be signed with.
+    pub algorithms: Vec<String>,
+    /// The certificates of the CAs that may sign its HTTPS certificate, PEM. Required for `https`.
+    pub ca_certificate: Option<PathBuf>,
+}
+
+/// The issuers of a gateway's configuration.
+pub struct PinnedIssuers(Vec<Arc<Issuer>>);
+
+struct Issuer {
+    url: String,
+    algorithms: Vec<Algorithm>,
+    /// Absent for an issuer on loopback that speaks plain HTTP.
+    tls: Option<TlsConnector>,
+    keys: watch::Sender<Option<(Instant, Arc<KeySet>)>>,
+    /// Held during a fetch; when the last one ended.
+    fetched: Arc<Mutex<Option<Instant>>>,
+}
+
+impl PinnedIssuers {
+    /// Checks the settings and reads the CAs' certificates. Keys are fetched when a token needs them.
+    pub fn open(sections: &[IssuerSection]) -> Result<Self, Error> {
+        let open = |section: &IssuerSection| {
+            let is_twice = sections.iter().filter(|other| other.url == section.url).count() > 1;
+            let issuer = if is_twice { Err("it is named twice".into()) } else { Issuer::open(section) };
+            let text = |error| format!("gateway.oidc_issuers: {}: {error}", section.url);
+            issuer.map(Arc::new).map_err(|error| Error::new(ErrorCode::Configuration, text(error)))
+        };
+        sections.iter().map(open).collect::<Result<_, _>>().map(PinnedIssuers)
+    }
+}
+
+impl Issuers for PinnedIssuers {
+    fn keys<'a>(
+        &'a self,
+        issuer: &'a str,
+        replaces: Option<&'a Arc<KeySet>>,
+    ) -> BoxFuture<'a, Result<Arc<KeySet>, WebTokenError>> {
+        Box::pin(async move {
+            let issuer = self.0.iter().find(|known| known.url == issuer).ok_or(UNKNOWN_ISSUER)?;
+            let is_new = |keys: &Arc<KeySet>| replaces.is_none_or(|old| !Arc::ptr_eq(old, keys));
+            if let Some(keys) = issuer.cached(KEYS_FRESH_FOR).filter(is_new) {
+                return Ok(keys);
+            }
+            issuer.clone().refresh().await;
+            issuer.cached(KEYS_AGE_MAX).ok_or(WebTokenError::Unreachable)
+        })
+    }
+}
+
+impl Issuer {
+    fn open(section: &IssuerSection) -> Result<Issuer, AnyError> {
+        let algorithms: Option<Vec<_>> = section.algorithms.iter().map(|name| oidc::algorithm(name)).collect();
+        let algorithms = algorithms
+            .filter(|algorithms| !algorithms.is_empty())
+            .ok_or("algorithms must be some of RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 and EdDSA")?;
+        let tls = section.ca_certificate.as_deref().map(connector).transpose()?;
+        let keys = watch::Sender::new(None);
+        let issuer = Issuer { url: section.url.clone(), algorithms, tls, keys, fetched: Arc::default() };
+        issuer.address(&section.url.parse()?)?;
+        Ok(issuer)
+    }
+
+    fn cached(&self, age_max: Duration) -> Option<Arc<KeySet>> {
+        self.keys.borrow().as_ref().filter(|(at, _)| at.elapsed() < age_max).map(|(_, keys)| keys.clone())
+    }
+
+    async fn refresh(self: Arc<Self>) {
+        let mut fetched = self.fetched.clone().lock_owned().await;
+        if fetched.is_some_and(|at| at.elapsed() < FETCH_PAUSE) {
+            return;
+        }
+        // In a task of its own, so that a client that hangs up neither cancels the fetch nor avoids the pause.
+        let fetching = tokio::spawn(async move {
+            match tokio::time::timeout(FETCH_TIME_MAX, self.fetch()).await.unwrap_or_else(|late| Err(late.into())) {
+                Ok(keys) => drop(self.keys.send_replace(Some((Instant::now(), Arc::new(keys))))),
+                Err(error) => tracing::warn!(event = "oidc_failed", issuer = self.url, %error, "keys not fetched"),
+            }
+            *fetched = Some(Instant::now());
+        });
+        let _ = fetching.await;
+    }
+
+    async fn fetch(&self) -> Result<KeySet, AnyError> {
+        let discovery =
+            self.get(&format!("{}/.well-known/openid-configuration", self.url.trim_end_matches('/'))).await?;
+        if discovery["issuer"] != self.url {
+            return Err("the discovery document names another issuer".into());
+        }
+        let keys = self.get(discovery["jwks_uri"].as_str().ok_or("the discovery document has no jwks_uri")?).await?;
+        Ok(KeySet::parse(&keys, &self.algorithms).ok_or("the key set is malformed or has too many keys")?)
+    }
+
+    /// Returns the host and port of a URL that may be fetched for this issuer.
+    fn address<'a>(&self, uri: &'a Uri) -> Result<(&'a str, u16), AnyError> {
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+        match (uri.scheme_str(), &self.tls) {
+            (Some("https"), Some(_)) => Ok((host, uri.port_u16().unwrap_or(443))),
+            (Some("http"), None) if is_loopback => Ok((host, uri.port_u16().unwrap_or(80))),
+            _ => Err("a URL must be https with ca_certificate, or http on loopback without it".into()),
+        }
+    }
+
+    async fn get(&self, url: &str) -> Result<Value, AnyError> {
+        let uri: Uri = url.parse()?;
+        let (host, port) = self.address(&uri)?;
+        let stream = TcpStream::connect((host, port)).await?;
+        match &self.tls {
+            Some(tls) => {
+                exchange(Box::new(tls.connect(ServerName::try_from(host.to_owned())?, stream).await?), &uri).await
+            }
+            None => exchange(Box::new(stream), &uri).await,
+        }
+    }
+}
+
+fn connector(file: &Path) -> Result<TlsConnector, AnyError> {
+    let pem = files::read_text(file).map_err(|error| format!("{}: {error}", file.display()))?;
+    let mut roots = rustls::RootCertStore::empty();
+    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+        roots.add(certificate?)?;
+    }
+    if roots.is_empty() {
+        return Err(format!("{} holds no certificate", file.display()).into());
+    }
+    let builder = rustls::ClientConfig::builder_with_provider(tls_provider());
+    let builder = builder.with_protocol_versions(&[&rustls::version::TLS13])?;
+    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
+}
+
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+async fn exchange(stream: Box<dyn Stream>, uri: &Uri) -> Result<Value, AnyError> {
+    let request = Request::get(uri.path_and_query().map_or("/", |target| target.as_str()))
+        .header(header::HOST, uri.authority().map_or("", |authority| authority.as_str()))
+        .header(header::USER_AGENT, "Plinth")
+        .body(Empty::<Bytes>::new())?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // Dropping the set closes the connection. Its errors reach the request.
+    let mut driver = tokio::task::JoinSet::new();
+    driver.spawn(connection);
+    let response = sender.send_request(request).await?;
+    if response.status() != StatusCode::OK {
+        return Err(format!("{uri} answered {}", response.status()).into());
+    }
+    let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await?;
+    Ok(serde_json::from_slice(&body.to_bytes())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unsafe_settings_are_refused() {
+        let opens = |url: &str, algorithms: &[&str]| {
+            let algorithms = algorithms.iter().map(ToString::to_string).collect();
+            PinnedIssuers::open(&[IssuerSection { url: url.into(), algorithms, ca_certificate: None }]).is_ok()
+        };
+        assert!(opens("http://127.0.0.1:1/realm", &["RS256", "EdDSA"]) && opens("http://[::1]", &["ES256"]));
+        for url in ["http://id.example.com", "http://127.0.0.1@id.example.com", "https://id.example.com", "localhost"] {
+            assert!(!opens(url, &["RS256"]), "{url}");
+        }
+        for algorithms in [&[][..], &["none"], &["RS256", "HS256"]] {
+            assert!(!opens("http://localhost", algorithms), "{algorithms:?}");
+        }
+    }
+}
