@@ -75,19 +75,11 @@ fn tables(cluster: &Cluster, node: NodeId) -> Vec<std::path::PathBuf> {
         .collect()
 }
 
-/// Bytes from which on a sorted file holds rows, and not only the group's own state.
-const ROWS_BYTES_MIN: u64 = 8 << 10;
-
-/// Flips bits in the front of the sorted files, where the rows stand, under the running database. Some rows stay sound: where
-/// there are several files, one of them, since a small one has all its rows in its first block.
+/// Flips bits in the front of all sorted files, where the rows stand, under the running database.
 fn rot(cluster: &Cluster, node: NodeId) {
-    let size = |path: &std::path::PathBuf| std::fs::metadata(path).map_or(0, |found| found.len());
-    let mut tables = tables(cluster, node);
+    let tables = tables(cluster, node);
     assert!(!tables.is_empty());
-    tables.sort_by_key(size);
-    let with_rows: Vec<_> = tables.iter().filter(|path| size(path) >= ROWS_BYTES_MIN).cloned().collect();
-    let spared = with_rows.first().filter(|_| with_rows.len() > 1);
-    for path in tables.iter().filter(|path| Some(*path) != spared) {
+    for path in tables {
         // A compaction may have taken it away meanwhile.
         let Ok(mut file) = std::fs::OpenOptions::new().read(true).write(true).open(path) else { continue };
         let front = file.metadata().unwrap().len() * 6 / 10;
@@ -154,8 +146,8 @@ async fn assert_holds_all(cluster: &Cluster, node: NodeId) {
     await_level(cluster).await;
 }
 
-/// Reads all keys of a new cluster whose leader's files rot. Returns that leader and what it has told of itself, if anything.
-async fn read_from_rotten_leader() -> Option<(Arc<Cluster>, NodeId, String)> {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_stay_readable_while_the_leaders_database_rots_and_the_replica_comes_back() {
     let cluster = flushed_cluster().await;
     let leader = cluster.await_leader(SHARD).await;
     rot(&cluster, leader);
@@ -173,16 +165,7 @@ async fn read_from_rotten_leader() -> Option<(Arc<Cluster>, NodeId, String)> {
     for number in 0..KEYS {
         assert!(cluster.has(&key(number)).await, "{} is on two sound replicas", key(number));
     }
-    Some((cluster, leader, told.await.unwrap()?))
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_stay_readable_while_the_leaders_database_rots_and_the_replica_comes_back() {
-    // No read meets the damage if a compaction replaces the files, or another voter takes the lead.
-    let (cluster, leader, told) = match read_from_rotten_leader().await {
-        Some(met) => met,
-        None => read_from_rotten_leader().await.expect("the status says so"),
-    };
+    let told = told.await.unwrap().expect("the status says so");
     cluster.network.heal_all();
     assert!(told.contains("damaged"), "{told}");
     cluster.put("meanwhile", 100).await;
