@@ -9,6 +9,7 @@ use crate::state::commands::{claims_state, rule, speaks_of};
 use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{MetaRequest, Query};
 use plinth_protocol::{Failure, FailureKind, NodeId, Role};
+use std::net::IpAddr;
 
 /// Returns the roles that may ask a query. A query without a row does not compile.
 const fn askers(query: &Query) -> &'static [Role] {
@@ -60,10 +61,11 @@ pub fn check_caller(request: &MetaRequest, caller: NodeId, roles: &[Role]) -> Re
 
 /// Records in a mutation who has sent it. The node is the caller that the transport has proved, whatever the request says,
 /// and only a gateway may name a principal: it has verified that principal's signature.
-pub fn record_actor(request: &mut MetaRequest, caller: NodeId, roles: &[Role]) {
+pub fn record_actor(request: &mut MetaRequest, caller: NodeId, roles: &[Role], address: Option<IpAddr>) {
     if let MetaRequest::Mutate(mutation) = request {
         let told = mutation.actor.take().filter(|_| roles.contains(&Role::Gateway));
-        mutation.actor = Some(Actor { node: Some(caller), ..told.unwrap_or_default() });
+        let own = || Actor { source: address.map(|address| address.to_string()), ..Actor::default() };
+        mutation.actor = Some(Actor { node: Some(caller), ..told.unwrap_or_else(own) });
     }
 }
 
@@ -100,11 +102,12 @@ mod tests {
     #[test]
     fn actor_is_the_proved_caller_and_only_gateways_name_principals() {
         let claim = Actor { principal: Some("arn".into()), source: Some("10.0.0.1".into()), node: Some(NodeId(9)) };
-        for (role, kept) in [(Role::Gateway, claim.clone()), (Role::Storage, Actor::default())] {
+        let proved = Actor { source: Some("10.0.0.2".into()), ..Actor::default() };
+        for (role, kept) in [(Role::Gateway, claim.clone()), (Role::Admin, proved)] {
             let MetaRequest::Mutate(sent) = disk(5) else { unreachable!() };
             let with = |actor| MetaRequest::Mutate(Mutation { actor: Some(actor), ..sent.clone() });
             let mut request = with(claim.clone());
-            record_actor(&mut request, NodeId(5), &[role]);
+            record_actor(&mut request, NodeId(5), &[role], Some([10, 0, 0, 2].into()));
             assert_eq!(request, with(Actor { node: Some(NodeId(5)), ..kept }));
         }
     }

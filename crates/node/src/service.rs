@@ -110,7 +110,7 @@ impl Parts {
                 let meta = started(&self.meta, "metadata")?;
                 let mut asked = MetaRequest::decode(&request.header)?;
                 plinth_meta::check_caller(&asked, request.caller.node, &request.caller.roles)?;
-                plinth_meta::record_actor(&mut asked, request.caller.node, &request.caller.roles);
+                plinth_meta::record_actor(&mut asked, request.caller.node, &request.caller.roles, request.source);
                 let _turn = self.disk_reports.check(meta, &asked, request.caller.node, request.deadline).await?;
                 let header = meta.handle_meta_encoded(asked, request.deadline).await?;
                 Ok(Response { header, payload: Vec::new() })

@@ -521,7 +521,7 @@ record! {
         /// The ARN of the principal that a gateway has authenticated, or `anonymous`. Absent for a node's own work and for
         /// operators.
         1 => principal: Option<String>,
-        /// The address of that principal.
+        /// The address of that principal, or else of the node or operator.
         2 => source: Option<String>,
         /// The node or operator that sent the mutation. The metadata node sets it from the caller's certificate.
         3 => node: Option<NodeId>,

@@ -104,6 +104,8 @@ pub struct Request {
     pub caller: Identity,
     /// The certificate that the caller showed; none inside a process and from a node that joins.
     pub certificate: Option<Arc<CertificateFacts>>,
+    /// The address that the caller has connected from; none inside a process.
+    pub source: Option<std::net::IpAddr>,
     /// What is called.
     pub method: Method,
     /// The method's header record.

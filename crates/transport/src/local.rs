@@ -220,6 +220,7 @@ pub(crate) async fn serve_in_process(
     let request = Request {
         caller: caller.clone(),
         certificate: None,
+        source: None,
         method: call.method,
         header: call.header,
         payload,

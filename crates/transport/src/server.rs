@@ -232,7 +232,7 @@ impl Endpoint {
             let handshake = tokio::time::timeout(HANDSHAKE_MAX, endpoint.handshake(socket, source)).await;
             drop(pass);
             match handshake.unwrap_or(Err(TransportError::Silent("handshake took more than 5 s"))) {
-                Ok(accepted) => endpoint.serve_connection(accepted).await,
+                Ok(accepted) => endpoint.serve_connection(accepted, source).await,
                 Err(error) => {
                     endpoint.counters.handshakes_refused.fetch_add(1, Relaxed);
                     tracing::info!(%error, "connection refused");
@@ -241,13 +241,14 @@ impl Endpoint {
         });
     }
 
-    async fn serve_connection(&self, accepted: Accepted) {
+    async fn serve_connection(&self, accepted: Accepted, source: IpAddr) {
         let Accepted { channel, caller, certificate, lane, expires, unauthenticated } = accepted;
         let terms = Terms {
             service: self.service.clone(),
             allowed: self.allowed.clone(),
             caller,
             certificate,
+            source,
             lane,
             expires,
             budget: match lane {

@@ -82,6 +82,7 @@ pub(crate) struct Terms {
     pub(crate) caller: Identity,
     /// What the caller showed, unless it joins.
     pub(crate) certificate: Option<Arc<CertificateFacts>>,
+    pub(crate) source: std::net::IpAddr,
     pub(crate) lane: Lane,
     /// When the caller's certificate ends.
     pub(crate) expires: Instant,
@@ -254,7 +255,9 @@ impl Serving {
         }
         let deadline = now + Duration::from_millis(u64::from(head.deadline_ms));
         let (caller, certificate) = (self.terms.caller.clone(), self.terms.certificate.clone());
-        let mut work = self.terms.service.serve(Request { caller, certificate, method, header, payload, deadline });
+        let source = Some(self.terms.source);
+        let mut work =
+            self.terms.service.serve(Request { caller, certificate, source, method, header, payload, deadline });
         // The first poll needs no waker: a future that is not ready is polled again by its own task.
         match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => self.answer(head.id, request, result),
