@@ -39,6 +39,8 @@ pub(crate) struct Inner {
     pub verifier: Verifier,
     pub throttle: Throttle,
     pub host_id: HeaderValue,
+    /// The budget of IAM and STS requests.
+    pub forms: Admission,
 }
 
 /// One request on its way through an operation.

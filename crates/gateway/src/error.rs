@@ -214,6 +214,11 @@ impl S3Error {
         }
     }
 
+    /// Returns what the client is told.
+    pub(crate) fn message(&self) -> &str {
+        &self.0.message
+    }
+
     /// Returns the code.
     pub fn code(&self) -> Code {
         self.0.code

@@ -20,6 +20,7 @@ use crate::call::{Call, Inner, authorised_bucket, check_owner};
 use crate::config::GatewayConfig;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
+use crate::form;
 use crate::guard::Watch;
 use crate::hashing::Hasher;
 use crate::head::Head;
@@ -67,8 +68,11 @@ impl Gateway {
             HeaderValue::try_from(hex(&client.draw().to_be_bytes())).expect("digits are a valid header value");
         let admission = Admission::new(config.in_flight_bytes_max);
         let hasher = Hasher::start();
+        let forms = Admission::new(form::FORM_BYTES_IN_FLIGHT);
         let throttle = Throttle::new(config.failures_free);
-        Gateway { inner: Arc::new(Inner { client, config, metrics, admission, hasher, verifier, throttle, host_id }) }
+        Gateway {
+            inner: Arc::new(Inner { client, config, metrics, admission, hasher, verifier, throttle, host_id, forms }),
+        }
     }
 
     /// Answers one request.
@@ -91,6 +95,13 @@ impl Gateway {
             None => Head::read(parts.method.clone(), &parts.uri, parts.headers, domains, origin.encrypted),
         };
         let (mut response, closes) = match head {
+            Ok(head) if form::is_form(&head) => {
+                let unproved = |error| self.unproved(error, origin.source());
+                let response =
+                    Box::pin(form::answer(inner, &head, &mut incoming, &mut trace, origin.address, unproved)).await;
+                let is_drained = drain(&head, incoming.take()).await && !origin.watch.is_in_body();
+                (response, !is_drained || (is_empty && head.expects_continue()))
+            }
             Ok(head) => {
                 // Where there is no body to read, hyper sends no 100; botocore, which waited for one, then
                 // misreads the next answer on this connection. A new connection puts it right.

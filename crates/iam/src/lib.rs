@@ -5,6 +5,7 @@
 //! [`authorise`] decides by it whether a [`Principal`] gets a [`Grant`]. DESIGN.md gives the reasons.
 
 pub mod activity;
+pub mod api;
 pub mod arn;
 pub mod authorisation;
 pub mod directory;

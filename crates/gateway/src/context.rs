@@ -1,0 +1,42 @@
+//! The condition keys that every request has, whatever its service. A value is made only when a policy asks for it.
+
+use plinth_iam::policy::{ConditionKey, Context, Values};
+use std::net::IpAddr;
+
+use crate::dates::Seconds;
+use crate::head::Head;
+
+/// Where a request comes from, and when.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestContext<'a> {
+    pub head: &'a Head,
+    /// The peer of the connection. No header changes it.
+    pub address: IpAddr,
+    pub now_ms: u64,
+    /// The gateway's own region, not the one that the caller has chosen to sign with.
+    pub region: &'a str,
+}
+
+impl RequestContext<'_> {
+    /// Returns a header as operations read it. One that they can't read has no value, and they refuse the request.
+    pub fn header(&self, name: &str) -> Option<Values<'_>> {
+        self.head.header(name).ok().flatten().map(Values::One)
+    }
+}
+
+impl Context for RequestContext<'_> {
+    fn get(&self, key: &ConditionKey<'_>) -> Option<Values<'_>> {
+        match key {
+            ConditionKey::CurrentTime => {
+                Some(String::from_utf8_lossy(&Seconds::from_millis(self.now_ms).xml()).replace(".000", "").into())
+            }
+            ConditionKey::EpochTime => Some((self.now_ms / 1000).into()),
+            ConditionKey::Referer => self.header("referer"),
+            ConditionKey::RequestedRegion => Some(self.region.into()),
+            ConditionKey::SecureTransport => Some(self.head.encrypted.into()),
+            ConditionKey::SourceIp => Some(self.address.to_canonical().to_string().into()),
+            ConditionKey::UserAgent => self.header("user-agent"),
+            _ => None,
+        }
+    }
+}
