@@ -15,8 +15,15 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 fn as_object(stripes: &[StripeRef]) -> ObjectView {
     let size_bytes = stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
     let etag = Etag { md5: [0; 16], parts: None };
-    let row =
-        ObjectRow { size_bytes, etag, modified: HybridTime(0), checksum: None, upload: None, request: RequestId(0) };
+    let row = ObjectRow {
+        size_bytes,
+        etag,
+        modified: HybridTime(0),
+        checksum: None,
+        upload: None,
+        request: RequestId(0),
+        acl: None,
+    };
     let headers = StoredHeaders { standard: Vec::new(), user: Vec::new() };
     ObjectView { row, body: Some(ObjectBody { headers, body: Body::Stripes(stripes.to_vec()) }) }
 }

@@ -171,6 +171,7 @@ fn fakes_row() -> plinth_protocol::object::ObjectRow {
         checksum: None,
         upload: None,
         request: plinth_protocol::RequestId(0),
+        acl: None,
     }
 }
 

@@ -57,6 +57,7 @@ fn put(number: u64) -> Command {
             body: Body::Stripes(vec![stripe]),
         },
         expectation: None,
+        acl: None,
     }))
 }
 

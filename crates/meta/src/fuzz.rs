@@ -223,7 +223,16 @@ fn no_headers() -> StoredHeaders {
 }
 
 fn create(bucket: BucketId, key: &str, upload: UploadId) -> Vec<Command> {
-    let create = CreateUpload { bucket, key: key.into(), upload, headers: no_headers(), algorithm: None, kind: None };
+    let create = CreateUpload {
+        bucket,
+        key: key.into(),
+        upload,
+        headers: no_headers(),
+        algorithm: None,
+        kind: None,
+        acl: None,
+        initiator: None,
+    };
     vec![Command::Bucket(BucketCommand::OpenBucket(bucket)), Command::Object(ObjectCommand::CreateUpload(create))]
 }
 
@@ -262,7 +271,16 @@ fn behind(command: &Command) -> Vec<Command> {
     let over = |bucket: BucketId, key: &str| {
         let etag = Etag { md5: [0; 16], parts: None };
         let body = ObjectBody { headers: no_headers(), body: Body::Inline(Bytes::new()) };
-        let put = PutObject { bucket, key: key.into(), size_bytes: 0, etag, checksum: None, body, expectation: None };
+        let put = PutObject {
+            bucket,
+            key: key.into(),
+            size_bytes: 0,
+            etag,
+            checksum: None,
+            body,
+            expectation: None,
+            acl: None,
+        };
         let delete = DeleteObject { bucket, key: key.into(), expectation: None };
         vec![
             Command::Object(ObjectCommand::PutObject(put)),

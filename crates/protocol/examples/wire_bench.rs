@@ -79,6 +79,7 @@ pub fn put_object() -> Mutation {
             body: Body::Stripes(vec![stripe()]),
         },
         expectation: None,
+        acl: None,
     };
     Mutation {
         group: GroupId(3),
@@ -101,6 +102,7 @@ pub fn list_page() -> ListPage {
         checksum: Some(checksum()),
         upload: None,
         request: RequestId(0x019a_c9d3_0d2e_5c1f_8f0b_3e5d_6a7b_0000 + u128::from(number)),
+        acl: None,
     };
     let entries = (0..PAGE_KEYS).map(|number| (key(number), object(number))).collect();
     ListPage { entries, prefixes: vec![], more: true }

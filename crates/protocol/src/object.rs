@@ -1,5 +1,6 @@
 //! Objects, uploads and parts as the namespace keeps them.
 
+use crate::iam::Acl;
 use crate::ids::{BucketId, HybridTime, RequestId, UploadId};
 use crate::record;
 use crate::stripe::StripeRef;
@@ -17,6 +18,12 @@ pub const INLINE_BYTES_MAX: usize = 4096;
 pub const INLINE_ROW_BYTES_MAX: usize = 64 << 10;
 /// Largest object in bytes (S3: 10,000 parts of 5 GiB).
 pub const OBJECT_BYTES_MAX: u64 = PART_NUMBER_MAX as u64 * (5 << 30);
+/// Most grants of an ACL (S3).
+pub const ACL_GRANTS_MAX: usize = 100;
+/// Largest encoded ACL of an object, in bytes.
+pub const ACL_BYTES_MAX: usize = 8 << 10;
+/// Longest name of an upload's initiator, in bytes.
+pub const INITIATOR_BYTES_MAX: usize = 2048;
 
 record! {
     /// An object's ETag: an MD5, and for multipart objects the number of parts.
@@ -88,6 +95,8 @@ record! {
         5 => upload: Option<UploadId>,
         /// The request that made it: tells a retry its own work.
         6 => request: RequestId,
+        /// Absent: the bucket's owner owns the object, and has granted nothing.
+        50 -> acl: Option<Box<Acl>>,
     }
 }
 
@@ -180,6 +189,10 @@ record! {
         3 => algorithm: Option<ChecksumAlgorithm>,
         4 => kind: Option<ChecksumKind>,
         5 => request: RequestId,
+        /// What the object will have as [`ObjectRow::acl`].
+        50 -> acl: Option<Box<Acl>>,
+        /// An account's name, or the ARN of one of its identities. Absent: the account that owns the bucket.
+        51 -> initiator: Option<String>,
     }
 }
 

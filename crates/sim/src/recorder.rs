@@ -178,6 +178,7 @@ impl Recorder {
                     checksum: None,
                     body: ObjectBody { headers: StoredHeaders { standard: vec![], user: vec![] }, body },
                     expectation: expectation.clone(),
+                    acl: None,
                 };
                 written(
                     self.decide(key, ObjectCommand::PutObject(put), has_token.then(|| token.clone())).await?,
@@ -204,7 +205,16 @@ impl Recorder {
         let asked = async {
             let headers = StoredHeaders { standard: vec![], user: vec![] };
             let (bucket, key_text) = (self.bucket, key.to_string());
-            let create = CreateUpload { bucket, key: key_text.clone(), upload, headers, algorithm: None, kind: None };
+            let create = CreateUpload {
+                bucket,
+                key: key_text.clone(),
+                upload,
+                headers,
+                algorithm: None,
+                kind: None,
+                acl: None,
+                initiator: None,
+            };
             self.decide(key, ObjectCommand::CreateUpload(create), None).await.map_err(without_effect)?;
             let body = self.store(self.owner(key, Some((upload, 1))), bytes).await?;
             let row = PartRow {

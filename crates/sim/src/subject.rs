@@ -80,6 +80,7 @@ fn key(command: &ObjectCommand) -> &str {
         ObjectCommand::PutPart(part) => &part.key,
         ObjectCommand::CompleteUpload(complete) => &complete.key,
         ObjectCommand::AbortUpload(abort) => &abort.key,
+        ObjectCommand::SetObjectAcl(set) => &set.key,
     }
 }
 

@@ -107,6 +107,7 @@ fn put(bucket: BucketId) -> Command {
         checksum: None,
         body: ObjectBody { headers, body: Body::Inline(Bytes::new()) },
         expectation: None,
+        acl: None,
     }))
 }
 

@@ -86,7 +86,16 @@ async fn write(client: &Client, owner: Owner, bytes: &[u8]) -> Body {
 
 async fn put_as_part(client: &Client, bucket: BucketId, key: &str, bytes: &[u8]) {
     let upload = UploadId(5);
-    let create = CreateUpload { bucket, key: key.into(), upload, headers: HEADERS, algorithm: None, kind: None };
+    let create = CreateUpload {
+        bucket,
+        key: key.into(),
+        upload,
+        headers: HEADERS,
+        algorithm: None,
+        kind: None,
+        acl: None,
+        initiator: None,
+    };
     run(client, ObjectCommand::CreateUpload(create)).await;
     let body = write(client, Owner { upload: Some(upload), part: Some(1), ..owner(bucket, key) }, bytes).await;
     let (size_bytes, modified, request) = (bytes.len() as u64, HybridTime(0), RequestId(0));
@@ -215,7 +224,8 @@ async fn fail_two_uploads(client: &Client, bucket: BucketId, key: &str, bytes: &
     let writer = stripes[0].stripe.writer();
     let (body, size_bytes) = (ObjectBody { headers: HEADERS, body }, bytes.len() as u64);
     let expectation = Some(Expectation { kind: ExpectationKind::Absent, etag: None });
-    let put = PutObject { bucket, key: key.into(), size_bytes, etag: ETAG, checksum: None, body, expectation };
+    let put =
+        PutObject { bucket, key: key.into(), size_bytes, etag: ETAG, checksum: None, body, expectation, acl: None };
     let outcome = client.mutate(SHARD, ObjectCommand::PutObject(put).into(), None, deadline()).await;
     assert!(!matches!(outcome, Ok(Outcome::Object(_))));
     writer

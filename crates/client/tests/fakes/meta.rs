@@ -507,6 +507,7 @@ pub fn object_row(size_bytes: u64) -> ObjectRow {
         checksum: None,
         upload: None,
         request: RequestId(0),
+        acl: None,
     }
 }
 

@@ -259,6 +259,7 @@ pub async fn publish(client: &Client, key: &str, size: usize, body: Body) -> Res
         checksum: None,
         body: plinth_protocol::object::ObjectBody { headers: no_headers(), body },
         expectation: None,
+        acl: None,
     };
     client.mutate(client.group_of(BUCKET, key), Command::Object(ObjectCommand::PutObject(put)), None, soon()).await
 }

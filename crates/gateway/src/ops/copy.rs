@@ -218,6 +218,7 @@ impl Copy {
             checksum: digest.checksum,
             body: ObjectBody { headers: self.headers, body: place },
             expectation: self.expectation,
+            acl: None,
         };
         let deadline = tokio::time::Instant::now() + COMMIT_WAIT_MAX;
         let command = Command::Object(ObjectCommand::PutObject(put));

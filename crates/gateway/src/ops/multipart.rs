@@ -91,7 +91,8 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
     let client = call.client();
     let upload = token.as_ref().map_or_else(|| UploadId(client.draw()), TokenScope::upload_id);
-    let create = CreateUpload { bucket, key: key.clone(), upload, headers, algorithm, kind };
+    let create =
+        CreateUpload { bucket, key: key.clone(), upload, headers, algorithm, kind, acl: None, initiator: None };
     let token = token.map(|token| token.complete(|hash| add_record(hash, &create)));
     let command = Command::Object(ObjectCommand::CreateUpload(create));
     let outcome = client.mutate(client.group_of(bucket, &key), command, token, call.deadline()).await?;

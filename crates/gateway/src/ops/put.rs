@@ -97,6 +97,7 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         checksum: digest.checksum,
         body: ObjectBody { headers, body: place },
         expectation,
+        acl: None,
     };
     // Where the bytes went differs from try to try; what they are does not.
     let token = token.map(|token| {

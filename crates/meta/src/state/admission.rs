@@ -4,14 +4,14 @@
 
 use super::commands::rule;
 use super::discards::TAKE_APART_ROWS_MAX;
-use plinth_protocol::iam::{ACTOR_BYTES_MAX, ENTITY_BYTES_MAX, ENTITY_NAME_BYTES_MAX};
+use plinth_protocol::iam::{ACTOR_BYTES_MAX, Acl, ENTITY_BYTES_MAX, ENTITY_NAME_BYTES_MAX};
 use plinth_protocol::map::{ClusterMap, DiskRecord, GROUP_MOVES_MAX, PlacementGroup};
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, BucketCommand, CONDEMNED_AT_A_TIME_MAX, ChangePlacement, ClusterCommand, Command,
     CompleteUpload, Condemn, FINISHED_DELETES_MAX, FilledIn, Founding, IamCommand, JobCommand, LEAVING_DISKS_MAX,
     MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectCommand, REASON_BYTES_MAX, RegisterNode, SetDiskState,
 };
-use plinth_protocol::object::{Body, PART_NUMBER_MAX, check_key};
+use plinth_protocol::object::{ACL_BYTES_MAX, ACL_GRANTS_MAX, Body, INITIATOR_BYTES_MAX, PART_NUMBER_MAX, check_key};
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
 use plinth_protocol::wire::{Wire, WireError};
 use plinth_protocol::{Failure, FailureKind, GroupId};
@@ -86,19 +86,7 @@ fn check_reason(reason: &str) -> Checked {
 
 fn check_command(command: &Command) -> Checked {
     match command {
-        Command::Object(ObjectCommand::PutObject(put)) => {
-            check_key(&put.key)?;
-            put.body.body.check(put.size_bytes)
-        }
-        Command::Object(ObjectCommand::DeleteObject(delete)) => check_key(&delete.key),
-        Command::Object(ObjectCommand::CreateUpload(create)) => check_key(&create.key),
-        Command::Object(ObjectCommand::PutPart(put)) => {
-            check_key(&put.key)?;
-            check_part_number(put.number)?;
-            put.part.body.check(put.part.size_bytes)
-        }
-        Command::Object(ObjectCommand::CompleteUpload(complete)) => check_complete(complete),
-        Command::Object(ObjectCommand::AbortUpload(abort)) => check_key(&abort.key),
+        Command::Object(command) => check_object(command),
         Command::Job(command) => check_job(command),
         Command::Iam(command) => check_iam(command),
         Command::Bucket(command) => check_bucket(command),
@@ -169,6 +157,37 @@ fn check_iam(command: &IamCommand) -> Checked {
         IamCommand::ReportKeys(report) => report.check(),
         IamCommand::ChangeDirectory(change) => change.check(),
     }
+}
+
+fn check_object(command: &ObjectCommand) -> Checked {
+    match command {
+        ObjectCommand::PutObject(put) => {
+            check_key(&put.key)?;
+            check_acl(put.acl.as_deref())?;
+            put.body.body.check(put.size_bytes)
+        }
+        ObjectCommand::DeleteObject(delete) => check_key(&delete.key),
+        ObjectCommand::CreateUpload(create) => {
+            check_key(&create.key)?;
+            check_acl(create.acl.as_deref())?;
+            check_that(create.initiator.as_ref().is_none_or(|name| name.len() <= INITIATOR_BYTES_MAX), "initiator")
+        }
+        ObjectCommand::PutPart(put) => {
+            check_key(&put.key)?;
+            check_part_number(put.number)?;
+            put.part.body.check(put.part.size_bytes)
+        }
+        ObjectCommand::CompleteUpload(complete) => check_complete(complete),
+        ObjectCommand::AbortUpload(abort) => check_key(&abort.key),
+        ObjectCommand::SetObjectAcl(set) => {
+            check_key(&set.key)?;
+            check_acl(set.old.as_deref()).and(check_acl(set.new.as_deref()))
+        }
+    }
+}
+
+fn check_acl(acl: Option<&Acl>) -> Checked {
+    check_that(acl.is_none_or(|acl| acl.grants.len() <= ACL_GRANTS_MAX && acl.to_wire().len() <= ACL_BYTES_MAX), "acl")
 }
 
 fn check_job(command: &JobCommand) -> Checked {

@@ -82,12 +82,13 @@ macro_rules! commands {
 
 commands! { apply, request:
     Object(ObjectCommand) {
-        PutObject(put) => Shards, GATEWAYS, 1, apply.put_object(request, put);
+        PutObject(put) => Shards, GATEWAYS, if put.acl.is_some() { 5 } else { 1 }, apply.put_object(request, put);
         DeleteObject(delete) => Shards, GATEWAYS, 1, apply.delete_object(delete);
-        CreateUpload(create) => Shards, GATEWAYS, 1, apply.create_upload(request, create);
+        CreateUpload(create) => Shards, GATEWAYS, if names_owners(create) { 5 } else { 1 }, apply.create_upload(request, create);
         PutPart(put) => Shards, GATEWAYS, 1, apply.put_part(request, put);
         CompleteUpload(complete) => Shards, GATEWAYS, 1, apply.complete_upload(request, complete);
         AbortUpload(abort) => Shards, GATEWAYS, 1, apply.abort_upload(abort);
+        SetObjectAcl(set) => Shards, GATEWAYS, 5, apply.set_object_acl(set);
     }
     Bucket(BucketCommand) {
         OpenBucket(bucket) => Shards, GATEWAYS, 1, apply.open_bucket(*bucket, 0);
@@ -189,6 +190,10 @@ fn bucket_level(create: &CreateBucket) -> u32 {
         (None, true) => 2,
         (None, false) => 1,
     }
+}
+
+fn names_owners(create: &CreateUpload) -> bool {
+    create.acl.is_some() || create.initiator.is_some()
 }
 
 fn moves_slots(change: &ChangePlacement) -> bool {

@@ -4,7 +4,7 @@ use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refus
 use super::store::{Family, View};
 use super::{StateError, keys};
 use plinth_protocol::meta::{
-    DeleteObject, Expectation, ExpectationKind, Outcome, PutObject, RULES_STRICT, Refusal, RefusalKind,
+    DeleteObject, Expectation, ExpectationKind, Outcome, PutObject, RULES_STRICT, Refusal, RefusalKind, SetObjectAcl,
 };
 use plinth_protocol::object::{Body, Etag, INLINE_ROW_BYTES_MAX, ObjectBody, ObjectRow, check_key};
 use plinth_protocol::stripe::{Owner, StripeRef};
@@ -79,6 +79,7 @@ impl<V: View> Apply<'_, V> {
             checksum: put.checksum.clone(),
             upload: None,
             request,
+            acl: put.acl.clone(),
         };
         decided!(self.publish(put.bucket, &put.key, old.as_ref(), &row, body));
         let holder = Holder { bucket: put.bucket, key: &put.key, part: None };
@@ -100,6 +101,17 @@ impl<V: View> Apply<'_, V> {
         self.batch.delete(Family::Objects, key.clone());
         self.batch.delete(Family::Bodies, key);
         Ok(Outcome::Deleted(true))
+    }
+
+    pub(super) fn set_object_acl(&mut self, set: &SetObjectAcl) -> Result<Outcome, StateError> {
+        decided!(self.bucket(set.bucket));
+        let key = keys::object(set.bucket, &set.key);
+        let row: Option<ObjectRow> = self.read(Family::Objects, &key)?;
+        let Some(row) = row.filter(|row| row.request == set.version && row.acl == set.old) else {
+            return Ok(refuse(RefusalKind::PreconditionFailed, "the object or its ACL has changed"));
+        };
+        self.put(Family::Objects, key, &ObjectRow { acl: set.new.clone(), ..row });
+        Ok(Outcome::Done)
     }
 
     /// Puts an object's two rows, and frees what stood there before.

@@ -59,6 +59,8 @@ impl<V: View> Apply<'_, V> {
             algorithm: create.algorithm,
             kind,
             request,
+            acl: create.acl.clone(),
+            initiator: create.initiator.clone(),
         };
         self.put(Family::Uploads, key, &row);
         count_up(&mut self.shard.record.uploads, 1);
@@ -163,6 +165,7 @@ impl<V: View> Apply<'_, V> {
             checksum,
             upload: Some(complete.upload),
             request,
+            acl: upload.acl,
         };
         let body = ObjectBody { headers: upload.headers, body: Body::Parts(spans(&listed)) };
         decided!(self.publish(complete.bucket, &complete.key, old.as_ref(), &row, &body));

@@ -18,6 +18,8 @@ fn create_upload(key: &str, upload: UploadId) -> Command {
         headers,
         algorithm: None,
         kind: None,
+        acl: None,
+        initiator: None,
     }))
 }
 

@@ -559,6 +559,7 @@ pub fn put_command(key: &str, bytes: usize) -> Command {
         checksum: None,
         body: ObjectBody { headers: StoredHeaders { standard: vec![], user: vec![] }, body: Body::Inline(inline) },
         expectation: None,
+        acl: None,
     }))
 }
 

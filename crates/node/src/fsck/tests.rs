@@ -279,6 +279,7 @@ async fn voter_in_use(folder: &Path) -> MetaNode {
             checksum: None,
             body: ObjectBody { headers, body: Body::Inline(vec![number as u8; 2_000].into()) },
             expectation: None,
+            acl: None,
         };
         let outcome = decide(&node, number, Command::Object(ObjectCommand::PutObject(put))).await;
         assert!(matches!(outcome, Outcome::Object(_)), "{outcome:?}");

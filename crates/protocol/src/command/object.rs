@@ -1,6 +1,7 @@
 //! Commands for objects and multipart uploads: one shard decides each, in one commit.
 
-use crate::ids::{BucketId, UploadId};
+use crate::iam::Acl;
+use crate::ids::{BucketId, RequestId, UploadId};
 use crate::object::{Checksum, ChecksumAlgorithm, ChecksumKind, Etag, ObjectBody, PartRow, StoredHeaders};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
@@ -14,6 +15,7 @@ choice! {
         4 => PutPart(PutPart),
         5 => CompleteUpload(CompleteUpload),
         6 => AbortUpload(AbortUpload),
+        205 => SetObjectAcl(SetObjectAcl),
     }
 }
 
@@ -48,6 +50,7 @@ record! {
         5 => checksum: Option<Checksum>,
         6 => body: ObjectBody,
         7 => expectation: Option<Expectation>,
+        50 => acl: Option<Box<Acl>>,
     }
 }
 
@@ -69,6 +72,8 @@ record! {
         4 => headers: StoredHeaders,
         5 => algorithm: Option<ChecksumAlgorithm>,
         6 => kind: Option<ChecksumKind>,
+        50 => acl: Option<Box<Acl>>,
+        51 => initiator: Option<String>,
     }
 }
 
@@ -115,5 +120,18 @@ record! {
         1 => bucket: BucketId,
         2 => key: String,
         3 => upload: UploadId,
+    }
+}
+
+record! {
+    /// Replaces an object's ACL. Refused as `PreconditionFailed` unless the object and its ACL are still those by which
+    /// the change was authorised.
+    pub struct SetObjectAcl {
+        1 => bucket: BucketId,
+        2 => key: String,
+        /// The request that made the object.
+        3 => version: RequestId,
+        4 => old: Option<Box<Acl>>,
+        5 => new: Option<Box<Acl>>,
     }
 }

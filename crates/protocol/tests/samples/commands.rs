@@ -26,6 +26,7 @@ fn put_object() -> PutObject {
         checksum: Some(checksum()),
         body: object_body(),
         expectation: Some(expectation()),
+        acl: None,
     }
 }
 
@@ -41,6 +42,8 @@ fn create_upload() -> CreateUpload {
         headers: headers(),
         algorithm: Some(ChecksumAlgorithm::Crc32c),
         kind: Some(ChecksumKind::FullObject),
+        acl: None,
+        initiator: None,
     }
 }
 
@@ -70,6 +73,10 @@ fn complete_upload() -> CompleteUpload {
 
 fn abort_upload() -> AbortUpload {
     AbortUpload { bucket: BUCKET, key: key(), upload: UPLOAD }
+}
+
+fn set_object_acl() -> SetObjectAcl {
+    SetObjectAcl { bucket: BUCKET, key: key(), version: REQUEST, old: object_acl(), new: object_acl() }
 }
 
 fn filled_in() -> FilledIn {
@@ -168,6 +175,7 @@ fn shard_commands() -> Vec<Command> {
         Command::Object(ObjectCommand::PutPart(put_part())),
         Command::Object(ObjectCommand::CompleteUpload(complete_upload())),
         Command::Object(ObjectCommand::AbortUpload(abort_upload())),
+        Command::Object(ObjectCommand::SetObjectAcl(set_object_acl())),
         Command::Bucket(BucketCommand::OpenBucket(BUCKET)),
         Command::Bucket(BucketCommand::CloseBucket(BUCKET)),
         Command::Job(JobCommand::FillIn(filled_in())),
@@ -268,9 +276,12 @@ fn bare_mutation() -> Mutation {
 pub fn samples(samples: &mut Samples) {
     samples.numbered(ExpectationKind::ALL);
     samples.record([expectation(), Expectation { kind: ExpectationKind::Present, etag: None }]);
-    samples.record([put_object(), PutObject { checksum: None, expectation: None, ..put_object() }]);
+    let with_acl = PutObject { acl: object_acl(), ..put_object() };
+    samples.record([put_object(), PutObject { checksum: None, expectation: None, ..put_object() }, with_acl]);
+    samples.record([set_object_acl()]);
     samples.record([delete_object(), DeleteObject { expectation: None, ..delete_object() }]);
-    samples.record([create_upload(), CreateUpload { algorithm: None, kind: None, ..create_upload() }]);
+    let with_acl = CreateUpload { acl: object_acl(), initiator: Some("sales".into()), ..create_upload() };
+    samples.record([create_upload(), CreateUpload { algorithm: None, kind: None, ..create_upload() }, with_acl]);
     samples.record([put_part()]);
     samples.record([complete_part(), CompletePart { checksum: None, ..complete_part() }]);
     let bare =

@@ -3,6 +3,7 @@
 use super::Samples;
 use super::fragment::{bare_stripe, stripe};
 use bytes::Bytes;
+use plinth_protocol::iam::{Acl, Grantee, Permission};
 use plinth_protocol::object::*;
 use plinth_protocol::{BucketId, HybridTime, RequestId, UploadId};
 
@@ -38,7 +39,12 @@ pub fn object_row() -> ObjectRow {
         checksum: Some(checksum()),
         upload: Some(UPLOAD),
         request: REQUEST,
+        acl: None,
     }
+}
+
+pub fn object_acl() -> Option<Box<Acl>> {
+    Some(Box::new(Acl { owner: "sales".into(), grants: vec![(Grantee::AllUsers, Permission::Read)] }))
 }
 
 pub fn bare_object_row() -> ObjectRow {
@@ -75,6 +81,8 @@ pub fn upload_row() -> UploadRow {
         algorithm: Some(ChecksumAlgorithm::Sha256),
         kind: Some(ChecksumKind::Composite),
         request: REQUEST,
+        acl: None,
+        initiator: None,
     }
 }
 
@@ -108,7 +116,7 @@ pub fn samples(samples: &mut Samples) {
     samples.numbered(BucketState::ALL);
     samples.record([etag(), Etag { parts: None, ..etag() }]);
     samples.record([checksum(), Checksum { parts: None, ..checksum() }]);
-    samples.record([object_row(), bare_object_row()]);
+    samples.record([object_row(), bare_object_row(), ObjectRow { acl: object_acl(), ..object_row() }]);
     samples.record([headers(), StoredHeaders { standard: vec![], user: vec![] }]);
     samples.record([span(), PartSpan { checksum: None, ..span() }]);
     samples.choice([
@@ -119,7 +127,11 @@ pub fn samples(samples: &mut Samples) {
         Body::Parts(vec![span(), PartSpan { number: 1, size_bytes: 0, checksum: None }]),
     ]);
     samples.record([object_body()]);
-    samples.record([upload_row(), UploadRow { algorithm: None, kind: None, ..upload_row() }]);
+    samples.record([
+        upload_row(),
+        UploadRow { algorithm: None, kind: None, ..upload_row() },
+        UploadRow { acl: object_acl(), initiator: Some("sales".into()), ..upload_row() },
+    ]);
     samples.record([part_row(), PartRow { checksum: None, ..part_row() }]);
     // As the first version wrote it.
     let unnumbered = BucketRow { attempt: None, reopening: false, ..bucket_row() };

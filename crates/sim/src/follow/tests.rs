@@ -74,6 +74,7 @@ fn put(body: Body) -> Command {
         checksum: None,
         body: ObjectBody { headers, body },
         expectation: None,
+        acl: None,
     }))
 }
 

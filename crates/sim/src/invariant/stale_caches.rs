@@ -90,8 +90,16 @@ impl Caches {
                 body: Body::Inline(bytes::Bytes::from_static(b"k")),
             };
             let etag = Etag { md5: [1; 16], parts: None };
-            let put =
-                PutObject { bucket, key: key.clone(), size_bytes: 1, etag, checksum: None, body, expectation: None };
+            let put = PutObject {
+                bucket,
+                key: key.clone(),
+                size_bytes: 1,
+                etag,
+                checksum: None,
+                body,
+                expectation: None,
+                acl: None,
+            };
             let group = client.group_of(bucket, &key);
             let (began, deadline) = (clock(), Instant::now() + REQUEST_MAX);
             let written = client.mutate(group, Command::Object(ObjectCommand::PutObject(put)), None, deadline).await;

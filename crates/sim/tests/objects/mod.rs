@@ -56,6 +56,7 @@ pub async fn commit(client: &Client, bucket: BucketId, key: &str, size_bytes: u6
         checksum: None,
         body: ObjectBody { headers: StoredHeaders { standard: vec![], user: vec![] }, body },
         expectation: None,
+        acl: None,
     }));
     match client.mutate(client.group_of(bucket, key), command, None, deadline()).await.unwrap() {
         Outcome::Object(_) => {}

@@ -29,6 +29,8 @@ fn b3_close_wants_no_objects_and_aborts_uploads() {
             headers: headers(),
             algorithm: None,
             kind: None,
+            acl: None,
+            initiator: None,
         };
         shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
         let part = PartRow {

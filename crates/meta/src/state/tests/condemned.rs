@@ -66,6 +66,8 @@ fn with_rows() -> Replica<MemoryStore> {
         headers: headers(),
         algorithm: None,
         kind: None,
+        acl: None,
+        initiator: None,
     };
     assert_eq!(shard.run(Command::Object(ObjectCommand::CreateUpload(create))), Outcome::Done);
     assert!(matches!(put_part(&mut shard, 1, 2), Outcome::Part(_)));

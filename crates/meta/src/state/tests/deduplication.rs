@@ -89,6 +89,8 @@ fn tokens_remember_decided_results_only() {
         headers: headers(),
         algorithm: None,
         kind: None,
+        acl: None,
+        initiator: None,
     })));
     for _ in 0..2 {
         let mut mutation = shard.mutation(Command::Object(ObjectCommand::CompleteUpload(complete.clone())));

@@ -67,6 +67,7 @@ fn any_command() -> impl Strategy<Value = Command> {
                 checksum: None,
                 body,
                 expectation,
+                acl: None,
             }))
         },
     );
@@ -81,6 +82,8 @@ fn any_command() -> impl Strategy<Value = Command> {
             headers: headers(),
             algorithm: None,
             kind: None,
+            acl: None,
+            initiator: None,
         }))
     });
     let part = (any_bucket(), any_key(), upload(), 1u16..4, any_body()).prop_map(

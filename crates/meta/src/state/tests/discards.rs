@@ -31,6 +31,8 @@ fn create(key: &str, upload: u128) -> Command {
         headers: headers(),
         algorithm: None,
         kind: None,
+        acl: None,
+        initiator: None,
     }))
 }
 

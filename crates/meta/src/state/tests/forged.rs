@@ -78,6 +78,8 @@ fn strict_rules_refuse_impossible_bodies_in_apply() {
             headers: headers(),
             algorithm: None,
             kind: None,
+            acl: None,
+            initiator: None,
         };
         shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
         let part = PartRow {

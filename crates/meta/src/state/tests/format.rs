@@ -78,6 +78,7 @@ fn full_object() -> ObjectRow {
         }),
         upload: Some(UploadId(6)),
         request: RequestId(7),
+        acl: None,
     }
 }
 
@@ -108,6 +109,8 @@ fn shard_rows_are_those_of_the_golden_file() {
         algorithm: Some(ChecksumAlgorithm::Sha256),
         kind: Some(ChecksumKind::Composite),
         request: RequestId(7),
+        acl: None,
+        initiator: None,
     };
     let deferred = DeferredDelete {
         at: object.modified,
@@ -418,7 +421,8 @@ fn object_commands_are_those_of_the_golden_file() {
         ..put_stripes("k", vec![full_stripe()])
     };
     let (algorithm, kind) = (Some(ChecksumAlgorithm::Crc32c), Some(ChecksumKind::Composite));
-    let create = CreateUpload { bucket, key: key(), upload, headers: headers(), algorithm, kind };
+    let create =
+        CreateUpload { bucket, key: key(), upload, headers: headers(), algorithm, kind, acl: None, initiator: None };
     let complete = CompleteUpload {
         bucket,
         key: key(),

@@ -45,8 +45,16 @@ fn with_rows() -> Replica<MemoryStore> {
     shard.run(Command::Object(ObjectCommand::PutObject(put_inline("small", b"bytes"))));
     shard.run(Command::Object(ObjectCommand::DeleteObject(delete("k3"))));
     let upload = UploadId(9);
-    let create =
-        CreateUpload { bucket: BUCKET, key: "u".into(), upload, headers: headers(), algorithm: None, kind: None };
+    let create = CreateUpload {
+        bucket: BUCKET,
+        key: "u".into(),
+        upload,
+        headers: headers(),
+        algorithm: None,
+        kind: None,
+        acl: None,
+        initiator: None,
+    };
     shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
     for number in 1..=2u16 {
         let part = PartRow {

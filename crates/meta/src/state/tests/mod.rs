@@ -234,6 +234,7 @@ pub fn put_inline(key: &str, bytes: &'static [u8]) -> PutObject {
         checksum: None,
         body: ObjectBody { headers: headers(), body: Body::Inline(Bytes::from_static(bytes)) },
         expectation: None,
+        acl: None,
     }
 }
 
@@ -246,6 +247,7 @@ pub fn put_stripes(key: &str, stripes: Vec<StripeRef>) -> PutObject {
         checksum: None,
         body: ObjectBody { headers: headers(), body: Body::Stripes(stripes) },
         expectation: None,
+        acl: None,
     }
 }
 

@@ -85,8 +85,16 @@ fn stripes_owe_the_fragments_of_a_slot_that_has_moved() {
 fn parts_of_uploads_and_of_finished_objects_owe_theirs() {
     let mut shard = shard();
     let upload = UploadId(1);
-    let create =
-        CreateUpload { bucket: BUCKET, key: "k".into(), upload, headers: headers(), algorithm: None, kind: None };
+    let create = CreateUpload {
+        bucket: BUCKET,
+        key: "k".into(),
+        upload,
+        headers: headers(),
+        algorithm: None,
+        kind: None,
+        acl: None,
+        initiator: None,
+    };
     shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
     for number in 1..=5u16 {
         let part = PartRow {

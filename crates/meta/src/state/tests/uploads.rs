@@ -7,7 +7,16 @@ use ChecksumAlgorithm::*;
 pub const UPLOAD: UploadId = UploadId(77);
 
 pub fn create(key: &str, upload: UploadId) -> CreateUpload {
-    CreateUpload { bucket: BUCKET, key: key.into(), upload, headers: headers(), algorithm: None, kind: None }
+    CreateUpload {
+        bucket: BUCKET,
+        key: key.into(),
+        upload,
+        headers: headers(),
+        algorithm: None,
+        kind: None,
+        acl: None,
+        initiator: None,
+    }
 }
 
 fn part(number: u16, size_bytes: u64, sequence: u64) -> PutPart {
