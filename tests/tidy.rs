@@ -314,14 +314,17 @@ fn what_ships_differs_from_what_is_tested_in_one_crate() {
 }
 
 #[test]
-fn operations_ask_the_cluster_on_behalf_of_their_caller() {
+fn operations_reach_the_cluster_with_a_grant_only() {
+    let is_client = |word: &str| matches!(word, "client" | "Client");
+    let names_a_client =
+        |code: &str| code.split(|letter: char| !letter.is_alphanumeric() && letter != '_').any(is_client);
     let mut broken = Vec::new();
     for file in rust_files(&Tree::read()).iter().filter(|file| file.path.starts_with("crates/gateway/src/ops/")) {
-        for (index, _) in file.source.lines.iter().enumerate().filter(|(_, line)| line.code.contains("inner.client")) {
-            broken.push(format!("{}:{}: use `call.client()`", file.path, index + 1));
+        for (index, _) in file.source.lines.iter().enumerate().filter(|(_, line)| names_a_client(&line.code)) {
+            broken.push(format!("{}:{}: use `call.store`", file.path, index + 1));
         }
     }
-    check("What the gateway's own client asks counts as no account's, so one account could starve the others:", broken);
+    check("What a bare client asks is not authorised, and counts as no account's:", broken);
 }
 
 #[test]

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 /// Most buckets remembered; beyond them the memory starts anew.
 const CACHE_ENTRIES_MAX: usize = 10_000;
 /// How long a bucket is remembered. The shard refuses a bucket that is closed, so that an old entry
-/// costs a wasted request, not a wrong answer.
-const CACHE_FOR: Duration = Duration::from_secs(10);
+/// costs a wasted request, not a wrong answer. But a new bucket of the name is authorised as the old one until then.
+const CACHE_FOR: Duration = Duration::from_secs(4);
 
 /// Buckets that were seen active, by name. What was absent is never remembered.
 #[derive(Default)]

@@ -3,34 +3,33 @@
 use http::HeaderValue;
 use hyper::body::{Body as _, Incoming};
 use plinth_client::{Client, Tenant};
-use plinth_protocol::meta::RefusalKind;
+use plinth_iam::Grant;
+use plinth_protocol::meta::ObjectView;
 use plinth_protocol::object::BucketRow;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 
+use crate::access::{Access, Authorised};
+use crate::acl::{self, Owners};
 use crate::admission::Admission;
 use crate::config::GatewayConfig;
-use crate::error::{Code, S3Error, S3Result};
+use crate::error::{Code, S3Result};
 use crate::hashing::Hasher;
-use crate::head::{Head, is_bucket_name};
+use crate::head::Head;
 use crate::metrics::Metrics;
 use crate::payload::{BodyTerms, Claims, Payload};
 use crate::request_trace::{RequestTrace, Stage};
 use crate::signature::{PayloadProof, Verified, Verifier, hex};
+use crate::store::Store;
 use crate::support::Operation;
 use crate::throttle::Throttle;
 use crate::xml::XmlLimits;
 
-/// How long a commit may take before the answer is 503.
-pub const COMMIT_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Largest body of an operation that has no use for one.
 const IDLE_BODY_BYTES_MAX: u64 = 64 << 10;
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 /// What all requests of a gateway share.
 pub(crate) struct Inner {
-    /// The gateway's own client. What a request asks goes through [`Call::client`].
+    /// The gateway's own client. What a request asks goes through [`Call::store`].
     pub client: Client,
     pub config: GatewayConfig,
     pub metrics: Metrics,
@@ -51,27 +50,35 @@ pub(crate) struct Call<'a> {
     pub incoming: &'a mut Option<Incoming>,
     pub trace: &'a mut RequestTrace,
     pub operation: Operation,
-    pub bucket: Option<Arc<BucketRow>>,
+    pub access: Access<'a>,
+    pub authorised: Authorised,
+    pub store: Store,
     pub tenant: Tenant,
 }
 
 impl Call<'_> {
-    /// Returns the bucket that the request names.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`.
-    pub fn bucket(&self) -> S3Result<Arc<BucketRow>> {
-        self.bucket.clone().ok_or_else(|| RefusalKind::NoSuchBucket.into())
+    /// Returns the grant for what the path names.
+    pub fn grant(&self) -> S3Result<&Grant> {
+        self.authorised.grant.as_ref().ok_or_else(|| Code::InternalError.into())
     }
 
-    /// Returns when waiting for a commit ends.
-    pub fn deadline(&self) -> Instant {
-        Instant::now() + COMMIT_WAIT_MAX
+    /// Returns the granted bucket.
+    pub fn bucket(&self) -> S3Result<&BucketRow> {
+        Ok(self.grant()?.bucket().ok_or(Code::InternalError)?)
     }
 
-    /// Returns the cluster's client, whose memory and turns count as the caller's.
-    pub fn client(&self) -> Client {
-        self.inner.client.on_behalf_of(self.tenant.clone())
+    /// Returns who owns the objects of the granted bucket.
+    pub fn owners(&self) -> S3Result<Owners<'_>> {
+        let bucket = self.bucket()?;
+        Ok(Owners { bucket_owner: &bucket.owner, has_acls: acl::are_enabled(self.access.settings(bucket)) })
+    }
+
+    /// Returns the granted object: first the row that authorisation has read, if any, then the present one.
+    pub async fn object(&mut self, body: bool) -> S3Result<ObjectView> {
+        match self.authorised.view.take() {
+            Some(view) => Ok(*view),
+            None => self.access.object(self.grant()?, body).await,
+        }
     }
 
     /// Opens the body of a request that must have one.
@@ -97,7 +104,18 @@ impl Call<'_> {
         self.inner.metrics.received.inc_by(payload.received_bytes());
         self.trace.received(payload.received_bytes());
         self.trace.end(Stage::Body);
-        body
+        let body = body?;
+        self.authorise_again().await?;
+        Ok(body)
+    }
+
+    /// Reads a configuration document, which is empty if the request has no body.
+    pub async fn small_document(&mut self) -> S3Result<Vec<u8>> {
+        if matches!(self.head.content_length(), None | Some(0)) && !self.head.is_transfer_chunked() {
+            return self.no_body().await.map(|()| Vec::new());
+        }
+        let claims = Claims::read(self.head, self.verified.presigned)?;
+        self.document(&claims, XmlLimits::SMALL).await
     }
 
     /// Checks that an operation without a body got none, or one that is what the signature says.
@@ -114,34 +132,14 @@ impl Call<'_> {
         }
         let claims = Claims::read_md5(self.head)?;
         let mut payload = self.payload(IDLE_BODY_BYTES_MAX)?;
-        payload.read_document(&claims).await.map(drop)
+        payload.read_document(&claims).await?;
+        self.authorise_again().await
     }
-}
 
-/// Finds a bucket that an account may use; nothing where there is none of this name.
-///
-/// # Errors
-/// `InvalidBucketName`; `AccessDenied` where another account owns it.
-pub(crate) async fn authorised_bucket(
-    client: &Client,
-    name: &str,
-    account: &str,
-    fresh: bool,
-) -> S3Result<Option<Arc<BucketRow>>> {
-    if !is_bucket_name(name) {
-        return Err(S3Error::from(Code::InvalidBucketName).element("BucketName", name));
-    }
-    let found = if fresh { client.bucket_now(name).await } else { client.bucket(name).await };
-    match found.map_err(S3Error::from)? {
-        Some(row) if row.owner != account => Err(Code::AccessDenied.into()),
-        found => Ok(found),
-    }
-}
-
-/// Evaluates an expected owner; a bucket that does not exist has none to compare.
-pub(crate) fn check_owner(head: &Head, header: &str, bucket: Option<&BucketRow>) -> S3Result<()> {
-    match (head.header(header)?, bucket) {
-        (Some(expected), Some(bucket)) if expected != bucket.owner => Err(Code::AccessDenied.into()),
-        _ => Ok(()),
+    /// Keeps a caller from saving a permission for later by sending a body slowly.
+    async fn authorise_again(&mut self) -> S3Result<()> {
+        self.access.refresh().await?;
+        self.authorised = Box::pin(self.access.authorise()).await?;
+        Ok(())
     }
 }

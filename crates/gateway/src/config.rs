@@ -2,6 +2,7 @@
 
 use plinth_iam::oidc::Issuers;
 use plinth_iam::secret::WrappingKey;
+use plinth_protocol::iam::Ownership;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,10 @@ pub struct GatewayConfig {
     pub region_is_strict: bool,
     /// Hosts under which buckets are subdomains, lower case, without ports.
     pub base_domains: Vec<String>,
+    /// The ownership controls of a new bucket, unless its request names them.
+    pub default_object_ownership: Ownership,
+    /// Whether a new bucket has a public access block with all four settings on, or none.
+    pub default_block_public_access: bool,
     /// Request bodies in flight, in bytes; beyond it `SlowDown`.
     pub in_flight_bytes_max: u64,
     /// Connections at a time.
@@ -51,6 +56,8 @@ impl GatewayConfig {
             region: "us-east-1".into(),
             region_is_strict: false,
             base_domains: Vec::new(),
+            default_object_ownership: Ownership::BucketOwnerEnforced,
+            default_block_public_access: true,
             in_flight_bytes_max: BODY_BYTES_IN_FLIGHT,
             connections_max: 10_000,
             connections_per_source_max: 1_000,

@@ -69,6 +69,12 @@ codes! {
     RequestTimeout 400 "Your socket connection to the server was not read from or written to within the timeout period.";
     InvalidStorageClass 400 "The storage class you specified is not valid.";
     AccessControlListNotSupported 400 "The bucket does not allow ACLs.";
+    MalformedPolicy 400 "Policies must be valid JSON in UTF-8.";
+    MalformedACLError 400 "The ACL you provided was not well-formed or did not validate against our published schema.";
+    MissingSecurityHeader 400 "Your request was missing a required header.";
+    UnexpectedContent 400 "This request does not support content.";
+    InvalidBucketAclWithObjectOwnership 400 "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting.";
+    InvalidBucketAclWithBlockPublicAccessError 400 "Bucket cannot have public ACLs set with BlockPublicAccess enabled.";
     IdempotencyParameterMismatch 400 "The request uses a client token of an earlier request with other parameters.";
 
     AccessDenied 403 "Access Denied";
@@ -80,6 +86,9 @@ codes! {
     NoSuchBucket 404 "The specified bucket does not exist.";
     NoSuchKey 404 "The specified key does not exist.";
     NoSuchUpload 404 "The specified multipart upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.";
+    NoSuchBucketPolicy 404 "The bucket policy does not exist.";
+    NoSuchPublicAccessBlockConfiguration 404 "The public access block configuration was not found.";
+    OwnershipControlsNotFoundError 404 "The bucket ownership controls were not found.";
     NoSuchConfiguration 404 "The specified configuration does not exist.";
 
     MethodNotAllowed 405 "The specified method is not allowed against this resource.";

@@ -1,8 +1,7 @@
 //! One request, from its head to its answer.
 //!
 //! The order is fixed (principle 2 of the S3 contract): route, signature, policy, support table,
-//! limits, body, conditions. Until policies exist, policy is one rule: a bucket serves the account
-//! that owns it.
+//! limits, body, conditions.
 
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::{Body as _, Incoming};
@@ -15,9 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+use crate::access::Access;
 use crate::admission::Admission;
-use crate::call::{Call, Inner, authorised_bucket, check_owner};
+use crate::call::{Call, Inner};
 use crate::config::GatewayConfig;
+use crate::context::RequestContext;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::form;
@@ -29,7 +30,8 @@ use crate::ops;
 use crate::reply::{self, Body};
 use crate::request_trace::{RequestTrace, Stage};
 use crate::signature::{Verifier, hex};
-use crate::support::{self, Operation};
+use crate::store::Store;
+use crate::support;
 use crate::throttle::Throttle;
 use crate::xml::Writer;
 
@@ -37,6 +39,8 @@ use crate::xml::Writer;
 pub const DRAIN_BYTES_MAX: u64 = 256 << 10;
 /// How long that may take.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
+/// What anonymous callers count as. No account can have this name.
+const ANONYMOUS_TENANT: &str = "*anonymous";
 
 /// The gateway; clones share everything.
 #[derive(Clone)]
@@ -47,7 +51,8 @@ pub struct Gateway {
 /// What a connection tells about each of its requests.
 pub(crate) struct Origin {
     pub watch: Arc<Watch>,
-    pub encrypted: bool,
+    /// Absent on a connection that is not encrypted.
+    pub tls_version: Option<&'static str>,
     /// The client's address.
     pub address: IpAddr,
     pub stopping: Arc<std::sync::atomic::AtomicBool>,
@@ -92,7 +97,8 @@ impl Gateway {
         let domains = &inner.config.base_domains;
         let head = match refusal {
             Some(refusal) => Err(refusal),
-            None => Head::read(parts.method.clone(), &parts.uri, parts.headers, domains, origin.encrypted),
+            None => Head::read(parts.method.clone(), &parts.uri, parts.headers, domains, origin.tls_version.is_some())
+                .map(|head| Head { tls_version: origin.tls_version, ..head }),
         };
         let (mut response, closes) = match head {
             Ok(head) if form::is_form(&head) => {
@@ -106,7 +112,7 @@ impl Gateway {
                 // Where there is no body to read, hyper sends no 100; botocore, which waited for one, then
                 // misreads the next answer on this connection. A new connection puts it right.
                 let was_awaited = is_empty && head.expects_continue();
-                match self.answer(&head, &mut incoming, &mut trace, origin.source()).await {
+                match self.answer(&head, &mut incoming, &mut trace, origin).await {
                     Ok(response) => (response, was_awaited),
                     Err(error) => {
                         let is_drained = drain(&head, incoming.take()).await && !origin.watch.is_in_body();
@@ -129,13 +135,14 @@ impl Gateway {
         head: &Head,
         incoming: &mut Option<Incoming>,
         trace: &mut RequestTrace,
-        source: IpAddr,
+        origin: &Origin,
     ) -> S3Result<Response<Body>> {
-        let inner = &self.inner;
+        let (inner, source) = (&self.inner, origin.source());
         let row = support::route(head)?;
         trace.set_operation(row.name);
         trace.set_target(&head.target, inner.config.log_keys);
-        let now = Seconds::from_millis(inner.client.now().millis());
+        let now_ms = inner.client.now().millis();
+        let now = Seconds::from_millis(now_ms);
         let mut verified = match inner.verifier.verify(head, source, now).await {
             Ok(verified) => verified,
             Err(error) => {
@@ -145,22 +152,26 @@ impl Gateway {
         };
         trace.set_access_key(verified.access_key());
         trace.end(Stage::Authentication);
-        let tenant = Tenant { source, account: verified.principal.account().ok_or(Code::AccessDenied)?.clone() };
+        let account = verified.principal.account().cloned().unwrap_or_else(|| ANONYMOUS_TENANT.into());
+        let tenant = Tenant { source, account };
         // From here on all that the request asks of the cluster counts as its account's.
-        let client = inner.client.on_behalf_of(tenant.clone());
-        let bucket = match (&head.target.bucket, row.operation) {
-            (None, _) | (_, Some(Operation::CreateBucket)) => None,
-            (Some(name), operation) => {
-                let fresh = matches!(operation, Some(Operation::HeadBucket | Operation::DeleteBucket));
-                authorised_bucket(&client, name, &tenant.account, fresh).await?
-            }
-        };
-        let operation = support::check(head, row)?;
+        let client = inner.client.on_behalf_of(tenant.clone()).acting_as(verified.arn.clone(), origin.address);
+        // Policies are matched with keys of bounded length only.
         check_limits(head)?;
-        check_owner(head, "x-amz-expected-bucket-owner", bucket.as_deref())?;
-        let bucket_id = bucket.as_ref().map(|bucket| bucket.bucket);
-        let mut call = Call { inner, head, verified: &mut verified, incoming, trace, operation, bucket, tenant };
-        let answer = ops::perform(&mut call).await;
+        let request = RequestContext { head, address: origin.address, now_ms, region: &inner.config.region };
+        let access = Access::prepare(&client, row, &verified, request).await?;
+        let bucket_id = access.bucket().map(|bucket| bucket.bucket);
+        let answer = match access.authorise().await {
+            Ok(authorised) => {
+                let (operation, store) = (support::check(head, row)?, Store::new(client.clone()));
+                access.check_bucket_exists()?;
+                let verified = &mut verified;
+                let mut call =
+                    Call { inner, head, verified, incoming, trace, operation, access, authorised, store, tenant };
+                ops::perform(&mut call).await
+            }
+            Err(error) => Err(error),
+        };
         let Err(error) = answer else { return answer };
         if error.code() == Code::NoSuchBucket && bucket_id.is_some() {
             // The name may have been given to a new bucket meanwhile: then the request is to be repeated.
@@ -263,6 +274,9 @@ fn name_target(head: &Head, error: &S3Error) -> Vec<(&'static str, String)> {
     let key = || head.target.key.clone().map(|name| ("Key", name));
     match error.code() {
         Code::NoSuchBucket
+        | Code::NoSuchBucketPolicy
+        | Code::NoSuchPublicAccessBlockConfiguration
+        | Code::OwnershipControlsNotFoundError
         | Code::InvalidBucketName
         | Code::BucketNotEmpty
         | Code::BucketAlreadyExists
@@ -315,7 +329,7 @@ mod tests {
     fn clients_of_one_ipv6_network_count_as_one_source_and_keep_their_addresses() {
         let origin = |text: &str| Origin {
             watch: Arc::default(),
-            encrypted: false,
+            tls_version: None,
             address: text.parse().expect("an address"),
             stopping: Arc::default(),
         };

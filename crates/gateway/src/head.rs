@@ -4,6 +4,7 @@
 //! former and the operation needs the latter. One typed [`Target`] serves authorisation and action.
 
 use http::{HeaderMap, Method, Uri, header};
+use plinth_protocol::UploadId;
 use std::borrow::Cow;
 
 use crate::error::{Code, S3Error, S3Result};
@@ -43,6 +44,8 @@ pub struct Head {
     pub target: Target,
     /// Whether the connection is encrypted.
     pub encrypted: bool,
+    /// The version of TLS on such a connection.
+    pub tls_version: Option<&'static str>,
 }
 
 impl Head {
@@ -68,7 +71,7 @@ impl Head {
         };
         let target = locate(host, &raw_path, base_domains)?;
         let query = Query::parse(&raw_query)?;
-        Ok(Head { method, raw_path, raw_query, headers, query, target, encrypted })
+        Ok(Head { method, raw_path, raw_query, headers, query, target, encrypted, tls_version: None })
     }
 
     /// Returns a header's value as text: repeats are joined with commas, bytes that are not UTF-8
@@ -112,6 +115,13 @@ impl Head {
     /// Returns whether the client waits for `100 Continue`.
     pub fn expects_continue(&self) -> bool {
         self.headers.get(header::EXPECT).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"))
+    }
+
+    /// Returns `uploadId`, if it has the form of those that we hand out.
+    pub fn upload_id(&self) -> Option<UploadId> {
+        let text = self.query.get("uploadId")?;
+        let ours = text.len() == 32 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        u128::from_str_radix(text, 16).ok().filter(|_| ours).map(UploadId)
     }
 
     /// Returns the bucket's name.

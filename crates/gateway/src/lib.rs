@@ -2,14 +2,16 @@
 //!
 //! A connection is accepted by [`serve`] and watched below the parser (`guard`); each request
 //! walks through `gateway` in a fixed order: it is read (`head`), routed and checked against one
-//! support table (`support`), proved (`signature`), admitted (`admission`), its body proved while
-//! it streams (`payload`, `chunked`, `hashing`), and answered by one function in `ops`. S3's error codes
+//! support table (`support`), proved (`signature`), authorised (`access`), admitted (`admission`), its body proved
+//! while it streams (`payload`, `chunked`, `hashing`), and answered by one function in `ops`. S3's error codes
 //! stand in `error` alone; XML is written and read in `xml`. The cluster is reached through
 //! [`plinth_client::Client`]. The tests of whole requests are in `crates/sim/tests/s3`.
 //!
 //! Refuse, never ignore: a word of S3's vocabulary that is not implemented is answered with 501 and
 //! its name, never passed over. `DESIGN.md` beside this crate tells why the front is our own.
 
+mod access;
+mod acl;
 mod admission;
 mod call;
 mod checksum;
@@ -17,6 +19,7 @@ mod chunked;
 mod conditions;
 mod config;
 mod context;
+mod copy_source;
 mod dates;
 mod error;
 mod form;
@@ -32,8 +35,10 @@ mod pieces;
 mod range;
 mod reply;
 mod request_trace;
+mod s3_context;
 mod server;
 mod signature;
+mod store;
 mod stored;
 pub mod support;
 mod throttle;
@@ -41,7 +46,6 @@ mod token;
 mod xml;
 
 pub use admission::{BODY_BYTES_IN_FLIGHT, BODY_BYTES_IN_FLIGHT_MIN, BODY_ENTRY_BYTES, BODY_RESERVE_BYTES_MAX};
-pub use call::COMMIT_WAIT_MAX;
 pub use config::GatewayConfig;
 pub use error::{Code, S3Error};
 pub use gateway::{DRAIN_BYTES_MAX, Gateway};
@@ -50,3 +54,4 @@ pub use pace::{BODY_RATE_MIN, Patience};
 pub use request_trace::KeyLogging;
 pub use server::serve;
 pub use signature::{Credential, KeyRing, StaticKeys};
+pub use store::COMMIT_WAIT_MAX;

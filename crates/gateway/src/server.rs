@@ -18,6 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tokio_rustls::rustls::ProtocolVersion;
 
 use crate::gateway::{DRAIN_BYTES_MAX, Gateway, Origin};
 use crate::guard::{Guarded, Watch};
@@ -116,14 +117,18 @@ async fn accept(
     // acknowledgement.
     let (Ok(()), Ok(source)) = (stream.set_nodelay(true), stream.peer_addr()) else { return };
     let watch = Arc::new(Watch::default());
-    let origin = |encrypted| Arc::new(Origin { watch, encrypted, address: source.ip(), stopping });
+    let origin = |tls_version| Arc::new(Origin { watch, tls_version, address: source.ip(), stopping });
     match tls {
-        None => serve_stream(stream, origin(false), gateway, stopped).await,
+        None => serve_stream(stream, origin(None), gateway, stopped).await,
         Some(acceptor) => {
             let shaken = tokio::time::timeout(HANDSHAKE_TIME_MAX, acceptor.accept(stream)).await;
             drop(pass);
             match shaken {
-                Ok(Ok(stream)) => serve_stream(stream, origin(true), gateway, stopped).await,
+                Ok(Ok(stream)) => {
+                    // rustls speaks these two only.
+                    let is_newest = stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
+                    serve_stream(stream, origin(Some(if is_newest { "1.3" } else { "1.2" })), gateway, stopped).await;
+                }
                 Ok(Err(error)) => tracing::debug!(%error, "handshake failed"),
                 Err(_) => tracing::debug!("handshake timed out"),
             }

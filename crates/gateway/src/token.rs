@@ -2,6 +2,7 @@
 
 use aws_lc_rs::digest::{Context, SHA256};
 use plinth_protocol::UploadId;
+use plinth_protocol::iam::Subject;
 use plinth_protocol::meta::{ClientToken, Expectation, REQUEST_RETENTION_MS, TOKEN_RETENTION_MS};
 use plinth_protocol::wire::Wire;
 
@@ -106,8 +107,14 @@ impl TokenScope {
 
 fn scope(head: &Head, verified: &Verified, operation: Operation, kind: &str, token: &str) -> u128 {
     let mut hash = FieldHash::new(kind);
-    hash.field(verified.arn.as_bytes())
-        .field(operation.name().as_bytes())
+    match verified.principal.identity() {
+        // As gateways of older versions have it.
+        Some(identity) if identity.subject == Subject::Root => hash.field(identity.account.as_bytes()),
+        // The ARN tells sessions of a role apart, the subject a user from a later one of its name.
+        Some(identity) => hash.field(verified.arn.as_bytes()).field(&identity.subject.to_wire()),
+        None => hash.field(b""),
+    };
+    hash.field(operation.name().as_bytes())
         .field(head.target.bucket.as_deref().unwrap_or_default().as_bytes())
         .field(head.target.key.as_deref().unwrap_or_default().as_bytes())
         .field(token.as_bytes());

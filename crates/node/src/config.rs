@@ -31,6 +31,9 @@ pub struct Config {
     /// The S3 socket of the gateway role.
     #[serde(default)]
     pub gateway: GatewaySection,
+    /// What buckets start with that are created through this gateway.
+    #[serde(default, skip_serializing_if = "S3Section::is_default")]
+    pub s3: S3Section,
     /// Verification of what is stored.
     #[serde(default)]
     pub scrub: ScrubSection,
@@ -234,6 +237,49 @@ impl Default for GatewaySection {
             lockout_known_source_failures: LockoutRules::default().known_source_failures,
             lockout_seconds: LockoutRules::default().lock_ms / 1000,
             oidc_issuers: Vec::new(),
+        }
+    }
+}
+
+/// What buckets start with that are created through this gateway.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct S3Section {
+    /// The ownership controls, unless CreateBucket names them.
+    pub default_object_ownership: OwnershipName,
+    /// Whether all four settings of the public access block are on. Otherwise the bucket has no such block.
+    pub default_block_public_access: bool,
+}
+
+impl S3Section {
+    fn is_default(&self) -> bool {
+        *self == S3Section::default()
+    }
+}
+
+impl Default for S3Section {
+    fn default() -> Self {
+        S3Section { default_object_ownership: OwnershipName::BucketOwnerEnforced, default_block_public_access: true }
+    }
+}
+
+/// Object ownership as S3 and the configuration spell it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OwnershipName {
+    /// The bucket's owner owns every object, and ACLs are disabled.
+    BucketOwnerEnforced,
+    /// The bucket's owner owns what is written with the ACL `bucket-owner-full-control`.
+    BucketOwnerPreferred,
+    /// The account that writes an object owns it.
+    ObjectWriter,
+}
+
+impl From<OwnershipName> for plinth_protocol::iam::Ownership {
+    fn from(name: OwnershipName) -> Self {
+        match name {
+            OwnershipName::BucketOwnerEnforced => Self::BucketOwnerEnforced,
+            OwnershipName::BucketOwnerPreferred => Self::BucketOwnerPreferred,
+            OwnershipName::ObjectWriter => Self::ObjectWriter,
         }
     }
 }
@@ -586,6 +632,7 @@ pub fn default_text() -> String {
         },
         observability: ObservabilitySection::default(),
         log: LogSection::default(),
+        s3: Default::default(),
         scrub: Default::default(),
         test: TestSection::default(),
     };

@@ -523,6 +523,7 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
         },
         observability: ObservabilitySection { listen: node.health.to_string() },
         log: LogSection::default(),
+        s3: Default::default(),
         scrub: Default::default(),
         test: TestSection::default(),
     }

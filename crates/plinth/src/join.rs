@@ -260,6 +260,7 @@ fn write_node(args: &JoinArgs, folder: &Path, key: &NodeKey, admitted: &JoinRepl
         },
         observability: ObservabilitySection { listen: args.health.to_string() },
         log: LogSection::default(),
+        s3: Default::default(),
         scrub: Default::default(),
         test: TestSection::default(),
     };

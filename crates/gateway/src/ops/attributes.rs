@@ -1,9 +1,8 @@
-//! GetObjectAttributes, and the truthful answers about tags and access control lists.
+//! GetObjectAttributes, and the truthful answer about tags.
 
 use http::{HeaderValue, Response, header};
 use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, ObjectRow, PartSpan};
 
-use super::bucket::owner_only;
 use super::object_view::object_view;
 use crate::call::Call;
 use crate::checksum;
@@ -15,12 +14,6 @@ use crate::xml::Writer;
 /// Parts in one page, at most.
 const PARTS_MAX: usize = 1000;
 const KNOWN: [&str; 5] = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
-
-/// GetObjectAcl: the owner has full control.
-pub(super) async fn acl(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    object_view(call, false).await?;
-    Ok(reply::xml(owner_only(&call.bucket()?.owner)))
-}
 
 /// GetObjectTagging: no object has tags until they can be set.
 pub(super) async fn tagging(call: &mut Call<'_>) -> S3Result<Response<Body>> {

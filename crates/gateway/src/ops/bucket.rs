@@ -3,13 +3,14 @@
 use http::{HeaderValue, Response, StatusCode, header};
 use plinth_protocol::meta::{BucketsQuery, Outcome};
 use plinth_protocol::object::BucketState;
+use std::sync::Arc;
 
 use super::answer::{decided, unexpected};
+use super::bucket_access;
 use crate::call::Call;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::is_bucket_name;
-use crate::payload::Claims;
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
 use crate::support::{CREATE_BUCKET, check_document};
@@ -28,19 +29,11 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     if !is_bucket_name(&name) {
         return Err(S3Error::from(Code::InvalidBucketName).element("BucketName", name));
     }
-    let location = match call.head.content_length() {
-        None | Some(0) if !call.head.is_transfer_chunked() => {
-            call.no_body().await?;
-            None
-        }
-        _ => {
-            let claims = Claims::read(call.head, call.verified.presigned)?;
-            let body = call.document(&claims, XmlLimits::SMALL).await?;
-            location_constraint(&body)?
-        }
-    };
-    let owner = call.tenant.account.clone();
-    let outcome = call.client().create_bucket(&name, &owner, location, None).await?;
+    let location = location_constraint(&call.small_document().await?)?;
+    let grant = call.access.new_bucket(call.access.action(), location.as_deref())?;
+    let owner = call.access.account().ok_or(Code::AccessDenied)?;
+    let settings = bucket_access::of_new_bucket(call, owner, location.as_deref())?;
+    let outcome = call.store.create_bucket(&grant, owner, location, settings).await?;
     call.trace.end(Stage::Commit);
     decided(outcome)?;
     let mut response = reply::empty(StatusCode::OK);
@@ -80,9 +73,7 @@ pub(super) fn head(call: &Call<'_>) -> S3Result<Response<Body>> {
 
 /// DeleteBucket (B3).
 pub(super) async fn delete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    // By its id: what was authorised is deleted, not what has the name by then.
-    let bucket = call.bucket()?;
-    let outcome = call.client().delete_bucket(&bucket.name, bucket.bucket).await?;
+    let outcome = call.store.delete_bucket(call.grant()?).await?;
     call.trace.end(Stage::Commit);
     match decided(outcome)? {
         (Outcome::Done, _) => Ok(reply::empty(StatusCode::NO_CONTENT)),
@@ -139,33 +130,9 @@ pub(super) fn configuration(call: &Call<'_>) -> S3Result<Response<Body>> {
     Ok(reply::xml(xml))
 }
 
-/// GetBucketAcl: the owner has full control, as `BucketOwnerEnforced` means.
-pub(super) fn acl(call: &Call<'_>) -> S3Result<Response<Body>> {
-    let bucket = call.bucket()?;
-    Ok(reply::xml(owner_only(&bucket.owner)))
-}
-
-/// Writes the one access control list that exists.
-pub(super) fn owner_only(owner: &str) -> Writer {
-    let mut xml = Writer::document(600);
-    xml.root("AccessControlPolicy");
-    xml.owner(owner);
-    xml.open("AccessControlList");
-    xml.open("Grant");
-    xml.open_with("Grantee", "xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=\"CanonicalUser\"");
-    xml.text("ID", owner);
-    xml.text("DisplayName", owner);
-    xml.close("Grantee");
-    xml.text("Permission", "FULL_CONTROL");
-    xml.close("Grant");
-    xml.close("AccessControlList");
-    xml.close("AccessControlPolicy");
-    xml
-}
-
-/// ListBuckets: the caller's own, by name.
+/// ListBuckets: those of the caller's account that the caller may see, by name.
 pub(super) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let account = call.tenant.account.clone();
+    let account = call.access.account().ok_or(Code::AccessDenied)?.to_owned();
     let query = &call.head.query;
     let most = query.number("max-buckets", 1, BUCKETS_MAX)?.unwrap_or(BUCKETS_MAX) as usize;
     let prefix = query.get("prefix").unwrap_or_default().to_owned();
@@ -178,16 +145,16 @@ pub(super) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
             prefix: prefix.clone(),
             after: after.clone(),
             limit: BUCKETS_AT_ONCE,
-            account: Some(account.to_string()),
+            account: Some(account.clone()),
         };
-        let page = call.client().buckets(ask).await?;
+        let page = call.store.buckets(call.grant()?, ask).await?;
         after = page.buckets.last().map(|row| row.name.clone());
         // A database of an older version does not know whose buckets are whose.
-        let own = page.buckets.into_iter().filter(|row| *row.owner == *account && row.state == BucketState::Active);
+        let own = page.buckets.into_iter().filter(|row| row.owner == account && row.state == BucketState::Active);
         let here = |location: Option<&str>| {
             region.as_deref().is_none_or(|region| location.unwrap_or(&call.inner.config.region) == region)
         };
-        found.extend(own.filter(|row| here(row.location.as_deref())));
+        found.extend(own.map(Arc::new).filter(|row| here(row.location.as_deref()) && call.access.may_see(row)));
         if !page.more || found.len() > most {
             break;
         }

@@ -1,20 +1,20 @@
 //! DeleteObject and DeleteObjects.
 
 use http::{Response, StatusCode};
-use plinth_client::Client;
-use plinth_protocol::BucketId;
-use plinth_protocol::meta::{ClientToken, Command, DeleteObject, Expectation, ObjectCommand, Outcome};
+use plinth_iam::Grant;
+use plinth_protocol::meta::{ClientToken, DeleteObject, Expectation, ObjectCommand, Outcome};
 use plinth_protocol::object::KEY_BYTES_MAX;
 use tokio::task::JoinSet;
 
 use super::answer::{decided, put_replayed, unexpected};
 use super::object_view::check_version;
-use crate::call::{COMMIT_WAIT_MAX, Call};
+use crate::call::Call;
 use crate::conditions;
 use crate::error::{Code, S3Error, S3Result};
 use crate::payload::Claims;
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
+use crate::store::{GRANTED_BUCKET, GRANTED_KEY, Store};
 use crate::support::{DELETE, check_document};
 use crate::token::{TokenScope, add_record};
 use crate::xml::{Element, Writer, XmlLimits, parse};
@@ -27,7 +27,6 @@ const DELETES_AT_ONCE: usize = 64;
 /// DeleteObject: a missing key is 204 too (D1).
 pub(super) async fn delete_object(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     check_version(call)?;
-    let bucket = call.bucket()?.bucket;
     let expectation = conditions::write_expectation(call.head, true)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let token = token.map(|token| {
@@ -37,7 +36,7 @@ pub(super) async fn delete_object(call: &mut Call<'_>) -> S3Result<Response<Body
             }
         })
     });
-    let outcome = delete(&call.client(), bucket, call.head.key(), expectation, token).await;
+    let outcome = delete(&call.store, call.grant()?, expectation, token).await;
     call.trace.end(Stage::Commit);
     let replayed = outcome?;
     let mut response = reply::empty(StatusCode::NO_CONTENT);
@@ -46,16 +45,13 @@ pub(super) async fn delete_object(call: &mut Call<'_>) -> S3Result<Response<Body
 }
 
 async fn delete(
-    client: &Client,
-    bucket: BucketId,
-    key: &str,
+    store: &Store,
+    grant: &Grant,
     expectation: Option<Expectation>,
     token: Option<ClientToken>,
 ) -> S3Result<bool> {
-    let command =
-        Command::Object(ObjectCommand::DeleteObject(DeleteObject { bucket, key: key.to_owned(), expectation }));
-    let deadline = tokio::time::Instant::now() + COMMIT_WAIT_MAX;
-    let outcome = client.mutate(client.group_of(bucket, key), command, token, deadline).await?;
+    let command = ObjectCommand::DeleteObject(DeleteObject { bucket: GRANTED_BUCKET, key: GRANTED_KEY, expectation });
+    let outcome = store.commit(grant, command, token).await?;
     match decided(outcome)? {
         (Outcome::Deleted(_), replayed) => Ok(replayed),
         _ => Err(unexpected("Deleted")),
@@ -73,21 +69,21 @@ struct Deletion {
 
 /// DeleteObjects: every key is decided for itself (C4, D2).
 pub(super) async fn delete_objects(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let bucket = call.bucket()?.bucket;
     let claims = Claims::read(call.head, call.verified.presigned)?;
     if !claims.prove_anything() {
         return Code::InvalidRequest.fail("Missing required header for this request: Content-MD5 OR x-amz-checksum-*");
     }
     let body = call.document(&claims, XmlLimits::LARGE).await?;
     let (deletions, is_quiet) = read_document(&body)?;
+    let grants = authorise_each(call, &deletions).await?;
     let mut results: Vec<Option<S3Result<()>>> = deletions.iter().map(|_| None).collect();
     let mut running: JoinSet<(usize, S3Result<()>)> = JoinSet::new();
-    for (at, one) in deletions.iter().enumerate() {
+    for (at, (one, grant)) in deletions.iter().zip(grants).enumerate() {
         while running.len() >= DELETES_AT_ONCE {
             take_result(&mut running, &mut results).await;
         }
-        let (client, one) = (call.client(), one.clone());
-        running.spawn(async move { (at, delete_one(&client, bucket, one).await) });
+        let (store, one) = (call.store.clone(), one.clone());
+        running.spawn(async move { (at, delete_one(&store, grant, one).await) });
     }
     while !running.is_empty() {
         take_result(&mut running, &mut results).await;
@@ -106,14 +102,27 @@ async fn take_result(running: &mut JoinSet<(usize, S3Result<()>)>, results: &mut
     }
 }
 
-async fn delete_one(client: &Client, bucket: BucketId, one: Deletion) -> S3Result<()> {
-    if one.key.len() > KEY_BYTES_MAX {
-        return Err(Code::KeyTooLongError.into());
+/// Authorises every key. A caller who may delete none of them is refused as by any other operation.
+async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result<Vec<S3Result<Grant>>> {
+    let mut grants = Vec::with_capacity(deletions.len());
+    for one in deletions {
+        // The length of a key bounds the time that patterns take to match it.
+        grants.push(match one.key.len() > KEY_BYTES_MAX {
+            true => Err(Code::KeyTooLongError.into()),
+            false => call.access.each_key(&one.key, one.version.as_deref(), one.expectation.as_ref()).await,
+        });
+        tokio::task::coop::consume_budget().await;
     }
+    let is_denied = |grant: &S3Result<Grant>| grant.as_ref().is_err_and(|error| error.code() == Code::AccessDenied);
+    if grants.iter().all(is_denied) { Err(Code::AccessDenied.into()) } else { Ok(grants) }
+}
+
+async fn delete_one(store: &Store, grant: S3Result<Grant>, one: Deletion) -> S3Result<()> {
+    let grant = grant?;
     if let Some(version) = one.version.as_deref().filter(|version| *version != "null") {
         return Err(S3Error::argument("VersionId", version, "Invalid version id specified"));
     }
-    delete(client, bucket, &one.key, one.expectation, None).await.map(drop)
+    delete(store, &grant, one.expectation, None).await.map(drop)
 }
 
 fn read_document(body: &[u8]) -> S3Result<(Vec<Deletion>, bool)> {

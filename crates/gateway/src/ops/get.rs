@@ -47,6 +47,11 @@ struct PartSlice {
 
 /// GetObject and HeadObject.
 pub(super) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    // Else anybody could make a public object appear as a page or a download of their choice.
+    if call.access.account().is_none() && OVERRIDES.iter().any(|(name, _)| call.head.query.has(name)) {
+        return Code::InvalidRequest
+            .fail("Request specific response headers cannot be used for anonymous GET requests.");
+    }
     let part = call.head.query.number("partNumber", 1, 10_000)?;
     let mut ranges = call.head.headers.get_all(header::RANGE).iter();
     // Several ranges, in one header or in several, count as none (R1).
@@ -199,8 +204,8 @@ async fn open(call: &mut Call<'_>, mut view: ObjectView, bytes: Range<u64>) -> R
         }
         return Ok(Body::whole(whole.slice(bytes.start as usize..bytes.end as usize)));
     }
-    let Ok(bucket) = call.bucket().map(|row| row.bucket) else { return internal("an object without a bucket") };
-    let mut reader = call.client().open(bucket, call.head.key(), &view, bytes);
+    let Ok(grant) = call.grant() else { return internal("an object without a grant") };
+    let mut reader = call.store.open(grant, &view, bytes)?;
     let first = reader.next().await;
     call.trace.end(Stage::FirstBytes);
     match first {

@@ -3,17 +3,18 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::Response;
-use plinth_protocol::FailureKind;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ListPage, ListQuery};
 use plinth_protocol::object::{ChecksumKind, ObjectRow};
 
+use crate::acl::Owners;
 use crate::call::Call;
 use crate::checksum;
 use crate::dates::Seconds;
-use crate::error::{Code, S3Error, S3Result};
+use crate::error::{S3Error, S3Result};
 use crate::head::Query;
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
+use crate::store::GRANTED_BUCKET;
 use crate::xml::{UrlEncoded, Writer};
 
 /// Longest prefix, delimiter or marker in bytes.
@@ -102,7 +103,6 @@ fn terms(query: &Query) -> S3Result<Terms> {
 }
 
 async fn page(call: &mut Call<'_>, terms: &Terms, place: Option<Place>) -> S3Result<ListPage> {
-    let bucket = call.bucket()?.bucket;
     if terms.max_keys == 0 {
         return Ok(ListPage { entries: Vec::new(), prefixes: Vec::new(), more: false });
     }
@@ -111,17 +111,14 @@ async fn page(call: &mut Call<'_>, terms: &Terms, place: Option<Place>) -> S3Res
         None => (None, false),
     };
     let query = ListQuery {
-        bucket,
+        bucket: GRANTED_BUCKET,
         prefix: terms.prefix.clone(),
         delimiter: terms.delimiter.clone(),
         after,
         after_prefix,
         limit: terms.max_keys,
     };
-    let page = call.client().list(query).await.map_err(|failure| match failure.kind {
-        FailureKind::NotFound => S3Error::from(Code::NoSuchBucket),
-        _ => failure.into(),
-    });
+    let page = call.store.list(call.grant()?, query).await;
     call.trace.end(Stage::Row);
     page
 }
@@ -151,7 +148,7 @@ pub(super) async fn list_v2(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     };
     let token = token.map(str::to_owned);
     let page = page(call, &terms, place).await?;
-    let owner = fetch_owner.then(|| call.tenant.account.clone());
+    let owners = fetch_owner.then_some(call.owners()?);
 
     let mut xml = Writer::document(600 + page.entries.len() * 320 + page.prefixes.len() * 80);
     xml.root("ListBucketResult");
@@ -167,7 +164,7 @@ pub(super) async fn list_v2(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         xml.name("StartAfter", &start_after, terms.encoding);
     }
     xml.number("KeyCount", (page.entries.len() + page.prefixes.len()) as u64);
-    write_page(&mut xml, &page, &terms, owner.as_deref());
+    write_page(&mut xml, &page, &terms, owners);
     xml.close("ListBucketResult");
     Ok(reply::xml(xml))
 }
@@ -182,7 +179,6 @@ pub(super) async fn list_v1(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let place =
         (!marker.is_empty()).then(|| Place { is_prefix: is_common_prefix(&marker, &terms), after: marker.clone() });
     let page = page(call, &terms, place).await?;
-    let owner = call.tenant.account.clone();
 
     let mut xml = Writer::document(600 + page.entries.len() * 420 + page.prefixes.len() * 80);
     xml.root("ListBucketResult");
@@ -192,7 +188,7 @@ pub(super) async fn list_v1(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     if let Some(next) = last_shown(&page).filter(|_| page.more && terms.delimiter.is_some()) {
         xml.name("NextMarker", &next.after, terms.encoding);
     }
-    write_page(&mut xml, &page, &terms, Some(&owner));
+    write_page(&mut xml, &page, &terms, Some(call.owners()?));
     xml.close("ListBucketResult");
     Ok(reply::xml(xml))
 }
@@ -205,7 +201,7 @@ fn is_common_prefix(marker: &str, terms: &Terms) -> bool {
     rest.find(delimiter).is_some_and(|at| at + delimiter.len() == rest.len())
 }
 
-fn write_page(xml: &mut Writer, page: &ListPage, terms: &Terms, owner: Option<&str>) {
+fn write_page(xml: &mut Writer, page: &ListPage, terms: &Terms, owners: Option<Owners<'_>>) {
     xml.number("MaxKeys", u64::from(terms.max_keys));
     if let Some(delimiter) = &terms.delimiter {
         xml.name("Delimiter", delimiter, terms.encoding);
@@ -215,7 +211,7 @@ fn write_page(xml: &mut Writer, page: &ListPage, terms: &Terms, owner: Option<&s
     }
     xml.flag("IsTruncated", page.more);
     for (key, row) in &page.entries {
-        write_entry(xml, key, row, terms.encoding, owner);
+        write_entry(xml, key, row, terms.encoding, owners.map(|owners| owners.of(row.acl.as_deref())));
     }
     for prefix in &page.prefixes {
         xml.open("CommonPrefixes");
@@ -245,6 +241,7 @@ fn write_entry(xml: &mut Writer, key: &str, row: &ObjectRow, encoding: UrlEncode
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::Code;
     use proptest::prelude::*;
 
     #[test]

@@ -3,12 +3,14 @@
 mod answer;
 mod attributes;
 mod bucket;
+mod bucket_access;
 mod copy;
 mod delete;
 mod get;
 mod keep_alive;
 mod list;
 mod multipart;
+mod object_acl;
 mod object_view;
 mod put;
 mod uploads;
@@ -20,14 +22,19 @@ use crate::error::{Code, S3Result};
 use crate::reply::Body;
 use crate::support::Operation;
 
-/// Answers a request that has been routed, proved and checked.
+/// Answers a request that has been routed, proved, authorised and checked.
 pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     match call.operation {
         Operation::PutObject => put::put_object(call).await,
         Operation::UploadPart => multipart::upload_part(call).await,
-        Operation::DeleteObjects => delete::delete_objects(call).await,
+        Operation::DeleteObjects => Box::pin(delete::delete_objects(call)).await,
         Operation::CompleteMultipartUpload => multipart::complete(call).await,
-        Operation::CreateBucket => bucket::create(call).await,
+        Operation::CreateBucket => Box::pin(bucket::create(call)).await,
+        Operation::PutBucketPolicy => Box::pin(bucket_access::put_policy(call)).await,
+        Operation::PutPublicAccessBlock => Box::pin(bucket_access::put_public_access(call)).await,
+        Operation::PutBucketOwnershipControls => Box::pin(bucket_access::put_ownership(call)).await,
+        Operation::PutBucketAcl => Box::pin(bucket_access::put_acl(call)).await,
+        Operation::PutObjectAcl => Box::pin(object_acl::put(call)).await,
         _ => {
             // The others have no use for a body.
             call.no_body().await?;
@@ -40,19 +47,26 @@ async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     match call.operation {
         Operation::GetObject | Operation::HeadObject => get::get_object(call).await,
         Operation::DeleteObject => delete::delete_object(call).await,
-        Operation::CopyObject => copy::copy_object(call).await,
-        Operation::UploadPartCopy => copy::upload_part_copy(call).await,
+        Operation::CopyObject => Box::pin(copy::copy_object(call)).await,
+        Operation::UploadPartCopy => Box::pin(copy::upload_part_copy(call)).await,
         Operation::ListObjectsV2 => list::list_v2(call).await,
         Operation::ListObjects => list::list_v1(call).await,
         Operation::ListBuckets => bucket::list(call).await,
         Operation::HeadBucket => bucket::head(call),
-        Operation::DeleteBucket => bucket::delete(call).await,
+        Operation::DeleteBucket => Box::pin(bucket::delete(call)).await,
         Operation::GetBucketLocation => bucket::location(call),
         Operation::GetBucketVersioning => bucket::versioning(call),
-        Operation::GetBucketAcl => bucket::acl(call),
+        Operation::GetBucketAcl
+        | Operation::GetBucketPolicy
+        | Operation::GetBucketPolicyStatus
+        | Operation::GetPublicAccessBlock
+        | Operation::GetBucketOwnershipControls => Box::pin(bucket_access::get(call)).await,
+        Operation::DeleteBucketPolicy
+        | Operation::DeletePublicAccessBlock
+        | Operation::DeleteBucketOwnershipControls => Box::pin(bucket_access::delete(call)).await,
         Operation::GetBucketAccelerateConfiguration => bucket::accelerate(call),
         Operation::GetBucketConfiguration => bucket::configuration(call),
-        Operation::GetObjectAcl => attributes::acl(call).await,
+        Operation::GetObjectAcl => object_acl::get(call).await,
         Operation::GetObjectTagging => attributes::tagging(call).await,
         Operation::GetObjectAttributes => attributes::attributes(call).await,
         Operation::CreateMultipartUpload => multipart::create(call).await,
@@ -63,6 +77,11 @@ async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         | Operation::UploadPart
         | Operation::DeleteObjects
         | Operation::CompleteMultipartUpload
+        | Operation::PutBucketPolicy
+        | Operation::PutPublicAccessBlock
+        | Operation::PutBucketOwnershipControls
+        | Operation::PutBucketAcl
+        | Operation::PutObjectAcl
         | Operation::CreateBucket => Err(Code::InternalError.into()),
     }
 }

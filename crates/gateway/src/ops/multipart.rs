@@ -2,20 +2,17 @@
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode};
-use plinth_protocol::meta::{
-    AbortUpload, Command, CompletePart, CompleteUpload, CreateUpload, ObjectCommand, Outcome, PutPart, Query, Reply,
-    UploadQuery,
-};
+use plinth_protocol::meta::{AbortUpload, CompletePart, CompleteUpload, CreateUpload, ObjectCommand, Outcome, PutPart};
 use plinth_protocol::object::{
     Body as Place, Checksum, ChecksumAlgorithm, ChecksumKind, Etag, ObjectRow, PART_NUMBER_MAX, PartRow, UploadRow,
 };
-use plinth_protocol::stripe::Owner;
 use plinth_protocol::{HybridTime, RequestId, UploadId};
 
 use super::answer::{decided, put_checksum, put_etag, put_replayed, unexpected};
 use super::keep_alive::{Done, answer_when_done};
+use super::object_acl;
 use super::put::receive;
-use crate::call::{COMMIT_WAIT_MAX, Call};
+use crate::call::Call;
 use crate::checksum::{self, ALGORITHMS, BodyDigest};
 use crate::conditions;
 use crate::error::{Code, S3Error, S3Result};
@@ -23,6 +20,7 @@ use crate::head::Head;
 use crate::payload::Claims;
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
+use crate::store::{GRANTED_BUCKET, GRANTED_KEY};
 use crate::stored;
 use crate::support::{COMPLETE, check_document};
 use crate::token::{TokenScope, add_record};
@@ -30,12 +28,7 @@ use crate::xml::{Element, Writer, XmlLimits, parse};
 
 /// Reads `uploadId`: anything that we did not hand out is no upload.
 pub(super) fn upload_id(head: &Head) -> S3Result<UploadId> {
-    let text = head.query.get("uploadId").unwrap_or_default();
-    let ours = text.len() == 32 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    match u128::from_str_radix(text, 16) {
-        Ok(id) if ours => Ok(UploadId(id)),
-        _ => Err(Code::NoSuchUpload.into()),
-    }
+    Ok(head.upload_id().ok_or(Code::NoSuchUpload)?)
 }
 
 /// Reads `partNumber`, 1 to 10,000.
@@ -54,17 +47,9 @@ pub(super) fn part_number(head: &Head) -> S3Result<u16> {
 /// # Errors
 /// `NoSuchUpload`.
 pub(super) async fn open_upload(call: &mut Call<'_>, upload: UploadId) -> S3Result<UploadRow> {
-    let bucket = call.bucket()?.bucket;
-    let client = call.client();
-    let group = client.group_of(bucket, call.head.key());
-    let query = Query::Upload(UploadQuery { bucket, key: call.head.key().to_owned(), upload });
-    let reply = client.query(group, query, call.deadline()).await?;
+    let row = call.store.upload(call.grant()?, upload).await;
     call.trace.end(Stage::Row);
-    match reply {
-        Reply::Upload(row) => Ok(row),
-        Reply::Absent(kind) => Err(kind.into()),
-        _ => Err(unexpected("Upload")),
-    }
+    row
 }
 
 /// The algorithm that parts of an upload store: its own, or CRC64NVME where it names none.
@@ -74,8 +59,7 @@ pub(super) fn part_algorithm(upload: &UploadRow) -> ChecksumAlgorithm {
 
 /// CreateMultipartUpload: metadata and checksum algorithm are fixed here (M7).
 pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let bucket = call.bucket()?.bucket;
-    let key = call.head.key().to_owned();
+    let (acl, initiator) = (object_acl::of_new_object(call)?, call.access.initiator(call.bucket()?));
     let headers = stored::read(call.head)?;
     let algorithm = call.head.header("x-amz-checksum-algorithm")?;
     let algorithm = algorithm.map(|text| checksum::parse_algorithm(&text)).transpose()?;
@@ -89,19 +73,20 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         (None, None) => None,
     };
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
-    let client = call.client();
-    let upload = token.as_ref().map_or_else(|| UploadId(client.draw()), TokenScope::upload_id);
+    let upload = token.as_ref().map_or_else(|| call.store.draw_upload(), TokenScope::upload_id);
     let create =
-        CreateUpload { bucket, key: key.clone(), upload, headers, algorithm, kind, acl: None, initiator: None };
-    let token = token.map(|token| token.complete(|hash| add_record(hash, &create)));
-    let command = Command::Object(ObjectCommand::CreateUpload(create));
-    let outcome = client.mutate(client.group_of(bucket, &key), command, token, call.deadline()).await?;
+        CreateUpload { bucket: GRANTED_BUCKET, key: GRANTED_KEY, upload, headers, algorithm, kind, acl, initiator };
+    let bucket = call.bucket()?.bucket;
+    let named = || CreateUpload { bucket, key: call.head.key().to_owned(), ..create.clone() };
+    let token = token.map(|token| token.complete(|hash| add_record(hash, &named())));
+    let command = ObjectCommand::CreateUpload(create);
+    let outcome = call.store.commit(call.grant()?, command, token).await?;
     call.trace.end(Stage::Commit);
     let (_, replayed) = decided(outcome)?;
     let mut xml = Writer::document(400);
     xml.root("InitiateMultipartUploadResult");
     xml.text("Bucket", call.head.bucket());
-    xml.text("Key", &key);
+    xml.text("Key", call.head.key());
     xml.text("UploadId", &upload.to_string());
     xml.close("InitiateMultipartUploadResult");
     let mut response = reply::xml(xml);
@@ -128,8 +113,6 @@ pub(super) fn part_row(digest: BodyDigest, place: Place) -> PartRow {
 
 /// UploadPart.
 pub(super) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let bucket = call.bucket()?.bucket;
-    let key = call.head.key().to_owned();
     let (upload, number) = (upload_id(call.head)?, part_number(call.head)?);
     let claims = Claims::read(call.head, call.verified.presigned)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
@@ -141,18 +124,16 @@ pub(super) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>>
             checksum::value_name(algorithm)
         ));
     }
-    let owner = Owner { bucket, key: key.clone(), upload: Some(upload), part: Some(number), ordinal: 0, offset: 0 };
-    let (digest, place) = receive(call, owner, &claims, algorithm).await?;
+    let (digest, place) = receive(call, Some((upload, number)), &claims, algorithm).await?;
     let part = part_row(digest, place);
     let token = token.map(|token| {
         token.complete(|hash| {
             hash.field(&upload.0.to_le_bytes()).field(&number.to_le_bytes()).field(&part.md5);
         })
     });
-    let put = PutPart { bucket, key: key.clone(), upload, number, part };
-    let client = call.client();
-    let command = Command::Object(ObjectCommand::PutPart(put));
-    let outcome = client.mutate(client.group_of(bucket, &key), command, token, call.deadline()).await?;
+    let put = PutPart { bucket: GRANTED_BUCKET, key: GRANTED_KEY, upload, number, part };
+    let command = ObjectCommand::PutPart(put);
+    let outcome = call.store.commit(call.grant()?, command, token).await?;
     call.trace.end(Stage::Commit);
     let (Outcome::Part(row), replayed) = decided(outcome)? else { return Err(unexpected("Part")) };
     let mut response = reply::empty(StatusCode::OK);
@@ -168,8 +149,6 @@ pub(super) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>>
 
 /// AbortMultipartUpload (M6).
 pub(super) async fn abort(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let bucket = call.bucket()?.bucket;
-    let key = call.head.key().to_owned();
     let upload = upload_id(call.head)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
     let token = token.map(|token| {
@@ -177,9 +156,8 @@ pub(super) async fn abort(call: &mut Call<'_>) -> S3Result<Response<Body>> {
             hash.field(&upload.0.to_le_bytes());
         })
     });
-    let abort = Command::Object(ObjectCommand::AbortUpload(AbortUpload { bucket, key: key.clone(), upload }));
-    let client = call.client();
-    let outcome = client.mutate(client.group_of(bucket, &key), abort, token, call.deadline()).await?;
+    let abort = ObjectCommand::AbortUpload(AbortUpload { bucket: GRANTED_BUCKET, key: GRANTED_KEY, upload });
+    let outcome = call.store.commit(call.grant()?, abort, token).await?;
     call.trace.end(Stage::Commit);
     let (_, replayed) = decided(outcome)?;
     let mut response = reply::empty(StatusCode::NO_CONTENT);
@@ -241,8 +219,6 @@ fn stated_checksum(head: &Head) -> S3Result<Option<(ChecksumAlgorithm, Bytes, Op
 
 /// CompleteMultipartUpload.
 pub(super) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let bucket = call.bucket()?.bucket;
-    let key = call.head.key().to_owned();
     let upload = upload_id(call.head)?;
     let expectation = conditions::write_expectation(call.head, false)?;
     let size_bytes = match call.head.header("x-amz-mp-object-size")? {
@@ -267,22 +243,23 @@ pub(super) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     };
     let checksum = agree(open.as_ref(), &listed, stated, asked)?;
     let complete = CompleteUpload {
-        bucket,
-        key: key.clone(),
+        bucket: GRANTED_BUCKET,
+        key: GRANTED_KEY,
         upload,
         parts: listed.into_iter().map(|listed| listed.part).collect(),
         expectation,
         size_bytes,
         checksum,
     };
-    let token = token.map(|token| token.complete(|hash| add_record(hash, &complete)));
+    let bucket = call.bucket()?.bucket;
+    let named = || CompleteUpload { bucket, key: call.head.key().to_owned(), ..complete.clone() };
+    let token = token.map(|token| token.complete(|hash| add_record(hash, &named())));
     let location = location(call.head);
-    let name = call.head.bucket().to_owned();
-    let client = call.client();
+    let (name, key) = (call.head.bucket().to_owned(), call.head.key().to_owned());
+    let (store, grant) = (call.store.clone(), call.grant()?.clone());
     let work = async move {
-        let deadline = tokio::time::Instant::now() + COMMIT_WAIT_MAX;
-        let command = Command::Object(ObjectCommand::CompleteUpload(complete));
-        let outcome = client.mutate(client.group_of(bucket, &key), command, token, deadline).await?;
+        let command = ObjectCommand::CompleteUpload(complete);
+        let outcome = store.commit(&grant, command, token).await?;
         let (Outcome::Object(row), replayed) = decided(outcome)? else { return Err(unexpected("Object")) };
         Ok(Done { xml: write_result(&location, &name, &key, &row), replayed })
     };

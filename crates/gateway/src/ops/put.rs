@@ -3,13 +3,14 @@
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use plinth_client::ObjectWriter;
-use plinth_protocol::meta::{Command, ObjectCommand, Outcome, PutObject};
+use plinth_protocol::UploadId;
+use plinth_protocol::meta::{ObjectCommand, Outcome, PutObject};
 use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, Etag, ObjectBody};
-use plinth_protocol::stripe::Owner;
 
 use std::time::Duration;
 
 use super::answer::{decided, put_checksum, put_etag, put_replayed, unexpected};
+use super::object_acl;
 use crate::call::Call;
 use crate::checksum::{BodyDigest, BodySums};
 use crate::conditions;
@@ -17,6 +18,7 @@ use crate::error::S3Result;
 use crate::payload::{Claims, OBJECT_BODY_BYTES_MAX, Payload};
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
+use crate::store::{GRANTED_BUCKET, GRANTED_KEY};
 use crate::stored;
 use crate::token::{TokenScope, add_record};
 
@@ -26,13 +28,13 @@ use crate::token::{TokenScope, add_record};
 /// Whatever is wrong with the body, before anything is made durable beyond garbage.
 pub(super) async fn receive(
     call: &mut Call<'_>,
-    owner: Owner,
+    part: Option<(UploadId, u16)>,
     claims: &Claims,
     stored: ChecksumAlgorithm,
 ) -> S3Result<(BodyDigest, Place)> {
     let mut payload = call.payload(OBJECT_BODY_BYTES_MAX)?;
     let stalled_after = call.inner.config.patience.stalled_after;
-    let mut writer = call.client().write(owner, Some(payload.length()));
+    let mut writer = call.store.write(call.grant()?, part, payload.length())?;
     let mut sums = BodySums::new(call.inner.hasher.body(payload.length()), Some(stored), claims.algorithm());
     let received: S3Result<()> = async {
         while let Some(piece) = next_piece(&mut payload, &mut writer, stalled_after).await? {
@@ -79,25 +81,23 @@ async fn next_piece(
 
 /// PutObject: the condition is decided by the commit that publishes the row.
 pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let bucket = call.bucket()?.bucket;
-    let key = call.head.key().to_owned();
     let expectation = conditions::write_expectation(call.head, false)?;
+    let acl = object_acl::of_new_object(call)?;
     let headers = stored::read(call.head)?;
     let claims = Claims::read(call.head, call.verified.presigned)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let algorithm = claims.algorithm().unwrap_or(ChecksumAlgorithm::Crc64Nvme);
-    let owner = Owner { bucket, key: key.clone(), upload: None, part: None, ordinal: 0, offset: 0 };
-    let (digest, place) = receive(call, owner, &claims, algorithm).await?;
+    let (digest, place) = receive(call, None, &claims, algorithm).await?;
 
     let put = PutObject {
-        bucket,
-        key: key.clone(),
+        bucket: GRANTED_BUCKET,
+        key: GRANTED_KEY,
         size_bytes: digest.size_bytes,
         etag: Etag { md5: digest.md5, parts: None },
         checksum: digest.checksum,
         body: ObjectBody { headers, body: place },
         expectation,
-        acl: None,
+        acl,
     };
     // Where the bytes went differs from try to try; what they are does not.
     let token = token.map(|token| {
@@ -108,14 +108,16 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
             if let Some(checksum) = &put.checksum {
                 add_record(hash, checksum);
             }
+            if let Some(acl) = &put.acl {
+                add_record(hash, acl);
+            }
             if let Some(expectation) = &put.expectation {
                 add_record(hash, expectation);
             }
         })
     });
-    let client = call.client();
-    let command = Command::Object(ObjectCommand::PutObject(put));
-    let outcome = client.mutate(client.group_of(bucket, &key), command, token, call.deadline()).await?;
+    let command = ObjectCommand::PutObject(put);
+    let outcome = call.store.commit(call.grant()?, command, token).await?;
     call.trace.end(Stage::Commit);
     let (outcome, replayed) = decided(outcome)?;
     let Outcome::Object(row) = outcome else { return Err(unexpected("Object")) };

@@ -1,26 +1,24 @@
 //! ListParts and ListMultipartUploads.
 
 use http::Response;
-use plinth_protocol::meta::{
-    LIST_ENTRIES_MAX, PartsPage, PartsQuery, Query, Reply, UploadEntry, UploadsPage, UploadsQuery,
-};
-use plinth_protocol::object::{ChecksumAlgorithm, ChecksumKind, Etag};
-use plinth_protocol::{FailureKind, UploadId};
+use plinth_protocol::UploadId;
+use plinth_protocol::meta::{LIST_ENTRIES_MAX, PartsPage, UploadEntry, UploadsPage, UploadsQuery};
+use plinth_protocol::object::{ChecksumAlgorithm, ChecksumKind, Etag, UploadRow};
 
-use super::answer::unexpected;
 use super::list::{encoding, page_size, term};
 use super::multipart::{open_upload, upload_id};
+use crate::acl::Owners;
 use crate::call::Call;
 use crate::checksum;
 use crate::dates::Seconds;
-use crate::error::{Code, S3Error, S3Result};
+use crate::error::{S3Error, S3Result};
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
+use crate::store::GRANTED_BUCKET;
 use crate::xml::{UrlEncoded, Writer};
 
 /// ListParts.
 pub(super) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let bucket = call.bucket()?.bucket;
     let upload = upload_id(call.head)?;
     let limit = page_size(&call.head.query, "max-parts")?;
     let marker = call.head.query.number("part-number-marker", 0, u64::from(u16::MAX))?.unwrap_or(0);
@@ -32,26 +30,16 @@ pub(super) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     let page = if limit == 0 {
         PartsPage { parts: Vec::new(), more: false }
     } else {
-        let client = call.client();
-        let query = Query::Parts(PartsQuery { bucket, key: key.clone(), upload, from, limit });
-        match client.query(client.group_of(bucket, &key), query, call.deadline()).await? {
-            Reply::Parts(page) => page,
-            Reply::Absent(kind) => return Err(kind.into()),
-            _ => return Err(unexpected("Parts")),
-        }
+        call.store.parts(call.grant()?, upload, from, limit).await?
     };
     call.trace.end(Stage::Row);
-    let account = &call.tenant.account;
+    let owners = call.owners()?;
     let mut xml = Writer::document(800 + page.parts.len() * 240);
     xml.root("ListPartsResult");
     xml.text("Bucket", call.head.bucket());
     xml.name("Key", &key, encoding);
     xml.text("UploadId", &upload.to_string());
-    xml.open("Initiator");
-    xml.text("ID", account);
-    xml.text("DisplayName", account);
-    xml.close("Initiator");
-    xml.owner(account);
+    write_initiator_and_owner(&mut xml, &open, owners);
     xml.plain("StorageClass", b"STANDARD");
     let algorithm = open.algorithm.unwrap_or(ChecksumAlgorithm::Crc64Nvme);
     xml.plain("ChecksumAlgorithm", checksum::value_name(algorithm).as_bytes());
@@ -79,7 +67,6 @@ pub(super) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
 
 /// ListMultipartUploads: by key, then upload id; pages with both markers (M8).
 pub(super) async fn list_uploads(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let bucket = call.bucket()?.bucket;
     let query = &call.head.query;
     let prefix = term(query, "prefix")?;
     let delimiter = Some(term(query, "delimiter")?).filter(|text| !text.is_empty());
@@ -97,24 +84,21 @@ pub(super) async fn list_uploads(call: &mut Call<'_>) -> S3Result<Response<Body>
         )),
     };
     let ask = UploadsQuery {
-        bucket,
+        bucket: GRANTED_BUCKET,
         prefix: prefix.clone(),
         delimiter: delimiter.clone(),
         after_key: Some(key_marker.clone()).filter(|key| !key.is_empty()),
         after_upload,
         limit: limit.clamp(1, LIST_ENTRIES_MAX),
     };
-    let mut page = call.client().uploads(ask).await.map_err(|failure| match failure.kind {
-        FailureKind::NotFound => S3Error::from(Code::NoSuchBucket),
-        _ => failure.into(),
-    })?;
+    let mut page = call.store.uploads(call.grant()?, ask).await?;
     if limit == 0 {
         page.uploads.clear();
         page.prefixes.clear();
         page.more = false;
     }
     call.trace.end(Stage::Row);
-    let account = &call.tenant.account;
+    let owners = call.owners()?;
     let mut xml = Writer::document(600 + page.uploads.len() * 400);
     xml.root("ListMultipartUploadsResult");
     xml.text("Bucket", call.head.bucket());
@@ -131,7 +115,7 @@ pub(super) async fn list_uploads(call: &mut Call<'_>) -> S3Result<Response<Body>
     xml.number("MaxUploads", u64::from(limit));
     xml.flag("IsTruncated", page.more);
     for entry in &page.uploads {
-        write_upload(&mut xml, entry, account, encoding);
+        write_upload(&mut xml, entry, owners, encoding);
     }
     for prefix in &page.prefixes {
         xml.open("CommonPrefixes");
@@ -156,15 +140,11 @@ fn write_next_markers(xml: &mut Writer, page: &UploadsPage, encoding: UrlEncoded
 }
 
 /// One `Upload` of a listing.
-fn write_upload(xml: &mut Writer, entry: &UploadEntry, account: &str, encoding: UrlEncoded) {
+fn write_upload(xml: &mut Writer, entry: &UploadEntry, owners: Owners<'_>, encoding: UrlEncoded) {
     xml.open("Upload");
     xml.name("Key", &entry.key, encoding);
     xml.text("UploadId", &entry.upload.to_string());
-    xml.open("Initiator");
-    xml.text("ID", account);
-    xml.text("DisplayName", account);
-    xml.close("Initiator");
-    xml.owner(account);
+    write_initiator_and_owner(xml, &entry.row, owners);
     xml.plain("StorageClass", b"STANDARD");
     xml.plain("Initiated", &Seconds::from_millis(entry.row.initiated.millis()).xml());
     if let Some(algorithm) = entry.row.algorithm {
@@ -174,4 +154,13 @@ fn write_upload(xml: &mut Writer, entry: &UploadEntry, account: &str, encoding: 
         xml.plain("ChecksumType", checksum::kind_name(kind).as_bytes());
     }
     xml.close("Upload");
+}
+
+fn write_initiator_and_owner(xml: &mut Writer, upload: &UploadRow, owners: Owners<'_>) {
+    let initiator = upload.initiator.as_deref().unwrap_or(owners.bucket_owner);
+    xml.open("Initiator");
+    xml.text("ID", initiator);
+    xml.text("DisplayName", initiator.rsplit('/').next().unwrap_or(initiator));
+    xml.close("Initiator");
+    xml.owner(owners.of(upload.acl.as_deref()));
 }

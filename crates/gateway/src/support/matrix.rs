@@ -38,9 +38,10 @@ fn matrix() -> String {
 }
 
 fn operations(out: &mut String) {
-    out.push_str("\n### Operations\n\n| supported | request |\n| --- | --- |\n");
+    out.push_str("\n### Operations\n\n| supported | request | action | resource | authentication |\n");
+    out.push_str("| --- | --- | --- | --- | --- |\n");
     for row in OPERATIONS.iter().filter(|row| row.support == Support::Implemented) {
-        let _ = writeln!(out, "| {} | {} |", row.name, request(row));
+        let _ = writeln!(out, "| {} | {} | {} |", row.name, request(row), needs(row.needs));
     }
     out.push_str("\n| refused | request | answer |\n| --- | --- | --- |\n");
     for row in OPERATIONS {
@@ -48,6 +49,20 @@ fn operations(out: &mut String) {
             let _ = writeln!(out, "| {} | {} | {} |", row.name, request(row), answer(code));
         }
     }
+}
+
+fn needs(needs: Needs) -> String {
+    let resource = match needs.resource {
+        ResourceKind::Account => "`*`",
+        ResourceKind::NewBucket | ResourceKind::Bucket => "bucket",
+        ResourceKind::Object => "object",
+        ResourceKind::EachKey => "each object",
+    };
+    let authentication = match needs.authentication {
+        Authentication::Signed => "signed",
+        Authentication::Optional => "signed or anonymous",
+    };
+    format!("`{}` | {resource} | {authentication}", needs.action.name())
 }
 
 fn request(row: &OperationRow) -> String {

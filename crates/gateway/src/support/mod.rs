@@ -14,11 +14,11 @@ use std::sync::LazyLock;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::Head;
 use crate::xml::Element;
-pub use table::{COMPLETE, CREATE_BUCKET, DELETE};
+pub use table::{ACCESS_CONTROL_POLICY, COMPLETE, CREATE_BUCKET, DELETE, OWNERSHIP_CONTROLS, PUBLIC_ACCESS_BLOCK};
 pub use table::{
     Document, ELEMENTS, ElementRow, HEADERS, HeaderRow, OPERATIONS, OperationRow, PARAMETERS, ParameterRow,
 };
-pub use vocabulary::{Level, Operation, Support, Values};
+pub use vocabulary::{Authentication, Level, Needs, Operation, ResourceKind, Support, Values};
 
 impl Operation {
     /// Returns the name as in S3's API reference; also the `api` label of metrics.

@@ -1,10 +1,13 @@
 //! The rows of the support table. Whoever implements an operation, a header or a parameter changes its row here from
 //! refused to implemented. Then `PLINTH_BLESS=1 cargo test -p plinth-gateway support` updates `docs/s3.md`.
 
+use plinth_iam::policy::Action as A;
+
 use super::vocabulary::Operation::{self, *};
+use super::vocabulary::ResourceKind::{self, *};
 use super::vocabulary::Support::{self, *};
-use super::vocabulary::{Level, Values};
-use crate::error::Code::{self, AccessControlListNotSupported, InvalidArgument, InvalidStorageClass, NotImplemented};
+use super::vocabulary::{Authentication, Level, Needs, Values};
+use crate::error::Code::{self, InvalidArgument, InvalidStorageClass, NotImplemented};
 
 /// One operation and how a request for it looks.
 #[derive(Debug)]
@@ -25,6 +28,16 @@ pub struct OperationRow {
     pub support: Support,
     /// The operation, where it is answered.
     pub operation: Option<Operation>,
+    /// What the caller needs, also to be told that the operation is refused.
+    pub needs: Needs,
+}
+
+const fn signed(action: A, resource: ResourceKind) -> Needs {
+    Needs { action, resource, authentication: Authentication::Signed }
+}
+
+const fn anyone(action: A, resource: ResourceKind) -> Needs {
+    Needs { action, resource, authentication: Authentication::Optional }
 }
 
 const fn done(
@@ -33,6 +46,7 @@ const fn done(
     method: &'static str,
     level: Level,
     subresource: Option<&'static str>,
+    needs: Needs,
 ) -> OperationRow {
     OperationRow {
         name,
@@ -43,10 +57,17 @@ const fn done(
         parameter: None,
         support: Implemented,
         operation: Some(operation),
+        needs,
     }
 }
 
-const fn refused(name: &'static str, method: &'static str, level: Level, subresource: &'static str) -> OperationRow {
+const fn refused(
+    name: &'static str,
+    method: &'static str,
+    level: Level,
+    subresource: &'static str,
+    needs: Needs,
+) -> OperationRow {
     OperationRow {
         name,
         method,
@@ -56,6 +77,7 @@ const fn refused(name: &'static str, method: &'static str, level: Level, subreso
         parameter: None,
         support: Refused(NotImplemented),
         operation: None,
+        needs,
     }
 }
 
@@ -63,116 +85,145 @@ const B: Level = Level::Bucket;
 const O: Level = Level::Object;
 
 /// Every operation of S3 that we know of.
+#[rustfmt::skip] // One line for each row.
 pub const OPERATIONS: &[OperationRow] = &[
-    done(ListBuckets, "ListBuckets", "GET", Level::Service, None),
-    done(CreateBucket, "CreateBucket", "PUT", B, None),
-    done(HeadBucket, "HeadBucket", "HEAD", B, None),
-    done(DeleteBucket, "DeleteBucket", "DELETE", B, None),
-    done(GetBucketLocation, "GetBucketLocation", "GET", B, Some("location")),
-    done(GetBucketVersioning, "GetBucketVersioning", "GET", B, Some("versioning")),
-    done(GetBucketAcl, "GetBucketAcl", "GET", B, Some("acl")),
-    done(ListObjects, "ListObjects", "GET", B, None),
-    OperationRow { parameter: Some(("list-type", "2")), ..done(ListObjectsV2, "ListObjectsV2", "GET", B, None) },
-    done(ListMultipartUploads, "ListMultipartUploads", "GET", B, Some("uploads")),
-    done(DeleteObjects, "DeleteObjects", "POST", B, Some("delete")),
-    done(PutObject, "PutObject", "PUT", O, None),
-    OperationRow { header: Some("x-amz-copy-source"), ..done(CopyObject, "CopyObject", "PUT", O, None) },
-    done(GetObject, "GetObject", "GET", O, None),
-    done(HeadObject, "HeadObject", "HEAD", O, None),
-    done(DeleteObject, "DeleteObject", "DELETE", O, None),
-    done(GetObjectAttributes, "GetObjectAttributes", "GET", O, Some("attributes")),
-    done(GetObjectAcl, "GetObjectAcl", "GET", O, Some("acl")),
-    done(GetObjectTagging, "GetObjectTagging", "GET", O, Some("tagging")),
-    done(CreateMultipartUpload, "CreateMultipartUpload", "POST", O, Some("uploads")),
-    done(UploadPart, "UploadPart", "PUT", O, Some("uploadId")),
+    done(ListBuckets, "ListBuckets", "GET", Level::Service, None, signed(A::ListAllMyBuckets, Account)),
+    done(CreateBucket, "CreateBucket", "PUT", B, None, signed(A::CreateBucket, NewBucket)),
+    done(HeadBucket, "HeadBucket", "HEAD", B, None, anyone(A::ListBucket, Bucket)),
+    done(DeleteBucket, "DeleteBucket", "DELETE", B, None, signed(A::DeleteBucket, Bucket)),
+    done(GetBucketLocation, "GetBucketLocation", "GET", B, Some("location"), anyone(A::GetBucketLocation, Bucket)),
+    done(GetBucketVersioning, "GetBucketVersioning", "GET", B, Some("versioning"),
+        anyone(A::GetBucketVersioning, Bucket)),
+    done(GetBucketAcl, "GetBucketAcl", "GET", B, Some("acl"), anyone(A::GetBucketAcl, Bucket)),
+    done(ListObjects, "ListObjects", "GET", B, None, anyone(A::ListBucket, Bucket)),
+    OperationRow { parameter: Some(("list-type", "2")), ..done(ListObjectsV2, "ListObjectsV2", "GET", B, None,
+        anyone(A::ListBucket, Bucket)) },
+    done(ListMultipartUploads, "ListMultipartUploads", "GET", B, Some("uploads"),
+        anyone(A::ListBucketMultipartUploads, Bucket)),
+    done(DeleteObjects, "DeleteObjects", "POST", B, Some("delete"), anyone(A::DeleteObject, EachKey)),
+    done(PutObject, "PutObject", "PUT", O, None, anyone(A::PutObject, Object)),
+    OperationRow { header: Some("x-amz-copy-source"), ..done(CopyObject, "CopyObject", "PUT", O, None,
+        signed(A::PutObject, Object)) },
+    done(GetObject, "GetObject", "GET", O, None, anyone(A::GetObject, Object)),
+    done(HeadObject, "HeadObject", "HEAD", O, None, anyone(A::GetObject, Object)),
+    done(DeleteObject, "DeleteObject", "DELETE", O, None, anyone(A::DeleteObject, Object)),
+    done(GetObjectAttributes, "GetObjectAttributes", "GET", O, Some("attributes"),
+        anyone(A::GetObjectAttributes, Object)),
+    done(GetObjectAcl, "GetObjectAcl", "GET", O, Some("acl"), anyone(A::GetObjectAcl, Object)),
+    done(GetObjectTagging, "GetObjectTagging", "GET", O, Some("tagging"), anyone(A::GetObjectTagging, Object)),
+    done(CreateMultipartUpload, "CreateMultipartUpload", "POST", O, Some("uploads"), signed(A::PutObject, Object)),
+    done(UploadPart, "UploadPart", "PUT", O, Some("uploadId"), signed(A::PutObject, Object)),
     OperationRow {
         header: Some("x-amz-copy-source"),
-        ..done(UploadPartCopy, "UploadPartCopy", "PUT", O, Some("uploadId"))
+        ..done(UploadPartCopy, "UploadPartCopy", "PUT", O, Some("uploadId"), signed(A::PutObject, Object))
     },
-    done(CompleteMultipartUpload, "CompleteMultipartUpload", "POST", O, Some("uploadId")),
-    done(AbortMultipartUpload, "AbortMultipartUpload", "DELETE", O, Some("uploadId")),
-    done(ListParts, "ListParts", "GET", O, Some("uploadId")),
+    done(CompleteMultipartUpload, "CompleteMultipartUpload", "POST", O, Some("uploadId"), signed(A::PutObject, Object)),
+    done(AbortMultipartUpload, "AbortMultipartUpload", "DELETE", O, Some("uploadId"),
+        signed(A::AbortMultipartUpload, Object)),
+    done(ListParts, "ListParts", "GET", O, Some("uploadId"), signed(A::ListMultipartUploadParts, Object)),
+    done(GetBucketPolicy, "GetBucketPolicy", "GET", B, Some("policy"), signed(A::GetBucketPolicy, Bucket)),
+    done(PutBucketPolicy, "PutBucketPolicy", "PUT", B, Some("policy"), signed(A::PutBucketPolicy, Bucket)),
+    done(DeleteBucketPolicy, "DeleteBucketPolicy", "DELETE", B, Some("policy"), signed(A::DeleteBucketPolicy, Bucket)),
+    done(GetBucketPolicyStatus, "GetBucketPolicyStatus", "GET", B, Some("policyStatus"),
+        signed(A::GetBucketPolicyStatus, Bucket)),
+    done(GetPublicAccessBlock, "GetPublicAccessBlock", "GET", B, Some("publicAccessBlock"),
+        signed(A::GetBucketPublicAccessBlock, Bucket)),
+    done(PutPublicAccessBlock, "PutPublicAccessBlock", "PUT", B, Some("publicAccessBlock"),
+        signed(A::PutBucketPublicAccessBlock, Bucket)),
+    done(DeletePublicAccessBlock, "DeletePublicAccessBlock", "DELETE", B, Some("publicAccessBlock"),
+        signed(A::PutBucketPublicAccessBlock, Bucket)),
+    done(GetBucketOwnershipControls, "GetBucketOwnershipControls", "GET", B, Some("ownershipControls"),
+        signed(A::GetBucketOwnershipControls, Bucket)),
+    done(PutBucketOwnershipControls, "PutBucketOwnershipControls", "PUT", B, Some("ownershipControls"),
+        signed(A::PutBucketOwnershipControls, Bucket)),
+    done(DeleteBucketOwnershipControls, "DeleteBucketOwnershipControls", "DELETE", B, Some("ownershipControls"),
+        signed(A::PutBucketOwnershipControls, Bucket)),
+    done(PutBucketAcl, "PutBucketAcl", "PUT", B, Some("acl"), anyone(A::PutBucketAcl, Bucket)),
+    done(PutObjectAcl, "PutObjectAcl", "PUT", O, Some("acl"), anyone(A::PutObjectAcl, Object)),
     // Never, answered cleanly: reading shows that nothing is configured.
-    done(GetBucketAccelerateConfiguration, "GetBucketAccelerateConfiguration", "GET", B, Some("accelerate")),
-    refused("PutBucketAccelerateConfiguration", "PUT", B, "accelerate"),
-    done(GetBucketConfiguration, "GetBucketAnalyticsConfiguration", "GET", B, Some("analytics")),
-    done(GetBucketConfiguration, "GetBucketMetricsConfiguration", "GET", B, Some("metrics")),
-    done(GetBucketConfiguration, "GetBucketIntelligentTieringConfiguration", "GET", B, Some("intelligent-tiering")),
-    refused("PutBucketAnalyticsConfiguration", "PUT", B, "analytics"),
-    refused("DeleteBucketAnalyticsConfiguration", "DELETE", B, "analytics"),
-    refused("PutBucketMetricsConfiguration", "PUT", B, "metrics"),
-    refused("DeleteBucketMetricsConfiguration", "DELETE", B, "metrics"),
-    refused("PutBucketIntelligentTieringConfiguration", "PUT", B, "intelligent-tiering"),
-    refused("DeleteBucketIntelligentTieringConfiguration", "DELETE", B, "intelligent-tiering"),
+    done(GetBucketAccelerateConfiguration, "GetBucketAccelerateConfiguration", "GET", B, Some("accelerate"),
+        signed(A::GetAccelerateConfiguration, Bucket)),
+    refused("PutBucketAccelerateConfiguration", "PUT", B, "accelerate", signed(A::PutAccelerateConfiguration, Bucket)),
+    done(GetBucketConfiguration, "GetBucketAnalyticsConfiguration", "GET", B, Some("analytics"),
+        signed(A::GetAnalyticsConfiguration, Bucket)),
+    done(GetBucketConfiguration, "GetBucketMetricsConfiguration", "GET", B, Some("metrics"),
+        signed(A::GetMetricsConfiguration, Bucket)),
+    done(GetBucketConfiguration, "GetBucketIntelligentTieringConfiguration", "GET", B, Some("intelligent-tiering"),
+        signed(A::GetIntelligentTieringConfiguration, Bucket)),
+    refused("PutBucketAnalyticsConfiguration", "PUT", B, "analytics", signed(A::PutAnalyticsConfiguration, Bucket)),
+    refused("DeleteBucketAnalyticsConfiguration", "DELETE", B, "analytics",
+        signed(A::PutAnalyticsConfiguration, Bucket)),
+    refused("PutBucketMetricsConfiguration", "PUT", B, "metrics", signed(A::PutMetricsConfiguration, Bucket)),
+    refused("DeleteBucketMetricsConfiguration", "DELETE", B, "metrics", signed(A::PutMetricsConfiguration, Bucket)),
+    refused("PutBucketIntelligentTieringConfiguration", "PUT", B, "intelligent-tiering",
+        signed(A::PutIntelligentTieringConfiguration, Bucket)),
+    refused("DeleteBucketIntelligentTieringConfiguration", "DELETE", B, "intelligent-tiering",
+        signed(A::PutIntelligentTieringConfiguration, Bucket)),
     // Later.
-    refused("PutBucketAcl", "PUT", B, "acl"),
-    refused("PutObjectAcl", "PUT", O, "acl"),
-    refused("PutBucketVersioning", "PUT", B, "versioning"),
-    refused("ListObjectVersions", "GET", B, "versions"),
-    refused("PutObjectTagging", "PUT", O, "tagging"),
-    refused("DeleteObjectTagging", "DELETE", O, "tagging"),
-    refused("GetBucketTagging", "GET", B, "tagging"),
-    refused("PutBucketTagging", "PUT", B, "tagging"),
-    refused("DeleteBucketTagging", "DELETE", B, "tagging"),
-    refused("GetBucketPolicy", "GET", B, "policy"),
-    refused("PutBucketPolicy", "PUT", B, "policy"),
-    refused("DeleteBucketPolicy", "DELETE", B, "policy"),
-    refused("GetBucketPolicyStatus", "GET", B, "policyStatus"),
-    refused("GetPublicAccessBlock", "GET", B, "publicAccessBlock"),
-    refused("PutPublicAccessBlock", "PUT", B, "publicAccessBlock"),
-    refused("DeletePublicAccessBlock", "DELETE", B, "publicAccessBlock"),
-    refused("GetBucketEncryption", "GET", B, "encryption"),
-    refused("PutBucketEncryption", "PUT", B, "encryption"),
-    refused("DeleteBucketEncryption", "DELETE", B, "encryption"),
-    refused("UpdateObjectEncryption", "PUT", O, "encryption"),
-    refused("GetBucketOwnershipControls", "GET", B, "ownershipControls"),
-    refused("PutBucketOwnershipControls", "PUT", B, "ownershipControls"),
-    refused("DeleteBucketOwnershipControls", "DELETE", B, "ownershipControls"),
-    refused("GetBucketLifecycleConfiguration", "GET", B, "lifecycle"),
-    refused("PutBucketLifecycleConfiguration", "PUT", B, "lifecycle"),
-    refused("DeleteBucketLifecycle", "DELETE", B, "lifecycle"),
-    refused("GetBucketCors", "GET", B, "cors"),
-    refused("PutBucketCors", "PUT", B, "cors"),
-    refused("DeleteBucketCors", "DELETE", B, "cors"),
-    refused("GetBucketWebsite", "GET", B, "website"),
-    refused("PutBucketWebsite", "PUT", B, "website"),
-    refused("DeleteBucketWebsite", "DELETE", B, "website"),
-    refused("GetBucketLogging", "GET", B, "logging"),
-    refused("PutBucketLogging", "PUT", B, "logging"),
-    refused("GetBucketNotificationConfiguration", "GET", B, "notification"),
-    refused("PutBucketNotificationConfiguration", "PUT", B, "notification"),
-    refused("GetBucketReplication", "GET", B, "replication"),
-    refused("PutBucketReplication", "PUT", B, "replication"),
-    refused("DeleteBucketReplication", "DELETE", B, "replication"),
-    refused("GetBucketRequestPayment", "GET", B, "requestPayment"),
-    refused("PutBucketRequestPayment", "PUT", B, "requestPayment"),
-    refused("GetBucketInventoryConfiguration", "GET", B, "inventory"),
-    refused("PutBucketInventoryConfiguration", "PUT", B, "inventory"),
-    refused("DeleteBucketInventoryConfiguration", "DELETE", B, "inventory"),
-    refused("GetObjectLockConfiguration", "GET", B, "object-lock"),
-    refused("PutObjectLockConfiguration", "PUT", B, "object-lock"),
-    refused("GetObjectRetention", "GET", O, "retention"),
-    refused("PutObjectRetention", "PUT", O, "retention"),
-    refused("GetObjectLegalHold", "GET", O, "legal-hold"),
-    refused("PutObjectLegalHold", "PUT", O, "legal-hold"),
-    refused("GetObjectTorrent", "GET", O, "torrent"),
-    refused("SelectObjectContent", "POST", O, "select"),
-    refused("RestoreObject", "POST", O, "restore"),
-    refused("RenameObject", "PUT", O, "renameObject"),
-    refused("CreateSession", "GET", B, "session"),
-    refused("GetBucketMetadataTableConfiguration", "GET", B, "metadataTable"),
-    refused("CreateBucketMetadataTableConfiguration", "POST", B, "metadataTable"),
-    refused("DeleteBucketMetadataTableConfiguration", "DELETE", B, "metadataTable"),
-    refused("GetBucketMetadataConfiguration", "GET", B, "metadataConfiguration"),
-    refused("CreateBucketMetadataConfiguration", "POST", B, "metadataConfiguration"),
-    refused("DeleteBucketMetadataConfiguration", "DELETE", B, "metadataConfiguration"),
-    refused("GetBucketAbac", "GET", B, "abac"),
-    refused("PutBucketAbac", "PUT", B, "abac"),
-    refused("Commit of many keys", "POST", B, "plinth-commit"),
-    OperationRow { subresource: None, ..refused("PostObject", "POST", B, "") },
-    OperationRow { subresource: None, ..refused("AssumeRole and other STS actions", "POST", Level::Service, "") },
-    OperationRow { subresource: None, ..refused("Preflight", "OPTIONS", B, "") },
-    OperationRow { subresource: None, ..refused("Preflight", "OPTIONS", O, "") },
+    refused("PutBucketVersioning", "PUT", B, "versioning", signed(A::PutBucketVersioning, Bucket)),
+    refused("ListObjectVersions", "GET", B, "versions", signed(A::ListBucketVersions, Bucket)),
+    refused("PutObjectTagging", "PUT", O, "tagging", signed(A::PutObjectTagging, Object)),
+    refused("DeleteObjectTagging", "DELETE", O, "tagging", signed(A::DeleteObjectTagging, Object)),
+    refused("GetBucketTagging", "GET", B, "tagging", signed(A::GetBucketTagging, Bucket)),
+    refused("PutBucketTagging", "PUT", B, "tagging", signed(A::PutBucketTagging, Bucket)),
+    refused("DeleteBucketTagging", "DELETE", B, "tagging", signed(A::PutBucketTagging, Bucket)),
+    refused("GetBucketEncryption", "GET", B, "encryption", signed(A::GetEncryptionConfiguration, Bucket)),
+    refused("PutBucketEncryption", "PUT", B, "encryption", signed(A::PutEncryptionConfiguration, Bucket)),
+    refused("DeleteBucketEncryption", "DELETE", B, "encryption", signed(A::PutEncryptionConfiguration, Bucket)),
+    refused("UpdateObjectEncryption", "PUT", O, "encryption", signed(A::UpdateObjectEncryption, Object)),
+    refused("GetBucketLifecycleConfiguration", "GET", B, "lifecycle", signed(A::GetLifecycleConfiguration, Bucket)),
+    refused("PutBucketLifecycleConfiguration", "PUT", B, "lifecycle", signed(A::PutLifecycleConfiguration, Bucket)),
+    refused("DeleteBucketLifecycle", "DELETE", B, "lifecycle", signed(A::PutLifecycleConfiguration, Bucket)),
+    refused("GetBucketCors", "GET", B, "cors", signed(A::GetBucketCORS, Bucket)),
+    refused("PutBucketCors", "PUT", B, "cors", signed(A::PutBucketCORS, Bucket)),
+    refused("DeleteBucketCors", "DELETE", B, "cors", signed(A::PutBucketCORS, Bucket)),
+    refused("GetBucketWebsite", "GET", B, "website", signed(A::GetBucketWebsite, Bucket)),
+    refused("PutBucketWebsite", "PUT", B, "website", signed(A::PutBucketWebsite, Bucket)),
+    refused("DeleteBucketWebsite", "DELETE", B, "website", signed(A::DeleteBucketWebsite, Bucket)),
+    refused("GetBucketLogging", "GET", B, "logging", signed(A::GetBucketLogging, Bucket)),
+    refused("PutBucketLogging", "PUT", B, "logging", signed(A::PutBucketLogging, Bucket)),
+    refused("GetBucketNotificationConfiguration", "GET", B, "notification", signed(A::GetBucketNotification, Bucket)),
+    refused("PutBucketNotificationConfiguration", "PUT", B, "notification", signed(A::PutBucketNotification, Bucket)),
+    refused("GetBucketReplication", "GET", B, "replication", signed(A::GetReplicationConfiguration, Bucket)),
+    refused("PutBucketReplication", "PUT", B, "replication", signed(A::PutReplicationConfiguration, Bucket)),
+    refused("DeleteBucketReplication", "DELETE", B, "replication", signed(A::PutReplicationConfiguration, Bucket)),
+    refused("GetBucketRequestPayment", "GET", B, "requestPayment", signed(A::GetBucketRequestPayment, Bucket)),
+    refused("PutBucketRequestPayment", "PUT", B, "requestPayment", signed(A::PutBucketRequestPayment, Bucket)),
+    refused("GetBucketInventoryConfiguration", "GET", B, "inventory", signed(A::GetInventoryConfiguration, Bucket)),
+    refused("PutBucketInventoryConfiguration", "PUT", B, "inventory", signed(A::PutInventoryConfiguration, Bucket)),
+    refused("DeleteBucketInventoryConfiguration", "DELETE", B, "inventory",
+        signed(A::PutInventoryConfiguration, Bucket)),
+    refused("GetObjectLockConfiguration", "GET", B, "object-lock", signed(A::GetBucketObjectLockConfiguration, Bucket)),
+    refused("PutObjectLockConfiguration", "PUT", B, "object-lock", signed(A::PutBucketObjectLockConfiguration, Bucket)),
+    refused("GetObjectRetention", "GET", O, "retention", signed(A::GetObjectRetention, Object)),
+    refused("PutObjectRetention", "PUT", O, "retention", signed(A::PutObjectRetention, Object)),
+    refused("GetObjectLegalHold", "GET", O, "legal-hold", signed(A::GetObjectLegalHold, Object)),
+    refused("PutObjectLegalHold", "PUT", O, "legal-hold", signed(A::PutObjectLegalHold, Object)),
+    refused("GetObjectTorrent", "GET", O, "torrent", signed(A::GetObject, Object)),
+    refused("SelectObjectContent", "POST", O, "select", signed(A::GetObject, Object)),
+    refused("RestoreObject", "POST", O, "restore", signed(A::RestoreObject, Object)),
+    refused("RenameObject", "PUT", O, "renameObject", signed(A::PutObject, Object)),
+    refused("CreateSession", "GET", B, "session", signed(A::ListBucket, Bucket)),
+    refused("GetBucketMetadataTableConfiguration", "GET", B, "metadataTable",
+        signed(A::GetBucketMetadataTableConfiguration, Bucket)),
+    refused("CreateBucketMetadataTableConfiguration", "POST", B, "metadataTable",
+        signed(A::CreateBucketMetadataTableConfiguration, Bucket)),
+    refused("DeleteBucketMetadataTableConfiguration", "DELETE", B, "metadataTable",
+        signed(A::DeleteBucketMetadataTableConfiguration, Bucket)),
+    refused("GetBucketMetadataConfiguration", "GET", B, "metadataConfiguration",
+        signed(A::GetBucketMetadataTableConfiguration, Bucket)),
+    refused("CreateBucketMetadataConfiguration", "POST", B, "metadataConfiguration",
+        signed(A::CreateBucketMetadataTableConfiguration, Bucket)),
+    refused("DeleteBucketMetadataConfiguration", "DELETE", B, "metadataConfiguration",
+        signed(A::DeleteBucketMetadataTableConfiguration, Bucket)),
+    refused("GetBucketAbac", "GET", B, "abac", signed(A::GetBucketAbac, Bucket)),
+    refused("PutBucketAbac", "PUT", B, "abac", signed(A::PutBucketAbac, Bucket)),
+    refused("Commit of many keys", "POST", B, "plinth-commit", signed(A::PutObject, Bucket)),
+    OperationRow { subresource: None, ..refused("PostObject", "POST", B, "", signed(A::PutObject, Bucket)) },
+    OperationRow { subresource: None, ..refused("AssumeRole and other STS actions", "POST", Level::Service, "",
+        signed(A::AssumeRole, Account)) },
+    OperationRow { subresource: None, ..refused("Preflight", "OPTIONS", B, "", signed(A::ListBucket, Bucket)) },
+    OperationRow { subresource: None, ..refused("Preflight", "OPTIONS", O, "", signed(A::ListBucket, Bucket)) },
 ];
 
 /// Names in a query that make another operation of a request; two of them conflict.
@@ -286,7 +337,29 @@ const ALL: &[Operation] = &[];
 const CREATES: &[Operation] = &[PutObject, CopyObject, CreateMultipartUpload];
 const COPIES: &[Operation] = &[CopyObject, UploadPartCopy];
 const READS: &[Operation] = &[GetObject, HeadObject];
-const BODIES: &[Operation] = &[PutObject, UploadPart, CompleteMultipartUpload, DeleteObjects, CreateBucket];
+const BODIES: &[Operation] = &[
+    PutObject,
+    UploadPart,
+    CompleteMultipartUpload,
+    DeleteObjects,
+    CreateBucket,
+    PutBucketPolicy,
+    PutPublicAccessBlock,
+    PutBucketOwnershipControls,
+    PutBucketAcl,
+    PutObjectAcl,
+];
+const WITH_ACL: &[Operation] =
+    &[PutObject, CopyObject, CreateMultipartUpload, CreateBucket, PutBucketAcl, PutObjectAcl];
+const CANNED_ACLS: &[&str] = &[
+    "private",
+    "public-read",
+    "public-read-write",
+    "authenticated-read",
+    "bucket-owner-read",
+    "bucket-owner-full-control",
+    "log-delivery-write",
+];
 const CONDITIONAL: &[Operation] =
     &[GetObject, HeadObject, PutObject, CopyObject, CompleteMultipartUpload, DeleteObject];
 const MUTATIONS: &[Operation] = &[
@@ -342,13 +415,12 @@ pub const HEADERS: &[HeaderRow] = &[
     // Objects.
     header("x-amz-meta-*", CREATES),
     one_of("x-amz-storage-class", CREATES, &["STANDARD"], InvalidStorageClass),
-    one_of(
-        "x-amz-acl",
-        &[PutObject, CopyObject, CreateMultipartUpload, CreateBucket],
-        &["private", "bucket-owner-full-control"],
-        AccessControlListNotSupported,
-    ),
-    refuses("x-amz-grant-*", AccessControlListNotSupported),
+    one_of("x-amz-acl", WITH_ACL, CANNED_ACLS, InvalidArgument),
+    header("x-amz-grant-read", WITH_ACL),
+    header("x-amz-grant-write", WITH_ACL),
+    header("x-amz-grant-read-acp", WITH_ACL),
+    header("x-amz-grant-write-acp", WITH_ACL),
+    header("x-amz-grant-full-control", WITH_ACL),
     header("x-amz-client-token", MUTATIONS),
     header("x-amz-expected-bucket-owner", ALL),
     // Copies.
@@ -374,7 +446,13 @@ pub const HEADERS: &[HeaderRow] = &[
     header("x-amz-max-parts", &[GetObjectAttributes]),
     header("x-amz-part-number-marker", &[GetObjectAttributes]),
     // Buckets.
-    one_of("x-amz-object-ownership", &[CreateBucket], &["BucketOwnerEnforced"], NotImplemented),
+    one_of(
+        "x-amz-object-ownership",
+        &[CreateBucket],
+        &["BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"],
+        InvalidArgument,
+    ),
+    one_of("x-amz-confirm-remove-self-bucket-access", &[PutBucketPolicy], &["false", "False"], NotImplemented),
     one_of("x-amz-bucket-object-lock-enabled", &[CreateBucket], &["false", "False"], NotImplemented),
     // Harmless: accepting them promises nothing.
     harmless("x-amz-user-agent", "names the client"),
@@ -391,7 +469,6 @@ pub const HEADERS: &[HeaderRow] = &[
     refuses("x-amz-write-offset-bytes", NotImplemented),
     refuses("x-amz-rename-source*", NotImplemented),
     refuses("x-amz-if-match-*", NotImplemented),
-    refuses("x-amz-confirm-remove-self-bucket-access", NotImplemented),
     refuses("x-amz-create-session-mode", NotImplemented),
     refuses("x-plinth-commit-version", NotImplemented),
     refuses("x-plinth-bucket-scope", NotImplemented),
@@ -435,7 +512,10 @@ pub const PARAMETERS: &[ParameterRow] = &[
     parameter("partNumber", &[UploadPart, UploadPartCopy, GetObject, HeadObject]),
     parameter("part-number-marker", &[ListParts]),
     parameter("max-parts", &[ListParts]),
-    parameter("versionId", &[GetObject, HeadObject, DeleteObject, GetObjectAttributes, GetObjectAcl, GetObjectTagging]),
+    parameter(
+        "versionId",
+        &[GetObject, HeadObject, DeleteObject, GetObjectAttributes, GetObjectAcl, PutObjectAcl, GetObjectTagging],
+    ),
     parameter("response-content-type", READS),
     parameter("response-content-language", READS),
     parameter("response-expires", READS),
@@ -519,5 +599,39 @@ pub const CREATE_BUCKET: Document = Document {
     ],
 };
 
+/// The body of PutBucketAcl and PutObjectAcl.
+pub const ACCESS_CONTROL_POLICY: Document = Document {
+    root: "AccessControlPolicy",
+    elements: &[
+        known("Owner"),
+        known("Owner/ID"),
+        known("Owner/DisplayName"),
+        known("AccessControlList"),
+        known("AccessControlList/Grant"),
+        known("AccessControlList/Grant/Permission"),
+        known("AccessControlList/Grant/Grantee"),
+        known("AccessControlList/Grant/Grantee/ID"),
+        known("AccessControlList/Grant/Grantee/DisplayName"),
+        known("AccessControlList/Grant/Grantee/URI"),
+        unknown("AccessControlList/Grant/Grantee/EmailAddress", Code::MethodNotAllowed),
+    ],
+};
+
+/// The body of PutPublicAccessBlock.
+pub const PUBLIC_ACCESS_BLOCK: Document = Document {
+    root: "PublicAccessBlockConfiguration",
+    elements: &[
+        known("BlockPublicAcls"),
+        known("IgnorePublicAcls"),
+        known("BlockPublicPolicy"),
+        known("RestrictPublicBuckets"),
+    ],
+};
+
+/// The body of PutBucketOwnershipControls.
+pub const OWNERSHIP_CONTROLS: Document =
+    Document { root: "OwnershipControls", elements: &[known("Rule"), known("Rule/ObjectOwnership")] };
+
 /// All request documents.
-pub const ELEMENTS: &[&Document] = &[&COMPLETE, &DELETE, &CREATE_BUCKET];
+pub const ELEMENTS: &[&Document] =
+    &[&COMPLETE, &DELETE, &CREATE_BUCKET, &ACCESS_CONTROL_POLICY, &PUBLIC_ACCESS_BLOCK, &OWNERSHIP_CONTROLS];

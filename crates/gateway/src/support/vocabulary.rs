@@ -1,5 +1,7 @@
 //! What the tables say: kinds of support, levels of paths, operations.
 
+use plinth_iam::policy::Action;
+
 use crate::error::Code;
 
 /// What the gateway does with a word.
@@ -33,6 +35,41 @@ pub enum Level {
     Object,
 }
 
+/// What a caller needs for an operation.
+#[derive(Clone, Copy, Debug)]
+pub struct Needs {
+    /// The action that policies must allow.
+    pub action: Action,
+    /// What they must allow it on.
+    pub resource: ResourceKind,
+    /// Who can be allowed at all.
+    pub authentication: Authentication,
+}
+
+/// What an operation is authorised on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ResourceKind {
+    /// The caller's account.
+    Account,
+    /// The name in the path, once the body has told the location.
+    NewBucket,
+    /// The bucket in the path.
+    Bucket,
+    /// The key in the path.
+    Object,
+    /// Each key that the body names.
+    EachKey,
+}
+
+/// The authentication class of an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Authentication {
+    /// Anonymous requests are refused, whatever policies say.
+    Signed,
+    /// Anonymous requests are authorised like all others.
+    Optional,
+}
+
 /// The operations that the gateway answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs)]
@@ -64,4 +101,16 @@ pub enum Operation {
     CompleteMultipartUpload,
     AbortMultipartUpload,
     ListParts,
+    GetBucketPolicy,
+    PutBucketPolicy,
+    DeleteBucketPolicy,
+    GetBucketPolicyStatus,
+    GetPublicAccessBlock,
+    PutPublicAccessBlock,
+    DeletePublicAccessBlock,
+    GetBucketOwnershipControls,
+    PutBucketOwnershipControls,
+    DeleteBucketOwnershipControls,
+    PutBucketAcl,
+    PutObjectAcl,
 }

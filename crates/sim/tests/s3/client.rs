@@ -84,6 +84,23 @@ impl Server {
     pub async fn start_over(tls: Option<tokio_rustls::TlsAcceptor>, change: impl FnOnce(&mut GatewayConfig)) -> Server {
         static SERVERS: AtomicU64 = AtomicU64::new(0);
         let prefix = format!("test{}-", SERVERS.fetch_add(1, Ordering::Relaxed));
+        let server = Server::launch(prefix, tls, change).await;
+        for account in ["account-1", "account-2"] {
+            server.edit(account, vec![Edit::Put(Entity::Account(AccountRow::new(wall_clock_ms())))]).await;
+        }
+        server
+    }
+
+    /// Another gateway with the same accounts and names, and a wire of its own.
+    pub async fn second_gateway(&self) -> Server {
+        Server::launch(self.prefix.clone(), None, |_| ()).await
+    }
+
+    async fn launch(
+        prefix: String,
+        tls: Option<tokio_rustls::TlsAcceptor>,
+        change: impl FnOnce(&mut GatewayConfig),
+    ) -> Server {
         let keys = StaticKeys::new([
             Credential::new(ACCESS_KEY, SECRET, format!("{prefix}account-1")),
             Credential::new(OTHER_KEY, SECRET, format!("{prefix}account-2")),
@@ -104,11 +121,7 @@ impl Server {
             let _ = stopped.await;
         }));
         let operator = wire.operator().await;
-        let server = Server { address, wire, registry, operator, client, prefix, stop: Some(stop), done };
-        for account in ["account-1", "account-2"] {
-            server.edit(account, vec![Edit::Put(Entity::Account(AccountRow::new(wall_clock_ms())))]).await;
-        }
-        server
+        Server { address, wire, registry, operator, client, prefix, stop: Some(stop), done }
     }
 
     /// Changes an account of this test as an operator. The gateway knows of it on return.

@@ -1,6 +1,7 @@
 //! The cluster behind the gateways of all tests, and the wire on which a test holds or fails what its own gateway asks.
 
 use plinth_client::Client;
+use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{Command, GroupQuery, IamCommand, MetaRequest, Query};
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::stripe::Code;
@@ -8,6 +9,7 @@ use plinth_protocol::wire::Wire as _;
 use plinth_protocol::{Failure, FailureKind, Method};
 use plinth_sim::{Cluster, Shape};
 use plinth_transport::{BoxFuture, Call, Link, Peer, Reply};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -110,6 +112,8 @@ pub struct Wire {
     asked: std::sync::Mutex<Vec<Asked>>,
     fault: watch::Sender<Option<Fault>>,
     held: watch::Sender<bool>,
+    is_cut_off: AtomicBool,
+    actors: std::sync::Mutex<Vec<Option<Actor>>>,
 }
 
 impl Wire {
@@ -125,6 +129,8 @@ impl Wire {
                 asked: Default::default(),
                 fault: watch::Sender::new(None),
                 held: watch::Sender::new(false),
+                is_cut_off: AtomicBool::new(false),
+                actors: Default::default(),
             };
             made.insert(Arc::new(wire)).clone()
         });
@@ -157,6 +163,16 @@ impl Wire {
     /// Waits until a call is held.
     pub async fn holds(&self) {
         self.held.subscribe().wait_for(|held| *held).await.expect("the sender is here");
+    }
+
+    /// Makes the gateway's questions for the IAM directory fail, or work again.
+    pub fn cut_off_from_directory(&self, is_cut_off: bool) {
+        self.is_cut_off.store(is_cut_off, Ordering::SeqCst);
+    }
+
+    /// Returns whom the commits since the last call have named as their actors.
+    pub fn take_actors(&self) -> Vec<Option<Actor>> {
+        std::mem::take(&mut self.actors.lock().expect("not poisoned"))
     }
 
     /// Lets all calls through.
@@ -204,6 +220,17 @@ impl Drop for Wire {
 impl Link for Wire {
     fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<Reply, Failure>> {
         Box::pin(async move {
+            match MetaRequest::decode(&call.header).ok().filter(|_| call.method != Method::Storage) {
+                Some(MetaRequest::Query(GroupQuery { query: Query::Directory(_), .. }))
+                    if self.is_cut_off.load(Ordering::SeqCst) =>
+                {
+                    return Err(Failure::new(FailureKind::Unavailable, "the test wants it so"));
+                }
+                Some(MetaRequest::Mutate(mutation)) if Asked::read(&call).is_some() => {
+                    self.actors.lock().expect("not poisoned").push(mutation.actor);
+                }
+                _ => {}
+            }
             if let Some(asked) = Asked::read(&call) {
                 self.asked.lock().expect("not poisoned").push(asked.clone());
                 self.pass(&asked).await?;

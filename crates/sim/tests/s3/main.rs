@@ -5,7 +5,9 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
+mod acls;
 mod auth;
+mod callers;
 mod client;
 mod cluster;
 mod copies;
@@ -14,4 +16,6 @@ mod keys;
 mod lists;
 mod multipart;
 mod objects;
+mod policies;
+mod routes;
 mod writes;

@@ -1,0 +1,71 @@
+//! The owner and the ACL of an object: at its creation, and by GetObjectAcl and PutObjectAcl.
+
+use http::{Response, StatusCode};
+use plinth_protocol::iam::{Acl, Ownership};
+use plinth_protocol::meta::{ObjectCommand, SetObjectAcl};
+
+use super::answer::decided;
+use super::object_view::object_view;
+use crate::acl::{self, StatedAcl};
+use crate::call::Call;
+use crate::error::{Code, S3Result};
+use crate::reply::{self, Body};
+use crate::request_trace::Stage;
+use crate::store::{GRANTED_BUCKET, GRANTED_KEY};
+
+/// How often PutObjectAcl is authorised and tried while others change the object.
+const TRIES_MAX: usize = 8;
+
+/// Returns what is stored with the object that a request creates.
+pub(super) fn of_new_object(call: &Call<'_>) -> S3Result<Option<Box<Acl>>> {
+    let bucket = call.bucket()?;
+    let settings = call.access.settings(bucket);
+    let stated = StatedAcl::from_headers(call.head)?;
+    // Anonymous callers own nothing: all of them would share it.
+    let writer = call.access.account().unwrap_or(&bucket.owner);
+    if !acl::are_enabled(settings) {
+        return stated.map_or(Ok(()), |stated| stated.check_changes_nothing(writer, &bucket.owner)).map(|()| None);
+    }
+    let new = match stated {
+        None => acl::private(writer),
+        Some(stated) if stated.hands_over() && settings.ownership == Some(Ownership::BucketOwnerPreferred) => {
+            return Ok(None);
+        }
+        Some(stated) => stated.resolve(writer, &bucket.owner)?,
+    };
+    if acl::names_others(&new, &bucket.owner) {
+        call.access.check_may_share(call.grant()?, &acl::private(writer))?;
+    }
+    acl::check_new(&new, settings, call.access.directory())?;
+    Ok(acl::stored(new, &bucket.owner).map(Box::new))
+}
+
+/// GetObjectAcl.
+pub(super) async fn get(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let view = object_view(call, false).await?;
+    Ok(reply::xml(call.owners()?.write(view.row.acl.as_deref())))
+}
+
+/// PutObjectAcl: the commit names the object and the ACL by which the caller was authorised.
+pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let stated = StatedAcl::from_request(call.head, &call.small_document().await?)?;
+    for _ in 0..TRIES_MAX {
+        let row = object_view(call, false).await?.row;
+        let (bucket, owners) = (call.bucket()?, call.owners()?);
+        if !owners.has_acls {
+            stated.check_changes_nothing(call.access.account().unwrap_or(&bucket.owner), &bucket.owner)?;
+            return Ok(reply::empty(StatusCode::OK));
+        }
+        let new = stated.resolve(owners.of(row.acl.as_deref()), &bucket.owner)?;
+        acl::check_new(&new, call.access.settings(bucket), call.access.directory())?;
+        let new = acl::stored(new, &bucket.owner).map(Box::new);
+        let set = SetObjectAcl { bucket: GRANTED_BUCKET, key: GRANTED_KEY, version: row.request, old: row.acl, new };
+        let outcome = call.store.commit(call.grant()?, ObjectCommand::SetObjectAcl(set), None).await?;
+        call.trace.end(Stage::Commit);
+        match decided(outcome) {
+            Err(error) if error.code() == Code::PreconditionFailed => {}
+            outcome => return outcome.map(|_| reply::empty(StatusCode::OK)),
+        }
+    }
+    Err(Code::OperationAborted.into())
+}

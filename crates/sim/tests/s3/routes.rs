@@ -1,0 +1,204 @@
+//! Walks the support table: every operation needs its action and no other, and refuses all outsiders alike.
+
+use crate::callers::{ANONYMOUS, block, ownership, policy, with_md5};
+use crate::client::{Answer, OTHER_KEY, Request, Server, request};
+use crate::cluster::Asked;
+use plinth_gateway::support::{Authentication, Level, OPERATIONS, Operation, OperationRow};
+use plinth_protocol::meta::Query;
+use serde_json::json;
+
+/// The ETag of `v`.
+const ETAG: &str = "9e3669d19b675bd57058fd4664205d2a";
+
+/// The operations that are not named like their actions, as AWS's reference has them.
+const ACTIONS: [(&str, &str); 21] = [
+    ("ListBuckets", "ListAllMyBuckets"),
+    ("HeadBucket", "ListBucket"),
+    ("ListObjects", "ListBucket"),
+    ("ListObjectsV2", "ListBucket"),
+    ("ListMultipartUploads", "ListBucketMultipartUploads"),
+    ("DeleteObjects", "DeleteObject"),
+    ("CopyObject", "PutObject"),
+    ("HeadObject", "GetObject"),
+    ("CreateMultipartUpload", "PutObject"),
+    ("UploadPart", "PutObject"),
+    ("UploadPartCopy", "PutObject"),
+    ("CompleteMultipartUpload", "PutObject"),
+    ("ListParts", "ListMultipartUploadParts"),
+    ("DeleteBucketOwnershipControls", "PutBucketOwnershipControls"),
+    ("GetPublicAccessBlock", "GetBucketPublicAccessBlock"),
+    ("PutPublicAccessBlock", "PutBucketPublicAccessBlock"),
+    ("DeletePublicAccessBlock", "PutBucketPublicAccessBlock"),
+    ("GetBucketAccelerateConfiguration", "GetAccelerateConfiguration"),
+    ("GetBucketAnalyticsConfiguration", "GetAnalyticsConfiguration"),
+    ("GetBucketMetricsConfiguration", "GetMetricsConfiguration"),
+    ("GetBucketIntelligentTieringConfiguration", "GetIntelligentTieringConfiguration"),
+];
+
+/// The rows of S3 itself: IAM and STS have their own tests.
+fn rows() -> impl Iterator<Item = &'static OperationRow> {
+    OPERATIONS.iter().filter(|row| row.needs.action.service() == "s3")
+}
+
+/// Returns every action that a row needs, each with its resource.
+fn needs(server: &Server, row: &OperationRow) -> Vec<(String, String)> {
+    let action = match row.operation {
+        Some(_) => format!("s3:{}", ACTIONS.iter().find(|(name, _)| *name == row.name).map_or(row.name, |pair| pair.1)),
+        None => row.needs.action.to_string(),
+    };
+    let resource = match (row.level, row.operation) {
+        (Level::Service, _) => "*".to_owned(),
+        (_, Some(Operation::CreateBucket | Operation::DeleteBucket)) => server.s3_arn("empty"),
+        (Level::Object, _) | (_, Some(Operation::DeleteObjects)) => server.s3_arn("bucket/k"),
+        (Level::Bucket, _) => server.s3_arn("bucket"),
+    };
+    let read = match row.operation {
+        Some(Operation::CopyObject | Operation::UploadPartCopy) => Some("bucket/source"),
+        Some(Operation::GetObjectAttributes) => Some("bucket/k"),
+        _ => None,
+    };
+    [(action, resource)].into_iter().chain(read.map(|path| ("s3:GetObject".into(), server.s3_arn(path)))).collect()
+}
+
+/// A request that the bucket's owner would succeed with.
+fn request_of(server: &Server, row: &OperationRow, key: &str, upload: &str) -> Request {
+    use Operation::*;
+    let path = match (row.level, row.operation) {
+        (Level::Service, _) => "/".to_owned(),
+        (_, Some(CreateBucket | DeleteBucket)) => "/empty".to_owned(),
+        (Level::Bucket, _) => "/bucket".to_owned(),
+        (Level::Object, _) => format!("/bucket/{key}"),
+    };
+    let query = match (row.subresource, row.parameter) {
+        (Some("uploadId"), _) if row.method == "PUT" => format!("?partNumber=1&uploadId={upload}"),
+        (Some("uploadId"), _) => format!("?uploadId={upload}"),
+        (Some(name), _) => format!("?{name}"),
+        (None, Some((name, value))) => format!("?{name}={value}"),
+        (None, None) => String::new(),
+    };
+    let ask = request(row.method, &format!("{path}{query}"));
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{ETAG}</ETag></Part>");
+    match row.operation {
+        Some(PutObject | UploadPart) => ask.body("v"),
+        Some(CopyObject | UploadPartCopy) => ask.header("x-amz-copy-source", "/bucket/source"),
+        Some(DeleteObjects) => with_md5(ask.body(format!("<Delete><Object><Key>{key}</Key></Object></Delete>"))),
+        Some(CompleteMultipartUpload) => ask.body(format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>")),
+        Some(GetObjectAttributes) => ask.header("x-amz-object-attributes", "ETag"),
+        Some(PutBucketAcl | PutObjectAcl) => ask.header("x-amz-acl", "private"),
+        Some(PutBucketPolicy) => ask.body(idle_policy(server)),
+        Some(PutPublicAccessBlock) => ask.body(block("BlockPublicAcls")),
+        Some(PutBucketOwnershipControls) => ask.body(ownership("ObjectWriter")),
+        _ => ask,
+    }
+}
+
+fn idle_policy(server: &Server) -> String {
+    policy(json!({"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": server.s3_arn("bucket/unused")}))
+}
+
+/// Makes all that the requests name, and returns the upload's id.
+async fn fill(server: &Server) -> String {
+    for path in ["/bucket/k", "/bucket/source"] {
+        server.send(request("PUT", path).body("v")).await.expect_status(200);
+    }
+    server.send(request("PUT", "/bucket?policy").body(idle_policy(server))).await.expect_status(204);
+    let upload = server.send(request("POST", "/bucket/k?uploads")).await.element("UploadId").expect("an id");
+    server
+        .send(request("PUT", &format!("/bucket/k?partNumber=1&uploadId={upload}")).body("v"))
+        .await
+        .expect_status(200);
+    upload
+}
+
+#[tokio::test]
+async fn p1_all_other_actions_and_resources_together_open_no_route_and_touch_nothing() {
+    let server = Server::with_bucket().await;
+    server.send(request("PUT", "/empty")).await.expect_status(200);
+    let upload = fill(&server).await;
+    let user = server.user_with("account-1", "u", json!({"Effect": "Allow", "Action": "*", "Resource": "*"})).await;
+    for row in rows() {
+        for (action, resource) in needs(&server, row) {
+            let mut all_else = vec![json!({"Effect": "Allow", "NotAction": action, "Resource": "*"})];
+            all_else.extend(row.operation.map(|_| json!({"Effect": "Allow", "Action": "*", "NotResource": resource})));
+            server.set_user("account-1", "u", all_else.into()).await;
+            let (answer, asked) = server.watch(&user, request_of(&server, row, "k", &upload)).await;
+            assert_eq!((answer.status, asked), (403, vec![]), "{} without {action}", row.name);
+        }
+    }
+}
+
+#[tokio::test]
+async fn p1_the_right_action_opens_every_route_and_its_commits_name_the_caller() {
+    let server = Server::with_bucket().await;
+    let user = server.user_with("account-1", "u", json!({"Effect": "Deny", "Action": "*", "Resource": "*"})).await;
+    for row in rows().filter(|row| row.operation.is_some()) {
+        let upload = fill(&server).await;
+        let allow = |(action, resource)| json!({"Effect": "Allow", "Action": action, "Resource": resource});
+        server.set_user("account-1", "u", needs(&server, row).into_iter().map(allow).collect()).await;
+        server.wire.take_actors();
+        let answer = server.send_as(&user, request_of(&server, row, "k", &upload)).await;
+        assert!(answer.status < 300 && answer.element("Code").is_none(), "{}: {}", row.name, answer.text());
+        for actor in server.wire.take_actors() {
+            let actor = actor.expect(row.name);
+            assert!(
+                actor.principal.unwrap().ends_with(":user/u") && actor.source.unwrap() == "127.0.0.1",
+                "{}",
+                row.name
+            );
+        }
+    }
+}
+
+/// All of an answer that does not repeat the request.
+fn shape(answer: &Answer) -> (u16, Option<String>, Vec<String>, Option<String>) {
+    let names = answer.headers.iter().map(|(name, _)| name.clone()).filter(|name| name != "connection").collect();
+    (answer.status, answer.element("Message"), names, answer.header("content-length").map(str::to_owned))
+}
+
+#[tokio::test]
+async fn p1_outsiders_get_the_same_refusal_after_the_same_work_whether_or_not_the_key_exists() {
+    let server = Server::with_bucket().await;
+    server.send(request("PUT", "/empty")).await.expect_status(200);
+    let upload = fill(&server).await;
+    let admin = server.user_with("account-2", "u", json!({"Effect": "Allow", "Action": "*", "Resource": "*"})).await;
+    let is_own = |row: &OperationRow| matches!(row.operation, Some(Operation::ListBuckets | Operation::CreateBucket));
+    for (mode, reads_max) in [("BucketOwnerEnforced", 0), ("ObjectWriter", 1)] {
+        server.send(request("PUT", "/bucket?ownershipControls").body(ownership(mode))).await.expect_status(200);
+        for caller in [OTHER_KEY, &admin, ANONYMOUS] {
+            for row in rows().filter(|row| caller == ANONYMOUS || !is_own(row)) {
+                let ask = |key, upload| match (request_of(&server, row, key, upload), row.level) {
+                    (ask, Level::Object) => ask.header("if-none-match", "*").header("range", "bytes=9-"),
+                    (ask, _) => ask,
+                };
+                let (present, asked) = server.watch(caller, ask("k", &upload)).await;
+                let (absent, asked_absent) = server.watch(caller, ask("x", ETAG)).await;
+                let case = format!("{} by '{caller}' in {mode}: {asked:?}", row.name);
+                assert_eq!(
+                    (present.status, shape(&present), asked.len()),
+                    (403, shape(&absent), asked_absent.len()),
+                    "{case}"
+                );
+                assert!(row.method == "HEAD" || present.element("Message").unwrap() == "Access Denied", "{case}");
+                assert!(asked.len() <= reads_max, "{case}");
+                assert!(asked.iter().all(|asked| matches!(asked, Asked::Query(Query::Object(_)))), "{case}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn p3_a_policy_that_allows_everything_opens_only_the_routes_for_anonymous_callers() {
+    let server = Server::with_bucket().await;
+    let upload = fill(&server).await;
+    server.send(request("DELETE", "/bucket?publicAccessBlock")).await.expect_status(204);
+    let all = [server.s3_arn("bucket"), server.s3_arn("bucket/*")];
+    server.set_policy(json!({"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": all})).await;
+    for row in rows() {
+        let answer = server.send_as(ANONYMOUS, request_of(&server, row, "k", &upload)).await;
+        assert_eq!(answer.status == 403, row.needs.authentication == Authentication::Signed, "{}", row.name);
+    }
+    assert_eq!(server.send_as(ANONYMOUS, request("GET", "/bucket/source")).await.text(), "v");
+    let disguised = request("GET", "/bucket/source?response-content-type=text%2Fhtml");
+    server.send_as(ANONYMOUS, disguised).await.expect_error(400, "InvalidRequest");
+    server.send_as(OTHER_KEY, request("DELETE", "/bucket?policy")).await.expect_error(405, "MethodNotAllowed");
+}
