@@ -116,7 +116,10 @@ impl Form<'_> {
         let client = inner.client.on_behalf_of(tenant).acting_as(verified.arn.clone(), self.address);
         let context = RequestContext { head, address: self.address, now_ms, region: &inner.config.region };
         let result = match self.service {
-            Service::Sts => Err(ApiError::invalid_action(params.action())),
+            Service::Sts => {
+                params.choice("Version", &[STS_VERSION])?;
+                crate::sts::perform(inner, &client, &verified, &params, &context).await
+            }
             _ => perform_iam(inner, &client, &verified.principal, &params, &context).await,
         };
         Ok(self.success(params.action(), &result?))

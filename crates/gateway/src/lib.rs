@@ -40,6 +40,7 @@ mod server;
 mod signature;
 mod store;
 mod stored;
+mod sts;
 pub mod support;
 mod throttle;
 mod token;

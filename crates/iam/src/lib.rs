@@ -16,6 +16,7 @@ pub mod policy;
 pub mod principal;
 pub mod secret;
 pub mod session;
+pub mod sts;
 
 pub use authorisation::{Denial, Grant, ObjectAcl, Resource, authorise, explain};
 pub use directory::Directory;

@@ -140,7 +140,7 @@ pub(super) fn update_user_status(call: &Call<'_>) -> ApiResult<Vec<Edit>> {
 
 pub(super) fn revoke_sessions(call: &Call<'_>) -> ApiResult<Vec<Edit>> {
     // Sessions of this millisecond end too, and a clock that is behind revives none.
-    let after = |before: Option<u64>| before.max(Some(call.inputs.now_ms.saturating_add(1)));
+    let after = |before: Option<u64>| Some(before.unwrap_or(0).max(call.inputs.now_ms).saturating_add(1));
     Ok(call.named().replace(match call.named() {
         Named::User(row) => Entity::User(UserRow { revoke_before_ms: after(row.revoke_before_ms), ..row.clone() }),
         _ => Entity::Role(RoleRow { revoke_before_ms: after(role(call).revoke_before_ms), ..role(call).clone() }),
