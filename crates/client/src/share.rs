@@ -16,6 +16,8 @@ use tokio::sync::oneshot;
 
 /// How long work keeps its turn at most: what waits for a disk or a voter that hangs keeps nobody else.
 const TURN_TIME_MAX: Duration = Duration::from_millis(500);
+/// The reserve is this part of a budget; one account may use half of it.
+const RESERVE_PART: usize = 6;
 
 /// Whose request it is that needs memory or a turn.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -207,6 +209,24 @@ impl Shared {
         answered.await.expect("queues are emptied by answering")
     }
 
+    /// As [`Shared::acquire`], but an account that holds little does not wait for others that hold everything: it takes
+    /// from a reserve beyond the budget. For memory that the others may keep for long.
+    pub(crate) async fn acquire_or_reserve(&self, tenant: &Tenant, bytes: usize) -> Share {
+        let (bytes, reserve) = (bytes.max(1), self.inner.max / RESERVE_PART);
+        {
+            let mut state = self.inner.lock();
+            let own = state.accounts.get(&tenant.account).map_or(0, |account| account.held);
+            if own < state.held
+                && own.saturating_add(bytes) <= reserve / 2
+                && state.held + bytes <= self.inner.max.saturating_add(reserve)
+            {
+                state.take(tenant, bytes);
+                return Share { inner: self.inner.clone(), tenant: tenant.clone(), bytes };
+            }
+        }
+        self.acquire(tenant, bytes).await
+    }
+
     /// Does a tenant's work when it is its turn for so many bytes. Work that takes long goes on without its turn.
     pub(crate) async fn in_turn<T>(&self, tenant: &Tenant, bytes: usize, work: impl Future<Output = T>) -> T {
         let turn = self.acquire(tenant, bytes).await;
@@ -284,6 +304,15 @@ mod tests {
 
     fn granted(waiting: &mut BoxFuture<'static, Share>) -> Option<Share> {
         waiting.now_or_never()
+    }
+
+    #[tokio::test]
+    async fn the_reserve_is_bounded_and_only_for_accounts_that_hold_little() {
+        let shared = Shared::new(120);
+        let take = |account, bytes| shared.acquire_or_reserve(&tenant(account, 1), bytes).now_or_never();
+        let shares =
+            [("a", 120), ("a", 1), ("b", 10), ("b", 1), ("c", 10), ("d", 1)].map(|(who, bytes)| take(who, bytes));
+        assert_eq!(shares.each_ref().map(Option::is_some), [true, false, true, false, true, false]);
     }
 
     #[tokio::test]

@@ -111,7 +111,7 @@ impl ObjectWriter {
             let left = self.size_hint.and_then(|size| size.checked_sub(self.owner.offset)).filter(|&left| left > 0);
             let shape = StripeShape::choose(code, fragment_bytes_max, left);
             let bytes = shape.fragment_sizes(code).map(Pool::capacity).sum();
-            let held = self.client.inner.write_budget.acquire(&self.client.tenant, bytes).await;
+            let held = self.client.inner.write_budget.acquire_or_reserve(&self.client.tenant, bytes).await;
             let stripe = self.client.new_stripe_id().await?;
             self.open = Some((Filling::new(stripe, code, shape, &self.client.inner.pool)?, held));
         }

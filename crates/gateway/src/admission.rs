@@ -29,6 +29,8 @@ const GROWTH_BYTES: u64 = 256 << 10;
 const SOURCE_TIMES_FREE: u64 = 4;
 /// An account may hold so many times what is free: alone eight ninths of the budget.
 const ACCOUNT_TIMES_FREE: u64 = 8;
+/// Bodies that were admitted may grow until their sender holds so many times more, compared with what is free.
+const GROWING_TIMES_SHARE: u64 = 4;
 
 const _: () = assert!(BODY_BYTES_IN_FLIGHT_MIN >= BODY_RESERVE_BYTES_MAX + SIGNED_CHUNK_BYTES_MAX + GROWTH_BYTES);
 
@@ -57,7 +59,8 @@ pub struct Reservation {
     bytes: u64,
 }
 
-fn slow_down() -> S3Error {
+/// Returns the answer to a sender that asks for too much.
+pub fn slow_down() -> S3Error {
     S3Error::from(Code::SlowDown).header(header::RETRY_AFTER, HeaderValue::from_static("1"))
 }
 
@@ -82,6 +85,15 @@ impl Inner {
 }
 
 impl Usage {
+    /// Returns whether a sender holds more than its share, with so many bytes free.
+    fn is_over_share(&self, sender: &Tenant, free: u64) -> bool {
+        let of_source = self.sources.get(&sender.source).copied().unwrap_or(0);
+        let of_account = self.accounts.get(&sender.account).copied().unwrap_or(0);
+        // Behind a proxy all accounts have one source: an account answers only for what it holds itself.
+        of_source.min(of_account) > free.saturating_mul(SOURCE_TIMES_FREE)
+            || of_account > free.saturating_mul(ACCOUNT_TIMES_FREE)
+    }
+
     fn take(&mut self, sender: &Tenant, bytes: u64) {
         self.all = self.all.saturating_add(bytes);
         add(&mut self.sources, sender.source, bytes);
@@ -111,9 +123,7 @@ impl Admission {
         let Some(free) = self.inner.max.checked_sub(held.all).filter(|free| *free >= bytes) else {
             return Err(slow_down());
         };
-        let of_source = held.sources.get(&sender.source).copied().unwrap_or(0);
-        let of_account = held.accounts.get(&sender.account).copied().unwrap_or(0);
-        if of_source > free.saturating_mul(SOURCE_TIMES_FREE) || of_account > free.saturating_mul(ACCOUNT_TIMES_FREE) {
+        if held.is_over_share(sender, free) {
             return Err(slow_down());
         }
         held.take(sender, bytes);
@@ -132,7 +142,7 @@ impl Reservation {
     /// wait for a signature.
     ///
     /// # Errors
-    /// `SlowDown` where the budget is spent.
+    /// `SlowDown` where the budget, or the sender's share of it, is spent.
     pub fn grow_to(&mut self, received: u64, waiting: u64) -> S3Result<()> {
         let bytes = received.min(BODY_RESERVE_BYTES_MAX).saturating_add(waiting);
         if bytes <= self.bytes {
@@ -140,7 +150,8 @@ impl Reservation {
         }
         let more = bytes.next_multiple_of(GROWTH_BYTES) - self.bytes;
         let mut held = self.inner.lock();
-        if held.all.saturating_add(more) > self.inner.max {
+        let free = self.inner.max.saturating_sub(held.all);
+        if more > free || held.is_over_share(&self.sender, free.saturating_mul(GROWING_TIMES_SHARE)) {
             return Err(slow_down());
         }
         held.take(&self.sender, more);
@@ -205,6 +216,14 @@ mod tests {
         assert!(admission.held_bytes() <= 64 * MIB);
         admission.admit(5 << 30, &sender(1, "a")).expect("also of the same source and account");
         drop(slow);
+    }
+
+    #[test]
+    fn bodies_that_grow_after_their_admission_leave_room_for_another_account_of_the_same_source() {
+        let admission = Admission::new(BODY_BYTES_IN_FLIGHT);
+        let mut flood: Vec<_> = (0..1_000).map(|_| admission.admit(5 << 30, &sender(1, "a")).expect("fits")).collect();
+        assert!(flood.iter_mut().filter_map(|body| body.grow_to(4 * MIB, 0).err()).count() > 0);
+        admission.admit(5 << 30, &sender(1, "b")).expect("admitted").grow_to(4 * MIB, 0).expect("and may grow");
     }
 
     #[test]

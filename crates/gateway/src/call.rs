@@ -6,12 +6,14 @@ use plinth_client::{Client, Tenant};
 use plinth_iam::Grant;
 use plinth_protocol::meta::ObjectView;
 use plinth_protocol::object::BucketRow;
+use std::sync::Arc;
 
 use crate::access::{Access, Authorised};
 use crate::acl::{self, Owners};
 use crate::admission::Admission;
 use crate::config::GatewayConfig;
 use crate::error::{Code, S3Result};
+use crate::fairness::Fairness;
 use crate::hashing::Hasher;
 use crate::head::Head;
 use crate::metrics::Metrics;
@@ -34,6 +36,7 @@ pub(crate) struct Inner {
     pub config: GatewayConfig,
     pub metrics: Metrics,
     pub admission: Admission,
+    pub fairness: Arc<Fairness>,
     pub hasher: Hasher,
     pub verifier: Verifier,
     pub throttle: Throttle,

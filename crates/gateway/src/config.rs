@@ -26,6 +26,8 @@ pub struct GatewayConfig {
     pub default_block_public_access: bool,
     /// Request bodies in flight, in bytes; beyond it `SlowDown`.
     pub in_flight_bytes_max: u64,
+    /// Slows busy accounts down while they raise the latency of light ones.
+    pub protects_latency: bool,
     /// Connections at a time.
     pub connections_max: usize,
     /// Connections at a time from one address.
@@ -59,6 +61,7 @@ impl GatewayConfig {
             default_object_ownership: Ownership::BucketOwnerEnforced,
             default_block_public_access: true,
             in_flight_bytes_max: BODY_BYTES_IN_FLIGHT,
+            protects_latency: true,
             connections_max: 10_000,
             connections_per_source_max: 1_000,
             failures_free: 20,

@@ -102,6 +102,7 @@ codes! {
 
     MissingContentLength 411 "You must provide the Content-Length HTTP header.";
     PreconditionFailed 412 "At least one of the preconditions you specified did not hold.";
+    QuotaExceeded 403 "The request would exceed a quota.";
     InvalidRange 416 "The requested range is not satisfiable.";
     InvalidPartNumber 416 "The requested partnumber is not satisfiable.";
 
@@ -331,6 +332,7 @@ impl From<Refusal> for S3Error {
             RefusalKind::InvalidPartOrder => Code::InvalidPartOrder,
             RefusalKind::PartTooSmall => Code::EntityTooSmall,
             RefusalKind::SizeMismatch | RefusalKind::InvalidChecksum => Code::InvalidRequest,
+            RefusalKind::QuotaExceeded => return S3Error::new(Code::QuotaExceeded, refusal.text),
             RefusalKind::BadDigest => Code::BadDigest,
             RefusalKind::TokenMismatch => Code::IdempotencyParameterMismatch,
             RefusalKind::ObjectTooLarge => Code::EntityTooLarge,

@@ -19,7 +19,9 @@ use crate::call::Inner;
 use crate::context::RequestContext;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
+use crate::fairness::ANONYMOUS;
 use crate::head::{Head, decode};
+use crate::limits;
 use crate::reply::{self, Body};
 use crate::request_trace::{RequestTrace, Stage};
 use crate::xml::Writer;
@@ -112,7 +114,9 @@ impl Form<'_> {
             let message = format!("Credential should be scoped to correct service: '{}'.", self.service.name());
             return Err(ApiError::new(403, "SignatureDoesNotMatch", message));
         }
-        let tenant = Tenant { source, account: account.cloned().unwrap_or_else(|| "*anonymous".into()) };
+        let tenant = Tenant { source, account: account.cloned().unwrap_or_else(|| ANONYMOUS.into()) };
+        limits::admit(inner, &tenant, head, self.trace).await.map_err(|error| self.translate(error))?;
+        limits::overlap().await;
         let client = inner.client.on_behalf_of(tenant).acting_as(verified.arn.clone(), self.address);
         let context = RequestContext { head, address: self.address, now_ms, region: &inner.config.region };
         let result = match self.service {

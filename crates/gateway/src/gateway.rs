@@ -21,10 +21,12 @@ use crate::config::GatewayConfig;
 use crate::context::RequestContext;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
+use crate::fairness::{ANONYMOUS, Fairness};
 use crate::form;
 use crate::guard::Watch;
 use crate::hashing::Hasher;
 use crate::head::Head;
+use crate::limits;
 use crate::metrics::Metrics;
 use crate::ops;
 use crate::reply::{self, Body};
@@ -39,8 +41,6 @@ use crate::xml::Writer;
 pub const DRAIN_BYTES_MAX: u64 = 256 << 10;
 /// How long that may take.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
-/// What anonymous callers count as. No account can have this name.
-const ANONYMOUS_TENANT: &str = "*anonymous";
 
 /// The gateway; clones share everything.
 #[derive(Clone)]
@@ -72,11 +72,23 @@ impl Gateway {
         let host_id =
             HeaderValue::try_from(hex(&client.draw().to_be_bytes())).expect("digits are a valid header value");
         let admission = Admission::new(config.in_flight_bytes_max);
+        let fairness = Fairness::new(config.protects_latency, metrics.throttled_s.clone());
         let hasher = Hasher::start();
         let forms = Admission::new(form::FORM_BYTES_IN_FLIGHT);
         let throttle = Throttle::new(config.failures_free);
         Gateway {
-            inner: Arc::new(Inner { client, config, metrics, admission, hasher, verifier, throttle, host_id, forms }),
+            inner: Arc::new(Inner {
+                client,
+                config,
+                metrics,
+                admission,
+                fairness,
+                hasher,
+                verifier,
+                throttle,
+                host_id,
+                forms,
+            }),
         }
     }
 
@@ -123,6 +135,9 @@ impl Gateway {
             }
             Err(error) => (self.error_response(None, error, &trace), true),
         };
+        if !response.status().is_success() {
+            Box::pin(limits::count_refused(inner, origin.source(), &mut trace)).await;
+        }
         if closes || origin.stopping.load(std::sync::atomic::Ordering::Relaxed) {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
@@ -152,8 +167,9 @@ impl Gateway {
         };
         trace.set_access_key(verified.access_key());
         trace.end(Stage::Authentication);
-        let account = verified.principal.account().cloned().unwrap_or_else(|| ANONYMOUS_TENANT.into());
+        let account = verified.principal.account().cloned().unwrap_or_else(|| ANONYMOUS.into());
         let tenant = Tenant { source, account };
+        limits::admit(inner, &tenant, head, trace).await?;
         // From here on all that the request asks of the cluster counts as its account's.
         let client = inner.client.on_behalf_of(tenant.clone()).acting_as(verified.arn.clone(), origin.address);
         // Policies are matched with keys of bounded length only.
@@ -212,8 +228,10 @@ impl Gateway {
         }
         inner.metrics.failed(error.code().name());
         error.tell(trace.request_id());
-        if error.code() == Code::SlowDown {
-            inner.metrics.rejected("throttle");
+        match error.code() {
+            Code::SlowDown => inner.metrics.rejected("throttle"),
+            Code::QuotaExceeded => inner.metrics.rejected("quota"),
+            _ => {}
         }
         if error.code() == Code::NotModified {
             let mut response = reply::empty(StatusCode::NOT_MODIFIED);
@@ -258,6 +276,9 @@ impl Gateway {
                 response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
             }
             response.body_mut().clear();
+        }
+        if let Some(meter) = &mut trace.meter {
+            meter.handle_answer(response.body().size_hint().lower());
         }
         trace.answered(response.status(), watch);
         response.map(|body| body.with_finish(Box::new(trace)))

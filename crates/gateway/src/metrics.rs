@@ -1,6 +1,8 @@
 //! The S3 metrics of one gateway (section 5 of the operators' page).
 
-use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{
+    Counter, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
+};
 
 /// Bounds of request times in seconds.
 const DURATION_BOUNDS_S: &[f64] =
@@ -21,6 +23,8 @@ pub struct Metrics {
     pub in_flight_requests: IntGauge,
     /// Reserved for request bodies being read.
     pub in_flight_bytes: IntGauge,
+    /// Seconds that requests have waited for their account's rates.
+    pub throttled_s: Counter,
     rejected: IntCounterVec,
     slow: IntCounterVec,
 }
@@ -51,7 +55,11 @@ impl Metrics {
             registry.register(Box::new(made.clone()))?;
             Ok::<_, prometheus::Error>(made)
         };
+        let throttled_s =
+            Counter::new("plinth_s3_throttled_seconds_total", "Time that requests waited for their account's rates.")?;
+        registry.register(Box::new(throttled_s.clone()))?;
         Ok(Metrics {
+            throttled_s,
             requests: counters("plinth_s3_requests_total", "S3 requests answered.", &["api", "status_class"])?,
             errors: counters("plinth_s3_errors_total", "S3 errors answered.", &["code"])?,
             duration: histogram("plinth_s3_request_duration_seconds", "Time from a request's head to its last byte.")?,

@@ -19,6 +19,8 @@ const XML: HeaderValue = HeaderValue::from_static("application/xml");
 
 /// What ends with the response: counters, the log line.
 pub trait Finish: Send + Sync {
+    /// Is ready when more of a stream may leave, of which so many bytes are left. Returns the most to send at once.
+    fn poll_step(&mut self, cx: &mut Context<'_>, left: u64) -> Poll<u64>;
     /// Takes note of bytes that leave.
     fn sent(&mut self, bytes: u64);
     /// Takes note that the body broke off, and why.
@@ -106,12 +108,17 @@ impl Body {
 }
 
 impl Stream {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Broken>>> {
-        let next = match self.first.take() {
+    fn poll(&mut self, cx: &mut Context<'_>, bytes_max: u64) -> Poll<Option<Result<Bytes, Broken>>> {
+        let mut next = match self.first.take() {
             Some(first) => Some(Ok(first)),
             None if self.left == 0 => None,
             None => ready!(self.reader.poll_next(cx)),
         };
+        if let Some(Ok(bytes)) = &mut next
+            && (bytes_max.saturating_add(1)..=self.left).contains(&(bytes.len() as u64))
+        {
+            self.first = Some(bytes.split_off(bytes_max as usize));
+        }
         Poll::Ready(match next {
             Some(Ok(bytes)) => match self.left.checked_sub(bytes.len() as u64) {
                 Some(left) => {
@@ -157,7 +164,11 @@ impl http_body::Body for Body {
                 this.kind = Kind::Empty;
                 Some(Ok(bytes))
             }
-            Kind::Stream(stream) => ready!(stream.poll(cx)),
+            Kind::Stream(stream) => {
+                let step = this.finish.as_mut().map(|finish| finish.poll_step(cx, stream.left));
+                let bytes_max = ready!(step.unwrap_or(Poll::Ready(u64::MAX)));
+                ready!(stream.poll(cx, bytes_max))
+            }
             Kind::Waiting(waiting) => {
                 let last = waiting.declared;
                 let bytes = ready!(waiting.poll(cx));

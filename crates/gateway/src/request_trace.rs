@@ -3,9 +3,11 @@
 use http::StatusCode;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
 
+use crate::fairness::{Kind, Meter, Sample};
 use crate::guard::Watch;
 use crate::head::Target;
 use crate::metrics::Metrics;
@@ -17,6 +19,8 @@ use crate::signature::hex;
 pub enum Stage {
     /// Signature and bucket.
     Authentication,
+    /// Waiting for the account's rates.
+    Throttled,
     /// Reading rows.
     Row,
     /// Receiving the body and writing it out.
@@ -31,8 +35,9 @@ pub enum Stage {
     Reply,
 }
 
-const STAGES: usize = 7;
-const STAGE_NAMES: [&str; STAGES] = ["authentication", "row", "body", "durable", "commit", "first_bytes", "reply"];
+const STAGES: usize = 8;
+const STAGE_NAMES: [&str; STAGES] =
+    ["authentication", "throttled", "row", "body", "durable", "commit", "first_bytes", "reply"];
 
 /// How a log line names an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,6 +88,10 @@ pub struct RequestTrace {
     status: u16,
     broken: bool,
     watch: Option<Arc<Watch>>,
+    /// Whether it counts as some tenant's.
+    pub is_counted: bool,
+    /// Present once the request has been admitted.
+    pub meter: Option<Meter>,
 }
 
 impl RequestTrace {
@@ -107,6 +116,8 @@ impl RequestTrace {
             status: 0,
             broken: false,
             watch: None,
+            is_counted: false,
+            meter: None,
         }
     }
 
@@ -156,6 +167,25 @@ impl RequestTrace {
         self.metrics.answered(self.operation, self.status, self.started.elapsed().as_secs_f64());
     }
 
+    /// Returns when the last stage ended.
+    pub fn last(&self) -> Instant {
+        self.last
+    }
+
+    /// Returns how long the cluster has taken, if the request is comparable with others of its kind.
+    fn sample(&self) -> Option<Sample> {
+        let kind = match self.operation {
+            _ if !(200..300).contains(&self.status) => return None,
+            "GetObject" | "HeadObject" => Kind::Read,
+            "PutObject" | "UploadPart" | "DeleteObject" => Kind::Write,
+            "ListObjects" | "ListObjectsV2" => Kind::List,
+            _ => return None,
+        };
+        let stages = [Stage::Row, Stage::Durable, Stage::Commit, Stage::FirstBytes];
+        let latency = stages.iter().map(|stage| self.stages[*stage as usize]).sum();
+        Some(Sample { kind, bytes: self.received + self.sent, latency })
+    }
+
     fn slow_line(&self, duration: Duration) {
         let longest = (0..STAGES).max_by_key(|stage| self.stages[*stage]).unwrap_or_default();
         self.metrics.slow(self.operation, STAGE_NAMES[longest]);
@@ -179,6 +209,11 @@ impl RequestTrace {
 }
 
 impl Finish for RequestTrace {
+    fn poll_step(&mut self, cx: &mut Context<'_>, left: u64) -> Poll<u64> {
+        let moved = self.received + self.sent;
+        self.meter.as_mut().map_or(Poll::Ready(u64::MAX), |meter| meter.poll_step(cx, moved, moved + left))
+    }
+
     fn sent(&mut self, bytes: u64) {
         self.sent += bytes;
     }
@@ -192,6 +227,9 @@ impl Finish for RequestTrace {
 impl Drop for RequestTrace {
     fn drop(&mut self) {
         self.end(Stage::Reply);
+        if let Some(meter) = self.meter.take() {
+            meter.finish(self.last, self.received + self.sent, self.sample());
+        }
         let duration = self.last - self.started;
         self.metrics.in_flight_requests.dec();
         self.metrics.sent.inc_by(self.sent);

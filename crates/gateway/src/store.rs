@@ -12,6 +12,7 @@ use plinth_protocol::meta::{
     Outcome, PartsPage, PartsQuery, Query, RefusalKind, Reply, UploadQuery, UploadsPage, UploadsQuery,
 };
 use plinth_protocol::object::{BucketRow, UploadRow};
+use plinth_protocol::quota::FitQuery;
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::{BucketId, Failure, FailureKind, UploadId};
 use std::ops::Range;
@@ -22,6 +23,8 @@ use crate::error::{Code, S3Error, S3Result};
 
 /// How long a commit may take before the answer is 503.
 pub const COMMIT_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Only the commit checks writes up to this size against quotas: asking before would cost more than it saves.
+const UNCHECKED_BYTES_MAX: u64 = 256 << 10;
 
 /// Stands for the bucket in the commands and queries that operations make. The store puts the grant's in its place.
 pub(crate) const GRANTED_BUCKET: BucketId = BucketId(0);
@@ -87,6 +90,24 @@ impl Store {
         (*bucket, *key) = (granted.0, granted.1.to_owned());
         let group = self.client.group_of(*bucket, key);
         Ok(self.client.mutate(group, Command::Object(command), token, Instant::now() + COMMIT_WAIT_MAX).await?)
+    }
+
+    /// Refuses a large write that a quota would refuse now, before its bytes are read. The commit decides again.
+    pub async fn check_quotas(&self, grant: &Grant, part: Option<(UploadId, u16)>, size_bytes: u64) -> S3Result<()> {
+        if size_bytes <= UNCHECKED_BYTES_MAX {
+            return Ok(());
+        }
+        let owner = &bucket_of(grant, &[Action::PutObject])?.owner;
+        if !self.client.directory().await?.account(owner).is_some_and(|account| account.row.limits.has_quotas()) {
+            return Ok(());
+        }
+        let (bucket, key) = object_of(grant, &[Action::PutObject])?;
+        let query = Query::Fit(FitQuery { bucket, key: key.to_owned(), part, size_bytes });
+        match Box::pin(ask(&self.client, bucket, key, query)).await? {
+            Reply::Outcome(Outcome::Done) => Ok(()),
+            Reply::Outcome(Outcome::Refused(refusal)) => Err(refusal.into()),
+            other => Err(instead_of("Outcome", &other)),
+        }
     }
 
     /// Starts to write the bytes of the granted key, or of a part of an upload to it.

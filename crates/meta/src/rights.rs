@@ -34,6 +34,8 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Disk(_) | Query::Directory(_) => &[Role::Gateway, Role::Admin],
         Query::JoinToken(_) => &[Role::Meta],
         Query::Plans(_) => &[Role::Admin],
+        Query::Fit(_) => &[Role::Gateway],
+        Query::Quotas(_) => &[Role::Meta, Role::Admin],
         Query::Garbage => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Map(_) | Query::MapChanges(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
     }

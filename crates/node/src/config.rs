@@ -197,6 +197,8 @@ pub struct GatewaySection {
     /// Body bytes in flight, all requests together, each counted with at most 12 MiB; beyond it `SlowDown`. At least
     /// 32 MiB.
     pub body_bytes_max: u64,
+    /// Slows accounts with many requests down while they raise the latency of accounts with few.
+    pub protect_latency: bool,
     /// How old deleted data must be before this gateway destroys it, in seconds of the cluster's own time. It can only
     /// lengthen `meta.retention_seconds` of the metadata nodes.
     pub deferred_delete_seconds: u64,
@@ -232,6 +234,7 @@ impl Default for GatewaySection {
             tls_certificate: None,
             tls_private_key: None,
             body_bytes_max: plinth_gateway::BODY_BYTES_IN_FLIGHT,
+            protect_latency: true,
             deferred_delete_seconds: plinth_client::RETENTION.as_secs(),
             lockout_failures: LockoutRules::default().failures,
             lockout_known_source_failures: LockoutRules::default().known_source_failures,

@@ -34,6 +34,7 @@ pub mod observe;
 pub mod overview;
 pub mod peers;
 pub mod process_metrics;
+pub mod quotas;
 pub mod redundancy;
 pub mod registry;
 pub mod renewal;

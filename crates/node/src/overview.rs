@@ -83,6 +83,7 @@ pub struct Overview {
     shards: Vec<ShardStat>,
     names: BTreeMap<BucketId, String>,
     garbage: crate::garbage::Garbage,
+    quotas: crate::quotas::Counted,
     jobs: Vec<JobRow>,
     stripes: Option<Redundancy>,
     /// The pace of repair, which each overview hands to the next.
@@ -105,6 +106,7 @@ impl Overview {
         {
             overview.jobs = list.jobs;
         }
+        overview.quotas = crate::quotas::ask(client, deadline).await.unwrap_or_default();
         overview.garbage = crate::garbage::Garbage::ask(client).await;
         overview
     }
@@ -200,6 +202,7 @@ impl Overview {
             ),
             gauge("plinth_bucket_objects", "Live objects.", objects),
             gauge("plinth_bucket_bytes", "Bytes of live objects.", bytes),
+            crate::quotas::family(&self.quotas, &self.names),
         ]
         .into_iter()
         .chain(self.garbage.families(&self.shards, &self.jobs))

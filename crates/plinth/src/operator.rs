@@ -17,6 +17,7 @@ pub mod layout;
 pub mod leader;
 pub mod look;
 pub mod nodes;
+pub mod quota;
 pub mod report;
 pub mod run;
 mod scrub;

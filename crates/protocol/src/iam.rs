@@ -6,6 +6,7 @@
 
 use crate::hidden::Hidden;
 use crate::ids::NodeId;
+use crate::quota::Quota;
 use crate::wire::{Wire, WireError};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
@@ -153,6 +154,17 @@ record! {
         5 => key_lifetime_days: Option<u32>,
         /// Days without use after which an access key is refused.
         6 => key_idle_days: Option<u32>,
+        /// Of all the account's buckets together.
+        60 => quota: Option<Quota>,
+        /// By name, so that deleting a bucket and creating it again does not end its quota.
+        61 => bucket_quotas: BTreeMap<String, Quota>,
+    }
+}
+
+impl AccountLimits {
+    /// Returns whether the account or one of its buckets has a quota.
+    pub fn has_quotas(&self) -> bool {
+        self.quota.is_some() || !self.bucket_quotas.is_empty()
     }
 }
 

@@ -24,6 +24,7 @@ pub mod map;
 pub mod map_changes;
 pub mod meta;
 pub mod object;
+pub mod quota;
 pub mod repair;
 mod rights;
 pub mod rpc;

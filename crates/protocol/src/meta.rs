@@ -186,6 +186,8 @@ numbered! {
         /// The IAM directory has no room for the change.
         LimitExceeded = 191,
         TooManyBuckets = 192,
+        /// The write would exceed the quota of its bucket or account.
+        QuotaExceeded = 230,
     }
 }
 
@@ -248,6 +250,10 @@ choice! {
         170 => State(Member),
         /// What has changed in the IAM directory after this number.
         190 => Directory(u64),
+        /// Of an object shard: whether quotas would allow a write; answered with an `Outcome`.
+        230 => Fit(crate::quota::FitQuery),
+        /// Of an object shard: the buckets that it counts for quotas, from this one on.
+        231 => Quotas(BucketId),
     }
 }
 
@@ -369,6 +375,7 @@ choice! {
         160 => Garbage(GarbageStat),
         170 => State(StateNote),
         190 => Directory(DirectoryPage),
+        231 => Quotas(crate::quota::QuotasPage),
     }
 }
 

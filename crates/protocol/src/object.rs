@@ -193,6 +193,8 @@ record! {
         50 -> acl: Option<Box<Acl>>,
         /// An account's name, or the ARN of one of its identities. Absent: the account that owns the bucket.
         51 -> initiator: Option<String>,
+        /// What its parts count with against quotas.
+        60 -> counted: Option<crate::quota::CountedParts>,
     }
 }
 

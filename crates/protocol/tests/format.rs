@@ -28,6 +28,7 @@ fn messages() -> Samples {
     samples::admin::samples(&mut samples);
     samples::layout::samples(&mut samples);
     samples::jobs::samples(&mut samples);
+    samples::quota::samples(&mut samples);
     samples
 }
 

@@ -21,6 +21,7 @@ use crate::conditions::{self, Verdict};
 use crate::copy_source::parse_source;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
+use crate::fairness::Meter;
 use crate::head::Head;
 use crate::range;
 use crate::reply::Body;
@@ -71,8 +72,10 @@ async fn transfer(
     target: &Grant,
     part: Option<(UploadId, u16)>,
     mut sums: BodySums,
+    mut meter: Option<Meter>,
 ) -> S3Result<(BodyDigest, Place)> {
     let length = bytes.end - bytes.start;
+    store.check_quotas(target, part, length).await?;
     let mut writer = store.write(target, part, length)?;
     match source.view.body.as_ref().map(|body| &body.body) {
         Some(Place::Inline(whole)) => {
@@ -85,8 +88,14 @@ async fn transfer(
         _ if length == 0 => {}
         _ => {
             let mut reader = store.open(&source.grant, &source.view, bytes)?;
-            while let Some(piece) = reader.next().await {
+            let mut moved = 0;
+            loop {
+                if let Some(meter) = &mut meter {
+                    meter.step(moved, length).await;
+                }
+                let Some(piece) = reader.next().await else { break };
                 let piece = piece.map_err(super::get::read_failure)?;
+                moved += piece.len() as u64;
                 sums.update(&piece).await;
                 writer.write(&piece).await?;
             }
@@ -128,7 +137,8 @@ pub(super) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
         (false, None) => StoredHeaders { standard: Vec::new(), user: Vec::new() },
     };
     let sums = BodySums::new(call.inner.hasher.body(row.size_bytes), Some(algorithm), None);
-    let copy = Copy { grant, acl, headers, expectation, sums };
+    let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(row.size_bytes));
+    let copy = Copy { grant, acl, headers, expectation, sums, meter };
     let store = call.store.clone();
     let work = async move { copy.run(&store, source, token).await };
     answer_when_done(call, Box::pin(work)).await
@@ -155,12 +165,13 @@ struct Copy {
     headers: StoredHeaders,
     expectation: Option<plinth_protocol::meta::Expectation>,
     sums: BodySums,
+    meter: Option<Meter>,
 }
 
 impl Copy {
     async fn run(self, store: &Store, source: Source, token: Option<TokenScope>) -> S3Result<Done> {
         let size_bytes = source.view.row.size_bytes;
-        let (digest, place) = transfer(store, &source, 0..size_bytes, &self.grant, None, self.sums).await?;
+        let (digest, place) = transfer(store, &source, 0..size_bytes, &self.grant, None, self.sums, self.meter).await?;
         let token = token.map(|token| {
             token.complete(|hash| {
                 source.add_to(hash);
@@ -222,8 +233,9 @@ pub(super) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
     }
     let (store, grant) = (call.store.clone(), call.grant()?.clone());
     let sums = BodySums::new(call.inner.hasher.body(bytes.end - bytes.start), Some(algorithm), None);
+    let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(bytes.end - bytes.start));
     let work = async move {
-        let (digest, place) = transfer(&store, &source, bytes, &grant, Some((upload, number)), sums).await?;
+        let (digest, place) = transfer(&store, &source, bytes, &grant, Some((upload, number)), sums, meter).await?;
         let part = part_row(digest, place);
         let token = token.map(|token| {
             token.complete(|hash| {

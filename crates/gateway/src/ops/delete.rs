@@ -75,6 +75,9 @@ pub(super) async fn delete_objects(call: &mut Call<'_>) -> S3Result<Response<Bod
     }
     let body = call.document(&claims, XmlLimits::LARGE).await?;
     let (deletions, is_quiet) = read_document(&body)?;
+    if let Some(meter) = &mut call.trace.meter {
+        meter.batch(deletions.len(), DELETES_AT_ONCE).await;
+    }
     let grants = authorise_each(call, &deletions).await?;
     let mut results: Vec<Option<S3Result<()>>> = deletions.iter().map(|_| None).collect();
     let mut running: JoinSet<(usize, S3Result<()>)> = JoinSet::new();

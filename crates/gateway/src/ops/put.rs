@@ -15,7 +15,8 @@ use crate::call::Call;
 use crate::checksum::{BodyDigest, BodySums};
 use crate::conditions;
 use crate::error::S3Result;
-use crate::payload::{Claims, OBJECT_BODY_BYTES_MAX, Payload};
+use crate::fairness::Meter;
+use crate::payload::{Claims, OBJECT_BODY_BYTES_MAX, Payload, content_length};
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
 use crate::store::{GRANTED_BUCKET, GRANTED_KEY};
@@ -32,12 +33,13 @@ pub(super) async fn receive(
     claims: &Claims,
     stored: ChecksumAlgorithm,
 ) -> S3Result<(BodyDigest, Place)> {
+    call.store.check_quotas(call.grant()?, part, content_length(call.head, call.verified.payload)?).await?;
     let mut payload = call.payload(OBJECT_BODY_BYTES_MAX)?;
     let stalled_after = call.inner.config.patience.stalled_after;
     let mut writer = call.store.write(call.grant()?, part, payload.length())?;
     let mut sums = BodySums::new(call.inner.hasher.body(payload.length()), Some(stored), claims.algorithm());
     let received: S3Result<()> = async {
-        while let Some(piece) = next_piece(&mut payload, &mut writer, stalled_after).await? {
+        while let Some(piece) = next_piece(&mut payload, &mut writer, &mut call.trace.meter, stalled_after).await? {
             sums.update(&piece).await;
             writer.write(&piece).await?;
         }
@@ -62,16 +64,24 @@ pub(super) async fn receive(
     Ok((digest.with_md5(md5), place?))
 }
 
-/// Returns the next bytes of a body. While its sender is silent, what the body holds is given back where others wait.
+/// Returns the next bytes of a body. While its sender is silent or throttled, what the body holds is given back where
+/// others wait.
 async fn next_piece(
     payload: &mut Payload,
     writer: &mut ObjectWriter,
+    meter: &mut Option<Meter>,
     stalled_after: Duration,
 ) -> S3Result<Option<Bytes>> {
     loop {
+        let next = async {
+            if let Some(meter) = meter {
+                meter.step(payload.received_bytes(), payload.length()).await;
+            }
+            payload.next().await
+        };
         tokio::select! {
             biased;
-            piece = payload.next() => return piece,
+            piece = next => return piece,
             () = tokio::time::sleep(stalled_after) => {}
         }
         payload.handle_stall();

@@ -74,6 +74,7 @@ pub(super) async fn open_node(
         requests: AtomicU64::new(0),
         voters: tokio::sync::Mutex::default(),
         leaving: AtomicBool::new(false),
+        quotas: Arc::default(),
         level: AtomicU32::new(0),
     });
     if let Some(found) = inner.config.found.as_ref().map(|found| found.map.clone()) {

@@ -13,6 +13,7 @@ mod lost_disks;
 mod maintenance;
 mod plans;
 mod proposer;
+mod quotas;
 mod reads;
 mod rebalancing;
 mod recovery;
@@ -86,7 +87,8 @@ impl MetaNode {
             let leader = tokio::spawn(maintenance::run(Arc::downgrade(&inner)));
             let room = tokio::spawn(maintenance::watch_room(Arc::downgrade(&inner)));
             let settling = tokio::spawn(settling::run(Arc::downgrade(&inner)));
-            lock(&inner.background).extend([leader, room, settling]);
+            let quotas = tokio::spawn(quotas::run(Arc::downgrade(&inner)));
+            lock(&inner.background).extend([leader, room, settling, quotas]);
             lock(&inner.background).extend(scrub::start(&inner));
             Ok(MetaNode { inner })
         })
@@ -101,7 +103,9 @@ impl MetaNode {
             MetaRequest::Mutate(mutation) => {
                 // What the sender has seen is not part of what is decided.
                 let mutation = Mutation { seen: None, ..mutation };
-                self.inner.mutate(&mutation, seen, deadline).await.map(Reply::Outcome)
+                let outcome = self.inner.mutate(&mutation, seen, deadline).await?;
+                quotas::cover_opened(&self.inner, &mutation, &outcome).await?;
+                Ok(Reply::Outcome(outcome))
             }
             MetaRequest::Query(GroupQuery { group, query, .. }) => self.inner.query(group, query, deadline).await,
         };

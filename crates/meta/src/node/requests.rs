@@ -137,6 +137,7 @@ fn walks(query: &Query) -> bool {
         query,
         Query::Object(_)
             | Query::Upload(_)
+            | Query::Fit(_)
             | Query::Bucket(_)
             | Query::AccessKey(_)
             | Query::Map(_)

@@ -39,6 +39,7 @@ pub(crate) struct Inner {
     pub(super) fenced: UnboundedSender<Fenced>,
     pub(super) background: Mutex<Vec<JoinHandle<()>>>,
     pub(super) scrubbed: Mutex<Scrubbed>,
+    pub(super) quotas: Arc<Mutex<crate::state::quota_plan::QuotaPlanner>>,
     pub(super) requests: AtomicU64,
     /// Held while voters change: of two orders at once each would write the map that it read first.
     pub(super) voters: tokio::sync::Mutex<()>,

@@ -12,6 +12,7 @@ use plinth_protocol::meta::{
     MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectCommand, REASON_BYTES_MAX, RegisterNode, SetDiskState,
 };
 use plinth_protocol::object::{ACL_BYTES_MAX, ACL_GRANTS_MAX, Body, INITIATOR_BYTES_MAX, PART_NUMBER_MAX, check_key};
+use plinth_protocol::quota::QUOTA_BUCKETS_MAX;
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
 use plinth_protocol::wire::{Wire, WireError};
 use plinth_protocol::{Failure, FailureKind, GroupId};
@@ -58,6 +59,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
         Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
         Command::Iam(IamCommand::ReportKeys(report)) => EACH + EACH * report.uses.len(),
+        Command::Job(JobCommand::LearnQuotas(learn)) => EACH + 4 * (learn.counted.len() + learn.released.len()),
         _ => EACH,
     }
 }
@@ -202,6 +204,9 @@ fn check_job(command: &JobCommand) -> Checked {
         JobCommand::LearnMoves(moves) => {
             check_that(moves.groups.len() <= MOVED_GROUPS_MAX, "groups")?;
             check_that(moves.groups.iter().all(|group| group.slots.len() <= GROUP_MOVES_MAX), "slots")
+        }
+        JobCommand::LearnQuotas(learn) => {
+            check_that(learn.counted.len() + learn.released.len() <= QUOTA_BUCKETS_MAX, "buckets")
         }
         JobCommand::Condemn(condemn) => check_condemned(condemn),
         JobCommand::Restore(restore) => check_that(restore.stripes.len() <= CONDEMNED_AT_A_TIME_MAX, "stripes"),

@@ -29,7 +29,7 @@ impl<V: View> Apply<'_, V> {
             Ok(_) => {}
             Err(_) => {
                 let (attempt, opened) = ((attempt > 0).then_some(attempt), self.opening_time(bucket)?);
-                self.set_bucket(bucket, Some(OpenBucketRow { opened, objects: 0, bytes: 0, attempt }))?;
+                self.set_bucket(bucket, Some(OpenBucketRow { opened, objects: 0, bytes: 0, attempt, quota: None }))?;
                 self.batch.delete(Family::State, keys::closed_bucket(bucket));
             }
         }
@@ -82,6 +82,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::BucketNotEmpty, format!("{objects} objects are left")));
         }
         self.drop_uploads(bucket)?;
+        self.release_bucket(bucket)?;
         self.set_bucket(bucket, None)?;
         Ok(Outcome::Done)
     }

@@ -162,6 +162,7 @@ commands! { apply, request:
         TakeApart => Shards, NOBODY, 2, apply.take_apart();
         Repack(repack) => Shards, GATEWAYS, 4, apply.repack(repack);
         LearnMoves(moves) => Shards, NOBODY, 3, apply.learn_moves(moves);
+        LearnQuotas(learn) => Shards, NOBODY, 5, apply.learn_quotas(learn);
         OweMoved => Shards, NOBODY, 3, apply.owe_moved();
         SettleMoves(moves) => Shards, GATEWAYS, 3, Ok(apply.settle_moves(*moves));
         Condemn(condemn) => Shards, GATEWAYS, 3, apply.condemn(condemn);

@@ -20,7 +20,7 @@
 //! | fill-ins     | stripe id 16, big-endian, then the key of the row that refers to the stripe       |
 //! | tokens       | kind 1 (1 request, 2 client token, 3 finished upload), id 16                      |
 //! | token-expiry | kind 1, expiry as hybrid time 8, id 16                                            |
-//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes |
+//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes; 60 and an account's name: its quota |
 //! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8 |
 //! | registry     | changes of the map: 140 its revision; 141 and the key of a node, disk or placement group; 142, revision 8 and such a key |
 //! | registry     | the IAM directory: 190 its header; 191 row by number 8; 192 account as in 20, kind 1, name; 193 account; 194 removal by number 8; 195 access key id |
@@ -262,6 +262,14 @@ pub const KEPT_UPLOAD: u8 = 44;
 pub const PARKED_COUNT: u8 = 45;
 /// What the keys of parked deletes begin with. No time begins with it, so they follow all other deletes.
 pub const PARKED: u8 = 0xff;
+
+/// What the keys of accounts' quotas begin with in the state family.
+pub const ACCOUNT_QUOTA: u8 = 60;
+
+/// Returns the key of an account's quota in the state family.
+pub fn account_quota(account: &str) -> Vec<u8> {
+    tagged(ACCOUNT_QUOTA, account.as_bytes())
+}
 
 /// Returns what the keys of the holds on an object key begin with.
 pub fn holds(bucket: BucketId, key: &str, version: Option<HybridTime>) -> Vec<u8> {

@@ -253,6 +253,11 @@ impl<S: Store> Reader<S> {
         query::answer_encoded(&self.store.view(), self.group, query, is_late, out)
     }
 
+    /// Returns the rows as they stand.
+    pub(super) fn view(&self) -> S::View<'_> {
+        self.store.view()
+    }
+
     /// What a shard's leader has to see to.
     pub fn background(&self) -> Result<Background, StateError> {
         let row = self.store.view().get(Family::State, keys::SHARD)?;

@@ -51,6 +51,8 @@ mod multipart;
 mod objects;
 mod paging;
 mod query;
+pub(crate) mod quota_plan;
+mod quotas;
 pub(crate) mod rebuilt;
 mod recovery;
 mod registry;

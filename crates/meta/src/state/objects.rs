@@ -1,6 +1,7 @@
 //! Objects: publish, overwrite, delete.
 
 use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
+use super::quotas::Change;
 use super::store::{Family, View};
 use super::{StateError, keys};
 use plinth_protocol::meta::{
@@ -81,8 +82,11 @@ impl<V: View> Apply<'_, V> {
             request,
             acl: put.acl.clone(),
         };
-        decided!(self.publish(put.bucket, &put.key, old.as_ref(), &row, body));
         let holder = Holder { bucket: put.bucket, key: &put.key, part: None };
+        if let Err(refusal) = self.charge(put.bucket, Change::of_object(old.as_ref(), Some(put.size_bytes)))? {
+            return self.refuse_body(holder, &put.body.body, refusal);
+        }
+        decided!(self.publish(put.bucket, &put.key, old.as_ref(), &row, body));
         self.owe_fragments(holder, &body.body);
         Ok(Outcome::Object(row))
     }
@@ -97,6 +101,7 @@ impl<V: View> Apply<'_, V> {
         let Some(old) = old else {
             return Ok(Outcome::Deleted(false));
         };
+        decided!(self.charge(delete.bucket, Change::of_object(Some(&old), None)));
         self.displace(delete.bucket, &delete.key, &old)?;
         self.batch.delete(Family::Objects, key.clone());
         self.batch.delete(Family::Bodies, key);
@@ -112,6 +117,17 @@ impl<V: View> Apply<'_, V> {
         };
         self.put(Family::Objects, key, &ObjectRow { acl: set.new.clone(), ..row });
         Ok(Outcome::Done)
+    }
+
+    /// Queues the stripes of a write that a quota refuses. As orphans they would take their space for weeks.
+    pub(super) fn refuse_body(&mut self, holder: Holder<'_>, body: &Body, why: Refusal) -> Result<Outcome, StateError> {
+        if let Body::Stripes(stripes) = body {
+            if self.since_moves(body)? != Ok(None) {
+                self.note_left();
+            }
+            self.doom(holder, stripes.iter().filter(|stripe| stripe.pack_offset.is_none()).cloned());
+        }
+        Ok(Outcome::Refused(why))
     }
 
     /// Puts an object's two rows, and frees what stood there before.

@@ -80,6 +80,8 @@ fn of_system(query: &Query) -> bool {
         | Query::DueDeletes(_)
         | Query::ParkedDeletes(_)
         | Query::KeptParts(_)
+        | Query::Fit(_)
+        | Query::Quotas(_)
         | Query::Garbage
         | Query::FillIns(_)
         | Query::Exposed(_)
@@ -104,6 +106,8 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::DueDeletes(query) => deletes::due(view, query).map(Reply::DueDeletes),
         Query::ParkedDeletes(query) => deletes::parked(view, query).map(Reply::DueDeletes),
         Query::KeptParts(query) => safe_point::kept_parts(view, query).map(Reply::Parts),
+        Query::Fit(query) => super::quotas::fit(view, query).map(Reply::Outcome),
+        Query::Quotas(from) => super::quotas::page(view, *from).map(Reply::Quotas),
         Query::Garbage => safe_point::stat(view).map(Reply::Garbage),
         Query::FillIns(query) => fill_ins(view, query, |_| true),
         Query::Repairs(query) => repairs::page(view, query).map(Reply::Repairs),

@@ -59,6 +59,7 @@ fn check_state(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         _ if tag == keys::DISCARDED_BUCKETS[0] => read::<DiscardedBucket>(row),
         keys::MOVED_GROUP => read::<MovedSlots>(row),
         keys::CONDEMNED => read::<rows::CondemnedStripe>(row),
+        keys::ACCOUNT_QUOTA => read::<rows::AccountQuotaRow>(row),
         keys::HOLD => read::<rows::HoldRow>(row),
         keys::KEPT_PART => read::<PartRow>(row),
         keys::KEPT_UPLOAD => read::<rows::KeptUpload>(row),

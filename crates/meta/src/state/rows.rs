@@ -15,7 +15,7 @@
 //! | fill-ins     | [`OwedFragments`]                                              |
 //! | tokens       | [`Remembered`]                                                 |
 //! | token-expiry | [`Expiring`] of a request with an issue time, else zero bytes   |
-//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`] |
+//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`], 60 [`AccountQuotaRow`] |
 //! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 `meta::JobRow`, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan` |
 //! | registry     | changes of the map: 140 [`MapRevision`], 141 and 142 [`MapStamp`] |
 //! | registry     | the IAM directory: 190 [`DirectoryHeader`], 191 `iam::DirectoryRow`, 192 to 194 [`DirectoryStamp`], 195 [`KeyOwner`] |
@@ -29,6 +29,7 @@ use super::store::Family;
 use bytes::Bytes;
 use plinth_protocol::map::{MovedSlot, NodeRecord};
 use plinth_protocol::meta::{GarbagePeriods, LeftCopies, Outcome, ReadHold, Recovery, RevokedCertificate};
+use plinth_protocol::quota::{CountedParts, Quota, QuotaUsage};
 use plinth_protocol::record;
 use plinth_protocol::stripe::{Code, Owner, StripeRef};
 use plinth_protocol::wire::{Fields, Record, Wire, WireError, encode_varint};
@@ -234,6 +235,31 @@ record! {
         3 => bytes: u64,
         /// The change that opened it last; none = 0.
         4 -> attempt: Option<u64>,
+        /// Present while its account has some quota.
+        60 => quota: Option<BucketQuota>,
+    }
+}
+
+record! {
+    /// How a bucket is counted for quotas.
+    pub struct BucketQuota {
+        1 => account: String,
+        /// The bucket's own.
+        2 => quota: Quota,
+        3 => parts: CountedParts,
+    }
+}
+
+record! {
+    /// An account that has counted buckets in this shard.
+    #[derive(Default)]
+    pub struct AccountQuotaRow {
+        1 => quota: Quota,
+        /// The number of these buckets, and their sum.
+        2 => buckets: u64,
+        3 => used: QuotaUsage,
+        /// What it held in other shards when the leader last looked.
+        4 => elsewhere: QuotaUsage,
     }
 }
 

@@ -6,6 +6,7 @@
 use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use super::multipart;
 use super::objects::{Holder, check_expectation, same_etag};
+use super::quotas::Change;
 use super::store::{Family, KeyRange, View};
 use super::{StateError, keys, rows};
 use bytes::Bytes;
@@ -54,6 +55,7 @@ impl<V: View> Apply<'_, V> {
         }
         let opened = decided!(self.bucket(create.bucket)).record.opened;
         let row = UploadRow {
+            counted: None,
             initiated: self.now.max(opened),
             headers: create.headers.clone(),
             algorithm: create.algorithm,
@@ -91,11 +93,15 @@ impl<V: View> Apply<'_, V> {
         let moved = decided!(self.since_moves(&put.part.body));
         let holder = Holder { bucket: put.bucket, key: &put.key, part: Some((put.upload, put.number)) };
         let key = holder.row();
-        if let Some(old) = self.read::<PartRow>(Family::Parts, &key)? {
-            // A late copy of the same request: its stripes are the ones referred to, not garbage.
-            if old.request == request {
-                return Ok(Outcome::Part(old));
-            }
+        let old: Option<PartRow> = self.read(Family::Parts, &key)?;
+        // A late copy of the same request: its stripes are the ones referred to, not garbage.
+        if let Some(own) = old.as_ref().filter(|old| old.request == request) {
+            return Ok(Outcome::Part(own.clone()));
+        }
+        if let Err(refusal) = self.charge_part(put.bucket, &put.key, put.upload, old.as_ref(), put.part.size_bytes)? {
+            return self.refuse_body(holder, &put.part.body, refusal);
+        }
+        if let Some(old) = old {
             self.free(holder, &old.body)?;
         }
         let mut row = PartRow { modified: self.now, request, ..put.part.clone() };
@@ -107,9 +113,10 @@ impl<V: View> Apply<'_, V> {
 
     pub(super) fn abort_upload(&mut self, abort: &AbortUpload) -> Result<Outcome, StateError> {
         decided!(self.bucket(abort.bucket));
-        if self.open_upload(abort.bucket, &abort.key, abort.upload)?.is_none() {
+        let Some(upload) = self.open_upload(abort.bucket, &abort.key, abort.upload)? else {
             return Ok(no_such_upload());
-        }
+        };
+        decided!(self.charge_end(abort.bucket, &upload, Change::default()));
         self.drop_upload(abort.bucket, &abort.key, abort.upload)?;
         Ok(Outcome::Done)
     }
@@ -158,6 +165,7 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = check_expectation(complete.expectation.as_ref(), current) {
             return Ok(Outcome::Refused(refusal));
         }
+        decided!(self.charge_end(complete.bucket, &upload, Change::of_object(old.as_ref(), Some(size_bytes))));
         let row = ObjectRow {
             size_bytes,
             etag: multipart::etag(listed.iter().map(|part| &part.row.md5)),

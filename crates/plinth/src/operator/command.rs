@@ -79,6 +79,9 @@ pub enum Command {
     /// Addresses that wrong signatures have locked out: list them, clear the locks of an access key.
     #[command(subcommand)]
     Lockout(LockoutCommand),
+    /// Quotas of accounts and buckets, and rates of accounts: set, show, list, clear.
+    #[command(subcommand)]
+    Quota(crate::operator::quota::command::QuotaCommand),
     /// Raft groups and their voters.
     #[command(subcommand)]
     Raft(RaftCommand),

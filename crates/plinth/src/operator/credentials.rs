@@ -15,7 +15,7 @@ use plinth_transport::source_of;
 use serde_json::json;
 
 /// The error of a change of the directory.
-struct ChangeError(Error);
+pub(super) struct ChangeError(pub(super) Error);
 
 impl From<Failure> for ChangeError {
     fn from(failure: Failure) -> Self {

@@ -61,6 +61,7 @@ choice! {
         162 => ReleaseRead(ReadHold),
         /// Moves deletes that are due to the queue of a disk that does not answer.
         163 => ParkDeletes(ParkDeletes),
+        230 => LearnQuotas(crate::quota::LearnQuotas),
     }
 }
 

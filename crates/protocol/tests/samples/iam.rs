@@ -33,6 +33,7 @@ fn account(samples: &mut Samples) -> Entity {
         bytes_per_s: Some(4),
         key_lifetime_days: Some(5),
         key_idle_days: Some(6),
+        ..AccountLimits::default()
     };
     let limits = shown(samples, limits);
     samples.numbered(AccountState::ALL);

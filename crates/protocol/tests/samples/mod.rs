@@ -11,6 +11,7 @@ pub mod layout;
 pub mod moves;
 pub mod object;
 pub mod queries;
+pub mod quota;
 pub mod registry;
 pub mod repair;
 pub mod states;

@@ -76,6 +76,7 @@ pub fn object_body() -> ObjectBody {
 
 pub fn upload_row() -> UploadRow {
     UploadRow {
+        counted: None,
         initiated: TIME,
         headers: headers(),
         algorithm: Some(ChecksumAlgorithm::Sha256),

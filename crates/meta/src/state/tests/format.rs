@@ -104,6 +104,7 @@ fn shard_rows_are_those_of_the_golden_file() {
     let body = |body| ObjectBody { headers: headers(), body };
     let part = full_part(&object);
     let upload = UploadRow {
+        counted: None,
         initiated: object.modified,
         headers: headers(),
         algorithm: Some(ChecksumAlgorithm::Sha256),
@@ -161,7 +162,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         condemned: None,
     };
     let ruled = ShardRow { rules: Some(RULES_STRICT), discards: Some(13), ..shard.clone() };
-    let open = OpenBucketRow { opened: object.modified, objects: 1, bytes: 2, attempt: None };
+    let open = OpenBucketRow { opened: object.modified, objects: 1, bytes: 2, attempt: None, quota: None };
     let timed = ShardRow { forgotten: Some(HybridTime(20)), expiry_held_ms: Some(21), ..shard.clone() };
     let moved =
         ShardRow { moves: Some(22), searches: true, exposed: Some(24), lost: Some(25), away: Some(3), ..shard.clone() };

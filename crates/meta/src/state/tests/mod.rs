@@ -19,6 +19,7 @@ mod models;
 mod moves;
 mod objects;
 mod plans;
+mod quotas;
 mod recovery;
 mod repack;
 mod repairs;

@@ -19,7 +19,7 @@ pub fn create(key: &str, upload: UploadId) -> CreateUpload {
     }
 }
 
-fn part(number: u16, size_bytes: u64, sequence: u64) -> PutPart {
+pub fn part(number: u16, size_bytes: u64, sequence: u64) -> PutPart {
     let part = PartRow {
         size_bytes,
         md5: md5_of(&[number as u8, sequence as u8]),

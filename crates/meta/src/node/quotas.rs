@@ -1,0 +1,69 @@
+//! When the leader of a shard tells it about quotas. `state/quota_plan.rs` works out what.
+
+use super::voter::Inner;
+use crate::lock::lock;
+use futures_util::future::join_all;
+use plinth_protocol::map::FEATURE_LEVEL_FIVE;
+use plinth_protocol::meta::{BucketCommand, Command, JobCommand, Mutation, Outcome};
+use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The pause between two rounds. It bounds by how much an account with buckets in several shards exceeds its quota.
+const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// After a round a voter rests at least so many times as long as it has read.
+const REST_FACTOR: u32 = 4;
+/// How long a command may take.
+const COMMAND_MAX: Duration = Duration::from_secs(5);
+/// Commands that are proposed at a time.
+const COMMANDS_MAX: usize = 256;
+
+/// Keeps the shards that this node leads informed, for as long as it lives.
+pub(super) async fn run(node: Weak<Inner>) {
+    let mut pause = ROUND_PAUSE;
+    loop {
+        tokio::time::sleep(std::mem::replace(&mut pause, ROUND_PAUSE)).await;
+        let Some(inner) = node.upgrade() else { return };
+        let led = inner.open_groups().into_iter().filter(|open| open.raft.is_leader()).map(|open| open.raft.group);
+        match tell(&inner, &led.filter(|group| *group != GROUP_SYSTEM).collect::<Vec<_>>(), None).await {
+            Ok(read_for) => pause = pause.max(read_for * REST_FACTOR),
+            Err(failure) => tracing::debug!(%failure, "quotas not told yet; retrying"),
+        }
+    }
+}
+
+/// Puts a bucket that a mutation has opened under its quotas. It becomes visible only after that mutation's answer.
+pub(super) async fn cover_opened(inner: &Inner, mutation: &Mutation, outcome: &Outcome) -> Result<(), Failure> {
+    let (Command::Bucket(BucketCommand::OpenAttempt(change)), Outcome::Done) = (&mutation.command, outcome) else {
+        return Ok(());
+    };
+    let told = Box::pin(tell(inner, &[mutation.group], Some(change.bucket))).await;
+    // The sender repeats the request.
+    told.map(drop).map_err(|failure| Failure::new(FailureKind::Unknown, failure.text))
+}
+
+/// Tells these shards about all accounts, or about the owner of one bucket. Returns how long the replicas were read.
+async fn tell(inner: &Inner, shards: &[GroupId], bucket: Option<BucketId>) -> Result<Duration, Failure> {
+    if shards.is_empty() || inner.level() < FEATURE_LEVEL_FIVE {
+        return Ok(Duration::ZERO);
+    }
+    let sound = inner.open_groups().into_iter().filter(|open| !open.is_fenced.load(Ordering::Acquire));
+    let replicas = sound.map(|open| (open.raft.group, open.raft.shard().reader())).collect();
+    let (planner, began) = (Arc::clone(&inner.quotas), Instant::now());
+    let plan = move || match bucket {
+        Some(bucket) => Ok(lock(&planner).plan_bucket(&replicas, bucket)),
+        None => Ok(lock(&planner).plan_all(&replicas)),
+    };
+    let mut plan = inner.wires.env.blocking(plan).await??;
+    let read_for = began.elapsed();
+    plan.retain(|(group, _)| shards.contains(group));
+    for part in plan.chunks(COMMANDS_MAX) {
+        let commands = part
+            .iter()
+            .map(|(group, learn)| inner.command(*group, JobCommand::LearnQuotas(learn.clone()).into(), COMMAND_MAX));
+        join_all(commands).await.into_iter().try_for_each(|outcome| outcome.map(drop))?;
+    }
+    Ok(read_for)
+}

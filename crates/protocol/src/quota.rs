@@ -1,0 +1,99 @@
+//! Quotas as object shards know them. Operators set them in [`AccountLimits`](crate::iam::AccountLimits); the leader of
+//! each shard copies them into its log.
+
+use crate::ids::{BucketId, HybridTime, UploadId};
+use crate::record;
+
+/// Most buckets in one [`LearnQuotas`].
+pub const QUOTA_BUCKETS_MAX: usize = 1000;
+
+record! {
+    /// What an account or a bucket may hold. An absent limit is none.
+    #[derive(Default, Copy)]
+    pub struct Quota {
+        1 => bytes: Option<u64>,
+        2 => objects: Option<u64>,
+    }
+}
+
+record! {
+    /// What counts against a quota.
+    #[derive(Default, Copy)]
+    pub struct QuotaUsage {
+        /// Of objects, and of the parts of open uploads.
+        1 => bytes: u64,
+        2 => objects: u64,
+    }
+}
+
+impl QuotaUsage {
+    /// Returns the sum, which stays at its bound.
+    #[must_use]
+    pub const fn plus(self, other: Self) -> Self {
+        QuotaUsage {
+            bytes: self.bytes.saturating_add(other.bytes),
+            objects: self.objects.saturating_add(other.objects),
+        }
+    }
+
+    /// Returns the difference, which stays at zero.
+    #[must_use]
+    pub const fn minus(self, other: Self) -> Self {
+        QuotaUsage {
+            bytes: self.bytes.saturating_sub(other.bytes),
+            objects: self.objects.saturating_sub(other.objects),
+        }
+    }
+}
+
+record! {
+    /// Tells a shard the quotas of one account.
+    pub struct LearnQuotas {
+        1 => account: String,
+        2 => quota: Quota,
+        /// What the account holds in other shards.
+        3 => elsewhere: QuotaUsage,
+        /// Buckets that count as the account's from now on, with their own quotas.
+        4 => counted: Vec<(BucketId, Quota)>,
+        /// Buckets that are not counted any more.
+        5 => released: Vec<BucketId>,
+    }
+}
+
+record! {
+    /// Bytes of the parts of open uploads that were committed after a time.
+    #[derive(Copy)]
+    pub struct CountedParts {
+        1 => since: HybridTime,
+        2 => bytes: u64,
+    }
+}
+
+record! {
+    /// Asks whether quotas would allow a write now.
+    pub struct FitQuery {
+        1 => bucket: BucketId,
+        2 => key: String,
+        3 => part: Option<(UploadId, u16)>,
+        4 => size_bytes: u64,
+    }
+}
+
+record! {
+    /// The buckets that a shard counts for quotas, by id.
+    pub struct QuotasPage {
+        1 => buckets: Vec<CountedBucket>,
+        2 => more: bool,
+    }
+}
+
+record! {
+    /// A bucket with the quotas that are in force for it.
+    pub struct CountedBucket {
+        1 => bucket: BucketId,
+        2 => quota: Quota,
+        3 => used: QuotaUsage,
+        4 => account: String,
+        5 => account_quota: Quota,
+    }
+}
