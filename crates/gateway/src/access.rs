@@ -91,6 +91,10 @@ impl<'a> Access<'a> {
             (ResourceKind::Account, _) => {
                 Resource::Account { account: self.account().ok_or(Code::AccessDenied)?, arn: "arn:aws:s3:::*" }
             }
+            // No key could be allowed, so the body is not worth its memory.
+            (ResourceKind::EachKey, Some(bucket)) if self.is_closed_to_caller(bucket) => {
+                return Err(Code::AccessDenied.into());
+            }
             (ResourceKind::NewBucket | ResourceKind::EachKey, _) | (_, None) => return Ok(Authorised::default()),
             (ResourceKind::Bucket, Some(bucket)) => {
                 self.check_owner(EXPECTED_OWNER, bucket)?;
@@ -255,6 +259,11 @@ impl<'a> Access<'a> {
     /// Returns a bucket's settings in that directory.
     pub fn settings(&self, bucket: &BucketRow) -> &BucketAccess {
         settings_of(&self.directory, bucket)
+    }
+
+    fn is_closed_to_caller(&self, bucket: &BucketRow) -> bool {
+        let settings = self.settings(bucket);
+        self.account() != Some(&bucket.owner) && settings.policy.is_none() && settings.acl.is_none()
     }
 
     fn decide(&self, action: Action, resource: Resource<'_>, item: Item<'_>) -> Result<Grant, Denial> {

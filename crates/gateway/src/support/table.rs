@@ -220,8 +220,6 @@ pub const OPERATIONS: &[OperationRow] = &[
     refused("PutBucketAbac", "PUT", B, "abac", signed(A::PutBucketAbac, Bucket)),
     refused("Commit of many keys", "POST", B, "plinth-commit", signed(A::PutObject, Bucket)),
     OperationRow { subresource: None, ..refused("PostObject", "POST", B, "", signed(A::PutObject, Bucket)) },
-    OperationRow { subresource: None, ..refused("AssumeRole and other STS actions", "POST", Level::Service, "",
-        signed(A::AssumeRole, Account)) },
     OperationRow { subresource: None, ..refused("Preflight", "OPTIONS", B, "", signed(A::ListBucket, Bucket)) },
     OperationRow { subresource: None, ..refused("Preflight", "OPTIONS", O, "", signed(A::ListBucket, Bucket)) },
 ];

@@ -214,6 +214,7 @@ async fn c11_unauthenticated_requests_never_reach_the_backend() {
         ("HEAD", "/bucket"),
         ("PUT", "/other"),
     ] {
+        let target = target.replace("bucket", &server.own("bucket"));
         let bytes = format!("{method} {target} HTTP/1.1\r\nhost: h\r\nif-none-match: *\r\n\r\n");
         let answer = server.connect().await.exchange(bytes.as_bytes(), method == "HEAD").await;
         assert_eq!(answer.expect_status(403).status, 403);

@@ -35,11 +35,6 @@ const ACTIONS: [(&str, &str); 21] = [
     ("GetBucketIntelligentTieringConfiguration", "GetIntelligentTieringConfiguration"),
 ];
 
-/// The rows of S3 itself: IAM and STS have their own tests.
-fn rows() -> impl Iterator<Item = &'static OperationRow> {
-    OPERATIONS.iter().filter(|row| row.needs.action.service() == "s3")
-}
-
 /// Returns every action that a row needs, each with its resource.
 fn needs(server: &Server, row: &OperationRow) -> Vec<(String, String)> {
     let action = match row.operation {
@@ -116,7 +111,7 @@ async fn p1_all_other_actions_and_resources_together_open_no_route_and_touch_not
     server.send(request("PUT", "/empty")).await.expect_status(200);
     let upload = fill(&server).await;
     let user = server.user_with("account-1", "u", json!({"Effect": "Allow", "Action": "*", "Resource": "*"})).await;
-    for row in rows() {
+    for row in OPERATIONS {
         for (action, resource) in needs(&server, row) {
             let mut all_else = vec![json!({"Effect": "Allow", "NotAction": action, "Resource": "*"})];
             all_else.extend(row.operation.map(|_| json!({"Effect": "Allow", "Action": "*", "NotResource": resource})));
@@ -131,7 +126,7 @@ async fn p1_all_other_actions_and_resources_together_open_no_route_and_touch_not
 async fn p1_the_right_action_opens_every_route_and_its_commits_name_the_caller() {
     let server = Server::with_bucket().await;
     let user = server.user_with("account-1", "u", json!({"Effect": "Deny", "Action": "*", "Resource": "*"})).await;
-    for row in rows().filter(|row| row.operation.is_some()) {
+    for row in OPERATIONS.iter().filter(|row| row.operation.is_some()) {
         let upload = fill(&server).await;
         let allow = |(action, resource)| json!({"Effect": "Allow", "Action": action, "Resource": resource});
         server.set_user("account-1", "u", needs(&server, row).into_iter().map(allow).collect()).await;
@@ -165,7 +160,7 @@ async fn p1_outsiders_get_the_same_refusal_after_the_same_work_whether_or_not_th
     for (mode, reads_max) in [("BucketOwnerEnforced", 0), ("ObjectWriter", 1)] {
         server.send(request("PUT", "/bucket?ownershipControls").body(ownership(mode))).await.expect_status(200);
         for caller in [OTHER_KEY, &admin, ANONYMOUS] {
-            for row in rows().filter(|row| caller == ANONYMOUS || !is_own(row)) {
+            for row in OPERATIONS.iter().filter(|row| caller == ANONYMOUS || !is_own(row)) {
                 let ask = |key, upload| match (request_of(&server, row, key, upload), row.level) {
                     (ask, Level::Object) => ask.header("if-none-match", "*").header("range", "bytes=9-"),
                     (ask, _) => ask,
@@ -193,7 +188,7 @@ async fn p3_a_policy_that_allows_everything_opens_only_the_routes_for_anonymous_
     server.send(request("DELETE", "/bucket?publicAccessBlock")).await.expect_status(204);
     let all = [server.s3_arn("bucket"), server.s3_arn("bucket/*")];
     server.set_policy(json!({"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": all})).await;
-    for row in rows() {
+    for row in OPERATIONS {
         let answer = server.send_as(ANONYMOUS, request_of(&server, row, "k", &upload)).await;
         assert_eq!(answer.status == 403, row.needs.authentication == Authentication::Signed, "{}", row.name);
     }
@@ -201,4 +196,16 @@ async fn p3_a_policy_that_allows_everything_opens_only_the_routes_for_anonymous_
     let disguised = request("GET", "/bucket/source?response-content-type=text%2Fhtml");
     server.send_as(ANONYMOUS, disguised).await.expect_error(400, "InvalidRequest");
     server.send_as(OTHER_KEY, request("DELETE", "/bucket?policy")).await.expect_error(405, "MethodNotAllowed");
+}
+
+#[tokio::test]
+async fn h1_no_route_of_a_private_bucket_asks_an_outsider_for_its_body() {
+    let server = Server::with_bucket().await;
+    for row in OPERATIONS {
+        let ask = Request { access_key: OTHER_KEY.into(), ..request_of(&server, row, "k", ETAG) };
+        if !ask.body.is_empty() {
+            let (head, _) = ask.header("expect", "100-continue").sign_parts(&server);
+            assert_eq!(server.connect().await.exchange(&head, false).await.status, 403, "{}", row.name);
+        }
+    }
 }

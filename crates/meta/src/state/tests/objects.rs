@@ -301,3 +301,20 @@ fn membership_and_blank_entries_move_the_position() {
     let copied = shard.machine.reader().checkpoint(&folder.path().join("copy")).unwrap();
     assert_eq!(copied, shard.machine.reader().applied().unwrap());
 }
+
+#[test]
+fn an_acl_changes_only_on_the_object_and_from_the_acl_that_were_seen() {
+    let mut shard = shard();
+    let [first, second] =
+        [(); 2].map(|()| object_row(shard.run(ObjectCommand::PutObject(put_inline("k", b"x")).into())));
+    let acl = Some(Box::new(plinth_protocol::iam::Acl { owner: "sales".into(), grants: vec![] }));
+    let set = |version| {
+        let set = SetObjectAcl { bucket: BUCKET, key: "k".into(), version, old: None, new: acl.clone() };
+        Command::Object(ObjectCommand::SetObjectAcl(set))
+    };
+    assert_refused(shard.run(set(first.request)), RefusalKind::PreconditionFailed);
+    assert_eq!(shard.run(set(second.request)), Outcome::Done);
+    assert_refused(shard.run(set(second.request)), RefusalKind::PreconditionFailed);
+    assert_eq!(shard.object("k").unwrap().row, ObjectRow { acl, ..second });
+    shard.assert_counters();
+}
