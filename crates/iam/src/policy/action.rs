@@ -133,8 +133,11 @@ impl Action {
         Action::NAMES[self as usize].0
     }
 
-    pub(super) fn lower_case(self) -> &'static str {
-        &LOWER_CASE[self as usize]
+    /// Returns the actions whose names in lower case begin so, each with the rest of its name.
+    pub(super) fn with_prefix(prefix: &[u8]) -> impl Iterator<Item = (Action, &'static [u8])> {
+        let first = LOWER_CASE.partition_point(|name| name.as_bytes() < prefix);
+        let named = Action::ALL[first..].iter().zip(&LOWER_CASE[first..]);
+        named.map_while(move |(action, name)| Some((*action, name.as_bytes().strip_prefix(prefix)?)))
     }
 }
 

@@ -192,9 +192,10 @@ impl Compiler {
             }
             let set = self.wildcards.entry(lower).or_insert_with_key(|lower| {
                 let (wanted, mut set) = (Vec::from_iter(lower.bytes().map(pattern::wildcard)), ActionSet::default());
-                let matches =
-                    |action: &&Action| pattern::matches(&wanted, action.lower_case().as_bytes(), &self.budget);
-                Action::ALL.iter().filter(matches).for_each(|action| set.insert(*action));
+                let (prefix, wanted) = wanted.split_at(pattern::literal_bytes(&wanted));
+                let found =
+                    Action::with_prefix(prefix).filter(|(_, rest)| pattern::matches(wanted, rest, &self.budget));
+                found.for_each(|(action, _)| set.insert(action));
                 set
             });
             require(!self.budget.is_spent(), "Policy has too many wildcards in actions", &name)?;
