@@ -22,6 +22,7 @@ pub use access_keys::{KEY_LIFETIME_DAYS, KEYS_PER_IDENTITY_MAX};
 pub use call::{Caller, Inputs};
 pub use error::{ApiError, ApiResult};
 pub use params::{PARAMETERS_MAX, Params, TAGS_MAX};
+pub use policies::POLICY_VERSIONS_MAX;
 pub use table::{OPERATIONS, Operation};
 pub use value::Value;
 

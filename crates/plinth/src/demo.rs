@@ -13,6 +13,7 @@ pub mod selftest;
 use crate::init::shards::SHARDS_MAX;
 use crate::init::{self, Laid, Plan};
 use crate::operator::OutputFormat;
+use crate::operator::identities::command::{IdentityCommand, KeyCommand, NewKey};
 use crate::profile::{PROFILE_FILE, Profile};
 use clap::Args;
 use kept::Kept;
@@ -110,9 +111,14 @@ async fn run_in(args: &DemoArgs, folder: &Path, human: bool) -> Result<(), Error
 /// Makes one more access key, as an operator does.
 async fn another_key(profile: &Path) -> Result<(String, Hidden<String>), Error> {
     let description = Some("made by plinth demo".to_string());
-    let create = crate::operator::command::KeyCommand::Create { account: "root".into(), description };
-    let report =
-        crate::operate::run(profile, true, OutputFormat::Table, &crate::operator::Command::Key(create)).await?;
+    let create = KeyCommand::Create(NewKey { account: "root".into(), description, ..NewKey::default() });
+    let report = crate::operate::run(
+        profile,
+        true,
+        OutputFormat::Table,
+        &crate::operator::Command::Identity(IdentityCommand::Key(create)),
+    )
+    .await?;
     let text = |name: &str| report.value[name].as_str().unwrap_or_default().to_string();
     Ok((text("access_key"), text("secret_key").into()))
 }

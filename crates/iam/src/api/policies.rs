@@ -13,7 +13,7 @@ use crate::managed::{BUILT_IN_ACCOUNT, built_in_policies};
 use crate::policy::{Policy, PolicyKind};
 
 /// Most versions of one policy.
-pub(super) const POLICY_VERSIONS_MAX: usize = 5;
+pub const POLICY_VERSIONS_MAX: usize = 5;
 
 /// How many identities use a policy.
 #[derive(Clone, Copy, Default)]

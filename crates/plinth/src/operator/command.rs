@@ -1,6 +1,7 @@
 //! The operator's command line, as types. Help shows examples first.
 
 use crate::operator::durability::command::{FailureRate, bytes_a_second, time_span};
+use crate::operator::identities::command::IdentityCommand;
 use crate::operator::jobs::command::{CensusCommand, GcCommand, JobCommand};
 use clap::{Args, Subcommand, ValueEnum};
 use plinth_protocol::meta::PlanName;
@@ -64,9 +65,9 @@ pub enum Command {
     /// Buckets: list them with objects and bytes.
     #[command(subcommand)]
     Bucket(BucketCommand),
-    /// Access keys: create (the secret is shown once), list, revoke.
-    #[command(subcommand)]
-    Key(KeyCommand),
+    /// Accounts, and all that is in them.
+    #[command(flatten)]
+    Identity(IdentityCommand),
     /// The cluster itself: tokens for nodes that join.
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -392,27 +393,6 @@ pub struct DrainArgs {
 pub enum BucketCommand {
     /// Lists buckets with objects and bytes.
     List,
-}
-
-/// Access key commands.
-#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
-pub enum KeyCommand {
-    /// Creates an access key and shows its secret, once.
-    Create {
-        /// The account whose buckets the key may use; `root` is the one that the cluster began with.
-        #[arg(long)]
-        account: String,
-        /// What the key is for.
-        #[arg(long)]
-        description: Option<String>,
-    },
-    /// Lists access keys, without secrets.
-    List,
-    /// Revokes an access key at once and for good.
-    Revoke {
-        /// The access key's id.
-        id: String,
-    },
 }
 
 /// Cluster commands.

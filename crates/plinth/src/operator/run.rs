@@ -2,8 +2,8 @@
 
 use crate::operator::client::{COMMAND_TIME_MAX, Operator, deadline, find_node, refused, unexpected};
 use crate::operator::command::{
-    BucketCommand, ClockCommand, ClusterCommand, Command, KeyCommand, NodeCommand, RaftCommand, RepairCommand,
-    RoleChoice, StatusArgs, TokenCommand,
+    BucketCommand, ClockCommand, ClusterCommand, Command, NodeCommand, RaftCommand, RepairCommand, RoleChoice,
+    StatusArgs, TokenCommand,
 };
 use crate::operator::disks;
 use crate::operator::durability;
@@ -13,14 +13,14 @@ use crate::operator::leader::unexpected_answer;
 use crate::operator::look::{admitting, mark};
 use crate::operator::report::{Report, table};
 use crate::operator::{census, certificates, nodes, stripes};
-use plinth_iam::secret::{JoinToken, draw_access_key, wrap};
+use plinth_iam::secret::JoinToken;
 use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::view;
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::map::NodeRecord;
 use plinth_protocol::meta::{
-    AccessKeyRow, AdminReply, AdminRequest, BucketsQuery, ClusterCommand as ClusterChange, Command as Change,
-    IamCommand as IamChange, JoinTokenRow, LIST_ENTRIES_MAX, Outcome, Query, Reply,
+    AdminReply, AdminRequest, BucketsQuery, ClusterCommand as ClusterChange, Command as Change, JoinTokenRow,
+    LIST_ENTRIES_MAX, Outcome, Query, Reply,
 };
 use plinth_protocol::{GROUP_SYSTEM, HybridTime, Role};
 use serde_json::json;
@@ -44,11 +44,7 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
         Command::Node(NodeCommand::Remove { name }) => disks::node_remove(operator, name).await,
         Command::Disk(command) => disks::run(operator, command).await,
         Command::Bucket(BucketCommand::List) => bucket_list(operator).await,
-        Command::Key(KeyCommand::Create { account, description }) => {
-            key_create(operator, account, description.clone()).await
-        }
-        Command::Key(KeyCommand::List) => key_list(operator).await,
-        Command::Key(KeyCommand::Revoke { id }) => key_revoke(operator, id).await,
+        Command::Identity(command) => super::identities::run(operator, command).await,
         Command::Cluster(ClusterCommand::Token(TokenCommand::Create { roles, minutes })) => {
             token_create(operator, roles, *minutes).await
         }
@@ -170,61 +166,6 @@ async fn bucket_list(operator: &Operator) -> Result<Report, Error> {
         json!({ "items": items }),
         table(&["BUCKET", "OWNER", "OBJECTS", "BYTES", "SHARD", "CREATED"], &rows),
     ))
-}
-
-async fn key_create(operator: &Operator, account: &str, description: Option<String>) -> Result<Report, Error> {
-    let wrapping_key = operator.wrapping_key.as_ref().ok_or_else(|| {
-        Error::new(
-            ErrorCode::NoWrappingKey,
-            "this profile holds no wrapping key; run the command where `plinth init` wrote it",
-        )
-    })?;
-    operator.look_confirmed().await?;
-    let fresh = draw_access_key();
-    let wrapped =
-        wrap(wrapping_key, &fresh.secret).map_err(|error| Error::new(ErrorCode::NotWrapped, error.to_string()))?;
-    let row = AccessKeyRow {
-        id: fresh.id.clone(),
-        wrapped_secret: wrapped.into(),
-        account: account.to_string(),
-        created: HybridTime::from_millis(operator.cluster_ms()),
-        description,
-    };
-    operator.change(Change::Iam(IamChange::CreateAccessKey(row))).await?;
-    let text = format!("Access key  {}\nSecret key  {}   (shown once)\n", fresh.id, fresh.secret);
-    let value = json!({"access_key": fresh.id, "secret_key": fresh.secret, "account": account});
-    Ok(Report::done("AccessKey", value, text))
-}
-
-async fn key_list(operator: &Operator) -> Result<Report, Error> {
-    operator.look_confirmed().await?;
-    let keys = match operator.client.query(GROUP_SYSTEM, Query::AccessKeys, deadline()).await? {
-        Reply::AccessKeys(list) => list.keys,
-        other => return Err(unexpected(&other)),
-    };
-    let rows: Vec<Vec<String>> = keys
-        .iter()
-        .map(|key| {
-            let description = key.description.clone().unwrap_or_default();
-            vec![key.id.clone(), key.account.clone(), time_text(key.created.millis()), description]
-        })
-        .collect();
-    let items: Vec<_> = keys
-        .iter()
-        .map(|key| json!({"access_key": key.id, "account": key.account, "created": time_text(key.created.millis()), "description": key.description}))
-        .collect();
-    Ok(Report::done(
-        "AccessKeyList",
-        json!({ "items": items }),
-        table(&["ACCESS KEY", "ACCOUNT", "CREATED", "FOR"], &rows),
-    ))
-}
-
-async fn key_revoke(operator: &Operator, id: &str) -> Result<Report, Error> {
-    operator.look_confirmed().await?;
-    operator.change(Change::Iam(IamChange::RevokeAccessKey(id.to_string()))).await?;
-    let text = format!("{id} is revoked; gateways refuse it within seconds");
-    Ok(Report::done("AccessKeyChange", json!({"access_key": id, "revoked": true}), text))
 }
 
 async fn token_create(operator: &Operator, roles: &[RoleChoice], minutes: u64) -> Result<Report, Error> {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::operator::command::OutputFormat;
+use crate::operator::identities::command::{IdentityCommand, KeyCommand, NewKey};
 use bytes::Bytes;
 use plinth_client::{Client, ClientConfig};
 use plinth_protocol::map::{ClusterMap, NodeRecord, State};
@@ -132,7 +133,8 @@ async fn what_an_operator_makes_is_dated_by_the_clusters_time_not_by_a_clock_her
     for own_ms in [0, GROUP_MS - years_ms, GROUP_MS + years_ms] {
         let (operator, commits) = operator(own_ms).await;
         token_create(&operator, &[RoleChoice::Storage], 10).await.unwrap();
-        key_create(&operator, "a", None).await.unwrap();
+        let new = NewKey { account: "a".into(), ..NewKey::default() };
+        run(&operator, &Command::Identity(IdentityCommand::Key(KeyCommand::Create(new)))).await.unwrap();
         let commits = std::mem::take(&mut *commits.lock().unwrap());
         let [Change::Cluster(ClusterChange::CreateJoinToken(token)), Change::Iam(IamChange::CreateAccessKey(key))] =
             &commits[..]

@@ -1,0 +1,202 @@
+//! `plinth key`. Root keys can be created, listed and revoked at every feature level.
+
+use super::accounts::check_name;
+use super::calls::{change, decide, find_account, not_found, perform, read};
+use super::command::{KeyCommand, KeyId, NewKey};
+use super::fields::{self, Fields};
+use crate::operator::client::{Operator, deadline, unexpected};
+use crate::operator::report::Report;
+use plinth_iam::api::{Params, Value};
+use plinth_iam::directory::{Account, Directory};
+use plinth_iam::keys::key_state;
+use plinth_iam::secret::{draw_access_key, wrap};
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::wording::time_text;
+use plinth_protocol::iam::{AccountRow, Edit, Entity, KeyRow, Subject};
+use plinth_protocol::meta::{AccessKeyRow, Command, IamCommand, Query, Reply};
+use plinth_protocol::{GROUP_SYSTEM, HybridTime};
+use serde_json::json;
+use std::time::Duration;
+
+pub(super) async fn run(operator: &Operator, command: &KeyCommand) -> Result<Report, Error> {
+    match command {
+        KeyCommand::Create(new @ NewKey { user: None, service_account: None, expires_in: None, .. }) => {
+            create_root_key(operator, new).await
+        }
+        KeyCommand::Create(new) => create(operator, new).await,
+        KeyCommand::List { account } => list(operator, account.as_deref()).await,
+        KeyCommand::Rotate { id, grace } => rotate(operator, id, *grace).await,
+        KeyCommand::Disable(KeyId { id }) => set_status(operator, id, "Inactive").await,
+        KeyCommand::Enable(KeyId { id }) => set_status(operator, id, "Active").await,
+        KeyCommand::Revoke(KeyId { id }) => {
+            operator.change(Command::Iam(IamCommand::RevokeAccessKey(id.clone()))).await?;
+            let text = format!("{id} is revoked; gateways refuse it within seconds");
+            Ok(Report::done("AccessKeyChange", json!({"access_key": id, "revoked": true}), text))
+        }
+    }
+}
+
+fn wrapping_key(operator: &Operator) -> Result<&[u8], Error> {
+    let text = "this profile holds no wrapping key; run the command where `plinth init` wrote it";
+    operator.wrapping_key.as_deref().ok_or_else(|| Error::new(ErrorCode::NoWrappingKey, text))
+}
+
+fn created(account: &str, id: &str, secret: &str, expires: Option<String>) -> Report {
+    let mut text = format!("Access key  {id}\nSecret key  {secret}   (shown once)\n");
+    text.extend(expires.as_ref().map(|time| format!("Expires     {time}\n")));
+    Report::done(
+        "AccessKey",
+        json!({"access_key": id, "secret_key": secret, "account": account, "expires": expires}),
+        text,
+    )
+}
+
+fn created_by_api(account: &str, answer: &Value) -> Report {
+    let key = answer.get("AccessKey");
+    let text = |name| key.get(name).text().expect("a new key has an id and a secret");
+    let expires = if let Value::Time(at) = key.get("ExpirationDate") { Some(time_text(*at)) } else { None };
+    created(account, text("AccessKeyId"), text("SecretAccessKey"), expires)
+}
+
+/// Creates a key that gateways of older versions know too, and its account if that is new.
+async fn create_root_key(operator: &Operator, new: &NewKey) -> Result<Report, Error> {
+    // Older versions took any name.
+    if let Err(error) = check_name(&new.account) {
+        all_keys(operator).await?.account(&new.account).ok_or(error)?;
+    }
+    let fresh = draw_access_key();
+    let wrapped = wrap(wrapping_key(operator)?, &fresh.secret);
+    let row = AccessKeyRow {
+        id: fresh.id.clone(),
+        wrapped_secret: wrapped.map_err(|error| Error::new(ErrorCode::NotWrapped, error.to_string()))?.into(),
+        account: new.account.clone(),
+        created: HybridTime::from_millis(operator.cluster_ms()),
+        description: new.description.clone(),
+    };
+    operator.change(Command::Iam(IamCommand::CreateAccessKey(row))).await?;
+    Ok(created(&new.account, &fresh.id, &fresh.secret, None))
+}
+
+async fn create(operator: &Operator, new: &NewKey) -> Result<Report, Error> {
+    wrapping_key(operator)?;
+    let params = Params::new("CreateAccessKey")
+        .with_some("UserName", new.user.as_ref())
+        .with_some("ServiceAccountName", new.service_account.as_ref())
+        .with_some("Description", new.description.as_ref())
+        .with_some("DurationSeconds", new.expires_in.map(|time| time.as_secs().to_string()));
+    Ok(created_by_api(&new.account, &perform(operator, &new.account, |_| Ok(vec![params.clone()])).await?))
+}
+
+fn find<'a>(directory: &'a Directory, id: &str) -> Result<(&'a Account, &'a KeyRow), Error> {
+    directory.key(id).ok_or_else(|| not_found("access key", id))
+}
+
+/// Returns the kind of a key's holder, the parameter that names such a one, and its name. The root has none.
+fn holder<'a>(account: &'a Account, key: &'a KeyRow) -> Option<(&'static str, &'static str, &'a String)> {
+    Some(match &key.subject {
+        Subject::Root => return None,
+        Subject::User(id) => ("user", "UserName", account.users.by_id(id).map_or(id, |user| &user.row.label.name)),
+        Subject::ServiceAccount(id) => {
+            let name = account.service_accounts.by_id(id).map_or(id, |own| &own.row.label.name);
+            ("service-account", "ServiceAccountName", name)
+        }
+        Subject::Role(id) => ("role", "RoleName", id),
+    })
+}
+
+fn for_holder(action: &str, account: &Account, key: &KeyRow) -> Params {
+    holder(account, key)
+        .into_iter()
+        .fold(Params::new(action), |params, (_, parameter, name)| params.with(parameter, name))
+}
+
+async fn rotate(operator: &Operator, id: &str, grace: Option<Duration>) -> Result<Report, Error> {
+    wrapping_key(operator)?;
+    let name = find(&*read(operator).await?, id)?.0.name.clone();
+    let answer = change(operator, &name, |directory| {
+        let ((account, old), now_ms) = (find(directory, id)?, operator.cluster_ms());
+        let call = |action| for_holder(action, account, old);
+        // The key that the last rotation has left to expire makes room.
+        let expired =
+            account.keys_of(&old.subject).filter(|key| key.id != id && key.expires_ms.is_some_and(|at| at <= now_ms));
+        let mut calls: Vec<_> = expired.map(|key| call("DeleteAccessKey").with("AccessKeyId", &key.id)).collect();
+        // No limit of the account ends a root key, so one that expires passes its lifetime on.
+        let lifetime_ms =
+            old.expires_ms.filter(|_| old.subject == Subject::Root).map(|at| at.saturating_sub(old.created_ms));
+        let create = call("CreateAccessKey").with_some("Description", old.description.as_ref());
+        calls.push(create.with_some("DurationSeconds", lifetime_ms.map(|ms| ms.div_ceil(1000).to_string())));
+        let (mut edits, answer) = decide(operator, directory, &name, &calls)?;
+        if let Some(grace) = grace {
+            let end_ms = now_ms.saturating_add(grace.as_secs().saturating_mul(1000));
+            let expires_ms = Some(old.expires_ms.map_or(end_ms, |at| at.min(end_ms)));
+            edits.push(Edit::Put(Entity::Key(KeyRow { expires_ms, ..old.clone() })));
+        }
+        Ok((edits, answer))
+    });
+    Ok(created_by_api(&name, &answer.await?))
+}
+
+async fn set_status(operator: &Operator, id: &str, status: &str) -> Result<Report, Error> {
+    let before = read(operator).await?;
+    let (account, key) = find(&before, id)?;
+    let plan = |account: &Account| {
+        Ok(vec![for_holder("UpdateAccessKey", account, key).with("AccessKeyId", id).with("Status", status)])
+    };
+    perform(operator, &account.name, plan).await?;
+    let after = read(operator).await?;
+    let (account, key) = find(&after, id)?;
+    Ok(fields::one("AccessKeyChange", describe(account, key, operator.cluster_ms())))
+}
+
+/// Returns the directory or, below feature level 5, the keys as it will adopt them.
+async fn all_keys(operator: &Operator) -> Result<Directory, Error> {
+    let mut directory = Directory::clone(&*operator.client.directory_now().await?);
+    if directory.is_adopted() {
+        return Ok(directory);
+    }
+    let keys = match operator.client.query(GROUP_SYSTEM, Query::AccessKeys, deadline()).await? {
+        Reply::AccessKeys(list) => list.keys,
+        other => return Err(unexpected(&other)),
+    };
+    for AccessKeyRow { id, wrapped_secret, account, created, description } in keys {
+        let (subject, created_ms) = (Subject::Root, created.millis());
+        let key = KeyRow {
+            id,
+            wrapped_secret,
+            subject,
+            created_ms,
+            description,
+            inactive: false,
+            expires_ms: None,
+            activated_ms: None,
+        };
+        directory
+            .edit(&account, vec![Edit::Put(Entity::Account(AccountRow::new(created_ms))), Edit::Put(Entity::Key(key))]);
+    }
+    Ok(directory)
+}
+
+async fn list(operator: &Operator, only: Option<&str>) -> Result<Report, Error> {
+    let (directory, now_ms) = (all_keys(operator).await?, operator.cluster_ms());
+    let accounts = match only {
+        Some(name) => vec![find_account(&directory, name)?],
+        None => directory.accounts().collect(),
+    };
+    let items = accounts.iter().flat_map(|account| account.keys.iter().map(|key| describe(account, &key.row, now_ms)));
+    let columns = ["access_key", "account", "holder", "state", "created", "expires", "last_used", "description"];
+    Ok(fields::many("AccessKeyList", &columns, items))
+}
+
+fn describe(account: &Account, key: &KeyRow, now_ms: u64) -> Fields {
+    let used_ms = account.activity.get(&key.id).and_then(|activity| activity.row.used_ms);
+    vec![
+        ("access_key", json!(key.id)),
+        ("account", json!(*account.name)),
+        ("holder", json!(holder(account, key).map_or("root".into(), |(kind, _, name)| format!("{kind}/{name}")))),
+        ("state", json!(key_state(account, key, now_ms).name())),
+        ("created", json!(time_text(key.created_ms))),
+        ("expires", json!(key.expires_ms.map(time_text))),
+        ("last_used", json!(used_ms.map(time_text))),
+        ("description", json!(key.description)),
+    ]
+}
