@@ -68,9 +68,9 @@ impl Policy {
 
     /// Returns the bytes of memory that the policy occupies.
     pub fn memory_bytes(&self) -> usize {
-        let Compiled { statements, conditions, strings, bytes, .. } = &*self.0;
+        let Compiled { statements, conditions, strings, bytes, prefix, .. } = &*self.0;
         let arrays = size_of_val(&statements[..]) + size_of_val(&conditions[..]) + size_of_val(&strings[..]);
-        size_of::<Compiled>() + arrays + bytes.len()
+        size_of::<Compiled>() + arrays + bytes.len() + prefix.len()
     }
 
     /// Returns the names in `Principal` and `NotPrincipal` elements.
@@ -90,7 +90,7 @@ impl Policy {
         naming: Naming<'_>,
         mut found: impl FnMut(usize, Effect, Reach),
     ) {
-        if !self.0.actions.contains(question.action) {
+        if !self.0.actions.contains(question.action) || !question.resource.as_bytes().starts_with(&self.0.prefix) {
             return;
         }
         for (index, statement) in self.0.statements.iter().enumerate() {

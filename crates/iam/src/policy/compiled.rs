@@ -40,6 +40,8 @@ pub(crate) type Naming<'a> = &'a dyn Fn(&str, Effect) -> Reach;
 pub(super) struct Compiled {
     /// The actions of all statements.
     pub(super) actions: ActionSet,
+    /// What every resource begins with that some statement can match.
+    pub(super) prefix: Box<[u8]>,
     pub(super) statements: Vec<Statement>,
     pub(super) conditions: Vec<Condition>,
     pub(super) strings: Vec<Extent>,
@@ -102,6 +104,17 @@ impl Compiled {
 
     fn conditions_of(&self, statement: &Statement) -> &[Condition] {
         &self.conditions[statement.conditions.start.into()..statement.conditions.end.into()]
+    }
+
+    pub(super) fn shared_prefix(&self) -> Option<&[u8]> {
+        let selections = self.statements.iter().map(|statement| &statement.resources);
+        if selections.clone().any(|resources| resources.negated) {
+            return None;
+        }
+        let patterns = selections.flat_map(|resources| resources.strings.clone()).map(|index| self.string(index));
+        let shared =
+            patterns.reduce(|left, right| &left[..left.iter().zip(right).take_while(|(a, b)| a == b).count()])?;
+        Some(&shared[..pattern::literal_bytes(shared)])
     }
 
     /// Says whether a statement matches, and how it names the caller.

@@ -116,6 +116,7 @@ pub(super) fn compile(document: &str, kind: PolicyKind) -> Checked<Compiled> {
         compiler.statement(object(statement, "Statement")?)?;
     }
     let mut output = compiler.output;
+    output.prefix = output.shared_prefix().unwrap_or_default().into();
     output.statements.shrink_to_fit();
     output.conditions.shrink_to_fit();
     output.strings.shrink_to_fit();
