@@ -13,7 +13,10 @@ use plinth_iam::{Action, Denial, Directory, ObjectAcl, Principal, Resource, expl
 use plinth_node::error::{Error, Exit};
 use plinth_node::wording::time_text;
 use plinth_protocol::iam::Subject;
+use plinth_protocol::meta::BucketsQuery;
+use plinth_protocol::object::BucketRow;
 use serde_json::json;
+use std::sync::Arc;
 
 pub(super) async fn run(operator: &Operator, asked: &Simulation) -> Result<Report, Error> {
     let action = Action::parse(&asked.action).ok_or_else(|| invalid(format!("{} is no action", asked.action)))?;
@@ -28,7 +31,7 @@ pub(super) async fn run(operator: &Operator, asked: &Simulation) -> Result<Repor
         Some(Arn { service: "s3", resource, .. }) if action == Action::CreateBucket => Resource::NewBucket(resource),
         Some(Arn { service: "s3", resource, .. }) => {
             let (name, key) = resource.split_once('/').map_or((resource, None), |(name, key)| (name, Some(key)));
-            bucket = operator.client.bucket_now(name).await?.ok_or_else(|| not_found("bucket", name))?;
+            bucket = find_bucket(operator, name).await?;
             key.map_or(Resource::Bucket(&bucket), |key| Resource::Object {
                 bucket: &bucket,
                 key,
@@ -51,6 +54,13 @@ pub(super) async fn run(operator: &Operator, asked: &Simulation) -> Result<Repor
         }
         (explanation, _) => report(&explanation, false),
     })
+}
+
+/// Operators may list buckets, but not look one up.
+async fn find_bucket(operator: &Operator, name: &str) -> Result<Arc<BucketRow>, Error> {
+    let query = BucketsQuery { prefix: name.to_owned(), after: None, limit: 1, account: None };
+    let first = operator.client.buckets(query).await?.buckets.pop();
+    first.filter(|bucket| bucket.name == name).map(Arc::new).ok_or_else(|| not_found("bucket", name))
 }
 
 fn principal(directory: &Directory, asked: &Simulation, now_ms: u64) -> Result<Principal, Error> {
