@@ -1,12 +1,11 @@
 //! Reads the directory, and changes it by the rules of the IAM API.
 
-use crate::operator::client::{Operator, refused};
+use crate::operator::client::Operator;
+use crate::operator::credentials::ChangeError;
 use plinth_iam::api::{self, ApiError, Caller, Inputs, Params, Value};
 use plinth_iam::directory::{Account, Directory};
 use plinth_node::error::{Error, ErrorCode};
-use plinth_protocol::Failure;
 use plinth_protocol::iam::{AccountState, Edit};
-use plinth_protocol::meta::Refusal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -30,28 +29,14 @@ pub(super) async fn read(operator: &Operator) -> Result<Arc<Directory>, Error> {
     directory.ok_or_else(|| Error::new(ErrorCode::Conflict, text))
 }
 
-struct Failed(Error);
-
-impl From<Failure> for Failed {
-    fn from(failure: Failure) -> Self {
-        Failed(failure.into())
-    }
-}
-
-impl From<Refusal> for Failed {
-    fn from(refusal: Refusal) -> Self {
-        Failed(refused(&refusal))
-    }
-}
-
 /// Commits the edits that `decide` makes on the newest directory.
 pub(super) async fn change<T>(
     operator: &Operator,
     account: &str,
     decide: impl Fn(&Directory) -> Result<(Vec<Edit>, T), Error>,
 ) -> Result<T, Error> {
-    let changed = operator.client.change_directory(account, |directory| decide(directory).map_err(Failed));
-    changed.await.map_err(|Failed(error)| error)
+    let changed = operator.client.change_directory(account, |directory| decide(directory).map_err(ChangeError));
+    changed.await.map_err(|ChangeError(error)| error)
 }
 
 /// Decides calls one after the other. Returns their edits as one change, and the last answer.
