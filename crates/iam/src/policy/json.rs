@@ -1,6 +1,6 @@
 //! JSON as policies use it. `serde_json::Value` would keep the last of two members of one name and drop the other.
 
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -14,13 +14,13 @@ pub(super) enum Json {
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(JsonVisitor)
+        deserializer.deserialize_any(JsonReader)
     }
 }
 
-struct JsonVisitor;
+struct JsonReader;
 
-impl<'de> Visitor<'de> for JsonVisitor {
+impl<'de> serde::de::Visitor<'de> for JsonReader {
     type Value = Json;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
