@@ -24,6 +24,9 @@ const FOLLOW_EVERY: Duration = Duration::from_millis(250);
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a change is tried while others change the same account.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
+/// Tries of a stale change between two pauses.
+const TRIES_AT_ONCE: u32 = 3;
+const TRIES_PAUSE: Duration = Duration::from_millis(50);
 
 impl Client {
     /// Returns the directory as it was at most [`DIRECTORY_AGE_MAX`] ago. It is empty below feature level 5.
@@ -48,7 +51,8 @@ impl Client {
         let client = Client::own(self.inner.clone());
         Box::pin(async move {
             if !client.has_level(FEATURE_LEVEL_FIVE) {
-                client.refresh_map().await?;
+                // It may have been raised just now. If nobody says so, the empty directory grants nothing.
+                let _ = timeout_at(Instant::now() + DIRECTORY_AGE_MAX, client.refresh_map()).await;
             }
             if client.has_level(FEATURE_LEVEL_FIVE) {
                 client.refresh_directory().await?;
@@ -101,9 +105,12 @@ impl Client {
     ) -> Result<T, E> {
         let end = Instant::now() + CHANGE_TIME_MAX;
         let busy = || Failure::new(FailureKind::Busy, "too many changes of the account at a time");
-        let lock = self.inner.directory.lock_of(account);
+        // One change of each principal waits for the account, however many it has sent.
+        let own = self.actor.as_ref().map(|(principal, _)| self.inner.directory.lock_of(principal)).unwrap_or_default();
+        let _waiting = timeout_at(end, own.lock()).await.map_err(|_| busy())?;
+        let lock = self.inner.directory.lock_of(&format!("account {account}"));
         let _changing = timeout_at(end, lock.lock()).await.map_err(|_| busy())?;
-        while Instant::now() < end {
+        for tries in (1..).take_while(|_| Instant::now() < end) {
             let directory = self.directory_now().await?;
             if !directory.is_adopted() {
                 let text =
@@ -114,11 +121,13 @@ impl Client {
             if edits.is_empty() {
                 return Ok(result);
             }
-            let change = DirectoryChange { account: account.to_owned(), seen: directory.epoch(), edits };
+            let change =
+                DirectoryChange { account: account.to_owned(), seen: directory.epoch(), edits, has_priority: false };
             match self.commit_change(change).await? {
                 None => return Ok(result),
-                Some(refusal) if refusal.kind == RefusalKind::StaleEpoch => {}
-                Some(refusal) => return Err(refusal.into()),
+                Some(refusal) if refusal.kind != RefusalKind::StaleEpoch => return Err(refusal.into()),
+                Some(_) if tries % TRIES_AT_ONCE == 0 => sleep(self.jitter(TRIES_PAUSE)).await,
+                Some(_) => {}
             }
         }
         Err(busy().into())

@@ -18,7 +18,8 @@ pub(crate) struct DirectoryCopy {
     pub(crate) begun: AtomicU64,
     /// Held during a refresh.
     pub(crate) refresh: tokio::sync::Mutex<Refresh>,
-    /// A lock for each account that is being changed: changes through one client do not make each other stale.
+    /// A lock for each account that is being changed, so that changes through one client do not make each other stale,
+    /// and one for each principal that waits for such a lock.
     changing: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
 
@@ -45,11 +46,11 @@ impl DirectoryCopy {
         current.1 = Some(at);
     }
 
-    pub(crate) fn lock_of(&self, account: &str) -> Arc<tokio::sync::Mutex<()>> {
+    pub(crate) fn lock_of(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         locks.retain(|_, lock| lock.strong_count() > 0);
-        let lock = locks.get(account).and_then(Weak::upgrade).unwrap_or_default();
-        locks.insert(account.to_owned(), Arc::downgrade(&lock));
+        let lock = locks.get(name).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(name.to_owned(), Arc::downgrade(&lock));
         lock
     }
 }

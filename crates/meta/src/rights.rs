@@ -7,7 +7,7 @@
 
 use crate::state::commands::{claims_state, rule, speaks_of};
 use plinth_protocol::iam::Actor;
-use plinth_protocol::meta::{MetaRequest, Query};
+use plinth_protocol::meta::{Command, IamCommand, MetaRequest, Query};
 use plinth_protocol::{Failure, FailureKind, NodeId, Role};
 use std::net::IpAddr;
 
@@ -68,6 +68,9 @@ pub fn record_actor(request: &mut MetaRequest, caller: NodeId, roles: &[Role], a
         let told = mutation.actor.take().filter(|_| roles.contains(&Role::Gateway));
         let own = || Actor { source: address.map(|address| address.to_string()), ..Actor::default() };
         mutation.actor = Some(Actor { node: Some(caller), ..told.unwrap_or_else(own) });
+        if let Command::Iam(IamCommand::ChangeDirectory(change)) = &mut mutation.command {
+            change.has_priority = roles.contains(&Role::Admin);
+        }
     }
 }
 
@@ -115,15 +118,30 @@ mod tests {
     }
 
     #[test]
-    fn only_operators_change_accounts() {
-        use plinth_protocol::iam::{AccountRow, DirectoryChange, Edit, Entity, UserRow};
+    fn only_operators_change_accounts_and_make_root_keys() {
+        use plinth_protocol::iam::{AccountRow, DirectoryChange, Edit, Entity, KeyRow, Subject, UserRow};
         let put = |entity| {
-            let change =
-                DirectoryChange { account: "a".into(), seen: Default::default(), edits: vec![Edit::Put(entity)] };
+            let change = DirectoryChange {
+                account: "a".into(),
+                seen: Default::default(),
+                edits: vec![Edit::Put(entity)],
+                has_priority: false,
+            };
             mutation(IamCommand::ChangeDirectory(change).into())
         };
         let (account, user) = (put(Entity::Account(AccountRow::new(0))), put(Entity::User(UserRow::default())));
         assert!(is_denied(&account, Role::Gateway) && !is_denied(&account, Role::Admin));
+        let key = KeyRow {
+            id: "K".into(),
+            wrapped_secret: Bytes::new().into(),
+            subject: Subject::Root,
+            created_ms: 0,
+            description: None,
+            inactive: false,
+            expires_ms: None,
+            activated_ms: None,
+        };
+        assert!(is_denied(&put(Entity::Key(key)), Role::Gateway));
         assert!(is_denied(&user, Role::Storage) && !is_denied(&user, Role::Gateway));
     }
 

@@ -462,6 +462,8 @@ record! {
         1 => account: String,
         2 => seen: DirectoryEpoch,
         3 => edits: Vec<Edit>,
+        /// An operator has sent it: if it is stale, other changes wait for its next try. The metadata node sets this.
+        4 => has_priority: bool,
     }
 }
 
@@ -469,6 +471,16 @@ impl DirectoryChange {
     /// Returns whether the change writes the account's own row.
     pub fn sets_account(&self) -> bool {
         self.edits.iter().any(|edit| matches!(edit, Edit::Put(Entity::Account(_))))
+    }
+
+    /// Returns whether only operators may send the change: it writes the account's row or an active key of the account
+    /// itself, or removes a key that signs sessions.
+    pub fn needs_operator(&self) -> bool {
+        self.edits.iter().any(|edit| match edit {
+            Edit::Put(Entity::Account(_)) | Edit::Remove((EntityKind::SessionKey, _)) => true,
+            Edit::Put(Entity::Key(key)) => key.subject == Subject::Root && !key.inactive,
+            _ => false,
+        })
     }
 
     /// Checks the bounds, and that no entity is edited twice or in the wrong place.

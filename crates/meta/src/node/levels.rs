@@ -50,6 +50,9 @@ impl Inner {
         }
         let level = self.level_for(mutation);
         if wanted > level.max(1) {
+            if self.level() == 0 {
+                return Err(Failure::new(FailureKind::Unavailable, "this voter does not know the feature level yet"));
+            }
             let text = "some metadata nodes run an older version: this waits until the last of them has been upgraded";
             return Err(Failure::new(FailureKind::Conflict, text));
         }

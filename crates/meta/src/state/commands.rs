@@ -146,7 +146,7 @@ commands! { apply, request:
     Iam(IamCommand) {
         CreateAccessKey(key) => System, OPERATORS, 1, apply.create_access_key(key);
         RevokeAccessKey(id) => System, OPERATORS, 1, apply.revoke_access_key(id);
-        ChangeDirectory(change) => System, if change.sets_account() { OPERATORS } else { GATEWAYS_AND_OPERATORS }, 5, apply.change_directory(change);
+        ChangeDirectory(change) => System, if change.needs_operator() { OPERATORS } else { GATEWAYS_AND_OPERATORS }, 5, apply.change_directory(change);
         ReportKeys(report) => System, GATEWAYS, 5, apply.report_keys(report);
         ClearLockout(clear) => System, OPERATORS, 5, apply.clear_lockout(clear);
     }

@@ -26,13 +26,20 @@ pub(super) const REMOVALS_KEPT_MAX: u64 = 4096;
 const REMOVALS_FORGOTTEN_AT_ONCE: usize = 512;
 /// What an entity counts with beyond its encoding: its keys here and its indexes in a gateway.
 const ENTITY_OVERHEAD_BYTES: u64 = 256;
-/// Growth by which a change may pass a full budget, so that a key can always be disabled and a session revoked.
-const SMALL_GROWTH_BYTES: u64 = 32;
+/// How long an account waits for the next try of an operator whose change was stale. Without that, whoever changes an
+/// account without pause could keep it from being suspended.
+const RESERVED_MS: u64 = 3000;
 
+/// Returns what an entity counts with. What revokes access counts nothing, so that a full budget never prevents it.
 fn weight(entity: Option<&Entity>) -> u64 {
-    // Anybody can make a key's activity grow to its bound. That must not use up an account's budget.
-    let entity = entity.filter(|entity| !matches!(entity, Entity::KeyActivity(_)));
-    entity.map_or(0, |entity| entity.to_wire().len() as u64 + ENTITY_OVERHEAD_BYTES)
+    let counted = match entity.cloned() {
+        None => return 0,
+        Some(Entity::User(row)) => Entity::User(UserRow { disabled: false, revoke_before_ms: None, ..row }),
+        Some(Entity::Role(row)) => Entity::Role(RoleRow { revoke_before_ms: None, ..row }),
+        Some(Entity::Key(row)) => Entity::Key(KeyRow { inactive: false, activated_ms: None, ..row }),
+        Some(other) => other,
+    };
+    counted.to_wire().len() as u64 + ENTITY_OVERHEAD_BYTES
 }
 
 fn entity_key(account: &str, kind: EntityKind, name: &str) -> EntityKey {
@@ -76,7 +83,7 @@ impl<V: View> Apply<'_, V> {
         let mut header = self.directory_header()?;
         let mut account = self.account_stamp(&key.account)?;
         count_up(&mut header.number, 1);
-        let stamp = DirectoryStamp { number: header.number, bytes: weight(entity.as_ref()) };
+        let stamp = DirectoryStamp { number: header.number, bytes: weight(entity.as_ref()), reserved_until_ms: None };
         for total in [&mut header.bytes, &mut account.bytes] {
             count_down(total, before.as_ref().map_or(0, |before| before.bytes));
             count_up(total, stamp.bytes);
@@ -144,12 +151,11 @@ impl<V: View> Apply<'_, V> {
     }
 
     pub(super) fn change_directory(&mut self, change: &DirectoryChange) -> Result<Outcome, StateError> {
-        let DirectoryChange { account, seen, edits } = change;
+        let DirectoryChange { account, edits, .. } = change;
         if let Err(error) = change.check() {
             return Ok(refuse(RefusalKind::Invalid, error.to_string()));
         }
-        let current = self.account_stamp(account)?.number..=self.directory_header()?.number;
-        if seen.history != history(&self.shard.record) || !current.contains(&seen.number) {
+        if !self.take_turn(change)? {
             return Ok(refuse(RefusalKind::StaleEpoch, "the account has changed meanwhile"));
         }
         match self.account(account)? {
@@ -175,6 +181,25 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Done)
     }
 
+    /// Returns whether a change was decided on the account as it is, and no operator waits for it.
+    fn take_turn(&mut self, change: &DirectoryChange) -> Result<bool, StateError> {
+        let (stamp, now_ms) = (self.account_stamp(&change.account)?, self.now.millis());
+        let is_current = change.seen.history == history(&self.shard.record)
+            && (stamp.number..=self.directory_header()?.number).contains(&change.seen.number);
+        if !change.has_priority {
+            return Ok(is_current && stamp.reserved_until_ms.is_none_or(|until_ms| until_ms <= now_ms));
+        }
+        let reserved_until_ms = (!is_current).then(|| now_ms.saturating_add(RESERVED_MS));
+        if reserved_until_ms != stamp.reserved_until_ms {
+            self.put(
+                Family::Registry,
+                keys::directory_account(&change.account),
+                &DirectoryStamp { reserved_until_ms, ..stamp },
+            );
+        }
+        Ok(is_current)
+    }
+
     fn check_edit(&self, account: &str, edit: &Edit) -> Decided<()> {
         Ok(match edit.entity() {
             Some(Entity::Key(key)) if self.key_owner(&key.id)?.is_some_and(|owner| owner != account) => {
@@ -191,10 +216,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     fn check_budget(&self, account: &str, growth: u64) -> Decided<()> {
-        let is_full = |used: u64, max: u64| {
-            let reserve = if growth <= SMALL_GROWTH_BYTES { max / 8 } else { 0 };
-            growth > 0 && used.saturating_add(growth) > max.saturating_add(reserve)
-        };
+        let is_full = |used: u64, max: u64| growth > 0 && used.saturating_add(growth) > max;
         let full = |whose: &str, max: u64| {
             let text = format!("the identities and policies of the {whose} may take {max} bytes at most");
             Ok(Err(refusal(RefusalKind::LimitExceeded, text)))
@@ -242,7 +264,8 @@ impl<V: View> Apply<'_, V> {
         let entity = Entity::Bucket(BucketAccess { bucket: create.bucket, ..access.clone() });
         let admitted = self.check_budget(&create.owner, weight(Some(&entity)))?;
         if admitted.is_ok() {
-            self.edit_entity(entity.key(&create.owner), Some(entity))?;
+            // No change can have been decided on a bucket that is new.
+            self.write_entity(entity.key(&create.owner), Some(entity))?;
         }
         Ok(admitted)
     }

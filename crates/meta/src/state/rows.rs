@@ -346,6 +346,8 @@ record! {
     pub struct DirectoryStamp {
         1 => number: u64,
         2 => bytes: u64,
+        /// Until this time only operators change the account.
+        3 => reserved_until_ms: Option<u64>,
     }
 }
 

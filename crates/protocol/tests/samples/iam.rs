@@ -139,7 +139,7 @@ pub fn samples(samples: &mut Samples) {
     samples.choice(edits.clone());
     let key = shown(samples, edits[1].key("a"));
     let epoch = shown(samples, DirectoryEpoch { history: 1, number: 300 });
-    let change = shown(samples, DirectoryChange { account: "a".into(), seen: epoch, edits });
+    let change = shown(samples, DirectoryChange { account: "a".into(), seen: epoch, edits, has_priority: true });
     let rows = vec![shown(samples, DirectoryRow { number: 299, key, entity: Some(entity) })];
     let page = shown(samples, DirectoryPage { epoch, horizon: 7, rows, more: true });
     samples.families([Command::Iam(IamCommand::ChangeDirectory(change))]);

@@ -127,7 +127,7 @@ impl Server {
     /// Changes an account of this test as an operator. The gateway knows of it on return.
     pub async fn edit(&self, account: &str, edits: Vec<Edit>) {
         let (account, seen) = (self.own(account), self.client.directory_now().await.expect("an answer").epoch());
-        let change = IamCommand::ChangeDirectory(DirectoryChange { account, seen, edits });
+        let change = IamCommand::ChangeDirectory(DirectoryChange { account, seen, edits, has_priority: false });
         let outcome = self.operator.mutate(GROUP_SYSTEM, change.into(), None, tokio::time::Instant::now() + WAIT).await;
         assert_eq!(outcome, Ok(Outcome::Done));
         self.client.directory_now().await.expect("an answer");

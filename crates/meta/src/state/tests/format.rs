@@ -691,7 +691,7 @@ fn rows_of_the_iam_directory_keep_their_bytes() {
             ("stamp-key", keys::directory_stamp(&entity)),
             ("account-key", keys::directory_account("a")),
             ("removal-key", keys::directory_removal(300)),
-            ("stamp", rows::encode(&rows::DirectoryStamp { number: 300, bytes: 2 })),
+            ("stamp", rows::encode(&rows::DirectoryStamp { number: 300, bytes: 2, reserved_until_ms: Some(3) })),
             ("key-owner-key", keys::key_owner("K")),
             ("key-owner", rows::encode(&rows::KeyOwner { account: "a".into() })),
         ],

@@ -34,7 +34,10 @@ fn run(system: &mut System, command: impl Into<Command>) -> Result<(), RefusalKi
 }
 
 fn change_at(system: &mut System, seen: DirectoryEpoch, account: &str, edits: Vec<Edit>) -> Result<(), RefusalKind> {
-    run(system, IamCommand::ChangeDirectory(DirectoryChange { account: account.into(), seen, edits }))
+    run(
+        system,
+        IamCommand::ChangeDirectory(DirectoryChange { account: account.into(), seen, edits, has_priority: false }),
+    )
 }
 
 fn change(system: &mut System, account: &str, edits: impl IntoIterator<Item = Edit>) -> Result<(), RefusalKind> {
@@ -79,6 +82,20 @@ fn change_is_refused_if_its_own_account_has_changed_since() {
     assert_eq!(change(&mut system, "nobody", [user("a", "/")]), Err(RefusalKind::NoSuchAccount));
     assert_eq!(change(&mut system, "root", [user("b", "/"), no_user("b")]), Err(RefusalKind::Invalid));
     assert_eq!(users(&load(&system)).len(), 1);
+}
+
+#[test]
+fn account_that_changes_without_pause_lets_an_operator_in_at_the_second_try() {
+    let mut system = system();
+    let race = |system: &mut System| {
+        let (seen, edits) = (load(system).epoch(), vec![no_user("thief")]);
+        let by_gateway = change(system, "root", [user("thief", "/")]);
+        let change = DirectoryChange { account: "root".into(), seen, edits, has_priority: true };
+        (by_gateway.is_ok(), run(system, IamCommand::ChangeDirectory(change)).is_ok())
+    };
+    assert_eq!([(); 3].map(|()| race(&mut system)), [(true, false), (false, true), (true, false)]);
+    system.now_ms += 3000;
+    assert_eq!(change(&mut system, "root", [user("a", "/")]), Ok(()), "the operator has not come back");
 }
 
 #[test]
@@ -147,15 +164,17 @@ fn buckets_are_counted_take_their_access_along_and_keep_their_account_open() {
 }
 
 #[test]
-fn full_account_takes_nothing_new_but_small_changes_and_removals() {
+fn full_account_takes_nothing_new_but_revocations_and_removals() {
     let mut system = system();
     let limits = AccountLimits { directory_bytes: Some(4096), ..AccountLimits::default() };
     change(&mut system, "root", [account(AccountState::Active, limits)]).unwrap();
     let made = (0..100).take_while(|name| change(&mut system, "root", [user(name, "/")]).is_ok()).count();
     assert!((10..16).contains(&made), "{made}");
-    for name in 0..made {
-        change(&mut system, "root", [user(name, &"/".repeat(30))]).unwrap();
-    }
+    let longest = (1..400).take_while(|length| change(&mut system, "root", [user(0, &"/".repeat(*length))]).is_ok());
+    assert!(longest.count() < 300, "it is full to the last byte");
+    let row = load(&system).account("root").unwrap().users.get("1").unwrap().row.clone();
+    let revoked = UserRow { disabled: true, revoke_before_ms: Some(START_MS), ..row };
+    change(&mut system, "root", [Edit::Put(Entity::User(revoked))]).unwrap();
     assert_eq!(change(&mut system, "root", [user("more", "/")]), Err(RefusalKind::LimitExceeded));
     change(&mut system, "root", (0..3).map(no_user)).unwrap();
     change(&mut system, "root", [user("more", "/")]).unwrap();

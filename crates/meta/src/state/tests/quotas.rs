@@ -74,7 +74,7 @@ impl Cluster {
         let bucket_quotas = of_bucket.map(|quota| (BUCKET.to_string(), quota)).into_iter().collect();
         let limits = AccountLimits { quota, bucket_quotas, ..AccountLimits::default() };
         let edits = vec![Edit::Put(Entity::Account(AccountRow { limits, ..AccountRow::new(1) }))];
-        let change = DirectoryChange { account: ACCOUNT_ROOT.into(), seen: page.epoch, edits };
+        let change = DirectoryChange { account: ACCOUNT_ROOT.into(), seen: page.epoch, edits, has_priority: false };
         assert_eq!(self.groups[0].run(IamCommand::ChangeDirectory(change).into()), Outcome::Done);
         self.round();
     }
