@@ -26,6 +26,8 @@ const DECAY: f64 = 0.75;
 const CONFIGURED_BURST: Duration = Duration::from_secs(1);
 /// The same for the rate of busy accounts. It only makes up for timers that are late.
 const BUSY_BURST: Duration = Duration::from_millis(2);
+/// Longest pause of a busy account. Answers that were under way when its rate fell would stop it for many seconds.
+const BUSY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The rates that an operator has set for an account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -131,6 +133,7 @@ impl Shares {
         }
         if let Some(rate) = self.control.rate(now).filter(|_| account.is_busy(self.top_demand)) {
             account.share.add(now, units, rate);
+            account.share.0 = account.share.0.min(Some(now + BUSY_PAUSE_MAX));
         }
     }
 

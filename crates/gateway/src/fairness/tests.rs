@@ -167,3 +167,19 @@ async fn a_bandwidth_is_shared_equally_by_sources_and_no_request_waits_for_ever(
     let [crowd] = run(&gateway(true), [Load { rates, bytes: MIB, ..load("a", 1_000) }]).await;
     assert!(crowd.refused > 0 && crowd.bytes <= 21 * MIB);
 }
+
+#[tokio::test(start_paused = true)]
+async fn answers_that_were_under_way_pause_a_busy_account_for_a_second_at_most() {
+    let (fairness, now) = (gateway(true), Instant::now());
+    let admit = |name: &str| {
+        fairness.admit(now, Tenant { account: name.into(), source: [10, 0, 0, 1].into() }, Rates::default(), 0)
+    };
+    let mut downloads = Vec::new();
+    for _ in 0..500 {
+        downloads.push(admit("a").await.unwrap());
+    }
+    admit("b").await.unwrap().finish(now, 0, Some(Sample { kind: Kind::Read, bytes: 0, latency: MEASURED }));
+    downloads.iter_mut().for_each(|meter| meter.handle_answer(MIB));
+    admit("a").await.unwrap();
+    assert!((900..=1_000).contains(&now.elapsed().as_millis()));
+}

@@ -26,6 +26,7 @@ fn secret() -> Hidden<Bytes> {
 }
 
 fn account(samples: &mut Samples) -> Entity {
+    let quota = plinth_protocol::quota::Quota { bytes: Some(300), objects: None };
     let limits = AccountLimits {
         directory_bytes: Some(1),
         buckets: Some(2),
@@ -33,7 +34,8 @@ fn account(samples: &mut Samples) -> Entity {
         bytes_per_s: Some(4),
         key_lifetime_days: Some(5),
         key_idle_days: Some(6),
-        ..AccountLimits::default()
+        quota: Some(quota),
+        bucket_quotas: [("logs".to_owned(), quota)].into(),
     };
     let limits = shown(samples, limits);
     samples.numbered(AccountState::ALL);

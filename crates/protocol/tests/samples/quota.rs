@@ -1,10 +1,8 @@
 //! Quotas.
 
 use super::Samples;
-use super::object::{TIME, upload_row};
-use plinth_protocol::iam::AccountLimits;
+use super::object::TIME;
 use plinth_protocol::meta::*;
-use plinth_protocol::object::UploadRow;
 use plinth_protocol::quota::*;
 use plinth_protocol::{BucketId, UploadId};
 
@@ -22,7 +20,6 @@ pub fn samples(samples: &mut Samples) {
     let fit = FitQuery { bucket, key: "k".into(), part: Some((UploadId(5), 2)), size_bytes: 300 };
     let counted = CountedBucket { bucket, quota: Quota::default(), used, account: account(), account_quota: quota };
     let page = QuotasPage { buckets: vec![counted.clone()], more: true };
-    let bucket_quotas = [("logs".to_owned(), quota)].into();
     samples.record([quota]);
     samples.record([used]);
     samples.record([learn.clone()]);
@@ -30,8 +27,6 @@ pub fn samples(samples: &mut Samples) {
     samples.record([fit.clone()]);
     samples.record([counted]);
     samples.record([page.clone()]);
-    samples.record([UploadRow { counted: Some(parts), ..upload_row() }]);
-    samples.record([AccountLimits { quota: Some(quota), bucket_quotas, ..AccountLimits::default() }]);
     samples.families([Command::Job(JobCommand::LearnQuotas(learn))]);
     samples.choice([Query::Fit(fit), Query::Quotas(bucket)]);
     samples.choice([Reply::Quotas(page)]);
