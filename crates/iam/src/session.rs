@@ -90,6 +90,8 @@ pub struct SessionClaims {
     pub(crate) exp: u64,
     /// What revocations are compared with.
     pub(crate) issued_ms: u64,
+    /// The history and the number of the directory that allowed the session.
+    pub(crate) epoch: (u64, u64),
     account: String,
     parent: Option<Parent>,
     #[serde(skip_serializing_if = "is_default")]
@@ -211,6 +213,10 @@ impl SessionToken {
         }
         if expires_ms <= attempt.now_ms {
             return Err(KeyError::ExpiredToken);
+        }
+        // An older copy may have the role without its policies. The caller then tries the newest.
+        if directory.epoch().history == claims.epoch.0 && directory.epoch().number < claims.epoch.1 {
+            return Err(KeyError::RevokedToken);
         }
         let key = directory.session_keys().get(&self.kid).filter(|key| key.row.public_key == self.public_key);
         let (key, account) = key.zip(directory.account(&claims.account)).ok_or(KeyError::RevokedToken)?;

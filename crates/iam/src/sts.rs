@@ -155,6 +155,7 @@ impl SessionRequest<'_> {
 
     fn begin(&self, account: &Account, parent: Parent, revoked_ms: Option<u64>, duration_s: u64) -> SessionClaims {
         let mut claims = SessionClaims::new(&account.name, parent, self.now_ms, duration_s);
+        claims.epoch = (self.directory.epoch().history, self.directory.epoch().number);
         // A clock that is ahead must not escape a later revocation, and one that is behind not fall under an earlier one.
         claims.issued_ms =
             self.now_ms.min(self.group_ms).max(revoked_ms.max(account.row.revoke_before_ms).unwrap_or(0));

@@ -130,7 +130,7 @@ impl ClusterKeys {
 
     async fn look_up(&self, directory: &Directory, attempt: &Attempt<'_>) -> Found {
         match self.read(directory, attempt) {
-            // The key, the role or the signing key may be newer than this gateway's copy.
+            // The key or the session may be newer than this gateway's copy.
             Err(KeyError::UnknownKey | KeyError::RevokedToken) => {}
             found => return found,
         }

@@ -86,6 +86,7 @@ fn c12_signed_tokens_with_wrong_claims_are_refused() {
         json!({"exp": NOW_S + SESSION_S_MAX + 1}),
         json!({"nbf": NOW_S + 901, "exp": NOW_S + 3600}),
         json!({"account": "other"}),
+        json!({"epoch": [0, directory.epoch().number + 1]}),
         json!({"parent": null}),
         json!({"parent": {"key": "GONE"}}),
         json!({"policy": "{}"}),
