@@ -7,6 +7,7 @@ import os
 import pathlib
 import random
 import re
+import select
 import shutil
 import socket
 import time
@@ -31,6 +32,7 @@ except ImportError:
 
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 FORM_BYTES_MAX = 128 << 10
+SMALL_FORM_BYTES_MAX = 16 << 10
 VISIBLE_SECONDS_MAX = 5
 GATEWAY_MIB_MAX = 768
 BUILT_IN = "arn:aws:iam::aws:policy/"
@@ -237,13 +239,25 @@ class TestForms(IamTest):
         assert statuses == {200, 400}
 
     def test_senders_that_stall_are_cut_off_and_leave_room_for_others(self):
-        url, stalled = urllib.parse.urlsplit(self.server.endpoint), []
-        for _ in range(150):
-            stalled.append(self.at_the_end.enter_context(socket.create_connection((url.hostname, url.port), 60, ("127.0.0.77", 0))))
-            stalled[-1].sendall(f"POST /?Action=ListUsers HTTP/1.1\r\nHost: x\r\nContent-Length: {FORM_BYTES_MAX}\r\n\r\n".encode())
-        assert self.post(b"Action=GetUser".ljust(FORM_BYTES_MAX, b"&"))[0] == 200
-        codes = {re.search(b"<Code>(.*)</Code>", one.makefile("rb").read())[1] for one in stalled}
-        assert codes == {b"RequestTimeout", b"Throttling"}
+        url, large = urllib.parse.urlsplit(self.server.endpoint), b"Action=GetUser".ljust(FORM_BYTES_MAX, b"&")
+        head = f"POST /?Action=ListUsers HTTP/1.1\r\nHost: x\r\nContent-Length: {FORM_BYTES_MAX}\r\n\r\n".encode()
+
+        def stall(source, sent):
+            one = self.at_the_end.enter_context(socket.create_connection((url.hostname, url.port), 60, (source, 0)))
+            one.sendall(head + b"&" * sent)
+            return one
+
+        def codes(stalled):
+            return {re.search(b"<Code>(.*)</Code>", one.makefile("rb").read())[1] for one in stalled}
+
+        silent = [stall("127.0.0.1", 0) for _ in range(130)]
+        greedy = [stall("127.0.0.77", SMALL_FORM_BYTES_MAX + 1) for _ in range(20)]
+        assert all(self.post(large)[0] == 200 for _ in range(20))
+        many = [stall(f"127.0.1.{1 + number // 10}", SMALL_FORM_BYTES_MAX + 1) for number in range(270)]
+        assert select.select(many, [], [], 60)[0], "one of them is refused"
+        assert self.post(large[:SMALL_FORM_BYTES_MAX])[0] == 200
+        assert codes(silent) == {b"RequestTimeout"}
+        assert codes(greedy) == codes(many) == {b"RequestTimeout", b"Throttling"}
 
 
 class TestDirectory(IamTest):

@@ -16,6 +16,7 @@ use crate::error::{Code, S3Result};
 use crate::fairness::Fairness;
 use crate::hashing::Hasher;
 use crate::head::Head;
+use crate::large_forms::LargeForms;
 use crate::metrics::Metrics;
 use crate::payload::{BodyTerms, Claims, Payload};
 use crate::request_trace::{RequestTrace, Stage};
@@ -42,7 +43,7 @@ pub(crate) struct Inner {
     pub throttle: Throttle,
     pub host_id: HeaderValue,
     /// The budget of IAM and STS requests.
-    pub forms: Admission,
+    pub forms: LargeForms,
 }
 
 /// One request on its way through an operation.

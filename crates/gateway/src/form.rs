@@ -14,13 +14,13 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::time::Duration;
 
-use crate::admission::{BODY_ENTRY_BYTES, Reservation};
 use crate::call::Inner;
 use crate::context::RequestContext;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::fairness::ANONYMOUS;
 use crate::head::{Head, decode};
+use crate::large_forms::{FormSlot, SMALL_FORM_BYTES_MAX};
 use crate::limits;
 use crate::reply::{self, Body};
 use crate::request_trace::{RequestTrace, Stage};
@@ -28,8 +28,6 @@ use crate::xml::Writer;
 
 /// Largest form: two of the largest documents fit, with every byte percent-encoded.
 const FORM_BYTES_MAX: u64 = 128 << 10;
-/// Bytes of all forms that are being read or answered.
-pub(crate) const FORM_BYTES_IN_FLIGHT: u64 = 16 << 20;
 /// How long a whole form may take to arrive.
 const FORM_TIME_MAX: Duration = Duration::from_secs(10);
 const STS_VERSION: &str = "2011-06-15";
@@ -58,13 +56,13 @@ pub(crate) async fn answer<F: Future<Output = S3Error>>(
     address: IpAddr,
     unproved: impl FnOnce(S3Error) -> F,
 ) -> Response<Body> {
-    let mut form = Form { inner, head, trace, address, service: Service::Iam, reserved: Vec::new() };
+    let mut form = Form { inner, head, trace, address, service: Service::Iam, slot: None };
     let (status, xml) = match form.perform(incoming, unproved).await {
         Ok(xml) => (StatusCode::OK, xml),
         Err(error) => form.refusal(error),
     };
     let mut response = reply::xml_with(status, xml);
-    let id = HeaderValue::try_from(trace.request_id()).expect("digits are a valid header value");
+    let id = HeaderValue::try_from(form.trace.request_id()).expect("digits are a valid header value");
     response.headers_mut().insert("x-amzn-requestid", id);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/xml"));
     // The answer to a GET can hold credentials.
@@ -78,7 +76,7 @@ struct Form<'a> {
     trace: &'a mut RequestTrace,
     address: IpAddr,
     service: Service,
-    reserved: Vec<Reservation>,
+    slot: Option<FormSlot<'a>>,
 }
 
 impl Form<'_> {
@@ -137,19 +135,17 @@ impl Form<'_> {
         if length > FORM_BYTES_MAX {
             return Err(too_long());
         }
-        // No account is known yet: each source counts as one.
-        let source = source_of(self.address);
-        let sender = Tenant { source, account: source.to_string().into() };
-        for offset in (0..length).step_by(BODY_ENTRY_BYTES as usize) {
-            self.reserved.push(self.inner.forms.admit(length - offset, &sender)?);
-        }
         let mut incoming = incoming.take().expect("a request's body is read once");
-        let mut body = Vec::with_capacity(length as usize);
+        let mut body = Vec::with_capacity(SMALL_FORM_BYTES_MAX.min(length as usize));
         let read = async {
             while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut incoming).poll_frame(cx)).await {
                 let data = frame.ok().and_then(|frame| frame.into_data().ok()).ok_or(Code::IncompleteBody)?;
                 if (body.len() + data.len()) as u64 > length {
                     return Err(too_long());
+                }
+                if body.len() + data.len() > SMALL_FORM_BYTES_MAX && self.slot.is_none() {
+                    self.slot = Some(self.inner.forms.admit(source_of(self.address)).ok_or(Code::SlowDown)?);
+                    body.reserve_exact(length as usize - body.len());
                 }
                 body.extend_from_slice(&data);
             }

@@ -74,7 +74,7 @@ impl Gateway {
         let admission = Admission::new(config.in_flight_bytes_max);
         let fairness = Fairness::new(config.protects_latency, metrics.throttled_s.clone());
         let hasher = Hasher::start();
-        let forms = Admission::new(form::FORM_BYTES_IN_FLIGHT);
+        let forms = Default::default();
         let throttle = Throttle::new(config.failures_free);
         Gateway {
             inner: Arc::new(Inner {

@@ -28,6 +28,7 @@ mod gateway;
 mod guard;
 mod hashing;
 mod head;
+mod large_forms;
 mod limits;
 mod metrics;
 mod ops;

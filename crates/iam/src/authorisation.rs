@@ -7,7 +7,7 @@ mod request;
 pub use request::{Denial, Explanation, Layer, Matched, ObjectAcl, Resource};
 
 use crate::directory::{Account, Directory};
-use crate::policy::{Action, Budget, ConditionKey, Context, Reach, Values};
+use crate::policy::{Action, Budget, ConditionKey, Context, EVALUATION_STEPS_MAX, Reach, Values};
 use crate::principal::{Principal, Resolved, Session, has_provider, id_of};
 use evaluation::Evaluation;
 use plinth_protocol::iam::{AccountState, BucketAccess, Ownership};
@@ -63,7 +63,7 @@ pub fn authorise(
     context: &dyn Context,
 ) -> Result<Grant, Denial> {
     let request = Request::new(directory, principal, action, resource, context)?;
-    request.decide(&request, None)?;
+    request.decide(&request, &Budget::new(), None)?;
     let target = match resource {
         Resource::Bucket(bucket) => Target::Bucket(bucket.clone()),
         Resource::Object { bucket, key, .. } => Target::Object(bucket.clone(), key.into()),
@@ -82,10 +82,16 @@ pub fn explain(
     resource: Resource<'_>,
     context: &dyn Context,
 ) -> Explanation {
-    let (mut matched, missing) = (Vec::new(), RefCell::default());
-    let outcome = Request::new(directory, principal, action, resource, context)
-        .and_then(|request| request.decide(&Simulated { request: &request, missing: &missing }, Some(&mut matched)));
-    Explanation { outcome, matched, missing_keys: missing.into_inner().into_iter().collect() }
+    let (mut matched, missing, budget) = (Vec::new(), RefCell::default(), Budget::new());
+    let outcome = Request::new(directory, principal, action, resource, context).and_then(|request| {
+        request.decide(&Simulated { request: &request, missing: &missing }, &budget, Some(&mut matched))
+    });
+    Explanation {
+        outcome,
+        matched,
+        missing_keys: missing.into_inner().into_iter().collect(),
+        steps: EVALUATION_STEPS_MAX - budget.left(),
+    }
 }
 
 struct Simulated<'a> {
@@ -150,10 +156,9 @@ impl<'a> Request<'a> {
         Ok(Request { directory, caller, action, resource, context, owner, owner_account })
     }
 
-    fn decide(&self, context: &dyn Context, matched: Option<&mut Vec<Matched>>) -> Result<(), Denial> {
+    fn decide(&self, context: &dyn Context, budget: &Budget, matched: Option<&mut Vec<Matched>>) -> Result<(), Denial> {
         let Request { directory, ref caller, action, resource, .. } = *self;
         require(self.credentials_fit(), Denial::Credentials)?;
-        let budget = Budget::new();
         let mut evaluation =
             Evaluation { directory, caller, action, resource, context, matched, budget, arn: None, denied: None };
         match resource {

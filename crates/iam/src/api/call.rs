@@ -344,25 +344,25 @@ impl<'a> Call<'a> {
         items: impl IntoIterator<Item = (K, T)>,
         show: impl Fn(T) -> Value,
     ) -> ApiResult<Value> {
-        let (shown, answer) = self.page_within(PAGE_ITEMS_MAX, items, show)?;
+        let (shown, answer) = self.page_within(|_| false, items, show)?;
         Ok(answer.with(element, Value::List(shown)))
     }
 
-    /// Returns a page of at most so many items, and an answer that says whether more follow.
+    /// Returns a page, which `is_full` can end after any number of items, and an answer that says whether more follow.
     pub(super) fn page_within<K: AsRef<str>, T>(
         &self,
-        items_max: u64,
+        is_full: impl Fn(usize) -> bool,
         items: impl IntoIterator<Item = (K, T)>,
         show: impl Fn(T) -> Value,
     ) -> ApiResult<(Vec<Value>, Value)> {
-        let wanted = self.params.number("MaxItems", 1..=PAGE_ITEMS_MAX)?.unwrap_or(PAGE_ITEMS).min(items_max);
+        let wanted = self.params.number("MaxItems", 1..=PAGE_ITEMS_MAX)?.unwrap_or(PAGE_ITEMS);
         let mut items = items.into_iter().skip_while(|(key, _)| key.as_ref() <= self.marker());
         let (mut shown, mut bytes, mut marker) = (Vec::new(), 0, None);
         while let Some((key, item)) = items.next() {
             let value = show(item);
             bytes += value.bytes();
             shown.push(value);
-            if shown.len() as u64 == wanted || bytes > PAGE_BYTES_MAX {
+            if shown.len() as u64 == wanted || bytes > PAGE_BYTES_MAX || is_full(shown.len()) {
                 marker = items.next().map(|_| key.as_ref().to_owned());
                 break;
             }

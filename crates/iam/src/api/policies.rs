@@ -125,10 +125,14 @@ pub(super) fn list_entities(call: &Call<'_>) -> ApiResult<Value> {
         .filter(|named| Uses::by([*named], &arn).any(filter) && named.label().path.starts_with(prefix))
         .filter(|named| kind.is_none_or(|kind| kind == named.kind().words().element))
         .map(|named| (format!("{}/{}", named.kind().words().in_arn, named.label().name.to_ascii_lowercase()), named));
-    let (shown, answer) = call.page_within(u64::MAX, chosen, |named| {
-        let (words, label) = (named.kind().words(), named.label());
-        Value::record().with(words.name, &label.name).with(words.id, &label.id)
-    })?;
+    let (shown, answer) = call.page_within(
+        |_| false,
+        chosen,
+        |named| {
+            let (words, label) = (named.kind().words(), named.label());
+            Value::record().with(words.name, &label.name).with(words.id, &label.id)
+        },
+    )?;
     let having = |id| Value::list(shown.iter().filter(|entity| entity.get(id).text().is_some()).cloned());
     let answer = answer.with("PolicyGroups", having("GroupId")).with("PolicyUsers", having("UserId"));
     Ok(answer.with("PolicyRoles", having("RoleId")))

@@ -6,6 +6,7 @@ use plinth_protocol::iam::{
 };
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::{BucketId, HybridTime};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -17,15 +18,19 @@ use crate::arn::{Arn, S3_PREFIX};
 use crate::authorisation::{Denial, Explanation, Layer, Matched, ObjectAcl, Resource, explain};
 use crate::directory::Directory;
 use crate::managed::{BUILT_IN_ACCOUNT, managed_policy};
-use crate::policy::{Action, ConditionKey, Effect, MapContext, Policy, PolicyKind};
+use crate::policy::{
+    Action, ConditionKey, EVALUATION_STEPS_MAX, Effect, MapContext, POLICY_BYTES_MAX, Policy, PolicyKind,
+};
 use crate::principal::Principal;
 
-/// Most decisions of one call, each of which has a bounded number of steps. The rest is on further pages.
-const SIMULATED_PER_PAGE_MAX: u64 = 32;
+/// Most decisions of one call. A page also ends once it has taken the steps that one decision may.
+const SIMULATED_PER_PAGE_MAX: usize = 32;
 /// Most pairs of an action and a resource on all pages.
 const SIMULATED_PAIRS_MAX: usize = 1000;
 /// Most members of `PolicyInputList`.
 const INPUT_POLICIES_MAX: usize = 10;
+/// Most bytes of all documents of one call, which have to be compiled for each page.
+const INPUT_BYTES_MAX: usize = 2 * POLICY_BYTES_MAX;
 /// Begins the names of what exists only in the copy. No real name has it.
 const INPUT: &str = "#";
 const BOUNDARY: &str = "PermissionsBoundaryPolicyInputList";
@@ -48,6 +53,12 @@ fn input_policies<'a>(call: &Call<'a>) -> ApiResult<Vec<(&'a str, Policy)>> {
     if call.entity().is_none() {
         call.params.required("PolicyInputList.member.1")?;
     }
+    let lists = ["PolicyInputList", BOUNDARY].into_iter().flat_map(|list| call.params.list(list));
+    if lists.chain(call.params.get("ResourcePolicy")).map(str::len).sum::<usize>() > INPUT_BYTES_MAX {
+        return Err(ApiError::invalid_input(format!(
+            "The documents together must not exceed {INPUT_BYTES_MAX} bytes."
+        )));
+    }
     documents(call, "PolicyInputList", INPUT_POLICIES_MAX)
 }
 
@@ -56,10 +67,16 @@ pub(super) fn context_keys(call: &Call<'_>) -> ApiResult<Value> {
     let mut keys: BTreeSet<_> = input_policies(call)?.iter().flat_map(|(_, policy)| policy.context_keys()).collect();
     let groups = if let Some(Named::User(user)) = call.entity() { &user.groups[..] } else { &[] };
     let groups = groups.iter().filter_map(|id| Some(Named::Group(&account.groups.by_id(id)?.row)));
-    for permissions in groups.chain(call.entity()).map(Named::permissions) {
+    for named in groups.chain(call.entity()) {
+        let (permissions, id) = (named.permissions(), &named.label().id);
         let managed = permissions.attached.iter().chain(&permissions.boundary);
-        let managed = managed.filter_map(|arn| managed_policy(account, arn)?.policy.clone());
-        let inline = permissions.inline.values().flat_map(|document| Policy::parse(document, PolicyKind::Identity));
+        let managed = managed.filter_map(|arn| managed_policy(account, arn)?.policy.as_ref());
+        let inline = match named {
+            Named::User(_) => account.users.by_id(id).map(|user| &user.inline),
+            Named::Role(_) => account.roles.by_id(id).map(|role| &role.inline),
+            _ => account.groups.by_id(id).map(|group| &group.inline),
+        };
+        let inline = inline.into_iter().flatten().map(|(_, policy)| policy);
         keys.extend(managed.chain(inline).flat_map(|policy| policy.context_keys()));
     }
     Ok(Value::record().with("ContextKeyNames", Value::list(keys)))
@@ -194,7 +211,12 @@ pub(super) fn simulate(call: &Call<'_>) -> ApiResult<Value> {
     let (trial, context) = (Trial::new(call)?, context(call)?);
     let pairs = actions.iter().flat_map(|action| arns.iter().map(|arn| (*action, *arn)));
     let pairs = pairs.enumerate().map(|(index, pair)| (format!("{index:04}"), pair));
-    let decide = |(action, arn)| trial.show(action, arn, &trial.explain(call, action, arn, &context));
-    let (results, answer) = call.page_within(SIMULATED_PER_PAGE_MAX, pairs, decide)?;
+    let steps = Cell::new(0);
+    let is_full = |decided| decided >= SIMULATED_PER_PAGE_MAX || steps.get() >= EVALUATION_STEPS_MAX;
+    let (results, answer) = call.page_within(is_full, pairs, |(action, arn)| {
+        let explanation = trial.explain(call, action, arn, &context);
+        steps.set(steps.get() + explanation.steps);
+        trial.show(action, arn, &explanation)
+    })?;
     Ok(answer.with("EvaluationResults", Value::List(results)))
 }

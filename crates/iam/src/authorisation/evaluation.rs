@@ -19,7 +19,7 @@ pub(super) struct Evaluation<'a> {
     pub(super) resource: Resource<'a>,
     pub(super) context: &'a dyn Context,
     pub(super) matched: Option<&'a mut Vec<Matched>>,
-    pub(super) budget: Budget,
+    pub(super) budget: &'a Budget,
     /// Made when the first policy needs it.
     pub(super) arn: Option<Cow<'a, str>>,
     pub(super) denied: Option<Layer>,
@@ -28,7 +28,7 @@ pub(super) struct Evaluation<'a> {
 impl Evaluation<'_> {
     fn ask(&mut self, layer: Layer, holder: Holder<'_>, name: &str, policy: &Policy, naming: Naming<'_>) -> Reach {
         let resource = self.arn.get_or_insert_with(|| self.resource.arn(self.directory));
-        let question = Question { action: self.action, resource, context: self.context, budget: &self.budget };
+        let question = Question { action: self.action, resource, context: self.context, budget: self.budget };
         let mut allowed = Reach::None;
         policy.evaluate(&question, naming, |index, effect, reach| {
             match effect {

@@ -157,6 +157,8 @@ pub struct Explanation {
     pub matched: Vec<Matched>,
     /// The keys that a statement has asked for and that have no value, in alphabetical order.
     pub missing_keys: Vec<String>,
+    /// The steps that the decision has taken.
+    pub steps: usize,
 }
 
 impl Explanation {

@@ -178,4 +178,12 @@ fn one_call_simulates_a_bounded_number_of_requests() {
     let answer = World::empty().run(&line(31));
     assert_eq!((answer.get("EvaluationResults").items().len(), answer.get("IsTruncated")), (32, &Value::Flag(true)));
     World::empty().expect(&root(), "InvalidInput", &[&line(32)]);
+
+    // Each of these patterns nearly matches at each place of the resource.
+    let costly = document(&vec![allow("s3:*", &format!("arn:aws:s3:::*{}b*", "a".repeat(1000))); 15]);
+    let long = line(2).replace("=*", &format!("=arn:aws:s3:::{}", "a".repeat(2000)));
+    let with = |count| (1..=count).fold(long.clone(), |line, n| format!("{line} PolicyInputList.member.{n}={costly}"));
+    let answer = World::empty().run(&with(2));
+    assert_eq!((answer.get("EvaluationResults").items().len(), answer.get("IsTruncated")), (1, &Value::Flag(true)));
+    World::empty().expect(&root(), "InvalidInput", &[&with(3)]);
 }
