@@ -44,7 +44,8 @@ impl Policy {
         self.0.public
     }
 
-    /// Checks that every resource can be this bucket or an object in it.
+    /// Checks that every resource can be this bucket or an object in it, and that no denial is without effect because it
+    /// has actions on objects and only the bucket as its resource, or the reverse.
     pub fn check_bucket(&self, name: &str) -> Result<(), PolicyError> {
         let budget = Budget::new();
         let mut resources = self.0.statements.iter().flat_map(|statement| statement.resources.strings.clone());
@@ -53,10 +54,13 @@ impl Policy {
             let bucket = path.and_then(|path| path.split(|byte| *byte == b'/').next());
             bucket.is_some_and(|bucket| pattern::matches(bucket, name.as_bytes(), &budget))
         };
-        if resources.all(is_inside) {
-            return Ok(());
+        if !resources.all(is_inside) {
+            return Err(PolicyError::about("Policy has invalid resource, outside the bucket", name));
         }
-        Err(PolicyError::about("Policy has invalid resource, outside the bucket", name))
+        if self.0.statements.iter().any(|statement| statement.effect == Effect::Deny && !self.0.can_apply(statement)) {
+            return Err(PolicyError::Malformed("Action does not apply to any resource(s) in statement".into()));
+        }
+        Ok(())
     }
 
     /// Returns the names of the keys that conditions and variables refer to.
@@ -93,7 +97,7 @@ impl Policy {
         if !self.0.actions.contains(question.action) || !question.resource.as_bytes().starts_with(&self.0.prefix) {
             return;
         }
-        for (index, statement) in self.0.statements.iter().enumerate() {
+        for (index, statement) in self.0.statements.iter().enumerate().take_while(|_| !question.budget.is_spent()) {
             match self.0.reach(statement, question, naming) {
                 Reach::None => {}
                 reach => found(index, statement.effect, reach),

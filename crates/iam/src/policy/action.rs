@@ -133,11 +133,20 @@ impl Action {
         Action::NAMES[self as usize].0
     }
 
+    /// Says whether the resource of an S3 action is an object.
+    pub(super) fn is_on_object(self) -> bool {
+        let has = |words: &[&str]| words.iter().any(|word| self.name().contains(word));
+        has(&["Object", "MultipartUpload", "Retention", "Replicate", "InitiateReplication"])
+            && !has(&["BucketObjectLock", "ListBucket", "ObjectLambda"])
+    }
+
     /// Returns the actions whose names in lower case begin so, each with the rest of its name.
-    pub(super) fn with_prefix(prefix: &[u8]) -> impl Iterator<Item = (Action, &'static [u8])> {
+    pub(super) fn with_prefix(prefix: &[u8]) -> impl Iterator<Item = (Action, &'static str)> {
         let first = LOWER_CASE.partition_point(|name| name.as_bytes() < prefix);
         let named = Action::ALL[first..].iter().zip(&LOWER_CASE[first..]);
-        named.map_while(move |(action, name)| Some((*action, name.as_bytes().strip_prefix(prefix)?)))
+        named.map_while(move |(action, name)| {
+            name.as_bytes().starts_with(prefix).then(|| (*action, &name[prefix.len()..]))
+        })
     }
 }
 

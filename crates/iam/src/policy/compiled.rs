@@ -3,7 +3,9 @@
 use super::action::{Action, ActionSet};
 use super::context::{ConditionKey, Context};
 use super::operator::{self, Comparison, Operator};
-use super::pattern::{self, Budget, LOOKUP_STEPS};
+use super::pattern::{self, Budget};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::ops::Range;
 
 /// What a statement does to the requests that it matches.
@@ -143,6 +145,7 @@ impl Compiled {
             && match rest {
                 [] => found.len() == literal.len(),
                 [pattern::ANY] => true,
+                _ if question.budget.is_spent() => false,
                 _ => pattern::expand(whole, question.context, question.budget)
                     .is_some_and(|wanted| pattern::matches_arn(&wanted, found, question.budget)),
             }
@@ -151,30 +154,55 @@ impl Compiled {
     fn holds(&self, condition: &Condition, question: &Question<'_>) -> bool {
         let Question { context, budget, .. } = *question;
         let Operator { comparison, negated, for_all, if_absent } = condition.operator;
-        if !budget.spend(LOOKUP_STEPS) {
-            return false;
-        }
-        let values = context.get(&self.key(condition));
+        let values = budget.look_up(context, &self.key(condition));
         let values = values.as_ref().map_or(&[][..], |values| values.as_slice());
         let passes = |found: &str| {
             let indexes = condition.values.clone().take_while(|_| !budget.is_spent());
             let mut wanted = indexes.filter_map(|index| pattern::expand(self.string(index), context, budget));
             wanted.any(|wanted| comparison.holds(found, &wanted, budget)) != negated
         };
-        budget.spend(values.len())
-            && match values {
-                _ if comparison == Comparison::Null => passes(if values.is_empty() { "true" } else { "false" }),
-                [] => if_absent,
-                _ if for_all => values.iter().all(|value| passes(value)),
-                _ => values.iter().any(|value| passes(value)),
-            }
+        match values {
+            _ if comparison == Comparison::Null => passes(if values.is_empty() { "true" } else { "false" }),
+            [] => if_absent,
+            _ if for_all => values.iter().all(|value| passes(value)),
+            _ => values.iter().any(|value| passes(value)),
+        }
     }
 
-    /// Says whether a statement allows something to everybody, with no condition that fixes who they are.
-    pub(super) fn is_public(&self, statement: &Statement) -> bool {
-        statement.effect == Effect::Allow
-            && statement.principals.strings.clone().any(|index| self.string(index) == b"*")
-            && !self.conditions_of(statement).iter().any(|condition| self.fixes_callers(condition))
+    /// Says whether some action of a statement is one that its resources can have, as a bucket or as objects.
+    pub(super) fn can_apply(&self, statement: &Statement) -> bool {
+        let patterns = || statement.resources.strings.clone().map(|index| self.string(index));
+        let has_bucket = patterns().any(|resource| !resource.contains(&b'/'));
+        let has_objects = patterns().any(|resource| resource.contains(&b'/') || resource.contains(&pattern::ANY));
+        let mut actions = Action::with_prefix(b"s3:").filter(|(action, _)| statement.actions.contains(*action));
+        statement.resources.negated
+            || actions.any(|(action, _)| if action.is_on_object() { has_objects } else { has_bucket })
+    }
+
+    /// Says whether something is allowed to everybody with no condition that fixes who they are, or to networks that
+    /// together are wider than one may be.
+    pub(super) fn is_public(&self) -> bool {
+        let mut networks = BTreeSet::new();
+        for statement in self.statements.iter().filter(|statement| statement.effect == Effect::Allow) {
+            if statement.principals.strings.clone().any(|index| self.string(index) == b"*") {
+                let fixing = self.conditions_of(statement).iter().filter(|condition| self.fixes_callers(condition));
+                let narrowest = fixing.min_by_key(|condition| condition.operator.comparison == Comparison::Address);
+                let Some(condition) = narrowest else { return true };
+                networks.extend(condition.values.clone().filter_map(|index| operator::network(self.text(index)?)));
+            }
+        }
+        let (mut v4, mut v6) = (0u64, 0u128);
+        for (address, prefix) in networks {
+            match address {
+                IpAddr::V4(address) => match (address.octets(), prefix) {
+                    ([10 | 127, ..], _) | ([172, 16..32, ..], 12..) | ([192, 168, ..], 16..) => {}
+                    _ => v4 += 1 << (32 - prefix),
+                },
+                IpAddr::V6(address) if address.is_unique_local() => {}
+                IpAddr::V6(_) => v6 = v6.saturating_add(1u128.checked_shl(128 - prefix).unwrap_or(u128::MAX)),
+            }
+        }
+        v4 > 1 << (32 - 8) || v6 > 1 << (128 - 32)
     }
 
     fn fixes_callers(&self, condition: &Condition) -> bool {

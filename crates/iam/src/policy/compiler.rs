@@ -13,6 +13,10 @@ use std::ops::Range;
 /// Longest policy document, in bytes, with its white space.
 pub const POLICY_BYTES_MAX: usize = 20 << 10;
 
+/// Steps for the action patterns of a document, for each of its bytes. So the size of the directory bounds the time that a
+/// gateway takes to load it. Lowering this would make stored documents unreadable.
+const ACTION_STEPS_PER_BYTE: usize = 64;
+
 /// Marks the name of an account among principals.
 pub(crate) const CANONICAL_USER: &str = "user:";
 
@@ -111,11 +115,19 @@ pub(super) fn compile(document: &str, kind: PolicyKind) -> Checked<Compiled> {
     let statements = members.remove("Statement").ok_or_else(|| missing("Statement"))?;
     nothing_else(&members)?;
     let (output, sids, wildcards) = Default::default();
-    let mut compiler = Compiler { kind, variables, output, sids, wildcards, budget: Budget::new() };
+    let mut compiler = Compiler {
+        kind,
+        variables,
+        output,
+        sids,
+        wildcards,
+        budget: Budget::of(ACTION_STEPS_PER_BYTE * document.len()),
+    };
     for statement in one_or_more(statements, "Statement")? {
         compiler.statement(object(statement, "Statement")?)?;
     }
     let mut output = compiler.output;
+    output.public = output.is_public();
     output.prefix = output.shared_prefix().unwrap_or_default().into();
     output.statements.shrink_to_fit();
     output.conditions.shrink_to_fit();
@@ -160,7 +172,6 @@ impl Compiler {
         nothing_else(&members)?;
         let statement = Statement { actions, effect, sid, principals, resources, conditions };
         self.output.actions.add(&actions);
-        self.output.public |= self.output.is_public(&statement);
         self.output.statements.push(statement);
         Ok(())
     }
@@ -194,8 +205,12 @@ impl Compiler {
             let set = self.wildcards.entry(lower).or_insert_with_key(|lower| {
                 let (wanted, mut set) = (Vec::from_iter(lower.bytes().map(pattern::wildcard)), ActionSet::default());
                 let (prefix, wanted) = wanted.split_at(pattern::literal_bytes(&wanted));
-                let found =
-                    Action::with_prefix(prefix).filter(|(_, rest)| pattern::matches(wanted, rest, &self.budget));
+                let word = lower.split(['*', '?']).skip(1).max_by_key(|word| word.len()).unwrap_or_default();
+                let found = Action::with_prefix(prefix).filter(|(_, rest)| {
+                    self.budget.spend(2)
+                        && rest.contains(word)
+                        && pattern::matches(wanted, rest.as_bytes(), &self.budget)
+                });
                 found.for_each(|(action, _)| set.insert(action));
                 set
             });

@@ -3,7 +3,7 @@
 //! A compiled pattern is UTF-8 with markers, which are bytes that UTF-8 never uses. So the value of a variable can be
 //! copied into a pattern, and a `*` in it stays an ordinary character.
 
-use super::context::{ConditionKey, Context};
+use super::context::{ConditionKey, Context, Values};
 use std::borrow::Cow;
 use std::cell::Cell;
 
@@ -15,10 +15,10 @@ pub(super) const ONE: u8 = 0xFE;
 pub(super) const VARIABLE: u8 = 0xFD;
 pub(super) const DEFAULT: u8 = 0xFC;
 
-/// Most steps of one decision, or of compiling the actions of one document. A step is about one byte compared.
+/// Most steps of one decision. A step is about one byte compared.
 pub const EVALUATION_STEPS_MAX: usize = 1 << 20;
 /// What it costs to ask the context for a key.
-pub(super) const LOOKUP_STEPS: usize = 64;
+const LOOKUP_STEPS: usize = 64;
 
 /// The steps that are left. Once there are none, every match fails at once and its result must not be used.
 #[derive(Debug)]
@@ -26,7 +26,17 @@ pub(crate) struct Budget(Cell<usize>);
 
 impl Budget {
     pub(crate) fn new() -> Self {
-        Budget(Cell::new(EVALUATION_STEPS_MAX))
+        Budget::of(EVALUATION_STEPS_MAX)
+    }
+
+    pub(super) fn of(steps: usize) -> Self {
+        Budget(Cell::new(steps))
+    }
+
+    /// Asks for a key while steps are left, and pays for its values: the context may have had to copy them.
+    pub(super) fn look_up<'a>(&self, context: &'a dyn Context, key: &ConditionKey<'_>) -> Option<Values<'a>> {
+        self.spend(LOOKUP_STEPS).then_some(())?;
+        context.get(key).filter(|values| self.spend(values.as_slice().iter().map(|value| 1 + value.len()).sum()))
     }
 
     pub(super) fn spend(&self, steps: usize) -> bool {
@@ -84,9 +94,8 @@ pub(super) fn expand<'a>(pattern: &'a [u8], context: &dyn Context, budget: &Budg
     for (text, variable) in pieces(pattern) {
         expanded.extend_from_slice(text);
         let Some(variable) = variable else { break };
-        let values = context.get(&variable.key);
+        let values = budget.look_up(context, &variable.key);
         let values = values.as_ref().map_or(&[][..], |values| values.as_slice());
-        budget.spend(LOOKUP_STEPS + values.iter().map(|value| 1 + value.len()).sum::<usize>()).then_some(())?;
         expanded.extend_from_slice(if let [value] = values { value.as_bytes() } else { variable.default? });
     }
     Some(expanded.into())

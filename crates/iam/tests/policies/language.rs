@@ -162,9 +162,69 @@ fn costly_patterns_end_in_a_refusal() {
         let user = world.user("own", "ann", inline(&json!([allow("*"), deny])));
         assert_eq!(world.ask(&user, Action::GetObject, world.object(&key)), expected);
     }
-    let actions: Vec<_> = Action::ALL.iter().map(|action| action.name().replace(':', ":*")).collect();
-    let refused = Policy::parse(&document(&json!({"Effect": "Deny", "Action": actions, "Resource": "*"})), Identity);
-    assert!(refused.unwrap_err().to_string().contains("too many wildcards"));
+}
+
+#[test]
+fn action_patterns_cost_in_proportion_to_their_document() {
+    let parse = |actions: Value| {
+        Policy::parse(&document(&json!({"Effect": "Deny", "Action": actions, "Resource": "*"})), Identity)
+    };
+    let usual = "iam:*AccessKey* iam:*Role* iam:*Policy* iam:*User* iam:*Group* iam:*MFA* s3:*Object* s3:*Bucket* s3:*Acl s3:Get*";
+    assert_eq!(parse(usual.split(' ').collect()).err(), None);
+    let costly = "acdilnorst".chars().map(|letter| format!("iam:*{letter}*e")).collect();
+    assert!(parse(costly).unwrap_err().to_string().contains("too many wildcards"));
+}
+
+#[test]
+fn a_long_header_is_fetched_only_while_steps_are_left() {
+    struct Counting(Cell<usize>);
+    impl Context for Counting {
+        fn get(&self, _: &ConditionKey<'_>) -> Option<Values<'_>> {
+            self.0.set(self.0.get() + 1);
+            Some("x".repeat(EVALUATION_STEPS_MAX / 20).into())
+        }
+    }
+    let mut world = World::new();
+    let variable = json!({"Effect": "Allow", "Action": "*", "Resource": "arn:aws:s3:::lake/${aws:Referer}"});
+    for statement in [variable, conditional(json!({"Null": {"aws:Referer": false}}))] {
+        let (user, context) = (world.user("own", "ann", inline(&json!(vec![statement; 150]))), Counting(Cell::new(0)));
+        let decided = plinth_iam::authorise(&world.directory, &user, Action::GetObject, world.object("key"), &context);
+        assert_eq!((decided.err(), context.0.get()), (Some(Denial::TooComplex), 20));
+    }
+}
+
+#[test]
+fn networks_are_public_by_their_sum() {
+    for (networks, public) in [
+        ("11.0.0.0/8 11.0.0.0/8 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 2001:db8::/32 fd00::/32", false),
+        ("11.0.0.0/9 12.0.0.0/9 13.0.0.0/9", true),
+        ("172.16.0.0/8 192.168.0.0/8", true),
+        ("2001:db8::/32 2001:db9::/32", true),
+    ] {
+        let statements = networks.split(' ').map(|network| {
+            let mut statement = conditional(json!({"IpAddress": {"aws:SourceIp": network}}));
+            statement["Principal"] = "*".into();
+            statement
+        });
+        assert_eq!(Policy::parse(&document(&statements.collect()), Bucket).unwrap().is_public(), public, "{networks}");
+    }
+}
+
+#[test]
+fn a_denial_that_can_never_apply_is_refused() {
+    for (actions, expected) in [
+        ("s3:DeleteObject s3:AbortMultipartUpload s3:GetObject*", [false, true, true]),
+        ("s3:ListBucketMultipartUploads s3:PutBucket*", [true, false, true]),
+        ("s3:Delete* *", [true; 3]),
+    ] {
+        for action in actions.split(' ') {
+            let accepted = ["lake", "lake/*", "lake*"].map(|name| {
+                let statement = json!({"Effect": "Deny", "Principal": "*", "Action": action, "Resource": format!("arn:aws:s3:::{name}")});
+                Policy::parse(&document(&statement), Bucket).unwrap().check_bucket("lake").is_ok()
+            });
+            assert_eq!(accepted, expected, "{action}");
+        }
+    }
 }
 
 #[test]
