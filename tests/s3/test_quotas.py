@@ -3,7 +3,7 @@
 import contextlib
 import os
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -110,6 +110,26 @@ class TestQuotas(OfOurOwn):
         s3.put(bucket, "copy", b"", {"x-amz-copy-source": f"{bucket}/key"})
         assert s3.get(bucket, "copy") == body
         assert time.monotonic() - began > 3, "4.5 MiB, of which one may go at once"
+
+    def test_a_throttled_upload_holds_no_stripe_buffer_while_it_waits(self):
+        self.quota("set", "--bytes-per-second", "4MiB")
+        self.key = self.cluster.command("key", "create", "--account", self.account)
+        s3, bucket, body, gateway = self.s3(), self.bucket("paced"), os.urandom(20 * MIB), self.cluster.node("g1")
+
+        def waited():
+            return gateway.metric("plinth_s3_throttled_seconds_total")
+
+        # Whether a buffer was held, at each look between two waits.
+        held, looks = [], [waited()]
+        with ThreadPoolExecutor(1) as pool:
+            upload = pool.submit(s3.put, bucket, "key", body)
+            while not wait([upload], timeout=0.1).done:
+                held.append(any(gateway.metric("plinth_client_write_bytes_held")))
+                looks.append(waited())
+        upload.result()
+        assert not all(is_held for is_held, look in zip(held[1:], looks[1:], strict=False) if looks[0] < look < looks[-1])
+        self.quota("clear")
+        assert s3.get(bucket, "key") == body
 
     def test_mistakes_are_refused(self):
         self.cluster.command("quota", "show", "--account", "nobody", wanted=5)

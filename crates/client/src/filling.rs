@@ -56,6 +56,11 @@ impl Filling {
         self.payload
     }
 
+    /// Returns the payload bytes of the stripe when it is full.
+    pub(crate) fn payload_max(&self) -> usize {
+        self.shape.payload_max
+    }
+
     /// Returns whether the stripe takes no more bytes.
     pub(crate) fn is_full(&self) -> bool {
         self.payload == self.shape.payload_max

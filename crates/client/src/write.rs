@@ -65,6 +65,19 @@ impl ObjectWriter {
         Ok(())
     }
 
+    /// Returns the bytes of the object that are yet to come for the open stripe, or for the next one. A caller that pauses
+    /// only where these end holds no stripe buffer meanwhile.
+    pub fn rest_of_stripe(&self) -> std::ops::Range<u64> {
+        let (taken, max) = match &self.open {
+            Some((filling, _)) => (filling.payload(), filling.payload_max()),
+            None => {
+                let view = self.client.view();
+                (self.staged.len(), StripeShape::choose(view.code(), view.map.fragment_bytes_max, None).payload_max)
+            }
+        };
+        self.owner.offset + taken as u64..self.owner.offset + max.max(taken + 1) as u64
+    }
+
     /// Takes note that the sender of the object is silent. Where others wait for memory, the open stripe is sent as it
     /// is, so that its memory comes free. Fails with `Busy` where that has happened too often for one object.
     pub async fn handle_stall(&mut self) -> Result<(), Failure> {

@@ -57,6 +57,8 @@ record! {
         4 => counted: Vec<(BucketId, Quota)>,
         /// Buckets that are not counted any more.
         5 => released: Vec<BucketId>,
+        /// The system group's time up to which the sender knows the quotas. A shard that knows later ones refuses.
+        6 => as_of: HybridTime,
     }
 }
 

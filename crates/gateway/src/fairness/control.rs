@@ -9,6 +9,12 @@ use tokio::time::Instant;
 
 /// Units of work a second that a busy account always keeps.
 pub(super) const RATE_MIN: f64 = 200.0;
+/// It also keeps this part of the most work that was done when the limit began, or since. This bounds the harm of a light
+/// account that is slow for its own reasons.
+const KEPT_PART: f64 = 1.0 / 16.0;
+/// A class without a quiet p99 is learned at the lowest rate if its requests follow each other this closely, so that it
+/// takes little time. Otherwise only those that take longer than this are slow.
+const UNKNOWN_CLASS_TIME: Duration = Duration::from_millis(100);
 /// A rate that limits nothing.
 const RATE_MAX: f64 = 1e9;
 /// A request is slow if it takes so many times the quiet p99 of its class.
@@ -59,6 +65,7 @@ struct Class {
     /// Computed when it is needed.
     p99: Option<Duration>,
     seen_at_minimum: u64,
+    contended: Option<Instant>,
 }
 
 impl Class {
@@ -81,6 +88,7 @@ impl Class {
 
 struct Limit {
     rate: f64,
+    work_max: f64,
     lowered: Instant,
     sampled: Instant,
 }
@@ -111,13 +119,30 @@ impl Control {
     /// Takes a light account's request that was served while the busiest account did `work` units a second.
     pub(super) fn handle_contended(&mut self, now: Instant, sample: Sample, work: f64) {
         let rate = self.rate(now);
+        // Right after a limit, the average of the work has not recovered yet.
+        let recent = self.limit.as_mut().filter(|limit| now - limit.sampled < 2 * LIFTED_AFTER);
+        let work_max = recent.map_or(work, |limit| {
+            limit.work_max = limit.work_max.max(work);
+            limit.work_max
+        });
+        let rate_min = RATE_MIN.max(work_max * KEPT_PART);
+        let is_lowest = rate.is_some_and(|rate| rate < rate_min / DECREASE.1);
+        let lowest_since = self.limit.as_ref().filter(|_| is_lowest).map(|limit| limit.lowered);
         let class = self.class(sample);
-        // An unknown class counts as slow: it is learned at the lowest rate.
-        let slow_from = class.p99().unwrap_or_default().mul_f64(SLOW_FACTOR);
-        if rate.is_some_and(|rate| rate < RATE_MIN / DECREASE.1) {
+        let is_frequent =
+            class.contended.replace(now).is_some_and(|last| now - last < sample.latency + UNKNOWN_CLASS_TIME);
+        let unknown = if is_frequent { Duration::ZERO } else { UNKNOWN_CLASS_TIME };
+        let slow_from = class.p99().map_or(unknown, |p99| p99.mul_f64(SLOW_FACTOR));
+        // Not before the cluster has worked off what was queued.
+        if lowest_since.is_some_and(|since| now - since > 3 * sample.latency) {
             class.seen_at_minimum += 1;
             if class.quiet.len() < SAMPLES_MIN || class.seen_at_minimum.is_multiple_of(RELEARN_EVERY) {
                 class.learn(sample.latency);
+                if class.quiet.len() == SAMPLES_MIN {
+                    // The rate was low only to learn this.
+                    self.limit = Some(Limit { rate: work_max.max(RATE_MIN), work_max, lowered: now, sampled: now });
+                    return;
+                }
             }
         }
         match self.limit.as_mut().filter(|_| rate.is_some()) {
@@ -130,8 +155,8 @@ impl Control {
             None if sample.latency <= slow_from => {}
             _ => {
                 let factor = slow_from.div_duration_f64(sample.latency).clamp(DECREASE.0, DECREASE.1);
-                let rate = (rate.unwrap_or(RATE_MAX).min(work * HEADROOM) * factor).max(RATE_MIN);
-                self.limit = Some(Limit { rate, lowered: now, sampled: now });
+                let rate = (rate.unwrap_or(RATE_MAX).min(work * HEADROOM) * factor).max(rate_min);
+                self.limit = Some(Limit { rate, work_max, lowered: lowest_since.unwrap_or(now), sampled: now });
             }
         }
     }

@@ -26,6 +26,8 @@ use tokio::time::Instant;
 
 /// How long a request waits to begin before it is answered with `SlowDown`.
 const WAIT_MAX: Duration = Duration::from_secs(10);
+/// How often the first in a queue looks whether a rate has changed.
+const SLEEP_MAX: Duration = Duration::from_millis(250);
 /// Bodies are counted in steps of at most so many bytes, each before it moves.
 const STEP_BYTES_MAX: u64 = 1 << 20;
 /// Steps in a second of a configured bandwidth, at least.
@@ -86,15 +88,15 @@ impl Fairness {
         Ok(meter)
     }
 
-    async fn wait(self: Arc<Self>, account: Arc<str>, [of_source, of_account]: [Queue; 2], cost: Cost) {
+    async fn wait(self: Arc<Self>, account: Arc<str>, [of_source, of_size, of_account]: [Queue; 3], cost: Cost) {
         let came = Instant::now();
-        let _first = (of_source.lock().await, of_account.lock().await);
+        let _first = (of_source.lock().await, of_size.lock().await, of_account.lock().await);
         loop {
             let now = Instant::now();
             let Err(delay) = self.lock().poll_start(now, &account, cost) else {
                 return self.waited_s.inc_by((now - came).as_secs_f64());
             };
-            tokio::time::sleep(delay).await;
+            tokio::time::sleep(delay.min(SLEEP_MAX)).await;
         }
     }
 }
@@ -169,6 +171,11 @@ impl Meter {
     /// As [`Meter::poll_step`]. A wait that is cancelled keeps its place for the next call.
     pub async fn step(&mut self, moved: u64, length: u64) -> u64 {
         std::future::poll_fn(|cx| self.poll_step(cx, moved, length)).await
+    }
+
+    /// Returns the bytes that may move without a further wait, with those that have moved.
+    pub fn counted_bytes(&self) -> u64 {
+        self.counted
     }
 
     /// Ends a request whose bodies had so many bytes.

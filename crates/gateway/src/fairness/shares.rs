@@ -77,7 +77,9 @@ struct Account {
     bytes: Spent,
     share: Spent,
     queue: Queue,
-    sources: BTreeMap<IpAddr, Queue>,
+    sources: BTreeMap<(IpAddr, usize), Queue>,
+    /// For small work, and for steps of large bodies.
+    sizes: [Queue; 2],
 }
 
 impl Account {
@@ -106,7 +108,9 @@ impl Shares {
     pub(super) fn handle_request(&mut self, now: Instant, name: &Arc<str>, rates: Rates) -> Option<Duration> {
         self.tick(now);
         let account = self.accounts.entry(Arc::clone(name)).or_default();
-        account.rates = rates;
+        if account.rates != rates {
+            (account.rates, account.requests, account.bytes) = (rates, Spent::default(), Spent::default());
+        }
         let Some(rate) = rates.requests_per_s else { return Some(Duration::ZERO) };
         let delay = account.requests.delay(now, CONFIGURED_BURST);
         (delay <= REQUEST_DELAY_MAX).then(|| {
@@ -163,14 +167,16 @@ impl Shares {
     }
 
     /// As [`Shares::poll_start`] for work that has not queued yet. Returns the queues that it must pass: that of its
-    /// source, then that of its account. So sources take turns.
-    pub(super) fn poll_arrival(&mut self, now: Instant, tenant: &Tenant, cost: Cost) -> Option<[Queue; 2]> {
+    /// source, of its size, and of its account. So sources take turns, and so do small requests with all large bodies.
+    pub(super) fn poll_arrival(&mut self, now: Instant, tenant: &Tenant, cost: Cost) -> Option<[Queue; 3]> {
         let is_first = Arc::strong_count(&self.accounts.get(&tenant.account)?.queue) == 1;
         if is_first && self.poll_start(now, &tenant.account, cost).is_ok() {
             return None;
         }
         let account = self.accounts.get_mut(&tenant.account)?;
-        Some([Arc::clone(account.sources.entry(tenant.source).or_default()), Arc::clone(&account.queue)])
+        let size = usize::from(cost.bytes > UNIT_BYTES);
+        let of_source = account.sources.entry((tenant.source, size)).or_default();
+        Some([&*of_source, &account.sizes[size], &account.queue].map(Arc::clone))
     }
 
     fn tick(&mut self, now: Instant) {

@@ -183,3 +183,36 @@ async fn answers_that_were_under_way_pause_a_busy_account_for_a_second_at_most()
     admit("a").await.unwrap();
     assert!((900..=1_000).contains(&now.elapsed().as_millis()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_rare_request_of_an_unknown_class_costs_nothing_and_ever_slower_ones_leave_a_sixteenth() {
+    let (mut control, mut now) = (control::Control::default(), Instant::now());
+    for ms in (0..20).map(|_| 30).chain((1..100).map(|step| 100 * step)) {
+        now += Duration::from_millis(500);
+        let sample = Sample { kind: Kind::Read, bytes: 0, latency: Duration::from_millis(ms) };
+        control.handle_contended(now, sample, control.rate(now).unwrap_or(f64::MAX).min(32_000.0));
+        assert_eq!(control.rate(now).map(|rate| rate >= 2_000.0), (ms > 100).then_some(true), "at {ms} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_requests_do_not_queue_behind_all_large_bodies_of_their_account() {
+    let small = Load { rates: Rates { requests_per_s: None, bytes_per_s: Some(2 * MIB) }, ..load("a", 1) };
+    let [mut small, _] = run(&gateway(true), [small, Load { clients: 100, bytes: 100 * MIB, ..small }]).await;
+    assert!(small.p99() < Duration::from_millis(200), "{:?}", small.p99());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_that_is_removed_leaves_no_debt() {
+    let (fairness, now) = (gateway(true), Instant::now());
+    let admit = |bytes_per_s| {
+        fairness.admit(
+            now,
+            Tenant { account: "a".into(), source: [10, 0, 0, 1].into() },
+            Rates { requests_per_s: None, bytes_per_s },
+            0,
+        )
+    };
+    admit(Some(MIB)).await.unwrap().finish(now, 1_000 * MIB, None);
+    assert!(admit(Some(MIB)).await.is_err() && admit(None).await.is_ok());
+}

@@ -88,16 +88,10 @@ async fn transfer(
         _ if length == 0 => {}
         _ => {
             let mut reader = store.open(&source.grant, &source.view, bytes)?;
-            let mut moved = 0;
-            loop {
-                if let Some(meter) = &mut meter {
-                    meter.step(moved, length).await;
-                }
-                let Some(piece) = reader.next().await else { break };
+            while let Some(piece) = reader.next().await {
                 let piece = piece.map_err(super::get::read_failure)?;
-                moved += piece.len() as u64;
                 sums.update(&piece).await;
-                writer.write(&piece).await?;
+                super::put::write_paced(&mut writer, &mut meter, &piece, length).await?;
             }
         }
     }

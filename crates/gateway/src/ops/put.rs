@@ -39,9 +39,9 @@ pub(super) async fn receive(
     let mut writer = call.store.write(call.grant()?, part, payload.length())?;
     let mut sums = BodySums::new(call.inner.hasher.body(payload.length()), Some(stored), claims.algorithm());
     let received: S3Result<()> = async {
-        while let Some(piece) = next_piece(&mut payload, &mut writer, &mut call.trace.meter, stalled_after).await? {
+        while let Some(piece) = next_piece(&mut payload, &mut writer, stalled_after).await? {
             sums.update(&piece).await;
-            writer.write(&piece).await?;
+            write_paced(&mut writer, &mut call.trace.meter, &piece, payload.length()).await?;
         }
         Ok(())
     }
@@ -64,24 +64,34 @@ pub(super) async fn receive(
     Ok((digest.with_md5(md5), place?))
 }
 
-/// Returns the next bytes of a body. While its sender is silent or throttled, what the body holds is given back where
-/// others wait.
+/// Writes a piece of a body of `length` bytes. It waits for its account's rates before each stripe, never within one:
+/// throttled writes would hold all stripe buffers.
+pub(super) async fn write_paced(
+    writer: &mut ObjectWriter,
+    meter: &mut Option<Meter>,
+    mut piece: &[u8],
+    length: u64,
+) -> S3Result<()> {
+    while let Some(meter) = meter.as_mut().filter(|meter| !piece.is_empty() && meter.counted_bytes() < length) {
+        let rest = writer.rest_of_stripe();
+        meter.step(rest.end - 1, length).await;
+        let (now, later) = piece.split_at(piece.len().min((rest.end - rest.start) as usize));
+        writer.write(now).await?;
+        piece = later;
+    }
+    Ok(writer.write(piece).await?)
+}
+
+/// Returns the next bytes of a body. While its sender is silent, what the body holds is given back where others wait.
 async fn next_piece(
     payload: &mut Payload,
     writer: &mut ObjectWriter,
-    meter: &mut Option<Meter>,
     stalled_after: Duration,
 ) -> S3Result<Option<Bytes>> {
     loop {
-        let next = async {
-            if let Some(meter) = meter {
-                meter.step(payload.received_bytes(), payload.length()).await;
-            }
-            payload.next().await
-        };
         tokio::select! {
             biased;
-            piece = next => return piece,
+            piece = payload.next() => return piece,
             () = tokio::time::sleep(stalled_after) => {}
         }
         payload.handle_stall();

@@ -63,7 +63,11 @@ async fn tell(inner: &Inner, shards: &[GroupId], bucket: Option<BucketId>) -> Re
         let commands = part
             .iter()
             .map(|(group, learn)| inner.command(*group, JobCommand::LearnQuotas(learn.clone()).into(), COMMAND_MAX));
-        join_all(commands).await.into_iter().try_for_each(|outcome| outcome.map(drop))?;
+        for outcome in join_all(commands).await {
+            if let Outcome::Refused(refusal) = outcome? {
+                return Err(Failure::new(FailureKind::Unavailable, refusal.text));
+            }
+        }
     }
     Ok(read_for)
 }

@@ -11,7 +11,7 @@ use plinth_protocol::map::ShardRecord;
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::quota::{LearnQuotas, QUOTA_BUCKETS_MAX, QuotaUsage};
-use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId};
+use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The replicas that a voter can read.
@@ -23,6 +23,7 @@ pub(crate) type Plan = Vec<(GroupId, LearnQuotas)>;
 #[derive(Default)]
 pub(crate) struct QuotaPlanner {
     number: u64,
+    as_of: Option<HybridTime>,
     accounts: BTreeMap<String, AccountLimits>,
 }
 
@@ -47,7 +48,9 @@ fn scan<V: View>(
 impl QuotaPlanner {
     /// Reads what has changed in the directory. The row of an account is never removed.
     fn follow<S: Store>(&mut self, replicas: &Replicas<S>) -> Result<(), Failure> {
-        let view = replicas.get(&GROUP_SYSTEM).ok_or_else(unknown)?.view();
+        let system = replicas.get(&GROUP_SYSTEM).ok_or_else(unknown)?;
+        self.as_of = Some(system.applied()?.time);
+        let view = system.view();
         let start = keys::directory_row(self.number.saturating_add(1));
         let range = KeyRange { start, ..KeyRange::of_prefix(&[keys::registry::DIRECTORY_ROW]) };
         Ok(scan(&view, Family::Registry, &range, |_, row| {
@@ -90,7 +93,7 @@ impl QuotaPlanner {
     }
 
     fn plan<S: Store>(&self, replicas: &Replicas<S>, account: &str) -> Result<Plan, Failure> {
-        let limits = self.accounts.get(account);
+        let (limits, as_of) = (self.accounts.get(account), self.as_of.ok_or_else(unknown)?);
         let account_quota = limits.and_then(|limits| limits.quota);
         let (mut shards, mut total) = (Vec::new(), QuotaUsage::default());
         for (group, buckets) in buckets_by_shard(replicas.get(&GROUP_SYSTEM).ok_or_else(unknown)?, account)? {
@@ -117,7 +120,10 @@ impl QuotaPlanner {
             {
                 let counted = part.iter().filter_map(|(bucket, wanted)| Some((*bucket, (*wanted)?))).collect();
                 let released = part.iter().filter(|(_, wanted)| wanted.is_none()).map(|(bucket, _)| *bucket).collect();
-                plan.push((group, LearnQuotas { account: account.to_owned(), quota, elsewhere, counted, released }));
+                plan.push((
+                    group,
+                    LearnQuotas { account: account.to_owned(), quota, elsewhere, counted, released, as_of },
+                ));
             }
         }
         Ok(plan)

@@ -139,11 +139,19 @@ impl<V: View> Apply<'_, V> {
     }
 
     pub(super) fn learn_quotas(&mut self, learn: &LearnQuotas) -> Result<Outcome, StateError> {
+        let as_of = Some(learn.as_of);
+        if as_of < self.account_quota(&learn.account)?.as_of {
+            return Ok(Outcome::Refused(refusal(RefusalKind::StaleEpoch, "the shard knows later quotas")));
+        }
         for bucket in learn.released.iter().take(QUOTA_BUCKETS_MAX) {
             self.release_bucket(*bucket)?;
         }
-        let mut account =
-            AccountQuotaRow { quota: learn.quota, elsewhere: learn.elsewhere, ..self.account_quota(&learn.account)? };
+        let mut account = AccountQuotaRow {
+            quota: learn.quota,
+            elsewhere: learn.elsewhere,
+            as_of,
+            ..self.account_quota(&learn.account)?
+        };
         let parts = CountedParts { since: self.now, bytes: 0 };
         for (bucket, quota) in learn.counted.iter().take(QUOTA_BUCKETS_MAX).copied() {
             let Ok(row) = self.bucket(bucket)? else { continue };

@@ -260,6 +260,8 @@ record! {
         3 => used: QuotaUsage,
         /// What it held in other shards when the leader last looked.
         4 => elsewhere: QuotaUsage,
+        /// The system group's time at which the quotas were these.
+        5 => as_of: Option<HybridTime>,
     }
 }
 

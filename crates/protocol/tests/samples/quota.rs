@@ -15,6 +15,7 @@ pub fn samples(samples: &mut Samples) {
         elsewhere: used,
         counted: vec![(bucket, quota)],
         released: vec![BucketId(8)],
+        as_of: TIME,
     };
     let parts = CountedParts { since: TIME, bytes: 300 };
     let fit = FitQuery { bucket, key: "k".into(), part: Some((UploadId(5), 2)), size_bytes: 300 };

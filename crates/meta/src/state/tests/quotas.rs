@@ -195,11 +195,22 @@ fn the_overshoot_is_at_most_what_other_shards_took_since_the_last_round() {
 }
 
 #[test]
+fn a_leader_whose_system_group_lags_lifts_no_quota() {
+    let (mut cluster, lagging) = (Cluster::new(&[BUCKET]), Cluster::new(&[BUCKET]));
+    cluster.set(bytes(1), None);
+    let mut replicas = cluster.replicas();
+    replicas.insert(GROUP_SYSTEM, lagging.groups[0].machine.reader());
+    let (_, release) = QuotaPlanner::default().plan_all(&replicas).unwrap().remove(0);
+    assert_refused(cluster.run(JobCommand::LearnQuotas(release)), RefusalKind::StaleEpoch);
+    assert!(!cluster.put(BUCKET, "a", 2));
+}
+
+#[test]
 fn rows_of_quotas_keep_their_bytes() {
     let (quota, used) = (Quota { bytes: Some(300), objects: Some(2) }, QuotaUsage { bytes: 4, objects: 1 });
     let own = rows::BucketQuota { account: "a".into(), quota, parts: CountedParts { since: HybridTime(9), bytes: 3 } };
     let bucket = rows::OpenBucketRow { opened: HybridTime(8), objects: 1, bytes: 1, attempt: None, quota: Some(own) };
-    let account = AccountQuotaRow { quota, buckets: 1, used, elsewhere: used.plus(used) };
+    let account = AccountQuotaRow { quota, buckets: 1, used, elsewhere: used.plus(used), as_of: Some(HybridTime(7)) };
     let rows = [
         ("counted-bucket", rows::encode(&bucket)),
         ("account-key", keys::account_quota("a")),

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 /// Lowest bandwidth that can be set. Below it, clients would give up on their bodies.
-const BYTES_PER_S_MIN: u64 = 64 << 10;
+const BYTES_PER_S_MIN: u64 = 1 << 20;
 
 /// Quota commands.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
@@ -61,7 +61,7 @@ pub struct Limits {
     /// Requests of an account at each gateway.
     #[arg(long, value_name = "COUNT", value_parser = |text: &str| at_least(count(text)?, 1), conflicts_with = "bucket")]
     pub requests_per_second: Option<Limit>,
-    /// Bytes that an account uploads, downloads and copies at each gateway; at least 64KiB.
+    /// Bytes that an account uploads, downloads and copies at each gateway; at least 1MiB.
     #[arg(long, value_name = "SIZE", value_parser = bandwidth, conflicts_with = "bucket")]
     pub bytes_per_second: Option<Limit>,
 }
