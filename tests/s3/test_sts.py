@@ -204,6 +204,20 @@ class TestSts:
         with self.ends(user, "InvalidAccessKeyId"), self.ends(session):
             self.iam.update_access_key(UserName=user["UserName"], AccessKeyId=user["AccessKeyId"], Status="Inactive")
 
+    def test_a_deactivated_key_changes_nothing_at_a_gateway_that_has_not_heard_of_it(self):
+        user, role = self.user("*"), self.role()
+        key = {"UserName": user["UserName"], "AccessKeyId": user["AccessKeyId"]}
+        iam, sts, s3 = (self.connect(service, user, 1) for service in ["iam", "sts", "s3"])
+        for call, arguments, refusal in [
+            (iam.update_access_key, {**key, "Status": "Active"}, "InvalidClientTokenId"),
+            (sts.assume_role, role, "InvalidClientTokenId"),
+            (s3.delete_public_access_block, {"Bucket": "lake"}, "InvalidAccessKeyId"),
+        ] * 3:
+            self.iam.update_access_key(**key, Status="Active")
+            sts.get_caller_identity()
+            self.iam.update_access_key(**key, Status="Inactive")
+            assert code(call, **arguments) == refusal
+
     def test_revocations_reach_every_gateway_within_five_seconds(self):
         sts, role = self.connect("sts", self.user()), self.role(name="loader")
         with self.ends(sts.assume_role(**role)["Credentials"]):

@@ -21,10 +21,12 @@ use crate::copy_source::CopySource;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::is_bucket_name;
 use crate::s3_context::{Item, S3Context};
-use crate::signature::Verified;
+use crate::signature::{Credential, Verified, refusal};
 use crate::store::{Store, read_row, settings_of};
 use crate::support::{Authentication, Needs, Operation, OperationRow, ResourceKind};
 
+/// How long a request may go on after its credentials have expired: clients renew them only between requests.
+const EXPIRY_GRACE_MS: u64 = 3_600_000;
 const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
 
 /// A caller, and the state of the directory that its request is decided by.
@@ -32,6 +34,7 @@ pub(crate) struct Access<'a> {
     client: &'a Client,
     directory: Arc<Directory>,
     principal: Arc<Principal>,
+    credential: Option<Arc<Credential>>,
     context: S3Context<'a>,
     needs: Needs,
     /// The bucket in the path, if it exists.
@@ -81,7 +84,15 @@ impl<'a> Access<'a> {
         };
         let (signed_at, presigned) = (verified.signed_at, verified.presigned);
         let context = S3Context { request, operation, signed_at, presigned, item: Item::Target };
-        Ok(Access { client, directory: client.directory().await?, principal, context, needs, bucket })
+        Ok(Access {
+            client,
+            directory: client.directory().await?,
+            principal,
+            credential: verified.credential.clone(),
+            context,
+            needs,
+            bucket,
+        })
     }
 
     /// Authorises what the request's row in the support table names.
@@ -108,6 +119,12 @@ impl<'a> Access<'a> {
             }
         };
         Ok(Authorised { grant: Some(self.decide(self.action(), resource, Item::Target).map_err(refused)?), view: None })
+    }
+
+    fn check_credential(&self, directory: &Directory) -> S3Result<()> {
+        let Some(credential) = &self.credential else { return Ok(()) };
+        let checked = credential.check(directory, self.client.now().millis().saturating_sub(EXPIRY_GRACE_MS));
+        checked.map_err(|error| refusal(error, &credential.access_key, self.context.request.address))
     }
 
     async fn authorise_key(&self, question: Question<'_>) -> S3Result<Authorised> {
@@ -152,6 +169,7 @@ impl<'a> Access<'a> {
     /// Moves on to the present directory and time, after a body that the caller may have delayed.
     pub async fn refresh(&mut self) -> S3Result<()> {
         self.directory = self.client.directory().await?;
+        self.check_credential(&self.directory)?;
         self.context.request.now_ms = self.client.now().millis();
         Ok(())
     }
@@ -212,6 +230,7 @@ impl<'a> Access<'a> {
     /// Checks that a grant on a bucket also holds in a later state of the directory.
     pub fn confirm(&self, directory: &Directory, grant: &Grant) -> S3Result<()> {
         let resource = Resource::Bucket(grant.bucket().ok_or(Code::InternalError)?);
+        self.check_credential(directory)?;
         authorise(directory, &self.principal, grant.action(), resource, &self.context).map(drop).map_err(refused)
     }
 

@@ -8,7 +8,7 @@ use hyper::body::{Body as _, Incoming};
 use plinth_client::{Client, Tenant};
 use plinth_iam::api::{self, ApiError, ApiResult, Caller, Inputs, Params, Value};
 use plinth_iam::keys::Service;
-use plinth_iam::{Action, Directory, Principal, secret};
+use plinth_iam::{Action, Directory, secret};
 use plinth_transport::source_of;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -24,6 +24,7 @@ use crate::large_forms::{FormSlot, SMALL_FORM_BYTES_MAX};
 use crate::limits;
 use crate::reply::{self, Body};
 use crate::request_trace::{RequestTrace, Stage};
+use crate::signature::Verified;
 use crate::xml::Writer;
 
 /// Largest form: two of the largest documents fit, with every byte percent-encoded.
@@ -122,7 +123,7 @@ impl Form<'_> {
                 params.choice("Version", &[STS_VERSION])?;
                 crate::sts::perform(inner, &client, &verified, &params, &context).await
             }
-            _ => perform_iam(inner, &client, &verified.principal, &params, &context).await,
+            _ => perform_iam(inner, &client, &verified, &params, &context).await,
         };
         Ok(self.success(params.action(), &result?))
     }
@@ -227,14 +228,16 @@ fn parse(head: &Head, body: &[u8]) -> ApiResult<Params> {
 async fn perform_iam(
     inner: &Inner,
     client: &Client,
-    principal: &Principal,
+    verified: &Verified,
     params: &Params,
     context: &RequestContext<'_>,
 ) -> ApiResult<Value> {
+    let principal = &*verified.principal;
     let account = principal.account().ok_or_else(ApiError::unsigned)?;
     let (random, wrapping_key) = (secret::draw(), &inner.config.wrapping_key);
     let decide = |directory: &Directory| {
         let inputs = Inputs { now_ms: client.now().millis(), random, wrapping_key, region: context.region };
+        verified.check(directory, inputs.now_ms)?;
         api::handle(directory, Caller::Principal { principal, context }, params, &inputs)
     };
     // Reads and refusals end here: they never queue with the account's changes.

@@ -207,12 +207,10 @@ impl Gateway {
             Code::ServiceUnavailable => "not_ready",
             _ => "auth",
         });
-        if matches!(error.code(), Code::SignatureDoesNotMatch | Code::InvalidAccessKeyId | Code::InvalidToken) {
+        let is_unknown = matches!(error.code(), Code::InvalidAccessKeyId | Code::InvalidToken | Code::ExpiredToken);
+        if is_unknown || error.code() == Code::SignatureDoesNotMatch {
             // An id that nobody has may be a new one each time: such count together.
-            let access_key = match error.code() {
-                Code::InvalidAccessKeyId | Code::InvalidToken => "",
-                _ => error.element_text("AWSAccessKeyId").unwrap_or_default(),
-            };
+            let access_key = error.element_text("AWSAccessKeyId").filter(|_| !is_unknown).unwrap_or_default();
             let delay = inner.throttle.failed(Instant::now(), source, access_key);
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;

@@ -6,8 +6,8 @@ use plinth_iam::policy::Context;
 use plinth_iam::session::{draw_session_key, signing_key};
 use plinth_iam::sts::{self, SessionRequest};
 use plinth_iam::{Directory, oidc};
+use plinth_protocol::Failure;
 use plinth_protocol::iam::{ACCOUNT_NONE, Edit, Entity, SessionKeyRow};
-use plinth_protocol::{Failure, GROUP_SYSTEM};
 
 use crate::call::Inner;
 use crate::signature::Verified;
@@ -31,9 +31,8 @@ pub(crate) async fn perform(
         }
         other => return Err(ApiError::invalid_action(other)),
     };
-    // The time is read first: a revocation that this directory lacks comes after it.
-    let group_ms = client.group_time(GROUP_SYSTEM).unwrap_or(now).millis();
     let directory = client.directory_now().await?;
+    verified.check(&directory, client.now().millis())?;
     if !directory.is_adopted() {
         return Err(ApiError::new(
             503,
@@ -42,7 +41,7 @@ pub(crate) async fn perform(
         ));
     }
     let session = {
-        let request = SessionRequest { directory: &directory, params, context, now_ms: now.millis(), group_ms };
+        let request = SessionRequest { directory: &directory, params, context, now_ms: now.millis() };
         match &web_identity {
             Some(identity) => request.assume_role_with_web_identity(identity)?,
             None if params.action() == "AssumeRole" => request.assume_role(caller)?,
@@ -52,7 +51,7 @@ pub(crate) async fn perform(
     let wrapping_key = &inner.config.wrapping_key;
     match signing_key(&directory) {
         Some(key) => session.sign(key, wrapping_key),
-        None => session.sign(&first_key(client, wrapping_key, group_ms).await?, wrapping_key),
+        None => session.sign(&first_key(client, wrapping_key, now.millis()).await?, wrapping_key),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Access keys, and the signing keys derived from them.
 
 use crate::directory::{Account, Directory};
-use crate::principal::{Identity, Principal};
+use crate::principal::{Identity, Principal, Resolved};
 use crate::secret::{self, SecretError};
 use aws_lc_rs::hmac;
 use plinth_protocol::Failure;
@@ -149,6 +149,18 @@ impl From<SecretError> for KeyError {
     }
 }
 
+/// The revoke-before times of an account, and of a user or a role in it. Every revocation changes one of them, so comparing
+/// them with those at a session's beginning needs no clock.
+pub(crate) type Revocations = (Option<u64>, Option<u64>);
+
+/// What must stay in the directory for a session to work.
+pub(crate) struct SessionBasis {
+    pub(crate) kid: String,
+    /// The access key that called GetSessionToken.
+    pub(crate) parent_key: Option<String>,
+    pub(crate) revocations: Revocations,
+}
+
 /// An access key or a session with its secret. The secret is wiped when dropped, and never shown.
 pub struct Credential {
     /// The access key id.
@@ -161,6 +173,7 @@ pub struct Credential {
     pub ends_ms: u64,
     /// What the directory records of the key's sources. Absent for sessions, and for keys outside the directory.
     sources: Option<Vec<(IpAddr, SourceActivity)>>,
+    pub(crate) session: Option<SessionBasis>,
     secret: Zeroizing<String>,
 }
 
@@ -180,7 +193,15 @@ impl Credential {
     ) -> Self {
         let principal = Arc::new(Principal::Identity(identity));
         let arn = principal.arn(directory).into();
-        Credential { access_key: id.into(), principal, arn, ends_ms, sources: None, secret: secret.into() }
+        Credential {
+            access_key: id.into(),
+            principal,
+            arn,
+            ends_ms,
+            sources: None,
+            session: None,
+            secret: secret.into(),
+        }
     }
 
     /// Reads an access key from the directory.
@@ -198,6 +219,27 @@ impl Credential {
             sources,
             ..Credential::of_identity(directory, identity, &key.id, secret, key_ends_ms(account, key))
         })
+    }
+
+    /// Checks that the credential still works. A request that acts on a newer directory than it was authenticated by calls this.
+    pub fn check(&self, directory: &Directory, now_ms: u64) -> Result<(), KeyError> {
+        let works = |id: &str| {
+            directory.key(id).is_some_and(|(account, key)| key_state(account, key, now_ms) == KeyState::Active)
+        };
+        let Some(basis) = &self.session else {
+            return (!self.is_tracked() || works(&self.access_key)).then_some(()).ok_or(KeyError::UnknownKey);
+        };
+        let caller =
+            Resolved::find(directory, &self.principal).filter(Resolved::is_active).ok_or(KeyError::RevokedToken)?;
+        if caller.session.is_none_or(|session| session.expires_ms <= now_ms) {
+            return Err(KeyError::ExpiredToken);
+        }
+        let of_user = caller.user.and_then(|user| user.row.revoke_before_ms);
+        let of_subject = of_user.or(caller.role.and_then(|role| role.row.revoke_before_ms));
+        let holds = basis.revocations == (caller.account.and_then(|account| account.row.revoke_before_ms), of_subject)
+            && directory.session_keys().get(&basis.kid).is_some()
+            && basis.parent_key.as_deref().is_none_or(works);
+        holds.then_some(()).ok_or(KeyError::RevokedToken)
     }
 
     /// Returns whether the directory records uses and failures of this credential.

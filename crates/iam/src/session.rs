@@ -5,7 +5,7 @@
 
 use crate::arn::Arn;
 use crate::directory::{Account, Directory};
-use crate::keys::{Attempt, Credential, KeyError, KeyState, key_ends_ms, key_state};
+use crate::keys::{Attempt, Credential, KeyError, Revocations, SessionBasis, key_ends_ms};
 use crate::policy::{Policy, PolicyKind};
 use crate::principal::{Claims, Identity, Session};
 use crate::secret::{self, SecretError};
@@ -88,8 +88,8 @@ pub struct SessionClaims {
     pub(crate) jti: String,
     nbf: u64,
     pub(crate) exp: u64,
-    /// What revocations are compared with.
     pub(crate) issued_ms: u64,
+    pub(crate) revocations: Revocations,
     /// The history and the number of the directory that allowed the session.
     pub(crate) epoch: (u64, u64),
     account: String,
@@ -153,7 +153,7 @@ impl SessionClaims {
     }
 
     /// Returns the subject, and until when its access key works. Nothing if that key or the provider is gone.
-    fn subject(&self, account: &Account, now_ms: u64) -> Option<(Subject, u64)> {
+    fn subject(&self, account: &Account) -> Option<(Subject, u64)> {
         if let Some((arn, id)) = &self.provider {
             account.providers.get(Arn::parse(arn)?.entity()?.1).filter(|provider| provider.row.label.id == *id)?;
         }
@@ -161,8 +161,7 @@ impl SessionClaims {
             Parent::Role(id) => Some((Subject::Role(id.clone()), u64::MAX)),
             Parent::Key(id) => {
                 let key = &account.keys.get(id)?.row;
-                let works = key_state(account, key, now_ms) == KeyState::Active;
-                works.then(|| (key.subject.clone(), key_ends_ms(account, key)))
+                Some((key.subject.clone(), key_ends_ms(account, key)))
             }
         }
     }
@@ -220,7 +219,7 @@ impl SessionToken {
         }
         let key = directory.session_keys().get(&self.kid).filter(|key| key.row.public_key == self.public_key);
         let (key, account) = key.zip(directory.account(&claims.account)).ok_or(KeyError::RevokedToken)?;
-        let (subject, ends_ms) = claims.subject(account, attempt.now_ms).ok_or(KeyError::RevokedToken)?;
+        let (subject, ends_ms) = claims.subject(account).ok_or(KeyError::RevokedToken)?;
         let session = Session {
             name: claims.name.clone(),
             issued_ms: claims.issued_ms,
@@ -235,8 +234,10 @@ impl SessionToken {
         };
         let identity = Identity { account: account.name.clone(), subject, session: Some(session) };
         let secret = claims.secret(&key.row, wrapping_key)?;
-        let credential = Credential::of_identity(directory, identity, &claims.jti, secret, ends_ms.min(expires_ms));
-        credential.principal.is_active(directory).then_some(credential).ok_or(KeyError::RevokedToken)
+        let mut credential = Credential::of_identity(directory, identity, &claims.jti, secret, ends_ms.min(expires_ms));
+        let parent_key = if let Some(Parent::Key(id)) = &claims.parent { Some(id.clone()) } else { None };
+        credential.session = Some(SessionBasis { kid: self.kid.clone(), parent_key, revocations: claims.revocations });
+        credential.check(directory, attempt.now_ms).map(|()| credential)
     }
 }
 

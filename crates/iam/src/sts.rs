@@ -4,6 +4,7 @@ use crate::api::{ApiError, ApiResult, Params, Value};
 use crate::arn::{self, Arn};
 use crate::authorisation::{Resource, authorise};
 use crate::directory::{Account, Directory, account_id};
+use crate::keys::KeyError;
 use crate::oidc::{WEB_TOKEN_BYTES_MAX, WebIdentity, WebTokenError, strings};
 use crate::policy::{Action, ConditionKey, Context, Policy, PolicyKind, SESSION_CLAIMS, Values};
 use crate::principal::{Principal, Resolved, Session, managed_policy};
@@ -39,6 +40,16 @@ impl From<WebTokenError> for ApiError {
     }
 }
 
+impl From<KeyError> for ApiError {
+    fn from(error: KeyError) -> Self {
+        match error {
+            KeyError::Failed(failure) => failure.into(),
+            KeyError::ExpiredToken => ApiError::new(403, "ExpiredToken", "The provided token has expired."),
+            _ => ApiError::new(403, "InvalidClientTokenId", "The security token included in the request is invalid."),
+        }
+    }
+}
+
 /// Answers GetCallerIdentity, which needs no permission.
 pub fn caller_identity(directory: &Directory, caller: &Principal, params: &Params) -> ApiResult<Value> {
     params.check_known(&[])?;
@@ -66,8 +77,6 @@ pub struct SessionRequest<'a> {
     pub context: &'a dyn Context,
     /// The wall clock.
     pub now_ms: u64,
-    /// The time of the system group.
-    pub group_ms: u64,
 }
 
 /// A session that is allowed, but not signed yet.
@@ -156,9 +165,9 @@ impl SessionRequest<'_> {
     fn begin(&self, account: &Account, parent: Parent, revoked_ms: Option<u64>, duration_s: u64) -> SessionClaims {
         let mut claims = SessionClaims::new(&account.name, parent, self.now_ms, duration_s);
         claims.epoch = (self.directory.epoch().history, self.directory.epoch().number);
-        // A clock that is ahead must not escape a later revocation, and one that is behind not fall under an earlier one.
-        claims.issued_ms =
-            self.now_ms.min(self.group_ms).max(revoked_ms.max(account.row.revoke_before_ms).unwrap_or(0));
+        claims.revocations = (account.row.revoke_before_ms, revoked_ms);
+        // A clock that is behind must not put the session under an earlier revocation.
+        claims.issued_ms = self.now_ms.max(revoked_ms.max(account.row.revoke_before_ms).unwrap_or(0));
         claims
     }
 

@@ -17,6 +17,7 @@ use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::Head;
 use canonical::{canonical_request, check_headers_are_signed};
+use plinth_iam::Directory;
 use plinth_iam::keys::{Attempt, DerivedKeys, KeyError, Service};
 use plinth_iam::principal::Principal;
 pub use plinth_iam::{Credential, KeyRing, StaticKeys};
@@ -89,7 +90,8 @@ pub struct Verified {
     pub service: Service,
     /// The time that it is signed with.
     pub signed_at: Option<Seconds>,
-    credential: Option<Arc<Credential>>,
+    /// What it is signed with.
+    pub credential: Option<Arc<Credential>>,
     /// How the body is proved.
     pub payload: PayloadProof,
     /// Whether the credentials stood in the query.
@@ -120,6 +122,11 @@ impl Verified {
             chunks: None,
             signed_headers: String::new(),
         })
+    }
+
+    /// Checks that the credentials still work by a newer directory.
+    pub fn check(&self, directory: &Directory, now_ms: u64) -> Result<(), KeyError> {
+        self.credential.as_ref().map_or(Ok(()), |credential| credential.check(directory, now_ms))
     }
 
     /// Returns the access key id; that of an anonymous request is empty.
@@ -270,7 +277,7 @@ impl Verifier {
         let (token, now_ms) = (head.header(TOKEN)?, now.0.unsigned_abs().saturating_mul(1000));
         let attempt = Attempt { access_key, token: token.as_deref(), source, service, now_ms };
         // A lock is found before the signature is looked at: neither the answer nor its time tells whether it was right.
-        let credential = self.keys.find(&attempt).await.map_err(|error| refusal(error, &attempt))?;
+        let credential = self.keys.find(&attempt).await.map_err(|error| refusal(error, access_key, source))?;
         let key = self.derived.get(&credential, claim.credential, scope.date, scope.region, service);
 
         let checked = check_signature(head, &claim, &scope, &payload_text, &key);
@@ -332,8 +339,8 @@ impl Verifier {
     }
 }
 
-fn refusal(error: KeyError, attempt: &Attempt<'_>) -> S3Error {
-    let Attempt { access_key, source, .. } = *attempt;
+/// Returns the answer to credentials that do not work.
+pub fn refusal(error: KeyError, access_key: &str, source: IpAddr) -> S3Error {
     let error: S3Error = match error {
         KeyError::UnknownKey => Code::InvalidAccessKeyId.into(),
         KeyError::InvalidToken | KeyError::RevokedToken => Code::InvalidToken.into(),

@@ -30,13 +30,13 @@ fn session() -> (Directory, SessionKeyRow, SessionClaims) {
     )
 }
 
-fn works(directory: &Directory, token: &SessionToken) -> bool {
+fn credential(directory: &Directory, token: &SessionToken) -> Result<Credential, KeyError> {
     let attempt = Attempt { access_key: "S", token: None, source: [0; 4].into(), service: Service::S3, now_ms: NOW_MS };
-    token.credential(directory, &attempt, WRAPPING_KEY).is_ok()
+    token.credential(directory, &attempt, WRAPPING_KEY)
 }
 
 fn is_accepted(directory: &Directory, text: &str) -> bool {
-    SessionToken::verify(directory, text).is_ok_and(|token| works(directory, &token))
+    SessionToken::verify(directory, text).is_ok_and(|token| credential(directory, &token).is_ok())
 }
 
 #[test]
@@ -103,7 +103,10 @@ fn c12_a_verified_token_is_refused_after_each_kind_of_revocation() {
     let token = SessionToken::verify(&directory, &claims.sign(&key, WRAPPING_KEY).unwrap()).unwrap();
     let account = |row| Edit::Put(Entity::Account(row));
     for (owner, edit, survives) in [
-        ("a", role("R1", Some(NOW_MS)), true),
+        ("a", role("R1", None), true),
+        // By a clock that is behind, or decided before the session and committed after it.
+        ("a", role("R1", Some(1)), false),
+        ("a", account(AccountRow { revoke_before_ms: Some(1), ..AccountRow::new(0) }), false),
         ("a", role("R1", Some(NOW_MS + 1)), false),
         ("a", role("R2", None), false),
         ("a", account(AccountRow { revoke_before_ms: Some(NOW_MS + 1), ..AccountRow::new(0) }), false),
@@ -113,7 +116,7 @@ fn c12_a_verified_token_is_refused_after_each_kind_of_revocation() {
     ] {
         let mut changed = directory.clone();
         changed.edit(owner, vec![edit.clone()]);
-        assert_eq!(works(&changed, &token), survives, "{edit:?}");
+        assert_eq!(credential(&changed, &token).is_ok(), survives, "{edit:?}");
     }
 }
 
@@ -139,4 +142,14 @@ fn rotation_removes_only_keys_without_sessions() {
     assert_eq!(rotate(&directory, draw(NOW_MS + SESSION_S_MAX * 1000)), None);
     directory.edit(ACCOUNT_NONE, rotate(&directory, draw(2 * NOW_MS)).unwrap());
     assert_eq!(directory.session_keys().len(), 2);
+}
+
+#[test]
+fn a_session_in_use_ends_with_its_time_and_its_signing_key() {
+    let (mut directory, key, claims) = session();
+    let token = SessionToken::verify(&directory, &claims.sign(&key, WRAPPING_KEY).unwrap()).unwrap();
+    let in_use = credential(&directory, &token).unwrap();
+    assert!(matches!(in_use.check(&directory, claims.exp * 1000), Err(KeyError::ExpiredToken)));
+    directory.edit(ACCOUNT_NONE, vec![Edit::Remove((EntityKind::SessionKey, key.id))]);
+    assert!(matches!(in_use.check(&directory, NOW_MS), Err(KeyError::RevokedToken)));
 }

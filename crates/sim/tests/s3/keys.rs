@@ -1,5 +1,6 @@
 //! Access keys of the directory: when they work, and what a flood of wrong signatures costs.
 
+use crate::callers::with_md5;
 use crate::client::{Answer, Server, key_row, request};
 use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::GROUP_SYSTEM;
@@ -99,4 +100,18 @@ async fn c07_a_flood_of_failures_leaves_one_bounded_row_and_the_owner_working() 
     let rows = directory.account(&server.own("account-1")).unwrap().activity.iter();
     assert_eq!(rows.map(|entry| entry.row.sources.len()).collect::<Vec<_>>(), [KEY_SOURCES_MAX]);
     list_buckets(&server, &key).await.expect_status(200);
+}
+
+#[tokio::test]
+async fn a_slow_body_does_not_outlast_its_key() {
+    let server = Server::with_bucket().await;
+    server.send(request("PUT", "/bucket/k").body("v")).await.expect_status(200);
+    let delete = request("POST", "/bucket?delete").body("<Delete><Object><Key>k</Key></Object></Delete>");
+    let mut delete = with_md5(delete).unsigned("expect", "100-continue");
+    delete.access_key = server.add_key("account-1", Subject::Root).await;
+    let ((head, body), mut connection) = (delete.sign_parts(&server), server.connect().await);
+    assert_eq!(connection.exchange(&head, false).await.status, 100);
+    server.edit("account-1", vec![Edit::Remove((EntityKind::Key, delete.access_key))]).await;
+    connection.exchange(&body, false).await.expect_error(403, "InvalidAccessKeyId");
+    assert_eq!(server.keys().await, ["k"]);
 }

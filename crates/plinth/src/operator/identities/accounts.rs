@@ -31,8 +31,10 @@ pub(super) async fn run(operator: &Operator, command: &AccountCommand) -> Result
         }
         AccountCommand::Resume(AccountName { name }) => (name, set_state(operator, name, AccountState::Active).await),
         AccountCommand::RevokeSessions(AccountName { name }) => {
-            let revoke =
-                |row: &mut AccountRow| row.revoke_before_ms = row.revoke_before_ms.max(Some(operator.cluster_ms() + 1));
+            let revoke = |row: &mut AccountRow| {
+                row.revoke_before_ms =
+                    Some(row.revoke_before_ms.unwrap_or(0).max(operator.cluster_ms()).saturating_add(1))
+            };
             (name, update(operator, name, revoke).await)
         }
         AccountCommand::Delete { name, confirm } => (name, delete(operator, name, confirm).await),
