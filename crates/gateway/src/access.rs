@@ -73,12 +73,13 @@ impl<'a> Access<'a> {
         }
         let bucket = match &request.head.target.bucket {
             Some(name) if needs.resource != ResourceKind::NewBucket => {
-                // A shard notices a bucket that has gone. These ask no shard.
+                // A shard notices a bucket that has gone. These ask no shard. Anonymous callers get the cached row.
                 let lists = matches!(
                     operation,
                     Some(Operation::ListObjects | Operation::ListObjectsV2 | Operation::ListMultipartUploads)
                 );
-                find_bucket(client, name, needs.resource == ResourceKind::Bucket && !lists).await?
+                let fresh = needs.resource == ResourceKind::Bucket && !lists && principal.identity().is_some();
+                find_bucket(client, name, fresh).await?
             }
             _ => None,
         };

@@ -95,7 +95,10 @@ impl StatedAcl {
 
     /// Checks that this says no more than what holds anyway in a bucket without ACLs.
     pub fn check_changes_nothing(&self, writer: &str, bucket_owner: &str) -> S3Result<()> {
-        if self.hands_over() || self.resolve(writer, bucket_owner)?.grants == private(bucket_owner).grants {
+        // Some clients send `private` with every upload.
+        let is_private = matches!(self, StatedAcl::Canned(name) if name == "private");
+        if is_private || self.hands_over() || self.resolve(writer, bucket_owner)?.grants == private(bucket_owner).grants
+        {
             return Ok(());
         }
         let error = S3Error::from(Code::AccessControlListNotSupported);

@@ -57,7 +57,8 @@ impl TokenScope {
     /// Reads a request's token: its own, or on conditional writes the one that SDKs imply.
     ///
     /// # Errors
-    /// `InvalidArgument` for a token that is not 1 to 64 printable ASCII characters.
+    /// `InvalidArgument` for a token that is not 1 to 64 printable ASCII characters, or comes from an anonymous
+    /// caller: all of them would share it.
     pub fn read(
         head: &Head,
         verified: &Verified,
@@ -65,6 +66,9 @@ impl TokenScope {
         expectation: Option<&Expectation>,
     ) -> S3Result<Option<Self>> {
         if let Some(token) = head.header(TOKEN_HEADER)? {
+            if verified.principal.identity().is_none() {
+                return Err(S3Error::argument(TOKEN_HEADER, &token, "Anonymous callers can't use client tokens."));
+            }
             let printable = token.bytes().all(|byte| (33..=126).contains(&byte));
             if token.is_empty() || token.len() > TOKEN_CHARACTERS_MAX || !printable {
                 let text = "A client token has 1 to 64 characters of ASCII 33 to 126.";

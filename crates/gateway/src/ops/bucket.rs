@@ -154,7 +154,11 @@ pub(super) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         let here = |location: Option<&str>| {
             region.as_deref().is_none_or(|region| location.unwrap_or(&call.inner.config.region) == region)
         };
-        found.extend(own.map(Arc::new).filter(|row| here(row.location.as_deref()) && call.access.may_see(row)));
+        for row in own.filter(|row| here(row.location.as_deref())).map(Arc::new) {
+            found.extend(call.access.may_see(&row).then_some(row));
+            // A decision can take a millisecond.
+            tokio::task::yield_now().await;
+        }
         if !page.more || found.len() > most {
             break;
         }

@@ -114,10 +114,15 @@ async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result
             true => Err(Code::KeyTooLongError.into()),
             false => call.access.each_key(&one.key, one.version.as_deref(), one.expectation.as_ref()).await,
         });
-        tokio::task::coop::consume_budget().await;
+        // A decision can take a millisecond.
+        tokio::task::yield_now().await;
     }
     let is_denied = |grant: &S3Result<Grant>| grant.as_ref().is_err_and(|error| error.code() == Code::AccessDenied);
-    if grants.iter().all(is_denied) { Err(Code::AccessDenied.into()) } else { Ok(grants) }
+    if grants.iter().any(is_denied) && grants.iter().all(Result::is_err) {
+        Err(Code::AccessDenied.into())
+    } else {
+        Ok(grants)
+    }
 }
 
 async fn delete_one(store: &Store, grant: S3Result<Grant>, one: Deletion) -> S3Result<()> {

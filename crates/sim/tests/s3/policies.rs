@@ -288,3 +288,17 @@ async fn p4_changes_reach_another_gateway_and_one_that_is_cut_off_stops_granting
     timeout(Duration::from_secs(60), healed).await.expect("the gateway serves again");
     second.send_as(OTHER_KEY, get()).await.expect_status(403);
 }
+
+#[tokio::test]
+async fn outsiders_may_say_private_but_share_no_token_and_learn_nothing_by_a_long_key() {
+    let server = Server::with_bucket().await;
+    server.send(request("DELETE", "/bucket?publicAccessBlock")).await.expect_status(204);
+    let mut public = share(&server, "s3:PutObject", "bucket/*");
+    public["Principal"] = json!("*");
+    server.set_policy(public).await;
+    server.send_as(OTHER_KEY, put().header("x-amz-acl", "private")).await.expect_status(200);
+    server.send_as(ANONYMOUS, put().header("x-amz-client-token", "t")).await.expect_error(400, "InvalidArgument");
+    let long = "k".repeat(1025);
+    let body = format!("<Delete><Object><Key>k</Key></Object><Object><Key>{long}</Key></Object></Delete>");
+    server.send_as(OTHER_KEY, with_md5(request("POST", "/bucket?delete").body(body))).await.expect_status(403);
+}
