@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+import wire
 from cluster import Cluster
 from load import Load
 from test_heal import HEALED_SECONDS_MAX, TOLD_SECONDS_MAX, HealTest, codes, is_whole
@@ -22,6 +23,9 @@ class TestUpgrade(HealTest):
 
     def test_it_opens_heals_and_keeps_every_object(self, plinth):
         self.put_objects()
+        tenant = self.caller("--account", "tenant")
+        tenant.make_bucket("tenants")
+        tenant.put("tenants", "key", b"theirs")
         self.cluster.plinth = plinth
         load = Load(self.cluster, clients=2)
         for client in load.clients:
@@ -35,6 +39,7 @@ class TestUpgrade(HealTest):
                 self.cluster.start([node])
                 load.wait_for_answers()
             self.wait_for(lambda status: "M113" not in codes(status), HEALED_SECONDS_MAX, "the level is raised")
+            self.check_accounts(tenant)
             self.lose_disk("s1")
             self.wait_for(lambda status: "D201" in codes(status), TOLD_SECONDS_MAX, "the loss is told")
             self.cluster.command("disk", "replace", "s1/d0")
@@ -42,3 +47,16 @@ class TestUpgrade(HealTest):
         stripes = self.cluster.command("census", "run", "--wait")["stripes"]
         assert stripes.pop("whole") and not any(stripes.values()), stripes
         self.read_without(["s2", "s3"], load)
+
+    def caller(self, *holder):
+        key = self.cluster.command("key", "create", *holder)
+        return wire.S3(self.cluster.endpoint, key["access_key"], key["secret_key"])
+
+    def check_accounts(self, tenant):
+        """An old key opens its own account's buckets, which stay closed to others, and that account can have users."""
+        tenant.attempts = 20
+        assert tenant.get("tenants", "key") == b"theirs"
+        self.cluster.command("user", "create", "new", "--account", "tenant")
+        for other in [self.caller("--account", "root"), self.caller("--account", "tenant", "--user", "new")]:
+            with pytest.raises(Exception, match="AccessDenied"):
+                other.get("tenants", "key")
