@@ -58,5 +58,5 @@ class TestUpgrade(HealTest):
         assert tenant.get("tenants", "key") == b"theirs"
         self.cluster.command("user", "create", "new", "--account", "tenant")
         for other in [self.caller("--account", "root"), self.caller("--account", "tenant", "--user", "new")]:
-            with pytest.raises(Exception, match="AccessDenied"):
+            with pytest.raises(wire.Refused, match="AccessDenied"):
                 other.get("tenants", "key")

@@ -10,10 +10,10 @@ use plinth_iam::directory::{Directory, account_id};
 use plinth_iam::policy::Action;
 use plinth_iam::principal::Principal;
 use plinth_iam::{Denial, Grant, ObjectAcl, Resource, authorise};
-use plinth_protocol::iam::{Acl, BucketAccess, Subject};
+use plinth_protocol::iam::{Acl, BucketAccess, DirectoryEpoch, Subject};
 use plinth_protocol::meta::{Expectation, ObjectView};
 use plinth_protocol::object::BucketRow;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use crate::acl;
 use crate::context::RequestContext;
@@ -165,6 +165,23 @@ impl<'a> Access<'a> {
             true => self.account().filter(|account| *account != bucket.owner).map(str::to_owned),
             false => Some(self.principal.arn(&self.directory)),
         }
+    }
+
+    /// Lets go of the directory until a body has arrived, and returns its epoch. Slow bodies could otherwise keep any
+    /// number of past states in memory.
+    pub fn suspend(&mut self) -> DirectoryEpoch {
+        static EMPTY: LazyLock<Arc<Directory>> = LazyLock::new(Arc::default);
+        std::mem::replace(&mut self.directory, EMPTY.clone()).epoch()
+    }
+
+    /// Authorises an upload again if the directory has changed during its body. Conditions see the time of its beginning.
+    pub async fn resume_upload(&mut self, suspended: DirectoryEpoch) -> S3Result<()> {
+        self.directory = self.client.directory().await?;
+        if self.directory.epoch() == suspended {
+            return Ok(());
+        }
+        self.check_credential(&self.directory)?;
+        Box::pin(self.authorise()).await.map(drop)
     }
 
     /// Moves on to the present directory and time, after a body that the caller may have delayed.

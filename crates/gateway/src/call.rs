@@ -104,6 +104,7 @@ impl Call<'_> {
             Code::EntityTooLarge => Code::MaxMessageLengthExceeded.into(),
             _ => error,
         })?;
+        self.access.suspend();
         let body = payload.read_document(claims).await;
         self.inner.metrics.received.inc_by(payload.received_bytes());
         self.trace.received(payload.received_bytes());
@@ -136,6 +137,7 @@ impl Call<'_> {
         }
         let claims = Claims::read_md5(self.head)?;
         let mut payload = self.payload(IDLE_BODY_BYTES_MAX)?;
+        self.access.suspend();
         payload.read_document(&claims).await?;
         self.authorise_again().await
     }

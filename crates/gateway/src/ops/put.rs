@@ -37,6 +37,7 @@ pub(super) async fn receive(
     let mut payload = call.payload(OBJECT_BODY_BYTES_MAX)?;
     let stalled_after = call.inner.config.patience.stalled_after;
     let mut writer = call.store.write(call.grant()?, part, payload.length())?;
+    let epoch = call.access.suspend();
     let mut sums = BodySums::new(call.inner.hasher.body(payload.length()), Some(stored), claims.algorithm());
     let received: S3Result<()> = async {
         while let Some(piece) = next_piece(&mut payload, &mut writer, stalled_after).await? {
@@ -50,6 +51,7 @@ pub(super) async fn receive(
     call.trace.received(payload.received_bytes());
     call.trace.end(Stage::Body);
     received?;
+    call.access.resume_upload(epoch).await?;
     let (digest, md5) = sums.finish();
     claims.check(&digest, payload.trailers())?;
     let (md5, place) = if claims.have_md5() {
@@ -102,12 +104,16 @@ async fn next_piece(
 /// PutObject: the condition is decided by the commit that publishes the row.
 pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let expectation = conditions::write_expectation(call.head, false)?;
-    let acl = object_acl::of_new_object(call)?;
+    let mut acl = object_acl::of_new_object(call)?;
+    let epoch = call.access.directory().epoch();
     let headers = stored::read(call.head)?;
     let claims = Claims::read(call.head, call.verified.presigned)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let algorithm = claims.algorithm().unwrap_or(ChecksumAlgorithm::Crc64Nvme);
     let (digest, place) = receive(call, None, &claims, algorithm).await?;
+    if call.access.directory().epoch() != epoch {
+        acl = object_acl::of_new_object(call)?;
+    }
 
     let put = PutObject {
         bucket: GRANTED_BUCKET,

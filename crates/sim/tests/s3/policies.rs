@@ -238,12 +238,12 @@ async fn p8_a_document_that_is_cut_or_damaged_anywhere_is_refused_and_nothing_is
 }
 
 #[tokio::test]
-async fn p4_a_document_that_is_held_back_does_not_outlive_its_permission() {
+async fn p4_a_body_that_is_held_back_does_not_outlive_its_permission() {
     let server = with_object().await;
     let user = server.user_with("account-1", "u", everything()).await;
     let many = request("POST", "/bucket?delete").body("<Delete><Object><Key>k</Key></Object></Delete>");
     let open = request("PUT", "/bucket?policy").body(policy(share(&server, "s3:*", "bucket/*")));
-    for ask in [with_md5(many), open, request("DELETE", "/bucket/k").body("idle")] {
+    for ask in [with_md5(many), open, request("DELETE", "/bucket/k").body("idle"), put()] {
         server.set_user("account-1", "u", everything()).await;
         let (head, body) =
             Request { access_key: user.clone(), ..ask }.header("expect", "100-continue").sign_parts(&server);
