@@ -85,7 +85,7 @@ impl<'a> Access<'a> {
         };
         let (signed_at, presigned) = (verified.signed_at, verified.presigned);
         let context = S3Context { request, operation, signed_at, presigned, item: Item::Target };
-        Ok(Access {
+        let access = Access {
             client,
             directory: client.directory().await?,
             principal,
@@ -93,7 +93,12 @@ impl<'a> Access<'a> {
             context,
             needs,
             bucket,
-        })
+        };
+        // The request may have waited since it was authenticated.
+        if access.credential.as_ref().is_some_and(|credential| credential.epoch != access.directory.epoch()) {
+            access.check_credential(&access.directory)?;
+        }
+        Ok(access)
     }
 
     /// Authorises what the request's row in the support table names.

@@ -5,7 +5,7 @@ use crate::principal::{Identity, Principal, Resolved};
 use crate::secret::{self, SecretError};
 use aws_lc_rs::hmac;
 use plinth_protocol::Failure;
-use plinth_protocol::iam::{AccountState, KeyRow, Subject};
+use plinth_protocol::iam::{AccountState, DirectoryEpoch, KeyRow, Subject};
 use plinth_protocol::key_activity::SourceActivity;
 use std::collections::HashMap;
 use std::fmt;
@@ -171,6 +171,8 @@ pub struct Credential {
     pub arn: Arc<str>,
     /// When it stops working, unless the directory changes.
     pub ends_ms: u64,
+    /// The state of the directory that it was read from.
+    pub epoch: DirectoryEpoch,
     /// What the directory records of the key's sources. Absent for sessions, and for keys outside the directory.
     sources: Option<Vec<(IpAddr, SourceActivity)>>,
     pub(crate) session: Option<SessionBasis>,
@@ -198,6 +200,7 @@ impl Credential {
             principal,
             arn,
             ends_ms,
+            epoch: directory.epoch(),
             sources: None,
             session: None,
             secret: secret.into(),
