@@ -29,6 +29,8 @@ const GROWTH_PER_SECOND: f64 = 0.1;
 const HEADROOM: f64 = 2.0;
 /// The limit ends when no light account has been served beside a busy one for so long.
 const LIFTED_AFTER: Duration = Duration::from_secs(1);
+/// The next request may take as long as the last one. So twice that time is added, up to this.
+const GRACE_MAX: Duration = Duration::from_secs(5);
 /// Quiet latencies that are kept for a class.
 const SAMPLES_MAX: usize = 1024;
 /// With fewer, the class has no quiet p99 yet.
@@ -98,12 +100,13 @@ struct Limit {
 pub(super) struct Control {
     classes: BTreeMap<(Kind, usize), Class>,
     limit: Option<Limit>,
+    grace: Duration,
 }
 
 impl Control {
     /// Returns the units of work a second for each busy account, if they are limited.
     pub(super) fn rate(&self, now: Instant) -> Option<f64> {
-        self.limit.as_ref().filter(|limit| now - limit.sampled < LIFTED_AFTER).map(|limit| limit.rate)
+        self.limit.as_ref().filter(|limit| now - limit.sampled < LIFTED_AFTER + self.grace).map(|limit| limit.rate)
     }
 
     fn class(&mut self, sample: Sample) -> &mut Class {
@@ -120,11 +123,12 @@ impl Control {
     pub(super) fn handle_contended(&mut self, now: Instant, sample: Sample, work: f64) {
         let rate = self.rate(now);
         // Right after a limit, the average of the work has not recovered yet.
-        let recent = self.limit.as_mut().filter(|limit| now - limit.sampled < 2 * LIFTED_AFTER);
+        let recent = self.limit.as_mut().filter(|limit| now - limit.sampled < 2 * LIFTED_AFTER + self.grace);
         let work_max = recent.map_or(work, |limit| {
             limit.work_max = limit.work_max.max(work);
             limit.work_max
         });
+        self.grace = (2 * sample.latency).max(self.grace / 2).min(GRACE_MAX);
         let rate_min = RATE_MIN.max(work_max * KEPT_PART);
         let is_lowest = rate.is_some_and(|rate| rate < rate_min / DECREASE.1);
         let lowest_since = self.limit.as_ref().filter(|_| is_lowest).map(|limit| limit.lowered);

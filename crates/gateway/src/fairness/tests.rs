@@ -216,3 +216,13 @@ async fn a_rate_that_is_removed_leaves_no_debt() {
     admit(Some(MIB)).await.unwrap().finish(now, 1_000 * MIB, None);
     assert!(admit(Some(MIB)).await.is_err() && admit(None).await.is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_holds_while_a_request_of_a_light_account_takes_seconds() {
+    let (mut control, mut now, latency) = (control::Control::default(), Instant::now(), Duration::from_secs(2));
+    for _ in 0..3 {
+        control.handle_contended(now, Sample { kind: Kind::Read, bytes: 0, latency }, 32_000.0);
+        now += latency;
+    }
+    assert_eq!(control.rate(now), Some(8_000.0));
+}
