@@ -7,6 +7,7 @@ use super::registry::{
     DISK, access_key, certificate, disk, disk_boot, founding, join_token, moved_slot, node, pg, shard, voter,
 };
 use bytes::Bytes;
+use plinth_protocol::iam::{Actor, BucketAccess};
 use plinth_protocol::map::State;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{ChecksumAlgorithm, ChecksumKind};
@@ -296,7 +297,8 @@ pub fn samples(samples: &mut Samples) {
     samples.record([orphan()]);
     samples.record([restore(), Restore { stripes: vec![] }]);
     let unnumbered = CreateBucket { numbered: false, ..create_bucket() };
-    samples.record([create_bucket(), CreateBucket { location: None, ..unnumbered.clone() }, unnumbered]);
+    let shared = CreateBucket { access: Some(BucketAccess::private(create_bucket().bucket)), ..create_bucket() };
+    samples.record([create_bucket(), CreateBucket { location: None, ..unnumbered.clone() }, unnumbered, shared]);
     samples.record([bucket_attempt()]);
     samples.record([register_node(), RegisterNode { public_key: None, ..register_node() }]);
     samples.record([set_node_state()]);
@@ -319,5 +321,6 @@ pub fn samples(samples: &mut Samples) {
     samples.family::<IamCommand>();
     samples.family::<JobCommand>();
     samples.record([token(), ClientToken { strict: false, ..token() }]);
-    samples.record([mutation(), bare_mutation(), timed_mutation()]);
+    let attributed = Mutation { actor: Some(Actor { node: Some(NodeId(3)), ..Actor::default() }), ..bare_mutation() };
+    samples.record([mutation(), bare_mutation(), timed_mutation(), attributed]);
 }

@@ -1,11 +1,10 @@
 //! The IAM directory.
 
 use super::Samples;
-use super::commands::mutation;
 use bytes::Bytes;
 use plinth_protocol::iam::*;
 use plinth_protocol::key_activity::*;
-use plinth_protocol::meta::{Command, CreateBucket, IamCommand, Mutation, Query, Reply};
+use plinth_protocol::meta::{Command, IamCommand, Query, Reply};
 use plinth_protocol::wire::Record;
 use plinth_protocol::{BucketId, Hidden, NodeId};
 use std::collections::BTreeMap;
@@ -120,16 +119,7 @@ fn bucket(samples: &mut Samples) -> Entity {
     ]);
     let acl = Some(shown(samples, Acl { owner: "a".into(), grants: vec![(Grantee::AllUsers, Permission::Read)] }));
     let row = BucketAccess { policy: Some(ResourcePolicy::default()), acl, ..BucketAccess::private(bucket) };
-    let access = Some(shown(samples, row.clone()));
-    samples.record([CreateBucket {
-        bucket,
-        name: "b".into(),
-        owner: "a".into(),
-        location: None,
-        numbered: true,
-        access,
-    }]);
-    Entity::Bucket(row)
+    Entity::Bucket(shown(samples, row))
 }
 
 pub fn samples(samples: &mut Samples) {
@@ -148,6 +138,5 @@ pub fn samples(samples: &mut Samples) {
     samples.choice([Query::Directory(300)]);
     samples.choice([Reply::Directory(page)]);
     let actor = Actor { principal: Some("arn".into()), source: Some("10.0.0.1".into()), node: Some(NodeId(3)) };
-    let actor = Some(shown(samples, actor));
-    samples.record([Mutation { actor, ..mutation() }]);
+    samples.record([actor]);
 }
