@@ -26,8 +26,8 @@ pub struct GatewayConfig {
     pub default_block_public_access: bool,
     /// Request bodies in flight, in bytes; beyond it `SlowDown`.
     pub in_flight_bytes_max: u64,
-    /// Slows busy accounts down while they raise the latency of light ones.
-    pub protects_latency: bool,
+    /// Percent of its throughput that a busy account keeps while it slows down light ones. With 100 none is held back.
+    pub busy_keeps_percent: u8,
     /// Connections at a time.
     pub connections_max: usize,
     /// Connections at a time from one address.
@@ -61,7 +61,7 @@ impl GatewayConfig {
             default_object_ownership: Ownership::BucketOwnerEnforced,
             default_block_public_access: true,
             in_flight_bytes_max: BODY_BYTES_IN_FLIGHT,
-            protects_latency: true,
+            busy_keeps_percent: 1,
             connections_max: 10_000,
             connections_per_source_max: 1_000,
             failures_free: 20,

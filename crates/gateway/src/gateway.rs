@@ -72,7 +72,7 @@ impl Gateway {
         let host_id =
             HeaderValue::try_from(hex(&client.draw().to_be_bytes())).expect("digits are a valid header value");
         let admission = Admission::new(config.in_flight_bytes_max);
-        let fairness = Fairness::new(config.protects_latency, metrics.throttled_s.clone());
+        let fairness = Fairness::new(config.busy_keeps_percent, metrics.throttled_s.clone());
         let hasher = Hasher::start();
         let forms = Default::default();
         let throttle = Throttle::new(config.failures_free);

@@ -197,8 +197,8 @@ pub struct GatewaySection {
     /// Body bytes in flight, all requests together, each counted with at most 12 MiB; beyond it `SlowDown`. At least
     /// 32 MiB.
     pub body_bytes_max: u64,
-    /// Slows accounts with many requests down while they raise the latency of accounts with few.
-    pub protect_latency: bool,
+    /// Percent of its throughput that a busy account keeps while it slows down light ones. With 100 none is held back.
+    pub busy_keeps_percent: u8,
     /// How old deleted data must be before this gateway destroys it, in seconds of the cluster's own time. It can only
     /// lengthen `meta.retention_seconds` of the metadata nodes.
     pub deferred_delete_seconds: u64,
@@ -234,7 +234,7 @@ impl Default for GatewaySection {
             tls_certificate: None,
             tls_private_key: None,
             body_bytes_max: plinth_gateway::BODY_BYTES_IN_FLIGHT,
-            protect_latency: true,
+            busy_keeps_percent: 1,
             deferred_delete_seconds: plinth_client::RETENTION.as_secs(),
             lockout_failures: LockoutRules::default().failures,
             lockout_known_source_failures: LockoutRules::default().known_source_failures,
@@ -510,6 +510,9 @@ impl Config {
         }
         if self.gateway.body_bytes_max < plinth_gateway::BODY_BYTES_IN_FLIGHT_MIN {
             return fail("gateway.body_bytes_max must be at least 32 MiB: one body of any kind has to fit");
+        }
+        if self.gateway.busy_keeps_percent > 100 {
+            return fail("gateway.busy_keeps_percent must be at most 100");
         }
         if !(1..=LOCK_MS_MAX).contains(&self.gateway.lockout().lock_ms) {
             return fail("gateway.lockout_seconds must be between 1 s and 7 days");

@@ -340,7 +340,7 @@ impl Node {
             settings.default_object_ownership = self.config.s3.default_object_ownership.into();
             settings.default_block_public_access = self.config.s3.default_block_public_access;
             settings.in_flight_bytes_max = section.body_bytes_max;
-            settings.protects_latency = section.protect_latency;
+            settings.busy_keeps_percent = section.busy_keeps_percent;
             settings.log_keys = self.config.log.keys.into();
             let metrics = plinth_gateway::Metrics::register(self.measures.registry()).map_err(failed)?;
             let tls = https::open(&self.config)?;

@@ -8,10 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Units of work a second that a busy account always keeps.
-pub(super) const RATE_MIN: f64 = 200.0;
-/// It also keeps this part of the most work that was done when the limit began, or since. This bounds the harm of a light
-/// account that is slow for its own reasons.
-const KEPT_PART: f64 = 1.0 / 16.0;
+pub(super) const RATE_MIN: f64 = 100.0;
 /// A class without a quiet p99 is learned at the lowest rate if its requests follow each other this closely, so that it
 /// takes little time. Otherwise only those that take longer than this are slow.
 const UNKNOWN_CLASS_TIME: Duration = Duration::from_millis(100);
@@ -98,12 +95,19 @@ struct Limit {
 /// The controller of one gateway.
 #[derive(Default)]
 pub(super) struct Control {
+    /// The part that a busy account keeps of the most work that was done when the limit began, or since. This bounds the
+    /// harm of a light account that is slow for its own reasons.
+    kept_part: f64,
     classes: BTreeMap<(Kind, usize), Class>,
     limit: Option<Limit>,
     grace: Duration,
 }
 
 impl Control {
+    pub(super) fn new(busy_keeps_percent: u8) -> Self {
+        Control { kept_part: f64::from(busy_keeps_percent) / 100.0, ..Control::default() }
+    }
+
     /// Returns the units of work a second for each busy account, if they are limited.
     pub(super) fn rate(&self, now: Instant) -> Option<f64> {
         self.limit.as_ref().filter(|limit| now - limit.sampled < LIFTED_AFTER + self.grace).map(|limit| limit.rate)
@@ -129,7 +133,7 @@ impl Control {
             limit.work_max
         });
         self.grace = (2 * sample.latency).max(self.grace / 2).min(GRACE_MAX);
-        let rate_min = RATE_MIN.max(work_max * KEPT_PART);
+        let rate_min = RATE_MIN.max(work_max * self.kept_part);
         let is_lowest = rate.is_some_and(|rate| rate < rate_min / DECREASE.1);
         let lowest_since = self.limit.as_ref().filter(|_| is_lowest).map(|limit| limit.lowered);
         let class = self.class(sample);

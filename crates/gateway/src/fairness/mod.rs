@@ -57,9 +57,10 @@ pub struct Meter {
 }
 
 impl Fairness {
-    /// Makes the shares. Without `protects_latency`, only configured rates hold.
-    pub fn new(protects_latency: bool, waited_s: Counter) -> Arc<Self> {
-        Arc::new(Fairness { shares: Mutex::default(), protects_latency, waited_s })
+    /// Makes the shares. If busy accounts keep 100 percent, only configured rates hold.
+    pub fn new(busy_keeps_percent: u8, waited_s: Counter) -> Arc<Self> {
+        let shares = Mutex::new(Shares::new(busy_keeps_percent));
+        Arc::new(Fairness { shares, protects_latency: busy_keeps_percent < 100, waited_s })
     }
 
     fn lock(&self) -> MutexGuard<'_, Shares> {

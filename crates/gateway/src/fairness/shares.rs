@@ -104,6 +104,10 @@ pub(super) struct Shares {
 }
 
 impl Shares {
+    pub(super) fn new(busy_keeps_percent: u8) -> Self {
+        Shares { control: Control::new(busy_keeps_percent), ..Shares::default() }
+    }
+
     /// Counts a new request. Returns how long its account's request rate delays it, or nothing if it is refused.
     pub(super) fn handle_request(&mut self, now: Instant, name: &Arc<str>, rates: Rates) -> Option<Duration> {
         self.tick(now);

@@ -45,7 +45,7 @@ impl Seen {
 }
 
 fn gateway(protects_latency: bool) -> Arc<Fairness> {
-    Fairness::new(protects_latency, Counter::new("waited", "Waited.").unwrap())
+    Fairness::new(if protects_latency { 1 } else { 100 }, Counter::new("waited", "Waited.").unwrap())
 }
 
 async fn client(fairness: Arc<Fairness>, servers: Arc<Semaphore>, load: Load, first: u64, seen: Arc<Mutex<Seen>>) {
@@ -185,13 +185,13 @@ async fn answers_that_were_under_way_pause_a_busy_account_for_a_second_at_most()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rare_request_of_an_unknown_class_costs_nothing_and_ever_slower_ones_leave_a_sixteenth() {
-    let (mut control, mut now) = (control::Control::default(), Instant::now());
+async fn a_rare_request_of_an_unknown_class_costs_nothing_and_ever_slower_ones_leave_the_kept_part() {
+    let (mut control, mut now) = (control::Control::new(10), Instant::now());
     for ms in (0..20).map(|_| 30).chain((1..100).map(|step| 100 * step)) {
         now += Duration::from_millis(500);
         let sample = Sample { kind: Kind::Read, bytes: 0, latency: Duration::from_millis(ms) };
         control.handle_contended(now, sample, control.rate(now).unwrap_or(f64::MAX).min(32_000.0));
-        assert_eq!(control.rate(now).map(|rate| rate >= 2_000.0), (ms > 100).then_some(true), "at {ms} ms");
+        assert_eq!(control.rate(now).map(|rate| rate >= 3_200.0), (ms > 100).then_some(true), "at {ms} ms");
     }
 }
 
