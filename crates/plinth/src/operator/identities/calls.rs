@@ -52,7 +52,8 @@ pub(super) fn decide(
         let inputs =
             Inputs { now_ms: operator.cluster_ms(), random: plinth_iam::secret::draw(), wrapping_key, region: "" };
         let edits;
-        (edits, answer) = api::handle(&directory, Caller::Operator { account }, params, &inputs).map_err(api_error)?;
+        (edits, answer) = api::handle(&directory, Caller::Operator { account }, params, &inputs)
+            .map_err(|error| api_error(account, error))?;
         for edit in &edits {
             let key = edit.key(account);
             all.insert((key.kind, key.name), edit.clone());
@@ -74,12 +75,14 @@ pub(super) async fn perform(
     .await
 }
 
-fn api_error(error: ApiError) -> Error {
+fn api_error(account: &str, error: ApiError) -> Error {
     let code = match error.status {
         403 => ErrorCode::Denied,
         404 => ErrorCode::NotFound,
         409 => ErrorCode::Conflict,
         _ => ErrorCode::Invalid,
     };
-    error.failure.map_or(Error::new(code, error.message), |failure| Error::from(*failure))
+    error
+        .failure
+        .map_or(Error::new(code, format!("account {account}: {}", error.message)), |failure| Error::from(*failure))
 }

@@ -19,7 +19,8 @@ use serde_json::json;
 use std::sync::Arc;
 
 pub(super) async fn run(operator: &Operator, asked: &Simulation) -> Result<Report, Error> {
-    let action = Action::parse(&asked.action).ok_or_else(|| invalid(format!("{} is no action", asked.action)))?;
+    let action = Action::parse(&asked.action)
+        .ok_or_else(|| invalid(format!("{} is not an action such as s3:GetObject", asked.action)))?;
     let (directory, now_ms) = (read(operator).await?, operator.cluster_ms());
     let principal = principal(&directory, asked, now_ms)?;
     let own = Resource::Account { account: principal.account().map_or("", |name| name), arn: &asked.resource };
