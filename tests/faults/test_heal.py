@@ -109,7 +109,7 @@ class TestHealing(HealTest):
         self.began = time.monotonic()
         self.put_objects()
         self.tell(f"{OBJECTS} objects written")
-        load = Load(self.cluster, clients=4)
+        self.load = load = Load(self.cluster, clients=4)
         for client in load.clients:
             # They outlast an election and the start of the only gateway.
             client.s3.attempts = 20
@@ -133,10 +133,11 @@ class TestHealing(HealTest):
                     self.tell(f"read back without {then_lost}")
 
     def replace_disk(self):
+        # First, because a gateway goes by orders that are up to three seconds old.
+        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
         self.lose_disk("s1")
         self.wait_for(lambda status: "D201" in codes(status), TOLD_SECONDS_MAX, "the loss is told")
         self.cluster.command("disk", "add", "--create", "s1", self.cluster.node("s1").folder / "new")
-        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
         self.cluster.command("disk", "replace", "s1/d0")
         self.kill_in_the_middle("repair", "s1")
         self.wait_for(is_whole, HEALED_SECONDS_MAX, "everything is rebuilt")
@@ -155,9 +156,9 @@ class TestHealing(HealTest):
         assert self.wait_for_job("repack")["progress"]["done"] > sum((LARGEST | IN_PARTS).values())
 
     def add_nodes(self):
+        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
         self.cluster.start([self.cluster.admit(name, "storage") for name in ("s7", "s8", "s9")])
         self.wait_for(lambda _: self.are_all_up(), HEALED_SECONDS_MAX, "the new disks are known")
-        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
         assert self.apply("--rebalance")["rounds"] > 1
         self.kill_in_the_middle("relocation", "s7")
         self.wait_for_job("rebalance")
@@ -168,12 +169,15 @@ class TestHealing(HealTest):
         assert len(shares) == 9 and max(shares) < 1.1 * min(shares), (rows, sizes)
 
     def remove_node(self):
-        assert self.cluster.command("node", "stop-check", "s1", "s2")["safe_to_stop"]
+        # A stripe that was written while a node was away or slow does not bear two more losses yet.
+        with self.load.paused():
+            self.wait_for(is_whole, HEALED_SECONDS_MAX, "nothing is owed")
+            assert self.cluster.command("node", "stop-check", "s1", "s2")["safe_to_stop"]
+        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
         three = self.cluster.command("node", "stop-check", "s1", "s2", "s3", wanted=8)
         assert "reads" in three["stops"], three
         wipe = ("disk", "wipe", "s2/d0", "--confirm", "s2/d0")
         assert "would lose a fragment" in str(self.cluster.command(*wipe, wanted=6))
-        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
         self.apply("--drain", "s2")
         self.kill_in_the_middle("relocation", "s2", "s9")
         self.wait_for(lambda _: self.state_of("s2/d0") == "RETIRED", HEALED_SECONDS_MAX, "the disk is retired")

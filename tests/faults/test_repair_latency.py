@@ -94,7 +94,7 @@ class TestRepairLatency(FaultTest):
         while True:
             before = self.repaired()
             sample(pool, clients, QUIET_SECONDS)
-            if (self.repaired() > before) == (verb == "resume"):
+            if (self.repaired() > before) == (verb == "resume") or (verb == "resume" and not self.owed()):
                 return
             assert time.monotonic() < deadline, f"repair does not {verb}"
 
