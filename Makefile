@@ -62,7 +62,7 @@ plinth: build-packages ## Build what ships (the first time 11 to 14 minutes on 2
 	$(CARGO) build --release -p plinth -j $(JOBS)
 
 # Each stage with its budget in minutes, as CONTRIBUTING.md has them; the one without only compiles.
-STAGES := fmt-check=1 test-programs= lint-scripts=1 lint=2 doc=1 deny=1 unit=6 sim=5 sim-faults=2 clients=6 faults=19
+STAGES := fmt-check=1 test-programs= lint-scripts=1 lint=2 doc=1 deny=1 unit=6 sim=5 sim-faults=2 clients=7 faults=18
 
 test: ## All that must pass: format, lints, licences, all tests; what each took
 	@python3 tests/stages.py $(TOTALS) $(STAGES)

@@ -19,7 +19,7 @@ PAIRS = int(os.environ.get("PLINTH_PAIRS", "5" if FULL else "1"))
 SAMPLE_SECONDS = 3 if FULL else 1.5
 # The promise takes a quiet machine and the median of several pairs. A short run compares the medians of the latencies,
 # which a flood raises more than tenfold without protection, and measures again if the machine has disturbed it.
-PERCENTILE, RATIO_MAX, ATTEMPTS = (99, 2.0, 1) if FULL else (50, 5.0, 4)
+PERCENTILE, RATIO_MAX, ATTEMPTS = (99, 2.0, 1) if FULL else (50, 3.0, 4)
 SETTLE_SECONDS = 2
 SMALL, LARGE = 4 << 10, 1 << 20
 BODY = os.urandom(SMALL)
