@@ -2,6 +2,7 @@
 
 use crate::client::{Client, unexpected};
 use crate::saga::{self, Groups};
+use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::iam::BucketAccess;
 use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{BucketsPage, BucketsQuery, Command, CreateBucket, Outcome, Query, Reply};
@@ -46,17 +47,20 @@ impl Client {
     }
 
     /// Creates a bucket in group 0 and every shard. The outcome is the active row, or the refusal
-    /// `BucketExists`, `BucketOwnedByYou` or `TooManyBuckets`. Without `access` the bucket is private.
+    /// `BucketExists`, `BucketOwnedByYou` or `TooManyBuckets`. Without `access` the bucket is private. It has
+    /// the configuration of `changes` before anything can be written to it.
     pub async fn create_bucket(
         &self,
         name: &str,
         owner: &str,
         location: Option<String>,
         access: Option<BucketAccess>,
+        changes: Vec<BucketChange>,
     ) -> Result<Outcome, Failure> {
         self.check_numbers()?;
         let bucket = BucketId(self.inner.chance.u64());
-        let create = CreateBucket { bucket, name: name.into(), owner: owner.into(), location, numbered: true, access };
+        let create =
+            CreateBucket { bucket, name: name.into(), owner: owner.into(), location, numbered: true, access, changes };
         let changes_directory = create.access.is_some();
         let outcome = saga::create(&self.groups(), create).await?;
         if changes_directory {
@@ -84,7 +88,7 @@ impl Client {
         Err(Failure::new(FailureKind::Conflict, text))
     }
 
-    /// Takes a bucket that stands half-way to where it was going.
+    /// Takes a bucket that stands half-way, or whose rules are unsettled, to where it was going.
     pub async fn resume_bucket(&self, row: BucketRow) -> Result<(), Failure> {
         self.check_numbers()?;
         tracing::info!(bucket = %row.bucket, state = ?row.state, "resuming an interrupted bucket change");
@@ -92,7 +96,7 @@ impl Client {
     }
 
     /// Returns the groups as a saga sees them, for [`BUCKET_TIMEOUT`] from now on.
-    fn groups(&self) -> ClusterGroups<'_> {
+    pub(crate) fn groups(&self) -> ClusterGroups<'_> {
         ClusterGroups { client: self, deadline: Instant::now() + BUCKET_TIMEOUT }
     }
 
@@ -106,7 +110,7 @@ impl Client {
 }
 
 /// The groups of a cluster, until a deadline.
-struct ClusterGroups<'a> {
+pub(crate) struct ClusterGroups<'a> {
     client: &'a Client,
     deadline: Instant,
 }

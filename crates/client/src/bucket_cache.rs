@@ -1,7 +1,10 @@
 //! Buckets by name as group 0 had them a moment ago, so that not every request asks it.
 
+use plinth_protocol::BucketId;
+use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::object::BucketRow;
-use std::collections::HashMap;
+use std::any::Any;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -11,11 +14,24 @@ const CACHE_ENTRIES_MAX: usize = 10_000;
 /// How long a bucket is remembered. The shard refuses a bucket that is closed, so that an old entry
 /// costs a wasted request, not a wrong answer. But a new bucket of the name is authorised as the old one until then.
 const CACHE_FOR: Duration = Duration::from_secs(4);
+/// Most encoded bytes of the documents that are remembered; beyond them that memory starts anew.
+const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+/// What a document counts with beside its bytes.
+const DOCUMENT_ENTRY_BYTES: usize = 128;
+
+/// Decoded documents, each with the revision at which it was read.
+#[derive(Default)]
+struct Documents {
+    known: BTreeMap<(BucketId, DocumentKind), (u64, Arc<dyn Any + Send + Sync>)>,
+    /// Of all that have been put, replaced ones too.
+    bytes: usize,
+}
 
 /// Buckets that were seen active, by name. What was absent is never remembered.
 #[derive(Default)]
 pub(crate) struct BucketCache {
     entries: Mutex<HashMap<String, (Arc<BucketRow>, Instant)>>,
+    documents: Mutex<Documents>,
 }
 
 impl BucketCache {
@@ -37,6 +53,29 @@ impl BucketCache {
             entries.clear();
         }
         entries.insert(row.name.clone(), (row, Instant::now()));
+    }
+
+    /// Returns a document that is at least as new as the row.
+    pub(crate) fn document<T: Send + Sync + 'static>(&self, row: &BucketRow, kind: DocumentKind) -> Option<Arc<T>> {
+        let documents = self.documents.lock().unwrap_or_else(PoisonError::into_inner);
+        let (revision, content) = documents.known.get(&(row.bucket, kind))?;
+        content.clone().downcast().ok().filter(|_| *revision >= row.rules().revision)
+    }
+
+    /// Remembers a document of so many encoded bytes.
+    pub(crate) fn put_document(
+        &self,
+        name: (BucketId, DocumentKind),
+        revision: u64,
+        content: Arc<dyn Any + Send + Sync>,
+        bytes: usize,
+    ) {
+        let mut documents = self.documents.lock().unwrap_or_else(PoisonError::into_inner);
+        if documents.bytes + bytes > DOCUMENT_BYTES_MAX {
+            *documents = Documents::default();
+        }
+        documents.bytes += bytes + DOCUMENT_ENTRY_BYTES;
+        documents.known.insert(name, (revision, content));
     }
 
     /// Forgets a bucket.

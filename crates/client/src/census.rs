@@ -4,6 +4,7 @@
 
 use crate::client::{Client, unexpected};
 use crate::read::check_stripe;
+use plinth_protocol::map::FEATURE_LEVEL_SIX;
 use plinth_protocol::meta::{
     Command, Condemn, JobCommand, ObjectQuery, Orphan, Outcome, PartsQuery, Query, Reply, Restore, StripeHolder,
     StripesPage, StripesPlace, StripesQuery, StripesRow,
@@ -12,6 +13,7 @@ use plinth_protocol::object::{Body, PART_NUMBER_MAX, check_key};
 use plinth_protocol::storage::{
     DAMAGED_FRAGMENTS_MAX, FragmentPage, IoClass, ListFragments, StorageAction, StorageReply, StorageRequest,
 };
+use plinth_protocol::stripe::Owner;
 use plinth_protocol::stripe::{FragmentHeader, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, GroupId, Method, StripeId};
@@ -80,18 +82,25 @@ impl Client {
 
     /// Returns the stripes that an object or a part refers to now: none where it is gone.
     pub async fn stripes_now(&self, group: GroupId, row: &StripesRow) -> Result<Vec<StripeRef>, Failure> {
-        let (bucket, key) = (row.bucket, row.key.clone());
-        let query = match (row.holder, row.upload, row.part) {
-            (StripeHolder::Object, ..) => Query::Object(ObjectQuery { bucket, key, body: true }),
-            (StripeHolder::Part, Some(upload), Some(from)) => {
-                Query::Parts(PartsQuery { bucket, key, upload, from, limit: 1 })
-            }
-            _ => return Ok(Vec::new()),
+        match row.holder {
+            StripeHolder::Object | StripeHolder::Part => self.stripes_of(group, row.owner()).await,
+            StripeHolder::Deleted => Ok(Vec::new()),
+        }
+    }
+
+    /// Returns the stripes of the row that fragments with this owner belong to, if it still exists.
+    pub(crate) async fn stripes_of(&self, group: GroupId, owner: Owner) -> Result<Vec<StripeRef>, Failure> {
+        let (bucket, key, part) = (owner.bucket, owner.key.clone(), owner.part);
+        let query = match owner.upload.zip(part) {
+            Some((upload, from)) => Query::Parts(PartsQuery { bucket, key, upload, from, limit: 1 }),
+            None if self.has_level(FEATURE_LEVEL_SIX) => Query::Body(owner),
+            None => Query::Object(ObjectQuery { bucket, key, body: true, version: None }),
         };
         let body = match self.query(group, query, Instant::now() + META_TIMEOUT).await? {
             Reply::Object(view) => view.body.map(|body| body.body),
+            Reply::Body(body) => Some(body),
             Reply::Parts(page) => {
-                page.parts.into_iter().find(|(number, _)| Some(*number) == row.part).map(|(_, part)| part.body)
+                page.parts.into_iter().find(|(number, _)| Some(*number) == part).map(|(_, part)| part.body)
             }
             Reply::Absent(_) => None,
             _ => return Err(unexpected("Object or Parts")),

@@ -12,10 +12,10 @@ use crate::share::{Shared, Tenant};
 use crate::times::GroupTimes;
 use crate::writer_lease::WriterSlot;
 use plinth_memory::classes::Pool;
-use plinth_protocol::map::ClusterMap;
+use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_SIX};
 use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::{
-    BucketId, ClusterId, Epoch, Failure, FailureKind, FragmentId, GROUP_SYSTEM, GroupId, HybridTime, NodeId,
+    BucketId, ClusterId, Epoch, Failure, FailureKind, FragmentId, GROUP_SYSTEM, GroupId, HybridTime, NodeId, VersionId,
 };
 use plinth_transport::{BoxFuture, Link, Peer};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -151,6 +151,11 @@ impl Client {
     /// Draws 128 random bits, for upload ids and request ids.
     pub fn draw(&self) -> u128 {
         self.inner.chance.u128()
+    }
+
+    /// Draws the id of an object that is about to be written; none while the cluster can't have versions.
+    pub fn draw_version(&self) -> Option<VersionId> {
+        self.has_level(FEATURE_LEVEL_SIX).then(|| VersionId(self.draw().max(1)))
     }
 
     /// Returns wall time by the configured clock: for signatures and people, never for what is stored.

@@ -1,20 +1,14 @@
 //! What disks keep aside as damaged, because their scrub, a read or a start found it so: written anew in place, out of the
 //! other fragments of the stripe. The metadata decides what is still needed; a fragment only says where to ask.
 
-use crate::client::{Client, unexpected};
+use crate::client::Client;
 use crate::cluster_view::ClusterView;
 use crate::read::check_stripe;
 use futures_util::StreamExt;
-use plinth_protocol::meta::{ObjectQuery, PartsQuery, Query, Reply};
-use plinth_protocol::object::Body;
 use plinth_protocol::storage::DamagedFragment;
 use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
 use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, StripeId};
-use std::time::Duration;
-use tokio::time::Instant;
 
-/// How long one request to a group may take.
-const META_TIMEOUT: Duration = Duration::from_secs(10);
 /// Fragments that are written anew at a time: a small share of disks and network, clients come first.
 const MENDS_AT_A_TIME: usize = 4;
 
@@ -70,19 +64,7 @@ impl Client {
 
     /// Asks the owner's row for a stripe; none where it doesn't refer to it, or no more.
     async fn stripe_of(&self, owner: Owner, stripe: StripeId) -> Result<Option<StripeRef>, Failure> {
-        let Owner { bucket, key, upload, part, .. } = owner;
-        let group = self.group_of(bucket, &key);
-        let query = match (upload, part) {
-            (Some(upload), Some(from)) => Query::Parts(PartsQuery { bucket, key, upload, from, limit: 1 }),
-            _ => Query::Object(ObjectQuery { bucket, key, body: true }),
-        };
-        let body = match self.query(group, query, Instant::now() + META_TIMEOUT).await? {
-            Reply::Object(view) => view.body.map(|body| body.body),
-            Reply::Parts(page) => page.parts.into_iter().next().map(|(_, row)| row.body),
-            Reply::Absent(_) => None,
-            _ => return Err(unexpected("Object or Parts")),
-        };
-        let Some(Body::Stripes(stripes)) = body else { return Ok(None) };
+        let stripes = self.stripes_of(self.group_of(owner.bucket, &owner.key), owner).await?;
         Ok(stripes.into_iter().find(|known| known.stripe == stripe))
     }
 

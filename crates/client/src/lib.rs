@@ -18,6 +18,7 @@ mod chance;
 mod client;
 mod cluster_view;
 mod config;
+mod configuration;
 mod counters;
 mod damage;
 mod decode;

@@ -3,6 +3,7 @@
 use crate::client::{Client, unexpected};
 use plinth_protocol::map::ShardRecord;
 use plinth_protocol::meta::{ListPage, ListQuery, Query, RefusalKind, Reply, UploadsPage, UploadsQuery};
+use plinth_protocol::versions::{VersionsPage, VersionsQuery};
 use plinth_protocol::{BucketId, Failure, FailureKind, GroupId};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -87,6 +88,24 @@ impl Client {
             }
         }
         Ok(whole)
+    }
+
+    /// Returns a page of a bucket's versions. It ends with the first shard that has any, so it may be short, and the last
+    /// one may be empty. Fails with `NotFound` where a shard does not know the bucket.
+    pub async fn versions(&self, query: VersionsQuery) -> Result<VersionsPage, Failure> {
+        let deadline = Instant::now() + LIST_TIMEOUT;
+        let groups = self.groups_of(query.bucket, &query.prefix, query.after.as_deref());
+        for (position, &group) in groups.iter().enumerate() {
+            match self.query(group, Query::Versions(query.clone()), deadline).await? {
+                Reply::Versions(page) if page.entries.is_empty() && page.prefixes.is_empty() => {}
+                Reply::Versions(page) => {
+                    return Ok(VersionsPage { more: page.more || position + 1 < groups.len(), ..page });
+                }
+                Reply::Absent(kind) => return Err(absent(kind)),
+                _ => return Err(unexpected("Versions")),
+            }
+        }
+        Ok(VersionsPage::default())
     }
 
     /// Returns the groups whose ranges meet the keys with a prefix from `after` on, in key order.

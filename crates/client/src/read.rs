@@ -42,11 +42,12 @@ impl Client {
     /// Reads a range of an object, given as a query for it with `body` answered. A range beyond the
     /// object, or a view without body, makes the reader fail at its first bytes with `Invalid`.
     pub fn open(&self, bucket: BucketId, key: &str, view: &ObjectView, range: Range<u64>) -> ObjectReader {
+        let key = view.row.home_key(key);
         let mut window = Window {
             client: self.clone(),
             opened: Instant::now(),
             whose: (bucket, key.into()),
-            version: view.row.modified,
+            version: view.row.made(),
             alive: None,
             sources: VecDeque::new(),
             parts: None,

@@ -3,7 +3,7 @@
 use crate::client::{Client, unexpected};
 use plinth_protocol::meta::{JobCommand, ObjectView, Outcome, Repack, StripesRow};
 use plinth_protocol::object::{Body, Etag, ObjectBody, ObjectRow, StoredHeaders};
-use plinth_protocol::stripe::{Owner, StripeRef};
+use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, RequestId};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,15 +15,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 fn as_object(stripes: &[StripeRef]) -> ObjectView {
     let size_bytes = stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
     let etag = Etag { md5: [0; 16], parts: None };
-    let row = ObjectRow {
-        size_bytes,
-        etag,
-        modified: HybridTime(0),
-        checksum: None,
-        upload: None,
-        request: RequestId(0),
-        acl: None,
-    };
+    let row = ObjectRow::new(size_bytes, etag, HybridTime(0), RequestId(0));
     let headers = StoredHeaders { standard: Vec::new(), user: Vec::new() };
     ObjectView { row, body: Some(ObjectBody { headers, body: Body::Stripes(stripes.to_vec()) }) }
 }
@@ -41,14 +33,7 @@ impl Client {
     ) -> Result<(), Failure> {
         let view = as_object(&row.stripes);
         let size_bytes = view.row.size_bytes;
-        let owner = Owner {
-            bucket: row.bucket,
-            key: row.key.clone(),
-            upload: row.upload,
-            part: row.part,
-            ordinal: 0,
-            offset: 0,
-        };
+        let owner = row.owner();
         let mut reader = self.open(row.bucket, &row.key, &view, 0..size_bytes);
         let mut writer = self.write(owner.clone(), Some(size_bytes));
         while let Some(bytes) = reader.next().await.transpose()? {

@@ -13,8 +13,15 @@
 //!
 //! What holds at every moment, whoever stops where: an active bucket is open in every shard; a bucket
 //! whose row went is open in none, and stays so.
+//!
+//! A change of its configuration has three steps, too: the row gets new rules and becomes unsettled, every shard learns
+//! them, the row becomes settled. A shard that opens a bucket learns its rules in the same commit.
 
-use plinth_protocol::meta::{BucketAttempt, BucketCommand, Command, CreateBucket, Outcome, Refusal, RefusalKind};
+use plinth_protocol::bucket::BucketChange;
+use plinth_protocol::meta::{
+    BucketAttempt, BucketCommand, Command, ConfigureBucket, CreateBucket, LearnRules, OpenWithRules, Outcome, Refusal,
+    RefusalKind, SettleRules,
+};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId};
 
@@ -74,11 +81,41 @@ pub async fn delete(groups: &impl Groups, name: &str, bucket: BucketId) -> Resul
 /// Takes a bucket that stands half-way to where it was going.
 pub async fn finish(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure> {
     match row.state {
-        BucketState::Active => Ok(Outcome::Bucket(row)),
+        BucketState::Active => settle(groups, row).await,
         BucketState::Opening => open(groups, row).await,
         BucketState::Closing if row.reopening => open(groups, row).await,
         BucketState::Closing => begin_delete(groups, row.bucket).await,
     }
+}
+
+/// Changes the configuration of a bucket. The outcome is its row, or a refusal.
+pub async fn configure(groups: &impl Groups, bucket: BucketId, change: BucketChange) -> Result<Outcome, Failure> {
+    match groups.mutate(GROUP_SYSTEM, BucketCommand::ConfigureBucket(ConfigureBucket { bucket, change }).into()).await?
+    {
+        Outcome::Bucket(row) => settle(groups, row).await,
+        refused => Ok(refused),
+    }
+}
+
+/// Tells every shard the rules of a row that is unsettled.
+async fn settle(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure> {
+    if !row.unsettled {
+        return Ok(Outcome::Bucket(row));
+    }
+    let (bucket, rules) = (row.bucket, row.rules());
+    for group in groups.shard_groups() {
+        let learn = BucketCommand::LearnRules(LearnRules { bucket, rules: rules.clone() });
+        if let Outcome::Refused(refusal) = groups.mutate(group, learn.into()).await? {
+            // The bucket is being deleted. If it is kept after all, it has the change.
+            return Err(Failure::new(
+                FailureKind::Unknown,
+                format!("{group} does not take the rules: {}", refusal.text),
+            ));
+        }
+    }
+    groups
+        .mutate(GROUP_SYSTEM, BucketCommand::SettleRules(SettleRules { bucket, revision: rules.revision }).into())
+        .await
 }
 
 async fn begin_delete(groups: &impl Groups, bucket: BucketId) -> Result<Outcome, Failure> {
@@ -99,7 +136,11 @@ fn attempt(row: &BucketRow) -> BucketAttempt {
 /// Opens the bucket in every shard, then shows it.
 async fn open(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure> {
     for group in groups.shard_groups() {
-        match groups.mutate(group, Command::Bucket(BucketCommand::OpenAttempt(attempt(&row)))).await? {
+        let open = match row.rules.as_deref().cloned() {
+            Some(rules) => BucketCommand::OpenWithRules(OpenWithRules { change: attempt(&row), rules }),
+            None => BucketCommand::OpenAttempt(attempt(&row)),
+        };
+        match groups.mutate(group, Command::Bucket(open)).await? {
             Outcome::Refused(refusal) if refusal.kind == RefusalKind::StaleAttempt => {
                 return overtaken(groups, &row).await;
             }
@@ -111,7 +152,8 @@ async fn open(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure> 
     }
     match groups.mutate(GROUP_SYSTEM, Command::Bucket(BucketCommand::ActivateAttempt(attempt(&row)))).await? {
         Outcome::Refused(_) => overtaken(groups, &row).await,
-        active => Ok(active),
+        Outcome::Bucket(active) => settle(groups, active).await,
+        other => Ok(other),
     }
 }
 

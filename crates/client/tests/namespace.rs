@@ -123,12 +123,20 @@ fn refused(outcome: Outcome) -> RefusalKind {
 async fn buckets_come_and_go_in_every_shard() {
     let cluster = Cluster::new(Shape { splits: vec!["h", "p"], ..Shape::default() });
     let client = cluster.client().await;
-    let Outcome::Bucket(row) = client.create_bucket("name", "me", None, None).await.unwrap() else { panic!() };
+    let Outcome::Bucket(row) = client.create_bucket("name", "me", None, None, Vec::new()).await.unwrap() else {
+        panic!()
+    };
     assert_eq!(row.state, BucketState::Active);
     assert_eq!(cluster.meta.state.lock().unwrap().open.len(), 3);
     assert_eq!(client.bucket("name").await.unwrap().unwrap().bucket, row.bucket);
-    assert_eq!(refused(client.create_bucket("name", "me", None, None).await.unwrap()), RefusalKind::BucketOwnedByYou);
-    assert_eq!(refused(client.create_bucket("name", "you", None, None).await.unwrap()), RefusalKind::BucketExists);
+    assert_eq!(
+        refused(client.create_bucket("name", "me", None, None, Vec::new()).await.unwrap()),
+        RefusalKind::BucketOwnedByYou
+    );
+    assert_eq!(
+        refused(client.create_bucket("name", "you", None, None, Vec::new()).await.unwrap()),
+        RefusalKind::BucketExists
+    );
     assert_eq!(client.delete_bucket("name", row.bucket).await.unwrap(), Outcome::Done);
     assert_eq!(cluster.meta.state.lock().unwrap().open.len(), 0);
     assert_eq!(client.bucket("name").await.unwrap(), None);
@@ -139,10 +147,14 @@ async fn buckets_come_and_go_in_every_shard() {
 async fn deleting_a_bucket_leaves_one_alone_that_has_its_name_by_now() {
     let cluster = Cluster::new(Shape::default());
     let client = cluster.client().await;
-    let Outcome::Bucket(first) = client.create_bucket("name", "me", None, None).await.unwrap() else { panic!() };
+    let Outcome::Bucket(first) = client.create_bucket("name", "me", None, None, Vec::new()).await.unwrap() else {
+        panic!()
+    };
     // Authorised for the first one; meanwhile it goes, and another account takes the name.
     assert_eq!(client.delete_bucket("name", first.bucket).await.unwrap(), Outcome::Done);
-    let Outcome::Bucket(second) = client.create_bucket("name", "you", None, None).await.unwrap() else { panic!() };
+    let Outcome::Bucket(second) = client.create_bucket("name", "you", None, None, Vec::new()).await.unwrap() else {
+        panic!()
+    };
     assert_eq!(refused(client.delete_bucket("name", first.bucket).await.unwrap()), RefusalKind::NoSuchBucket);
     assert_eq!(client.bucket_now("name").await.unwrap().unwrap().bucket, second.bucket);
 }
@@ -151,7 +163,9 @@ async fn deleting_a_bucket_leaves_one_alone_that_has_its_name_by_now() {
 async fn a_bucket_with_objects_stays_open_in_every_shard() {
     let cluster = Cluster::new(Shape { splits: vec!["h", "p"], ..Shape::default() });
     let client = cluster.client().await;
-    let Outcome::Bucket(row) = client.create_bucket("name", "me", None, None).await.unwrap() else { panic!() };
+    let Outcome::Bucket(row) = client.create_bucket("name", "me", None, None, Vec::new()).await.unwrap() else {
+        panic!()
+    };
     {
         let mut state = cluster.meta.state.lock().unwrap();
         let body =
@@ -172,6 +186,12 @@ fn fakes_row() -> plinth_protocol::object::ObjectRow {
         upload: None,
         request: plinth_protocol::RequestId(0),
         acl: None,
+        home: None,
+        lock: None,
+        made: None,
+        marker: false,
+        tags: Vec::new(),
+        version: None,
     }
 }
 
@@ -179,7 +199,7 @@ fn fakes_row() -> plinth_protocol::object::ObjectRow {
 async fn a_shard_that_refuses_a_bucket_ends_its_memory() {
     let cluster = Cluster::new(Shape::default());
     let client = cluster.client().await;
-    client.create_bucket("name", "me", None, None).await.unwrap();
+    client.create_bucket("name", "me", None, None, Vec::new()).await.unwrap();
     let first = client.bucket("name").await.unwrap().unwrap();
     // Another gateway deletes and creates it anew.
     let other = cluster.client_with({
@@ -189,7 +209,7 @@ async fn a_shard_that_refuses_a_bucket_ends_its_memory() {
     });
     let other = other.await;
     other.delete_bucket("name", first.bucket).await.unwrap();
-    other.create_bucket("name", "me", None, None).await.unwrap();
+    other.create_bucket("name", "me", None, None, Vec::new()).await.unwrap();
     assert_eq!(client.bucket("name").await.unwrap().unwrap().bucket, first.bucket, "remembered");
     let refused = client.query(plinth_protocol::GROUP_SYSTEM, Query::Bucket("gone".into()), soon()).await.unwrap();
     assert_eq!(refused, Reply::Absent(RefusalKind::NoSuchBucket));
@@ -255,7 +275,7 @@ async fn a_tenant_with_thousands_of_calls_delays_anothers_by_little() {
     let mut config = cluster.config();
     config.meta_turns_max = 64;
     let client = cluster.client_with(config).await;
-    let object = Query::Object(ObjectQuery { bucket: BUCKET, key: "key".into(), body: false });
+    let object = Query::Object(ObjectQuery { bucket: BUCKET, key: "key".into(), body: false, version: None });
     let tenant = |account: &str, source: u8| Tenant { account: account.into(), source: [127, 0, 0, source].into() };
     // A thousand calls a second.
     *cluster.meta.narrow.lock().await = Duration::from_millis(1);
@@ -276,7 +296,7 @@ async fn a_tenant_with_thousands_of_calls_delays_anothers_by_little() {
 async fn requests_to_a_group_that_is_away_fail_soon_and_go_on_when_it_is_back() {
     let cluster = Cluster::new(Shape::default());
     let client = cluster.client().await;
-    let object = Query::Object(ObjectQuery { bucket: BUCKET, key: "key".into(), body: false });
+    let object = Query::Object(ObjectQuery { bucket: BUCKET, key: "key".into(), body: false, version: None });
     client.query(GroupId(1), object.clone(), soon()).await.unwrap();
     (1..=3).for_each(|node| cluster.network.cut(GATEWAY, NodeId(node)));
     let ask = async || {

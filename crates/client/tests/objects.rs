@@ -237,7 +237,13 @@ async fn overwriting_gives_the_new_bytes() {
     put(&client, "key", &noise(2, 200_000)).await.unwrap();
     check(&noise(2, 200_000), &get(&client, "key").await.unwrap(), "overwritten");
     assert_eq!(client.group_of(BUCKET, "key"), GroupId(1));
-    let deleted = plinth_protocol::meta::DeleteObject { bucket: BUCKET, key: "key".into(), expectation: None };
+    let deleted = plinth_protocol::meta::DeleteObject {
+        bucket: BUCKET,
+        key: "key".into(),
+        expectation: None,
+        bypass: false,
+        version: None,
+    };
     let command = plinth_protocol::meta::Command::Object(ObjectCommand::DeleteObject(deleted));
     assert_eq!(client.mutate(GroupId(1), command, None, soon()).await, Ok(Outcome::Deleted(true)));
     assert_eq!(get(&client, "key").await.unwrap_err().kind, FailureKind::NotFound);

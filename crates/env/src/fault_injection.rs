@@ -69,6 +69,10 @@ faults! {
     ReadWithoutConfirmation,
     /// The voter whose wall clock is furthest ahead sets the group's time.
     TrustWallClock,
+    /// A locked version is deleted like any other.
+    IgnoreObjectLock,
+    /// The steps of a transaction before the one that is refused take effect.
+    CommitPartly,
     /// A repeated request is decided anew.
     ForgetRequests,
     /// Deleted data is destroyed at once, also while it is being read.

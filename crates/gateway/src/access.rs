@@ -1,9 +1,10 @@
 //! Asks `plinth_iam::authorise` what an S3 request may do: the only place where the gateway gets grants for S3.
 //!
 //! Every refusal is the same `AccessDenied`, and nothing is read of an object before the decision, except its row where
-//! its ACL decides. That row is the one that is served.
+//! its ACL or its tags decide. That row is the one that is served.
 
-use http::header::IF_MATCH;
+use http::HeaderValue;
+use http::header::{ALLOW, IF_MATCH, LAST_MODIFIED};
 use plinth_client::Client;
 use plinth_iam::authorisation::Layer;
 use plinth_iam::directory::{Directory, account_id};
@@ -12,18 +13,19 @@ use plinth_iam::principal::Principal;
 use plinth_iam::{Denial, Grant, ObjectAcl, Resource, authorise};
 use plinth_protocol::iam::{Acl, BucketAccess, DirectoryEpoch, Subject};
 use plinth_protocol::meta::{Expectation, ObjectView};
-use plinth_protocol::object::BucketRow;
+use plinth_protocol::object::{BucketRow, ObjectRow};
 use std::sync::{Arc, LazyLock};
 
-use crate::acl;
 use crate::context::RequestContext;
 use crate::copy_source::CopySource;
+use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::is_bucket_name;
-use crate::s3_context::{Item, S3Context};
+use crate::s3_context::{Item, Later, S3Context, Stated};
 use crate::signature::{Credential, Verified, refusal};
-use crate::store::{Store, read_row, settings_of};
+use crate::store::{Found, Store, read_row, settings_of};
 use crate::support::{Authentication, Needs, Operation, OperationRow, ResourceKind};
+use crate::version_id;
 
 /// How long a request may go on after its credentials have expired: clients renew them only between requests.
 const EXPIRY_GRACE_MS: u64 = 3_600_000;
@@ -39,6 +41,8 @@ pub(crate) struct Access<'a> {
     needs: Needs,
     /// The bucket in the path, if it exists.
     bucket: Option<Arc<BucketRow>>,
+    /// What the body sets, once it has arrived.
+    stated: Option<Box<Stated>>,
 }
 
 /// What the authorisation step has decided.
@@ -46,8 +50,32 @@ pub(crate) struct Access<'a> {
 pub(crate) struct Authorised {
     /// Absent if the bucket does not exist, or if the body says what is to be authorised.
     pub grant: Option<Grant>,
-    /// The object, if its ACL has decided.
+    /// The object, if its ACL or its tags have decided.
     pub view: Option<Box<ObjectView>>,
+    /// Whether they have, also once `view` has been taken.
+    pub by_row: bool,
+}
+
+/// Why a question about a key has no grant yet.
+enum Open {
+    /// The object's row decides.
+    NeedsRow,
+    /// What the body sets decides.
+    NeedsBody,
+    Denied(Denial),
+}
+
+impl From<Open> for S3Error {
+    fn from(open: Open) -> Self {
+        if let Open::Denied(denial) = open { refused(denial) } else { Code::AccessDenied.into() }
+    }
+}
+
+/// What is known of the object that a question is about.
+#[derive(Clone, Copy)]
+enum Object<'a> {
+    Unread,
+    Read(Option<&'a ObjectRow>),
 }
 
 /// An action on a key.
@@ -84,7 +112,7 @@ impl<'a> Access<'a> {
             _ => None,
         };
         let (signed_at, presigned) = (verified.signed_at, verified.presigned);
-        let context = S3Context { request, operation, signed_at, presigned, item: Item::Target };
+        let context = S3Context { request, operation, signed_at, presigned, item: Item::Target, later: None };
         let access = Access {
             client,
             directory: client.directory().await?,
@@ -93,6 +121,7 @@ impl<'a> Access<'a> {
             context,
             needs,
             bucket,
+            stated: None,
         };
         // The request may have waited since it was authenticated.
         if access.credential.as_ref().is_some_and(|credential| credential.epoch != access.directory.epoch()) {
@@ -124,7 +153,10 @@ impl<'a> Access<'a> {
                     .await;
             }
         };
-        Ok(Authorised { grant: Some(self.decide(self.action(), resource, Item::Target).map_err(refused)?), view: None })
+        Ok(Authorised {
+            grant: Some(self.decide(self.action(), resource, Item::Target).map_err(refused)?),
+            ..Authorised::default()
+        })
     }
 
     fn check_credential(&self, directory: &Directory) -> S3Result<()> {
@@ -134,17 +166,18 @@ impl<'a> Access<'a> {
     }
 
     async fn authorise_key(&self, question: Question<'_>) -> S3Result<Authorised> {
-        let grant = match self.decide_key(question, ObjectAcl::Unknown) {
-            Err(Denial::NeedsObjectAcl) => {
+        let grant = match self.decide_key(question, Object::Unread) {
+            Err(Open::NeedsBody) => return Ok(Authorised::default()),
+            Err(Open::NeedsRow) => {
                 let (grant, view) = Box::pin(self.read_and_decide(question)).await?;
-                return Ok(Authorised { grant: Some(grant), view: Some(Box::new(view)) });
+                return Ok(Authorised { grant: Some(grant), view: Some(Box::new(view)), by_row: true });
             }
-            Err(Denial::Implicit(Layer::Resource))
+            Err(Open::Denied(Denial::Implicit(Layer::Resource)))
                 if matches!(question.action, Action::AbortMultipartUpload | Action::ListMultipartUploadParts) =>
             {
                 Box::pin(self.as_initiator(question)).await?
             }
-            decided => decided.map_err(refused)?,
+            decided => decided?,
         };
         let head = self.context.request.head;
         if matches!(question.action, Action::PutObject | Action::DeleteObject)
@@ -152,13 +185,12 @@ impl<'a> Access<'a> {
         {
             Box::pin(self.check_may_compare(question)).await?;
         }
-        Ok(Authorised { grant: Some(grant), view: None })
+        Ok(Authorised { grant: Some(grant), ..Authorised::default() })
     }
 
     /// Lets a writer from another account list and abort the uploads that it has begun, for as long as it may write.
     async fn as_initiator(&self, question: Question<'_>) -> S3Result<Grant> {
-        let grant =
-            self.decide_key(Question { action: Action::PutObject, ..question }, ObjectAcl::Unknown).map_err(refused)?;
+        let grant = self.decide_key(Question { action: Action::PutObject, ..question }, Object::Unread)?;
         let upload = self.context.request.head.upload_id().ok_or(Code::NoSuchUpload)?;
         let row = Store::new(self.client.clone()).upload(&grant, upload).await?;
         if row.initiator == self.initiator(question.bucket) { Ok(grant) } else { Err(Code::AccessDenied.into()) }
@@ -197,14 +229,37 @@ impl<'a> Access<'a> {
         Ok(())
     }
 
-    /// Reads the granted object's row. Where ACLs count, each row that is read is authorised by its own.
-    pub async fn object(&self, grant: &Grant, body: bool) -> S3Result<ObjectView> {
+    /// Takes note of what the body sets. The request has to be authorised again.
+    pub fn state(&mut self, stated: Stated) {
+        self.stated = Some(Box::new(stated));
+    }
+
+    /// Reads the granted version's row. With `by_row` it is authorised by itself, as an earlier one was.
+    pub async fn object(&self, grant: &Grant, body: bool, by_row: bool) -> S3Result<ObjectView> {
         let (bucket, key) = grant.bucket().zip(grant.key()).ok_or(Code::InternalError)?;
         let question = Question { action: self.action(), bucket, key, item: Item::Target };
-        if acl::are_enabled(self.settings(bucket)) {
-            return Ok(Box::pin(self.read_and_decide(question)).await?.1);
-        }
-        read_row(self.client, bucket.bucket, key, body).await?.ok_or_else(|| self.missing(question))
+        if by_row { Ok(Box::pin(self.read_and_decide(question)).await?.1) } else { self.read(question, body).await }
+    }
+
+    /// Returns whether the caller may also do another action on the granted key and the request's version.
+    pub fn also_allows(&self, grant: &Grant, action: Action, row: Option<&ObjectRow>) -> bool {
+        self.allows(grant, action, Item::Target, row)
+    }
+
+    /// The same for a key that is not the one in the path.
+    pub fn allows_on_other(
+        &self,
+        grant: &Grant,
+        action: Action,
+        version: Option<&str>,
+        row: Option<&ObjectRow>,
+    ) -> bool {
+        self.allows(grant, action, Item::Key { version, expectation: None }, row)
+    }
+
+    fn allows(&self, grant: &Grant, action: Action, item: Item<'_>, row: Option<&ObjectRow>) -> bool {
+        let Some((bucket, key)) = grant.bucket().zip(grant.key()) else { return false };
+        self.decide_key(Question { action, bucket, key, item }, Object::Read(row)).is_ok()
     }
 
     /// Authorises and reads the source of a copy (Y2).
@@ -212,11 +267,11 @@ impl<'a> Access<'a> {
         let bucket = find_bucket(self.client, &source.bucket, false).await?;
         let bucket = &bucket.ok_or_else(|| S3Error::from(Code::NoSuchBucket).element("BucketName", &source.bucket))?;
         self.check_owner("x-amz-source-expected-bucket-owner", bucket)?;
-        let item = Item::Key { version: source.version, expectation: None };
+        let item = Item::Key { version: source.version.as_deref(), expectation: None };
         let question = Question { action: Action::GetObject, bucket, key: &source.key, item };
-        match self.decide_key(question, ObjectAcl::Unknown) {
-            Ok(_) | Err(Denial::NeedsObjectAcl) => self.read_and_decide(question).await,
-            Err(denial) => Err(refused(denial)),
+        match self.decide_key(question, Object::Unread) {
+            Ok(_) | Err(Open::NeedsRow) => self.read_and_decide(question).await,
+            Err(open) => Err(open.into()),
         }
     }
 
@@ -230,7 +285,7 @@ impl<'a> Access<'a> {
         let bucket = self.bucket.as_ref().ok_or(Code::NoSuchBucket)?;
         self.check_owner(EXPECTED_OWNER, bucket)?;
         let question = Question { action: self.action(), bucket, key, item: Item::Key { version, expectation } };
-        let grant = self.decide_key(question, ObjectAcl::Unknown).map_err(refused)?;
+        let grant = self.decide_key(question, Object::Unread)?;
         if expectation.is_some_and(|expectation| expectation.etag.is_some()) {
             self.check_may_compare(question).await?;
         }
@@ -312,45 +367,72 @@ impl<'a> Access<'a> {
         authorise(&self.directory, &self.principal, action, resource, &S3Context { item, ..self.context })
     }
 
-    fn decide_key(&self, question: Question<'_>, acl: ObjectAcl<'_>) -> Result<Grant, Denial> {
+    fn decide_key(&self, question: Question<'_>, object: Object<'_>) -> Result<Grant, Open> {
         let Question { action, bucket, key, item } = question;
         if action == Action::GetObjectAttributes {
-            self.decide_key(Question { action: Action::GetObject, ..question }, acl)?;
+            self.decide_key(Question { action: Action::GetObject, ..question }, object)?;
         }
+        let (acl, row) = match object {
+            Object::Unread => (ObjectAcl::Unknown, None),
+            Object::Read(row) => (ObjectAcl::Known(row.and_then(|row| row.acl.as_deref())), row),
+        };
+        let later = Later { row, stated: self.stated.as_deref(), ..Later::default() };
+        let context = S3Context { item, later: Some(&later), ..self.context };
         let resource = Resource::Object { bucket, key, acl };
-        let plain = self.decide(action, resource, item);
-        let context = S3Context { item, ..self.context };
-        // The only version is the current one: naming it must not get past a denial.
-        if context.version().is_none() || plain.as_ref().is_err_and(Denial::is_explicit) {
-            return plain;
+        let decide = |action| authorise(&self.directory, &self.principal, action, resource, &context);
+        let mut decided = decide(action);
+        // The version may be the current one: naming it must not get past a denial.
+        if context.version().is_some() && !decided.as_ref().is_err_and(Denial::is_explicit) {
+            decided = decide(on_a_version(action));
         }
-        self.decide(on_a_version(action), resource, item)
+        let in_body = matches!(
+            context.operation,
+            Some(Operation::PutObjectTagging | Operation::PutObjectRetention | Operation::PutObjectLegalHold)
+        );
+        match decided {
+            _ if in_body && later.asked_stated.into_inner() => Err(Open::NeedsBody),
+            _ if matches!(object, Object::Unread) && sees_tags(action) && later.asked_row.into_inner() => {
+                Err(Open::NeedsRow)
+            }
+            Err(Denial::NeedsObjectAcl) => Err(Open::NeedsRow),
+            decided => decided.map_err(Open::Denied),
+        }
     }
 
     async fn read_and_decide(&self, question: Question<'_>) -> S3Result<(Grant, ObjectView)> {
-        let view = read_row(self.client, question.bucket.bucket, question.key, true).await?;
-        let view = view.ok_or_else(|| self.missing(question))?;
-        Ok((self.decide_key(question, ObjectAcl::Known(view.row.acl.as_deref())).map_err(refused)?, view))
+        let view = self.read(question, true).await?;
+        Ok((self.decide_key(question, Object::Read(Some(&view.row)))?, view))
+    }
+
+    async fn find(&self, question: Question<'_>, body: bool) -> S3Result<Found> {
+        let version = S3Context { item: question.item, ..self.context }.version();
+        let version = version.map(|text| version_id::parse("versionId", text)).transpose()?;
+        read_row(self.client, question.bucket.bucket, question.key, version, body).await
+    }
+
+    /// Reads the version that a question is about. That there is none is said only to callers who could learn it from a
+    /// listing (X2).
+    async fn read(&self, question: Question<'_>, body: bool) -> S3Result<ObjectView> {
+        let marker = match self.find(question, body).await? {
+            Found::Object(view) => return Ok(view),
+            Found::Marker(row) => Some(row),
+            Found::Nothing => None,
+        };
+        self.decide(Action::ListBucket, Resource::Bucket(question.bucket), Item::Listing(question.key))
+            .map_err(refused)?;
+        Err(missing(question, S3Context { item: question.item, ..self.context }.version(), marker))
     }
 
     /// Comparing an ETag tells something of the content, so it needs the permission to read (C3).
     async fn check_may_compare(&self, write: Question<'_>) -> S3Result<()> {
-        let read =
-            Question { action: Action::GetObject, item: Item::Key { version: None, expectation: None }, ..write };
-        let mut decided = self.decide_key(read, ObjectAcl::Unknown);
-        if matches!(decided, Err(Denial::NeedsObjectAcl)) {
-            let acl = read_row(self.client, read.bucket.bucket, read.key, false).await?.and_then(|view| view.row.acl);
-            decided = self.decide_key(read, ObjectAcl::Known(acl.as_deref()));
+        let version = S3Context { item: write.item, ..self.context }.version();
+        let read = Question { action: Action::GetObject, item: Item::Key { version, expectation: None }, ..write };
+        let mut decided = self.decide_key(read, Object::Unread);
+        if matches!(decided, Err(Open::NeedsRow)) {
+            let row = self.find(read, false).await?.into_object().map(|view| view.row);
+            decided = self.decide_key(read, Object::Read(row.as_ref()));
         }
-        decided.map(drop).map_err(refused)
-    }
-
-    /// Says that a key is missing only to callers who could learn it from a listing (X2).
-    fn missing(&self, question: Question<'_>) -> S3Error {
-        match self.decide(Action::ListBucket, Resource::Bucket(question.bucket), Item::Listing(question.key)) {
-            Ok(_) => S3Error::from(Code::NoSuchKey).element("Key", question.key),
-            Err(denial) => refused(denial),
-        }
+        Ok(decided.map(drop)?)
     }
 
     /// Evaluates an expected owner: an account's id or its name.
@@ -370,6 +452,32 @@ async fn find_bucket(client: &Client, name: &str, fresh: bool) -> S3Result<Optio
     Ok(if fresh { client.bucket_now(name).await? } else { client.bucket(name).await? })
 }
 
+/// Returns the error for a version that does not exist or is a delete marker.
+fn missing(question: Question<'_>, version: Option<&str>, marker: Option<ObjectRow>) -> S3Error {
+    let error = match (version, &marker) {
+        (None, _) => S3Error::from(Code::NoSuchKey).element("Key", question.key),
+        (Some(id), None) => S3Error::from(Code::NoSuchVersion).element("Key", question.key).element("VersionId", id),
+        (Some(_), Some(_)) if !matches!(question.item, Item::Target) => {
+            Code::InvalidRequest.with("The source of a copy request may not refer to a delete marker by version id.")
+        }
+        (Some(_), Some(row)) => S3Error::from(Code::MethodNotAllowed)
+            .element("ResourceType", "DeleteMarker")
+            .header(ALLOW, HeaderValue::from_static("DELETE"))
+            .header(LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header()),
+    };
+    let Some(row) = marker.filter(|_| matches!(question.item, Item::Target)) else { return error };
+    error
+        .header(version_id::MARKER_HEADER, HeaderValue::from_static("true"))
+        .header(version_id::HEADER, version_id::value(row.version_id()))
+}
+
+/// Returns whether policies can test the tags of the existing object for an action. As in AWS they can't for writes and
+/// deletes, whose commit may meet another object.
+fn sees_tags(action: Action) -> bool {
+    use Action::*;
+    !matches!(action, PutObject | DeleteObject | AbortMultipartUpload | ListMultipartUploadParts)
+}
+
 /// Returns the action that is needed instead when a request names a version.
 fn on_a_version(action: Action) -> Action {
     match action {
@@ -377,6 +485,8 @@ fn on_a_version(action: Action) -> Action {
         Action::GetObjectAcl => Action::GetObjectVersionAcl,
         Action::GetObjectAttributes => Action::GetObjectVersionAttributes,
         Action::GetObjectTagging => Action::GetObjectVersionTagging,
+        Action::PutObjectTagging => Action::PutObjectVersionTagging,
+        Action::DeleteObjectTagging => Action::DeleteObjectVersionTagging,
         Action::PutObjectAcl => Action::PutObjectVersionAcl,
         Action::DeleteObject => Action::DeleteObjectVersion,
         other => other,

@@ -20,11 +20,12 @@ use crate::large_forms::LargeForms;
 use crate::metrics::Metrics;
 use crate::payload::{BodyTerms, Claims, Payload};
 use crate::request_trace::{RequestTrace, Stage};
+use crate::s3_context::Stated;
 use crate::signature::{PayloadProof, Verified, Verifier, hex};
 use crate::store::Store;
-use crate::support::Operation;
+use crate::support::{Document, Operation, check_document};
 use crate::throttle::Throttle;
-use crate::xml::XmlLimits;
+use crate::xml::{Element, XmlLimits, parse};
 
 /// Largest body of an operation that has no use for one.
 const IDLE_BODY_BYTES_MAX: u64 = 64 << 10;
@@ -81,7 +82,7 @@ impl Call<'_> {
     pub async fn object(&mut self, body: bool) -> S3Result<ObjectView> {
         match self.authorised.view.take() {
             Some(view) => Ok(*view),
-            None => self.access.object(self.grant()?, body).await,
+            None => self.access.object(self.grant()?, body, self.authorised.by_row).await,
         }
     }
 
@@ -121,6 +122,33 @@ impl Call<'_> {
         }
         let claims = Claims::read(self.head, self.verified.presigned)?;
         self.document(&claims, XmlLimits::SMALL).await
+    }
+
+    /// Reads a configuration document that must come with `Content-MD5` or a checksum (K8).
+    pub async fn xml(&mut self, document: &Document) -> S3Result<Element> {
+        self.demand_checksum()?;
+        self.any_xml(document, XmlLimits::SMALL).await
+    }
+
+    /// Reads a document, and checks its elements against the support table.
+    pub async fn any_xml(&mut self, document: &Document, limits: XmlLimits) -> S3Result<Element> {
+        let root = parse(&self.small_document().await?, limits)?;
+        check_document(&root, document)?;
+        Ok(root)
+    }
+
+    /// Refuses a request that has neither `Content-MD5` nor a checksum (K8).
+    pub fn demand_checksum(&self) -> S3Result<()> {
+        if Claims::read(self.head, self.verified.presigned)?.prove_anything() {
+            return Ok(());
+        }
+        Code::InvalidRequest.fail("Missing required header for this request: Content-MD5 OR x-amz-checksum-*")
+    }
+
+    /// Authorises the request with what its body sets.
+    pub async fn authorise_stated(&mut self, stated: Stated) -> S3Result<()> {
+        self.access.state(stated);
+        self.authorise_again().await
     }
 
     /// Checks that an operation without a body got none, or one that is what the signature says.

@@ -8,8 +8,8 @@ use crate::head::decode;
 pub(crate) struct CopySource {
     pub bucket: String,
     pub key: String,
-    /// `null`, where the client named it.
-    pub version: Option<&'static str>,
+    /// A valid id, where the client named one.
+    pub version: Option<String>,
 }
 
 /// Reads `x-amz-copy-source`: the leading `/` is optional, `?versionId=` is split off literally, the
@@ -32,14 +32,12 @@ pub(crate) fn parse_source(text: &str) -> S3Result<CopySource> {
         Some((path, version)) => (path, Some(version)),
         None => (text, None),
     };
-    if version.is_some_and(|version| version != "null") {
-        return Err(S3Error::argument("x-amz-copy-source", text, "Invalid version id specified"));
-    }
+    version.map(|text| crate::version_id::parse("x-amz-copy-source", text)).transpose()?;
     let decoded = decode(path, false).map_err(|_| bad())?;
     let decoded = decoded.strip_prefix('/').unwrap_or(&decoded);
     match decoded.split_once('/') {
         Some((bucket, key)) if !bucket.is_empty() && !key.is_empty() => {
-            Ok(CopySource { bucket: bucket.to_owned(), key: key.to_owned(), version: version.map(|_| "null") })
+            Ok(CopySource { bucket: bucket.to_owned(), key: key.to_owned(), version: version.map(str::to_owned) })
         }
         _ => Err(bad()),
     }

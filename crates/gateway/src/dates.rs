@@ -38,6 +38,11 @@ impl Seconds {
     }
 
     /// Writes `Wed, 21 Oct 2015 07:28:00 GMT` (RFC 9110, IMF-fixdate).
+    pub fn header(self) -> http::HeaderValue {
+        http::HeaderValue::try_from(self.http()).expect("a date is a valid header value")
+    }
+
+    /// Writes the same as text.
     pub fn http(self) -> String {
         self.format(HTTP)
     }

@@ -69,6 +69,12 @@ codes! {
     RequestTimeout 400 "Your socket connection to the server was not read from or written to within the timeout period.";
     InvalidStorageClass 400 "The storage class you specified is not valid.";
     AccessControlListNotSupported 400 "The bucket does not allow ACLs.";
+    InvalidTag 400 "The tag provided was not a valid tag.";
+    IllegalVersioningConfigurationException 400 "The Versioning element must be specified.";
+    InvalidRetentionPeriod 400 "The default retention period must be a positive integer of at most 100 years.";
+    InvalidWriteOffset 400 "The write offset value that you specified does not match the current object size.";
+    TooManyParts 400 "You have attempted to add more parts than the maximum of 10000 that are allowed for this object.";
+    TooManyConfigurations 400 "You are attempting to create a new configuration but have already reached the limit.";
     MalformedPolicy 400 "Policies must be valid JSON in UTF-8.";
     MalformedACLError 400 "The ACL you provided was not well-formed or did not validate against our published schema.";
     MissingSecurityHeader 400 "Your request was missing a required header.";
@@ -85,6 +91,10 @@ codes! {
 
     NoSuchBucket 404 "The specified bucket does not exist.";
     NoSuchKey 404 "The specified key does not exist.";
+    NoSuchVersion 404 "The specified version does not exist.";
+    NoSuchTagSet 404 "The TagSet does not exist.";
+    ObjectLockConfigurationNotFoundError 404 "Object Lock configuration does not exist for this bucket.";
+    NoSuchObjectLockConfiguration 404 "The specified object does not have an ObjectLock configuration.";
     NoSuchUpload 404 "The specified multipart upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.";
     NoSuchBucketPolicy 404 "The bucket policy does not exist.";
     NoSuchPublicAccessBlockConfiguration 404 "The public access block configuration was not found.";
@@ -97,6 +107,7 @@ codes! {
     BucketAlreadyOwnedByYou 409 "Your previous request to create the named bucket succeeded and you already own it.";
     TooManyBuckets 400 "You have attempted to create more buckets than allowed.";
     BucketNotEmpty 409 "The bucket you tried to delete is not empty.";
+    InvalidBucketState 409 "The request is not valid with the current state of the bucket.";
     OperationAborted 409 "A conflicting operation is in progress against this resource. Try again.";
     ConditionalRequestConflict 409 "A conflicting operation occurred during this request. Nothing was changed; try again.";
 
@@ -322,6 +333,22 @@ impl From<Refusal> for S3Error {
             RefusalKind::NoSuchKey => Code::NoSuchKey,
             RefusalKind::NoSuchBucket => Code::NoSuchBucket,
             RefusalKind::NoSuchUpload => Code::NoSuchUpload,
+            RefusalKind::NoSuchVersion => Code::NoSuchVersion,
+            RefusalKind::DeleteMarker => Code::MethodNotAllowed,
+            RefusalKind::ObjectLocked => {
+                return Code::AccessDenied.with("Access Denied because object protected by object lock.");
+            }
+            RefusalKind::LockNotEnabled => {
+                return Code::InvalidRequest.with("Bucket is missing Object Lock Configuration");
+            }
+            RefusalKind::RetentionOver => {
+                return Code::InvalidArgument.with("The retain until date must be in the future!");
+            }
+            RefusalKind::WrongBucketState => Code::InvalidBucketState,
+            RefusalKind::NoSuchDocument => Code::NoSuchConfiguration,
+            RefusalKind::TooManyDocuments => Code::TooManyConfigurations,
+            RefusalKind::WrongOffset => Code::InvalidWriteOffset,
+            RefusalKind::SourceChanged => Code::ConditionalRequestConflict,
             RefusalKind::TooManyBuckets => Code::TooManyBuckets,
             RefusalKind::NoSuchAccount => Code::AccessDenied,
             RefusalKind::LimitExceeded => Code::InvalidRequest,
@@ -361,7 +388,8 @@ impl From<Refusal> for S3Error {
             }
         };
         // The namespace's sentence says which part or size; S3's own is the fallback.
-        let precise = matches!(code, Code::InvalidPart | Code::InvalidRequest | Code::EntityTooSmall);
+        let precise =
+            matches!(code, Code::InvalidPart | Code::InvalidRequest | Code::EntityTooSmall | Code::InvalidBucketState);
         if precise && !refusal.text.is_empty() { S3Error::new(code, refusal.text) } else { code.into() }
     }
 }

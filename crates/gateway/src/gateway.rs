@@ -296,6 +296,8 @@ fn name_target(head: &Head, error: &S3Error) -> Vec<(&'static str, String)> {
         | Code::NoSuchBucketPolicy
         | Code::NoSuchPublicAccessBlockConfiguration
         | Code::OwnershipControlsNotFoundError
+        | Code::NoSuchTagSet
+        | Code::ObjectLockConfigurationNotFoundError
         | Code::InvalidBucketName
         | Code::BucketNotEmpty
         | Code::BucketAlreadyExists

@@ -13,6 +13,7 @@
 mod access;
 mod acl;
 mod admission;
+mod bucket_name;
 mod call;
 mod checksum;
 mod chunked;
@@ -30,6 +31,7 @@ mod hashing;
 mod head;
 mod large_forms;
 mod limits;
+mod lock;
 mod metrics;
 mod ops;
 mod pace;
@@ -45,8 +47,10 @@ mod store;
 mod stored;
 mod sts;
 pub mod support;
+mod tags;
 mod throttle;
 mod token;
+mod version_id;
 mod xml;
 
 pub use admission::{BODY_BYTES_IN_FLIGHT, BODY_BYTES_IN_FLIGHT_MIN, BODY_ENTRY_BYTES, BODY_RESERVE_BYTES_MAX};

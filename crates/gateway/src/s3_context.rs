@@ -1,12 +1,16 @@
 //! The condition keys of S3. Each has the value that the operation uses, so no other spelling gets past a policy.
 
 use plinth_iam::policy::{ConditionKey, Context, Values};
+use plinth_protocol::lock::{DAY_MS, ObjectLock};
 use plinth_protocol::meta::Expectation;
+use plinth_protocol::object::{ObjectRow, Tags};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::context::RequestContext;
 use crate::copy_source::parse_source;
 use crate::dates::Seconds;
 use crate::support::Operation::{self, *};
+use crate::{lock, tags};
 
 /// What a decision within a request is about.
 #[derive(Clone, Copy)]
@@ -21,6 +25,25 @@ pub(crate) enum Item<'a> {
     Listing(&'a str),
 }
 
+/// The tags and the lock that a request would give an object.
+#[derive(Clone, Default)]
+pub(crate) struct Stated {
+    pub tags: Tags,
+    pub lock: ObjectLock,
+}
+
+/// The facts that are not in a request's head. They are fetched only if a policy asks for them.
+#[derive(Default)]
+pub(crate) struct Later<'a> {
+    /// The object's row, once it has been read.
+    pub row: Option<&'a ObjectRow>,
+    /// What the body says, once it has arrived.
+    pub stated: Option<&'a Stated>,
+    /// Whether a policy has asked for the tags of the row, or for what is stated.
+    pub asked_row: AtomicBool,
+    pub asked_stated: AtomicBool,
+}
+
 /// The facts of an S3 request.
 #[derive(Clone, Copy)]
 pub(crate) struct S3Context<'a> {
@@ -30,16 +53,38 @@ pub(crate) struct S3Context<'a> {
     pub signed_at: Option<Seconds>,
     pub presigned: bool,
     pub item: Item<'a>,
+    pub later: Option<&'a Later<'a>>,
 }
 
-impl S3Context<'_> {
+impl<'a> S3Context<'a> {
     /// Returns the version that the item names.
-    pub fn version(&self) -> Option<&str> {
+    pub fn version(&self) -> Option<&'a str> {
         match self.item {
             Item::Target => self.request.head.query.get("versionId"),
             Item::Key { version, .. } => version,
             Item::NewBucket(_) | Item::Listing(_) => None,
         }
+    }
+
+    /// Returns a key about the tags or the lock that the request sets.
+    fn of_stated(&self, key: &ConditionKey<'_>) -> Option<Values<'static>> {
+        let Stated { tags, lock } = match self.later {
+            Some(Later { stated: Some(stated), .. }) => (*stated).clone(),
+            later => {
+                later.inspect(|later| later.asked_stated.store(true, Ordering::Relaxed));
+                // The operation refuses headers that can't be read.
+                let lock = lock::from_headers(self.request.head).ok()?.unwrap_or_default();
+                Stated { tags: tags::from_header(self.request.head).ok()?, lock }
+            }
+        };
+        Some(match key {
+            ConditionKey::RequestObjectTag(name) => tag_value(&tags, name)?.to_owned().into(),
+            ConditionKey::RequestObjectTagKeys => tags.into_iter().map(|(key, _)| key).collect(),
+            ConditionKey::ObjectLockLegalHold => lock::hold_name(lock.legal_hold?).into(),
+            ConditionKey::ObjectLockMode => lock::mode_name(lock.retention?.mode).into(),
+            ConditionKey::ObjectLockRetainUntilDate => lock::show_date(lock.retention?.until_ms).into(),
+            _ => lock.retention?.until_ms.saturating_sub(self.request.now_ms).div_ceil(DAY_MS).into(),
+        })
     }
 
     /// Returns what headers and parameters say of the target. The support table refuses them where they mean nothing.
@@ -63,6 +108,12 @@ impl S3Context<'_> {
             ConditionKey::MetadataDirective if self.operation == Some(CopyObject) => {
                 request.header("x-amz-metadata-directive")
             }
+            ConditionKey::RequestObjectTag(_)
+            | ConditionKey::RequestObjectTagKeys
+            | ConditionKey::ObjectLockLegalHold
+            | ConditionKey::ObjectLockMode
+            | ConditionKey::ObjectLockRetainUntilDate
+            | ConditionKey::ObjectLockRemainingRetentionDays => self.of_stated(key),
             ConditionKey::Acl => request.header("x-amz-acl"),
             ConditionKey::GrantFullControl => request.header("x-amz-grant-full-control"),
             ConditionKey::GrantRead => request.header("x-amz-grant-read"),
@@ -96,6 +147,11 @@ impl Context for S3Context<'_> {
                 request.header("x-amz-content-sha256").or(Some("UNSIGNED-PAYLOAD".into()))
             }
             (ConditionKey::TlsVersion, _) => request.head.tls_version.map(Values::from),
+            (ConditionKey::ExistingObjectTag(name), _) => {
+                let later = self.later?;
+                later.asked_row.store(true, Ordering::Relaxed);
+                tag_value(&later.row?.tags, name).map(Values::from)
+            }
             (ConditionKey::VersionId, _) => self.version().map(Values::from),
             (ConditionKey::LocationConstraint, Item::NewBucket(location)) => location.map(Values::from),
             (ConditionKey::Prefix, Item::Listing(key)) => Some(key.into()),
@@ -106,4 +162,10 @@ impl Context for S3Context<'_> {
             (_, Item::Key { .. } | Item::Listing(_)) => request.get(key),
         }
     }
+}
+
+/// Returns the value of a tag. Condition keys ignore case and tags don't, so the exact key goes first.
+fn tag_value<'a>(tags: &'a Tags, name: &str) -> Option<&'a str> {
+    let exact = tags.iter().find(|(key, _)| key == name);
+    exact.or_else(|| tags.iter().find(|(key, _)| key.to_lowercase() == name.to_lowercase())).map(|(_, value)| &**value)
 }

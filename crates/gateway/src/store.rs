@@ -6,15 +6,20 @@ use plinth_client::{Client, ObjectReader, ObjectWriter};
 use plinth_iam::Grant;
 use plinth_iam::directory::Directory;
 use plinth_iam::policy::Action;
+use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind, DocumentName, DocumentsPage, DocumentsQuery};
 use plinth_protocol::iam::{BucketAccess, Edit, Entity, EntityKind};
+use plinth_protocol::map::FEATURE_LEVEL_SIX;
 use plinth_protocol::meta::{
-    BucketsPage, BucketsQuery, ClientToken, Command, ListPage, ListQuery, ObjectCommand, ObjectQuery, ObjectView,
-    Outcome, PartsPage, PartsQuery, Query, RefusalKind, Reply, UploadQuery, UploadsPage, UploadsQuery,
+    BucketsPage, BucketsQuery, ChangeObject, ClientToken, Command, ListPage, ListQuery, ObjectChange, ObjectCommand,
+    ObjectQuery, ObjectView, Outcome, PartsPage, PartsQuery, Query, RefusalKind, Reply, UploadQuery, UploadsPage,
+    UploadsQuery,
 };
-use plinth_protocol::object::{BucketRow, UploadRow};
+use plinth_protocol::object::{BucketRow, ObjectRow, UploadRow};
 use plinth_protocol::quota::FitQuery;
 use plinth_protocol::stripe::Owner;
-use plinth_protocol::{BucketId, Failure, FailureKind, UploadId};
+use plinth_protocol::versions::{VersionsPage, VersionsQuery};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{BucketId, Failure, FailureKind, UploadId, VersionId};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -46,6 +51,49 @@ const CHANGES_SETTINGS: &[Action] = &[
     Action::PutBucketAcl,
 ];
 
+/// Returns the actions that read and change a kind of document.
+fn actions_of(kind: DocumentKind) -> (Action, &'static [Action]) {
+    use Action::*;
+    match kind {
+        DocumentKind::Tags => (GetBucketTagging, &[PutBucketTagging]),
+        DocumentKind::Cors => (GetBucketCORS, &[PutBucketCORS]),
+        DocumentKind::Website => (GetBucketWebsite, &[PutBucketWebsite, DeleteBucketWebsite]),
+        DocumentKind::Lifecycle => (GetLifecycleConfiguration, &[PutLifecycleConfiguration]),
+        DocumentKind::Logging => (GetBucketLogging, &[PutBucketLogging]),
+        DocumentKind::Inventory => (GetInventoryConfiguration, &[PutInventoryConfiguration]),
+    }
+}
+
+/// What bytes are written for.
+#[derive(Clone, Copy)]
+pub(crate) enum Piece {
+    /// An object, with the id that it has if its bucket needs one.
+    Object(Option<VersionId>),
+    /// A part of an upload.
+    Part(UploadId, u16),
+}
+
+impl Piece {
+    fn part(self) -> Option<(UploadId, u16)> {
+        if let Piece::Part(upload, number) = self { Some((upload, number)) } else { None }
+    }
+}
+
+/// What a key has as a version.
+#[allow(clippy::large_enum_variant)]
+pub(crate) enum Found {
+    Object(ObjectView),
+    Marker(ObjectRow),
+    Nothing,
+}
+
+impl Found {
+    /// Returns it, unless it is a delete marker.
+    pub fn into_object(self) -> Option<ObjectView> {
+        if let Found::Object(view) = self { Some(view) } else { None }
+    }
+}
+
 /// The cluster, for one caller.
 #[derive(Clone)]
 pub(crate) struct Store {
@@ -61,6 +109,11 @@ impl Store {
     /// Draws the id of a new upload.
     pub fn draw_upload(&self) -> UploadId {
         UploadId(self.client.draw())
+    }
+
+    /// Draws the id of a new object.
+    pub fn draw_version(&self) -> Option<VersionId> {
+        self.client.draw_version()
     }
 
     /// Commits a command for the granted key.
@@ -80,9 +133,20 @@ impl Store {
                 (&mut abort.bucket, &mut abort.key, &[Action::AbortMultipartUpload, Action::PutObject])
             }
             ObjectCommand::DeleteObject(delete) => {
-                (&mut delete.bucket, &mut delete.key, &[Action::DeleteObject, Action::DeleteObjectVersion])
+                let named = delete.version.is_some();
+                delete.version = for_cluster(&self.client, delete.version);
+                (
+                    &mut delete.bucket,
+                    &mut delete.key,
+                    if named { &[Action::DeleteObjectVersion] } else { &[Action::DeleteObject] },
+                )
             }
+            ObjectCommand::ChangeObject(ChangeObject { bucket, key, change, .. }) => (bucket, key, changers(change)),
+            ObjectCommand::AppendObject(append) => (&mut append.bucket, &mut append.key, &[Action::PutObject]),
+            // Each step has its own grants.
+            ObjectCommand::Transact(_) => return Err(misused(grant).into()),
             ObjectCommand::SetObjectAcl(set) => {
+                set.version_id = for_cluster(&self.client, set.version_id);
                 (&mut set.bucket, &mut set.key, &[Action::PutObjectAcl, Action::PutObjectVersionAcl])
             }
         };
@@ -93,7 +157,7 @@ impl Store {
     }
 
     /// Refuses a large write that a quota would refuse now, before its bytes are read. The commit decides again.
-    pub async fn check_quotas(&self, grant: &Grant, part: Option<(UploadId, u16)>, size_bytes: u64) -> S3Result<()> {
+    pub async fn check_quotas(&self, grant: &Grant, piece: Piece, size_bytes: u64) -> S3Result<()> {
         if size_bytes <= UNCHECKED_BYTES_MAX {
             return Ok(());
         }
@@ -102,7 +166,7 @@ impl Store {
             return Ok(());
         }
         let (bucket, key) = object_of(grant, &[Action::PutObject])?;
-        let query = Query::Fit(FitQuery { bucket, key: key.to_owned(), part, size_bytes });
+        let query = Query::Fit(FitQuery { bucket, key: key.to_owned(), part: piece.part(), size_bytes });
         match Box::pin(ask(&self.client, bucket, key, query)).await? {
             Reply::Outcome(Outcome::Done) => Ok(()),
             Reply::Outcome(Outcome::Refused(refusal)) => Err(refusal.into()),
@@ -111,12 +175,14 @@ impl Store {
     }
 
     /// Starts to write the bytes of the granted key, or of a part of an upload to it.
-    pub fn write(&self, grant: &Grant, part: Option<(UploadId, u16)>, size_bytes: u64) -> S3Result<ObjectWriter> {
+    pub fn write(&self, grant: &Grant, piece: Piece, size_bytes: u64) -> S3Result<ObjectWriter> {
         let (bucket, key) = object_of(grant, &[Action::PutObject])?;
-        let (upload, part) = part.unzip();
-        Ok(self
-            .client
-            .write(Owner { bucket, key: key.to_owned(), upload, part, ordinal: 0, offset: 0 }, Some(size_bytes)))
+        let (upload, part) = piece.part().unzip();
+        let version = if let Piece::Object(version) = piece { version } else { None };
+        Ok(self.client.write(
+            Owner { bucket, key: key.to_owned(), upload, part, ordinal: 0, offset: 0, version },
+            Some(size_bytes),
+        ))
     }
 
     /// Starts to read the granted object.
@@ -151,6 +217,12 @@ impl Store {
         self.client.list(ListQuery { bucket, ..query }).await.map_err(listing_failure)
     }
 
+    /// Lists versions in the granted bucket.
+    pub async fn versions(&self, grant: &Grant, query: VersionsQuery) -> S3Result<VersionsPage> {
+        let bucket = bucket_of(grant, &[Action::ListBucketVersions])?.bucket;
+        self.client.versions(VersionsQuery { bucket, ..query }).await.map_err(listing_failure)
+    }
+
     /// Lists open uploads of the granted bucket.
     pub async fn uploads(&self, grant: &Grant, query: UploadsQuery) -> S3Result<UploadsPage> {
         let bucket = bucket_of(grant, &[Action::ListBucketMultipartUploads])?.bucket;
@@ -172,17 +244,65 @@ impl Store {
         owner: &str,
         location: Option<String>,
         settings: BucketAccess,
+        changes: Vec<BucketChange>,
     ) -> S3Result<Outcome> {
         let name =
             grant.new_bucket().filter(|_| grant.action() == Action::CreateBucket).ok_or_else(|| misused(grant))?;
         let settings = Some(settings).filter(|settings| *settings != BucketAccess::private(settings.bucket));
-        Ok(self.client.create_bucket(name, owner, location, settings).await?)
+        Ok(self.client.create_bucket(name, owner, location, settings, changes).await?)
     }
 
     /// Deletes the granted bucket by its id: what was authorised is deleted, not what has the name by then.
     pub async fn delete_bucket(&self, grant: &Grant) -> S3Result<Outcome> {
         let bucket = bucket_of(grant, &[Action::DeleteBucket])?;
         Ok(self.client.delete_bucket(&bucket.name, bucket.bucket).await?)
+    }
+
+    /// Changes the configuration of the granted bucket.
+    pub async fn configure(&self, grant: &Grant, change: BucketChange) -> S3Result<()> {
+        let actions: &[Action] = match &change {
+            BucketChange::Versioning(_) => &[Action::PutBucketVersioning],
+            BucketChange::Lock(_) => &[Action::PutBucketObjectLockConfiguration],
+            BucketChange::Atomic => &[],
+            BucketChange::PutDocument(document) => actions_of(document.name.kind).1,
+            BucketChange::DeleteDocument(name) => actions_of(name.kind).1,
+        };
+        match self.client.configure_bucket(bucket_of(grant, actions)?, change).await? {
+            Outcome::Refused(refusal) => Err(refusal.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads the rules of the granted bucket. Every later write follows them, also if their change was interrupted.
+    pub async fn rules(&self, grant: &Grant) -> S3Result<BucketRules> {
+        let granted = grant.bucket().ok_or_else(|| misused(grant))?;
+        let row = self.client.bucket_now(&granted.name).await?.filter(|row| row.bucket == granted.bucket);
+        let row = row.ok_or(Code::NoSuchBucket)?;
+        if row.unsettled {
+            self.client.resume_bucket(BucketRow::clone(&row)).await?;
+        }
+        Ok(row.rules().clone())
+    }
+
+    /// Reads a document of the granted bucket, with every change that any gateway has acknowledged.
+    pub async fn document<T: Wire>(&self, grant: &Grant, kind: DocumentKind, id: &str) -> S3Result<Option<T>> {
+        let page = self.documents(grant, kind, id, 1).await?;
+        let found = page.documents.first().filter(|document| document.name.id == id);
+        let content = found.map(|document| T::decode(&document.content)).transpose();
+        content.map_err(|error| S3Error::from(Code::InternalError).because(format!("{kind:?} can't be read: {error}")))
+    }
+
+    /// Reads a page of the granted bucket's documents of a kind, from an id on.
+    pub async fn documents(
+        &self,
+        grant: &Grant,
+        kind: DocumentKind,
+        from: &str,
+        limit: u32,
+    ) -> S3Result<DocumentsPage> {
+        let (bucket, id) = (bucket_of(grant, &[actions_of(kind).0])?.bucket, from.to_owned());
+        let query = DocumentsQuery { bucket, from: DocumentName { kind, id }, limit };
+        self.client.documents(query).await.map_err(listing_failure)
     }
 
     /// Reads who may use the granted bucket, with every change that any gateway has acknowledged.
@@ -223,11 +343,36 @@ pub(crate) fn settings_of<'a>(directory: &'a Directory, bucket: &BucketRow) -> &
 
 /// Reads an object's row, and with `body` where its bytes are. The row is an input of authorisation, so this takes a
 /// client, which operations don't have.
-pub(crate) async fn read_row(client: &Client, bucket: BucketId, key: &str, body: bool) -> S3Result<Option<ObjectView>> {
-    match ask(client, bucket, key, Query::Object(ObjectQuery { bucket, key: key.to_owned(), body })).await? {
-        Reply::Object(view) => Ok(Some(view)),
-        Reply::Absent(RefusalKind::NoSuchKey) => Ok(None),
+pub(crate) async fn read_row(
+    client: &Client,
+    bucket: BucketId,
+    key: &str,
+    version: Option<VersionId>,
+    body: bool,
+) -> S3Result<Found> {
+    let version = for_cluster(client, version);
+    match ask(client, bucket, key, Query::Object(ObjectQuery { bucket, key: key.to_owned(), body, version })).await? {
+        Reply::Object(view) => Ok(Found::Object(view)),
+        Reply::Marker(row) => Ok(Found::Marker(row)),
+        Reply::Absent(RefusalKind::NoSuchKey | RefusalKind::NoSuchVersion) => Ok(Found::Nothing),
         other => Err(instead_of("Object", &other)),
+    }
+}
+
+/// Leaves the name `null` out while voters may not know versions: until then it is the current object's.
+fn for_cluster(client: &Client, version: Option<VersionId>) -> Option<VersionId> {
+    version.filter(|id| *id != VersionId::NULL || client.map().feature_level >= FEATURE_LEVEL_SIX)
+}
+
+/// Returns the actions that allow a change of an object.
+fn changers(change: &ObjectChange) -> &'static [Action] {
+    use Action::*;
+    match change {
+        ObjectChange::Tags(_) => {
+            &[PutObjectTagging, PutObjectVersionTagging, DeleteObjectTagging, DeleteObjectVersionTagging]
+        }
+        ObjectChange::Retention(_) => &[PutObjectRetention],
+        ObjectChange::LegalHold(_) => &[PutObjectLegalHold],
     }
 }
 

@@ -154,7 +154,7 @@ impl Rounds {
         for _ in 0..BUCKET_PAGES_MAX {
             let page = self.client.buckets(query.clone()).await?;
             query.after = page.buckets.last().map(|row| row.name.clone());
-            for row in page.buckets.into_iter().filter(|row| row.state != BucketState::Active) {
+            for row in page.buckets.into_iter().filter(|row| row.state != BucketState::Active || row.unsettled) {
                 let seen = self.halfway.get(&row.bucket).copied().unwrap_or_else(Instant::now);
                 halfway.insert(row.bucket, seen);
                 if seen.elapsed() >= HALFWAY_FOR {

@@ -36,7 +36,7 @@ async fn count(client: &Client) -> CensusReport {
 }
 
 async fn delete(client: &Client, key: &str) {
-    let delete = DeleteObject { bucket: BUCKET, key: key.into(), expectation: None };
+    let delete = DeleteObject { bucket: BUCKET, key: key.into(), expectation: None, bypass: false, version: None };
     let command = Command::Object(ObjectCommand::DeleteObject(delete));
     let outcome = client.mutate(client.group_of(BUCKET, key), command, None, soon()).await;
     assert_eq!(outcome, Ok(Outcome::Deleted(true)));
@@ -129,6 +129,9 @@ async fn objects_that_can_not_be_read_are_named() {
         location: None,
         attempt: None,
         reopening: false,
+        documents: Vec::new(),
+        rules: None,
+        unsettled: false,
     };
     cluster.meta.state.lock().unwrap().buckets.insert("warehouse".into(), row);
     puts(&client, 2).await;

@@ -142,7 +142,13 @@ async fn deletes_wait_for_their_retention_and_for_every_disk() {
     let client = cluster.client().await;
     puts(&client, 3).await;
     for number in 0..2 {
-        let delete = DeleteObject { bucket: BUCKET, key: format!("key{number}"), expectation: None };
+        let delete = DeleteObject {
+            bucket: BUCKET,
+            key: format!("key{number}"),
+            expectation: None,
+            bypass: false,
+            version: None,
+        };
         let outcome = client
             .mutate(client.group_of(BUCKET, "key0"), Command::Object(ObjectCommand::DeleteObject(delete)), None, soon())
             .await;
@@ -184,7 +190,7 @@ async fn paused_work_rests_and_the_other_kind_goes_on() {
     cluster.kill(12);
     puts(&client, 3).await;
     cluster.revive(12);
-    let delete = DeleteObject { bucket: BUCKET, key: "key0".into(), expectation: None };
+    let delete = DeleteObject { bucket: BUCKET, key: "key0".into(), expectation: None, bypass: false, version: None };
     let group = client.group_of(BUCKET, "key0");
     client.mutate(group, Command::Object(ObjectCommand::DeleteObject(delete)), None, soon()).await.unwrap();
     cluster.meta.wall.fetch_add(901_000, Relaxed);
@@ -267,7 +273,7 @@ async fn half_way_buckets_are_taken_to_where_they_were_going() {
     let cluster = Cluster::new(Shape { splits: vec!["h"], ..Shape::default() });
     let client = cluster.client().await;
     for name in ["opening", "closing"] {
-        client.create_bucket(name, "me", None, None).await.unwrap();
+        client.create_bucket(name, "me", None, None, Vec::new()).await.unwrap();
     }
     {
         // As a crash after the first step of each saga leaves them.
@@ -291,9 +297,12 @@ async fn half_way_buckets_are_taken_to_where_they_were_going() {
     }
     // A request for the same name need not wait for maintenance.
     cluster.meta.state.lock().unwrap().buckets.get_mut("opening").unwrap().state = BucketState::Opening;
-    assert!(matches!(client.create_bucket("opening", "me", None, None).await.unwrap(), Outcome::Bucket(_)));
+    assert!(matches!(client.create_bucket("opening", "me", None, None, Vec::new()).await.unwrap(), Outcome::Bucket(_)));
     cluster.meta.state.lock().unwrap().buckets.get_mut("opening").unwrap().state = BucketState::Closing;
-    assert!(matches!(client.create_bucket("opening", "you", None, None).await.unwrap(), Outcome::Bucket(_)));
+    assert!(matches!(
+        client.create_bucket("opening", "you", None, None, Vec::new()).await.unwrap(),
+        Outcome::Bucket(_)
+    ));
 }
 
 /// Has the slot of a stripe's fragment move to the disk of another node while its present one is being emptied.

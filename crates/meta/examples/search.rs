@@ -58,6 +58,10 @@ fn put(number: u64) -> Command {
         },
         expectation: None,
         acl: None,
+        lock: None,
+        tags: Vec::new(),
+        version: None,
+        via: None,
     }))
 }
 

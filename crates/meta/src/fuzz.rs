@@ -232,6 +232,8 @@ fn create(bucket: BucketId, key: &str, upload: UploadId) -> Vec<Command> {
         kind: None,
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     };
     vec![Command::Bucket(BucketCommand::OpenBucket(bucket)), Command::Object(ObjectCommand::CreateUpload(create))]
 }
@@ -280,8 +282,12 @@ fn behind(command: &Command) -> Vec<Command> {
             body,
             expectation: None,
             acl: None,
+            lock: None,
+            tags: Vec::new(),
+            version: None,
+            via: None,
         };
-        let delete = DeleteObject { bucket, key: key.into(), expectation: None };
+        let delete = DeleteObject { bucket, key: key.into(), expectation: None, bypass: false, version: None };
         vec![
             Command::Object(ObjectCommand::PutObject(put)),
             Command::Object(ObjectCommand::DeleteObject(delete)),

@@ -15,6 +15,9 @@ use std::net::IpAddr;
 const fn askers(query: &Query) -> &'static [Role] {
     match query {
         Query::Object(_)
+        | Query::Versions(_)
+        | Query::Body(_)
+        | Query::Documents(_)
         | Query::Parts(_)
         | Query::Upload(_)
         | Query::KeptParts(_)

@@ -80,6 +80,10 @@ pub fn put_object() -> Mutation {
         },
         expectation: None,
         acl: None,
+        lock: None,
+        tags: Vec::new(),
+        version: None,
+        via: None,
     };
     Mutation {
         group: GroupId(3),
@@ -103,6 +107,12 @@ pub fn list_page() -> ListPage {
         upload: None,
         request: RequestId(0x019a_c9d3_0d2e_5c1f_8f0b_3e5d_6a7b_0000 + u128::from(number)),
         acl: None,
+        home: None,
+        lock: None,
+        made: None,
+        marker: false,
+        tags: Vec::new(),
+        version: None,
     };
     let entries = (0..PAGE_KEYS).map(|number| (key(number), object(number))).collect();
     ListPage { entries, prefixes: vec![], more: true }
@@ -110,8 +120,15 @@ pub fn list_page() -> ListPage {
 
 /// The header that goes with one fragment's frames to its disk.
 pub fn storage_request() -> StorageRequest {
-    let owner =
-        Owner { bucket: BucketId(0x9e37_79b9_7f4a_7c15), key: key(0), upload: None, part: None, ordinal: 0, offset: 0 };
+    let owner = Owner {
+        bucket: BucketId(0x9e37_79b9_7f4a_7c15),
+        key: key(0),
+        upload: None,
+        part: None,
+        ordinal: 0,
+        offset: 0,
+        version: None,
+    };
     let header = FragmentHeader {
         fragment: FragmentId { stripe: stripe().stripe, index: 2 },
         stripe: stripe(),

@@ -55,6 +55,9 @@ id!(/// A job, counted up by group 0; standing work has the number of its kind.
     JobId(u64) "j{}");
 id!(/// A multipart upload, drawn at random.
     UploadId(u128) "{:032x}");
+id!(/// A version of a key. It is drawn before the commit, so it says nothing about order; a multipart object has the
+    /// id of its upload.
+    VersionId(u128) "{:032x}");
 id!(/// A request: a wall clock's milliseconds 48 bits, random 80 bits, from the top. A repeated mutation carries the same one.
     RequestId(u128) "{:032x}");
 id!(/// A stripe: writer 48 bits, sequence 56 bits, random 24 bits, from the top.
@@ -64,6 +67,11 @@ id!(/// Hybrid logical time: milliseconds since 1970 in the upper 48 bits, a cou
 
 /// The system group: registry, placement, buckets, identities.
 pub const GROUP_SYSTEM: GroupId = GroupId(0);
+
+impl VersionId {
+    /// The version that S3 calls `null`: that of an object which was written while versioning was not enabled.
+    pub const NULL: VersionId = VersionId(0);
+}
 
 impl StripeId {
     /// Puts an id together. `sequence` must fit in 56 bits, `random` in 24.

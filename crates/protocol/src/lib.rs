@@ -10,6 +10,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod admission;
+pub mod bucket;
 mod command;
 pub mod frame;
 #[doc(hidden)]
@@ -20,6 +21,7 @@ pub mod iam;
 pub mod ids;
 mod job;
 pub mod key_activity;
+pub mod lock;
 pub mod map;
 pub mod map_changes;
 pub mod meta;
@@ -31,6 +33,7 @@ pub mod rpc;
 pub mod scrub;
 pub mod storage;
 pub mod stripe;
+pub mod versions;
 pub mod wire;
 
 pub use hidden::Hidden;

@@ -216,11 +216,12 @@ record! {
 /// | 2 | 0.1.0 of December 2026 (bc286d7) | numbered changes of buckets, issue times, strict rules, announced addresses, recorded certificates, admission in one commit, the deny list, where a disk's writes stop |
 /// | 3 | 0.1.0 of December 2026 (0d47c52) | slots of placement groups that move to other disks, disks that are being emptied, jobs |
 /// | 4 | 0.1.0 of December 2026 (7590b5a) | job tickets, layout plans, repacking, the safe point and reader holds, slow disks, changes of the map |
-/// | 5 | this version | the IAM directory, ACLs of objects, quotas |
+/// | 5 | 0.1.0 of December 2026 (0425011) | the IAM directory, ACLs of objects, quotas |
+/// | 6 | this version | configurations of buckets, versions, object lock, tags, events, appends, transactions |
 ///
 /// A cluster is at the level that its map names. The leader of the system group raises it once every voter has told that
 /// it knows the next one; until then nobody sends what an older voter could not read, or would apply otherwise.
-pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_FIVE;
+pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_SIX;
 /// The second level.
 pub const FEATURE_LEVEL_TWO: u32 = 2;
 /// The third level.
@@ -229,6 +230,8 @@ pub const FEATURE_LEVEL_THREE: u32 = 3;
 pub const FEATURE_LEVEL_FOUR: u32 = 4;
 /// The fifth level.
 pub const FEATURE_LEVEL_FIVE: u32 = 5;
+/// The sixth level.
+pub const FEATURE_LEVEL_SIX: u32 = 6;
 
 record! {
     /// The first place that a shard owns.

@@ -118,6 +118,11 @@ choice! {
         150 => Plan(Box<PlanAnswer>),
         /// A read is held for so many milliseconds.
         160 => Held(u64),
+        240 => Removed(crate::versions::Removal),
+        /// All steps of a transaction have taken effect.
+        241 => Committed(Vec<StepResult>),
+        /// None has.
+        242 => Aborted(Abort),
     }
 }
 
@@ -188,6 +193,23 @@ numbered! {
         TooManyBuckets = 192,
         /// The write would exceed the quota of its bucket or account.
         QuotaExceeded = 230,
+        NoSuchVersion = 240,
+        /// The version that was named, or the key's latest, is a delete marker.
+        DeleteMarker = 241,
+        /// A retention or a legal hold forbids it.
+        ObjectLocked = 242,
+        /// The bucket has no object lock.
+        LockNotEnabled = 243,
+        /// The retention would end in the past.
+        RetentionOver = 244,
+        /// The bucket's versioning, object lock or scope forbids it.
+        WrongBucketState = 245,
+        NoSuchDocument = 246,
+        TooManyDocuments = 247,
+        /// An append's offset is not the object's size.
+        WrongOffset = 248,
+        /// The object that an append, a copy or a rename has read is no longer the key's; nothing was changed.
+        SourceChanged = 249,
     }
 }
 
@@ -196,6 +218,22 @@ record! {
     pub struct Refusal {
         1 => kind: RefusalKind,
         2 => text: String,
+    }
+}
+
+record! {
+    /// The first step of a transaction that was refused.
+    pub struct Abort {
+        /// Its position, from 0.
+        1 => step: u32,
+        2 => refusal: Refusal,
+    }
+}
+
+record! {
+    /// What a step has published; nothing for a delete.
+    pub struct StepResult {
+        1 => etag: Option<crate::object::Etag>,
     }
 }
 
@@ -254,6 +292,11 @@ choice! {
         230 => Fit(crate::quota::FitQuery),
         /// Of an object shard: the buckets that it counts for quotas, from this one on.
         231 => Quotas(BucketId),
+        /// Of an object shard.
+        240 => Versions(crate::versions::VersionsQuery),
+        /// Of an object shard: the bytes of the object, current or not, that fragments with this owner may belong to.
+        241 => Body(Owner),
+        250 => Documents(crate::bucket::DocumentsQuery),
     }
 }
 
@@ -263,6 +306,8 @@ record! {
         1 => bucket: BucketId,
         2 => key: String,
         3 => body: bool,
+        /// Absent: the latest. The answer may be `Marker`, and if one is named, `NoSuchVersion`.
+        70 => version: Option<VersionId>,
     }
 }
 
@@ -376,6 +421,11 @@ choice! {
         170 => State(StateNote),
         190 => Directory(DirectoryPage),
         231 => Quotas(crate::quota::QuotasPage),
+        240 => Versions(crate::versions::VersionsPage),
+        241 => Body(crate::object::Body),
+        /// The version that was asked for is a delete marker.
+        242 => Marker(ObjectRow),
+        250 => Documents(crate::bucket::DocumentsPage),
     }
 }
 
@@ -514,6 +564,16 @@ record! {
         6 => stripes: Vec<StripeRef>,
         /// From when on the stripe may be destroyed, where it was condemned: it never had another row.
         7 => condemned: Option<HybridTime>,
+        /// The id under which the object's body stands, if it has one.
+        70 => version: Option<VersionId>,
+    }
+}
+
+impl StripesRow {
+    /// Returns the owner of the row's first stripe.
+    pub fn owner(&self) -> Owner {
+        let StripesRow { bucket, upload, part, version, .. } = *self;
+        Owner { bucket, key: self.key.clone(), upload, part, ordinal: 0, offset: 0, version }
     }
 }
 
@@ -552,7 +612,7 @@ record! {
 }
 
 record! {
-    /// Live objects and bytes of one bucket.
+    /// Objects and bytes of one bucket, noncurrent versions among them.
     pub struct BucketUsage {
         1 => objects: u64,
         2 => bytes: u64,

@@ -1,7 +1,9 @@
 //! Objects, uploads and parts as the namespace keeps them.
 
+use crate::bucket::{BucketRules, DocumentKind};
 use crate::iam::Acl;
-use crate::ids::{BucketId, HybridTime, RequestId, UploadId};
+use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
+use crate::lock::ObjectLock;
 use crate::record;
 use crate::stripe::StripeRef;
 use crate::{choice, numbered, wire};
@@ -24,6 +26,13 @@ pub const ACL_GRANTS_MAX: usize = 100;
 pub const ACL_BYTES_MAX: usize = 8 << 10;
 /// Longest name of an upload's initiator, in bytes.
 pub const INITIATOR_BYTES_MAX: usize = 2048;
+/// Most tags of an object (S3).
+pub const OBJECT_TAGS_MAX: usize = 10;
+/// Most bytes of one tag: 128 and 256 characters (S3).
+pub const TAG_BYTES_MAX: usize = 4 * (128 + 256);
+
+/// Tags as key and value; no key stands twice.
+pub type Tags = Vec<(String, String)>;
 
 record! {
     /// An object's ETag: an MD5, and for multipart objects the number of parts.
@@ -84,7 +93,7 @@ record! {
 }
 
 record! {
-    /// The row of an object's current version: what LIST and HEAD need.
+    /// The row of an object's version, or of a delete marker: what LIST and HEAD need.
     pub struct ObjectRow {
         1 => size_bytes: u64,
         2 => etag: Etag,
@@ -97,6 +106,66 @@ record! {
         6 => request: RequestId,
         /// Absent: the bucket's owner owns the object, and has granted nothing.
         50 -> acl: Option<Box<Acl>>,
+        /// Absent: the `null` version.
+        70 => version: Option<VersionId>,
+        /// A delete marker has no bytes, and its ETag means nothing.
+        71 => marker: bool,
+        72 -> tags: Tags,
+        73 => lock: Option<Box<ObjectLock>>,
+        /// Present in atomic buckets.
+        74 => home: Option<Box<Home>>,
+        /// When it was first committed, if it has been renamed or appended to since.
+        75 -> made: Option<HybridTime>,
+    }
+}
+
+impl ObjectRow {
+    /// Returns the row of a `null` version that has nothing optional.
+    pub fn new(size_bytes: u64, etag: Etag, modified: HybridTime, request: RequestId) -> Self {
+        ObjectRow {
+            size_bytes,
+            etag,
+            modified,
+            checksum: None,
+            upload: None,
+            request,
+            acl: None,
+            version: None,
+            marker: false,
+            tags: Tags::new(),
+            lock: None,
+            home: None,
+            made: None,
+        }
+    }
+
+    /// Returns its version, which may be [`VersionId::NULL`].
+    pub fn version_id(&self) -> VersionId {
+        self.version.unwrap_or(VersionId::NULL)
+    }
+
+    /// Returns the time by which holds and deferred deletes name it.
+    pub fn made(&self) -> HybridTime {
+        self.made.unwrap_or(self.modified)
+    }
+
+    /// Returns the key under which the body and the parts of the object at `key` stand.
+    pub fn home_key<'a>(&'a self, key: &'a str) -> &'a str {
+        self.home.as_ref().and_then(|home| home.key.as_deref()).unwrap_or(key)
+    }
+
+    /// Returns the id under which its body stands; none for the one body that a key has without an id.
+    pub fn body_id(&self) -> Option<VersionId> {
+        self.home.as_ref().map(|home| home.id).or(self.version)
+    }
+}
+
+record! {
+    /// Where the body of an object stands that can be renamed. It stays there, because fragments name their owner.
+    pub struct Home {
+        /// The key that it was written to; absent until it is renamed.
+        1 => key: Option<String>,
+        2 => id: VersionId,
     }
 }
 
@@ -195,6 +264,8 @@ record! {
         51 -> initiator: Option<String>,
         /// What its parts count with against quotas.
         60 -> counted: Option<crate::quota::CountedParts>,
+        72 -> tags: Tags,
+        73 => lock: Option<Box<ObjectLock>>,
     }
 }
 
@@ -236,6 +307,20 @@ record! {
         7 -> attempt: Option<u64>,
         /// While closing: a shard was not empty, all are being opened again.
         8 -> reopening: bool,
+        /// Absent until something is configured.
+        70 -> rules: Option<Box<BucketRules>>,
+        /// The kinds of which it has documents, in ascending order.
+        71 -> documents: Vec<DocumentKind>,
+        /// Some shard may not know these rules yet.
+        72 -> unsettled: bool,
+    }
+}
+
+impl BucketRow {
+    /// Returns its rules; those of a new bucket if nothing is configured.
+    pub fn rules(&self) -> &BucketRules {
+        static NONE: std::sync::LazyLock<BucketRules> = std::sync::LazyLock::new(BucketRules::default);
+        self.rules.as_deref().unwrap_or(&NONE)
     }
 }
 

@@ -268,6 +268,8 @@ record! {
         5 => ordinal: u32,
         /// Offset of the stripe's first byte in its object or part.
         6 => offset: u64,
+        /// Of an object that is no multipart one: the id that it has if its bucket keeps versions or is atomic.
+        70 -> version: Option<crate::ids::VersionId>,
     }
 }
 

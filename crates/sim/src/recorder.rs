@@ -115,7 +115,7 @@ impl Recorder {
 
     fn owner(&self, key: &str, upload: Option<(UploadId, u16)>) -> Owner {
         let (upload, part) = (upload.map(|(upload, _)| upload), upload.map(|(_, part)| part));
-        Owner { bucket: self.bucket, key: key.into(), upload, part, ordinal: 0, offset: 0 }
+        Owner { bucket: self.bucket, key: key.into(), upload, part, ordinal: 0, offset: 0, version: None }
     }
 
     /// Makes bytes durable; nothing names them yet.
@@ -179,6 +179,10 @@ impl Recorder {
                     body: ObjectBody { headers: StoredHeaders { standard: vec![], user: vec![] }, body },
                     expectation: expectation.clone(),
                     acl: None,
+                    lock: None,
+                    tags: Vec::new(),
+                    version: None,
+                    via: None,
                 };
                 written(
                     self.decide(key, ObjectCommand::PutObject(put), has_token.then(|| token.clone())).await?,
@@ -214,6 +218,8 @@ impl Recorder {
                 kind: None,
                 acl: None,
                 initiator: None,
+                lock: None,
+                tags: Vec::new(),
             };
             self.decide(key, ObjectCommand::CreateUpload(create), None).await.map_err(without_effect)?;
             let body = self.store(self.owner(key, Some((upload, 1))), bytes).await?;
@@ -246,7 +252,8 @@ impl Recorder {
         let condition = if condition == Condition::Absent { Condition::None } else { condition };
         let expectation = self.expectation(key, condition, &mut input);
         let asked = async {
-            let delete = DeleteObject { bucket: self.bucket, key: key.into(), expectation };
+            let delete =
+                DeleteObject { bucket: self.bucket, key: key.into(), expectation, bypass: false, version: None };
             match self.decide(key, ObjectCommand::DeleteObject(delete), None).await? {
                 Decided::Deleted(_) => Ok(status(204)),
                 other => written(other, ""),
@@ -258,7 +265,12 @@ impl Recorder {
     /// Reads an object, or only what describes it.
     pub(crate) async fn get(&self, key: &str, verb: Verb) {
         let asked = async {
-            let query = Query::Object(ObjectQuery { bucket: self.bucket, key: key.into(), body: verb == Verb::Get });
+            let query = Query::Object(ObjectQuery {
+                bucket: self.bucket,
+                key: key.into(),
+                body: verb == Verb::Get,
+                version: None,
+            });
             let group = self.client.group_of(self.bucket, key);
             let view = match self.client.query(group, query, self.deadline()).await? {
                 Reply::Object(view) => view,

@@ -81,6 +81,9 @@ fn key(command: &ObjectCommand) -> &str {
         ObjectCommand::CompleteUpload(complete) => &complete.key,
         ObjectCommand::AbortUpload(abort) => &abort.key,
         ObjectCommand::SetObjectAcl(set) => &set.key,
+        ObjectCommand::ChangeObject(change) => &change.key,
+        ObjectCommand::AppendObject(append) => &append.key,
+        ObjectCommand::Transact(_) => "several keys",
     }
 }
 
@@ -117,10 +120,19 @@ mod tests {
             action: StorageAction::Read(ReadFrames { fragment, first: 0, count: 1 }),
         };
         assert_eq!(subject(Method::Storage, &read.to_wire()), format!("Read {fragment}"));
-        let delete = DeleteObject { bucket: BucketId(1), key: "photo".into(), expectation: None };
+        let delete =
+            DeleteObject { bucket: BucketId(1), key: "photo".into(), expectation: None, bypass: false, version: None };
         let delete = mutation(Command::Object(ObjectCommand::DeleteObject(delete)));
         assert_eq!(subject(Method::Meta, &delete.to_wire()), format!("{} DeleteObject photo", GroupId(1)));
-        let owner = Owner { bucket: BucketId(1), key: "photo".into(), upload: None, part: None, ordinal: 0, offset: 0 };
+        let owner = Owner {
+            bucket: BucketId(1),
+            key: "photo".into(),
+            upload: None,
+            part: None,
+            ordinal: 0,
+            offset: 0,
+            version: None,
+        };
         let filled = FilledIn { owner, stripe, fragments: 0b1000, generation: None };
         let filled = mutation(Command::Job(JobCommand::FillIn(filled)));
         assert_eq!(subject(Method::Meta, &filled.to_wire()), format!("{} FillIn photo {fragment}", GroupId(1)));

@@ -84,7 +84,15 @@ impl World {
 async fn bucket(client: &Client) -> BucketId {
     loop {
         let (name, owner) = (BUCKET.to_string(), "root".to_string());
-        let create = CreateBucket { bucket: WAREHOUSE, name, owner, location: None, numbered: true, access: None };
+        let create = CreateBucket {
+            bucket: WAREHOUSE,
+            name,
+            owner,
+            location: None,
+            numbered: true,
+            access: None,
+            changes: Vec::new(),
+        };
         match saga::create(&Shards(client), create).await {
             Ok(Outcome::Bucket(row)) => return row.bucket,
             _ => match client.bucket_now(BUCKET).await {

@@ -108,6 +108,10 @@ fn put(bucket: BucketId) -> Command {
         body: ObjectBody { headers, body: Body::Inline(Bytes::new()) },
         expectation: None,
         acl: None,
+        lock: None,
+        tags: Vec::new(),
+        version: None,
+        via: None,
     }))
 }
 
@@ -122,6 +126,7 @@ impl Actor {
             location: None,
             numbered: true,
             access: None,
+            changes: Vec::new(),
         };
         let running: Running = match part {
             Part::Create => Box::pin(async move { saga::create(&own, create).await }),
@@ -138,7 +143,13 @@ impl Actor {
                 let Some(row) = row else { return Err(Failure::new(FailureKind::NotFound, "no bucket")) };
                 let outcome = own.mutate(SHARDS[1], put(row.bucket)).await?;
                 if part == Part::PutAndDelete {
-                    let delete = DeleteObject { bucket: row.bucket, key: "key".into(), expectation: None };
+                    let delete = DeleteObject {
+                        bucket: row.bucket,
+                        key: "key".into(),
+                        expectation: None,
+                        bypass: false,
+                        version: None,
+                    };
                     return own.mutate(SHARDS[1], Command::Object(ObjectCommand::DeleteObject(delete))).await;
                 }
                 Ok(outcome)
@@ -256,7 +267,7 @@ impl World {
     }
 
     fn is_open(&self, shard: usize, bucket: BucketId) -> bool {
-        let query = Query::Object(ObjectQuery { bucket, key: "none".into(), body: false });
+        let query = Query::Object(ObjectQuery { bucket, key: "none".into(), body: false, version: None });
         self.shards[shard].query(&query).unwrap() != Reply::Absent(RefusalKind::NoSuchBucket)
     }
 
@@ -424,6 +435,7 @@ fn a_step_that_the_model_does_not_allow_is_noticed() {
         location: None,
         numbered: true,
         access: None,
+        changes: Vec::new(),
     };
     let Outcome::Bucket(row) = world.apply(GROUP_SYSTEM, Command::Bucket(BucketCommand::CreateBucket(create))) else {
         panic!("the name is free")

@@ -52,7 +52,7 @@ async fn run(client: &Client, command: ObjectCommand) -> Outcome {
 }
 
 async fn delete(client: &Client, bucket: BucketId, key: &str) {
-    let delete = DeleteObject { bucket, key: key.into(), expectation: None };
+    let delete = DeleteObject { bucket, key: key.into(), expectation: None, bypass: false, version: None };
     assert_eq!(run(client, ObjectCommand::DeleteObject(delete)).await, Outcome::Deleted(true));
 }
 
@@ -75,7 +75,7 @@ async fn fragments(client: &Client) -> u64 {
 }
 
 fn owner(bucket: BucketId, key: &str) -> Owner {
-    Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0 }
+    Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version: None }
 }
 
 async fn write(client: &Client, owner: Owner, bytes: &[u8]) -> Body {
@@ -95,6 +95,8 @@ async fn put_as_part(client: &Client, bucket: BucketId, key: &str, bytes: &[u8])
         kind: None,
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     };
     run(client, ObjectCommand::CreateUpload(create)).await;
     let body = write(client, Owner { upload: Some(upload), part: Some(1), ..owner(bucket, key) }, bytes).await;
@@ -107,7 +109,7 @@ async fn put_as_part(client: &Client, bucket: BucketId, key: &str, bytes: &[u8])
 }
 
 async fn view(client: &Client, bucket: BucketId, key: &str) -> ObjectView {
-    let query = Query::Object(ObjectQuery { bucket, key: key.into(), body: true });
+    let query = Query::Object(ObjectQuery { bucket, key: key.into(), body: true, version: None });
     let Ok(Reply::Object(view)) = client.query(SHARD, query, deadline()).await else { panic!("no {key}") };
     view
 }
@@ -224,8 +226,20 @@ async fn fail_two_uploads(client: &Client, bucket: BucketId, key: &str, bytes: &
     let writer = stripes[0].stripe.writer();
     let (body, size_bytes) = (ObjectBody { headers: HEADERS, body }, bytes.len() as u64);
     let expectation = Some(Expectation { kind: ExpectationKind::Absent, etag: None });
-    let put =
-        PutObject { bucket, key: key.into(), size_bytes, etag: ETAG, checksum: None, body, expectation, acl: None };
+    let put = PutObject {
+        bucket,
+        key: key.into(),
+        size_bytes,
+        etag: ETAG,
+        checksum: None,
+        body,
+        expectation,
+        acl: None,
+        lock: None,
+        tags: Vec::new(),
+        version: None,
+        via: None,
+    };
     let outcome = client.mutate(SHARD, ObjectCommand::PutObject(put).into(), None, deadline()).await;
     assert!(!matches!(outcome, Ok(Outcome::Object(_))));
     writer

@@ -337,7 +337,7 @@ fn record_of_unknown_kind_is_kept_counted_and_pins_its_segment() {
 #[test]
 fn record_with_a_header_longer_than_any_is_kept_as_it_is() {
     let key = "k".repeat(70_000).as_str().into();
-    let owner = Owner { bucket: BucketId(5), key, upload: None, part: None, ordinal: 1, offset: 0 };
+    let owner = Owner { bucket: BucketId(5), key, upload: None, part: None, ordinal: 1, offset: 0, version: None };
     let header = FragmentHeader { owner: Some(owner), ..Content::new(1, 9_000).header() };
     let (disk, _) = disk_with_record(1 << 20, KIND_FRAGMENT, &header.to_wire());
     let sim = Sim::open(disk, small_options(), start_of_time());

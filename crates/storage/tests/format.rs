@@ -59,6 +59,7 @@ fn header() -> FragmentHeader {
             part: Some(2),
             ordinal: 1,
             offset: 1_000_000,
+            version: None,
         }),
         made: 0x1234_5678,
     }

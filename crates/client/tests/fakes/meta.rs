@@ -308,6 +308,9 @@ impl State {
                     location: create.location,
                     attempt: create.numbered.then_some(number),
                     reopening: false,
+                    documents: Vec::new(),
+                    rules: None,
+                    unsettled: false,
                 };
                 self.buckets.insert(create.name, row.clone());
                 Outcome::Bucket(row)
@@ -359,6 +362,10 @@ impl State {
             }
             Query::Object(object) => match self.objects.get(&(object.bucket, object.key)) {
                 Some((row, body)) => Reply::Object(ObjectView { row: row.clone(), body: Some(body.clone()) }),
+                None => Reply::Absent(RefusalKind::NoSuchKey),
+            },
+            Query::Body(owner) => match self.objects.get(&(owner.bucket, owner.key)) {
+                Some((_, body)) => Reply::Body(body.body.clone()),
                 None => Reply::Absent(RefusalKind::NoSuchKey),
             },
             Query::Parts(parts) => {
@@ -443,7 +450,8 @@ impl State {
             let (upload, part) = part.unzip();
             let stripes = of.iter().filter(|stripe| stripe.stripe >= query.from);
             let stripes = stripes.filter(|stripe| query.to.is_none_or(|to| stripe.stripe < to)).cloned().collect();
-            let row_of = StripesRow { holder, bucket, key: key.into(), upload, part, stripes, condemned };
+            let row_of =
+                StripesRow { holder, bucket, key: key.into(), upload, part, stripes, condemned, version: None };
             rows.push((StripesPlace { holder, row }, row_of));
         };
         for ((bucket, key), (_, body)) in &self.objects {
@@ -508,6 +516,12 @@ pub fn object_row(size_bytes: u64) -> ObjectRow {
         upload: None,
         request: RequestId(0),
         acl: None,
+        home: None,
+        lock: None,
+        made: None,
+        marker: false,
+        tags: Vec::new(),
+        version: None,
     }
 }
 

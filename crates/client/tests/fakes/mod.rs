@@ -221,7 +221,7 @@ fn map_of(shape: &Shape) -> ClusterMap {
 }
 
 pub fn owner(key: &str) -> Owner {
-    Owner { bucket: BUCKET, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0 }
+    Owner { bucket: BUCKET, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version: None }
 }
 
 /// Bytes that look like nothing in particular and differ by seed.
@@ -260,6 +260,10 @@ pub async fn publish(client: &Client, key: &str, size: usize, body: Body) -> Res
         body: plinth_protocol::object::ObjectBody { headers: no_headers(), body },
         expectation: None,
         acl: None,
+        lock: None,
+        tags: Vec::new(),
+        version: None,
+        via: None,
     };
     client.mutate(client.group_of(BUCKET, key), Command::Object(ObjectCommand::PutObject(put)), None, soon()).await
 }
@@ -275,7 +279,7 @@ pub async fn put(client: &Client, key: &str, bytes: &[u8]) -> Result<Body, Failu
 }
 
 pub async fn view(client: &Client, key: &str) -> Result<ObjectView, Failure> {
-    let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: true });
+    let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: true, version: None });
     match client.query(client.group_of(BUCKET, key), query, soon()).await? {
         Reply::Object(view) => Ok(view),
         other => Err(Failure::new(FailureKind::NotFound, format!("{other:?}"))),

@@ -1,13 +1,15 @@
 //! What the answers of operations have in common: decided outcomes, and headers of objects.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
+use plinth_protocol::bucket::Versioning;
 use plinth_protocol::meta::Outcome;
-use plinth_protocol::object::{Checksum, Etag};
-use plinth_protocol::{Failure, FailureKind};
+use plinth_protocol::object::{BucketRow, Checksum, Etag, ObjectRow};
+use plinth_protocol::{Failure, FailureKind, VersionId};
 
 use crate::checksum;
 use crate::error::{S3Error, S3Result};
 use crate::reply::Body;
+use crate::version_id;
 
 /// Writes an ETag in quotes.
 pub(super) fn etag_value(etag: &Etag) -> HeaderValue {
@@ -16,6 +18,27 @@ pub(super) fn etag_value(etag: &Etag) -> HeaderValue {
 
 pub(super) fn put_etag(headers: &mut HeaderMap, etag: &Etag) {
     headers.insert(header::ETAG, etag_value(etag));
+}
+
+/// Names the version that a write has made, unless it is `null`.
+pub(super) fn put_version(headers: &mut HeaderMap, version: Option<VersionId>) {
+    if let Some(id) = version {
+        headers.insert(version_id::HEADER, version_id::value(id));
+    }
+}
+
+/// Names the version that a write will make, as far as the bucket's row tells.
+pub(super) fn put_future_version(headers: &mut HeaderMap, bucket: &BucketRow, id: Option<VersionId>) {
+    put_version(headers, id.filter(|_| bucket.rules().versioning == Some(Versioning::Enabled)));
+}
+
+/// Returns the version of an object that was read; `null` only in a bucket with versioning.
+pub(super) fn read_version(bucket: &BucketRow, row: &ObjectRow) -> Option<VersionId> {
+    row.version.or(bucket.rules().versioning.map(|_| VersionId::NULL))
+}
+
+pub(super) fn put_read_version(headers: &mut HeaderMap, bucket: &BucketRow, row: &ObjectRow) {
+    put_version(headers, read_version(bucket, row));
 }
 
 /// Puts a checksum and its type into a response.

@@ -1,8 +1,9 @@
-//! GetObjectAttributes, and the truthful answer about tags.
+//! GetObjectAttributes.
 
-use http::{HeaderValue, Response, header};
+use http::{Response, header};
 use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, ObjectRow, PartSpan};
 
+use super::answer::put_read_version;
 use super::object_view::object_view;
 use crate::call::Call;
 use crate::checksum;
@@ -14,17 +15,6 @@ use crate::xml::Writer;
 /// Parts in one page, at most.
 const PARTS_MAX: usize = 1000;
 const KNOWN: [&str; 5] = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
-
-/// GetObjectTagging: no object has tags until they can be set.
-pub(super) async fn tagging(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    object_view(call, false).await?;
-    let mut xml = Writer::document(200);
-    xml.root("Tagging");
-    xml.open("TagSet");
-    xml.close("TagSet");
-    xml.close("Tagging");
-    Ok(reply::xml(xml))
-}
 
 /// Which part numbers a page shows.
 struct PartsPage {
@@ -72,8 +62,8 @@ pub(super) async fn attributes(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     }
     xml.close("GetObjectAttributesResponse");
     let mut response = reply::xml(xml);
-    let modified = HeaderValue::try_from(Seconds::from_millis(row.modified.millis()).http());
-    response.headers_mut().insert(header::LAST_MODIFIED, modified.expect("a date is a valid header value"));
+    response.headers_mut().insert(header::LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header());
+    put_read_version(response.headers_mut(), call.bucket()?, row);
     Ok(response)
 }
 

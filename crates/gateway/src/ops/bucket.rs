@@ -1,12 +1,17 @@
 //! Buckets: create, find, describe, delete.
 
 use http::{HeaderValue, Response, StatusCode, header};
+use plinth_iam::directory::account_id;
+use plinth_iam::policy::Action;
+use plinth_protocol::bucket::{BucketChange, Versioning};
+use plinth_protocol::lock::LockRule;
 use plinth_protocol::meta::{BucketsQuery, Outcome};
-use plinth_protocol::object::BucketState;
+use plinth_protocol::object::{BucketState, Tags};
 use std::sync::Arc;
 
 use super::answer::{decided, unexpected};
-use super::bucket_access;
+use super::{bucket_access, tagging};
+use crate::bucket_name;
 use crate::call::Call;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
@@ -14,8 +19,11 @@ use crate::head::is_bucket_name;
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
 use crate::support::{CREATE_BUCKET, check_document};
+use crate::tags::{self, BUCKET_TAGS_MAX};
 use crate::xml::{UrlEncoded, Writer, XmlLimits, parse};
 
+/// Asks for an atomic bucket, and tells of one.
+const SCOPE_HEADER: &str = "x-plinth-bucket-scope";
 /// Most buckets in one page of ListBuckets.
 const BUCKETS_MAX: u64 = 10_000;
 /// Longest name of a region.
@@ -29,22 +37,56 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     if !is_bucket_name(&name) {
         return Err(S3Error::from(Code::InvalidBucketName).element("BucketName", name));
     }
-    let location = location_constraint(&call.small_document().await?)?;
+    let (location, tags) = read_document(&call.small_document().await?)?;
     let grant = call.access.new_bucket(call.access.action(), location.as_deref())?;
     let owner = call.access.account().ok_or(Code::AccessDenied)?;
+    let is_own = call.head.header("x-amz-bucket-namespace")?.as_deref() == Some("account-regional");
+    let (id, region) = (account_id(owner), location.as_deref().unwrap_or(&call.inner.config.region));
+    bucket_name::check_new(&name, is_own.then_some((&id, region)))?;
     let settings = bucket_access::of_new_bucket(call, owner, location.as_deref())?;
-    let outcome = call.store.create_bucket(&grant, owner, location, settings).await?;
+    let changes = first_changes(call, location.as_deref(), &tags)?;
+    let outcome = call.store.create_bucket(&grant, owner, location, settings, changes).await?;
     call.trace.end(Stage::Commit);
     decided(outcome)?;
     let mut response = reply::empty(StatusCode::OK);
     let location = HeaderValue::try_from(format!("/{name}")).map_err(|_| S3Error::from(Code::InvalidBucketName))?;
     response.headers_mut().insert(header::LOCATION, location);
+    put_arn(&mut response, &name);
     Ok(response)
 }
 
-fn location_constraint(body: &[u8]) -> S3Result<Option<String>> {
+/// Returns the configuration that a request asks for its new bucket. Each part needs a permission of its own.
+fn first_changes(call: &Call<'_>, location: Option<&str>, tags: &Tags) -> S3Result<Vec<BucketChange>> {
+    let mut changes = Vec::new();
+    if call.head.header("x-amz-bucket-object-lock-enabled")?.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        call.access.new_bucket(Action::PutBucketVersioning, location)?;
+        call.access.new_bucket(Action::PutBucketObjectLockConfiguration, location)?;
+        changes.extend([BucketChange::Versioning(Versioning::Enabled), BucketChange::Lock(LockRule::default())]);
+    }
+    if call.head.has(SCOPE_HEADER) {
+        changes.push(BucketChange::Atomic);
+    }
+    if !tags.is_empty() {
+        call.access.new_bucket(Action::TagResource, location)?;
+        changes.push(tagging::bucket_change(tags));
+    }
+    Ok(changes)
+}
+
+fn arn(name: &str) -> String {
+    format!("arn:aws:s3:::{name}")
+}
+
+fn put_arn(response: &mut Response<Body>, name: &str) {
+    if let Ok(arn) = HeaderValue::try_from(arn(name)) {
+        response.headers_mut().insert("x-amz-bucket-arn", arn);
+    }
+}
+
+/// Returns the location and the tags in the body of CreateBucket.
+fn read_document(body: &[u8]) -> S3Result<(Option<String>, Tags)> {
     if body.is_empty() {
-        return Ok(None);
+        return Ok((None, Tags::new()));
     }
     let root = parse(body, XmlLimits::SMALL)?;
     check_document(&root, &CREATE_BUCKET)?;
@@ -56,7 +98,8 @@ fn location_constraint(body: &[u8]) -> S3Result<Option<String>> {
         let shown: String = text.chars().take(LOCATION_CHARACTERS_MAX).collect();
         return Err(S3Error::argument("LocationConstraint", &shown, "The location is no name of a region."));
     }
-    Ok(location.map(str::to_owned))
+    let tags = root.child("Tags")?.map(|parent| tags::from_xml(parent, BUCKET_TAGS_MAX)).transpose()?;
+    Ok((location.map(str::to_owned), tags.unwrap_or_default()))
 }
 
 /// HeadBucket.
@@ -68,6 +111,10 @@ pub(super) fn head(call: &Call<'_>) -> S3Result<Response<Body>> {
         response.headers_mut().insert("x-amz-bucket-region", region);
     }
     response.headers_mut().insert("x-amz-access-point-alias", HeaderValue::from_static("false"));
+    put_arn(&mut response, &bucket.name);
+    if bucket.rules().atomic {
+        response.headers_mut().insert(SCOPE_HEADER, HeaderValue::from_static("atomic"));
+    }
     Ok(response)
 }
 
@@ -91,15 +138,6 @@ pub(super) fn location(call: &Call<'_>) -> S3Result<Response<Body>> {
         xml.chars(region);
     }
     xml.close("LocationConstraint");
-    Ok(reply::xml(xml))
-}
-
-/// GetBucketVersioning: never enabled, truthfully.
-pub(super) fn versioning(call: &Call<'_>) -> S3Result<Response<Body>> {
-    call.bucket()?;
-    let mut xml = Writer::document(160);
-    xml.root("VersioningConfiguration");
-    xml.close("VersioningConfiguration");
     Ok(reply::xml(xml))
 }
 
@@ -175,6 +213,7 @@ pub(super) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         xml.name("Name", &row.name, UrlEncoded::No);
         xml.plain("CreationDate", &Seconds::from_millis(row.created.millis()).xml());
         xml.text("BucketRegion", row.location.as_deref().unwrap_or(&call.inner.config.region));
+        xml.text("BucketArn", &arn(&row.name));
         xml.close("Bucket");
     }
     xml.close("Buckets");

@@ -12,8 +12,8 @@ use crate::error::{Code, S3Error, S3Result};
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
 use crate::store::GRANTED_BUCKET;
-use crate::support::{Document, OWNERSHIP_CONTROLS, Operation, PUBLIC_ACCESS_BLOCK, check_document};
-use crate::xml::{Element, Writer, XmlLimits, parse};
+use crate::support::{OWNERSHIP_CONTROLS, Operation, PUBLIC_ACCESS_BLOCK};
+use crate::xml::{Writer, XmlLimits};
 
 /// Answers an operation that reads a setting.
 pub(super) async fn get(call: &mut Call<'_>) -> S3Result<Response<Body>> {
@@ -95,7 +95,7 @@ pub(super) async fn put_policy(call: &mut Call<'_>) -> S3Result<Response<Body>> 
 
 /// PutPublicAccessBlock: a setting that is not named is off.
 pub(super) async fn put_public_access(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let root = read_xml(call, &PUBLIC_ACCESS_BLOCK).await?;
+    let root = call.any_xml(&PUBLIC_ACCESS_BLOCK, XmlLimits::SMALL).await?;
     if root.children.is_empty() {
         return Code::InvalidRequest.fail("Must specify at least one configuration.");
     }
@@ -119,7 +119,7 @@ pub(super) async fn put_public_access(call: &mut Call<'_>) -> S3Result<Response<
 
 /// PutBucketOwnershipControls.
 pub(super) async fn put_ownership(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let root = read_xml(call, &OWNERSHIP_CONTROLS).await?;
+    let root = call.any_xml(&OWNERSHIP_CONTROLS, XmlLimits::SMALL).await?;
     let name = root.child("Rule")?.ok_or(Code::MalformedXML)?.child_text("ObjectOwnership")?;
     let ownership = name.and_then(|name| parse_ownership(name.trim())).ok_or(Code::MalformedXML)?;
     change(call, StatusCode::OK, |_, settings| {
@@ -182,12 +182,6 @@ async fn change(
     call.store.change_settings(grant, checked).await?;
     call.trace.end(Stage::Commit);
     Ok(reply::empty(status))
-}
-
-async fn read_xml(call: &mut Call<'_>, document: &Document) -> S3Result<Element> {
-    let root = parse(&call.small_document().await?, XmlLimits::SMALL)?;
-    check_document(&root, document)?;
-    Ok(root)
 }
 
 fn check_acl_fits_ownership(settings: &BucketAccess) -> S3Result<()> {

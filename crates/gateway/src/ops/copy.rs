@@ -1,20 +1,20 @@
 //! CopyObject and UploadPartCopy: one contract for both. Copies are physical: the bytes are read,
 //! proved again and written anew.
 
-use http::Response;
+use http::{HeaderName, HeaderValue, Response};
 use plinth_iam::Grant;
-use plinth_protocol::iam::Acl;
-use plinth_protocol::meta::{ObjectCommand, ObjectView, Outcome, PutObject, PutPart};
+use plinth_iam::policy::Action;
+use plinth_protocol::meta::{ObjectCommand, ObjectView, Outcome, PutObject, PutPart, WriteKind};
 use plinth_protocol::object::{
     Body as Place, Checksum, ChecksumAlgorithm, Etag, KEY_BYTES_MAX, ObjectBody, ObjectRow, StoredHeaders,
 };
-use plinth_protocol::{HybridTime, UploadId};
+use plinth_protocol::{HybridTime, VersionId};
 use std::ops::Range;
 
-use super::answer::{decided, unexpected};
+use super::answer::{decided, put_future_version, read_version, unexpected};
 use super::keep_alive::{Done, answer_when_done};
-use super::multipart::{open_upload, part_algorithm, part_number, part_row, upload_id};
-use super::object_acl;
+use super::multipart::{open_upload, part_algorithm, part_number, part_row, upload_id, version_of};
+use super::properties::Properties;
 use crate::call::Call;
 use crate::checksum::{self, BodyDigest, BodySums};
 use crate::conditions::{self, Verdict};
@@ -26,9 +26,11 @@ use crate::head::Head;
 use crate::range;
 use crate::reply::Body;
 use crate::request_trace::Stage;
-use crate::store::{GRANTED_BUCKET, GRANTED_KEY, Store};
+use crate::s3_context::Stated;
+use crate::store::{GRANTED_BUCKET, GRANTED_KEY, Piece, Store};
 use crate::stored;
 use crate::token::{FieldHash, TokenScope, add_record};
+use crate::version_id;
 use crate::xml::Writer;
 
 /// Largest source of a copy.
@@ -37,6 +39,8 @@ const COPY_BYTES_MAX: u64 = 5 << 30;
 struct Source {
     grant: Grant,
     view: ObjectView,
+    /// Its version, if the request names one.
+    named: Option<String>,
 }
 
 impl Source {
@@ -44,6 +48,12 @@ impl Source {
     fn add_to(&self, hash: &mut FieldHash) {
         let bucket = self.grant.bucket().map_or(0, |row| row.bucket.0);
         hash.field(&bucket.to_le_bytes()).field(self.grant.key().unwrap_or_default().as_bytes());
+    }
+
+    /// Returns the header that tells which version is copied, if the source's bucket has versions.
+    fn version_header(&self) -> Option<(HeaderName, HeaderValue)> {
+        let id = read_version(self.grant.bucket()?, &self.view.row)?;
+        Some((HeaderName::from_static("x-amz-copy-source-version-id"), version_id::value(id)))
     }
 }
 
@@ -61,7 +71,7 @@ async fn source(call: &mut Call<'_>) -> S3Result<Source> {
         Verdict::Failed(condition) => return Err(conditions::failed(&format!("x-amz-copy-source-{condition}"))),
     }
     call.trace.end(Stage::Row);
-    Ok(Source { grant, view })
+    Ok(Source { grant, view, named: named.version })
 }
 
 /// Reads a range of an object and writes it for another key, or for a part.
@@ -70,13 +80,13 @@ async fn transfer(
     source: &Source,
     bytes: Range<u64>,
     target: &Grant,
-    part: Option<(UploadId, u16)>,
+    piece: Piece,
     mut sums: BodySums,
     mut meter: Option<Meter>,
 ) -> S3Result<(BodyDigest, Place)> {
     let length = bytes.end - bytes.start;
-    store.check_quotas(target, part, length).await?;
-    let mut writer = store.write(target, part, length)?;
+    store.check_quotas(target, piece, length).await?;
+    let mut writer = store.write(target, piece, length)?;
     match source.view.body.as_ref().map(|body| &body.body) {
         Some(Place::Inline(whole)) => {
             let bytes = bytes.start as usize..bytes.end as usize;
@@ -109,10 +119,10 @@ pub(super) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let expectation = conditions::write_expectation(call.head, false)?;
     let directive = call.head.header("x-amz-metadata-directive")?;
     let replaces = directive.as_deref() == Some("REPLACE");
-    let acl = object_acl::of_new_object(call)?;
     let given = stored::read(call.head)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let source = source(call).await?;
+    let properties = properties(call, &source).await?;
     let row = &source.view.row;
     if row.size_bytes > COPY_BYTES_MAX {
         return Code::InvalidRequest
@@ -122,7 +132,8 @@ pub(super) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let grant = call.grant()?.clone();
     let id = |grant: &Grant| grant.bucket().map(|row| row.bucket);
     let is_self = id(&source.grant) == id(&grant) && source.grant.key() == grant.key();
-    if is_self && !replaces && !names_a_change(call.head) {
+    // Copying a version onto its key is how it is made current again.
+    if is_self && source.named.is_none() && !replaces && !names_a_change(call.head) {
         return Code::InvalidRequest.fail("This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata, storage class, website redirect location or encryption attributes.");
     }
     let headers = match (replaces, &source.view.body) {
@@ -132,16 +143,44 @@ pub(super) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
     };
     let sums = BodySums::new(call.inner.hasher.body(row.size_bytes), Some(algorithm), None);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(row.size_bytes));
-    let copy = Copy { grant, acl, headers, expectation, sums, meter };
+    let (version, copied) = (call.store.draw_version(), source.version_header());
+    let copy = Copy { grant, version, properties, headers, expectation, sums, meter };
+    // A repetition answers with the version of the first try.
+    let expected = version.filter(|_| token.is_none());
     let store = call.store.clone();
     let work = async move { copy.run(&store, source, token).await };
-    answer_when_done(call, Box::pin(work)).await
+    let mut response = answer_when_done(call, expected, Box::pin(work)).await?;
+    response.headers_mut().extend(copied);
+    Ok(response)
+}
+
+/// Returns the properties of a copy. It never gets the source's lock, and its tags unless the request replaces them (Y3).
+async fn properties(call: &mut Call<'_>, source: &Source) -> S3Result<Properties> {
+    let mut properties = Properties::read(call)?;
+    if call.head.header("x-amz-tagging-directive")?.as_deref() == Some("REPLACE") {
+        return Ok(properties);
+    }
+    let row = &source.view.row;
+    if row.tags.is_empty() && properties.tags.is_empty() {
+        return Ok(properties);
+    }
+    // Policies judge the tags that the copy really gets.
+    properties.tags = row.tags.clone();
+    let lock = properties.lock.as_deref().copied().unwrap_or_default();
+    call.authorise_stated(Stated { tags: row.tags.clone(), lock }).await?;
+    let may_copy =
+        call.access.allows_on_other(&source.grant, Action::GetObjectTagging, source.named.as_deref(), Some(row))
+            && call.access.also_allows(call.grant()?, Action::PutObjectTagging, None);
+    if may_copy || row.tags.is_empty() { Ok(properties) } else { Err(Code::AccessDenied.into()) }
 }
 
 /// Returns whether a copy names a property of the new object. Naming one counts as a change, also where it is what the
 /// object has (Y3).
 fn names_a_change(head: &Head) -> bool {
-    ["x-amz-storage-class", "x-amz-checksum-algorithm"].iter().any(|name| head.has(name))
+    let named =
+        ["x-amz-storage-class", "x-amz-checksum-algorithm", "x-amz-object-lock-mode", "x-amz-object-lock-legal-hold"];
+    named.iter().any(|name| head.has(name))
+        || head.header("x-amz-tagging-directive").is_ok_and(|directive| directive.as_deref() == Some("REPLACE"))
 }
 
 /// The algorithm of a copy: the one asked for, else the source's own (Y3).
@@ -155,7 +194,8 @@ fn copy_algorithm(call: &Call<'_>, row: &ObjectRow) -> S3Result<ChecksumAlgorith
 /// A copy that has been judged.
 struct Copy {
     grant: Grant,
-    acl: Option<Box<Acl>>,
+    version: Option<VersionId>,
+    properties: Properties,
     headers: StoredHeaders,
     expectation: Option<plinth_protocol::meta::Expectation>,
     sums: BodySums,
@@ -165,15 +205,15 @@ struct Copy {
 impl Copy {
     async fn run(self, store: &Store, source: Source, token: Option<TokenScope>) -> S3Result<Done> {
         let size_bytes = source.view.row.size_bytes;
-        let (digest, place) = transfer(store, &source, 0..size_bytes, &self.grant, None, self.sums, self.meter).await?;
+        let (digest, place) =
+            transfer(store, &source, 0..size_bytes, &self.grant, Piece::Object(self.version), self.sums, self.meter)
+                .await?;
         let token = token.map(|token| {
             token.complete(|hash| {
                 source.add_to(hash);
                 hash.field(&digest.md5);
                 add_record(hash, &self.headers);
-                if let Some(acl) = &self.acl {
-                    add_record(hash, acl);
-                }
+                self.properties.add_to(hash);
                 if let Some(expectation) = &self.expectation {
                     add_record(hash, expectation);
                 }
@@ -188,14 +228,18 @@ impl Copy {
             checksum: digest.checksum,
             body: ObjectBody { headers: self.headers, body: place },
             expectation: self.expectation,
-            acl: self.acl,
+            acl: self.properties.acl,
+            version: self.version,
+            tags: self.properties.tags,
+            lock: self.properties.lock,
+            via: Some(WriteKind::Copy),
         };
         let command = ObjectCommand::PutObject(put);
         let outcome = store.commit(&self.grant, command, token).await?;
         let (Outcome::Object(row), replayed) = decided(outcome)? else { return Err(unexpected("Object")) };
         let mut xml = Writer::document(400);
         write_result(&mut xml, "CopyObjectResult", &row.etag, row.modified, row.checksum.as_ref());
-        Ok(Done { xml, replayed })
+        Ok(Done::new(xml, replayed, row.version))
     }
 }
 
@@ -228,8 +272,10 @@ pub(super) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
     let (store, grant) = (call.store.clone(), call.grant()?.clone());
     let sums = BodySums::new(call.inner.hasher.body(bytes.end - bytes.start), Some(algorithm), None);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(bytes.end - bytes.start));
+    let copied = source.version_header();
     let work = async move {
-        let (digest, place) = transfer(&store, &source, bytes, &grant, Some((upload, number)), sums, meter).await?;
+        let (digest, place) =
+            transfer(&store, &source, bytes, &grant, Piece::Part(upload, number), sums, meter).await?;
         let part = part_row(digest, place);
         let token = token.map(|token| {
             token.complete(|hash| {
@@ -244,7 +290,10 @@ pub(super) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
         let mut xml = Writer::document(400);
         let etag = Etag { md5: row.md5, parts: None };
         write_result(&mut xml, "CopyPartResult", &etag, row.modified, row.checksum.as_ref());
-        Ok(Done { xml, replayed })
+        Ok(Done::new(xml, replayed, None))
     };
-    answer_when_done(call, Box::pin(work)).await
+    let mut response = answer_when_done(call, None, Box::pin(work)).await?;
+    response.headers_mut().extend(copied);
+    put_future_version(response.headers_mut(), call.bucket()?, version_of(upload));
+    Ok(response)
 }

@@ -1,22 +1,24 @@
 //! DeleteObject and DeleteObjects.
 
-use http::{Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode};
 use plinth_iam::Grant;
 use plinth_protocol::meta::{ClientToken, DeleteObject, Expectation, ObjectCommand, Outcome};
 use plinth_protocol::object::KEY_BYTES_MAX;
+use plinth_protocol::versions::Removal;
 use tokio::task::JoinSet;
 
-use super::answer::{decided, put_replayed, unexpected};
-use super::object_view::check_version;
+use super::answer::{decided, put_replayed, put_version, unexpected};
+use super::object_lock::{asks_to_bypass, may_bypass};
 use crate::call::Call;
 use crate::conditions;
-use crate::error::{Code, S3Error, S3Result};
+use crate::error::{Code, S3Result};
 use crate::payload::Claims;
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
 use crate::store::{GRANTED_BUCKET, GRANTED_KEY, Store};
 use crate::support::{DELETE, check_document};
 use crate::token::{TokenScope, add_record};
+use crate::version_id;
 use crate::xml::{Element, Writer, XmlLimits, parse};
 
 /// Most keys in one DeleteObjects.
@@ -24,63 +26,72 @@ const KEYS_MAX: usize = 1000;
 /// Commits of one request in flight at a time.
 const DELETES_AT_ONCE: usize = 64;
 
-/// DeleteObject: a missing key is 204 too (D1).
+/// DeleteObject: a missing key or version is 204 too (D1).
 pub(super) async fn delete_object(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    check_version(call)?;
+    let version = version_id::named(call.head)?;
     let expectation = conditions::write_expectation(call.head, true)?;
+    let bypass = version.is_some() && asks_to_bypass(call)? && may_bypass(call, call.grant()?, None);
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let token = token.map(|token| {
         token.complete(|hash| {
             if let Some(expectation) = &expectation {
                 add_record(hash, expectation);
             }
+            if let Some(version) = &version {
+                add_record(hash, version);
+            }
         })
     });
-    let outcome = delete(&call.store, call.grant()?, expectation, token).await;
+    let command = DeleteObject { bucket: GRANTED_BUCKET, key: GRANTED_KEY, expectation, version, bypass };
+    let outcome = delete(&call.store, call.grant()?, command, token).await;
     call.trace.end(Stage::Commit);
-    let replayed = outcome?;
+    let (removal, replayed) = outcome?;
     let mut response = reply::empty(StatusCode::NO_CONTENT);
+    put_version(response.headers_mut(), removal.map(|removal| removal.version));
+    if removal.is_some_and(|removal| removal.marker) {
+        response.headers_mut().insert(version_id::MARKER_HEADER, HeaderValue::from_static("true"));
+    }
     put_replayed(&mut response, replayed);
     Ok(response)
 }
 
+/// Returns what the delete has done to versions, and whether that is the first answer given again.
 async fn delete(
     store: &Store,
     grant: &Grant,
-    expectation: Option<Expectation>,
+    command: DeleteObject,
     token: Option<ClientToken>,
-) -> S3Result<bool> {
-    let command = ObjectCommand::DeleteObject(DeleteObject { bucket: GRANTED_BUCKET, key: GRANTED_KEY, expectation });
-    let outcome = store.commit(grant, command, token).await?;
-    match decided(outcome)? {
-        (Outcome::Deleted(_), replayed) => Ok(replayed),
+) -> S3Result<(Option<Removal>, bool)> {
+    match decided(store.commit(grant, ObjectCommand::DeleteObject(command), token).await?)? {
+        (Outcome::Deleted(_), replayed) => Ok((None, replayed)),
+        (Outcome::Removed(removal), replayed) => Ok((Some(removal), replayed)),
         _ => Err(unexpected("Deleted")),
     }
 }
+
+/// What has become of one key of DeleteObjects.
+type Deleted = S3Result<Option<Removal>>;
 
 /// One key of DeleteObjects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Deletion {
     key: String,
     expectation: Option<Expectation>,
-    /// `null`, where the client named it.
     version: Option<String>,
 }
 
 /// DeleteObjects: every key is decided for itself (C4, D2).
 pub(super) async fn delete_objects(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    call.demand_checksum()?;
     let claims = Claims::read(call.head, call.verified.presigned)?;
-    if !claims.prove_anything() {
-        return Code::InvalidRequest.fail("Missing required header for this request: Content-MD5 OR x-amz-checksum-*");
-    }
     let body = call.document(&claims, XmlLimits::LARGE).await?;
     let (deletions, is_quiet) = read_document(&body)?;
     if let Some(meter) = &mut call.trace.meter {
         meter.batch(deletions.len(), DELETES_AT_ONCE).await;
     }
     let grants = authorise_each(call, &deletions).await?;
-    let mut results: Vec<Option<S3Result<()>>> = deletions.iter().map(|_| None).collect();
-    let mut running: JoinSet<(usize, S3Result<()>)> = JoinSet::new();
+    let mut results: Vec<Option<Deleted>> = deletions.iter().map(|_| None).collect();
+    let mut running: JoinSet<(usize, Deleted)> = JoinSet::new();
     for (at, (one, grant)) in deletions.iter().zip(grants).enumerate() {
         while running.len() >= DELETES_AT_ONCE {
             take_result(&mut running, &mut results).await;
@@ -98,26 +109,33 @@ pub(super) async fn delete_objects(call: &mut Call<'_>) -> S3Result<Response<Bod
     Ok(reply::xml(write_result(&deletions, results, is_quiet)))
 }
 
-async fn take_result(running: &mut JoinSet<(usize, S3Result<()>)>, results: &mut [Option<S3Result<()>>]) {
+async fn take_result(running: &mut JoinSet<(usize, Deleted)>, results: &mut [Option<Deleted>]) {
     // A task that panicked leaves its key without a result: that is reported as InternalError.
     if let Some(Ok((at, result))) = running.join_next().await {
         results[at] = Some(result);
     }
 }
 
-/// Authorises every key. A caller who may delete none of them is refused as by any other operation.
-async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result<Vec<S3Result<Grant>>> {
+/// Authorises every key, and says whether its governance retention is bypassed. A caller who may delete none of them is refused as by any other operation.
+async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result<Vec<S3Result<(Grant, bool)>>> {
+    let bypasses = asks_to_bypass(call)?;
     let mut grants = Vec::with_capacity(deletions.len());
     for one in deletions {
         // The length of a key bounds the time that patterns take to match it.
-        grants.push(match one.key.len() > KEY_BYTES_MAX {
-            true => Err(Code::KeyTooLongError.into()),
-            false => call.access.each_key(&one.key, one.version.as_deref(), one.expectation.as_ref()).await,
-        });
+        let (version, is_too_long) = (one.version.as_deref(), one.key.len() > KEY_BYTES_MAX);
+        let grant = match version.map(|text| version_id::parse("VersionId", text)).transpose() {
+            _ if is_too_long => Err(Code::KeyTooLongError.into()),
+            Err(error) => Err(error),
+            Ok(_) => call.access.each_key(&one.key, version, one.expectation.as_ref()).await,
+        };
+        grants.push(grant.map(|grant| {
+            let bypass = bypasses && version.is_some() && may_bypass(call, &grant, version);
+            (grant, bypass)
+        }));
         // A decision can take a millisecond.
         tokio::task::yield_now().await;
     }
-    let is_denied = |grant: &S3Result<Grant>| grant.as_ref().is_err_and(|error| error.code() == Code::AccessDenied);
+    let is_denied = |grant: &S3Result<_>| grant.as_ref().is_err_and(|error| error.code() == Code::AccessDenied);
     if grants.iter().any(is_denied) && grants.iter().all(Result::is_err) {
         Err(Code::AccessDenied.into())
     } else {
@@ -125,12 +143,12 @@ async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result
     }
 }
 
-async fn delete_one(store: &Store, grant: S3Result<Grant>, one: Deletion) -> S3Result<()> {
-    let grant = grant?;
-    if let Some(version) = one.version.as_deref().filter(|version| *version != "null") {
-        return Err(S3Error::argument("VersionId", version, "Invalid version id specified"));
-    }
-    delete(store, &grant, one.expectation, None).await.map(drop)
+async fn delete_one(store: &Store, grant: S3Result<(Grant, bool)>, one: Deletion) -> Deleted {
+    let (grant, bypass) = grant?;
+    let version = one.version.map(|text| version_id::parse("VersionId", &text)).transpose()?;
+    let command =
+        DeleteObject { bucket: GRANTED_BUCKET, key: GRANTED_KEY, expectation: one.expectation, version, bypass };
+    Ok(delete(store, &grant, command, None).await?.0)
 }
 
 fn read_document(body: &[u8]) -> S3Result<(Vec<Deletion>, bool)> {
@@ -154,29 +172,33 @@ fn read_document(body: &[u8]) -> S3Result<(Vec<Deletion>, bool)> {
     Ok((deletions.collect::<S3Result<Vec<_>>>()?, is_quiet))
 }
 
-fn write_result(deletions: &[Deletion], results: Vec<Option<S3Result<()>>>, is_quiet: bool) -> Writer {
+fn write_result(deletions: &[Deletion], results: Vec<Option<Deleted>>, is_quiet: bool) -> Writer {
     let mut xml = Writer::document(200 + deletions.len() * 80);
     xml.root("DeleteResult");
     for (one, result) in deletions.iter().zip(results) {
         let result = result.unwrap_or_else(|| Err(Code::InternalError.into()));
+        let name = match result {
+            Ok(_) if is_quiet => continue,
+            Ok(_) => "Deleted",
+            Err(_) => "Error",
+        };
+        xml.open(name);
+        xml.text("Key", &one.key);
+        if let Some(version) = &one.version {
+            xml.text("VersionId", version);
+        }
         match result {
-            Ok(()) if is_quiet => {}
-            Ok(()) => {
-                xml.open("Deleted");
-                xml.text("Key", &one.key);
-                if let Some(version) = &one.version {
-                    xml.text("VersionId", version);
-                }
-                xml.close("Deleted");
+            Ok(Some(Removal { version, marker: true })) => {
+                xml.flag("DeleteMarker", true);
+                xml.text("DeleteMarkerVersionId", &version_id::show(version));
             }
+            Ok(_) => {}
             Err(error) => {
-                xml.open("Error");
-                xml.text("Key", &one.key);
                 xml.text("Code", error.code().name());
-                xml.text("Message", error.code().text());
-                xml.close("Error");
+                xml.text("Message", error.message());
             }
         }
+        xml.close(name);
     }
     xml.close("DeleteResult");
     xml

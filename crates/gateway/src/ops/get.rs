@@ -7,8 +7,9 @@ use plinth_protocol::object::{Body as Place, Checksum, ChecksumKind, ObjectRow, 
 use plinth_protocol::{Failure, FailureKind};
 use std::ops::Range;
 
-use super::answer::{etag_value, put_checksum, put_etag};
+use super::answer::{etag_value, put_checksum, put_etag, put_read_version};
 use super::object_view::object_view;
+use super::properties;
 use crate::call::Call;
 use crate::conditions::{self, Verdict};
 use crate::dates::Seconds;
@@ -75,6 +76,8 @@ pub(super) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         };
         let mut response = reply::empty(if slice.is_partial { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK });
         write_headers(call.head, &view, &slice, response.headers_mut())?;
+        put_read_version(response.headers_mut(), call.bucket()?, &view.row);
+        properties::write_headers(call, &view.row, response.headers_mut())?;
         if call.operation == Operation::HeadObject {
             return Ok(response);
         }
@@ -100,12 +103,9 @@ fn judge(head: &Head, row: &ObjectRow) -> S3Result<()> {
     match conditions::judge_read(head, "", row)? {
         Verdict::Proceed => Ok(()),
         Verdict::Failed(condition) => Err(conditions::failed(condition)),
-        Verdict::NotModified => {
-            let modified = HeaderValue::try_from(Seconds::from_millis(row.modified.millis()).http());
-            Err(S3Error::from(Code::NotModified)
-                .header(header::ETAG, etag_value(&row.etag))
-                .header(header::LAST_MODIFIED, modified.expect("a date is a valid header value")))
-        }
+        Verdict::NotModified => Err(S3Error::from(Code::NotModified)
+            .header(header::ETAG, etag_value(&row.etag))
+            .header(header::LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header())),
     }
 }
 
@@ -147,8 +147,7 @@ fn write_headers(head: &Head, view: &ObjectView, slice: &Slice, out: &mut Header
         stored::write(&body.headers, out);
     }
     put_etag(out, &row.etag);
-    let modified = Seconds::from_millis(row.modified.millis()).http();
-    out.insert(header::LAST_MODIFIED, HeaderValue::try_from(modified).expect("a date is a valid header value"));
+    out.insert(header::LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header());
     out.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     let length = slice.bytes.end - slice.bytes.start;
     out.insert(header::CONTENT_LENGTH, HeaderValue::from(length));

@@ -1,10 +1,11 @@
 //! Answers that may take long: white space keeps the connection alive until the result is there.
 
-use http::Response;
+use http::{HeaderMap, Response};
+use plinth_protocol::VersionId;
 use std::future::Future;
 use std::pin::Pin;
 
-use super::answer::put_replayed;
+use super::answer::{put_future_version, put_replayed, put_version};
 use crate::call::Call;
 use crate::error::S3Result;
 use crate::reply::{self, Body, KEEP_ALIVE_EVERY};
@@ -16,23 +17,39 @@ pub(super) struct Done {
     pub xml: Writer,
     /// Whether it is the first answer given again.
     pub replayed: bool,
+    /// Headers that only the outcome tells.
+    pub headers: HeaderMap,
+}
+
+impl Done {
+    /// Makes an answer that names a new version, unless that is `null`.
+    pub fn new(xml: Writer, replayed: bool, version: Option<VersionId>) -> Self {
+        let mut headers = HeaderMap::new();
+        put_version(&mut headers, version);
+        Done { xml, replayed, headers }
+    }
 }
 
 type LongOperation = Pin<Box<dyn Future<Output = S3Result<Done>> + Send>>;
 
 /// Waits for a long operation; where it outlasts the first answer, 200 goes out and white space keeps the
-/// connection alive until the result or the error is there (M4).
-pub(super) async fn answer_when_done(call: &mut Call<'_>, mut work: LongOperation) -> S3Result<Response<Body>> {
+/// connection alive until the result or the error is there (M4). That answer names the `expected` version.
+pub(super) async fn answer_when_done(
+    call: &mut Call<'_>,
+    expected: Option<VersionId>,
+    mut work: LongOperation,
+) -> S3Result<Response<Body>> {
     if let Ok(done) = tokio::time::timeout(KEEP_ALIVE_EVERY, &mut work).await {
         return done.map(|done| {
             let mut response = reply::xml(done.xml);
+            response.headers_mut().extend(done.headers);
             put_replayed(&mut response, done.replayed);
             response
         });
     }
     let (resource, request_id) = (call.head.raw_path.clone(), call.trace.request_id().to_owned());
     let metrics = call.inner.metrics.clone();
-    Ok(reply::xml_waiting(Box::pin(async move {
+    let mut response = reply::xml_waiting(Box::pin(async move {
         let document = match work.await {
             // The headers have gone out: that it is a repetition can't be told any more.
             Ok(done) => done.xml.into_vec(),
@@ -47,5 +64,7 @@ pub(super) async fn answer_when_done(call: &mut Call<'_>, mut work: LongOperatio
         // The declaration has gone out already, before the white space.
         let start = document.iter().position(|&byte| byte == b'\n').map_or(0, |at| at + 1);
         document[start..].to_vec()
-    })))
+    }));
+    put_future_version(response.headers_mut(), call.bucket()?, expected);
+    Ok(response)
 }

@@ -54,12 +54,26 @@ pub(super) fn decode_token(token: &str) -> S3Result<Place> {
     }
 }
 
-/// What both versions of the operation ask for.
-struct Terms {
-    prefix: String,
-    delimiter: Option<String>,
-    max_keys: u32,
-    encoding: UrlEncoded,
+/// What all listings of keys ask for.
+pub(super) struct Terms {
+    pub prefix: String,
+    pub delimiter: Option<String>,
+    pub max_keys: u32,
+    pub encoding: UrlEncoded,
+}
+
+impl Terms {
+    /// Repeats the terms but the prefix, and says whether more follows.
+    pub fn write(&self, xml: &mut Writer, more: bool) {
+        xml.number("MaxKeys", u64::from(self.max_keys));
+        if let Some(delimiter) = &self.delimiter {
+            xml.name("Delimiter", delimiter, self.encoding);
+        }
+        if self.encoding == UrlEncoded::Yes {
+            xml.plain("EncodingType", b"url");
+        }
+        xml.flag("IsTruncated", more);
+    }
 }
 
 pub(super) fn term(query: &Query, name: &str) -> S3Result<String> {
@@ -93,7 +107,7 @@ pub(super) fn page_size(query: &Query, name: &str) -> S3Result<u32> {
     }
 }
 
-fn terms(query: &Query) -> S3Result<Terms> {
+pub(super) fn terms(query: &Query) -> S3Result<Terms> {
     Ok(Terms {
         prefix: term(query, "prefix")?,
         delimiter: Some(term(query, "delimiter")?).filter(|text| !text.is_empty()),
@@ -202,27 +216,26 @@ fn is_common_prefix(marker: &str, terms: &Terms) -> bool {
 }
 
 fn write_page(xml: &mut Writer, page: &ListPage, terms: &Terms, owners: Option<Owners<'_>>) {
-    xml.number("MaxKeys", u64::from(terms.max_keys));
-    if let Some(delimiter) = &terms.delimiter {
-        xml.name("Delimiter", delimiter, terms.encoding);
-    }
-    if terms.encoding == UrlEncoded::Yes {
-        xml.plain("EncodingType", b"url");
-    }
-    xml.flag("IsTruncated", page.more);
+    terms.write(xml, page.more);
     for (key, row) in &page.entries {
-        write_entry(xml, key, row, terms.encoding, owners.map(|owners| owners.of(row.acl.as_deref())));
+        xml.open("Contents");
+        xml.name("Key", key, terms.encoding);
+        write_object(xml, row, owners.map(|owners| owners.of(row.acl.as_deref())));
+        xml.close("Contents");
     }
-    for prefix in &page.prefixes {
+    write_prefixes(xml, &page.prefixes, terms.encoding);
+}
+
+pub(super) fn write_prefixes(xml: &mut Writer, prefixes: &[String], encoding: UrlEncoded) {
+    for prefix in prefixes {
         xml.open("CommonPrefixes");
-        xml.name("Prefix", prefix, terms.encoding);
+        xml.name("Prefix", prefix, encoding);
         xml.close("CommonPrefixes");
     }
 }
 
-fn write_entry(xml: &mut Writer, key: &str, row: &ObjectRow, encoding: UrlEncoded, owner: Option<&str>) {
-    xml.open("Contents");
-    xml.name("Key", key, encoding);
+/// Writes what a listing shows of an object beside its key.
+pub(super) fn write_object(xml: &mut Writer, row: &ObjectRow, owner: Option<&str>) {
     xml.plain("LastModified", &Seconds::from_millis(row.modified.millis()).xml());
     xml.etag("ETag", &row.etag);
     if let Some(checksum) = &row.checksum {
@@ -235,7 +248,6 @@ fn write_entry(xml: &mut Writer, key: &str, row: &ObjectRow, encoding: UrlEncode
         xml.owner(owner);
     }
     xml.plain("StorageClass", b"STANDARD");
-    xml.close("Contents");
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ mod answer;
 mod attributes;
 mod bucket;
 mod bucket_access;
+mod configuration;
 mod copy;
 mod delete;
 mod get;
@@ -11,9 +12,13 @@ mod keep_alive;
 mod list;
 mod multipart;
 mod object_acl;
+mod object_lock;
 mod object_view;
+mod properties;
 mod put;
+mod tagging;
 mod uploads;
+mod versions;
 
 use http::Response;
 
@@ -35,6 +40,12 @@ pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::PutBucketOwnershipControls => Box::pin(bucket_access::put_ownership(call)).await,
         Operation::PutBucketAcl => Box::pin(bucket_access::put_acl(call)).await,
         Operation::PutObjectAcl => Box::pin(object_acl::put(call)).await,
+        Operation::PutBucketVersioning => Box::pin(versions::put_status(call)).await,
+        Operation::PutObjectTagging => Box::pin(tagging::put(call)).await,
+        Operation::PutBucketTagging => Box::pin(tagging::put_of_bucket(call)).await,
+        Operation::PutObjectLockConfiguration => Box::pin(object_lock::put_configuration(call)).await,
+        Operation::PutObjectRetention => Box::pin(object_lock::put_retention(call)).await,
+        Operation::PutObjectLegalHold => Box::pin(object_lock::put_legal_hold(call)).await,
         _ => {
             // The others have no use for a body.
             call.no_body().await?;
@@ -55,7 +66,8 @@ async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::HeadBucket => bucket::head(call),
         Operation::DeleteBucket => Box::pin(bucket::delete(call)).await,
         Operation::GetBucketLocation => bucket::location(call),
-        Operation::GetBucketVersioning => bucket::versioning(call),
+        Operation::GetBucketVersioning => Box::pin(versions::get_status(call)).await,
+        Operation::ListObjectVersions => Box::pin(versions::list(call)).await,
         Operation::GetBucketAcl
         | Operation::GetBucketPolicy
         | Operation::GetBucketPolicyStatus
@@ -67,21 +79,19 @@ async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::GetBucketAccelerateConfiguration => bucket::accelerate(call),
         Operation::GetBucketConfiguration => bucket::configuration(call),
         Operation::GetObjectAcl => object_acl::get(call).await,
-        Operation::GetObjectTagging => attributes::tagging(call).await,
+        Operation::GetObjectTagging => Box::pin(tagging::get(call)).await,
+        Operation::DeleteObjectTagging => Box::pin(tagging::delete(call)).await,
+        Operation::GetBucketTagging => Box::pin(tagging::get_of_bucket(call)).await,
+        Operation::DeleteBucketTagging => Box::pin(tagging::delete_of_bucket(call)).await,
+        Operation::GetObjectLockConfiguration => Box::pin(object_lock::get_configuration(call)).await,
+        Operation::GetObjectRetention => Box::pin(object_lock::get_retention(call)).await,
+        Operation::GetObjectLegalHold => Box::pin(object_lock::get_legal_hold(call)).await,
         Operation::GetObjectAttributes => attributes::attributes(call).await,
         Operation::CreateMultipartUpload => multipart::create(call).await,
         Operation::AbortMultipartUpload => multipart::abort(call).await,
         Operation::ListParts => uploads::list_parts(call).await,
         Operation::ListMultipartUploads => uploads::list_uploads(call).await,
-        Operation::PutObject
-        | Operation::UploadPart
-        | Operation::DeleteObjects
-        | Operation::CompleteMultipartUpload
-        | Operation::PutBucketPolicy
-        | Operation::PutPublicAccessBlock
-        | Operation::PutBucketOwnershipControls
-        | Operation::PutBucketAcl
-        | Operation::PutObjectAcl
-        | Operation::CreateBucket => Err(Code::InternalError.into()),
+        // `perform` has answered those with a body.
+        _ => Err(Code::InternalError.into()),
     }
 }

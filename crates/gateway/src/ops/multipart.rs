@@ -6,11 +6,11 @@ use plinth_protocol::meta::{AbortUpload, CompletePart, CompleteUpload, CreateUpl
 use plinth_protocol::object::{
     Body as Place, Checksum, ChecksumAlgorithm, ChecksumKind, Etag, ObjectRow, PART_NUMBER_MAX, PartRow, UploadRow,
 };
-use plinth_protocol::{HybridTime, RequestId, UploadId};
+use plinth_protocol::{HybridTime, RequestId, UploadId, VersionId};
 
-use super::answer::{decided, put_checksum, put_etag, put_replayed, unexpected};
+use super::answer::{decided, put_checksum, put_etag, put_future_version, put_replayed, unexpected};
 use super::keep_alive::{Done, answer_when_done};
-use super::object_acl;
+use super::properties::Properties;
 use super::put::receive;
 use crate::call::Call;
 use crate::checksum::{self, ALGORITHMS, BodyDigest};
@@ -20,7 +20,7 @@ use crate::head::Head;
 use crate::payload::Claims;
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
-use crate::store::{GRANTED_BUCKET, GRANTED_KEY};
+use crate::store::{GRANTED_BUCKET, GRANTED_KEY, Piece};
 use crate::stored;
 use crate::support::{COMPLETE, check_document};
 use crate::token::{TokenScope, add_record};
@@ -52,6 +52,11 @@ pub(super) async fn open_upload(call: &mut Call<'_>, upload: UploadId) -> S3Resu
     row
 }
 
+/// Returns the version that an upload becomes in a bucket with versioning.
+pub(super) fn version_of(upload: UploadId) -> Option<VersionId> {
+    Some(VersionId(upload.0))
+}
+
 /// The algorithm that parts of an upload store: its own, or CRC64NVME where it names none.
 pub(super) fn part_algorithm(upload: &UploadRow) -> ChecksumAlgorithm {
     upload.algorithm.unwrap_or(ChecksumAlgorithm::Crc64Nvme)
@@ -59,7 +64,7 @@ pub(super) fn part_algorithm(upload: &UploadRow) -> ChecksumAlgorithm {
 
 /// CreateMultipartUpload: metadata and checksum algorithm are fixed here (M7).
 pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let (acl, initiator) = (object_acl::of_new_object(call)?, call.access.initiator(call.bucket()?));
+    let (Properties { acl, tags, lock }, initiator) = (Properties::read(call)?, call.access.initiator(call.bucket()?));
     let headers = stored::read(call.head)?;
     let algorithm = call.head.header("x-amz-checksum-algorithm")?;
     let algorithm = algorithm.map(|text| checksum::parse_algorithm(&text)).transpose()?;
@@ -74,8 +79,18 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     };
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
     let upload = token.as_ref().map_or_else(|| call.store.draw_upload(), TokenScope::upload_id);
-    let create =
-        CreateUpload { bucket: GRANTED_BUCKET, key: GRANTED_KEY, upload, headers, algorithm, kind, acl, initiator };
+    let create = CreateUpload {
+        bucket: GRANTED_BUCKET,
+        key: GRANTED_KEY,
+        upload,
+        headers,
+        algorithm,
+        kind,
+        acl,
+        initiator,
+        tags,
+        lock,
+    };
     let bucket = call.bucket()?.bucket;
     let named = || CreateUpload { bucket, key: call.head.key().to_owned(), ..create.clone() };
     let token = token.map(|token| token.complete(|hash| add_record(hash, &named())));
@@ -90,6 +105,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     xml.text("UploadId", &upload.to_string());
     xml.close("InitiateMultipartUploadResult");
     let mut response = reply::xml(xml);
+    put_future_version(response.headers_mut(), call.bucket()?, version_of(upload));
     if let (Some(algorithm), Some(kind)) = (algorithm, kind) {
         let out = response.headers_mut();
         out.insert("x-amz-checksum-algorithm", HeaderValue::from_static(checksum::value_name(algorithm)));
@@ -124,7 +140,7 @@ pub(super) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>>
             checksum::value_name(algorithm)
         ));
     }
-    let (digest, place) = receive(call, Some((upload, number)), &claims, algorithm).await?;
+    let (digest, place) = receive(call, Piece::Part(upload, number), &claims, algorithm).await?;
     let part = part_row(digest, place);
     let token = token.map(|token| {
         token.complete(|hash| {
@@ -138,6 +154,7 @@ pub(super) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let (Outcome::Part(row), replayed) = decided(outcome)? else { return Err(unexpected("Part")) };
     let mut response = reply::empty(StatusCode::OK);
     put_etag(response.headers_mut(), &Etag { md5: row.md5, parts: None });
+    put_future_version(response.headers_mut(), call.bucket()?, version_of(upload));
     if let Some(checksum) = &row.checksum {
         put_checksum(response.headers_mut(), checksum);
         // Types belong to objects, not to parts.
@@ -261,9 +278,9 @@ pub(super) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         let command = ObjectCommand::CompleteUpload(complete);
         let outcome = store.commit(&grant, command, token).await?;
         let (Outcome::Object(row), replayed) = decided(outcome)? else { return Err(unexpected("Object")) };
-        Ok(Done { xml: write_result(&location, &name, &key, &row), replayed })
+        Ok(Done::new(write_result(&location, &name, &key, &row), replayed, row.version))
     };
-    let answer = answer_when_done(call, Box::pin(work)).await;
+    let answer = answer_when_done(call, version_of(upload), Box::pin(work)).await;
     call.trace.end(Stage::Commit);
     answer
 }

@@ -4,17 +4,14 @@ use http::{Response, StatusCode};
 use plinth_protocol::iam::{Acl, Ownership};
 use plinth_protocol::meta::{ObjectCommand, SetObjectAcl};
 
-use super::answer::decided;
-use super::object_view::object_view;
+use super::answer::{decided, put_read_version};
+use super::object_view::{TRIES_MAX, object_view};
 use crate::acl::{self, StatedAcl};
 use crate::call::Call;
 use crate::error::{Code, S3Result};
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
 use crate::store::{GRANTED_BUCKET, GRANTED_KEY};
-
-/// How often PutObjectAcl is authorised and tried while others change the object.
-const TRIES_MAX: usize = 8;
 
 /// Returns what is stored with the object that a request creates.
 pub(super) fn of_new_object(call: &Call<'_>) -> S3Result<Option<Box<Acl>>> {
@@ -43,7 +40,9 @@ pub(super) fn of_new_object(call: &Call<'_>) -> S3Result<Option<Box<Acl>>> {
 /// GetObjectAcl.
 pub(super) async fn get(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let view = object_view(call, false).await?;
-    Ok(reply::xml(call.owners()?.write(view.row.acl.as_deref())))
+    let mut response = reply::xml(call.owners()?.write(view.row.acl.as_deref()));
+    put_read_version(response.headers_mut(), call.bucket()?, &view.row);
+    Ok(response)
 }
 
 /// PutObjectAcl: the commit names the object and the ACL by which the caller was authorised.
@@ -52,19 +51,29 @@ pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     for _ in 0..TRIES_MAX {
         let row = object_view(call, false).await?.row;
         let (bucket, owners) = (call.bucket()?, call.owners()?);
+        let mut response = reply::empty(StatusCode::OK);
+        put_read_version(response.headers_mut(), bucket, &row);
         if !owners.has_acls {
             stated.check_changes_nothing(call.access.account().unwrap_or(&bucket.owner), &bucket.owner)?;
-            return Ok(reply::empty(StatusCode::OK));
+            return Ok(response);
         }
         let new = stated.resolve(owners.of(row.acl.as_deref()), &bucket.owner)?;
         acl::check_new(&new, call.access.settings(bucket), call.access.directory())?;
         let new = acl::stored(new, &bucket.owner).map(Box::new);
-        let set = SetObjectAcl { bucket: GRANTED_BUCKET, key: GRANTED_KEY, version: row.request, old: row.acl, new };
+        let version_id = crate::version_id::named(call.head)?;
+        let set = SetObjectAcl {
+            bucket: GRANTED_BUCKET,
+            key: GRANTED_KEY,
+            version: row.request,
+            old: row.acl,
+            new,
+            version_id,
+        };
         let outcome = call.store.commit(call.grant()?, ObjectCommand::SetObjectAcl(set), None).await?;
         call.trace.end(Stage::Commit);
         match decided(outcome) {
             Err(error) if error.code() == Code::PreconditionFailed => {}
-            outcome => return outcome.map(|_| reply::empty(StatusCode::OK)),
+            outcome => return outcome.map(|_| response),
         }
     }
     Err(Code::OperationAborted.into())

@@ -1,23 +1,54 @@
-//! Reading an object's row.
+//! The row of the version that a request names: reading it, and changing its tags or its lock.
 
-use plinth_protocol::meta::ObjectView;
+use http::{Response, StatusCode};
+use plinth_protocol::meta::{ChangeObject, ObjectChange, ObjectCommand, ObjectView, Outcome, RefusalKind};
 
+use super::answer::{decided, put_read_version, unexpected};
 use crate::call::Call;
-use crate::error::{S3Error, S3Result};
+use crate::error::{Code, S3Result};
+use crate::reply::{self, Body};
 use crate::request_trace::Stage;
+use crate::store::{GRANTED_BUCKET, GRANTED_KEY};
+use crate::version_id;
+
+/// How often a change is authorised and tried while others replace the object.
+pub(super) const TRIES_MAX: usize = 8;
 
 /// Reads an object's row, and with `body` where its bytes are.
 pub(super) async fn object_view(call: &mut Call<'_>, body: bool) -> S3Result<ObjectView> {
-    check_version(call)?;
     let view = call.object(body).await;
     call.trace.end(Stage::Row);
     view
 }
 
-/// Checks a version id: without versioning there is only the version called `null`.
-pub(super) fn check_version(call: &Call<'_>) -> S3Result<()> {
-    match call.head.query.get("versionId") {
-        None | Some("null") => Ok(()),
-        Some(other) => Err(S3Error::argument("versionId", other, "Invalid version id specified")),
+/// Commits a change of the granted version. If its row has decided the authorisation, the commit names that row.
+pub(super) async fn change_object(
+    call: &mut Call<'_>,
+    status: StatusCode,
+    change: ObjectChange,
+) -> S3Result<Response<Body>> {
+    let (version, by_row) = (version_id::named(call.head)?, call.authorised.by_row);
+    for _ in 0..TRIES_MAX {
+        let request = if by_row { Some(object_view(call, false).await?.row.request) } else { None };
+        let command =
+            ChangeObject { bucket: GRANTED_BUCKET, key: GRANTED_KEY, version, request, change: change.clone() };
+        let outcome = call.store.commit(call.grant()?, ObjectCommand::ChangeObject(command), None).await?;
+        call.trace.end(Stage::Commit);
+        match outcome {
+            Outcome::Refused(refusal) if refusal.kind == RefusalKind::PreconditionFailed => {}
+            Outcome::Refused(refusal)
+                if matches!(refusal.kind, RefusalKind::NoSuchKey | RefusalKind::NoSuchVersion) =>
+            {
+                // A read says so only to those who may know (X2).
+                object_view(call, false).await?;
+            }
+            outcome => {
+                let (Outcome::Object(row), _) = decided(outcome)? else { return Err(unexpected("Object")) };
+                let mut response = reply::empty(status);
+                put_read_version(response.headers_mut(), call.bucket()?, &row);
+                return Ok(response);
+            }
+        }
     }
+    Err(Code::OperationAborted.into())
 }

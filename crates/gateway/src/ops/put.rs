@@ -3,14 +3,13 @@
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use plinth_client::ObjectWriter;
-use plinth_protocol::UploadId;
-use plinth_protocol::meta::{ObjectCommand, Outcome, PutObject};
+use plinth_protocol::meta::{ObjectCommand, Outcome, PutObject, RefusalKind};
 use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, Etag, ObjectBody};
 
 use std::time::Duration;
 
-use super::answer::{decided, put_checksum, put_etag, put_replayed, unexpected};
-use super::object_acl;
+use super::answer::{decided, put_checksum, put_etag, put_replayed, put_version, unexpected};
+use super::properties::Properties;
 use crate::call::Call;
 use crate::checksum::{BodyDigest, BodySums};
 use crate::conditions;
@@ -19,7 +18,7 @@ use crate::fairness::Meter;
 use crate::payload::{Claims, OBJECT_BODY_BYTES_MAX, Payload, content_length};
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
-use crate::store::{GRANTED_BUCKET, GRANTED_KEY};
+use crate::store::{GRANTED_BUCKET, GRANTED_KEY, Piece};
 use crate::stored;
 use crate::token::{TokenScope, add_record};
 
@@ -29,14 +28,14 @@ use crate::token::{TokenScope, add_record};
 /// Whatever is wrong with the body, before anything is made durable beyond garbage.
 pub(super) async fn receive(
     call: &mut Call<'_>,
-    part: Option<(UploadId, u16)>,
+    piece: Piece,
     claims: &Claims,
     stored: ChecksumAlgorithm,
 ) -> S3Result<(BodyDigest, Place)> {
-    call.store.check_quotas(call.grant()?, part, content_length(call.head, call.verified.payload)?).await?;
+    call.store.check_quotas(call.grant()?, piece, content_length(call.head, call.verified.payload)?).await?;
     let mut payload = call.payload(OBJECT_BODY_BYTES_MAX)?;
     let stalled_after = call.inner.config.patience.stalled_after;
-    let mut writer = call.store.write(call.grant()?, part, payload.length())?;
+    let mut writer = call.store.write(call.grant()?, piece, payload.length())?;
     let epoch = call.access.suspend();
     let mut sums = BodySums::new(call.inner.hasher.body(payload.length()), Some(stored), claims.algorithm());
     let received: S3Result<()> = async {
@@ -104,44 +103,50 @@ async fn next_piece(
 /// PutObject: the condition is decided by the commit that publishes the row.
 pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let expectation = conditions::write_expectation(call.head, false)?;
-    let mut acl = object_acl::of_new_object(call)?;
+    let mut properties = Properties::read(call)?;
     let epoch = call.access.directory().epoch();
     let headers = stored::read(call.head)?;
     let claims = Claims::read(call.head, call.verified.presigned)?;
+    check_lock(call, &properties).await?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let algorithm = claims.algorithm().unwrap_or(ChecksumAlgorithm::Crc64Nvme);
-    let (digest, place) = receive(call, None, &claims, algorithm).await?;
+    let version = call.store.draw_version();
+    let (digest, place) = receive(call, Piece::Object(version), &claims, algorithm).await?;
     if call.access.directory().epoch() != epoch {
-        acl = object_acl::of_new_object(call)?;
+        properties = Properties::read(call)?;
     }
 
-    let put = PutObject {
-        bucket: GRANTED_BUCKET,
-        key: GRANTED_KEY,
-        size_bytes: digest.size_bytes,
-        etag: Etag { md5: digest.md5, parts: None },
-        checksum: digest.checksum,
-        body: ObjectBody { headers, body: place },
-        expectation,
-        acl,
-    };
+    let etag = Etag { md5: digest.md5, parts: None };
     // Where the bytes went differs from try to try; what they are does not.
     let token = token.map(|token| {
         token.complete(|hash| {
-            add_record(hash, &put.etag);
-            add_record(hash, &put.size_bytes);
-            add_record(hash, &put.body.headers);
-            if let Some(checksum) = &put.checksum {
+            add_record(hash, &etag);
+            add_record(hash, &digest.size_bytes);
+            add_record(hash, &headers);
+            if let Some(checksum) = &digest.checksum {
                 add_record(hash, checksum);
             }
-            if let Some(acl) = &put.acl {
-                add_record(hash, acl);
-            }
-            if let Some(expectation) = &put.expectation {
+            properties.add_to(hash);
+            if let Some(expectation) = &expectation {
                 add_record(hash, expectation);
             }
         })
     });
+    let Properties { acl, tags, lock } = properties;
+    let put = PutObject {
+        bucket: GRANTED_BUCKET,
+        key: GRANTED_KEY,
+        size_bytes: digest.size_bytes,
+        etag,
+        checksum: digest.checksum,
+        body: ObjectBody { headers, body: place },
+        expectation,
+        acl,
+        version,
+        tags,
+        lock,
+        via: None,
+    };
     let command = ObjectCommand::PutObject(put);
     let outcome = call.store.commit(call.grant()?, command, token).await?;
     call.trace.end(Stage::Commit);
@@ -149,9 +154,20 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     let Outcome::Object(row) = outcome else { return Err(unexpected("Object")) };
     let mut response = reply::empty(StatusCode::OK);
     put_etag(response.headers_mut(), &row.etag);
+    put_version(response.headers_mut(), row.version);
     if let Some(checksum) = &row.checksum {
         put_checksum(response.headers_mut(), checksum);
     }
     put_replayed(&mut response, replayed);
     Ok(response)
+}
+
+/// Refuses a lock that the commit would refuse, before the body is sent. What can't be deleted must come with a checksum.
+async fn check_lock(call: &Call<'_>, properties: &Properties) -> S3Result<()> {
+    let rule = call.bucket()?.rules().lock;
+    if properties.lock.is_some() && rule.is_none() && Box::pin(call.store.rules(call.grant()?)).await?.lock.is_none() {
+        return Err(RefusalKind::LockNotEnabled.into());
+    }
+    let is_retained = properties.lock.as_ref().is_some_and(|lock| lock.retention.is_some());
+    if is_retained || rule.is_some_and(|rule| rule.default.is_some()) { call.demand_checksum() } else { Ok(()) }
 }

@@ -5,6 +5,7 @@
 //! checks and the published matrix all read the same rows. What is not in a table and looks like a
 //! word of ours (`x-amz-*`, `x-plinth-*`, an XML element) is refused too.
 
+mod documents;
 mod table;
 mod vocabulary;
 
@@ -14,10 +15,8 @@ use std::sync::LazyLock;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::Head;
 use crate::xml::Element;
-pub use table::{ACCESS_CONTROL_POLICY, COMPLETE, CREATE_BUCKET, DELETE, OWNERSHIP_CONTROLS, PUBLIC_ACCESS_BLOCK};
-pub use table::{
-    Document, ELEMENTS, ElementRow, HEADERS, HeaderRow, OPERATIONS, OperationRow, PARAMETERS, ParameterRow,
-};
+pub use documents::*;
+pub use table::{HEADERS, HeaderRow, OPERATIONS, OperationRow, PARAMETERS, ParameterRow};
 pub use vocabulary::{Authentication, Level, Needs, Operation, ResourceKind, Support, Values};
 
 impl Operation {

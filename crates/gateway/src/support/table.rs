@@ -140,6 +140,33 @@ pub const OPERATIONS: &[OperationRow] = &[
         signed(A::PutBucketOwnershipControls, Bucket)),
     done(PutBucketAcl, "PutBucketAcl", "PUT", B, Some("acl"), anyone(A::PutBucketAcl, Bucket)),
     done(PutObjectAcl, "PutObjectAcl", "PUT", O, Some("acl"), anyone(A::PutObjectAcl, Object)),
+    // Versions, tags and locks.
+    done(PutBucketVersioning, "PutBucketVersioning", "PUT", B, Some("versioning"),
+        signed(A::PutBucketVersioning, Bucket)),
+    done(ListObjectVersions, "ListObjectVersions", "GET", B, Some("versions"),
+        anyone(A::ListBucketVersions, Bucket)),
+    done(PutObjectTagging, "PutObjectTagging", "PUT", O, Some("tagging"),
+        signed(A::PutObjectTagging, Object)),
+    done(DeleteObjectTagging, "DeleteObjectTagging", "DELETE", O, Some("tagging"),
+        signed(A::DeleteObjectTagging, Object)),
+    done(GetBucketTagging, "GetBucketTagging", "GET", B, Some("tagging"),
+        signed(A::GetBucketTagging, Bucket)),
+    done(PutBucketTagging, "PutBucketTagging", "PUT", B, Some("tagging"),
+        signed(A::PutBucketTagging, Bucket)),
+    done(DeleteBucketTagging, "DeleteBucketTagging", "DELETE", B, Some("tagging"),
+        signed(A::PutBucketTagging, Bucket)),
+    done(GetObjectLockConfiguration, "GetObjectLockConfiguration", "GET", B, Some("object-lock"),
+        signed(A::GetBucketObjectLockConfiguration, Bucket)),
+    done(PutObjectLockConfiguration, "PutObjectLockConfiguration", "PUT", B, Some("object-lock"),
+        signed(A::PutBucketObjectLockConfiguration, Bucket)),
+    done(GetObjectRetention, "GetObjectRetention", "GET", O, Some("retention"),
+        signed(A::GetObjectRetention, Object)),
+    done(PutObjectRetention, "PutObjectRetention", "PUT", O, Some("retention"),
+        signed(A::PutObjectRetention, Object)),
+    done(GetObjectLegalHold, "GetObjectLegalHold", "GET", O, Some("legal-hold"),
+        signed(A::GetObjectLegalHold, Object)),
+    done(PutObjectLegalHold, "PutObjectLegalHold", "PUT", O, Some("legal-hold"),
+        signed(A::PutObjectLegalHold, Object)),
     // Never, answered cleanly: reading shows that nothing is configured.
     done(GetBucketAccelerateConfiguration, "GetBucketAccelerateConfiguration", "GET", B, Some("accelerate"),
         signed(A::GetAccelerateConfiguration, Bucket)),
@@ -160,13 +187,6 @@ pub const OPERATIONS: &[OperationRow] = &[
     refused("DeleteBucketIntelligentTieringConfiguration", "DELETE", B, "intelligent-tiering",
         signed(A::PutIntelligentTieringConfiguration, Bucket)),
     // Later.
-    refused("PutBucketVersioning", "PUT", B, "versioning", signed(A::PutBucketVersioning, Bucket)),
-    refused("ListObjectVersions", "GET", B, "versions", signed(A::ListBucketVersions, Bucket)),
-    refused("PutObjectTagging", "PUT", O, "tagging", signed(A::PutObjectTagging, Object)),
-    refused("DeleteObjectTagging", "DELETE", O, "tagging", signed(A::DeleteObjectTagging, Object)),
-    refused("GetBucketTagging", "GET", B, "tagging", signed(A::GetBucketTagging, Bucket)),
-    refused("PutBucketTagging", "PUT", B, "tagging", signed(A::PutBucketTagging, Bucket)),
-    refused("DeleteBucketTagging", "DELETE", B, "tagging", signed(A::PutBucketTagging, Bucket)),
     refused("GetBucketEncryption", "GET", B, "encryption", signed(A::GetEncryptionConfiguration, Bucket)),
     refused("PutBucketEncryption", "PUT", B, "encryption", signed(A::PutEncryptionConfiguration, Bucket)),
     refused("DeleteBucketEncryption", "DELETE", B, "encryption", signed(A::PutEncryptionConfiguration, Bucket)),
@@ -193,12 +213,6 @@ pub const OPERATIONS: &[OperationRow] = &[
     refused("PutBucketInventoryConfiguration", "PUT", B, "inventory", signed(A::PutInventoryConfiguration, Bucket)),
     refused("DeleteBucketInventoryConfiguration", "DELETE", B, "inventory",
         signed(A::PutInventoryConfiguration, Bucket)),
-    refused("GetObjectLockConfiguration", "GET", B, "object-lock", signed(A::GetBucketObjectLockConfiguration, Bucket)),
-    refused("PutObjectLockConfiguration", "PUT", B, "object-lock", signed(A::PutBucketObjectLockConfiguration, Bucket)),
-    refused("GetObjectRetention", "GET", O, "retention", signed(A::GetObjectRetention, Object)),
-    refused("PutObjectRetention", "PUT", O, "retention", signed(A::PutObjectRetention, Object)),
-    refused("GetObjectLegalHold", "GET", O, "legal-hold", signed(A::GetObjectLegalHold, Object)),
-    refused("PutObjectLegalHold", "PUT", O, "legal-hold", signed(A::PutObjectLegalHold, Object)),
     refused("GetObjectTorrent", "GET", O, "torrent", signed(A::GetObject, Object)),
     refused("SelectObjectContent", "POST", O, "select", signed(A::GetObject, Object)),
     refused("RestoreObject", "POST", O, "restore", signed(A::RestoreObject, Object)),
@@ -346,9 +360,16 @@ const BODIES: &[Operation] = &[
     PutBucketOwnershipControls,
     PutBucketAcl,
     PutObjectAcl,
+    PutBucketVersioning,
+    PutObjectTagging,
+    PutBucketTagging,
+    PutObjectLockConfiguration,
+    PutObjectRetention,
+    PutObjectLegalHold,
 ];
 const WITH_ACL: &[Operation] =
     &[PutObject, CopyObject, CreateMultipartUpload, CreateBucket, PutBucketAcl, PutObjectAcl];
+const BOOLEANS: &[&str] = &["true", "True", "false", "False"];
 const CANNED_ACLS: &[&str] = &[
     "private",
     "public-read",
@@ -419,6 +440,16 @@ pub const HEADERS: &[HeaderRow] = &[
     header("x-amz-grant-read-acp", WITH_ACL),
     header("x-amz-grant-write-acp", WITH_ACL),
     header("x-amz-grant-full-control", WITH_ACL),
+    header("x-amz-tagging", CREATES),
+    header("x-amz-object-lock-mode", CREATES),
+    header("x-amz-object-lock-retain-until-date", CREATES),
+    header("x-amz-object-lock-legal-hold", CREATES),
+    one_of(
+        "x-amz-bypass-governance-retention",
+        &[DeleteObject, DeleteObjects, PutObjectRetention],
+        BOOLEANS,
+        InvalidArgument,
+    ),
     header("x-amz-client-token", MUTATIONS),
     header("x-amz-expected-bucket-owner", ALL),
     // Copies.
@@ -451,17 +482,18 @@ pub const HEADERS: &[HeaderRow] = &[
         InvalidArgument,
     ),
     one_of("x-amz-confirm-remove-self-bucket-access", &[PutBucketPolicy], &["false", "False"], NotImplemented),
-    one_of("x-amz-bucket-object-lock-enabled", &[CreateBucket], &["false", "False"], NotImplemented),
+    one_of("x-amz-bucket-object-lock-enabled", &[CreateBucket], BOOLEANS, InvalidArgument),
+    one_of("x-amz-bucket-namespace", &[CreateBucket], &["global", "account-regional"], InvalidArgument),
+    one_of("x-plinth-bucket-scope", &[CreateBucket], &["atomic"], InvalidArgument),
     // Harmless: accepting them promises nothing.
     harmless("x-amz-user-agent", "names the client"),
     harmless("x-amz-te", "offers response trailers, which need not be used"),
     harmless("x-amz-request-payer", "nobody is charged"),
+    harmless("x-amz-bucket-object-lock-token", "AWS once asked for it to enable object lock on an existing bucket"),
     harmless("x-amz-optional-object-attributes", "asks for particulars of restored objects, of which there are none"),
     // Not built yet.
     refuses("x-amz-server-side-encryption*", NotImplemented),
-    refuses("x-amz-tagging", NotImplemented),
     refuses("x-amz-object-lock-*", NotImplemented),
-    refuses("x-amz-bypass-governance-retention", NotImplemented),
     refuses("x-amz-mfa", NotImplemented),
     refuses("x-amz-website-redirect-location", NotImplemented),
     refuses("x-amz-write-offset-bytes", NotImplemented),
@@ -469,7 +501,6 @@ pub const HEADERS: &[HeaderRow] = &[
     refuses("x-amz-if-match-*", NotImplemented),
     refuses("x-amz-create-session-mode", NotImplemented),
     refuses("x-plinth-commit-version", NotImplemented),
-    refuses("x-plinth-bucket-scope", NotImplemented),
 ];
 
 /// One query parameter.
@@ -487,23 +518,24 @@ const fn parameter(name: &'static str, operations: &'static [Operation]) -> Para
     ParameterRow { name, operations, support: Implemented }
 }
 
-const LISTS: &[Operation] = &[ListObjects, ListObjectsV2, ListMultipartUploads];
+const LISTS: &[Operation] = &[ListObjects, ListObjectsV2, ListObjectVersions, ListMultipartUploads];
 const UPLOADS: &[Operation] = &[UploadPart, UploadPartCopy, CompleteMultipartUpload, AbortMultipartUpload, ListParts];
 
 /// Every query parameter of S3 that is not a subresource of its own.
 pub const PARAMETERS: &[ParameterRow] = &[
     parameter("list-type", &[ListObjects, ListObjectsV2]),
-    parameter("prefix", &[ListObjects, ListObjectsV2, ListMultipartUploads, ListBuckets]),
+    parameter("prefix", &[ListObjects, ListObjectsV2, ListObjectVersions, ListMultipartUploads, ListBuckets]),
     parameter("delimiter", LISTS),
-    parameter("encoding-type", &[ListObjects, ListObjectsV2, ListMultipartUploads, ListParts]),
-    parameter("max-keys", &[ListObjects, ListObjectsV2]),
+    parameter("encoding-type", &[ListObjects, ListObjectsV2, ListObjectVersions, ListMultipartUploads, ListParts]),
+    parameter("max-keys", &[ListObjects, ListObjectsV2, ListObjectVersions]),
     parameter("marker", &[ListObjects]),
     parameter("continuation-token", &[ListObjectsV2, ListBuckets, GetBucketConfiguration]),
     parameter("start-after", &[ListObjectsV2]),
     parameter("fetch-owner", &[ListObjectsV2]),
     parameter("max-buckets", &[ListBuckets]),
     parameter("bucket-region", &[ListBuckets]),
-    parameter("key-marker", &[ListMultipartUploads]),
+    parameter("key-marker", &[ListMultipartUploads, ListObjectVersions]),
+    parameter("version-id-marker", &[ListObjectVersions]),
     parameter("upload-id-marker", &[ListMultipartUploads]),
     parameter("max-uploads", &[ListMultipartUploads]),
     parameter("uploadId", UPLOADS),
@@ -512,7 +544,21 @@ pub const PARAMETERS: &[ParameterRow] = &[
     parameter("max-parts", &[ListParts]),
     parameter(
         "versionId",
-        &[GetObject, HeadObject, DeleteObject, GetObjectAttributes, GetObjectAcl, PutObjectAcl, GetObjectTagging],
+        &[
+            GetObject,
+            HeadObject,
+            DeleteObject,
+            GetObjectAttributes,
+            GetObjectAcl,
+            PutObjectAcl,
+            GetObjectTagging,
+            PutObjectTagging,
+            DeleteObjectTagging,
+            GetObjectRetention,
+            PutObjectRetention,
+            GetObjectLegalHold,
+            PutObjectLegalHold,
+        ],
     ),
     parameter("response-content-type", READS),
     parameter("response-content-language", READS),
@@ -523,113 +569,4 @@ pub const PARAMETERS: &[ParameterRow] = &[
     parameter("id", &[GetBucketConfiguration]),
     ParameterRow { name: "x-id", operations: &[], support: Harmless },
     ParameterRow { name: "allow-unordered", operations: &[], support: Refused(NotImplemented) },
-    ParameterRow { name: "version-id-marker", operations: &[], support: Refused(NotImplemented) },
 ];
-
-/// One element of a request document, by its path below the root.
-#[derive(Debug)]
-pub struct ElementRow {
-    /// Names joined with `/`.
-    pub path: &'static str,
-    /// What the gateway does.
-    pub support: Support,
-}
-
-/// A request document.
-#[derive(Debug)]
-pub struct Document {
-    /// The root element's name.
-    pub root: &'static str,
-    /// Its elements.
-    pub elements: &'static [ElementRow],
-}
-
-const fn known(path: &'static str) -> ElementRow {
-    ElementRow { path, support: Implemented }
-}
-
-const fn unknown(path: &'static str, code: Code) -> ElementRow {
-    ElementRow { path, support: Refused(code) }
-}
-
-/// The body of CompleteMultipartUpload.
-pub const COMPLETE: Document = Document {
-    root: "CompleteMultipartUpload",
-    elements: &[
-        known("Part"),
-        known("Part/PartNumber"),
-        known("Part/ETag"),
-        known("Part/ChecksumCRC32"),
-        known("Part/ChecksumCRC32C"),
-        known("Part/ChecksumCRC64NVME"),
-        known("Part/ChecksumSHA1"),
-        known("Part/ChecksumSHA256"),
-        unknown("Part/ChecksumSHA512", Code::InvalidRequest),
-        unknown("Part/ChecksumMD5", Code::InvalidRequest),
-        unknown("Part/ChecksumXXHASH64", Code::InvalidRequest),
-        unknown("Part/ChecksumXXHASH3", Code::InvalidRequest),
-        unknown("Part/ChecksumXXHASH128", Code::InvalidRequest),
-    ],
-};
-
-/// The body of DeleteObjects.
-pub const DELETE: Document = Document {
-    root: "Delete",
-    elements: &[
-        known("Quiet"),
-        known("Object"),
-        known("Object/Key"),
-        known("Object/ETag"),
-        known("Object/VersionId"),
-        unknown("Object/LastModifiedTime", NotImplemented),
-        unknown("Object/Size", NotImplemented),
-    ],
-};
-
-/// The body of CreateBucket.
-pub const CREATE_BUCKET: Document = Document {
-    root: "CreateBucketConfiguration",
-    elements: &[
-        known("LocationConstraint"),
-        unknown("Location", NotImplemented),
-        unknown("Bucket", NotImplemented),
-        unknown("Tags", NotImplemented),
-    ],
-};
-
-/// The body of PutBucketAcl and PutObjectAcl.
-pub const ACCESS_CONTROL_POLICY: Document = Document {
-    root: "AccessControlPolicy",
-    elements: &[
-        known("Owner"),
-        known("Owner/ID"),
-        known("Owner/DisplayName"),
-        known("AccessControlList"),
-        known("AccessControlList/Grant"),
-        known("AccessControlList/Grant/Permission"),
-        known("AccessControlList/Grant/Grantee"),
-        known("AccessControlList/Grant/Grantee/ID"),
-        known("AccessControlList/Grant/Grantee/DisplayName"),
-        known("AccessControlList/Grant/Grantee/URI"),
-        unknown("AccessControlList/Grant/Grantee/EmailAddress", Code::MethodNotAllowed),
-    ],
-};
-
-/// The body of PutPublicAccessBlock.
-pub const PUBLIC_ACCESS_BLOCK: Document = Document {
-    root: "PublicAccessBlockConfiguration",
-    elements: &[
-        known("BlockPublicAcls"),
-        known("IgnorePublicAcls"),
-        known("BlockPublicPolicy"),
-        known("RestrictPublicBuckets"),
-    ],
-};
-
-/// The body of PutBucketOwnershipControls.
-pub const OWNERSHIP_CONTROLS: Document =
-    Document { root: "OwnershipControls", elements: &[known("Rule"), known("Rule/ObjectOwnership")] };
-
-/// All request documents.
-pub const ELEMENTS: &[&Document] =
-    &[&COMPLETE, &DELETE, &CREATE_BUCKET, &ACCESS_CONTROL_POLICY, &PUBLIC_ACCESS_BLOCK, &OWNERSHIP_CONTROLS];

@@ -154,6 +154,9 @@ impl Trial {
             location: Default::default(),
             attempt: None,
             reopening: false,
+            documents: Vec::new(),
+            rules: None,
+            unsettled: false,
         });
         ask(object.map_or(Resource::Bucket(bucket), |(_, key)| Resource::Object {
             bucket,

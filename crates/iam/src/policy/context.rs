@@ -68,6 +68,7 @@ keys! {
         ObjectCreationOperation "s3:ObjectCreationOperation"
         ObjectLockLegalHold "s3:object-lock-legal-hold"
         ObjectLockMode "s3:object-lock-mode"
+        ObjectLockRemainingRetentionDays "s3:object-lock-remaining-retention-days"
         ObjectLockRetainUntilDate "s3:object-lock-retain-until-date"
         Prefix "s3:prefix"
         RequestObjectTagKeys "s3:RequestObjectTagKeys"

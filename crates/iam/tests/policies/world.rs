@@ -62,6 +62,9 @@ impl World {
             location: None,
             attempt: None,
             reopening: false,
+            documents: Vec::new(),
+            rules: None,
+            unsettled: false,
         });
         let mut world = World { directory: Directory::default(), bucket, context: MapContext::default() };
         ["own", "other"].iter().for_each(|account| world.put(account, Entity::Account(AccountRow::new(0))));

@@ -122,7 +122,10 @@ mod tests {
             away: None,
         };
         let bucket = BucketId(bucket);
-        Orphan { owner: Owner { bucket, key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0 }, stripe }
+        Orphan {
+            owner: Owner { bucket, key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0, version: None },
+            stripe,
+        }
     }
 
     #[test]

@@ -4,16 +4,24 @@
 
 use super::commands::rule;
 use super::discards::TAKE_APART_ROWS_MAX;
+use plinth_protocol::bucket::{
+    BucketChange, DOCUMENT_BYTES_MAX, DOCUMENT_ID_BYTES_MAX, DOCUMENTS_MAX, DocumentKind, NAMED_DOCUMENT_BYTES_MAX,
+};
 use plinth_protocol::iam::{ACTOR_BYTES_MAX, Acl, ENTITY_BYTES_MAX, ENTITY_NAME_BYTES_MAX};
 use plinth_protocol::map::{ClusterMap, DiskRecord, GROUP_MOVES_MAX, PlacementGroup};
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, BucketCommand, CONDEMNED_AT_A_TIME_MAX, ChangePlacement, ClusterCommand, Command,
-    CompleteUpload, Condemn, FINISHED_DELETES_MAX, FilledIn, Founding, IamCommand, JobCommand, LEAVING_DISKS_MAX,
-    MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectCommand, REASON_BYTES_MAX, RegisterNode, SetDiskState,
+    CompleteUpload, Condemn, CopyStep, CreateBucket, FINISHED_DELETES_MAX, FilledIn, Founding, IamCommand, JobCommand,
+    LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand,
+    REASON_BYTES_MAX, RegisterNode, RenameStep, STEPS_MAX, SetDiskState, Step,
 };
-use plinth_protocol::object::{ACL_BYTES_MAX, ACL_GRANTS_MAX, Body, INITIATOR_BYTES_MAX, PART_NUMBER_MAX, check_key};
+use plinth_protocol::object::{
+    ACL_BYTES_MAX, ACL_GRANTS_MAX, Body, INITIATOR_BYTES_MAX, OBJECT_TAGS_MAX, PART_NUMBER_MAX, TAG_BYTES_MAX, Tags,
+    check_key,
+};
 use plinth_protocol::quota::QUOTA_BUCKETS_MAX;
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
+use plinth_protocol::versions::EXPIRIES_MAX;
 use plinth_protocol::wire::{Wire, WireError};
 use plinth_protocol::{Failure, FailureKind, GroupId};
 
@@ -22,6 +30,8 @@ const DISK_BYTES_MAX: u64 = 1 << 52;
 /// Ids, epochs and incarnations that are counted up stay below this: a cluster gets nowhere near it
 /// by counting, so that a larger one is not one of ours.
 const COUNT_MAX: u64 = 1 << 48;
+/// Most changes of its configuration that a bucket is created with.
+const FIRST_CHANGES_MAX: usize = 8;
 /// Bytes of the key of a row that maintenance names.
 const ROW_KEY_BYTES_MAX: usize = 64;
 
@@ -45,9 +55,21 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Job(JobCommand::Repack(repack)) => EACH + 4 * repack.old.len(),
         // More parts may be there than are listed: those are passed over.
         Command::Object(ObjectCommand::CompleteUpload(complete)) => EACH + UNLISTED_PARTS_USUAL + complete.parts.len(),
+        Command::Object(ObjectCommand::AppendObject(append)) => {
+            2 * EACH
+                + usize::from(append.number)
+                + append.head.iter().chain([&append.part]).map(|part| owed(&part.body)).sum::<usize>()
+        }
+        Command::Object(ObjectCommand::Transact(transaction)) => match &transaction.steps[..] {
+            [Step::Rename(_) | Step::Delete(_)] => 2 * EACH,
+            // It copies the changes of its entry, which is cheap only in an entry of its own.
+            _ => ENTRY_ROWS_MAX,
+        },
+        Command::Job(JobCommand::Expire(expire)) => EACH + 2 * EACH * expire.expiries.len(),
+        Command::Bucket(BucketCommand::ConfigureBucket(_) | BucketCommand::RemoveAttempt(_)) => EACH + DOCUMENTS_MAX,
         Command::Job(JobCommand::FinishDeletes(finish)) => EACH + 2 * finish.rows.len(),
         Command::Job(JobCommand::ParkDeletes(park)) => EACH + 4 * park.rows.len(),
-        Command::Job(JobCommand::AdvanceSafePoint(_)) => EACH + super::KEPT_ROWS_MAX,
+        Command::Job(JobCommand::AdvanceSafePoint(_)) => EACH + 4 * super::KEPT_ROWS_MAX,
         Command::Job(JobCommand::Condemn(condemn)) => EACH + 5 * condemn.orphans.len(),
         Command::Job(JobCommand::IssueTicket(scope)) => EACH + WIDTH_MAX * scope.stripes.len(),
         Command::Job(JobCommand::Restore(restore)) => EACH + 3 * restore.stripes.len(),
@@ -138,7 +160,18 @@ fn check_bucket(command: &BucketCommand) -> Checked {
         | BucketCommand::ActivateAttempt(change)
         | BucketCommand::ReopenBucket(change)
         | BucketCommand::RemoveAttempt(change) => check_that(change.attempt < u64::MAX, "attempt"),
-        BucketCommand::CreateBucket(create) => check_that(create.to_wire().len() <= ENTITY_BYTES_MAX, "access"),
+        BucketCommand::CreateBucket(create) => {
+            check_that(create.changes.len() <= FIRST_CHANGES_MAX, "changes")?;
+            create.changes.iter().try_for_each(check_change)?;
+            let bare = CreateBucket { changes: Vec::new(), ..create.clone() };
+            check_that(bare.to_wire().len() <= ENTITY_BYTES_MAX, "access")
+        }
+        BucketCommand::ConfigureBucket(configure) => check_change(&configure.change),
+        BucketCommand::LearnRules(learn) => check_count(learn.rules.revision, "revision"),
+        BucketCommand::OpenWithRules(open) => {
+            check_count(open.rules.revision, "revision").and(check_that(open.change.attempt < u64::MAX, "attempt"))
+        }
+        BucketCommand::SettleRules(_) => Ok(()),
         BucketCommand::OpenBucket(_)
         | BucketCommand::CloseBucket(_)
         | BucketCommand::BeginDeleteAttempt(_)
@@ -147,6 +180,19 @@ fn check_bucket(command: &BucketCommand) -> Checked {
         | BucketCommand::KeepBucket(_)
         | BucketCommand::RemoveBucket(_) => Ok(()),
     }
+}
+
+fn check_change(change: &BucketChange) -> Checked {
+    let (name, bytes) = match change {
+        BucketChange::PutDocument(document) => (&document.name, document.content.len()),
+        BucketChange::DeleteDocument(name) => (name, 0),
+        BucketChange::Versioning(_) | BucketChange::Lock(_) | BucketChange::Atomic => return Ok(()),
+    };
+    let (id_bytes, bytes_max) = match name.kind {
+        DocumentKind::Inventory => (1..=DOCUMENT_ID_BYTES_MAX, NAMED_DOCUMENT_BYTES_MAX),
+        _ => (0..=0, DOCUMENT_BYTES_MAX),
+    };
+    check_that(id_bytes.contains(&name.id.len()), "id").and(check_that(bytes <= bytes_max, "content"))
 }
 
 fn check_iam(command: &IamCommand) -> Checked {
@@ -165,13 +211,13 @@ fn check_object(command: &ObjectCommand) -> Checked {
     match command {
         ObjectCommand::PutObject(put) => {
             check_key(&put.key)?;
-            check_acl(put.acl.as_deref())?;
+            check_acl(put.acl.as_deref()).and(check_tags(&put.tags))?;
             put.body.body.check(put.size_bytes)
         }
         ObjectCommand::DeleteObject(delete) => check_key(&delete.key),
         ObjectCommand::CreateUpload(create) => {
             check_key(&create.key)?;
-            check_acl(create.acl.as_deref())?;
+            check_acl(create.acl.as_deref()).and(check_tags(&create.tags))?;
             check_that(create.initiator.as_ref().is_none_or(|name| name.len() <= INITIATOR_BYTES_MAX), "initiator")
         }
         ObjectCommand::PutPart(put) => {
@@ -185,7 +231,35 @@ fn check_object(command: &ObjectCommand) -> Checked {
             check_key(&set.key)?;
             check_acl(set.old.as_deref()).and(check_acl(set.new.as_deref()))
         }
+        ObjectCommand::ChangeObject(change) => match &change.change {
+            ObjectChange::Tags(tags) => check_key(&change.key).and(check_tags(tags)),
+            ObjectChange::Retention(_) | ObjectChange::LegalHold(_) => check_key(&change.key),
+        },
+        ObjectCommand::AppendObject(append) => {
+            check_key(&append.key).and(check_part_number(append.number))?;
+            check_acl(append.acl.as_deref()).and(check_tags(&append.tags))?;
+            append.head.iter().chain([&append.part]).try_for_each(|part| part.body.check(part.size_bytes))
+        }
+        ObjectCommand::Transact(transaction) => {
+            check_that((1..=STEPS_MAX).contains(&transaction.steps.len()), "steps")?;
+            transaction.steps.iter().try_for_each(check_step)
+        }
     }
+}
+
+fn check_step(step: &Step) -> Checked {
+    match step {
+        Step::Complete(complete) => check_complete(complete),
+        Step::Delete(delete) => check_key(&delete.key),
+        Step::Copy(CopyStep { source, key, acl, .. }) | Step::Rename(RenameStep { source, key, acl, .. }) => {
+            check_key(&source.key).and(check_key(key)).and(check_acl(acl.as_deref()))
+        }
+    }
+}
+
+fn check_tags(tags: &Tags) -> Checked {
+    let fits = |(key, value): &(String, String)| key.len() + value.len() <= TAG_BYTES_MAX;
+    check_that(tags.len() <= OBJECT_TAGS_MAX && tags.iter().all(fits), "tags")
 }
 
 fn check_acl(acl: Option<&Acl>) -> Checked {
@@ -210,6 +284,10 @@ fn check_job(command: &JobCommand) -> Checked {
         }
         JobCommand::Condemn(condemn) => check_condemned(condemn),
         JobCommand::Restore(restore) => check_that(restore.stripes.len() <= CONDEMNED_AT_A_TIME_MAX, "stripes"),
+        JobCommand::Expire(expire) => {
+            check_that(expire.expiries.len() <= EXPIRIES_MAX, "expiries")?;
+            expire.expiries.iter().try_for_each(|expiry| check_key(&expiry.key))
+        }
         JobCommand::CreateJob(create) => create.check(),
         JobCommand::IssueTicket(scope) => scope.check(),
         JobCommand::OweDamaged(damaged) => check_owner(&damaged.owner).and(damaged.stripe.check()),

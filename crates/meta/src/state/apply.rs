@@ -7,12 +7,15 @@ use super::rows::{self, Kept, OpenBucketRow, ShardRow};
 use super::store::{Batch, Cursor, Family, KeyRange, View};
 use super::{StateError, keys};
 use plinth_env::{InjectedFault, RarePath, injected, reached};
+use plinth_protocol::bucket::BucketRules;
+use plinth_protocol::lock::ObjectLock;
 use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{Outcome, RULES_STRICT, Refusal, RefusalKind};
 use plinth_protocol::wire::{Record, Wire};
 use plinth_protocol::{BucketId, GROUP_SYSTEM, GroupId, HybridTime, WriterId};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::rc::Rc;
 
 /// One log entry while it is applied to a view.
 pub(super) struct Apply<'a, V: View> {
@@ -35,12 +38,26 @@ pub(super) struct Apply<'a, V: View> {
     pub(super) taken_apart: usize,
     /// The version of the object that is losing its rows, within [`Apply::displacing`].
     pub(super) displaced: Option<HybridTime>,
+    /// The lock that it had.
+    pub(super) displaced_lock: Option<ObjectLock>,
+    /// Part rows that the entry's Completes have looked at.
+    pub(super) parts_read: usize,
+}
+
+/// The changes of an entry up to some moment.
+pub(super) struct Savepoint {
+    batch: Batch,
+    shard: Kept<ShardRow>,
+    buckets: BTreeMap<BucketId, Bucket>,
 }
 
 /// An open bucket's row, before the entry and now; none where the bucket is closed.
+#[derive(Clone)]
 struct Bucket {
     before: Option<Kept<OpenBucketRow>>,
     now: Option<Kept<OpenBucketRow>>,
+    /// Its rules, once they have been needed.
+    rules: Option<Rc<BucketRules>>,
 }
 
 /// Returns a decided refusal.
@@ -102,7 +119,19 @@ impl<'a, V: View> Apply<'a, V> {
             attempts: 0,
             taken_apart: 0,
             displaced: None,
+            displaced_lock: None,
+            parts_read: 0,
         })
+    }
+
+    /// Copies the changes so far, which costs as much as they did.
+    pub(super) fn savepoint(&self) -> Savepoint {
+        Savepoint { batch: self.batch.clone(), shard: self.shard.clone(), buckets: self.buckets.clone() }
+    }
+
+    /// Undoes all changes since a savepoint.
+    pub(super) fn roll_back(&mut self, savepoint: Savepoint) {
+        Savepoint { batch: self.batch, shard: self.shard, buckets: self.buckets } = savepoint;
     }
 
     /// Puts the counters into the batch and hands it over.
@@ -125,6 +154,9 @@ impl<'a, V: View> Apply<'a, V> {
         let held = self.shard.record.expiry_held_ms.unwrap_or(0).saturating_add(gap_ms);
         self.shard.record.expiry_held_ms = Some(held);
         self.expiry_now = self.now.before(held);
+        if let Some(jumped_ms) = &mut self.shard.record.jumped_ms {
+            count_up(jumped_ms, gap_ms);
+        }
     }
 
     /// Whether all voters let expiry wait after a jump of time: those of an older version do not know of that, and their
@@ -255,14 +287,39 @@ impl<'a, V: View> Apply<'a, V> {
         if let Entry::Vacant(place) = self.buckets.entry(bucket) {
             let row = self.view.get(Family::State, &keys::open_bucket(bucket))?;
             let before = row.map(|row| Kept::decode(Family::State, &row)).transpose()?;
-            place.insert(Bucket { now: before.clone(), before });
+            place.insert(Bucket { now: before.clone(), before, rules: None });
         }
         Ok(self.buckets.get_mut(&bucket).expect("put there in the lines above"))
     }
 
     /// Opens a bucket or, with none, closes it.
     pub(super) fn set_bucket(&mut self, bucket: BucketId, row: Option<OpenBucketRow>) -> Result<(), StateError> {
-        self.load_bucket(bucket)?.now = row.map(Kept::new);
+        let entry = self.load_bucket(bucket)?;
+        let before = std::mem::replace(&mut entry.now, row.map(Kept::new));
+        entry.rules = None;
+        if before.is_some_and(|before| before.record.has_rules) {
+            self.batch.delete(Family::State, keys::bucket_rules(bucket));
+        }
+        Ok(())
+    }
+
+    /// Returns the rules of a bucket. Only one that has been configured costs a read.
+    pub(super) fn rules(&mut self, bucket: BucketId) -> Result<Rc<BucketRules>, StateError> {
+        let entry = self.load_bucket(bucket)?;
+        if let Some(rules) = &entry.rules {
+            return Ok(rules.clone());
+        }
+        let has_rules = entry.now.as_ref().is_some_and(|row| row.record.has_rules);
+        let rules = if has_rules { self.read(Family::State, &keys::bucket_rules(bucket))? } else { None };
+        Ok(self.load_bucket(bucket)?.rules.insert(Rc::new(rules.unwrap_or_default())).clone())
+    }
+
+    /// Replaces the rules of an open bucket.
+    pub(super) fn set_rules(&mut self, bucket: BucketId, rules: &BucketRules) -> Result<(), StateError> {
+        let entry = self.load_bucket(bucket)?;
+        entry.rules = None;
+        entry.now.iter_mut().for_each(|row| row.record.has_rules = true);
+        self.put(Family::State, keys::bucket_rules(bucket), rules);
         Ok(())
     }
 }
@@ -301,4 +358,5 @@ const EMPTY_SHARD: ShardRow = ShardRow {
     recovered: None,
     indexes_skipped: None,
     condemned: None,
+    jumped_ms: None,
 };

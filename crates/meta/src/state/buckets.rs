@@ -13,7 +13,8 @@ use super::store::{Family, View};
 use super::{StateError, keys, rows};
 use plinth_env::{InjectedFault, RarePath, injected, reached};
 use plinth_protocol::BucketId;
-use plinth_protocol::meta::{Outcome, RULES_STRICT, RefusalKind};
+use plinth_protocol::bucket::{BucketRules, Versioning};
+use plinth_protocol::meta::{OpenWithRules, Outcome, RULES_STRICT, RefusalKind};
 
 /// Most open uploads that the entry which closes a bucket drops itself; few in unit tests, so that every suite meets
 /// both ways.
@@ -29,10 +30,50 @@ impl<V: View> Apply<'_, V> {
             Ok(_) => {}
             Err(_) => {
                 let (attempt, opened) = ((attempt > 0).then_some(attempt), self.opening_time(bucket)?);
-                self.set_bucket(bucket, Some(OpenBucketRow { opened, objects: 0, bytes: 0, attempt, quota: None }))?;
+                let row = OpenBucketRow {
+                    opened,
+                    objects: 0,
+                    bytes: 0,
+                    attempt,
+                    quota: None,
+                    markers: None,
+                    has_rules: false,
+                };
+                self.set_bucket(bucket, Some(row))?;
                 self.batch.delete(Family::State, keys::closed_bucket(bucket));
             }
         }
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn open_with_rules(&mut self, open: &OpenWithRules) -> Result<Outcome, StateError> {
+        match self.open_bucket(open.change.bucket, open.change.attempt)? {
+            Outcome::Done => self.learn_rules(open.change.bucket, &open.rules),
+            refused => Ok(refused),
+        }
+    }
+
+    /// Takes a bucket's rules over, unless later ones are known.
+    pub(super) fn learn_rules(&mut self, bucket: BucketId, rules: &BucketRules) -> Result<Outcome, StateError> {
+        decided!(self.bucket(bucket));
+        let known = self.rules(bucket)?;
+        if rules.revision <= known.revision {
+            return Ok(Outcome::Done);
+        }
+        // A gateway carries them here. The system group allows none of this, and locked versions depend on that.
+        let unlocks = known.lock.is_some() && rules.lock.is_none()
+            || rules.lock.is_some() && rules.versioning != Some(Versioning::Enabled);
+        let mixes = known.versioning.is_some() && rules.versioning.is_none()
+            || rules.atomic && rules.versioning.is_some()
+            || known.atomic && !rules.atomic;
+        if unlocks || mixes {
+            return Ok(refuse(RefusalKind::Invalid, "no bucket gets these rules after those that it has"));
+        }
+        if rules.lock.is_some() {
+            let shard = &mut self.shard.record;
+            shard.jumped_ms.get_or_insert(shard.expiry_held_ms.unwrap_or(0));
+        }
+        self.set_rules(bucket, rules)?;
         Ok(Outcome::Done)
     }
 
@@ -75,7 +116,7 @@ impl<V: View> Apply<'_, V> {
 
     fn close_open_bucket(&mut self, bucket: BucketId) -> Result<Outcome, StateError> {
         let objects = match self.bucket(bucket)? {
-            Ok(row) => row.record.objects,
+            Ok(row) => row.record.objects.saturating_add(row.record.markers.unwrap_or(0)),
             Err(_) => return Ok(Outcome::Done),
         };
         if objects > 0 {

@@ -82,13 +82,16 @@ macro_rules! commands {
 
 commands! { apply, request:
     Object(ObjectCommand) {
-        PutObject(put) => Shards, GATEWAYS, if put.acl.is_some() { 5 } else { 1 }, apply.put_object(request, put);
-        DeleteObject(delete) => Shards, GATEWAYS, 1, apply.delete_object(delete);
-        CreateUpload(create) => Shards, GATEWAYS, if names_owners(create) { 5 } else { 1 }, apply.create_upload(request, create);
+        PutObject(put) => Shards, GATEWAYS, put_level(put), apply.put_object(request, put);
+        DeleteObject(delete) => Shards, GATEWAYS, if delete.version.is_some() || delete.bypass { 6 } else { 1 }, apply.delete_object(request, delete);
+        CreateUpload(create) => Shards, GATEWAYS, upload_level(create), apply.create_upload(request, create);
         PutPart(put) => Shards, GATEWAYS, 1, apply.put_part(request, put);
         CompleteUpload(complete) => Shards, GATEWAYS, 1, apply.complete_upload(request, complete);
         AbortUpload(abort) => Shards, GATEWAYS, 1, apply.abort_upload(abort);
-        SetObjectAcl(set) => Shards, GATEWAYS, 5, apply.set_object_acl(set);
+        SetObjectAcl(set) => Shards, GATEWAYS, if set.version_id.is_some() { 6 } else { 5 }, apply.set_object_acl(set);
+        ChangeObject(change) => Shards, GATEWAYS, 6, apply.change_object(change);
+        AppendObject(append) => Shards, GATEWAYS, 6, apply.append_object(request, append);
+        Transact(transaction) => Shards, GATEWAYS, 6, apply.transact(request, transaction);
     }
     Bucket(BucketCommand) {
         OpenBucket(bucket) => Shards, GATEWAYS, 1, apply.open_bucket(*bucket, 0);
@@ -104,6 +107,10 @@ commands! { apply, request:
         BeginDeleteAttempt(bucket) => System, GATEWAYS, 2, apply.begin_delete_attempt(*bucket);
         ReopenBucket(change) => System, GATEWAYS, 2, apply.reopen_bucket(change);
         RemoveAttempt(change) => System, GATEWAYS, 2, apply.remove_attempt(change);
+        ConfigureBucket(configure) => System, GATEWAYS, 6, apply.configure_bucket(configure);
+        LearnRules(learn) => Shards, GATEWAYS, 6, apply.learn_rules(learn.bucket, &learn.rules);
+        SettleRules(settle) => System, GATEWAYS, 6, apply.settle_rules(settle);
+        OpenWithRules(open) => Shards, GATEWAYS, 6, apply.open_with_rules(open);
     }
     Cluster(ClusterCommand) {
         RaiseFence(writer) => Shards, NOBODY, 1, Ok(apply.raise_fence(*writer));
@@ -159,6 +166,7 @@ commands! { apply, request:
         AdvanceSafePoint(periods) => Shards, NOBODY, 4, apply.advance_safe_point(periods);
         HoldRead(hold) => Shards, GATEWAYS, 4, apply.hold_read(hold);
         ReleaseRead(hold) => Shards, GATEWAYS, 4, apply.release_read(hold);
+        Expire(expire) => Shards, GATEWAYS, 6, apply.expire(request, expire);
         TakeApart => Shards, NOBODY, 2, apply.take_apart();
         Repack(repack) => Shards, GATEWAYS, 4, apply.repack(repack);
         LearnMoves(moves) => Shards, NOBODY, 3, apply.learn_moves(moves);
@@ -187,14 +195,27 @@ fn creators(create: &CreateJob) -> &'static [Role] {
 
 fn bucket_level(create: &CreateBucket) -> u32 {
     match (&create.access, create.numbered) {
+        _ if !create.changes.is_empty() => 6,
         (Some(_), _) => 5,
         (None, true) => 2,
         (None, false) => 1,
     }
 }
 
-fn names_owners(create: &CreateUpload) -> bool {
-    create.acl.is_some() || create.initiator.is_some()
+fn put_level(put: &PutObject) -> u32 {
+    match put.acl {
+        _ if put.version.is_some() || !put.tags.is_empty() || put.lock.is_some() => 6,
+        Some(_) => 5,
+        None => 1,
+    }
+}
+
+fn upload_level(create: &CreateUpload) -> u32 {
+    match (&create.acl, &create.initiator) {
+        _ if !create.tags.is_empty() || create.lock.is_some() => 6,
+        (None, None) => 1,
+        _ => 5,
+    }
 }
 
 fn moves_slots(change: &ChangePlacement) -> bool {
@@ -204,10 +225,14 @@ fn moves_slots(change: &ChangePlacement) -> bool {
 /// Returns whether a command adds rows on behalf of a client: what is refused where voters have little room. Deletes,
 /// background work and what operators order to help pass.
 pub(crate) fn grows(command: &Command) -> bool {
+    if let Command::Object(ObjectCommand::Transact(transaction)) = command {
+        return transaction.steps.iter().any(|step| matches!(step, Step::Complete(_) | Step::Copy(_)));
+    }
     matches!(
         command,
         Command::Object(
             ObjectCommand::PutObject(_)
+                | ObjectCommand::AppendObject(_)
                 | ObjectCommand::CreateUpload(_)
                 | ObjectCommand::PutPart(_)
                 | ObjectCommand::CompleteUpload(_)

@@ -14,7 +14,7 @@
 //! holds. Where it does not, the stripe is kept.
 
 use super::apply::{Apply, count_down, count_up};
-use super::objects::Holder;
+use super::holder::Holder;
 use super::rows::{self, CondemnedStripe, DeferredDelete};
 use super::store::{Family, View};
 use super::{StateError, keys};
@@ -72,7 +72,7 @@ impl<V: View> Apply<'_, V> {
         if self.get(Family::State, &keys::condemned(stripe.stripe))?.is_some() {
             return Ok(false);
         }
-        let holder = Holder { bucket: owner.bucket, key: &owner.key, part: owner.upload.zip(owner.part) };
+        let holder = Holder::named(owner);
         let Referred { stripes, bytes } = referred;
         let known = match stripes.entry(holder.row()) {
             Entry::Occupied(known) => known.into_mut(),
@@ -105,6 +105,8 @@ impl<V: View> Apply<'_, V> {
             part: owner.part,
             copies: None,
             version: None,
+            id: owner.version,
+            lock: None,
         };
         self.put(Family::Deletes, keys::condemned_delete(at, stripe.stripe), &row);
         self.put(Family::State, keys::condemned(stripe.stripe), &CondemnedStripe { at });
@@ -136,18 +138,23 @@ impl<V: View> Apply<'_, V> {
 
 /// Returns whether a row refers to a condemned stripe after all.
 pub(super) fn is_needed<V: View>(view: &V, row: &DeferredDelete) -> Result<bool, StateError> {
-    let holder = Holder { bucket: row.bucket, key: &row.key, part: row.upload.zip(row.part) };
+    let holder = Holder { bucket: row.bucket, key: &row.key, part: row.upload.zip(row.part), id: row.id };
     let referred = stripes_of(|family, key| view.get(family, key), holder)?;
     Ok(row.stripes.iter().any(|stripe| referred.contains(&stripe.stripe)))
 }
 
-/// Returns the stripes that the object of a key refers to, and those of one of its parts.
+/// Returns the stripes of the key's body without an id, and those of the part or version that is named.
 fn stripes_of(
     mut get: impl FnMut(Family, &[u8]) -> Result<Option<Vec<u8>>, StateError>,
     holder: Holder<'_>,
 ) -> Result<BTreeSet<StripeId>, StateError> {
     let mut bodies = Vec::new();
     if let Some(row) = get(Family::Bodies, &keys::object(holder.bucket, holder.key))? {
+        bodies.push(rows::decode::<ObjectBody>(Family::Bodies, &row)?.body);
+    }
+    if holder.id.is_some()
+        && let Some(row) = get(Family::Bodies, &keys::body(holder.bucket, holder.key, holder.id))?
+    {
         bodies.push(rows::decode::<ObjectBody>(Family::Bodies, &row)?.body);
     }
     if holder.part.is_some()

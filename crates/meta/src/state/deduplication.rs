@@ -15,7 +15,7 @@ use super::store::{Family, KeyRange, View};
 use super::{StateError, keys};
 use keys::OutcomeKind;
 use plinth_protocol::meta::{
-    CLOCK_BOUND_MS, ClientToken, Outcome, REQUEST_RETENTION_MS, Refusal, RefusalKind, TOKEN_RETENTION_MS,
+    Abort, CLOCK_BOUND_MS, ClientToken, Outcome, REQUEST_RETENTION_MS, Refusal, RefusalKind, TOKEN_RETENTION_MS,
 };
 use plinth_protocol::{HybridTime, RequestId, UploadId};
 
@@ -70,7 +70,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Remembers what a token's request came to, where that was decided: success, 404 or 412.
     pub(super) fn remember_token(&mut self, token: &ClientToken, outcome: &Outcome, old: Option<Remembered>) {
-        if let Outcome::Refused(refusal) = outcome {
+        if let Outcome::Refused(refusal) | Outcome::Aborted(Abort { refusal, .. }) = outcome {
             use RefusalKind::*;
             if !matches!(refusal.kind, PreconditionFailed | NoSuchKey | NoSuchBucket | NoSuchUpload) {
                 return;

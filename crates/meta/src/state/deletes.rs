@@ -5,7 +5,7 @@
 //! rows stay in the family of deletes, after all others. So they are counted, and a census meets them.
 
 use super::apply::{Apply, count_down, count_up};
-use super::objects::{Holder, owner};
+use super::holder::{Holder, owner};
 use super::paging::{Taken, after, each_row, read};
 use super::rows::{self, DeferredDelete, ParkedCount, ShardRow};
 use super::store::{Cursor, Family, KeyRange, View, successor};
@@ -125,7 +125,13 @@ fn hand_out<V: View>(
         tracing::error!(event = "condemned_stripe_needed", ?stripe, "a row refers to a condemned stripe: it is kept");
         return Ok(Taken::Nothing);
     }
-    let holder = Holder { bucket: row.bucket, key: &row.key, part: row.upload.zip(row.part) };
+    if let Some(lock) = &row.lock
+        && super::locks::still_protects(view, lock)?
+    {
+        tracing::error!(event = "locked_version_deleted", bucket = %row.bucket, "a locked version's bytes are kept");
+        return Ok(Taken::Nothing);
+    }
+    let holder = Holder { bucket: row.bucket, key: &row.key, part: row.upload.zip(row.part), id: row.id };
     let condemned = is_condemned(place).then(|| owner(holder, 0, 0));
     let DeferredDelete { at, stripes, copies, .. } = row;
     page.push(DueDelete { row: Bytes::copy_from_slice(place), at, stripes, copies, condemned });

@@ -39,8 +39,9 @@ impl<V: View> Apply<'_, V> {
         if self.get(Family::Registry, &keys::bucket_id(create.bucket))?.is_some() {
             return Ok(refuse(RefusalKind::AlreadyExists, "the bucket id is taken"));
         }
+        let rules = decided!(Ok::<_, StateError>(super::configuration::first_rules(&create.changes)));
         decided!(self.admit_bucket(create));
-        let row = BucketRow {
+        let mut row = BucketRow {
             bucket: create.bucket,
             name: create.name.clone(),
             created: self.now,
@@ -49,7 +50,14 @@ impl<V: View> Apply<'_, V> {
             location: create.location.clone(),
             attempt: create.numbered.then(|| self.next_attempt()),
             reopening: false,
+            unsettled: rules.is_some(),
+            rules,
+            documents: Vec::new(),
         };
+        for change in &create.changes {
+            // The few changes of a creation can't be too many, and deleting what is absent leaves nothing.
+            let _ = self.change_documents(&mut row, change)?;
+        }
         self.put(Family::Registry, key, &row);
         let name = BucketName { name: create.name.clone() };
         self.put(Family::Registry, keys::bucket_id(create.bucket), &name);
@@ -100,7 +108,7 @@ impl<V: View> Apply<'_, V> {
         index.saturating_mul(ATTEMPTS_PER_ENTRY).saturating_add(self.attempts)
     }
 
-    fn bucket_row(&self, bucket: BucketId) -> Decided<Kept<BucketRow>> {
+    pub(super) fn bucket_row(&self, bucket: BucketId) -> Decided<Kept<BucketRow>> {
         let absent = || refusal(RefusalKind::NoSuchBucket, format!("there is no bucket {bucket}"));
         let Some(name) = self.read::<BucketName>(Family::Registry, &keys::bucket_id(bucket))? else {
             return Ok(Err(absent()));
@@ -137,7 +145,7 @@ impl<V: View> Apply<'_, V> {
         }))
     }
 
-    fn put_bucket(&mut self, row: Kept<BucketRow>) -> Outcome {
+    pub(super) fn put_bucket(&mut self, row: Kept<BucketRow>) -> Outcome {
         self.batch.put(Family::Registry, keys::bucket_name(&row.record.name), row.encode());
         Outcome::Bucket(row.record)
     }
@@ -172,6 +180,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(Outcome::Bucket(row.record));
         }
         (row.record.reopening, row.record.attempt) = (true, Some(self.next_attempt()));
+        row.record.unsettled = row.record.rules.is_some();
         Ok(self.put_bucket(row))
     }
 
@@ -185,6 +194,7 @@ impl<V: View> Apply<'_, V> {
 
     fn drop_bucket(&mut self, row: &BucketRow) -> Result<Outcome, StateError> {
         self.drop_bucket_access(row)?;
+        self.drop_documents(row)?;
         self.batch.delete(Family::Registry, keys::bucket_name(&row.name));
         self.batch.delete(Family::Registry, keys::bucket_of_account(&row.owner, &row.name));
         self.batch.delete(Family::Registry, keys::bucket_id(row.bucket));

@@ -7,16 +7,16 @@
 //! counts from there: later than the command, never earlier.
 //!
 //! What a discarded upload still owns is decided when it is taken apart, from the rows as they are
-//! then: a part that the key's current object lists stays, whatever the row says.
+//! then: a part that the upload's object lists stays, whatever the row says.
 
 use super::apply::{Apply, Row, count_down, count_up};
-use super::objects::Holder;
+use super::holder::Holder;
 use super::rows::{self, DiscardedBucket, DiscardedUpload};
 use super::store::{Family, KeyRange, View};
-use super::{StateError, keys};
+use super::{StateError, history, keys};
 use bytes::Bytes;
 use plinth_protocol::meta::{Outcome, RULES_STRICT};
-use plinth_protocol::object::{Body, ObjectBody, ObjectRow, PartRow, UploadRow};
+use plinth_protocol::object::{Body, ObjectBody, PartRow, UploadRow};
 use plinth_protocol::{BucketId, HybridTime, UploadId};
 
 /// Most row operations that the commands of one entry spend on taking things apart themselves.
@@ -94,7 +94,7 @@ impl<V: View> Apply<'_, V> {
         let (place, row) = part;
         let number = keys::parse_part_number(&place).map_err(rows::unreadable(Family::Parts))?;
         let part: PartRow = rows::decode(Family::Parts, &row)?;
-        self.free(Holder { bucket, key, part: Some((upload, number)) }, &part.body)?;
+        self.free(Holder::of_part(bucket, key, upload, number), &part.body)?;
         self.remove_part(bucket, key, upload, place, &part);
         Ok(())
     }
@@ -116,7 +116,8 @@ impl<V: View> Apply<'_, V> {
             count_up(self.discards(), 1);
         }
         // From the first part on, also where a row was there: what was kept then may go now.
-        self.put(Family::State, place, &DiscardedUpload { at: self.now, from: None, version: self.displaced });
+        let (version, lock) = (self.displaced, self.displaced_lock);
+        self.put(Family::State, place, &DiscardedUpload { at: self.now, from: None, version, lock });
         Ok(())
     }
 
@@ -222,21 +223,21 @@ impl<V: View> Apply<'_, V> {
         })?;
         let mut doomed = Vec::new();
         for (number, place, part) in parts {
-            doomed.extend(self.forget_owed(Holder { bucket, key, part: Some((upload, number)) }, &part.body)?);
-            self.displacing(discarded.version, |apply| apply.remove_part(bucket, key, upload, place, &part));
+            doomed.extend(self.forget_owed(Holder::of_part(bucket, key, upload, number), &part.body)?);
+            self.displacing(discarded.version, discarded.lock, |apply| {
+                apply.remove_part(bucket, key, upload, place, &part)
+            });
         }
-        self.displacing(discarded.version, |apply| apply.doom(Holder { bucket, key, part: None }, doomed.into_iter()));
+        self.displacing(discarded.version, discarded.lock, |apply| {
+            apply.doom(Holder { bucket, key, part: None, id: None }, doomed.into_iter())
+        });
         self.end_or_keep(place, done, &discarded);
         Ok(())
     }
 
-    /// Returns the numbers of the parts, ascending, that the key's current object has of an upload.
+    /// Returns the numbers of the parts, ascending, that the object has which an upload has become.
     fn listed_numbers(&self, bucket: BucketId, key: &str, upload: UploadId) -> Result<Vec<u16>, StateError> {
-        let place = keys::object(bucket, key);
-        let row: Option<ObjectRow> = self.read(Family::Objects, &place)?;
-        if row.is_none_or(|row| row.upload != Some(upload)) {
-            return Ok(Vec::new());
-        }
+        let Some(place) = history::finished(self, bucket, key, upload)? else { return Ok(Vec::new()) };
         let body: Option<ObjectBody> = self.read(Family::Bodies, &place)?;
         Ok(match body.map(|body| body.body) {
             Some(Body::Parts(spans)) => spans.into_iter().map(|span| span.number).collect(),

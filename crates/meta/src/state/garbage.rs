@@ -5,16 +5,16 @@
 //! reference away (I4).
 
 use super::apply::{Apply, count_down, count_up};
-use super::objects::{Holder, owner};
+use super::holder::{Holder, owner};
 use super::rows::{self, DeferredDelete, Kept, OwedFragments};
 use super::store::{Family, View};
 use super::{StateError, keys};
+use plinth_protocol::DiskId;
 use plinth_protocol::map::{FragmentPlace, place_fragment};
 use plinth_protocol::meta::{FilledIn, FinishDeletes, LeftCopies, Outcome};
 use plinth_protocol::object::Body;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::{Fields, WireError, decode_varint, encode_varint, take};
-use plinth_protocol::{DiskId, UploadId};
 use std::collections::BTreeMap;
 
 /// Most stripes in one deferred-delete row: bounds the row to some 50 KiB.
@@ -84,8 +84,9 @@ impl<V: View> Apply<'_, V> {
 
     fn defer(&mut self, holder: Holder<'_>, stripes: Vec<StripeRef>, copies: Option<LeftCopies>) {
         let (at, bucket, key) = (self.now, holder.bucket, holder.key.to_owned());
+        let (version, lock) = (self.displaced, self.displaced_lock);
         let row =
-            DeferredDelete { at, bucket, key, stripes, upload: None, part: None, copies, version: self.displaced };
+            DeferredDelete { at, bucket, key, stripes, upload: None, part: None, copies, version, id: None, lock };
         self.count_pending(&row, count_up);
         self.put(Family::Deletes, keys::deferred(self.now, self.index, self.deferred), &row);
         self.deferred += 1;
@@ -122,11 +123,7 @@ impl<V: View> Apply<'_, V> {
     /// Clears the bits of fragments that were owed or away wherever the stripe is referred to now; a stripe that nothing
     /// refers to any more loses its fill-in row only. Fragments whose slots have moved since they were placed keep them.
     pub(super) fn fill_in(&mut self, filled: &FilledIn) -> Result<Outcome, StateError> {
-        let holder = Holder {
-            bucket: filled.owner.bucket,
-            key: &filled.owner.key,
-            part: holder_part(filled.owner.upload, filled.owner.part),
-        };
+        let holder = Holder::named(&filled.owner);
         let (family, tag) = match holder.part {
             None => (Family::Bodies, OBJECT_BODY_TAG),
             Some(_) => (Family::Parts, PART_BODY_TAG),
@@ -179,10 +176,6 @@ impl<V: View> Apply<'_, V> {
         }
         Ok(Outcome::Done)
     }
-}
-
-fn holder_part(upload: Option<UploadId>, part: Option<u16>) -> Option<(UploadId, u16)> {
-    upload.zip(part)
 }
 
 /// Shows each reference to a stripe inside a row to `change`, which says whether it has changed it, and leaves every

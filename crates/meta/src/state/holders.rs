@@ -5,10 +5,10 @@
 
 use super::rows::{self, DeferredDelete};
 use super::store::{Cursor, Family, KeyRange, View};
-use super::{StateError, keys};
+use super::{StateError, history, keys};
 use bytes::Bytes;
 use plinth_protocol::meta::{StripeHolder, StripesPage, StripesPlace, StripesQuery, StripesRow};
-use plinth_protocol::object::{Body, INLINE_BYTES_MAX, ObjectBody, ObjectRow, PartRow};
+use plinth_protocol::object::{Body, ObjectBody, PartRow};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::WireError;
 
@@ -51,7 +51,7 @@ impl Filling<'_> {
         after: Option<&Bytes>,
     ) -> Result<Option<Bytes>, StateError> {
         let family = match holder {
-            StripeHolder::Object => Family::Objects,
+            StripeHolder::Object => return self.read_objects(view, after),
             StripeHolder::Part => Family::Parts,
             StripeHolder::Deleted => Family::Deletes,
         };
@@ -64,9 +64,8 @@ impl Filling<'_> {
             }
             self.read += 1;
             match holder {
-                StripeHolder::Object => self.take_object(view, place, row)?,
-                StripeHolder::Part => self.take_part(place, row)?,
                 StripeHolder::Deleted => self.take_deleted(place, row)?,
+                _ => self.take_part(place, row)?,
             }
             last = Bytes::copy_from_slice(place);
             cursor.step()?;
@@ -74,12 +73,23 @@ impl Filling<'_> {
         Ok(None)
     }
 
-    /// Reads an object whole only where it has stripes of its own: the bytes of the others are in their row.
-    fn take_object<V: View>(&mut self, view: &V, place: &[u8], row: &[u8]) -> Result<(), StateError> {
-        let object: ObjectRow = rows::decode(Family::Objects, row)?;
-        if object.upload.is_some() || object.size_bytes <= INLINE_BYTES_MAX as u64 {
-            return Ok(());
+    /// As [`Filling::read_all`] for objects, of all versions.
+    fn read_objects<V: View>(&mut self, view: &V, after: Option<&Bytes>) -> Result<Option<Bytes>, StateError> {
+        let mut last = after.cloned().unwrap_or_default();
+        for (place, has_stripes) in history::bodies(view, after.map(|row| &row[..]), PAGE_ROWS_MAX + 1)? {
+            if self.read >= PAGE_ROWS_MAX || self.read_bytes >= PAGE_BYTES_MAX {
+                return Ok(Some(last));
+            }
+            self.read += 1;
+            if has_stripes {
+                self.take_object(view, &place)?;
+            }
+            last = Bytes::from(place);
         }
+        Ok(None)
+    }
+
+    fn take_object<V: View>(&mut self, view: &V, place: &[u8]) -> Result<(), StateError> {
         // The two rows come and go in one batch: one without the other is damage.
         let Some(body) = view.get(Family::Bodies, place)? else {
             return Err(StateError::Row { family: Family::Bodies.name(), source: WireError::Truncated });
@@ -88,8 +98,9 @@ impl Filling<'_> {
         let body: ObjectBody = rows::decode(Family::Bodies, &body)?;
         let Body::Stripes(stripes) = body.body else { return Ok(()) };
         let parsed = keys::parse(place).map_err(rows::unreadable(Family::Objects))?;
+        let version = keys::parse_body_id(parsed.suffix).map_err(rows::unreadable(Family::Bodies))?;
         let (holder, bucket, key) = (StripeHolder::Object, parsed.bucket, parsed.key);
-        self.add(StripesRow { holder, bucket, key, upload: None, part: None, stripes, condemned: None });
+        self.add(StripesRow { holder, bucket, key, upload: None, part: None, stripes, condemned: None, version });
         Ok(())
     }
 
@@ -103,19 +114,29 @@ impl Filling<'_> {
         let upload = keys::parse_upload(&parsed.suffix[..parsed.suffix.len() - 2]).map_err(unreadable())?;
         let (holder, bucket, key) = (StripeHolder::Part, parsed.bucket, parsed.key);
         let (upload, part) = (Some(upload), Some(number));
-        self.add(StripesRow { holder, bucket, key, upload, part, stripes, condemned: None });
+        self.add(StripesRow { holder, bucket, key, upload, part, stripes, condemned: None, version: None });
         Ok(())
     }
 
     fn take_deleted(&mut self, place: &[u8], row: &[u8]) -> Result<(), StateError> {
         self.read_bytes += row.len();
-        let DeferredDelete { at, bucket, key, stripes, upload, part, copies, .. } = rows::decode(Family::Deletes, row)?;
+        let DeferredDelete { at, bucket, key, stripes, upload, part, copies, id, .. } =
+            rows::decode(Family::Deletes, row)?;
         if copies.is_some() {
             // The stripe lives on, and has another row.
             return Ok(());
         }
         let condemned = keys::parse_condemned_delete(place).map(|_| at);
-        self.add(StripesRow { holder: StripeHolder::Deleted, bucket, key, upload, part, stripes, condemned });
+        self.add(StripesRow {
+            holder: StripeHolder::Deleted,
+            bucket,
+            key,
+            upload,
+            part,
+            stripes,
+            condemned,
+            version: id,
+        });
         Ok(())
     }
 

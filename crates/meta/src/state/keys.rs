@@ -7,7 +7,7 @@
 //! | 8        | bucket id, big-endian                                                          |
 //! | variable | object key in UTF-8; a byte 00 is written as 00 FF                             |
 //! | 2        | 00 01: end of the object key                                                   |
-//! | variable | suffix: none (objects, bodies); upload id (16, big-endian) in uploads; upload id and part number (2, big-endian) in parts |
+//! | variable | suffix: none in objects; in bodies the version id (16, big-endian), unless it has none; upload id (16, big-endian) in uploads; upload id and part number (2, big-endian) in parts |
 //!
 //! Since the end mark sorts before every continuation of a key, keys keep the order of their UTF-8
 //! bytes, and all rows of one object key stand together: a shard splits between keys, never inside one.
@@ -16,21 +16,25 @@
 //!
 //! | family       | key                                                                               |
 //! |--------------|-----------------------------------------------------------------------------------|
+//! | versions     | tag 1: 1, the key of an object and its time 8, inverted: history; 2 and the key of a body: index; 3, a hybrid time 8 and the key of a body: a deleted version's position |
 //! | deletes      | hybrid time 8, log index 8, number within the entry 4; all big-endian. Of a condemned stripe: hybrid time 8, stripe id 16. Parked: FF, disk id 16, the key that it had |
 //! | fill-ins     | stripe id 16, big-endian, then the key of the row that refers to the stripe       |
 //! | tokens       | kind 1 (1 request, 2 client token, 3 finished upload), id 16                      |
 //! | token-expiry | kind 1, expiry as hybrid time 8, id 16                                            |
-//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes; 60 and an account's name: its quota |
-//! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8 |
+//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes; 60 and an account's name: its quota; 70 and a bucket id 8: its rules |
+//! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8; 200 bucket id 8, kind 1 and id of a document |
 //! | registry     | changes of the map: 140 its revision; 141 and the key of a node, disk or placement group; 142, revision 8 and such a key |
 //! | registry     | the IAM directory: 190 its header; 191 row by number 8; 192 account as in 20, kind 1, name; 193 account; 194 removal by number 8; 195 access key id |
 
 use super::store::{KeyRange, successor};
+use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::iam::EntityKey;
 use plinth_protocol::meta::Member;
 use plinth_protocol::meta::ReadHold;
 use plinth_protocol::wire::WireError;
-use plinth_protocol::{BucketId, DiskId, GroupId, HybridTime, JobId, NodeId, PgId, StripeId, UploadId, WriterId};
+use plinth_protocol::{
+    BucketId, DiskId, GroupId, HybridTime, JobId, NodeId, PgId, StripeId, UploadId, VersionId, WriterId,
+};
 use std::borrow::Cow;
 
 /// Ends an object key; sorts before every continuation.
@@ -59,11 +63,71 @@ fn start(bucket: BucketId, key: &str, room: usize) -> Vec<u8> {
     out
 }
 
-/// Returns the key of an object's rows in objects and bodies.
+/// Returns the key of a current object's row, and of the body that has no id.
 pub fn object(bucket: BucketId, key: &str) -> Vec<u8> {
     let mut out = start(bucket, key, 0);
     out.extend_from_slice(&END);
     out
+}
+
+/// Returns the key of a body. The id of the `null` version counts as none.
+pub fn body(bucket: BucketId, key: &str, id: Option<VersionId>) -> Vec<u8> {
+    match id.filter(|id| *id != VersionId::NULL) {
+        Some(id) => upload(bucket, key, UploadId(id.0)),
+        None => object(bucket, key),
+    }
+}
+
+/// Takes the id out of the suffix of a body's key.
+pub fn parse_body_id(suffix: &[u8]) -> Result<Option<VersionId>, WireError> {
+    (!suffix.is_empty()).then(|| parse_upload(suffix).map(|id| VersionId(id.0))).transpose()
+}
+
+/// What the keys of noncurrent versions and delete markers begin with in the versions family.
+pub const HISTORY: u8 = 1;
+/// What the keys of the index of version ids begin with there.
+pub const INDEX: u8 = 2;
+/// What the keys of the positions of deleted versions begin with there.
+pub const GONE: u8 = 3;
+
+/// Returns the key of a noncurrent version or a delete marker. The newest of an object key comes first.
+pub fn history(bucket: BucketId, key: &str, modified: HybridTime) -> Vec<u8> {
+    [&[HISTORY][..], &object(bucket, key), &(!modified.0).to_be_bytes()].concat()
+}
+
+/// Returns the range of an object key's history.
+pub fn history_of(bucket: BucketId, key: &str) -> KeyRange {
+    KeyRange::of_prefix(&in_history(&object(bucket, key)))
+}
+
+/// Returns the place in the history that corresponds to one in the objects family.
+pub fn in_history(place: &[u8]) -> Vec<u8> {
+    tagged(HISTORY, place)
+}
+
+/// Returns the key in the objects family that a key of the history belongs to.
+pub fn parse_history(bytes: &[u8]) -> Result<&[u8], WireError> {
+    untagged(bytes).split_last_chunk::<8>().map(|(object, _)| object).ok_or(WireError::Truncated)
+}
+
+/// Returns the key of a body's row in the index.
+pub fn index(body: &[u8]) -> Vec<u8> {
+    tagged(INDEX, body)
+}
+
+/// Returns the key under which the position of a version waits that was deleted at a time.
+pub fn gone(at: HybridTime, body: &[u8]) -> Vec<u8> {
+    [&[GONE][..], &at.0.to_be_bytes(), body].concat()
+}
+
+/// Takes the key of the body out of such a key.
+pub fn parse_gone(bytes: &[u8]) -> Result<&[u8], WireError> {
+    untagged(bytes).get(size_of::<u64>()..).ok_or(WireError::Truncated)
+}
+
+/// Returns a key without its first byte.
+pub fn untagged(bytes: &[u8]) -> &[u8] {
+    bytes.get(1..).unwrap_or_default()
 }
 
 /// Returns the key of an upload's row.
@@ -266,6 +330,14 @@ pub const PARKED: u8 = 0xff;
 /// What the keys of accounts' quotas begin with in the state family.
 pub const ACCOUNT_QUOTA: u8 = 60;
 
+/// What the keys of buckets' rules begin with in the state family.
+pub const BUCKET_RULES: u8 = 70;
+
+/// Returns the key of a bucket's rules in the state family.
+pub fn bucket_rules(bucket: BucketId) -> Vec<u8> {
+    tagged(BUCKET_RULES, &bucket.0.to_be_bytes())
+}
+
 /// Returns the key of an account's quota in the state family.
 pub fn account_quota(account: &str) -> Vec<u8> {
     tagged(ACCOUNT_QUOTA, account.as_bytes())
@@ -393,6 +465,8 @@ pub mod registry {
     pub const DIRECTORY_REMOVAL: u8 = 194;
     /// Accounts by the ids of their access keys.
     pub const KEY_OWNER: u8 = 195;
+    /// The documents of buckets, by bucket id, kind and id.
+    pub const DOCUMENT: u8 = 200;
 }
 
 fn tagged(tag: u8, rest: &[u8]) -> Vec<u8> {
@@ -478,6 +552,10 @@ pub fn job(id: JobId) -> Vec<u8> {
 /// Returns the key of a bucket's row in the registry, or what the keys of names with a prefix begin with.
 pub fn bucket_name(name: &str) -> Vec<u8> {
     tagged(registry::BUCKET, name.as_bytes())
+}
+/// Returns the key of a bucket's document in the registry.
+pub fn document(bucket: BucketId, kind: DocumentKind, id: &str) -> Vec<u8> {
+    [&[registry::DOCUMENT][..], &bucket.0.to_be_bytes(), &[kind as u8], id.as_bytes()].concat()
 }
 /// Returns the key of a bucket's name in the registry.
 pub fn bucket_id(id: BucketId) -> Vec<u8> {

@@ -64,7 +64,7 @@ const ENTRIES_TAG: u64 = 1;
 const PREFIXES_TAG: u64 = 2;
 const MORE_TAG: u64 = 3;
 /// Bytes of keys and rows after which a page ends early: a reply has room for [`PAGE_BYTES_MAX`] and one line more.
-const PAGE_BYTES_MAX: usize = 512 << 10;
+pub(super) const PAGE_BYTES_MAX: usize = 512 << 10;
 /// After how many lines a page is ended if its time is over.
 const LINES_PER_LOOK: u32 = 16;
 /// Room for one line: what most rows and keys fit in.
@@ -146,7 +146,7 @@ fn walk<V: View>(
 
 /// Returns the common prefix that a key is rolled up into: up to and including the first delimiter
 /// after the listing's prefix.
-fn common_prefix<'a>(key: &'a str, prefix: &str, delimiter: Option<&str>) -> Option<&'a str> {
+pub(super) fn common_prefix<'a>(key: &'a str, prefix: &str, delimiter: Option<&str>) -> Option<&'a str> {
     let delimiter = delimiter.filter(|delimiter| !delimiter.is_empty())?;
     let found = key.get(prefix.len()..)?.find(delimiter)?;
     Some(&key[..prefix.len() + found + delimiter.len()])

@@ -7,8 +7,8 @@
 //!
 //! Start at [`store`] for the key-value face with its two implementations ([`MemoryStore`], [`RocksStore`];
 //! [`Database`] is either), [`keys`] for how keys keep their order, [`rows`] for the byte form of rows, then
-//! [`machine`]. Every mutation passes `decide`; what commands do lies in `objects`, `uploads`, `garbage`, `condemned`,
-//! `moves`, `buckets` (object shards) and `registry`, `directory`, `disk_history`, `leaving`, `jobs` (the system group);
+//! [`machine`]. Every mutation passes `decide`; what commands do lies in `objects`, `versions`, `uploads`, `garbage`,
+//! `condemned`, `moves`, `buckets` (object shards) and `registry`, `directory`, `configuration`, `disk_history`, `leaving`, `jobs` (the system group);
 //! `listing` and `query` read; [`placement`] plans placement groups, [`layout`] decides whether a new plan is wanted, [`replacement`]
 //! which disks take the place of one that is lost or leaves, [`rebalance`] which take slots of disks that have too many.
 
@@ -27,10 +27,12 @@ pub mod rows;
 pub mod store;
 
 mod admission;
+mod append;
 mod apply;
 mod buckets;
 mod certificates;
 mod condemned;
+mod configuration;
 mod decide;
 mod deduplication;
 mod deletes;
@@ -38,13 +40,17 @@ mod directory;
 mod discards;
 mod disk_history;
 mod error;
+mod expiry;
 mod garbage;
+mod history;
+mod holder;
 mod holders;
 mod iam;
 mod jobs;
 mod key_activity;
 mod leaving;
 mod listing;
+mod locks;
 mod map_changes;
 mod moves;
 mod multipart;
@@ -61,7 +67,10 @@ mod repairs;
 mod row_check;
 mod safe_point;
 mod states;
+mod transaction;
 mod uploads;
+mod version_listing;
+mod versions;
 
 #[cfg(test)]
 mod tests;

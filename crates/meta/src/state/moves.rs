@@ -12,14 +12,14 @@
 
 use super::apply::{Apply, Decided, count_down, count_up, refusal, refuse};
 use super::garbage::{OBJECT_BODY_TAG, PART_BODY_TAG, rewrite_stripes};
-use super::objects::{Holder, owner};
+use super::holder::{Holder, owner};
 use super::rows::{self, Kept, MoveSearch, MovedSlots, OwedFragments};
 use super::store::{Family, KeyRange, View};
-use super::{StateError, keys};
+use super::{StateError, history, keys};
 use bytes::Bytes;
 use plinth_protocol::map::{FragmentPlace, MovedSlot, fragments_moved, place_fragment};
 use plinth_protocol::meta::{Outcome, RefusalKind, SlotMoves};
-use plinth_protocol::object::{Body, INLINE_BYTES_MAX, ObjectBody, ObjectRow, PartRow};
+use plinth_protocol::object::{Body, ObjectBody, PartRow};
 use plinth_protocol::repair::OweDamaged;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{HybridTime, PgId, StripeId};
@@ -273,14 +273,8 @@ impl<V: View> Apply<'_, V> {
     /// Looks at the next objects; returns whether they were the last. Only those are read whole that have stripes of their
     /// own: the others' bytes are in their row, which costs most of the reading.
     fn search_objects(&mut self, search: &mut MoveSearch) -> Result<bool, StateError> {
-        let (mut places, mut seen) = (Vec::new(), 0);
-        self.each(Family::Objects, &after(search), |place, row| {
-            let object: ObjectRow = rows::decode(Family::Objects, row)?;
-            let has_stripes = object.upload.is_none() && object.size_bytes > INLINE_BYTES_MAX as u64;
-            places.push((place.to_vec(), has_stripes));
-            seen += 1;
-            Ok(seen < SEARCH_ROWS_MAX)
-        })?;
+        let places = history::bodies(self, search.after.as_deref(), SEARCH_ROWS_MAX)?;
+        let is_done = places.len() < SEARCH_ROWS_MAX;
         let mut bytes = 0;
         for (place, has_stripes) in places {
             if bytes >= SEARCH_BYTES_MAX {
@@ -290,12 +284,12 @@ impl<V: View> Apply<'_, V> {
                 bytes += row.len();
                 let parsed = keys::parse(&place).map_err(rows::unreadable(Family::Objects))?;
                 let body: ObjectBody = rows::decode(Family::Bodies, &row)?;
-                let holder = Holder { bucket: parsed.bucket, key: &parsed.key, part: None };
+                let holder = Holder::of_body(&parsed).map_err(rows::unreadable(Family::Bodies))?;
                 search.lost += self.owe_in(holder, &body.body, &row)?;
             }
             search.after = Some(Bytes::from(place));
         }
-        Ok(seen < SEARCH_ROWS_MAX)
+        Ok(is_done)
     }
 
     /// Looks at the next parts; returns whether they were the last.
@@ -313,7 +307,7 @@ impl<V: View> Apply<'_, V> {
             let id = parsed.suffix.len().checked_sub(2).map_or(parsed.suffix, |end| &parsed.suffix[..end]);
             let upload = keys::parse_upload(id).map_err(rows::unreadable(Family::Parts))?;
             let part: PartRow = rows::decode(Family::Parts, &row)?;
-            let holder = Holder { bucket: parsed.bucket, key: &parsed.key, part: Some((upload, number)) };
+            let holder = Holder::of_part(parsed.bucket, &parsed.key, upload, number);
             search.lost += self.owe_in(holder, &part.body, &row)?;
             search.after = Some(Bytes::from(place));
         }
@@ -344,7 +338,7 @@ impl<V: View> Apply<'_, V> {
     /// would owe more than its code bears: readers then still try all that may be there.
     pub(super) fn owe_damaged(&mut self, damaged: &OweDamaged) -> Result<Outcome, StateError> {
         let OweDamaged { owner, stripe: seen, index } = damaged;
-        let holder = Holder { bucket: owner.bucket, key: &owner.key, part: owner.upload.zip(owner.part) };
+        let holder = history::holder_of(self, owner)?;
         let family = if holder.part.is_some() { Family::Parts } else { Family::Bodies };
         let Some(row) = self.get(family, &holder.row())? else { return Ok(Outcome::Changed(0)) };
         let body = match holder.part {

@@ -1,33 +1,18 @@
-//! Objects: publish, overwrite, delete.
+//! Commands for one object: write it, delete it, change what it has beside its bytes.
 
-use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
-use super::quotas::Change;
+use super::apply::{Apply, Decided, decided, refusal, refuse};
+use super::history::{self, Version};
+use super::holder::Holder;
 use super::store::{Family, View};
 use super::{StateError, keys};
+use plinth_protocol::RequestId;
 use plinth_protocol::meta::{
-    DeleteObject, Expectation, ExpectationKind, Outcome, PutObject, RULES_STRICT, Refusal, RefusalKind, SetObjectAcl,
+    ChangeObject, DeleteObject, Expectation, ExpectationKind, ObjectChange, Outcome, PutObject, RULES_STRICT, Refusal,
+    RefusalKind, SetObjectAcl,
 };
 use plinth_protocol::object::{Body, Etag, INLINE_ROW_BYTES_MAX, ObjectBody, ObjectRow, check_key};
-use plinth_protocol::stripe::{Owner, StripeRef};
-use plinth_protocol::{BucketId, RequestId};
-
-/// Whose bytes a body holds: an object's own, or those of one of its parts.
-#[derive(Clone, Copy)]
-pub(super) struct Holder<'a> {
-    pub bucket: BucketId,
-    pub key: &'a str,
-    pub part: Option<(plinth_protocol::UploadId, u16)>,
-}
-
-impl Holder<'_> {
-    /// Returns the key of the row that refers to the stripes.
-    pub(super) fn row(&self) -> Vec<u8> {
-        match self.part {
-            None => keys::object(self.bucket, self.key),
-            Some((upload, number)) => keys::part(self.bucket, self.key, upload, number),
-        }
-    }
-}
+use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::versions::Removal;
 
 /// Decides a condition by the table of s3.md.
 pub(super) fn check_expectation(expectation: Option<&Expectation>, current: Option<&Etag>) -> Result<(), Refusal> {
@@ -58,65 +43,117 @@ impl<V: View> Apply<'_, V> {
         if check_key(&put.key).is_err() {
             return Ok(refuse(RefusalKind::Invalid, "a key has 1 to 1,024 bytes"));
         }
-        if let Err(refusal) = self.check_body(&put.body.body, put.size_bytes) {
-            return Ok(Outcome::Refused(refusal));
-        }
-        let key = keys::object(put.bucket, &put.key);
-        let old: Option<ObjectRow> = self.read(Family::Objects, &key)?;
+        let current = self.read(Family::Objects, &keys::object(put.bucket, &put.key))?;
         // A late copy of the same request: its stripes are the ones referred to, not garbage.
-        if let Some(own) = old.as_ref().filter(|row| row.request == request) {
-            return Ok(Outcome::Object(own.clone()));
+        match current {
+            Some(own @ ObjectRow { request: made_by, .. }) if made_by == request => Ok(self
+                .check_body(&put.body.body, put.size_bytes)
+                .map_or_else(Outcome::Refused, |()| Outcome::Object(own))),
+            current => self.write_object(request, put, current),
         }
-        if let Err(refusal) = check_expectation(put.expectation.as_ref(), old.as_ref().map(|row| &row.etag)) {
+    }
+
+    /// Publishes an object under a key that has this current one.
+    pub(super) fn write_object(
+        &mut self,
+        request: RequestId,
+        put: &PutObject,
+        current: Option<ObjectRow>,
+    ) -> Result<Outcome, StateError> {
+        let PutObject { bucket, ref key, .. } = *put;
+        let checked = self.check_body(&put.body.body, put.size_bytes);
+        let etag = current.as_ref().map(|row| &row.etag);
+        if let Err(refusal) = checked.and_then(|()| check_expectation(put.expectation.as_ref(), etag)) {
             return Ok(Outcome::Refused(refusal));
         }
+        decided!(self.check_new_lock(bucket, put.lock.as_deref()));
         let moved = decided!(self.since_moves(&put.body.body));
         let moved = moved.map(|body| ObjectBody { headers: put.body.headers.clone(), body });
         let body = moved.as_ref().unwrap_or(&put.body);
-        let row = ObjectRow {
-            size_bytes: put.size_bytes,
-            etag: put.etag.clone(),
-            modified: self.now,
+        let succession = self.succession(bucket, key, current)?;
+        let mut row = ObjectRow {
             checksum: put.checksum.clone(),
-            upload: None,
-            request,
             acl: put.acl.clone(),
+            tags: put.tags.clone(),
+            lock: self.new_lock(bucket, put.lock.as_deref())?,
+            ..ObjectRow::new(put.size_bytes, put.etag.clone(), succession.modified, request)
         };
-        let holder = Holder { bucket: put.bucket, key: &put.key, part: None };
-        if let Err(refusal) = self.charge(put.bucket, Change::of_object(old.as_ref(), Some(put.size_bytes)))? {
+        decided!(self.identify(bucket, key, &mut row, put.version));
+        let holder = Holder::of_object(bucket, key, &row);
+        if let Err(refusal) = self.charge(bucket, succession.change(Some(put.size_bytes)))? {
             return self.refuse_body(holder, &put.body.body, refusal);
         }
-        decided!(self.publish(put.bucket, &put.key, old.as_ref(), &row, body));
+        self.publish(bucket, key, succession, &row, body)?;
         self.owe_fragments(holder, &body.body);
         Ok(Outcome::Object(row))
     }
 
-    pub(super) fn delete_object(&mut self, delete: &DeleteObject) -> Result<Outcome, StateError> {
-        decided!(self.bucket(delete.bucket));
-        let key = keys::object(delete.bucket, &delete.key);
-        let old: Option<ObjectRow> = self.read(Family::Objects, &key)?;
-        if let Err(refusal) = check_expectation(delete.expectation.as_ref(), old.as_ref().map(|row| &row.etag)) {
+    pub(super) fn delete_object(&mut self, request: RequestId, delete: &DeleteObject) -> Result<Outcome, StateError> {
+        let DeleteObject { bucket, ref key, .. } = *delete;
+        decided!(self.bucket(bucket));
+        let found = match delete.version {
+            Some(id) => history::find(self, bucket, key, Some(id))?,
+            None => self.read(Family::Objects, &keys::object(bucket, key))?.map(Version::current),
+        };
+        let etag = found.as_ref().and_then(Version::object).map(|row| &row.etag);
+        if let Err(refusal) = check_expectation(delete.expectation.as_ref(), etag) {
             return Ok(Outcome::Refused(refusal));
         }
-        let Some(old) = old else {
-            return Ok(Outcome::Deleted(false));
+        if delete.version.is_none() && self.rules(bucket)?.versioning.is_some() {
+            return Ok(Outcome::Removed(decided!(self.mark(bucket, key, found.map(|current| current.row), request))));
+        }
+        let outcome = match delete.version {
+            Some(version) => {
+                Outcome::Removed(Removal { version, marker: found.as_ref().is_some_and(|it| it.row.marker) })
+            }
+            None => Outcome::Deleted(found.is_some()),
         };
-        decided!(self.charge(delete.bucket, Change::of_object(Some(&old), None)));
-        self.displace(delete.bucket, &delete.key, &old)?;
-        self.batch.delete(Family::Objects, key.clone());
-        self.batch.delete(Family::Bodies, key);
-        Ok(Outcome::Deleted(true))
+        if let Some(version) = found {
+            decided!(self.remove(bucket, key, version, delete.bypass));
+        }
+        Ok(outcome)
     }
 
     pub(super) fn set_object_acl(&mut self, set: &SetObjectAcl) -> Result<Outcome, StateError> {
         decided!(self.bucket(set.bucket));
-        let key = keys::object(set.bucket, &set.key);
-        let row: Option<ObjectRow> = self.read(Family::Objects, &key)?;
-        let Some(row) = row.filter(|row| row.request == set.version && row.acl == set.old) else {
+        let found = history::find(self, set.bucket, &set.key, set.version_id)?;
+        let Some(found) = found.filter(|it| !it.row.marker && it.row.request == set.version && it.row.acl == set.old)
+        else {
             return Ok(refuse(RefusalKind::PreconditionFailed, "the object or its ACL has changed"));
         };
-        self.put(Family::Objects, key, &ObjectRow { acl: set.new.clone(), ..row });
+        let (family, place) = found.place(set.bucket, &set.key);
+        self.put(family, place, &ObjectRow { acl: set.new.clone(), ..found.row });
         Ok(Outcome::Done)
+    }
+
+    pub(super) fn change_object(&mut self, change: &ChangeObject) -> Result<Outcome, StateError> {
+        decided!(self.bucket(change.bucket));
+        if !matches!(change.change, ObjectChange::Tags(_)) {
+            decided!(self.check_lock_enabled(change.bucket));
+        }
+        let found = decided!(self.changeable(change));
+        let ((family, place), mut row) = (found.place(change.bucket, &change.key), found.row);
+        let mut lock = row.lock.as_deref().copied().unwrap_or_default();
+        match &change.change {
+            ObjectChange::Tags(tags) => row.tags = tags.clone(),
+            ObjectChange::LegalHold(hold) => lock.legal_hold = Some(*hold),
+            ObjectChange::Retention(new) => lock = decided!(Ok::<_, StateError>(self.change_retention(lock, new))),
+        }
+        row.lock = (lock.retention.is_some() || lock.legal_hold.is_some()).then(|| Box::new(lock));
+        self.put(family, place, &row);
+        Ok(Outcome::Object(row))
+    }
+
+    fn changeable(&self, change: &ChangeObject) -> Decided<Version> {
+        Ok(match history::find(self, change.bucket, &change.key, change.version)? {
+            None if change.version.is_some() => Err(refusal(RefusalKind::NoSuchVersion, "the key has no such version")),
+            None => Err(refusal(RefusalKind::NoSuchKey, "the key has no object")),
+            Some(found) if found.row.marker => Err(refusal(RefusalKind::DeleteMarker, "it is a delete marker")),
+            Some(found) if change.request.is_some_and(|request| request != found.row.request) => {
+                Err(refusal(RefusalKind::PreconditionFailed, "the object has been replaced"))
+            }
+            Some(found) => Ok(found),
+        })
     }
 
     /// Queues the stripes of a write that a quota refuses. As orphans they would take their space for weeks.
@@ -128,52 +165,6 @@ impl<V: View> Apply<'_, V> {
             self.doom(holder, stripes.iter().filter(|stripe| stripe.pack_offset.is_none()).cloned());
         }
         Ok(Outcome::Refused(why))
-    }
-
-    /// Puts an object's two rows, and frees what stood there before.
-    pub(super) fn publish(
-        &mut self,
-        bucket: BucketId,
-        key: &str,
-        old: Option<&ObjectRow>,
-        row: &ObjectRow,
-        body: &ObjectBody,
-    ) -> Decided<()> {
-        if let Some(old) = old {
-            self.displace(bucket, key, old)?;
-        }
-        match self.bucket(bucket)? {
-            Ok(usage) => {
-                count_up(&mut usage.record.objects, 1);
-                count_up(&mut usage.record.bytes, row.size_bytes);
-            }
-            Err(refusal) => return Ok(Err(refusal)),
-        }
-        count_up(&mut self.shard.record.objects, 1);
-        count_up(&mut self.shard.record.object_bytes, row.size_bytes);
-        let place = keys::object(bucket, key);
-        self.put(Family::Objects, place.clone(), row);
-        self.put(Family::Bodies, place, body);
-        Ok(Ok(()))
-    }
-
-    /// Takes an object out of the counters and queues its stripes. Its rows are the caller's to
-    /// remove or replace; part rows go here.
-    fn displace(&mut self, bucket: BucketId, key: &str, old: &ObjectRow) -> Result<(), StateError> {
-        if let Ok(usage) = self.bucket(bucket)? {
-            count_down(&mut usage.record.objects, 1);
-            count_down(&mut usage.record.bytes, old.size_bytes);
-        }
-        count_down(&mut self.shard.record.objects, 1);
-        count_down(&mut self.shard.record.object_bytes, old.size_bytes);
-        if let Some(upload) = old.upload {
-            return self.displacing(Some(old.modified), |apply| apply.drop_parts(bucket, key, upload));
-        }
-        let body: Option<ObjectBody> = self.read(Family::Bodies, &keys::object(bucket, key))?;
-        if let Some(body) = body {
-            self.displacing(Some(old.modified), |apply| apply.free(Holder { bucket, key, part: None }, &body.body))?;
-        }
-        Ok(())
     }
 
     /// Checks that a body is possible for its size and that its writers are not fenced.
@@ -202,17 +193,5 @@ impl<V: View> Apply<'_, V> {
                 stripes.iter().try_for_each(|stripe| self.check_fence(stripe.stripe.writer()))
             }
         }
-    }
-}
-
-/// Returns a holder's name as fragments carry it.
-pub(super) fn owner(holder: Holder<'_>, ordinal: u32, offset: u64) -> Owner {
-    Owner {
-        bucket: holder.bucket,
-        key: holder.key.to_owned(),
-        upload: holder.part.map(|(upload, _)| upload),
-        part: holder.part.map(|(_, number)| number),
-        ordinal,
-        offset,
     }
 }

@@ -1,10 +1,14 @@
 //! Queries: what a group answers from its rows, changing nothing.
 
+use super::holder::Holder;
 use super::moves::is_exposed;
 use super::paging::{Taken, after, each_row, read};
 use super::rows::{self, BucketName, BucketsByAccount, MapHeader, NodeRow, OpenBucketRow, OwedFragments, ShardRow};
 use super::store::{Cursor, Family, KeyRange, View};
-use super::{StateError, deletes, holders, iam, jobs, keys, listing, repairs, safe_point};
+use super::{
+    StateError, configuration, deletes, history, holders, iam, jobs, keys, listing, repairs, safe_point,
+    version_listing,
+};
 use bytes::Bytes;
 use plinth_protocol::map::{ClusterMap, NodeRecord};
 use plinth_protocol::map_changes::MapCursor;
@@ -13,8 +17,8 @@ use plinth_protocol::meta::{
     FillInRow, JoinTokenList, ObjectQuery, ObjectView, PartsPage, PartsQuery, Query, RefusalKind, Reply, ShardStat,
     UploadQuery, VoterList,
 };
-use plinth_protocol::object::{BucketRow, ObjectBody, ObjectRow, PartRow, UploadRow};
-use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::object::{BucketRow, ObjectBody, PartRow, UploadRow};
+use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::wire::{Wire, WireError, encode_varint};
 use plinth_protocol::{BucketId, Epoch, Failure, FailureKind, GROUP_SYSTEM, GroupId, UploadId, WriterId};
 
@@ -60,6 +64,7 @@ fn of_system(query: &Query) -> bool {
         | Query::MapChanges(_)
         | Query::Bucket(_)
         | Query::Buckets(_)
+        | Query::Documents(_)
         | Query::AccessKey(_)
         | Query::AccessKeys
         | Query::Directory(_)
@@ -73,6 +78,8 @@ fn of_system(query: &Query) -> bool {
         | Query::Jobs(_)
         | Query::Disk(_) => true,
         Query::Object(_)
+        | Query::Versions(_)
+        | Query::Body(_)
         | Query::Parts(_)
         | Query::Upload(_)
         | Query::List(_)
@@ -99,6 +106,9 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
     }
     match query {
         Query::Object(query) => object(view, query),
+        Query::Versions(query) => version_listing::list(view, query).map(Reply::Versions),
+        Query::Body(owner) => body(view, owner),
+        Query::Documents(query) => configuration::documents(view, query),
         Query::Parts(query) => parts(view, query),
         Query::Upload(query) => upload(view, query),
         Query::List(query) => listing::list(view, query).map(Reply::List),
@@ -147,12 +157,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
             let tokens = registered(view, keys::registry::JOIN_TOKEN)?;
             Ok(Reply::JoinTokens(JoinTokenList { tokens }))
         }
-        Query::Certificates => {
-            let certificates = registered(view, keys::registry::CERTIFICATE)?;
-            let header: Option<MapHeader> = read(view, Family::Registry, &keys::header())?;
-            let revoked = header.map(|header| header.revoked).unwrap_or_default();
-            Ok(Reply::Certificates(CertificateList { certificates, revoked }))
-        }
+        Query::Certificates => certificates(view),
         Query::Jobs(query) => Ok(Reply::Jobs(jobs::listed(registered(view, keys::registry::JOB)?, query))),
         Query::Disk(disk) => {
             let row = read(view, Family::Registry, &keys::disk_history(*disk))?;
@@ -165,6 +170,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
 fn bucket_of(query: &Query) -> Option<BucketId> {
     match query {
         Query::Object(query) => Some(query.bucket),
+        Query::Versions(query) => Some(query.bucket),
         Query::Parts(query) => Some(query.bucket),
         Query::Upload(query) => Some(query.bucket),
         Query::List(query) => Some(query.bucket),
@@ -199,13 +205,16 @@ fn registered<V: View, T: Wire>(view: &V, tag: u8) -> Result<Vec<T>, StateError>
 }
 
 fn object<V: View>(view: &V, query: &ObjectQuery) -> Answered {
-    let key = keys::object(query.bucket, &query.key);
-    let Some(row) = read::<V, ObjectRow>(view, Family::Objects, &key)? else {
-        return Ok(Reply::Absent(RefusalKind::NoSuchKey));
+    let row = match history::find(view, query.bucket, &query.key, query.version)? {
+        None if query.version.is_some() => return Ok(Reply::Absent(RefusalKind::NoSuchVersion)),
+        None => return Ok(Reply::Absent(RefusalKind::NoSuchKey)),
+        Some(found) if found.row.marker => return Ok(Reply::Marker(found.row)),
+        Some(found) => found.row,
     };
     if !query.body {
         return Ok(Reply::Object(ObjectView { row, body: None }));
     }
+    let key = Holder::of_object(query.bucket, &query.key, &row).row();
     // The two rows come and go in one batch: one without the other is damage.
     let Some(body) = read::<V, ObjectBody>(view, Family::Bodies, &key)? else {
         return Err(StateError::Row { family: Family::Bodies.name(), source: WireError::Truncated });
@@ -213,18 +222,28 @@ fn object<V: View>(view: &V, query: &ObjectQuery) -> Answered {
     Ok(Reply::Object(ObjectView { row, body: Some(body) }))
 }
 
+fn body<V: View>(view: &V, owner: &Owner) -> Answered {
+    Ok(history::body_of(view, owner)?.map_or(Reply::Absent(RefusalKind::NoSuchKey), |row| Reply::Body(row.body)))
+}
+
+fn certificates<V: View>(view: &V) -> Answered {
+    let certificates = registered(view, keys::registry::CERTIFICATE)?;
+    let header: Option<MapHeader> = read(view, Family::Registry, &keys::header())?;
+    let revoked = header.map(|header| header.revoked).unwrap_or_default();
+    Ok(Reply::Certificates(CertificateList { certificates, revoked }))
+}
+
 fn upload<V: View>(view: &V, query: &UploadQuery) -> Answered {
     let row = open_upload(view, query.bucket, &query.key, query.upload)?;
     Ok(row.map_or(Reply::Absent(RefusalKind::NoSuchUpload), Reply::Upload))
 }
 
-/// Whether an upload is open, or has become the key's current object.
+/// Whether an upload is open, or has become an object that still exists.
 fn has_upload<V: View>(view: &V, bucket: BucketId, key: &str, upload: UploadId) -> Result<bool, StateError> {
     if open_upload(view, bucket, key, upload)?.is_some() {
         return Ok(true);
     }
-    let object: Option<ObjectRow> = read(view, Family::Objects, &keys::object(bucket, key))?;
-    Ok(object.is_some_and(|row| row.upload == Some(upload)))
+    Ok(history::finished(view, bucket, key, upload)?.is_some())
 }
 
 fn parts<V: View>(view: &V, query: &PartsQuery) -> Answered {

@@ -190,7 +190,8 @@ pub(super) fn fit<V: View>(view: &V, query: &FitQuery) -> Result<Outcome, StateE
         apply.charge_part(bucket, key, upload, old.as_ref(), size_bytes)?
     } else {
         let old = apply.read(Family::Objects, &keys::object(bucket, key))?;
-        apply.charge(bucket, Change::of_object(old.as_ref(), Some(size_bytes)))?
+        let change = apply.succession(bucket, key, old)?.change(Some(size_bytes));
+        apply.charge(bucket, change)?
     };
     Ok(charged.map_or_else(Outcome::Refused, |()| Outcome::Done))
 }

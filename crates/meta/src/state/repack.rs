@@ -5,7 +5,7 @@
 
 use super::StateError;
 use super::apply::{Apply, refuse};
-use super::objects::Holder;
+use super::holder::Holder;
 use super::rows::Kept;
 use super::store::{Family, View};
 use plinth_protocol::StripeId;
@@ -37,8 +37,7 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = self.check_body(&repack.body, repack.size_bytes) {
             return Ok(Outcome::Refused(refusal));
         }
-        let owner = &repack.owner;
-        let holder = Holder { bucket: owner.bucket, key: &owner.key, part: owner.upload.zip(owner.part) };
+        let holder = Holder::named(&repack.owner);
         match holder.part {
             None => self.exchange(Family::Bodies, holder, repack, |row: &mut ObjectBody| &mut row.body),
             Some(_) => self.exchange(Family::Parts, holder, repack, |row: &mut PartRow| &mut row.body),

@@ -31,7 +31,13 @@ pub(crate) fn check_row(family: Family, key: &[u8], row: &[u8]) -> Result<(), Wi
         }
         Family::State => check_state(key, row),
         Family::Registry => check_registry(key, row),
-        Family::Versions | Family::Outbox => Err(WireError::Malformed("a row where this version has none")),
+        Family::Versions => match tag_of(key)? {
+            keys::HISTORY => keys::parse_history(key).and_then(keys::parse).and_then(|_| read::<ObjectRow>(row)),
+            keys::INDEX => keys::parse(keys::untagged(key)).and_then(|_| read::<rows::VersionRow>(row)),
+            keys::GONE => keys::parse_gone(key).and_then(keys::parse).and_then(|_| read::<rows::GoneVersion>(row)),
+            other => Err(WireError::UnknownVariant(other.into())),
+        },
+        Family::Outbox => Err(WireError::Malformed("a row where this version has none")),
     }
 }
 
@@ -60,6 +66,7 @@ fn check_state(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         keys::MOVED_GROUP => read::<MovedSlots>(row),
         keys::CONDEMNED => read::<rows::CondemnedStripe>(row),
         keys::ACCOUNT_QUOTA => read::<rows::AccountQuotaRow>(row),
+        keys::BUCKET_RULES => read::<plinth_protocol::bucket::BucketRules>(row),
         keys::HOLD => read::<rows::HoldRow>(row),
         keys::KEPT_PART => read::<PartRow>(row),
         keys::KEPT_UPLOAD => read::<rows::KeptUpload>(row),
@@ -81,6 +88,7 @@ fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         registry::WRITER => read::<WriterRow>(row),
         registry::BUCKET => read::<BucketRow>(row),
         registry::BUCKET_ID | registry::BUCKET_OF_ACCOUNT => read::<BucketName>(row),
+        registry::DOCUMENT => read::<plinth_protocol::bucket::BucketDocument>(row),
         registry::ACCESS_KEY => read::<AccessKeyRow>(row),
         registry::DIRECTORY_HEADER => read::<rows::DirectoryHeader>(row),
         registry::DIRECTORY_ROW => read::<plinth_protocol::iam::DirectoryRow>(row),

@@ -9,14 +9,15 @@
 //! |--------------|----------------------------------------------------------------|
 //! | objects      | `object::ObjectRow`                                            |
 //! | bodies       | `object::ObjectBody`                                           |
+//! | versions     | 1 `object::ObjectRow`, 2 [`VersionRow`], 3 [`GoneVersion`]     |
 //! | uploads      | `object::UploadRow`                                            |
 //! | parts        | `object::PartRow`                                              |
 //! | deletes      | [`DeferredDelete`]                                             |
 //! | fill-ins     | [`OwedFragments`]                                              |
 //! | tokens       | [`Remembered`]                                                 |
 //! | token-expiry | [`Expiring`] of a request with an issue time, else zero bytes   |
-//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`], 60 [`AccountQuotaRow`] |
-//! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 `meta::JobRow`, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan` |
+//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`], 60 [`AccountQuotaRow`], 70 `bucket::BucketRules` |
+//! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 `meta::JobRow`, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan`, 200 `bucket::BucketDocument` |
 //! | registry     | changes of the map: 140 [`MapRevision`], 141 and 142 [`MapStamp`] |
 //! | registry     | the IAM directory: 190 [`DirectoryHeader`], 191 `iam::DirectoryRow`, 192 to 194 [`DirectoryStamp`], 195 [`KeyOwner`] |
 //!
@@ -27,13 +28,14 @@
 use super::StateError;
 use super::store::Family;
 use bytes::Bytes;
+use plinth_protocol::lock::ObjectLock;
 use plinth_protocol::map::{MovedSlot, NodeRecord};
 use plinth_protocol::meta::{GarbagePeriods, LeftCopies, Outcome, ReadHold, Recovery, RevokedCertificate};
 use plinth_protocol::quota::{CountedParts, Quota, QuotaUsage};
 use plinth_protocol::record;
 use plinth_protocol::stripe::{Code, Owner, StripeRef};
 use plinth_protocol::wire::{Fields, Record, Wire, WireError, encode_varint};
-use plinth_protocol::{BucketId, ClusterId, DiskId, Epoch, HybridTime, NodeId, PgId, UploadId, WriterId};
+use plinth_protocol::{BucketId, ClusterId, DiskId, Epoch, HybridTime, NodeId, PgId, UploadId, VersionId, WriterId};
 
 /// The format version that this code writes and reads.
 pub const ROW_VERSION: u8 = 1;
@@ -53,6 +55,29 @@ record! {
         7 => copies: Option<LeftCopies>,
         /// When the object was committed that has gone with them. Without it, every hold on the key counts.
         32 -> version: Option<HybridTime>,
+        /// The version id that a condemned stripe was written for, if it names one.
+        70 => id: Option<VersionId>,
+        /// The lock that the object had, which must not protect it any more.
+        73 => lock: Option<ObjectLock>,
+    }
+}
+
+record! {
+    /// A version id of a key.
+    pub struct VersionRow {
+        /// The time of its version, which is its position in the key's history.
+        1 => modified: HybridTime,
+        /// Its body refers to stripes.
+        2 => stripes: bool,
+        /// It has been deleted; a [`GoneVersion`] says when this row goes.
+        3 => gone: bool,
+    }
+}
+
+record! {
+    /// A deleted version whose position is still known.
+    pub struct GoneVersion {
+        1 => modified: HybridTime,
     }
 }
 
@@ -204,6 +229,8 @@ record! {
         34 => safe_point: Option<SafePoint>,
         /// Rows of [`CondemnedStripe`]. Each has a deferred delete.
         40 -> condemned: Option<u64>,
+        /// Milliseconds of all jumps of time, confirmed or not, since the shard has had a bucket with object lock.
+        70 => jumped_ms: Option<u64>,
     }
 }
 
@@ -237,6 +264,10 @@ record! {
         4 -> attempt: Option<u64>,
         /// Present while its account has some quota.
         60 => quota: Option<BucketQuota>,
+        /// Delete markers; noncurrent versions count as objects. None = 0.
+        70 => markers: Option<u64>,
+        /// Whether the shard has a row with its rules.
+        71 => has_rules: bool,
     }
 }
 
@@ -282,6 +313,8 @@ record! {
         2 -> from: Option<u16>,
         /// When it was committed as an object, where that object has gone.
         32 -> version: Option<HybridTime>,
+        /// As [`DeferredDelete::lock`].
+        73 => lock: Option<ObjectLock>,
     }
 }
 

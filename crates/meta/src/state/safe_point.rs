@@ -11,6 +11,7 @@ use super::paging::{Taken, each_row, read};
 use super::rows::{self, DeferredDelete, HoldRow, KeptUpload, ParkedCount, SafePoint, ShardRow};
 use super::store::{Cursor, Family, KeyRange, View};
 use super::{StateError, keys};
+use plinth_protocol::lock::ObjectLock;
 use plinth_protocol::meta::{
     GarbagePeriods, GarbageStat, HOLD_MS_MAX, LIST_ENTRIES_MAX, Outcome, PartsPage, PartsQuery, ReadHold, RefusalKind,
 };
@@ -44,7 +45,7 @@ impl<V: View> Apply<'_, V> {
         }
         let at = point.at;
         self.shard.record.safe_point = Some(point);
-        Ok(Outcome::Changed(self.forget_kept(at)? as u64))
+        Ok(Outcome::Changed((self.forget_kept(at)? + self.forget_positions(at, KEPT_ROWS_MAX)?) as u64))
     }
 
     /// Removes kept parts that nobody reads any more; returns how many rows have gone.
@@ -78,10 +79,11 @@ impl<V: View> Apply<'_, V> {
         let place = keys::hold(hold);
         let known: Option<HoldRow> = self.read(Family::State, &place)?;
         let object: Option<ObjectRow> = self.read(Family::Objects, &keys::object(hold.bucket, &hold.key))?;
+        let is_live = object.is_some_and(|row| row.made() == hold.version)
+            || self.get(Family::Versions, &keys::history(hold.bucket, &hold.key, hold.version))?.is_some();
         let Some(point) = &mut self.shard.record.safe_point else {
             return Ok(refuse(RefusalKind::Invalid, "the shard has no safe point yet"));
         };
-        let is_live = object.is_some_and(|row| row.modified == hold.version);
         let since = match &known {
             _ if is_live => self.now,
             Some(known) => known.hold.since,
@@ -137,12 +139,18 @@ impl<V: View> Apply<'_, V> {
         first.first().map(|(_, row)| rows::decode(Family::State, row)).transpose()
     }
 
-    /// Does work by which a version of an object loses its rows: the deletes that it queues name that version.
-    pub(super) fn displacing<R>(&mut self, version: Option<HybridTime>, work: impl FnOnce(&mut Self) -> R) -> R {
+    /// Does work by which a version of an object loses its rows: the deletes that it queues name that version and its lock.
+    pub(super) fn displacing<R>(
+        &mut self,
+        version: Option<HybridTime>,
+        lock: Option<ObjectLock>,
+        work: impl FnOnce(&mut Self) -> R,
+    ) -> R {
         // Entries from before the first safe point write the rows that they always did.
         self.displaced = version.filter(|_| self.shard.record.safe_point.is_some());
+        self.displaced_lock = lock;
         let result = work(self);
-        self.displaced = None;
+        (self.displaced, self.displaced_lock) = (None, None);
         result
     }
 

@@ -15,9 +15,9 @@ use std::path::Path;
 pub enum Family {
     /// Rows of current versions: all that LIST reads.
     Objects = 0,
-    /// Headers and places of bytes of current versions.
+    /// Headers and places of bytes of all versions.
     Bodies = 1,
-    /// Older versions (none before versioning exists).
+    /// Noncurrent versions, delete markers, and the index of version ids.
     Versions = 2,
     /// Open multipart uploads.
     Uploads = 3,

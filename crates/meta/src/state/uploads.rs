@@ -4,11 +4,12 @@
 //! writes the object's two rows and moves no data.
 
 use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
-use super::multipart;
-use super::objects::{Holder, check_expectation, same_etag};
+use super::holder::Holder;
+use super::objects::{check_expectation, same_etag};
 use super::quotas::Change;
 use super::store::{Family, KeyRange, View};
 use super::{StateError, keys, rows};
+use super::{history, multipart};
 use bytes::Bytes;
 use plinth_protocol::meta::{
     AbortUpload, CompletePart, CompleteUpload, CreateUpload, Outcome, PutPart, RULES_STRICT, Refusal, RefusalKind,
@@ -18,7 +19,7 @@ use plinth_protocol::object::{
     PartRow, PartSpan, UploadRow, check_key,
 };
 use plinth_protocol::wire::{Fields, Record, Wire, WireError};
-use plinth_protocol::{BucketId, RequestId, UploadId};
+use plinth_protocol::{BucketId, RequestId, UploadId, VersionId};
 use std::collections::BTreeMap;
 
 /// Smallest part but the last, in bytes (S3).
@@ -53,6 +54,7 @@ impl<V: View> Apply<'_, V> {
         if self.follows(RULES_STRICT) && self.has_rows(create.bucket, &create.key, create.upload)? {
             return taken();
         }
+        decided!(self.check_new_lock(create.bucket, create.lock.as_deref()));
         let opened = decided!(self.bucket(create.bucket)).record.opened;
         let row = UploadRow {
             counted: None,
@@ -63,15 +65,17 @@ impl<V: View> Apply<'_, V> {
             request,
             acl: create.acl.clone(),
             initiator: create.initiator.clone(),
+            tags: create.tags.clone(),
+            lock: create.lock.clone(),
         };
         self.put(Family::Uploads, key, &row);
         count_up(&mut self.shard.record.uploads, 1);
         Ok(Outcome::Done)
     }
 
-    fn has_rows(&self, bucket: BucketId, key: &str, upload: UploadId) -> Result<bool, StateError> {
-        let object: Option<ObjectRow> = self.read(Family::Objects, &keys::object(bucket, key))?;
-        Ok(object.is_some_and(|row| row.upload == Some(upload))
+    /// Returns whether anything of the key has this upload id.
+    pub(super) fn has_rows(&self, bucket: BucketId, key: &str, upload: UploadId) -> Result<bool, StateError> {
+        Ok(history::finished(self, bucket, key, upload)?.is_some()
             || self.get(Family::Uploads, &keys::upload(bucket, key, upload))?.is_some()
             || self.is_discarded(bucket, key, upload)?)
     }
@@ -91,7 +95,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(Outcome::Refused(refusal));
         }
         let moved = decided!(self.since_moves(&put.part.body));
-        let holder = Holder { bucket: put.bucket, key: &put.key, part: Some((put.upload, put.number)) };
+        let holder = Holder::of_part(put.bucket, &put.key, put.upload, put.number);
         let key = holder.row();
         let old: Option<PartRow> = self.read(Family::Parts, &key)?;
         // A late copy of the same request: its stripes are the ones referred to, not garbage.
@@ -131,7 +135,12 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns the row of an open upload. One from before its bucket was opened last has been dropped with the
     /// bucket, also where its row still waits to be taken apart.
-    fn open_upload(&mut self, bucket: BucketId, key: &str, upload: UploadId) -> Result<Option<UploadRow>, StateError> {
+    pub(super) fn open_upload(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        upload: UploadId,
+    ) -> Result<Option<UploadRow>, StateError> {
         let opened = self.bucket(bucket)?.ok().map(|row| row.record.opened);
         let row: Option<UploadRow> = self.read(Family::Uploads, &keys::upload(bucket, key, upload))?;
         Ok(row.filter(|row| opened.is_some_and(|opened| row.initiated >= opened)))
@@ -165,18 +174,20 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = check_expectation(complete.expectation.as_ref(), current) {
             return Ok(Outcome::Refused(refusal));
         }
-        decided!(self.charge_end(complete.bucket, &upload, Change::of_object(old.as_ref(), Some(size_bytes))));
-        let row = ObjectRow {
-            size_bytes,
-            etag: multipart::etag(listed.iter().map(|part| &part.row.md5)),
-            modified: self.now,
+        let succession = self.succession(complete.bucket, &complete.key, old)?;
+        let etag = multipart::etag(listed.iter().map(|part| &part.row.md5));
+        let mut row = ObjectRow {
             checksum,
             upload: Some(complete.upload),
-            request,
-            acl: upload.acl,
+            acl: upload.acl.clone(),
+            tags: upload.tags.clone(),
+            lock: self.new_lock(complete.bucket, upload.lock.as_deref())?,
+            ..ObjectRow::new(size_bytes, etag, succession.modified, request)
         };
+        decided!(self.identify(complete.bucket, &complete.key, &mut row, Some(VersionId(complete.upload.0))));
+        decided!(self.charge_end(complete.bucket, &upload, succession.change(Some(size_bytes))));
         let body = ObjectBody { headers: upload.headers, body: Body::Parts(spans(&listed)) };
-        decided!(self.publish(complete.bucket, &complete.key, old.as_ref(), &row, &body));
+        self.publish(complete.bucket, &complete.key, succession, &row, &body)?;
         self.drop_unlisted(complete.bucket, &complete.key, complete.upload, &unlisted)?;
         self.batch.delete(Family::Uploads, key);
         count_down(&mut self.shard.record.uploads, 1);
@@ -186,7 +197,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Finds the parts that a Complete names, in its order (M3), and the numbers of the others.
-    fn listed_parts(&self, complete: &CompleteUpload) -> Decided<(Vec<Listed>, Vec<u16>)> {
+    fn listed_parts(&mut self, complete: &CompleteUpload) -> Decided<(Vec<Listed>, Vec<u16>)> {
         if complete.parts.is_empty() {
             return Ok(Err(refusal(RefusalKind::InvalidPart, "no parts are named")));
         }
@@ -203,6 +214,7 @@ impl<V: View> Apply<'_, V> {
             }
             Ok(true)
         })?;
+        self.parts_read += rows.len() + unlisted.len();
         let mut find = |part: &CompletePart| {
             let invalid = |text: &str| refusal(RefusalKind::InvalidPart, format!("part {}: {text}", part.number));
             let row = rows.remove(&part.number).ok_or_else(|| invalid("never uploaded"))?;
@@ -221,14 +233,14 @@ impl<V: View> Apply<'_, V> {
 }
 
 /// What a Complete needs of a part's row: all but where its bytes are, which may be thousands of stripes.
-struct PartHead {
+pub(super) struct PartHead {
     size_bytes: u64,
-    md5: [u8; 16],
+    pub md5: [u8; 16],
     checksum: Option<Checksum>,
 }
 
 impl PartHead {
-    fn decode(row: &[u8]) -> Result<Self, WireError> {
+    pub(super) fn decode(row: &[u8]) -> Result<Self, WireError> {
         let (mut size_bytes, mut md5, mut checksum) = (None, None, None);
         let mut fields = Fields::new(rows::fields(row)?);
         while let Some(field) = fields.next()? {

@@ -20,6 +20,8 @@ fn create_upload(key: &str, upload: UploadId) -> Command {
         kind: None,
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     }))
 }
 

@@ -14,7 +14,7 @@ const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// A put of so many bytes, as a gateway sends it: with its issue time, to be sent again unchanged.
 async fn issued(cluster: &Cluster, key: &str, bytes: usize) -> MetaRequest {
     let mutation = cluster.mutation(SHARD, put_command(key, bytes));
-    let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: false });
+    let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: false, version: None });
     let ask = GroupQuery { group: SHARD, query, seen: Some(HybridTime(0)) };
     let issued = match cluster.request(MetaRequest::Query(ask)).await {
         Reply::Timed(timed) => Some(timed.time),
@@ -123,7 +123,7 @@ async fn answers_tell_the_groups_time_and_merge_what_the_sender_has_seen() {
     let cluster = Cluster::started(1).await;
     cluster.open_bucket().await;
     let ask = |seen: u64| {
-        let query = Query::Object(ObjectQuery { bucket: BUCKET, key: "none".into(), body: false });
+        let query = Query::Object(ObjectQuery { bucket: BUCKET, key: "none".into(), body: false, version: None });
         MetaRequest::Query(GroupQuery { group: SHARD, query, seen: Some(HybridTime::from_millis(seen)) })
     };
     let time = |reply: Reply| match reply {
@@ -150,7 +150,7 @@ async fn deleted_data_grows_old_by_the_groups_time_alone() {
     cluster.open_bucket().await;
     let stripes = vec![stripe(1)];
     assert!(matches!(cluster.run(SHARD, put_stripes("k", stripes)).await, Outcome::Object(_)));
-    let delete = DeleteObject { bucket: BUCKET, key: "k".into(), expectation: None };
+    let delete = DeleteObject { bucket: BUCKET, key: "k".into(), expectation: None, bypass: false, version: None };
     assert_eq!(cluster.run(SHARD, Command::Object(ObjectCommand::DeleteObject(delete))).await, Outcome::Deleted(true));
     let due = |before: HybridTime, age_ms: Option<u64>| {
         let cluster = cluster.clone();

@@ -126,7 +126,7 @@ async fn assert_holds_all(cluster: &Cluster, node: NodeId) {
     cluster.put("without the third", 100).await;
     let read = until(|| async {
         for number in 0..KEYS {
-            let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key(number), body: true });
+            let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key(number), body: true, version: None });
             let request = MetaRequest::Query(GroupQuery { group: SHARD, query, seen: None });
             match cluster.ask(node, request, Duration::from_secs(2)).await {
                 Ok(Reply::Object(_)) => {}
@@ -226,7 +226,7 @@ async fn lone_voter_answers_what_it_can_read_of_a_damaged_database() {
     cluster.put("in memory", 900).await;
     rot(&cluster, NodeId(1));
     let failure = async |key: String| {
-        let query = Query::Object(ObjectQuery { bucket: BUCKET, key, body: true });
+        let query = Query::Object(ObjectQuery { bucket: BUCKET, key, body: true, version: None });
         let request = MetaRequest::Query(GroupQuery { group: SHARD, query, seen: None });
         cluster.ask(NodeId(1), request, Duration::from_secs(2)).await.err().map(|failure| failure.kind)
     };
@@ -275,7 +275,7 @@ async fn lone_voter_that_can_not_apply_a_write_acknowledges_nothing_and_says_why
     });
     let condition = told.await.expect("the status says that it has stopped and why");
     assert!(condition.contains("damaged") && condition.contains("no other replica"), "{condition}");
-    let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key(KEYS - 1), body: true });
+    let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key(KEYS - 1), body: true, version: None });
     let read = MetaRequest::Query(GroupQuery { group: SHARD, query, seen: None });
     let answers = [write(KEYS - 1).await, cluster.ask(NodeId(1), read, Duration::from_secs(2)).await];
     for failure in answers.map(Result::unwrap_err) {

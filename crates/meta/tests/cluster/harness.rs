@@ -432,7 +432,7 @@ impl Cluster {
 
     /// Returns a key's row as it stands.
     pub async fn row(&self, key: &str) -> plinth_protocol::object::ObjectRow {
-        let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: false });
+        let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: false, version: None });
         match self.query(SHARD, query).await {
             Reply::Object(view) => view.row,
             other => panic!("get {key}: {other:?}"),
@@ -440,7 +440,7 @@ impl Cluster {
     }
 
     pub async fn has(&self, key: &str) -> bool {
-        let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: false });
+        let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: false, version: None });
         match self.query(SHARD, query).await {
             Reply::Object(_) => true,
             Reply::Absent(_) => false,
@@ -560,6 +560,10 @@ pub fn put_command(key: &str, bytes: usize) -> Command {
         body: ObjectBody { headers: StoredHeaders { standard: vec![], user: vec![] }, body: Body::Inline(inline) },
         expectation: None,
         acl: None,
+        lock: None,
+        tags: Vec::new(),
+        version: None,
+        via: None,
     }))
 }
 

@@ -93,7 +93,7 @@ async fn minority_answers_nothing_and_writes_resume_with_the_majority() {
         cluster.network.cut(leader, other);
     }
     let wait = Duration::from_millis(1500);
-    let query = Query::Object(ObjectQuery { bucket: BUCKET, key: "x".into(), body: false });
+    let query = Query::Object(ObjectQuery { bucket: BUCKET, key: "x".into(), body: false, version: None });
     let read = cluster.ask(leader, MetaRequest::Query(GroupQuery { group: SHARD, query, seen: None }), wait).await;
     assert!(read.is_err(), "a leader without a majority must not answer reads: {read:?}");
     let cut = Instant::now();
@@ -569,7 +569,8 @@ async fn measure_inline_puts_and_reads() {
                             let request = match reads {
                                 true => {
                                     let key = format!("bench/{client:03}/{:06}", number % 100);
-                                    let query = Query::Object(ObjectQuery { bucket: BUCKET, key, body: true });
+                                    let query =
+                                        Query::Object(ObjectQuery { bucket: BUCKET, key, body: true, version: None });
                                     MetaRequest::Query(GroupQuery { group: SHARD, query, seen: None })
                                 }
                                 false => MetaRequest::Mutate(cluster.mutation(SHARD, put_command(&key, 4096))),

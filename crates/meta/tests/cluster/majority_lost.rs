@@ -45,7 +45,13 @@ async fn filled_and_killed() -> Arc<Cluster> {
 }
 
 fn delete(key: &str) -> Command {
-    Command::Object(ObjectCommand::DeleteObject(DeleteObject { bucket: BUCKET, key: key.into(), expectation: None }))
+    Command::Object(ObjectCommand::DeleteObject(DeleteObject {
+        bucket: BUCKET,
+        key: key.into(),
+        expectation: None,
+        bypass: false,
+        version: None,
+    }))
 }
 
 async fn recover(cluster: &Cluster) -> Survivor {

@@ -47,7 +47,7 @@ async fn a_write_that_was_acknowledged_is_read_after_all_voters_were_killed() {
         }
         // Whoever answers first is to know it; the last leader may think that it still leads.
         let answer = until(|| async {
-            let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key.clone(), body: false });
+            let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key.clone(), body: false, version: None });
             let request = MetaRequest::Query(GroupQuery { group: SHARD, query, seen: None });
             match cluster.ask(leader, request, Duration::from_millis(500)).await {
                 Err(failure) if failure.leader.is_none_or(|other| other == leader) => None,

@@ -69,7 +69,13 @@ async fn asked_for_room(cluster: &Cluster) -> Option<bool> {
 }
 
 fn delete(key: &str) -> Command {
-    Command::Object(ObjectCommand::DeleteObject(DeleteObject { bucket: BUCKET, key: key.into(), expectation: None }))
+    Command::Object(ObjectCommand::DeleteObject(DeleteObject {
+        bucket: BUCKET,
+        key: key.into(),
+        expectation: None,
+        bypass: false,
+        version: None,
+    }))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -118,7 +118,15 @@ fn header(number: u64) -> FragmentHeader {
         pack_offset: None,
         away: None,
     };
-    let owner = Owner { bucket: BUCKET, key: format!("key-{number}"), upload: None, part: None, ordinal: 0, offset: 0 };
+    let owner = Owner {
+        bucket: BUCKET,
+        key: format!("key-{number}"),
+        upload: None,
+        part: None,
+        ordinal: 0,
+        offset: 0,
+        version: None,
+    };
     FragmentHeader { fragment: fragment(number), stripe, owner: Some(owner), made: 1 }
 }
 
@@ -280,6 +288,10 @@ async fn voter_in_use(folder: &Path) -> MetaNode {
             body: ObjectBody { headers, body: Body::Inline(vec![number as u8; 2_000].into()) },
             expectation: None,
             acl: None,
+            lock: None,
+            tags: Vec::new(),
+            version: None,
+            via: None,
         };
         let outcome = decide(&node, number, Command::Object(ObjectCommand::PutObject(put))).await;
         assert!(matches!(outcome, Outcome::Object(_)), "{outcome:?}");

@@ -1,11 +1,12 @@
 //! Commands for buckets. A bucket is created in the system group, opened in its shards, then activated; it is deleted the other
 //! way round. Each change has a number, so that a late step of an earlier one is refused.
 
+use crate::bucket::{BucketChange, BucketRules};
 use crate::ids::BucketId;
 use crate::{choice, record};
 
 choice! {
-    /// A step of a bucket's creation or deletion.
+    /// A step of a bucket's creation, configuration or deletion.
     #[allow(clippy::large_enum_variant)]
     pub enum BucketCommand {
         /// Makes a shard accept the bucket. Idempotent.
@@ -31,6 +32,14 @@ choice! {
         84 => ReopenBucket(BucketAttempt),
         /// Removes a bucket that all shards have closed, if no later change has begun.
         85 => RemoveAttempt(BucketAttempt),
+        /// Changes the configuration of an active bucket under a new revision; the outcome is its row, unsettled.
+        250 => ConfigureBucket(ConfigureBucket),
+        /// Gives a shard the rules of a bucket that is open in it, unless it knows later ones.
+        251 => LearnRules(LearnRules),
+        /// Records that the shards know a revision of the rules.
+        252 => SettleRules(SettleRules),
+        /// `OpenAttempt` and `LearnRules` in one commit, so that no object is written without the rules.
+        253 => OpenWithRules(OpenWithRules),
     }
 }
 
@@ -45,6 +54,8 @@ record! {
         5 -> numbered: bool,
         /// Who may use the bucket, unless it is private. The bucket id in it is not read.
         44 => access: Option<crate::iam::BucketAccess>,
+        /// The configuration that it has from its beginning.
+        70 => changes: Vec<BucketChange>,
     }
 }
 
@@ -54,5 +65,37 @@ record! {
     pub struct BucketAttempt {
         1 => bucket: BucketId,
         2 => attempt: u64,
+    }
+}
+
+record! {
+    /// A change of a bucket's configuration.
+    pub struct ConfigureBucket {
+        1 => bucket: BucketId,
+        2 => change: BucketChange,
+    }
+}
+
+record! {
+    /// The rules of a bucket, for a shard.
+    pub struct LearnRules {
+        1 => bucket: BucketId,
+        2 => rules: BucketRules,
+    }
+}
+
+record! {
+    /// A revision of a bucket's rules that its shards know.
+    pub struct SettleRules {
+        1 => bucket: BucketId,
+        2 => revision: u64,
+    }
+}
+
+record! {
+    /// The opening of a bucket that has rules.
+    pub struct OpenWithRules {
+        1 => change: BucketAttempt,
+        2 => rules: BucketRules,
     }
 }

@@ -62,6 +62,8 @@ choice! {
         /// Moves deletes that are due to the queue of a disk that does not answer.
         163 => ParkDeletes(ParkDeletes),
         230 => LearnQuotas(crate::quota::LearnQuotas),
+        /// Deletes versions that lifecycle rules have judged.
+        260 => Expire(crate::versions::Expire),
     }
 }
 

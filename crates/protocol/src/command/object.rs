@@ -1,13 +1,14 @@
 //! Commands for objects and multipart uploads: one shard decides each, in one commit.
 
 use crate::iam::Acl;
-use crate::ids::{BucketId, RequestId, UploadId};
-use crate::object::{Checksum, ChecksumAlgorithm, ChecksumKind, Etag, ObjectBody, PartRow, StoredHeaders};
+use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
+use crate::lock::{LegalHold, ObjectLock, Retention};
+use crate::object::{Body, Checksum, ChecksumAlgorithm, ChecksumKind, Etag, ObjectBody, PartRow, StoredHeaders, Tags};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
 
 choice! {
-    /// A change of one key.
+    /// A change of one key, or of several in an atomic bucket.
     pub enum ObjectCommand {
         1 => PutObject(PutObject),
         2 => DeleteObject(DeleteObject),
@@ -16,6 +17,9 @@ choice! {
         5 => CompleteUpload(CompleteUpload),
         6 => AbortUpload(AbortUpload),
         205 => SetObjectAcl(SetObjectAcl),
+        240 => ChangeObject(ChangeObject),
+        241 => AppendObject(Box<AppendObject>),
+        242 => Transact(Transaction),
     }
 }
 
@@ -51,15 +55,36 @@ record! {
         6 => body: ObjectBody,
         7 => expectation: Option<Expectation>,
         50 => acl: Option<Box<Acl>>,
+        /// The id that its fragments name. A bucket that is atomic or has versioning enabled needs it, others ignore it.
+        70 => version: Option<VersionId>,
+        72 => tags: Tags,
+        /// Refused as `LockNotEnabled` or `RetentionOver`. Without a retention it gets the bucket's default.
+        73 => lock: Option<Box<ObjectLock>>,
+        /// What the client has called, if not PutObject.
+        74 -> via: Option<WriteKind>,
+    }
+}
+
+numbered! {
+    /// Operations that publish an object as PutObject does. Only events tell them apart.
+    pub enum WriteKind {
+        Copy = 1,
+        Post = 2,
     }
 }
 
 record! {
-    /// Deletes the current version.
+    /// Deletes a version, or the object. In a bucket with versions that makes a delete marker.
+    ///
+    /// The outcome is `Removed` if the bucket has versioning or a version is named, else `Deleted`.
     pub struct DeleteObject {
         1 => bucket: BucketId,
         2 => key: String,
+        /// Judged against the version that is named, else against the current one.
         3 => expectation: Option<Expectation>,
+        70 => version: Option<VersionId>,
+        /// The caller may bypass governance retention, and has asked to.
+        73 => bypass: bool,
     }
 }
 
@@ -74,6 +99,8 @@ record! {
         6 => kind: Option<ChecksumKind>,
         50 => acl: Option<Box<Acl>>,
         51 => initiator: Option<String>,
+        72 => tags: Tags,
+        73 => lock: Option<Box<ObjectLock>>,
     }
 }
 
@@ -133,5 +160,127 @@ record! {
         3 => version: RequestId,
         4 => old: Option<Box<Acl>>,
         5 => new: Option<Box<Acl>>,
+        /// Absent: the current version.
+        70 => version_id: Option<VersionId>,
+    }
+}
+
+record! {
+    /// Changes the tags or the lock of a version. The outcome is its new row, or the refusal `NoSuchKey`, `NoSuchVersion`
+    /// or `DeleteMarker`.
+    pub struct ChangeObject {
+        1 => bucket: BucketId,
+        2 => key: String,
+        /// Absent: the current version.
+        3 => version: Option<VersionId>,
+        /// The request that made the object, if its row has decided the authorisation. Refused as `PreconditionFailed` if
+        /// another one has.
+        4 => request: Option<RequestId>,
+        5 => change: ObjectChange,
+    }
+}
+
+choice! {
+    /// What can change of a version. A change of its lock is refused as `LockNotEnabled` in a bucket without object lock.
+    pub enum ObjectChange {
+        1 => Tags(Tags),
+        2 => Retention(RetentionChange),
+        3 => LegalHold(LegalHold),
+    }
+}
+
+record! {
+    /// A new retention. Refused as `ObjectLocked` if it would shorten one that holds or change its mode, and as
+    /// `RetentionOver` if it has ended already.
+    pub struct RetentionChange {
+        /// Absent: none.
+        1 => retention: Option<Retention>,
+        /// The caller may bypass governance retention, and has asked to.
+        2 => bypass: bool,
+    }
+}
+
+record! {
+    /// Adds a part whose bytes are durable to the end of an object, or makes an object of it.
+    pub struct AppendObject {
+        1 => bucket: BucketId,
+        2 => key: String,
+        /// The size that the object must have.
+        3 => offset: u64,
+        /// Request and time of the object as the gateway saw it; absent if there was none.
+        4 => base: Option<(RequestId, HybridTime)>,
+        /// The object's upload, or a new id if it has none.
+        5 => upload: UploadId,
+        /// A copy of the object's bytes as part 1, if it is no multipart object yet.
+        6 => head: Option<PartRow>,
+        /// The number after that of the object's last part.
+        7 => number: u16,
+        8 => part: PartRow,
+        9 => expectation: Option<Expectation>,
+        /// What a new object gets. An existing one keeps its own.
+        10 => headers: StoredHeaders,
+        11 => acl: Option<Box<Acl>>,
+        12 => tags: Tags,
+    }
+}
+
+/// Most steps of a transaction.
+pub const STEPS_MAX: usize = 1000;
+
+record! {
+    /// A commit of several keys in an atomic bucket: all steps take effect, in their order, or none. The outcome is
+    /// `Committed` or `Aborted`.
+    pub struct Transaction {
+        1 => bucket: BucketId,
+        /// Their uploads have at most 10,000 parts together.
+        2 => steps: Vec<Step>,
+    }
+}
+
+choice! {
+    /// One change of a transaction. It sees what the steps before it have done.
+    pub enum Step {
+        1 => Complete(CompleteUpload),
+        2 => Copy(CopyStep),
+        3 => Rename(RenameStep),
+        4 => Delete(DeleteObject),
+    }
+}
+
+record! {
+    /// The object that a step reads.
+    pub struct StepSource {
+        1 => key: String,
+        /// Request and time of the object by which the step was authorised and its conditions were judged. The step is
+        /// refused as `SourceChanged` if the key has another one.
+        2 => request: RequestId,
+        3 => modified: HybridTime,
+    }
+}
+
+record! {
+    /// Gives an object another key. No byte of it moves.
+    pub struct RenameStep {
+        1 => source: StepSource,
+        2 => key: String,
+        3 => expectation: Option<Expectation>,
+        /// As of any object that the caller writes: it does not take its grants along.
+        4 => acl: Option<Box<Acl>>,
+    }
+}
+
+record! {
+    /// Publishes a copy of an object, with its headers and tags.
+    pub struct CopyStep {
+        1 => source: StepSource,
+        2 => key: String,
+        3 => expectation: Option<Expectation>,
+        /// The id that the new fragments name.
+        4 => version: VersionId,
+        /// The copied bytes, which are durable. Absent if the source has its bytes in its row.
+        5 => body: Option<Body>,
+        6 => etag: Etag,
+        7 => checksum: Option<Checksum>,
+        8 => acl: Option<Box<Acl>>,
     }
 }

@@ -28,11 +28,15 @@ fn put_object() -> PutObject {
         body: object_body(),
         expectation: Some(expectation()),
         acl: None,
+        lock: None,
+        tags: Vec::new(),
+        version: None,
+        via: None,
     }
 }
 
 fn delete_object() -> DeleteObject {
-    DeleteObject { bucket: BUCKET, key: key(), expectation: Some(expectation()) }
+    DeleteObject { bucket: BUCKET, key: key(), expectation: Some(expectation()), bypass: false, version: None }
 }
 
 fn create_upload() -> CreateUpload {
@@ -45,6 +49,8 @@ fn create_upload() -> CreateUpload {
         kind: Some(ChecksumKind::FullObject),
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     }
 }
 
@@ -77,7 +83,14 @@ fn abort_upload() -> AbortUpload {
 }
 
 fn set_object_acl() -> SetObjectAcl {
-    SetObjectAcl { bucket: BUCKET, key: key(), version: REQUEST, old: object_acl(), new: object_acl() }
+    SetObjectAcl {
+        bucket: BUCKET,
+        key: key(),
+        version: REQUEST,
+        old: object_acl(),
+        new: object_acl(),
+        version_id: None,
+    }
 }
 
 fn filled_in() -> FilledIn {
@@ -120,6 +133,7 @@ fn create_bucket() -> CreateBucket {
         location: Some("eu-central-1".into()),
         numbered: true,
         access: None,
+        changes: Vec::new(),
     }
 }
 

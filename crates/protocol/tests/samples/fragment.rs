@@ -42,7 +42,7 @@ pub fn stripe() -> StripeRef {
 
 /// The owner of an object's stripe.
 pub fn bare_owner() -> Owner {
-    Owner { bucket: BucketId(5), key: "a/key".into(), upload: None, part: None, ordinal: 0, offset: 0 }
+    Owner { bucket: BucketId(5), key: "a/key".into(), upload: None, part: None, ordinal: 0, offset: 0, version: None }
 }
 
 /// The owner of a part's stripe.
@@ -84,5 +84,6 @@ pub fn samples() -> Samples {
     samples.record([stripe(), bare_stripe(), StripeRef { away: Some(0b10), ..bare_stripe() }]);
     samples.record([owner(), bare_owner()]);
     samples.record([header(), FragmentHeader { stripe: bare_stripe(), owner: None, ..header() }]);
+    samples.grown("level 6", Owner { version: Some(plinth_protocol::VersionId(7)), ..bare_owner() });
     samples
 }

@@ -72,7 +72,8 @@ pub fn samples(samples: &mut Samples) {
     let placement = Some(super::commands::change_placement());
     let steps = PlanSteps { placement, drain: vec![DISK], replace: vec![DISK], rebalance: true, repack: Some(CODE) };
     let commit = CommitPlan { approval: approval.clone(), checked_on: Epoch(42), steps: PlanSteps::default() };
-    let owner = Owner { bucket: BucketId(7), key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0 };
+    let owner =
+        Owner { bucket: BucketId(7), key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
     let repack = Repack { owner, old: vec![StripeId(9)], size_bytes: 0, body: Body::Stripes(vec![]) };
     let after = Some(StripesPlace { holder: StripeHolder::Part, row: Bytes::from_static(b"row") });
     samples.record([approval.clone()]);

@@ -16,6 +16,7 @@ pub mod registry;
 pub mod repair;
 pub mod states;
 pub mod storage;
+pub mod versions;
 
 use plinth_protocol::wire::{Choice, Fields, Record, Wire, WireError, decode_varint};
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,13 +113,22 @@ impl Samples {
     pub fn record<T: Record + Debug + PartialEq + 'static>(&mut self, values: impl IntoIterator<Item = T>) {
         for (index, value) in values.into_iter().enumerate() {
             let name = if index == 0 { String::new() } else { format!(", {} more", index) };
-            let bytes = value.to_wire();
-            let mut fields = Fields::new(&bytes);
-            while let Some(field) = fields.next().unwrap() {
-                self.cover::<T>(T::TAGS, field.tag);
-            }
-            self.push(Form::Record, format!("{}{name}", kind::<T>()), value);
+            self.record_named(&name, value);
         }
+    }
+
+    /// Adds a sample of a record that has samples already, with the fields that it has gained since.
+    pub fn grown<T: Record + Debug + PartialEq + 'static>(&mut self, when: &str, value: T) {
+        self.record_named(&format!(", {when}"), value);
+    }
+
+    fn record_named<T: Record + Debug + PartialEq + 'static>(&mut self, name: &str, value: T) {
+        let bytes = value.to_wire();
+        let mut fields = Fields::new(&bytes);
+        while let Some(field) = fields.next().unwrap() {
+            self.cover::<T>(T::TAGS, field.tag);
+        }
+        self.push(Form::Record, format!("{}{name}", kind::<T>()), value);
     }
 
     /// Adds samples of a choice: at least one of each variant.

@@ -40,6 +40,12 @@ pub fn object_row() -> ObjectRow {
         upload: Some(UPLOAD),
         request: REQUEST,
         acl: None,
+        home: None,
+        lock: None,
+        made: None,
+        marker: false,
+        tags: Vec::new(),
+        version: None,
     }
 }
 
@@ -84,6 +90,8 @@ pub fn upload_row() -> UploadRow {
         request: REQUEST,
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     }
 }
 
@@ -108,6 +116,9 @@ pub fn bucket_row() -> BucketRow {
         location: Some("eu-central-1".into()),
         attempt: Some(5 << 16 | 1),
         reopening: true,
+        documents: Vec::new(),
+        rules: None,
+        unsettled: false,
     }
 }
 

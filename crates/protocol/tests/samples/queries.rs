@@ -12,7 +12,7 @@ use plinth_protocol::wire::Wire;
 use plinth_protocol::{Epoch, GROUP_SYSTEM, GroupId, WriterId};
 
 fn object_query() -> ObjectQuery {
-    ObjectQuery { bucket: BUCKET, key: key(), body: true }
+    ObjectQuery { bucket: BUCKET, key: key(), body: true, version: None }
 }
 
 fn parts_query() -> PartsQuery {
@@ -74,6 +74,7 @@ fn stripes_row() -> StripesRow {
         part: Some(2),
         stripes: vec![bare_stripe(), stripe()],
         condemned: None,
+        version: None,
     }
 }
 

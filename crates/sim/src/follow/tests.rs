@@ -75,6 +75,10 @@ fn put(body: Body) -> Command {
         body: ObjectBody { headers, body },
         expectation: None,
         acl: None,
+        lock: None,
+        tags: Vec::new(),
+        version: None,
+        via: None,
     }))
 }
 
@@ -130,7 +134,8 @@ fn stripes(shard: &Shard) -> Vec<StripeRef> {
 
 /// Has the shard fill in what it lacks, as placed by this generation.
 fn fill_in(shard: &mut Shard, generation: u32) {
-    let owner = Owner { bucket: BUCKET, key: KEY.into(), upload: None, part: None, ordinal: 0, offset: 0 };
+    let owner =
+        Owner { bucket: BUCKET, key: KEY.into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
     let filled = FilledIn { owner, stripe: stripe().stripe, fragments: u32::MAX, generation: Some(generation) };
     shard.agree(Command::Job(JobCommand::FillIn(filled)));
 }
@@ -188,7 +193,8 @@ fn fence() -> Command {
 }
 
 fn condemn(key: &str) -> Command {
-    let owner = Owner { bucket: BUCKET, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0 };
+    let owner =
+        Owner { bucket: BUCKET, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
     Command::Job(JobCommand::Condemn(Condemn { orphans: vec![Orphan { owner, stripe: stripe() }] }))
 }
 

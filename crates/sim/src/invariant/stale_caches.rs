@@ -66,7 +66,7 @@ impl Caches {
     async fn remove_buckets(&self, client: &Client, lasts: Duration, clock: &WorldClock) {
         let end = Instant::now() + lasts;
         while Instant::now() < end {
-            if let Ok(Outcome::Bucket(row)) = client.create_bucket(FLEETING, "root", None, None).await {
+            if let Ok(Outcome::Bucket(row)) = client.create_bucket(FLEETING, "root", None, None, Vec::new()).await {
                 tokio::time::sleep(client.jitter(Duration::from_secs(2))).await;
                 if let Ok(Outcome::Done) = client.delete_bucket(FLEETING, row.bucket).await {
                     self.0.borrow_mut().removed.insert(row.bucket, clock());
@@ -99,6 +99,10 @@ impl Caches {
                 body,
                 expectation: None,
                 acl: None,
+                lock: None,
+                tags: Vec::new(),
+                version: None,
+                via: None,
             };
             let group = client.group_of(bucket, &key);
             let (began, deadline) = (clock(), Instant::now() + REQUEST_MAX);
@@ -109,7 +113,7 @@ impl Caches {
                     state.broken.push(format!("an object was written to {bucket} after its deletion"));
                 }
             }
-            let delete = DeleteObject { bucket, key, expectation: None };
+            let delete = DeleteObject { bucket, key, expectation: None, bypass: false, version: None };
             let _ = client.mutate(group, Command::Object(ObjectCommand::DeleteObject(delete)), None, deadline).await;
         }
     }

@@ -107,7 +107,7 @@ async fn old_copies(client: &Client) -> Vec<DueDelete> {
     };
     let mut rows = Vec::new();
     for number in 0..OBJECTS {
-        let query = Query::Object(ObjectQuery { bucket, key: format!("o{number}"), body: true });
+        let query = Query::Object(ObjectQuery { bucket, key: format!("o{number}"), body: true, version: None });
         let Reply::Object(view) = client.query(SHARD, query, deadline()).await.unwrap() else { panic!("an object") };
         let Body::Stripes(stripes) = view.body.unwrap().body else { panic!("stripes") };
         rows.extend(stripes.into_iter().filter_map(delete));

@@ -31,14 +31,14 @@ pub fn deadline() -> Instant {
 }
 
 pub async fn bucket(client: &Client) -> BucketId {
-    match client.create_bucket("warehouse", "root", None, None).await.unwrap() {
+    match client.create_bucket("warehouse", "root", None, None, Vec::new()).await.unwrap() {
         Outcome::Bucket(row) => row.bucket,
         other => panic!("{other:?}"),
     }
 }
 
 pub async fn put(client: &Client, bucket: BucketId, key: &str, bytes: &[u8]) {
-    let owner = Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0 };
+    let owner = Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
     let mut writer = client.write(owner, Some(bytes.len() as u64));
     for piece in bytes.chunks(100_000) {
         writer.write(piece).await.unwrap();
@@ -57,6 +57,10 @@ pub async fn commit(client: &Client, bucket: BucketId, key: &str, size_bytes: u6
         body: ObjectBody { headers: StoredHeaders { standard: vec![], user: vec![] }, body },
         expectation: None,
         acl: None,
+        lock: None,
+        tags: Vec::new(),
+        version: None,
+        via: None,
     }));
     match client.mutate(client.group_of(bucket, key), command, None, deadline()).await.unwrap() {
         Outcome::Object(_) => {}
@@ -65,7 +69,7 @@ pub async fn commit(client: &Client, bucket: BucketId, key: &str, size_bytes: u6
 }
 
 pub async fn get(client: &Client, bucket: BucketId, key: &str) -> Option<Vec<u8>> {
-    let query = Query::Object(ObjectQuery { bucket, key: key.into(), body: true });
+    let query = Query::Object(ObjectQuery { bucket, key: key.into(), body: true, version: None });
     let view = match client.query(client.group_of(bucket, key), query, deadline()).await.unwrap() {
         Reply::Object(view) => view,
         Reply::Absent(_) => return None,

@@ -283,8 +283,8 @@ async fn x1_errors_are_what_clients_parse() {
     let argument = server.send(request("GET", "/bucket?max-keys=x")).await.expect_error(400, "InvalidArgument");
     assert_eq!(argument.element("ArgumentName").as_deref(), Some("max-keys"));
     assert_eq!(argument.element("ArgumentValue").as_deref(), Some("x"));
-    let header = server.send(request("PUT", "/bucket/k").header("x-amz-tagging", "a=b")).await;
-    assert_eq!(header.expect_error(501, "NotImplemented").element("Header").as_deref(), Some("x-amz-tagging"));
+    let header = server.send(request("PUT", "/bucket/k").header("x-amz-mfa", "a=b")).await;
+    assert_eq!(header.expect_error(501, "NotImplemented").element("Header").as_deref(), Some("x-amz-mfa"));
     server.send(request("PATCH", "/bucket/k")).await.expect_error(405, "MethodNotAllowed");
 }
 

@@ -23,7 +23,7 @@ async fn h1_refusals_come_instead_of_100() {
     let put = request("PUT", "/nobucket/k").header("expect", "100-continue").body(vec![1; 100_000]);
     let (head, _) = put.sign_parts(&server);
     server.connect().await.exchange(&head, false).await.expect_error(404, "NoSuchBucket");
-    let put = request("PUT", "/bucket/k").header("expect", "100-continue").header("x-amz-tagging", "a=b").body("v");
+    let put = request("PUT", "/bucket/k").header("expect", "100-continue").header("x-amz-mfa", "a=b").body("v");
     let (head, _) = put.sign_parts(&server);
     server.connect().await.exchange(&head, false).await.expect_error(501, "NotImplemented");
     // What is admitted is asked for.
@@ -37,13 +37,13 @@ async fn h1_refusals_come_instead_of_100() {
 #[tokio::test]
 async fn h2_a_small_rest_is_drained_and_a_large_one_closes() {
     let server = Server::with_bucket().await;
-    let small = request("PUT", "/bucket/k").header("x-amz-tagging", "a=b").body(vec![1; 200_000]);
+    let small = request("PUT", "/bucket/k").header("x-amz-mfa", "a=b").body(vec![1; 200_000]);
     let mut connection = server.connect().await;
     connection.exchange(&small.sign(&server), false).await.expect_error(501, "NotImplemented");
     // The connection goes on.
     let next = request("HEAD", "/bucket").sign(&server);
     connection.exchange(&next, true).await.expect_status(200);
-    let large = request("PUT", "/bucket/k").header("x-amz-tagging", "a=b").body(vec![1; 300_000]);
+    let large = request("PUT", "/bucket/k").header("x-amz-mfa", "a=b").body(vec![1; 300_000]);
     let answer = connection.exchange(&large.sign(&server), false).await.expect_error(501, "NotImplemented");
     assert_eq!(answer.header("connection"), Some("close"));
     assert!(connection.is_closed().await);

@@ -11,11 +11,15 @@ use serde_json::json;
 const ETAG: &str = "9e3669d19b675bd57058fd4664205d2a";
 
 /// The operations that are not named like their actions, as AWS's reference has them.
-const ACTIONS: [(&str, &str); 21] = [
+const ACTIONS: &[(&str, &str)] = &[
     ("ListBuckets", "ListAllMyBuckets"),
     ("HeadBucket", "ListBucket"),
     ("ListObjects", "ListBucket"),
     ("ListObjectsV2", "ListBucket"),
+    ("ListObjectVersions", "ListBucketVersions"),
+    ("DeleteBucketTagging", "PutBucketTagging"),
+    ("GetObjectLockConfiguration", "GetBucketObjectLockConfiguration"),
+    ("PutObjectLockConfiguration", "PutBucketObjectLockConfiguration"),
     ("ListMultipartUploads", "ListBucketMultipartUploads"),
     ("DeleteObjects", "DeleteObject"),
     ("CopyObject", "PutObject"),
@@ -33,6 +37,21 @@ const ACTIONS: [(&str, &str); 21] = [
     ("GetBucketAnalyticsConfiguration", "GetAnalyticsConfiguration"),
     ("GetBucketMetricsConfiguration", "GetMetricsConfiguration"),
     ("GetBucketIntelligentTieringConfiguration", "GetIntelligentTieringConfiguration"),
+];
+
+/// What a PUT of a subresource sends.
+const DOCUMENTS: &[(&str, &str)] = &[
+    ("versioning", "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"),
+    ("tagging", "<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>"),
+    (
+        "object-lock",
+        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>",
+    ),
+    (
+        "retention",
+        "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2999-01-01T00:00:00Z</RetainUntilDate></Retention>",
+    ),
+    ("legal-hold", "<LegalHold><Status>OFF</Status></LegalHold>"),
 ];
 
 /// Returns every action that a row needs, each with its resource.
@@ -83,7 +102,20 @@ fn request_of(server: &Server, row: &OperationRow, key: &str, upload: &str) -> R
         Some(PutBucketPolicy) => ask.body(idle_policy(server)),
         Some(PutPublicAccessBlock) => ask.body(block("BlockPublicAcls")),
         Some(PutBucketOwnershipControls) => ask.body(ownership("ObjectWriter")),
-        _ => ask,
+        _ => match DOCUMENTS.iter().find(|(name, _)| row.method == "PUT" && row.subresource == Some(name)) {
+            Some((_, document)) => with_md5(ask.body(*document)),
+            None => ask,
+        },
+    }
+}
+
+/// Has the owner put the document that a row reads.
+async fn configure(server: &Server, row: &OperationRow) {
+    let is_put = |put: &&OperationRow| (put.method, put.level, put.subresource) == ("PUT", row.level, row.subresource);
+    let has_document = DOCUMENTS.iter().any(|(name, _)| row.subresource == Some(name));
+    if let Some(put) = OPERATIONS.iter().find(is_put).filter(|_| has_document && row.method != "PUT") {
+        let answer = server.send(request_of(server, put, "k", "")).await;
+        assert!(answer.status < 300, "{}: {}", put.name, answer.text());
     }
 }
 
@@ -128,6 +160,7 @@ async fn p1_the_right_action_opens_every_route_and_its_commits_name_the_caller()
     let user = server.user_with("account-1", "u", json!({"Effect": "Deny", "Action": "*", "Resource": "*"})).await;
     for row in OPERATIONS.iter().filter(|row| row.operation.is_some()) {
         let upload = fill(&server).await;
+        configure(&server, row).await;
         let allow = |(action, resource)| json!({"Effect": "Allow", "Action": action, "Resource": resource});
         server.set_user("account-1", "u", needs(&server, row).into_iter().map(allow).collect()).await;
         server.wire.take_actors();

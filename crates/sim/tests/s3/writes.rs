@@ -217,12 +217,13 @@ async fn unknown_outcomes_are_503_and_full_is_507() {
 async fn refused_words_leave_the_body_unread_and_no_object() {
     let server = Server::with_bucket().await;
     for (name, value, status, code) in [
-        ("x-amz-tagging", "a=b", 501, "NotImplemented"),
+        ("x-amz-mfa", "a=b", 501, "NotImplemented"),
         ("x-amz-server-side-encryption", "AES256", 501, "NotImplemented"),
         ("x-amz-storage-class", "GLACIER", 400, "InvalidStorageClass"),
         ("x-amz-acl", "public-read", 400, "AccessControlListNotSupported"),
         ("x-amz-grant-read", "id=1", 400, "AccessControlListNotSupported"),
-        ("x-amz-object-lock-mode", "COMPLIANCE", 501, "NotImplemented"),
+        ("x-amz-object-lock-mode", "COMPLIANCE", 400, "InvalidArgument"),
+        ("x-amz-object-lock-event-hold", "ON", 501, "NotImplemented"),
         ("x-amz-unheard-of", "1", 501, "NotImplemented"),
         ("content-range", "bytes 0-1/2", 501, "NotImplemented"),
     ] {
@@ -238,7 +239,7 @@ async fn refused_words_leave_the_body_unread_and_no_object() {
     ] {
         server.send(request("PUT", "/bucket/k").header(name, value).body("v")).await.expect_status(200);
     }
-    server.send(request("PUT", "/bucket/k?tagging").body("<Tagging/>")).await.expect_error(501, "NotImplemented");
+    server.send(request("PUT", "/bucket/k?encryption").body("<Tagging/>")).await.expect_error(501, "NotImplemented");
     server.send(request("GET", "/bucket?cors")).await.expect_error(501, "NotImplemented");
     server.send(request("GET", "/bucket?acl&policy")).await.expect_error(400, "InvalidArgument");
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 async fn stored(client: &Client, bucket: BucketId, key: &str) -> StripeRef {
     put(client, bucket, key, &content(1, 10_000)).await;
-    let query = Query::Object(ObjectQuery { bucket, key: key.into(), body: true });
+    let query = Query::Object(ObjectQuery { bucket, key: key.into(), body: true, version: None });
     let reply = client.query(client.group_of(bucket, key), query, deadline()).await;
     let Ok(Reply::Object(view)) = reply else { panic!("{reply:?}") };
     let Body::Stripes(stripes) = view.body.unwrap().body else { panic!("no stripes") };

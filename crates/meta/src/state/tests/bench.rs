@@ -91,7 +91,7 @@ fn list_costs() {
         let range = if round == "warm" { 1_000 } else { KEYS };
         let start = cpu_ns();
         for number in 0..PUTS {
-            let query = ObjectQuery { bucket: BUCKET, key: key(number * 7_919 % range), body };
+            let query = ObjectQuery { bucket: BUCKET, key: key(number * 7_919 % range), body, version: None };
             assert!(matches!(reader.query(&Query::Object(query)), Ok(Reply::Object(_))));
         }
         println!("Object {round}, body {body}: {} ns each", (cpu_ns() - start) / PUTS);
@@ -144,7 +144,7 @@ fn costs_at(keys: u64) {
         best_ns(5, OPERATIONS, |round| {
             for number in 0..OPERATIONS {
                 let key = key(scattered(round * OPERATIONS + number) % range);
-                let query = Query::Object(ObjectQuery { bucket: BUCKET, key, body: true });
+                let query = Query::Object(ObjectQuery { bucket: BUCKET, key, body: true, version: None });
                 assert!(matches!(reader.query(&query), Ok(Reply::Object(_))));
             }
         })
@@ -207,7 +207,8 @@ fn reads_among_many_inline_objects_cost_the_same() {
             for number in 0..2_000 {
                 // Each reader in its turn, each over a hundred keys of its own.
                 let (of, at) = (number % READERS, (round * 31 + number / READERS) % 100);
-                let query = ObjectQuery { bucket: BUCKET, key: format!("bench/{of:03}/{at:06}"), body: true };
+                let query =
+                    ObjectQuery { bucket: BUCKET, key: format!("bench/{of:03}/{at:06}"), body: true, version: None };
                 assert!(matches!(reader.query(&Query::Object(query)), Ok(Reply::Object(_))));
             }
         });

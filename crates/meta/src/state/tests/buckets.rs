@@ -9,7 +9,10 @@ fn unopened_bucket_is_refused_for_reads_and_writes() {
     let put = PutObject { bucket: other, ..put_inline("k", b"x") };
     assert_refused(shard.run(Command::Object(ObjectCommand::PutObject(put))), RefusalKind::NoSuchBucket);
     let absent = Reply::Absent(RefusalKind::NoSuchBucket);
-    assert_eq!(shard.query(Query::Object(ObjectQuery { bucket: other, key: "k".into(), body: true })), absent);
+    assert_eq!(
+        shard.query(Query::Object(ObjectQuery { bucket: other, key: "k".into(), body: true, version: None })),
+        absent
+    );
     let list =
         ListQuery { bucket: other, prefix: "".into(), delimiter: None, after: None, after_prefix: false, limit: 9 };
     assert_eq!(shard.query(Query::List(list)), absent, "L6");
@@ -31,6 +34,8 @@ fn b3_close_wants_no_objects_and_aborts_uploads() {
             kind: None,
             acl: None,
             initiator: None,
+            lock: None,
+            tags: Vec::new(),
         };
         shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
         let part = PartRow {

@@ -13,7 +13,7 @@ const UPLOAD: UploadId = UploadId(9);
 
 fn orphan(key: &str, part: Option<u16>, sequence: u64) -> Orphan {
     let upload = part.map(|_| UPLOAD);
-    let owner = Owner { bucket: BUCKET, key: key.into(), upload, part, ordinal: 0, offset: 0 };
+    let owner = Owner { bucket: BUCKET, key: key.into(), upload, part, ordinal: 0, offset: 0, version: None };
     Orphan { owner, stripe: stripe(sequence, BYTES) }
 }
 
@@ -68,6 +68,8 @@ fn with_rows() -> Replica<MemoryStore> {
         kind: None,
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     };
     assert_eq!(shard.run(Command::Object(ObjectCommand::CreateUpload(create))), Outcome::Done);
     assert!(matches!(put_part(&mut shard, 1, 2), Outcome::Part(_)));

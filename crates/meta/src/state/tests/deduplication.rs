@@ -91,6 +91,8 @@ fn tokens_remember_decided_results_only() {
         kind: None,
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     })));
     for _ in 0..2 {
         let mut mutation = shard.mutation(Command::Object(ObjectCommand::CompleteUpload(complete.clone())));

@@ -68,11 +68,21 @@ fn any_command() -> impl Strategy<Value = Command> {
                 body,
                 expectation,
                 acl: None,
+                lock: None,
+                tags: Vec::new(),
+                version: None,
+                via: None,
             }))
         },
     );
     let delete = (any_bucket(), any_key(), any_expectation()).prop_map(|(bucket, key, expectation)| {
-        Command::Object(ObjectCommand::DeleteObject(DeleteObject { bucket, key, expectation }))
+        Command::Object(ObjectCommand::DeleteObject(DeleteObject {
+            bucket,
+            key,
+            expectation,
+            bypass: false,
+            version: None,
+        }))
     });
     let create = (any_bucket(), any_key(), upload()).prop_map(|(bucket, key, upload)| {
         Command::Object(ObjectCommand::CreateUpload(CreateUpload {
@@ -84,6 +94,8 @@ fn any_command() -> impl Strategy<Value = Command> {
             kind: None,
             acl: None,
             initiator: None,
+            lock: None,
+            tags: Vec::new(),
         }))
     });
     let part = (any_bucket(), any_key(), upload(), 1u16..4, any_body()).prop_map(
@@ -136,7 +148,7 @@ fn any_command() -> impl Strategy<Value = Command> {
         }),
         1 => (0u64..6).prop_map(|id| Command::Cluster(ClusterCommand::RaiseFence(WriterId(id)))),
         2 => (any_bucket(), any_key(), 0u64..4).prop_map(|(bucket, key, sequence)| {
-            let owner = Owner { bucket, key, upload: None, part: None, ordinal: 0, offset: 0 };
+            let owner = Owner { bucket, key, upload: None, part: None, ordinal: 0, offset: 0, version: None };
             let orphans = vec![Orphan { owner, stripe: orphan(sequence) }];
             Command::Job(JobCommand::Condemn(Condemn { orphans }))
         }),

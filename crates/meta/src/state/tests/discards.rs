@@ -33,6 +33,8 @@ fn create(key: &str, upload: u128) -> Command {
         kind: None,
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     }))
 }
 

@@ -80,6 +80,8 @@ fn strict_rules_refuse_impossible_bodies_in_apply() {
             kind: None,
             acl: None,
             initiator: None,
+            lock: None,
+            tags: Vec::new(),
         };
         shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
         let part = PartRow {
@@ -231,8 +233,15 @@ fn corpus() -> Vec<Vec<u8>> {
             number,
             part,
         })));
-        let owner =
-            Owner { bucket: BUCKET, key: "k".into(), upload: None, part: None, ordinal: u32::MAX, offset: u64::MAX };
+        let owner = Owner {
+            bucket: BUCKET,
+            key: "k".into(),
+            upload: None,
+            part: None,
+            ordinal: u32::MAX,
+            offset: u64::MAX,
+            version: None,
+        };
         add(Command::Job(JobCommand::FillIn(FilledIn {
             owner,
             stripe: stripes[0].stripe,

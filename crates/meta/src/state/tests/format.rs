@@ -79,11 +79,25 @@ fn full_object() -> ObjectRow {
         upload: Some(UploadId(6)),
         request: RequestId(7),
         acl: None,
+        home: None,
+        lock: None,
+        made: None,
+        marker: false,
+        tags: Vec::new(),
+        version: None,
     }
 }
 
 fn full_owner() -> Owner {
-    Owner { bucket: BUCKET, key: "k".into(), upload: Some(UploadId(6)), part: Some(2), ordinal: 1, offset: 500 }
+    Owner {
+        bucket: BUCKET,
+        key: "k".into(),
+        upload: Some(UploadId(6)),
+        part: Some(2),
+        ordinal: 1,
+        offset: 500,
+        version: None,
+    }
 }
 
 fn full_part(object: &ObjectRow) -> PartRow {
@@ -112,6 +126,8 @@ fn shard_rows_are_those_of_the_golden_file() {
         request: RequestId(7),
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     };
     let deferred = DeferredDelete {
         at: object.modified,
@@ -122,6 +138,8 @@ fn shard_rows_are_those_of_the_golden_file() {
         part: None,
         copies: None,
         version: None,
+        id: None,
+        lock: None,
     };
     let condemned = DeferredDelete { upload: Some(UploadId(6)), part: Some(2), ..deferred.clone() };
     let left = LeftCopies { disk: DiskId(7), fragments: 2 };
@@ -160,9 +178,18 @@ fn shard_rows_are_those_of_the_golden_file() {
         recovered: None,
         indexes_skipped: None,
         condemned: None,
+        jumped_ms: None,
     };
     let ruled = ShardRow { rules: Some(RULES_STRICT), discards: Some(13), ..shard.clone() };
-    let open = OpenBucketRow { opened: object.modified, objects: 1, bytes: 2, attempt: None, quota: None };
+    let open = OpenBucketRow {
+        opened: object.modified,
+        objects: 1,
+        bytes: 2,
+        attempt: None,
+        quota: None,
+        has_rules: false,
+        markers: None,
+    };
     let timed = ShardRow { forgotten: Some(HybridTime(20)), expiry_held_ms: Some(21), ..shard.clone() };
     let moved =
         ShardRow { moves: Some(22), searches: true, exposed: Some(24), lost: Some(25), away: Some(3), ..shard.clone() };
@@ -203,7 +230,10 @@ fn shard_rows_are_those_of_the_golden_file() {
             ("shard-with-rules", rows::encode(&ruled)),
             ("open-bucket-by-attempt", rows::encode(&OpenBucketRow { attempt: Some(3 << 16 | 1), ..open.clone() })),
             ("closed-bucket", rows::encode(&ClosedBucketRow { attempt: 3 << 16 | 1 })),
-            ("discarded-upload", rows::encode(&DiscardedUpload { at: object.modified, from: Some(7), version: None })),
+            (
+                "discarded-upload",
+                rows::encode(&DiscardedUpload { at: object.modified, from: Some(7), version: None, lock: None }),
+            ),
             (
                 "discarded-bucket",
                 rows::encode(&DiscardedBucket { at: object.modified, after: Some(Bytes::from_static(b"row")) }),
@@ -366,6 +396,9 @@ fn registry_rows_are_those_of_the_golden_file() {
         location: Some("eu".into()),
         attempt: None,
         reopening: false,
+        documents: Vec::new(),
+        rules: None,
+        unsettled: false,
     };
     let numbered = BucketRow { attempt: Some(3 << 16 | 1), reopening: true, ..bucket.clone() };
     let used = Some(UsedToken { node: NodeId(1), public_key: [4; 32] });
@@ -422,8 +455,18 @@ fn object_commands_are_those_of_the_golden_file() {
         ..put_stripes("k", vec![full_stripe()])
     };
     let (algorithm, kind) = (Some(ChecksumAlgorithm::Crc32c), Some(ChecksumKind::Composite));
-    let create =
-        CreateUpload { bucket, key: key(), upload, headers: headers(), algorithm, kind, acl: None, initiator: None };
+    let create = CreateUpload {
+        bucket,
+        key: key(),
+        upload,
+        headers: headers(),
+        algorithm,
+        kind,
+        acl: None,
+        initiator: None,
+        lock: None,
+        tags: Vec::new(),
+    };
     let complete = CompleteUpload {
         bucket,
         key: key(),
@@ -506,7 +549,7 @@ fn object_commands_are_those_of_the_golden_file() {
 fn system_commands_are_those_of_the_golden_file() {
     let bucket = BUCKET;
     let (name, owner, location) = ("photos".into(), "root".into(), Some("eu".into()));
-    let create = CreateBucket { bucket, name, owner, location, numbered: false, access: None };
+    let create = CreateBucket { bucket, name, owner, location, numbered: false, access: None, changes: Vec::new() };
     let attempt = || BucketAttempt { bucket, attempt: 3 << 16 | 1 };
     let placement = ChangePlacement {
         planned_on: Epoch(2),
@@ -658,14 +701,24 @@ fn rows_of_garbage_collection_keep_their_bytes() {
     let hold = ReadHold { bucket, key: key(), version, node: NodeId(5), read: 6, since: at };
     let (upload, disk) = (UploadId(6), DiskId(7));
     let (stripes, known) = (vec![stripe(1, 9)], Some(version));
-    let delete =
-        DeferredDelete { at, bucket, key: key(), stripes, upload: None, part: None, copies: None, version: known };
+    let delete = DeferredDelete {
+        at,
+        bucket,
+        key: key(),
+        stripes,
+        upload: None,
+        part: None,
+        copies: None,
+        version: known,
+        id: None,
+        lock: None,
+    };
     assert_golden(
         "meta_garbage_rows.hex",
         &[
             ("safe-point", rows::encode(&point)),
             ("deferred-delete", rows::encode(&delete)),
-            ("discarded-upload", rows::encode(&DiscardedUpload { at, from: None, version: known })),
+            ("discarded-upload", rows::encode(&DiscardedUpload { at, from: None, version: known, lock: None })),
             ("hold-key", keys::hold(&hold)),
             ("hold", rows::encode(&rows::HoldRow { hold, until: at, began: at })),
             ("kept-part-key", keys::kept_part(&keys::part(bucket, "k", upload, 2))),

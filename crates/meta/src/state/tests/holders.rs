@@ -54,6 +54,8 @@ fn with_rows() -> Replica<MemoryStore> {
         kind: None,
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     };
     shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
     for number in 1..=2u16 {

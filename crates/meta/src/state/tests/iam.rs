@@ -65,7 +65,15 @@ fn users(directory: &Directory) -> BTreeMap<String, String> {
 fn bucket(system: &mut System, id: u64, owner: &str) -> Result<(), RefusalKind> {
     let access = Some(BucketAccess { ownership: None, ..BucketAccess::private(BucketId(0)) });
     let (bucket, name) = (BucketId(id), format!("b{id}"));
-    let create = CreateBucket { bucket, name, owner: owner.into(), location: None, numbered: false, access };
+    let create = CreateBucket {
+        bucket,
+        name,
+        owner: owner.into(),
+        location: None,
+        numbered: false,
+        access,
+        changes: Vec::new(),
+    };
     run(system, BucketCommand::CreateBucket(create))
 }
 

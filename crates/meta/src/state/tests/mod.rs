@@ -112,7 +112,7 @@ impl<S: Store> Replica<S> {
     }
 
     pub fn object(&self, key: &str) -> Option<ObjectView> {
-        match self.query(Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: true })) {
+        match self.query(Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: true, version: None })) {
             Reply::Object(view) => Some(view),
             Reply::Absent(RefusalKind::NoSuchKey) => None,
             other => panic!("{other:?}"),
@@ -236,6 +236,10 @@ pub fn put_inline(key: &str, bytes: &'static [u8]) -> PutObject {
         body: ObjectBody { headers: headers(), body: Body::Inline(Bytes::from_static(bytes)) },
         expectation: None,
         acl: None,
+        lock: None,
+        tags: Vec::new(),
+        version: None,
+        via: None,
     }
 }
 
@@ -249,11 +253,15 @@ pub fn put_stripes(key: &str, stripes: Vec<StripeRef>) -> PutObject {
         body: ObjectBody { headers: headers(), body: Body::Stripes(stripes) },
         expectation: None,
         acl: None,
+        lock: None,
+        tags: Vec::new(),
+        version: None,
+        via: None,
     }
 }
 
 pub fn delete(key: &str) -> DeleteObject {
-    DeleteObject { bucket: BUCKET, key: key.into(), expectation: None }
+    DeleteObject { bucket: BUCKET, key: key.into(), expectation: None, bypass: false, version: None }
 }
 
 pub fn expect(kind: ExpectationKind, etag: Option<&str>) -> Option<Expectation> {

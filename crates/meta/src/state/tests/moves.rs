@@ -94,6 +94,8 @@ fn parts_of_uploads_and_of_finished_objects_owe_theirs() {
         kind: None,
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     };
     shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
     for number in 1..=5u16 {

@@ -12,7 +12,7 @@ fn put_publishes_row_and_body() {
     let view = shard.object("k").unwrap();
     assert_eq!(view.row, row);
     assert_eq!(view.body.unwrap().body, Body::Inline(Bytes::from_static(b"hello")));
-    let head = shard.query(Query::Object(ObjectQuery { bucket: BUCKET, key: "k".into(), body: false }));
+    let head = shard.query(Query::Object(ObjectQuery { bucket: BUCKET, key: "k".into(), body: false, version: None }));
     assert_eq!(head, Reply::Object(ObjectView { row, body: None }));
     shard.assert_counters();
 }
@@ -309,7 +309,8 @@ fn an_acl_changes_only_on_the_object_and_from_the_acl_that_were_seen() {
         [(); 2].map(|()| object_row(shard.run(ObjectCommand::PutObject(put_inline("k", b"x")).into())));
     let acl = Some(Box::new(plinth_protocol::iam::Acl { owner: "sales".into(), grants: vec![] }));
     let set = |version| {
-        let set = SetObjectAcl { bucket: BUCKET, key: "k".into(), version, old: None, new: acl.clone() };
+        let set =
+            SetObjectAcl { bucket: BUCKET, key: "k".into(), version, old: None, new: acl.clone(), version_id: None };
         Command::Object(ObjectCommand::SetObjectAcl(set))
     };
     assert_refused(shard.run(set(first.request)), RefusalKind::PreconditionFailed);

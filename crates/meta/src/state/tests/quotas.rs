@@ -61,6 +61,7 @@ impl Cluster {
             location: None,
             numbered: false,
             access: None,
+            changes: Vec::new(),
         };
         self.groups[0].run(BucketCommand::CreateBucket(create).into());
         self.groups[1..].iter_mut().for_each(|shard| drop(shard.run(BucketCommand::OpenBucket(bucket).into())));
@@ -209,7 +210,15 @@ fn a_leader_whose_system_group_lags_lifts_no_quota() {
 fn rows_of_quotas_keep_their_bytes() {
     let (quota, used) = (Quota { bytes: Some(300), objects: Some(2) }, QuotaUsage { bytes: 4, objects: 1 });
     let own = rows::BucketQuota { account: "a".into(), quota, parts: CountedParts { since: HybridTime(9), bytes: 3 } };
-    let bucket = rows::OpenBucketRow { opened: HybridTime(8), objects: 1, bytes: 1, attempt: None, quota: Some(own) };
+    let bucket = rows::OpenBucketRow {
+        opened: HybridTime(8),
+        objects: 1,
+        bytes: 1,
+        attempt: None,
+        quota: Some(own),
+        has_rules: false,
+        markers: None,
+    };
     let account = AccountQuotaRow { quota, buckets: 1, used, elsewhere: used.plus(used), as_of: Some(HybridTime(7)) };
     let rows = [
         ("counted-bucket", rows::encode(&bucket)),

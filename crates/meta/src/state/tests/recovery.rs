@@ -33,8 +33,15 @@ fn writer(system: &mut Replica<MemoryStore>) -> u64 {
 
 fn attempt(system: &mut Replica<MemoryStore>, name: &str) -> u64 {
     let bucket = BucketId(name.len() as u64);
-    let create =
-        CreateBucket { bucket, name: name.into(), owner: "me".into(), location: None, numbered: true, access: None };
+    let create = CreateBucket {
+        bucket,
+        name: name.into(),
+        owner: "me".into(),
+        location: None,
+        numbered: true,
+        access: None,
+        changes: Vec::new(),
+    };
     match system.run(Command::Bucket(BucketCommand::CreateBucket(create))) {
         Outcome::Bucket(row) => row.attempt.expect("it was asked for"),
         other => panic!("{other:?}"),

@@ -13,7 +13,15 @@ fn ids(sequences: &[u64]) -> Vec<StripeId> {
 }
 
 fn repack(part: Option<u16>, old: &[u64], new: StripeRef) -> Command {
-    let owner = Owner { bucket: BUCKET, key: "k".into(), upload: part.map(|_| UPLOAD), part, ordinal: 0, offset: 0 };
+    let owner = Owner {
+        bucket: BUCKET,
+        key: "k".into(),
+        upload: part.map(|_| UPLOAD),
+        part,
+        ordinal: 0,
+        offset: 0,
+        version: None,
+    };
     let size_bytes = new.payload_bytes;
     JobCommand::Repack(Repack { owner, old: ids(old), size_bytes, body: Body::Stripes(vec![new]) }).into()
 }

@@ -14,7 +14,8 @@ fn put(shard: &mut Replica<MemoryStore>, key: &str, stripes: Vec<StripeRef>) {
 
 /// Returns whether the fragment was recorded.
 fn owe(shard: &mut Replica<MemoryStore>, key: &str, stripe: &StripeRef, index: u8) -> bool {
-    let owner = Owner { bucket: BUCKET, key: key.into(), upload: None, part: None, ordinal: 77, offset: 77 };
+    let owner =
+        Owner { bucket: BUCKET, key: key.into(), upload: None, part: None, ordinal: 77, offset: 77, version: None };
     let outcome = shard.run(Command::Job(JobCommand::OweDamaged(OweDamaged { owner, stripe: stripe.clone(), index })));
     shard.assert_counters();
     outcome == Outcome::Changed(1)

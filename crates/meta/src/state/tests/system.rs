@@ -305,6 +305,7 @@ fn create(id: u64, name: &str, owner: &str) -> Command {
         location: None,
         numbered: false,
         access: None,
+        changes: Vec::new(),
     }))
 }
 
@@ -358,6 +359,7 @@ fn numbered(system: &mut Replica<MemoryStore>) -> u64 {
         location: None,
         numbered: true,
         access: None,
+        changes: Vec::new(),
     };
     let attempt = bucket_row(system.run(Command::Bucket(BucketCommand::CreateBucket(create)))).attempt.unwrap();
     let change = BucketAttempt { bucket: BucketId(10), attempt };

@@ -16,6 +16,8 @@ pub fn create(key: &str, upload: UploadId) -> CreateUpload {
         kind: None,
         acl: None,
         initiator: None,
+        lock: None,
+        tags: Vec::new(),
     }
 }
 

@@ -23,7 +23,16 @@ fn row(key: &str, data_fragments: u64, missing: Option<u32>) -> StripesRow {
         away: None,
     };
     let (holder, bucket) = (StripeHolder::Object, BucketId(1));
-    StripesRow { holder, bucket, key: key.into(), upload: None, part: None, stripes: vec![stripe], condemned: None }
+    StripesRow {
+        holder,
+        bucket,
+        key: key.into(),
+        upload: None,
+        part: None,
+        stripes: vec![stripe],
+        condemned: None,
+        version: None,
+    }
 }
 
 fn survey(scene: &Scene) -> Survey {

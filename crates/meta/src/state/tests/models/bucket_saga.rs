@@ -36,7 +36,15 @@ impl Twin {
             Action::Crash | Action::Resume => return None,
             Action::Create => {
                 let (bucket, name, owner) = (bucket_id(before.buckets.len()), NAME.into(), "me".into());
-                let create = CreateBucket { bucket, name, owner, location: None, numbered: true, access: None };
+                let create = CreateBucket {
+                    bucket,
+                    name,
+                    owner,
+                    location: None,
+                    numbered: true,
+                    access: None,
+                    changes: Vec::new(),
+                };
                 (None, Command::Bucket(BucketCommand::CreateBucket(create)))
             }
             Action::BeginDelete { bucket } => {
@@ -109,7 +117,7 @@ impl Twin {
         }
         for (bucket, places) in model.buckets.iter().enumerate() {
             for (shard, place) in places.iter().enumerate() {
-                let query = ObjectQuery { bucket: bucket_id(bucket), key: KEY.into(), body: false };
+                let query = ObjectQuery { bucket: bucket_id(bucket), key: KEY.into(), body: false, version: None };
                 let reply = self.shards[shard].query(Query::Object(query));
                 let open = reply != Reply::Absent(RefusalKind::NoSuchBucket);
                 let object = matches!(reply, Reply::Object(_));

@@ -1,0 +1,94 @@
+//! Object lock: the configuration of a bucket, and the retention and legal hold of a version. The commit decides what a
+//! lock allows.
+
+use http::{Response, StatusCode};
+use plinth_iam::Grant;
+use plinth_iam::policy::Action;
+use plinth_protocol::bucket::BucketChange;
+use plinth_protocol::lock::ObjectLock;
+use plinth_protocol::meta::{ObjectChange, RefusalKind, RetentionChange};
+
+use super::configuration::configure;
+use super::object_view::{change_object, object_view};
+use crate::call::Call;
+use crate::error::{Code, S3Result};
+use crate::lock;
+use crate::reply::{self, Body};
+use crate::s3_context::Stated;
+use crate::support::{LEGAL_HOLD, OBJECT_LOCK, RETENTION};
+use crate::xml::Writer;
+
+/// GetObjectLockConfiguration.
+pub(super) async fn get_configuration(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let rule = call.store.rules(call.grant()?).await?.lock.ok_or(Code::ObjectLockConfigurationNotFoundError)?;
+    Ok(document(OBJECT_LOCK.root, |xml| lock::write_rule(xml, &rule)))
+}
+
+/// PutObjectLockConfiguration.
+pub(super) async fn put_configuration(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let rule = lock::read_rule(&call.xml(&OBJECT_LOCK).await?)?;
+    configure(call, StatusCode::OK, BucketChange::Lock(rule)).await
+}
+
+/// GetObjectRetention.
+pub(super) async fn get_retention(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let retention = read(call, |lock| lock.retention).await?;
+    Ok(document(RETENTION.root, |xml| {
+        xml.text("Mode", lock::mode_name(retention.mode));
+        xml.text("RetainUntilDate", &lock::show_date(retention.until_ms));
+    }))
+}
+
+/// PutObjectRetention.
+pub(super) async fn put_retention(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let retention = lock::read_retention(&call.xml(&RETENTION).await?)?;
+    call.authorise_stated(Stated { lock: ObjectLock { retention, ..ObjectLock::default() }, ..Stated::default() })
+        .await?;
+    let bypass = asks_to_bypass(call)? && may_bypass(call, call.grant()?, None);
+    change_object(call, StatusCode::OK, ObjectChange::Retention(RetentionChange { retention, bypass })).await
+}
+
+/// GetObjectLegalHold.
+pub(super) async fn get_legal_hold(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let hold = read(call, |lock| lock.legal_hold).await?;
+    Ok(document(LEGAL_HOLD.root, |xml| xml.text("Status", lock::hold_name(hold))))
+}
+
+/// PutObjectLegalHold.
+pub(super) async fn put_legal_hold(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let hold = lock::read_hold(&call.xml(&LEGAL_HOLD).await?)?;
+    let lock = ObjectLock { legal_hold: Some(hold), ..ObjectLock::default() };
+    call.authorise_stated(Stated { lock, ..Stated::default() }).await?;
+    change_object(call, StatusCode::OK, ObjectChange::LegalHold(hold)).await
+}
+
+/// Returns whether the request asks to bypass governance retention. It is as if it did not unless [`may_bypass`].
+pub(super) fn asks_to_bypass(call: &Call<'_>) -> S3Result<bool> {
+    Ok(call.head.header("x-amz-bypass-governance-retention")?.is_some_and(|value| value.eq_ignore_ascii_case("true")))
+}
+
+/// Returns whether the caller may bypass the governance retention of the granted key; `version` is one from the body.
+pub(super) fn may_bypass(call: &Call<'_>, grant: &Grant, version: Option<&str>) -> bool {
+    match version {
+        Some(version) => call.access.allows_on_other(grant, Action::BypassGovernanceRetention, Some(version), None),
+        None => call.access.also_allows(grant, Action::BypassGovernanceRetention, None),
+    }
+}
+
+/// Reads a part of the granted version's lock.
+async fn read<T>(call: &mut Call<'_>, part: fn(ObjectLock) -> Option<T>) -> S3Result<T> {
+    let row = object_view(call, false).await?.row;
+    match row.lock.and_then(|lock| part(*lock)) {
+        Some(found) => Ok(found),
+        None if call.store.rules(call.grant()?).await?.lock.is_none() => Err(RefusalKind::LockNotEnabled.into()),
+        None => Err(Code::NoSuchObjectLockConfiguration.into()),
+    }
+}
+
+fn document(root: &str, content: impl FnOnce(&mut Writer)) -> Response<Body> {
+    let mut xml = Writer::document(400);
+    xml.root(root);
+    content(&mut xml);
+    xml.close(root);
+    reply::xml(xml)
+}

@@ -1,0 +1,155 @@
+//! The request documents of the support table, each with its elements.
+
+use super::vocabulary::Support::{self, *};
+use crate::error::Code::{self, NotImplemented};
+
+/// One element of a request document, by its path below the root.
+#[derive(Debug)]
+pub struct ElementRow {
+    /// Names joined with `/`.
+    pub path: &'static str,
+    /// What the gateway does.
+    pub support: Support,
+}
+
+/// A request document.
+#[derive(Debug)]
+pub struct Document {
+    /// The root element's name.
+    pub root: &'static str,
+    /// Its elements.
+    pub elements: &'static [ElementRow],
+}
+
+const fn known(path: &'static str) -> ElementRow {
+    ElementRow { path, support: Implemented }
+}
+
+const fn unknown(path: &'static str, code: Code) -> ElementRow {
+    ElementRow { path, support: Refused(code) }
+}
+
+/// The body of CompleteMultipartUpload.
+pub const COMPLETE: Document = Document {
+    root: "CompleteMultipartUpload",
+    elements: &[
+        known("Part"),
+        known("Part/PartNumber"),
+        known("Part/ETag"),
+        known("Part/ChecksumCRC32"),
+        known("Part/ChecksumCRC32C"),
+        known("Part/ChecksumCRC64NVME"),
+        known("Part/ChecksumSHA1"),
+        known("Part/ChecksumSHA256"),
+        unknown("Part/ChecksumSHA512", Code::InvalidRequest),
+        unknown("Part/ChecksumMD5", Code::InvalidRequest),
+        unknown("Part/ChecksumXXHASH64", Code::InvalidRequest),
+        unknown("Part/ChecksumXXHASH3", Code::InvalidRequest),
+        unknown("Part/ChecksumXXHASH128", Code::InvalidRequest),
+    ],
+};
+
+/// The body of DeleteObjects.
+pub const DELETE: Document = Document {
+    root: "Delete",
+    elements: &[
+        known("Quiet"),
+        known("Object"),
+        known("Object/Key"),
+        known("Object/ETag"),
+        known("Object/VersionId"),
+        unknown("Object/LastModifiedTime", NotImplemented),
+        unknown("Object/Size", NotImplemented),
+    ],
+};
+
+/// The body of CreateBucket.
+pub const CREATE_BUCKET: Document = Document {
+    root: "CreateBucketConfiguration",
+    elements: &[
+        known("LocationConstraint"),
+        unknown("Location", NotImplemented),
+        unknown("Bucket", NotImplemented),
+        known("Tags"),
+        known("Tags/Tag"),
+        known("Tags/Tag/Key"),
+        known("Tags/Tag/Value"),
+    ],
+};
+
+/// The body of PutBucketAcl and PutObjectAcl.
+pub const ACCESS_CONTROL_POLICY: Document = Document {
+    root: "AccessControlPolicy",
+    elements: &[
+        known("Owner"),
+        known("Owner/ID"),
+        known("Owner/DisplayName"),
+        known("AccessControlList"),
+        known("AccessControlList/Grant"),
+        known("AccessControlList/Grant/Permission"),
+        known("AccessControlList/Grant/Grantee"),
+        known("AccessControlList/Grant/Grantee/ID"),
+        known("AccessControlList/Grant/Grantee/DisplayName"),
+        known("AccessControlList/Grant/Grantee/URI"),
+        unknown("AccessControlList/Grant/Grantee/EmailAddress", Code::MethodNotAllowed),
+    ],
+};
+
+/// The body of PutPublicAccessBlock.
+pub const PUBLIC_ACCESS_BLOCK: Document = Document {
+    root: "PublicAccessBlockConfiguration",
+    elements: &[
+        known("BlockPublicAcls"),
+        known("IgnorePublicAcls"),
+        known("BlockPublicPolicy"),
+        known("RestrictPublicBuckets"),
+    ],
+};
+
+/// The body of PutBucketOwnershipControls.
+pub const OWNERSHIP_CONTROLS: Document =
+    Document { root: "OwnershipControls", elements: &[known("Rule"), known("Rule/ObjectOwnership")] };
+
+/// The body of PutBucketVersioning.
+pub const VERSIONING: Document =
+    Document { root: "VersioningConfiguration", elements: &[known("Status"), known("MfaDelete")] };
+
+/// The body of PutObjectTagging and PutBucketTagging.
+pub const TAGGING: Document = Document {
+    root: "Tagging",
+    elements: &[known("TagSet"), known("TagSet/Tag"), known("TagSet/Tag/Key"), known("TagSet/Tag/Value")],
+};
+
+/// The body of PutObjectLockConfiguration.
+pub const OBJECT_LOCK: Document = Document {
+    root: "ObjectLockConfiguration",
+    elements: &[
+        known("ObjectLockEnabled"),
+        known("Rule"),
+        known("Rule/DefaultRetention"),
+        known("Rule/DefaultRetention/Mode"),
+        known("Rule/DefaultRetention/Days"),
+        known("Rule/DefaultRetention/Years"),
+    ],
+};
+
+/// The body of PutObjectRetention.
+pub const RETENTION: Document = Document { root: "Retention", elements: &[known("Mode"), known("RetainUntilDate")] };
+
+/// The body of PutObjectLegalHold.
+pub const LEGAL_HOLD: Document = Document { root: "LegalHold", elements: &[known("Status")] };
+
+/// All request documents.
+pub const ELEMENTS: &[&Document] = &[
+    &COMPLETE,
+    &DELETE,
+    &CREATE_BUCKET,
+    &ACCESS_CONTROL_POLICY,
+    &PUBLIC_ACCESS_BLOCK,
+    &OWNERSHIP_CONTROLS,
+    &VERSIONING,
+    &TAGGING,
+    &OBJECT_LOCK,
+    &RETENTION,
+    &LEGAL_HOLD,
+];

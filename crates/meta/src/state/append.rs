@@ -1,0 +1,174 @@
+//! Appends: the object is a multipart one, and gets one part more. No row of an earlier part changes.
+
+use super::apply::{Apply, Decided, count_up, decided, refusal, refuse};
+use super::holder::Holder;
+use super::objects::check_expectation;
+use super::quotas::Change;
+use super::store::{Family, KeyRange, View};
+use super::uploads::PartHead;
+use super::{StateError, keys, multipart, rows};
+use plinth_protocol::meta::{AppendObject, Outcome, RefusalKind};
+use plinth_protocol::object::{
+    Body, Checksum, ChecksumKind, OBJECT_BYTES_MAX, ObjectBody, ObjectRow, PartRow, PartSpan,
+};
+use plinth_protocol::{RequestId, VersionId};
+
+/// Parts that are about to be stored, with their numbers.
+type NewParts = Vec<(u16, PartRow)>;
+
+fn span((number, part): &(u16, PartRow)) -> PartSpan {
+    let checksum = part.checksum.as_ref().map(|checksum| checksum.value.clone());
+    PartSpan { number: *number, size_bytes: part.size_bytes, checksum }
+}
+
+/// Returns the checksum of an object that has `spans` once a part is added; none unless the part has one that fits.
+fn extended(whole: Option<&Checksum>, size_bytes: u64, part: &PartRow, spans: &[PartSpan]) -> Option<Checksum> {
+    let (whole, added) = whole.zip(part.checksum.as_ref())?;
+    let kind = multipart::kind_of(whole.algorithm, Some(whole.kind)).filter(|_| added.algorithm == whole.algorithm)?;
+    let values: Vec<(u64, &[u8])> = match kind {
+        ChecksumKind::FullObject => vec![(size_bytes, &whole.value), (part.size_bytes, &added.value)],
+        ChecksumKind::Composite => {
+            spans.iter().map(|span| Some((span.size_bytes, span.checksum.as_deref()?))).collect::<Option<_>>()?
+        }
+    };
+    let fit = values.iter().all(|(_, value)| value.len() == multipart::value_bytes(whole.algorithm));
+    fit.then(|| multipart::checksum(whole.algorithm, kind, &values))
+}
+
+impl<V: View> Apply<'_, V> {
+    pub(super) fn append_object(&mut self, request: RequestId, append: &AppendObject) -> Result<Outcome, StateError> {
+        decided!(self.bucket(append.bucket));
+        if self.rules(append.bucket)?.versioning.is_some() {
+            return Ok(refuse(RefusalKind::WrongBucketState, "A bucket with versioning takes no appends."));
+        }
+        let current: Option<ObjectRow> = self.read(Family::Objects, &keys::object(append.bucket, &append.key))?;
+        if let Err(refusal) = check_expectation(append.expectation.as_ref(), current.as_ref().map(|row| &row.etag)) {
+            return Ok(Outcome::Refused(refusal));
+        }
+        if current.as_ref().map_or(0, |row| row.size_bytes) != append.offset {
+            return Ok(refuse(RefusalKind::WrongOffset, "the object has another size"));
+        }
+        if current.as_ref().map(|row| (row.request, row.modified)) != append.base {
+            return Ok(refuse(RefusalKind::SourceChanged, "the object has been replaced"));
+        }
+        let Some(size_bytes) =
+            append.offset.checked_add(append.part.size_bytes).filter(|size| *size <= OBJECT_BYTES_MAX)
+        else {
+            return Ok(refuse(RefusalKind::ObjectTooLarge, "an object has at most 48.8 TiB"));
+        };
+        let parts = decided!(self.new_parts(request, append));
+        match current {
+            Some(row) if row.upload.is_some() => self.extend(request, append, row, size_bytes, parts),
+            current => self.begin_parts(request, append, current, size_bytes, parts),
+        }
+    }
+
+    fn new_parts(&mut self, request: RequestId, append: &AppendObject) -> Decided<NewParts> {
+        let mut parts = NewParts::new();
+        for (number, part) in append.head.iter().map(|head| (1, head)).chain([(append.number, &append.part)]) {
+            let moved = self.check_body(&part.body, part.size_bytes).map(|()| self.since_moves(&part.body));
+            let body = match moved.map_or_else(|refusal| Ok(Err(refusal)), |moved| moved)? {
+                Ok(moved) => moved.unwrap_or_else(|| part.body.clone()),
+                Err(refusal) => return Ok(Err(refusal)),
+            };
+            parts.push((number, PartRow { modified: self.now, request, body, ..part.clone() }));
+        }
+        Ok(Ok(parts))
+    }
+
+    /// Makes a multipart object in the place of a plain one, or of none.
+    fn begin_parts(
+        &mut self,
+        request: RequestId,
+        append: &AppendObject,
+        current: Option<ObjectRow>,
+        size_bytes: u64,
+        parts: NewParts,
+    ) -> Result<Outcome, StateError> {
+        let AppendObject { bucket, ref key, upload, .. } = *append;
+        let is_whole = append.head.as_ref().map_or(0, |head| head.size_bytes) == append.offset;
+        if !is_whole || usize::from(append.number) != parts.len() || self.has_rows(bucket, key, upload)? {
+            return Ok(refuse(RefusalKind::Invalid, "the parts do not make the object"));
+        }
+        let spans: Vec<PartSpan> = parts.iter().map(span).collect();
+        let etag = multipart::etag(parts.iter().map(|(_, part)| &part.md5));
+        let mut row = ObjectRow { upload: Some(upload), ..ObjectRow::new(size_bytes, etag, self.now, request) };
+        row.checksum = match &append.head {
+            Some(head) => extended(head.checksum.as_ref(), head.size_bytes, &append.part, &spans),
+            None => append.part.checksum.clone(),
+        };
+        let mut headers = append.headers.clone();
+        (row.acl, row.tags) = (append.acl.clone(), append.tags.clone());
+        if let Some(old) = &current {
+            (row.acl, row.tags) = (old.acl.clone(), old.tags.clone());
+            let body: Option<ObjectBody> = self.read(Family::Bodies, &Holder::of_object(bucket, key, old).row())?;
+            headers = body.map_or(headers, |body| body.headers);
+        }
+        decided!(self.identify(bucket, key, &mut row, Some(VersionId(upload.0))));
+        let succession = self.succession(bucket, key, current)?;
+        decided!(self.charge(bucket, succession.change(Some(size_bytes))));
+        self.publish(bucket, key, succession, &row, &ObjectBody { headers, body: Body::Parts(spans) })?;
+        self.put_parts(key, append, &parts);
+        Ok(Outcome::Object(row))
+    }
+
+    /// Adds a part to a multipart object.
+    fn extend(
+        &mut self,
+        request: RequestId,
+        append: &AppendObject,
+        old: ObjectRow,
+        size_bytes: u64,
+        parts: NewParts,
+    ) -> Result<Outcome, StateError> {
+        let holder = Holder::of_object(append.bucket, &append.key, &old);
+        let Some(ObjectBody { headers, body: Body::Parts(mut spans) }) = self.read(Family::Bodies, &holder.row())?
+        else {
+            return Ok(refuse(RefusalKind::Invalid, "the object has no parts"));
+        };
+        let follows = spans.last().is_some_and(|last| last.number < append.number);
+        if !follows || old.upload != Some(append.upload) || append.head.is_some() {
+            return Ok(refuse(RefusalKind::Invalid, "the part does not follow those of the object"));
+        }
+        let mut md5s = decided!(self.md5s(holder.key, append, &spans));
+        decided!(self.charge(append.bucket, Change::of_object(Some(&old), Some(size_bytes))));
+        md5s.push(append.part.md5);
+        spans.extend(parts.iter().map(span));
+        let row = ObjectRow {
+            size_bytes,
+            etag: multipart::etag(md5s.iter()),
+            checksum: extended(old.checksum.as_ref(), old.size_bytes, &append.part, &spans),
+            modified: self.now,
+            made: Some(old.made()),
+            request,
+            ..old.clone()
+        };
+        self.count_object(append.bucket, 0, append.part.size_bytes, count_up)?;
+        self.put(Family::Objects, keys::object(append.bucket, &append.key), &row);
+        self.put(Family::Bodies, holder.row(), &ObjectBody { headers, body: Body::Parts(spans) });
+        self.put_parts(holder.key, append, &parts);
+        Ok(Outcome::Object(row))
+    }
+
+    /// Returns the MD5s of an object's parts.
+    fn md5s(&self, home: &str, append: &AppendObject, spans: &[PartSpan]) -> Decided<Vec<[u8; 16]>> {
+        // Parts that its Complete has left out may still have the new part's number, for a second or two.
+        if self.is_discarded(append.bucket, home, append.upload)? {
+            return Ok(Err(refusal(RefusalKind::SourceChanged, "the upload is still being taken apart")));
+        }
+        let mut md5s = Vec::with_capacity(spans.len() + 1);
+        self.each(Family::Parts, &KeyRange::of_prefix(&keys::upload(append.bucket, home, append.upload)), |_, row| {
+            md5s.push(PartHead::decode(row).map_err(rows::unreadable(Family::Parts))?.md5);
+            Ok(true)
+        })?;
+        Ok(if md5s.len() == spans.len() { Ok(md5s) } else { Err(refusal(RefusalKind::Invalid, "parts are missing")) })
+    }
+
+    fn put_parts(&mut self, home: &str, append: &AppendObject, parts: &NewParts) {
+        for (number, part) in parts {
+            let holder = Holder::of_part(append.bucket, home, append.upload, *number);
+            self.put(Family::Parts, holder.row(), part);
+            self.owe_fragments(holder, &part.body);
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Deletions that lifecycle rules order. The job judges by a listing; only what is still as it was listed goes.
+
+use super::apply::{Apply, decided, refuse};
+use super::history::{self, Version};
+use super::store::{Family, View};
+use super::{StateError, keys};
+use plinth_protocol::meta::{Outcome, RefusalKind};
+use plinth_protocol::versions::{EXPIRIES_MAX, Expire, Expiry};
+use plinth_protocol::{BucketId, RequestId};
+
+impl<V: View> Apply<'_, V> {
+    pub(super) fn expire(&mut self, request: RequestId, expire: &Expire) -> Result<Outcome, StateError> {
+        decided!(self.bucket(expire.bucket));
+        if self.rules(expire.bucket)?.revision > expire.revision {
+            return Ok(refuse(RefusalKind::StaleEpoch, "the bucket's configuration has changed"));
+        }
+        // After a jump of time nothing is known to be old.
+        if self.shard.record.expiry_held_ms.is_some() {
+            return Ok(Outcome::Changed(0));
+        }
+        let mut expired = 0;
+        for expiry in expire.expiries.iter().take(EXPIRIES_MAX) {
+            if let Some(version) = self.judged(expire.bucket, expiry)? {
+                expired += u64::from(self.expire_version(request, expire.bucket, &expiry.key, version)?);
+            }
+        }
+        Ok(Outcome::Changed(expired))
+    }
+
+    /// Returns the version that an expiry names, if it is still as it was judged.
+    fn judged(&self, bucket: BucketId, expiry: &Expiry) -> Result<Option<Version>, StateError> {
+        let Expiry { key, version, request, successor, tags } = expiry;
+        let found = history::find(self, bucket, key, Some(*version))?;
+        let Some(found) = found.filter(|found| found.row.request == *request && found.row.tags == *tags) else {
+            return Ok(None);
+        };
+        let latest = history::find(self, bucket, key, None)?.map(|latest| latest.row.modified);
+        let holds = match *successor {
+            Some(successor) => {
+                let exists = latest == Some(successor)
+                    || self.get(Family::Versions, &keys::history(bucket, key, successor))?.is_some();
+                exists && successor > found.row.modified
+            }
+            None if found.row.marker => {
+                let is_alone = self.scan(Family::Versions, &keys::history_of(bucket, key), 2)?.len() == 1;
+                is_alone && latest == Some(found.row.modified)
+            }
+            None => found.is_current,
+        };
+        Ok(holds.then_some(found))
+    }
+
+    /// Returns whether it has gone: a locked version stays.
+    fn expire_version(
+        &mut self,
+        request: RequestId,
+        bucket: BucketId,
+        key: &str,
+        version: Version,
+    ) -> Result<bool, StateError> {
+        if version.is_current && self.rules(bucket)?.versioning.is_some() {
+            return Ok(self.mark(bucket, key, Some(version.row), request)?.is_ok());
+        }
+        Ok(self.remove(bucket, key, version, false)?.is_ok())
+    }
+}

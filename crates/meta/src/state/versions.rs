@@ -1,0 +1,247 @@
+//! How a key gains and loses versions. `history.rs` says where their rows stand.
+
+use super::apply::{Apply, Decided, count_down, count_up, refusal};
+use super::history::{self, Version};
+use super::holder::Holder;
+use super::quotas::Change;
+use super::rows::{GoneVersion, VersionRow};
+use super::store::{Family, KeyRange, View};
+use super::{StateError, keys, rows};
+use plinth_protocol::bucket::Versioning;
+use plinth_protocol::meta::RefusalKind;
+use plinth_protocol::object::{Etag, Home, ObjectBody, ObjectRow};
+use plinth_protocol::versions::Removal;
+use plinth_protocol::{BucketId, HybridTime, RequestId, VersionId};
+
+/// What a new latest version does to those that its key has.
+pub(super) struct Succession {
+    /// The current object, if it becomes a noncurrent version.
+    kept: Option<ObjectRow>,
+    /// The version that is destroyed.
+    destroyed: Option<Version>,
+    /// The time of the new one.
+    pub modified: HybridTime,
+}
+
+impl Succession {
+    /// Returns what a new version of this size, or with none a delete marker, means for quotas.
+    pub(super) fn change(&self, size_bytes: Option<u64>) -> Change {
+        Change::of_object(self.destroyed.as_ref().and_then(Version::object), size_bytes)
+    }
+}
+
+fn index_row(row: &ObjectRow) -> VersionRow {
+    VersionRow { modified: row.modified, stripes: history::has_stripes(row), gone: false }
+}
+
+impl<V: View> Apply<'_, V> {
+    /// Works out what a new version would do to a key that has this current object.
+    pub(super) fn succession(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        current: Option<ObjectRow>,
+    ) -> Result<Succession, StateError> {
+        let Some(versioning) = self.rules(bucket)?.versioning else {
+            return Ok(Succession { kept: None, destroyed: current.map(Version::current), modified: self.now });
+        };
+        let latest = match &current {
+            Some(row) => Some(row.modified),
+            None => history::newest(self, bucket, key)?.map(|row| row.modified),
+        };
+        // All commands of an entry have one time.
+        let modified = latest.map_or(self.now, |latest| self.now.max(latest.next()));
+        let destroyed = match versioning {
+            Versioning::Enabled => None,
+            Versioning::Suspended => history::find(self, bucket, key, Some(VersionId::NULL))?,
+        };
+        let kept = current.filter(|_| destroyed.as_ref().is_none_or(|null| !null.is_current));
+        Ok(Succession { kept, destroyed, modified })
+    }
+
+    /// Gives a new row the id that its sender has drawn, if its bucket needs one.
+    pub(super) fn identify(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        row: &mut ObjectRow,
+        id: Option<VersionId>,
+    ) -> Decided<()> {
+        let rules = self.rules(bucket)?;
+        if !rules.atomic && rules.versioning != Some(Versioning::Enabled) {
+            return Ok(Ok(()));
+        }
+        let Some(id) = id.filter(|id| *id != VersionId::NULL) else {
+            return Ok(Err(refusal(RefusalKind::Invalid, "the bucket needs version ids: upgrade the gateway")));
+        };
+        if history::has_id(self, bucket, key, id)? {
+            return Ok(Err(refusal(RefusalKind::Invalid, "the version id is taken")));
+        }
+        match rules.atomic {
+            true => row.home = Some(Box::new(Home { key: None, id })),
+            false => row.version = Some(id),
+        }
+        Ok(Ok(()))
+    }
+
+    /// Makes an object its key's current one. All checks have passed.
+    pub(super) fn publish(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        succession: Succession,
+        row: &ObjectRow,
+        body: &ObjectBody,
+    ) -> Result<(), StateError> {
+        self.make_way(bucket, key, succession)?;
+        self.count_object(bucket, 1, row.size_bytes, count_up)?;
+        let place = Holder::of_object(bucket, key, row).row();
+        if row.body_id().is_some() {
+            self.put(Family::Versions, keys::index(&place), &index_row(row));
+        }
+        self.put(Family::Objects, keys::object(bucket, key), row);
+        self.put(Family::Bodies, place, body);
+        Ok(())
+    }
+
+    /// Makes a delete marker the latest version of a key in a bucket with versioning.
+    pub(super) fn mark(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        current: Option<ObjectRow>,
+        request: RequestId,
+    ) -> Decided<Removal> {
+        let succession = self.succession(bucket, key, current)?;
+        let etag = Etag { md5: [0; 16], parts: None };
+        let mut row = ObjectRow { marker: true, ..ObjectRow::new(0, etag, succession.modified, request) };
+        // No fragment names a marker, so nobody has to draw its id beforehand.
+        if let Err(refusal) = self.identify(bucket, key, &mut row, Some(VersionId(request.0)))? {
+            return Ok(Err(refusal));
+        }
+        if let Err(refusal) = self.charge(bucket, succession.change(None))? {
+            return Ok(Err(refusal));
+        }
+        self.make_way(bucket, key, succession)?;
+        self.batch.delete(Family::Objects, keys::object(bucket, key));
+        self.put_history(bucket, key, &row);
+        self.count_marker(bucket, count_up)?;
+        Ok(Ok(Removal { version: row.version_id(), marker: true }))
+    }
+
+    /// Destroys one version for good, unless it is locked. The one before it may become current.
+    pub(super) fn remove(&mut self, bucket: BucketId, key: &str, mut version: Version, bypass: bool) -> Decided<()> {
+        if let Err(refusal) = self.unlock(&mut version.row, bypass) {
+            return Ok(Err(refusal));
+        }
+        if let Err(refusal) = self.charge(bucket, Change::of_object(version.object(), None))? {
+            return Ok(Err(refusal));
+        }
+        let is_latest = version.is_current
+            || history::find(self, bucket, key, None)?.is_some_and(|latest| latest.row == version.row);
+        self.destroy(bucket, key, &version)?;
+        if !is_latest {
+            self.keep_position(bucket, key, &version.row);
+        } else if self.rules(bucket)?.versioning.is_some() {
+            self.promote(bucket, key)?;
+        }
+        Ok(Ok(()))
+    }
+
+    /// Leaves the key without a current object, but for the row, which the caller replaces or removes.
+    fn make_way(&mut self, bucket: BucketId, key: &str, succession: Succession) -> Result<(), StateError> {
+        if let Some(version) = &succession.destroyed {
+            self.destroy(bucket, key, version)?;
+        }
+        if let Some(row) = &succession.kept {
+            self.put_history(bucket, key, row);
+        }
+        Ok(())
+    }
+
+    fn put_history(&mut self, bucket: BucketId, key: &str, row: &ObjectRow) {
+        self.put(Family::Versions, keys::history(bucket, key, row.modified), row);
+        self.put(Family::Versions, keys::index(&keys::body(bucket, key, row.version)), &index_row(row));
+    }
+
+    /// Makes the newest version in the history of a key current, unless it is a marker.
+    fn promote(&mut self, bucket: BucketId, key: &str) -> Result<(), StateError> {
+        let Some(row) = history::newest(self, bucket, key)?.filter(|row| !row.marker) else { return Ok(()) };
+        self.batch.delete(Family::Versions, keys::history(bucket, key, row.modified));
+        if row.version.is_none() {
+            self.batch.delete(Family::Versions, keys::index(&keys::object(bucket, key)));
+        }
+        self.put(Family::Objects, keys::object(bucket, key), &row);
+        Ok(())
+    }
+
+    /// Removes the rows of a version, takes it out of the counters and queues its stripes.
+    pub(super) fn destroy(&mut self, bucket: BucketId, key: &str, version: &Version) -> Result<(), StateError> {
+        let (row, (family, place)) = (&version.row, version.place(bucket, key));
+        let holder = Holder::of_object(bucket, key, row);
+        self.batch.delete(family, place);
+        if !version.is_current || holder.id.is_some() {
+            self.batch.delete(Family::Versions, keys::index(&holder.row()));
+        }
+        if row.marker {
+            return self.count_marker(bucket, count_down);
+        }
+        self.count_object(bucket, 1, row.size_bytes, count_down)?;
+        let lock = row.lock.as_deref().copied();
+        if let Some(upload) = row.upload {
+            self.displacing(Some(row.made()), lock, |apply| apply.drop_parts(bucket, holder.key, upload))?;
+        } else if let Some(body) = self.read::<ObjectBody>(Family::Bodies, &holder.row())? {
+            self.displacing(Some(row.made()), lock, |apply| apply.free(holder, &body.body))?;
+        }
+        self.batch.delete(Family::Bodies, holder.row());
+        Ok(())
+    }
+
+    /// Remembers where a deleted version stood, until the safe point has passed: a listing may go on after it. One that
+    /// goes on after a deleted latest version needs no help.
+    fn keep_position(&mut self, bucket: BucketId, key: &str, row: &ObjectRow) {
+        let body = keys::body(bucket, key, row.version);
+        self.put(Family::Versions, keys::gone(self.now, &body), &GoneVersion { modified: row.modified });
+        self.put(Family::Versions, keys::index(&body), &VersionRow { stripes: false, gone: true, ..index_row(row) });
+    }
+
+    /// Forgets at most `limit` positions from before a time; returns how many.
+    pub(super) fn forget_positions(&mut self, before: HybridTime, limit: usize) -> Result<usize, StateError> {
+        let passed = KeyRange { start: keys::gone(HybridTime(0), &[]), end: Some(keys::gone(before, &[])) };
+        let passed = self.scan(Family::Versions, &passed, limit)?;
+        for (place, row) in &passed {
+            let GoneVersion { modified } = rows::decode(Family::Versions, row)?;
+            let index = keys::index(keys::parse_gone(place).map_err(rows::unreadable(Family::Versions))?);
+            // A key can have one `null` version after the other.
+            if self.read(Family::Versions, &index)? == Some(VersionRow { modified, stripes: false, gone: true }) {
+                self.batch.delete(Family::Versions, index);
+            }
+            self.batch.delete(Family::Versions, place.clone());
+        }
+        Ok(passed.len())
+    }
+
+    /// Changes the counters of a bucket and of the shard.
+    pub(super) fn count_object(
+        &mut self,
+        bucket: BucketId,
+        objects: u64,
+        bytes: u64,
+        count: fn(&mut u64, u64),
+    ) -> Result<(), StateError> {
+        if let Ok(usage) = self.bucket(bucket)? {
+            count(&mut usage.record.objects, objects);
+            count(&mut usage.record.bytes, bytes);
+        }
+        count(&mut self.shard.record.objects, objects);
+        count(&mut self.shard.record.object_bytes, bytes);
+        Ok(())
+    }
+
+    fn count_marker(&mut self, bucket: BucketId, count: fn(&mut u64, u64)) -> Result<(), StateError> {
+        if let Ok(usage) = self.bucket(bucket)? {
+            count(usage.record.markers.get_or_insert(0), 1);
+        }
+        Ok(())
+    }
+}

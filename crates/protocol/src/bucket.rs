@@ -1,0 +1,109 @@
+//! A bucket's configuration (decision 92).
+//!
+//! The system group keeps all of it. What commits depend on are the bucket's [`BucketRules`], of which each shard has a
+//! copy. Everything else is a [`BucketDocument`], which the metadata stores without reading it.
+
+use crate::ids::BucketId;
+use crate::lock::LockRule;
+use crate::{choice, numbered, record};
+use bytes::Bytes;
+
+/// Largest content of a document in bytes. With its name it fits into one reply.
+pub const DOCUMENT_BYTES_MAX: usize = 900 << 10;
+/// Largest content of a document that has an id, in bytes.
+pub const NAMED_DOCUMENT_BYTES_MAX: usize = 8 << 10;
+/// Longest id of a document in bytes (S3's for inventory configurations).
+pub const DOCUMENT_ID_BYTES_MAX: usize = 64;
+/// Most documents of one kind in a bucket (S3's for inventory configurations).
+pub const DOCUMENTS_MAX: usize = 1000;
+
+numbered! {
+    /// What a write does with the version that it replaces. A bucket that has had either never has neither again.
+    pub enum Versioning {
+        /// It keeps it.
+        Enabled = 1,
+        /// It makes the `null` version, and destroys an earlier one of that name.
+        Suspended = 2,
+    }
+}
+
+record! {
+    /// What the commits of a bucket's objects depend on.
+    #[derive(Default)]
+    pub struct BucketRules {
+        /// Counts the changes of the bucket's configuration, those of its documents too.
+        1 => revision: u64,
+        /// All keys stay in one shard, so that one commit can change several. Such a bucket has no versions.
+        2 => atomic: bool,
+        3 => versioning: Option<Versioning>,
+        /// Present once object lock is enabled, which is for ever.
+        4 => lock: Option<LockRule>,
+    }
+}
+
+numbered! {
+    /// The configurations that gateways and jobs read.
+    pub enum DocumentKind {
+        Tags = 1,
+        Cors = 2,
+        Website = 3,
+        Lifecycle = 4,
+        Logging = 5,
+        /// The only kind of which a bucket may have several.
+        Inventory = 6,
+    }
+}
+
+record! {
+    /// Names a document of a bucket.
+    pub struct DocumentName {
+        1 => kind: DocumentKind,
+        /// Empty unless the kind is `Inventory`.
+        2 => id: String,
+    }
+}
+
+record! {
+    /// One configuration of a bucket.
+    pub struct BucketDocument {
+        1 => name: DocumentName,
+        /// An encoded record of the type that the kind has.
+        2 => content: Bytes,
+    }
+}
+
+choice! {
+    /// A change of a bucket's configuration.
+    pub enum BucketChange {
+        /// Refused as `WrongBucketState` for an atomic bucket, and if it would suspend the versions of a locked one.
+        1 => Versioning(Versioning),
+        /// Enables object lock, or changes its default. Refused as `WrongBucketState` unless versioning is enabled.
+        2 => Lock(LockRule),
+        /// Only at creation.
+        3 => Atomic,
+        /// Refused as `TooManyDocuments` beyond [`DOCUMENTS_MAX`].
+        4 => PutDocument(BucketDocument),
+        /// Refused as `NoSuchDocument` if it has an id and does not exist.
+        5 => DeleteDocument(DocumentName),
+    }
+}
+
+record! {
+    /// A page of a bucket's documents of one kind, in the order of their ids.
+    pub struct DocumentsQuery {
+        1 => bucket: BucketId,
+        /// The first one that is wanted.
+        2 => from: DocumentName,
+        3 => limit: u32,
+    }
+}
+
+record! {
+    /// A page of documents.
+    pub struct DocumentsPage {
+        1 => documents: Vec<BucketDocument>,
+        2 => more: bool,
+        /// The revision of the bucket's configuration that they belong to.
+        3 => revision: u64,
+    }
+}

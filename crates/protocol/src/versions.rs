@@ -1,0 +1,86 @@
+//! The versions of keys: how they are listed, and how lifecycle rules delete them.
+
+use crate::ids::{BucketId, HybridTime, RequestId, VersionId};
+use crate::object::{ObjectRow, Tags};
+use crate::record;
+
+/// Most versions that one command expires.
+pub const EXPIRIES_MAX: usize = 100;
+
+record! {
+    /// A page of versions and delete markers: by key, and within a key the newest first. In a bucket without versioning
+    /// each object is its key's `null` version.
+    pub struct VersionsQuery {
+        1 => bucket: BucketId,
+        2 => prefix: String,
+        3 => delimiter: Option<String>,
+        /// The page starts after all versions of this key, or after the common prefix that it belongs to.
+        4 => after: Option<String>,
+        /// Only after this version of that key. If the shard has forgotten it, the page starts with the key's newest.
+        5 => after_version: Option<VersionId>,
+        /// Only after that key's version of this time, whether it still exists or not. Overrules `after_version`.
+        6 => after_modified: Option<HybridTime>,
+        7 => limit: u32,
+    }
+}
+
+record! {
+    /// A version or a delete marker in a listing.
+    pub struct VersionEntry {
+        1 => key: String,
+        2 => row: ObjectRow,
+        /// Whether the key has nothing newer.
+        3 => latest: bool,
+    }
+}
+
+record! {
+    /// A page of versions: entries and common prefixes each in order.
+    #[derive(Default)]
+    pub struct VersionsPage {
+        1 => entries: Vec<VersionEntry>,
+        2 => prefixes: Vec<String>,
+        /// Whether anything follows the last entry or prefix, whichever is greater.
+        3 => more: bool,
+    }
+}
+
+record! {
+    /// What a delete has done in a bucket with versions.
+    #[derive(Copy)]
+    pub struct Removal {
+        /// The delete marker that it has made, or the version that it has named.
+        1 => version: VersionId,
+        /// Whether that is or was a delete marker.
+        2 => marker: bool,
+    }
+}
+
+record! {
+    /// Deletes what lifecycle rules have judged. The outcome counts the deletions: `Changed`.
+    ///
+    /// Refused as `StaleEpoch` if the shard knows a later revision of the bucket's configuration.
+    pub struct Expire {
+        1 => bucket: BucketId,
+        /// The revision that the rules belong to.
+        2 => revision: u64,
+        /// At most [`EXPIRIES_MAX`]. One that is locked, or no longer as it was judged, is passed over.
+        3 => expiries: Vec<Expiry>,
+    }
+}
+
+record! {
+    /// One version as a listing has shown it.
+    ///
+    /// A current object is deleted as by a request without a version id. A current delete marker goes only if it is all
+    /// that its key has. A noncurrent version or marker goes for good.
+    pub struct Expiry {
+        1 => key: String,
+        2 => version: VersionId,
+        /// The request that made it.
+        3 => request: RequestId,
+        /// Of a noncurrent version: the time of the next newer one, which must still exist.
+        4 => successor: Option<HybridTime>,
+        5 => tags: Tags,
+    }
+}
