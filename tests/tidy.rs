@@ -213,6 +213,51 @@ fn promises_name_tests_that_exist() {
     check("Every promise names a test that exists:", broken);
 }
 
+/// The statements that the S3 contract was agreed with, by letter and last number. The page may have more.
+const S3_STATEMENTS: &str = "A2 B3 C6 D3 E3 F3 H5 K8 L6 M8 R4 S9 T2 X3 Y4";
+
+/// Returns whether a word is a letter and a number.
+fn is_statement_id(word: &str) -> bool {
+    word.strip_prefix(|letter: char| letter.is_ascii_alphabetic()).is_some_and(|rest| rest.parse::<u8>().is_ok())
+}
+
+/// The ids that names of tests begin with, in upper case: `c4_d2_quiet…` has two.
+fn ids_of_tests(tree: &Tree) -> BTreeSet<String> {
+    let mut names = Vec::new();
+    for file in tree.ending(".py") {
+        names.extend(file.text.lines().filter_map(|line| line.trim().strip_prefix("def test_")));
+    }
+    for file in tree.ending(".rs") {
+        let tests = ["#[test]", "#[tokio::test"].into_iter().flat_map(|mark| file.text.split(mark).skip(1));
+        names.extend(tests.filter_map(|text| Some(text.split_once("fn ")?.1)));
+    }
+    let ids = names.into_iter().flat_map(|name| name.split('_').take_while(|word| is_statement_id(word)));
+    ids.map(str::to_uppercase).collect()
+}
+
+#[test]
+fn every_statement_about_s3_has_a_test_named_after_it() {
+    let tree = Tree::read();
+    let page = tree.text("docs/s3.md").expect("the project has docs/s3.md");
+    let (tested, mut stated, mut broken) = (ids_of_tests(&tree), BTreeSet::new(), Vec::new());
+    for (index, line) in page.lines().enumerate() {
+        let words = line.strip_prefix("- ").unwrap_or_default().split([' ', ',']).filter(|word| !word.is_empty());
+        for id in words.take_while(|word| is_statement_id(word)) {
+            if !stated.insert(id) {
+                broken.push(format!("docs/s3.md:{}: there is another {id}", index + 1));
+            }
+            if !tested.contains(id) && !line.contains("*Not yet") {
+                broken.push(format!("docs/s3.md:{}: no test's name begins with {}_", index + 1, id.to_lowercase()));
+            }
+        }
+    }
+    for (letter, last) in S3_STATEMENTS.split(' ').map(|id| id.split_at(1)) {
+        let ids = (1..=last.parse().expect("a number")).map(|number: u8| format!("{letter}{number}"));
+        broken.extend(ids.filter(|id| !stated.contains(id.as_str())).map(|id| format!("docs/s3.md: {id} is gone")));
+    }
+    check("Every statement of docs/s3.md has a test that is named after it:", broken);
+}
+
 #[test]
 fn nothing_is_named_after_nothing() {
     let tree = Tree::read();

@@ -154,7 +154,7 @@ class TestSlowReader(FaultTest):
     def url(self, s3, key):
         return self.cluster.endpoint.rstrip("/") + s3.presigned("GET", f"/{BUCKET}/{key}")
 
-    def test_it_reads_on_far_beyond_the_retention(self):
+    def test_r4_it_reads_on_far_beyond_the_retention(self):
         s3 = wire.S3(self.cluster.endpoint, self.cluster.access_key, self.cluster.secret_key)
         s3.make_bucket(BUCKET)
         got, status = self.read_slowly(s3, "kept", 15)

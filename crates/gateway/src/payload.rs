@@ -321,6 +321,12 @@ impl Claims {
                 }
             }
         }
+        if let Some(text) = head.header("x-amz-checksum-algorithm")? {
+            let named = checksum::parse_algorithm(&text)?;
+            if found.get_or_insert((named, Claimed::Nothing)).0 != named {
+                return Code::InvalidRequest.fail("Value for x-amz-checksum-algorithm header is invalid.");
+            }
+        }
         Ok(Claims { md5, checksum: found })
     }
 

@@ -22,7 +22,7 @@ pub enum ByteRange {
 impl ByteRange {
     /// Parses a header.
     pub fn parse(text: &str) -> Option<Self> {
-        let range = text.trim().strip_prefix("bytes=")?.trim();
+        let range = text.trim().strip_prefix("bytes=")?;
         let (first, last) = range.split_once('-')?;
         let number = |text: &str| -> Option<u64> {
             if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -67,7 +67,7 @@ pub fn unsatisfiable(size_bytes: u64) -> S3Error {
 /// Parses `x-amz-copy-source-range`: both ends given, inside the source (Y4).
 ///
 /// # Errors
-/// `InvalidArgument` for any other form, `InvalidRange` outside the source.
+/// `InvalidArgument` for any other form, and outside the source.
 pub fn parse_copy_source(text: &str, size_bytes: u64) -> S3Result<Range<u64>> {
     match ByteRange::parse(text) {
         Some(ByteRange::From { first, last: Some(last) }) if last < size_bytes => Ok(first..last + 1),

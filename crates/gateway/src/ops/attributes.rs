@@ -24,7 +24,7 @@ struct PartsPage {
 
 /// GetObjectAttributes.
 pub(super) async fn attributes(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let Some(wanted) = call.head.header("x-amz-object-attributes")? else {
+    let Some(wanted) = call.head.header("x-amz-object-attributes")?.filter(|text| !text.is_empty()) else {
         return Code::InvalidRequest.fail("Missing required header for this request: x-amz-object-attributes");
     };
     let wanted: Vec<String> =
@@ -37,6 +37,7 @@ pub(super) async fn attributes(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         limit: number(call, "x-amz-max-parts")?.unwrap_or(PARTS_MAX).min(PARTS_MAX),
     };
     let view = object_view(call, true).await?;
+    super::get::judge(call.head, &view)?;
     let row = &view.row;
     let has = |name: &str| wanted.iter().any(|wanted| wanted == name);
     let mut xml = Writer::document(600);
@@ -47,7 +48,8 @@ pub(super) async fn attributes(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     }
     if let Some(checksum) = row.checksum.as_ref().filter(|_| has("Checksum")) {
         xml.open("Checksum");
-        xml.text(checksum::element_name(checksum.algorithm), &checksum::show(checksum));
+        // Without the number of parts, unlike everywhere else.
+        xml.text(checksum::element_name(checksum.algorithm), &checksum::show_value(&checksum.value));
         xml.plain("ChecksumType", checksum::kind_name(checksum.kind).as_bytes());
         xml.close("Checksum");
     }

@@ -174,8 +174,8 @@ pub(super) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let query = &call.head.query;
     let most = query.number("max-buckets", 1, BUCKETS_MAX)?.unwrap_or(BUCKETS_MAX) as usize;
     let prefix = query.get("prefix").unwrap_or_default().to_owned();
-    let mut after =
-        query.get("continuation-token").map(super::list::decode_token).transpose()?.map(|place| place.after);
+    let token = query.get("continuation-token").filter(|token| !token.is_empty());
+    let mut after = token.map(super::list::decode_token).transpose()?.map(|place| place.after);
     let region = query.get("bucket-region").map(str::to_owned);
     let mut found = Vec::new();
     loop {

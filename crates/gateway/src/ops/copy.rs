@@ -23,6 +23,7 @@ use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::fairness::Meter;
 use crate::head::Head;
+use crate::payload::content_length;
 use crate::range;
 use crate::reply::Body;
 use crate::request_trace::Stage;
@@ -59,6 +60,9 @@ impl Source {
 
 /// Finds the source: the same authorisation as any read, then its conditions (Y2).
 async fn source(call: &mut Call<'_>) -> S3Result<Source> {
+    if content_length(call.head, call.verified.payload).is_ok_and(|length| length > 0) {
+        return Code::InvalidRequest.fail("A copy takes its bytes from its source, and must have no body.");
+    }
     let named = parse_source(&call.head.header("x-amz-copy-source")?.ok_or(Code::InvalidArgument)?)?;
     if named.key.len() > KEY_BYTES_MAX {
         return Err(Code::KeyTooLongError.into());
@@ -259,7 +263,8 @@ pub(super) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
     let (upload, number) = (upload_id(call.head)?, part_number(call.head)?);
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
     let source = source(call).await?;
-    let algorithm = part_algorithm(&open_upload(call, upload).await?);
+    let open = open_upload(call, upload).await?;
+    let (algorithm, shows_checksum) = (part_algorithm(&open), open.algorithm.is_some());
     let size = source.view.row.size_bytes;
     let bytes = match call.head.header("x-amz-copy-source-range")? {
         Some(text) => range::parse_copy_source(&text, size)?,
@@ -289,7 +294,7 @@ pub(super) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
         let (Outcome::Part(row), replayed) = decided(outcome)? else { return Err(unexpected("Part")) };
         let mut xml = Writer::document(400);
         let etag = Etag { md5: row.md5, parts: None };
-        write_result(&mut xml, "CopyPartResult", &etag, row.modified, row.checksum.as_ref());
+        write_result(&mut xml, "CopyPartResult", &etag, row.modified, row.checksum.as_ref().filter(|_| shows_checksum));
         Ok(Done::new(xml, replayed, None))
     };
     let mut response = answer_when_done(call, None, Box::pin(work)).await?;

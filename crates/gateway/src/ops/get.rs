@@ -69,7 +69,7 @@ pub(super) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         if let Some((_, failure)) = failed.take_if(|(row, _)| *row == view.row) {
             return Err(read_failure(failure));
         }
-        judge(call.head, &view.row)?;
+        judge(call.head, &view)?;
         let slice = match part {
             Some(number) => part_slice(&view, number)?,
             None => range_slice(call.head, range_header, &view.row)?,
@@ -99,13 +99,26 @@ fn is_gone(failure: &Failure) -> bool {
     matches!(failure.kind, FailureKind::Conflict | FailureKind::NotFound)
 }
 
-fn judge(head: &Head, row: &ObjectRow) -> S3Result<()> {
+/// Decides the conditions of a read (C5).
+pub(super) fn judge(head: &Head, view: &ObjectView) -> S3Result<()> {
+    let row = &view.row;
     match conditions::judge_read(head, "", row)? {
         Verdict::Proceed => Ok(()),
         Verdict::Failed(condition) => Err(conditions::failed(condition)),
-        Verdict::NotModified => Err(S3Error::from(Code::NotModified)
-            .header(header::ETAG, etag_value(&row.etag))
-            .header(header::LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header())),
+        Verdict::NotModified => {
+            let mut error = S3Error::from(Code::NotModified)
+                .header(header::ETAG, etag_value(&row.etag))
+                .header(header::LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header());
+            let mut shown = HeaderMap::new();
+            view.body.iter().for_each(|body| stored::write(&body.headers, &mut shown));
+            // A cache renews its copy's life from these (RFC 9110, section 15.4.5).
+            for name in [header::CACHE_CONTROL, header::EXPIRES] {
+                if let Some(value) = shown.remove(&name) {
+                    error = error.header(name, value);
+                }
+            }
+            Err(error)
+        }
     }
 }
 

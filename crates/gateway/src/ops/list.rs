@@ -155,7 +155,8 @@ pub(super) async fn list_v2(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let start_after = term(query, "start-after")?;
     let token = query.get("continuation-token");
     let fetch_owner = matches!(query.get("fetch-owner"), Some("true"));
-    let place = match token {
+    // Clients that page in a loop begin with an empty one.
+    let place = match token.filter(|token| !token.is_empty()) {
         Some(token) => Some(decode_token(token)?),
         None if start_after.is_empty() => None,
         None => Some(Place { after: start_after.clone(), is_prefix: false }),

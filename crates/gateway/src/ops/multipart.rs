@@ -211,7 +211,9 @@ fn read_part(element: &Element) -> S3Result<Listed> {
     let mut found: Option<(ChecksumAlgorithm, Bytes)> = None;
     for algorithm in ALGORITHMS {
         let Some(text) = element.child_text(checksum::element_name(algorithm))? else { continue };
-        let (value, _) = checksum::parse_value(algorithm, text.trim())?;
+        let (value, _) = checksum::parse_value(algorithm, text.trim()).map_err(|_| {
+            S3Error::argument(checksum::element_name(algorithm), "", "The checksum of a part cannot be read.")
+        })?;
         if found.replace((algorithm, value)).is_some() {
             return Code::InvalidRequest.fail("A part carries several checksums.");
         }
@@ -241,7 +243,7 @@ pub(super) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let size_bytes = match call.head.header("x-amz-mp-object-size")? {
         Some(text) => Some(
             text.parse::<u64>()
-                .map_err(|_| S3Error::argument("x-amz-mp-object-size", &text, "The size is not a number."))?,
+                .map_err(|_| Code::InvalidRequest.with("x-amz-mp-object-size is not a number of bytes."))?,
         ),
         None => None,
     };

@@ -3,7 +3,7 @@
 use http::Response;
 use plinth_protocol::UploadId;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, PartsPage, UploadEntry, UploadsPage, UploadsQuery};
-use plinth_protocol::object::{ChecksumAlgorithm, ChecksumKind, Etag, UploadRow};
+use plinth_protocol::object::{Etag, UploadRow};
 
 use super::list::{encoding, page_size, term};
 use super::multipart::{open_upload, upload_id};
@@ -21,7 +21,7 @@ use crate::xml::{UrlEncoded, Writer};
 pub(super) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let upload = upload_id(call.head)?;
     let limit = page_size(&call.head.query, "max-parts")?;
-    let marker = call.head.query.number("part-number-marker", 0, u64::from(u16::MAX))?.unwrap_or(0);
+    let marker = call.head.query.number("part-number-marker", 0, i32::MAX as u64)?.unwrap_or(0);
     let encoding = encoding(&call.head.query)?;
     let open = open_upload(call, upload).await?;
     let key = call.head.key().to_owned();
@@ -41,10 +41,7 @@ pub(super) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     xml.text("UploadId", &upload.to_string());
     write_initiator_and_owner(&mut xml, &open, owners);
     xml.plain("StorageClass", b"STANDARD");
-    let algorithm = open.algorithm.unwrap_or(ChecksumAlgorithm::Crc64Nvme);
-    xml.plain("ChecksumAlgorithm", checksum::value_name(algorithm).as_bytes());
-    let kind = open.kind.unwrap_or(ChecksumKind::FullObject);
-    xml.plain("ChecksumType", checksum::kind_name(kind).as_bytes());
+    write_algorithm(&mut xml, &open);
     xml.number("PartNumberMarker", marker);
     let last = page.parts.last().map_or(0, |(number, _)| u64::from(*number));
     xml.number("NextPartNumberMarker", last);
@@ -56,7 +53,7 @@ pub(super) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         xml.plain("LastModified", &Seconds::from_millis(part.modified.millis()).xml());
         xml.etag("ETag", &Etag { md5: part.md5, parts: None });
         xml.number("Size", part.size_bytes);
-        if let Some(checksum) = &part.checksum {
+        if let Some(checksum) = part.checksum.as_ref().filter(|_| open.algorithm.is_some()) {
             xml.text(checksum::element_name(checksum.algorithm), &checksum::show(checksum));
         }
         xml.close("Part");
@@ -147,13 +144,18 @@ fn write_upload(xml: &mut Writer, entry: &UploadEntry, owners: Owners<'_>, encod
     write_initiator_and_owner(xml, &entry.row, owners);
     xml.plain("StorageClass", b"STANDARD");
     xml.plain("Initiated", &Seconds::from_millis(entry.row.initiated.millis()).xml());
-    if let Some(algorithm) = entry.row.algorithm {
+    write_algorithm(xml, &entry.row);
+    xml.close("Upload");
+}
+
+/// Shows only what the upload's creator has asked for: a client that resumes an upload takes it as its own choice.
+fn write_algorithm(xml: &mut Writer, upload: &UploadRow) {
+    if let Some(algorithm) = upload.algorithm {
         xml.plain("ChecksumAlgorithm", checksum::value_name(algorithm).as_bytes());
     }
-    if let Some(kind) = entry.row.kind {
+    if let Some(kind) = upload.kind {
         xml.plain("ChecksumType", checksum::kind_name(kind).as_bytes());
     }
-    xml.close("Upload");
 }
 
 fn write_initiator_and_owner(xml: &mut Writer, upload: &UploadRow, owners: Owners<'_>) {

@@ -451,7 +451,11 @@ fn outdated() -> S3Error {
 fn header_claim<'a>(head: &'a Head, text: &'a str) -> S3Result<Claim<'a>> {
     let malformed = |text: &'static str| Code::AuthorizationHeaderMalformed.with(text);
     let Some(rest) = text.strip_prefix(ALGORITHM).filter(|rest| rest.starts_with(' ')) else {
-        return Err(outdated());
+        return Err(match text.split_once(' ') {
+            Some(("AWS", _)) => outdated(),
+            None if text.is_empty() => Code::AccessDenied.into(),
+            _ => S3Error::argument("Authorization", "", "The type of authorization is not supported."),
+        });
     };
     let (mut credential, mut signed_headers, mut signature) = (None, None, None);
     for field in rest.split(',') {

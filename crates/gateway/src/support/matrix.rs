@@ -8,6 +8,37 @@ use std::fmt::Write as _;
 const BEGIN: &str = "<!-- support matrix: begin (generated from crates/gateway/src/support/table.rs) -->\n";
 const END: &str = "<!-- support matrix: end -->";
 
+/// Why words are refused: the later work that they belong to, or why there is none. Each has parts of the words' names.
+const REASONS: &[(&str, &[&str])] = &[
+    ("later work: encryption at rest", &["encryption"]),
+    ("later work: replication between clusters", &["replication"]),
+    ("later work: storage tiers and transition", &["transition", "restoreobject", "storageclass"]),
+    ("later work: the Iceberg catalog and metadata tables", &["bucketmetadata"]),
+    ("later work: object annotations", &["annotation"]),
+    ("later work: further checksums", &["checksum"]),
+    ("later work: access by tags of buckets", &["abac"]),
+    ("later work: requester pays", &["requestpayment"]),
+    ("later work: event holds of object lock", &["eventhold", "event-hold"]),
+    ("later work: reading parts of open uploads", &["getpart", "`?part`"]),
+    (
+        "AWS has it for directory buckets only",
+        &[
+            "session",
+            "directory-buckets",
+            "x-amz-if-match-",
+            "/lastmodifiedtime",
+            "object/size",
+            "/location",
+            "/bucket",
+        ],
+    ),
+    ("never: a service of AWS's own network or billing", &["accelerate", "analytics", "metrics", "intelligenttiering"]),
+    ("never: the store runs no code over objects", &["select", "writegetobjectresponse"]),
+    ("never: AWS has ended it", &["torrent"]),
+    ("never: accounts have no MFA devices or e-mail addresses", &["mfa", "emailaddress"]),
+    ("never: not part of AWS's API", &["content-range", "allow-unordered", "rdma"]),
+];
+
 #[test]
 #[allow(clippy::disallowed_methods)] // The page is a file of this repository, not data of a node.
 fn the_page_has_the_support_matrix_of_the_table() {
@@ -34,6 +65,7 @@ fn matrix() -> String {
     headers(&mut out);
     parameters(&mut out);
     elements(&mut out);
+    reasons(&mut out);
     out
 }
 
@@ -71,9 +103,9 @@ fn request(row: &OperationRow) -> String {
         Level::Bucket => "/bucket",
         Level::Object => "/bucket/key",
     };
-    let subresource = row.subresource.map(|name| format!("?{name}"));
-    let parameter = row.parameter.map(|(name, value)| format!("?{name}={value}"));
-    let query = subresource.or(parameter).unwrap_or_default();
+    let parameter = row.parameter.map(|(name, value)| format!("{name}={value}"));
+    let words: Vec<&str> = row.subresource.into_iter().chain(parameter.as_deref()).collect();
+    let query = if words.is_empty() { String::new() } else { format!("?{}", words.join("&")) };
     let header = row.header.map(|name| format!(" with `{name}`")).unwrap_or_default();
     format!("`{} {place}{query}`{header}", row.method)
 }
@@ -140,6 +172,30 @@ fn elements(out: &mut String) {
             document.elements.iter().partition(|row| row.support == Support::Implemented);
         let names = |rows: Vec<&ElementRow>| rows.iter().map(|row| format!("`{}`", row.path)).collect::<Vec<_>>();
         let _ = writeln!(out, "| `{}` | {} | {} |", document.root, names(known).join(", "), names(refused).join(", "));
+    }
+    out.push('\n');
+}
+
+fn reasons(out: &mut String) {
+    let is_refused = |support| matches!(support, Support::Refused(_));
+    let mut words: Vec<String> = Vec::new();
+    words.extend(OPERATIONS.iter().filter(|row| is_refused(row.support)).map(|row| row.name.to_owned()));
+    words.extend(HEADERS.iter().filter(|row| is_refused(row.support)).map(|row| format!("`{}`", row.name)));
+    words.extend(PARAMETERS.iter().filter(|row| is_refused(row.support)).map(|row| format!("`?{}`", row.name)));
+    for document in ELEMENTS {
+        let refused = document.elements.iter().filter(|row| is_refused(row.support));
+        words.extend(refused.map(|row| format!("`{}/{}`", document.root, row.path)));
+    }
+    out.push_str("### Why they are refused\n\n| reason | refused |\n| --- | --- |\n");
+    for (reason, parts) in REASONS {
+        let meant = words.extract_if(.., |word| parts.iter().any(|part| word.to_lowercase().contains(part)));
+        let meant: Vec<String> = meant.collect();
+        if !meant.is_empty() {
+            let _ = writeln!(out, "| {reason} | {} |", meant.join(", "));
+        }
+    }
+    if !words.is_empty() {
+        let _ = writeln!(out, "| no reason given | {} |", words.join(", "));
     }
     out.push('\n');
 }

@@ -9,7 +9,8 @@ mod documents;
 mod table;
 mod vocabulary;
 
-use std::collections::HashMap;
+use http::{HeaderName, HeaderValue, header};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::LazyLock;
 
 use crate::error::{Code, S3Error, S3Result};
@@ -50,13 +51,24 @@ pub fn route(head: &Head) -> S3Result<&'static OperationRow> {
     let found = candidates.max_by_key(|row| (row.header.is_some(), row.parameter.is_some()));
     match (found, subresource) {
         (Some(row), _) => Ok(row),
+        (None, Some(name @ ("uploads" | "versions"))) if level == Level::Object && method == "GET" => {
+            Code::InvalidRequest.fail(format!("The listing of {name} belongs to a bucket; the path must name no key."))
+        }
         (None, Some(name)) if !table::is_used_at(name, level) => {
             Err(S3Error::not_implemented(&format!("The subresource {name} on this resource")))
         }
         (None, _) => Err(S3Error::from(Code::MethodNotAllowed)
+            .header(header::ALLOW, allowed_methods(level, subresource))
             .element("Method", method.to_owned())
             .element("ResourceType", format!("{level:?}").to_uppercase())),
     }
+}
+
+/// Lists the methods of a resource, as every 405 must (RFC 9110, section 15.5.6).
+fn allowed_methods(level: Level, subresource: Option<&str>) -> HeaderValue {
+    let rows = OPERATIONS.iter().filter(|row| row.level == level && row.subresource == subresource);
+    let methods: BTreeSet<&str> = rows.map(|row| row.method).collect();
+    HeaderValue::try_from(Vec::from_iter(methods).join(", ")).expect("methods are tokens")
 }
 
 fn subresource(head: &Head) -> S3Result<Option<&'static str>> {
@@ -110,6 +122,9 @@ pub fn check(head: &Head, row: &'static OperationRow) -> S3Result<Operation> {
         match row.support {
             Support::Refused(Code::NotImplemented) => return Err(not_here("parameter", name, operation)),
             Support::Refused(code) => return Err(code.into()),
+            Support::Implemented if name == "partNumber" && operation == Operation::PutObject => {
+                return Err(S3Error::argument(name, value, "A part needs an uploadId."));
+            }
             Support::Implemented if !applies => return Err(not_here("parameter", name, operation)),
             Support::Implemented | Support::Harmless => {}
         }
@@ -140,6 +155,9 @@ fn check_header(head: &Head, name: &str, operation: Operation) -> S3Result<()> {
         return if ours { Err(not_here("header", name, operation)) } else { Ok(()) };
     };
     match row.support {
+        // Such a client falls back to plain HTTP when it is told so.
+        Support::Refused(_) if name == "x-amz-rdma-token" => Err(not_here("header", name, operation)
+            .header(HeaderName::from_static("x-amz-rdma-reply"), HeaderValue::from_static("501"))),
         Support::Refused(Code::NotImplemented) => Err(not_here("header", name, operation)),
         Support::Refused(code) => Err(code.with(format!("{} ({name})", code.text())).element("Header", name)),
         Support::Harmless => Ok(()),

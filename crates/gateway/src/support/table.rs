@@ -230,6 +230,24 @@ pub const OPERATIONS: &[OperationRow] = &[
         signed(A::CreateBucketMetadataTableConfiguration, Bucket)),
     refused("DeleteBucketMetadataConfiguration", "DELETE", B, "metadataConfiguration",
         signed(A::DeleteBucketMetadataTableConfiguration, Bucket)),
+    refused("UpdateBucketMetadataInventoryTableConfiguration", "PUT", B, "metadataInventoryTable",
+        signed(A::UpdateBucketMetadataInventoryTableConfiguration, Bucket)),
+    refused("UpdateBucketMetadataJournalTableConfiguration", "PUT", B, "metadataJournalTable",
+        signed(A::UpdateBucketMetadataJournalTableConfiguration, Bucket)),
+    // Policies have no actions for these yet. The nearest ones decide who is told 501 and who 403.
+    refused("UpdateBucketMetadataAnnotationTableConfiguration", "PUT", B, "metadataAnnotationTable",
+        signed(A::CreateBucketMetadataTableConfiguration, Bucket)),
+    refused("GetObjectAnnotation, ListObjectAnnotations", "GET", O, "annotation", signed(A::GetObject, Object)),
+    refused("PutObjectAnnotation", "PUT", O, "annotation", signed(A::PutObject, Object)),
+    refused("DeleteObjectAnnotation", "DELETE", O, "annotation", signed(A::DeleteObject, Object)),
+    refused("GetBucketDefaultStorageClass", "GET", B, "default-storage-class",
+        signed(A::GetLifecycleConfiguration, Bucket)),
+    refused("PutBucketDefaultStorageClass", "PUT", B, "default-storage-class",
+        signed(A::PutLifecycleConfiguration, Bucket)),
+    OperationRow { parameter: Some(("part", "")), ..refused("GetPart", "GET", O, "uploadId",
+        signed(A::ListMultipartUploadParts, Object)) },
+    OperationRow { subresource: None, header: Some("x-amz-request-route"),
+        ..refused("WriteGetObjectResponse", "POST", B, "", signed(A::PutObject, Bucket)) },
     refused("GetBucketAbac", "GET", B, "abac", signed(A::GetBucketAbac, Bucket)),
     refused("PutBucketAbac", "PUT", B, "abac", signed(A::PutBucketAbac, Bucket)),
     refused("Commit of many keys", "POST", B, "plinth-commit", signed(A::PutObject, Bucket)),
@@ -244,8 +262,10 @@ pub const SUBRESOURCES: &[&str] = &[
     "accelerate",
     "acl",
     "analytics",
+    "annotation",
     "attributes",
     "cors",
+    "default-storage-class",
     "delete",
     "encryption",
     "intelligent-tiering",
@@ -254,7 +274,10 @@ pub const SUBRESOURCES: &[&str] = &[
     "lifecycle",
     "location",
     "logging",
+    "metadataAnnotationTable",
     "metadataConfiguration",
+    "metadataInventoryTable",
+    "metadataJournalTable",
     "metadataTable",
     "metrics",
     "notification",
@@ -380,7 +403,7 @@ const CANNED_ACLS: &[&str] = &[
     "log-delivery-write",
 ];
 const CONDITIONAL: &[Operation] =
-    &[GetObject, HeadObject, PutObject, CopyObject, CompleteMultipartUpload, DeleteObject];
+    &[GetObject, HeadObject, GetObjectAttributes, PutObject, CopyObject, CompleteMultipartUpload, DeleteObject];
 const MUTATIONS: &[Operation] = &[
     PutObject,
     CopyObject,
@@ -419,8 +442,14 @@ pub const HEADERS: &[HeaderRow] = &[
     one_of("x-amz-api-version", ALL, &["2006-03-01"], NotImplemented),
     // Checksums.
     header("x-amz-sdk-checksum-algorithm", ALL),
-    header("x-amz-checksum-algorithm", &[CopyObject, CreateMultipartUpload]),
-    header("x-amz-checksum-type", &[CreateMultipartUpload, CompleteMultipartUpload]),
+    elsewhere_harmless(
+        header("x-amz-checksum-algorithm", &[PutObject, CopyObject, CreateMultipartUpload, UploadPart]),
+        "names a checksum of stored bytes, and none are sent",
+    ),
+    elsewhere_harmless(
+        header("x-amz-checksum-type", &[CreateMultipartUpload, CompleteMultipartUpload]),
+        "says how the checksums of parts are combined, which is fixed when an upload is created",
+    ),
     // The C++ SDK (pyarrow) sends it in lower case.
     one_of("x-amz-checksum-mode", READS, &["ENABLED", "enabled"], InvalidArgument),
     header("x-amz-checksum-crc32", BODIES),
@@ -468,6 +497,8 @@ pub const HEADERS: &[HeaderRow] = &[
         one_of("x-amz-tagging-directive", &[CopyObject], &["COPY", "REPLACE"], InvalidArgument),
         "says what a copy does with its source's tags; without a source nothing is copied",
     ),
+    // No object has annotations: copying them and leaving them out come to the same.
+    one_of("x-amz-object-annotation-directive", &[CopyObject], &["COPY", "EXCLUDE"], InvalidArgument),
     refuses("x-amz-copy-source-server-side-encryption-*", NotImplemented),
     // Multipart and attributes.
     header("x-amz-mp-object-size", &[CompleteMultipartUpload]),
@@ -500,6 +531,7 @@ pub const HEADERS: &[HeaderRow] = &[
     refuses("x-amz-rename-source*", NotImplemented),
     refuses("x-amz-if-match-*", NotImplemented),
     refuses("x-amz-create-session-mode", NotImplemented),
+    refuses("x-amz-rdma-token", NotImplemented),
     refuses("x-plinth-commit-version", NotImplemented),
 ];
 
@@ -568,5 +600,8 @@ pub const PARAMETERS: &[ParameterRow] = &[
     parameter("response-content-encoding", READS),
     parameter("id", &[GetBucketConfiguration]),
     ParameterRow { name: "x-id", operations: &[], support: Harmless },
+    ParameterRow { name: "max-directory-buckets", operations: &[], support: Refused(NotImplemented) },
+    ParameterRow { name: "annotationName", operations: &[], support: Refused(NotImplemented) },
+    ParameterRow { name: "part", operations: &[], support: Refused(NotImplemented) },
     ParameterRow { name: "allow-unordered", operations: &[], support: Refused(NotImplemented) },
 ];

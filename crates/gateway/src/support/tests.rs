@@ -101,7 +101,9 @@ fn every_parameter_does_what_its_row_says_for_every_operation() {
                 Support::Harmless => assert!(result.is_ok(), "{} on {}", parameter.name, operation.name),
                 Support::Implemented | Support::Refused(_) => {
                     let error = result.expect_err(parameter.name);
-                    assert_eq!(error.code(), Code::NotImplemented, "{} on {}", parameter.name, operation.name);
+                    let is_half_a_part = (parameter.name, operation.name) == ("partNumber", "PutObject");
+                    let code = if is_half_a_part { Code::InvalidArgument } else { Code::NotImplemented };
+                    assert_eq!(error.code(), code, "{} on {}", parameter.name, operation.name);
                 }
             }
         }

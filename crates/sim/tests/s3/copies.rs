@@ -76,7 +76,7 @@ async fn y3_copies_keep_or_replace_metadata() {
 }
 
 #[tokio::test]
-async fn y4_part_copies_take_exact_ranges() {
+async fn e2_y4_part_copies_take_exact_ranges() {
     let server = Server::with_bucket().await;
     let body: Vec<u8> = (0..100_000u32).map(|at| at as u8).collect();
     put(&server, "s", body.clone()).await;

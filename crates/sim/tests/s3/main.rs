@@ -10,6 +10,7 @@ mod auth;
 mod callers;
 mod client;
 mod cluster;
+mod conformance;
 mod copies;
 mod http;
 mod keys;

@@ -123,7 +123,7 @@ async fn r3_if_range_that_does_not_match_gives_everything() {
 }
 
 #[tokio::test]
-async fn c5_conditions_on_reads_have_a_precedence() {
+async fn c5_e3_conditions_on_reads_have_a_precedence() {
     let server = Server::with_bucket().await;
     let answer = put(&server, "k", b"v").await;
     let etag = answer.header("etag").expect("a tag").to_owned();

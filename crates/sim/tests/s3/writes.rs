@@ -37,7 +37,7 @@ async fn c1_other_preconditions_on_writes_are_refused() {
 }
 
 #[tokio::test]
-async fn conditions_on_writes_follow_the_table() {
+async fn c6_conditions_on_writes_follow_the_table() {
     let server = Server::with_bucket().await;
     let put = |name: &str, value: &str| request("PUT", "/bucket/k").header(name, value).body("v");
     server.send(put("if-match", "*")).await.expect_error(404, "NoSuchKey");
@@ -97,7 +97,7 @@ async fn d1_deleting_what_is_not_there_succeeds() {
 }
 
 #[tokio::test]
-async fn d2_quiet_omits_successes_only() {
+async fn c4_d2_quiet_omits_successes_only() {
     let server = Server::with_bucket().await;
     for key in ["a", "b", "c"] {
         server.send(request("PUT", &format!("/bucket/{key}")).body(key)).await.expect_status(200);
