@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::admission::BODY_BYTES_IN_FLIGHT;
 use crate::pace::Patience;
+use crate::proxies::Proxy;
 use crate::request_trace::KeyLogging;
 use crate::signature::KeyRing;
 
@@ -20,6 +21,8 @@ pub struct GatewayConfig {
     pub region_is_strict: bool,
     /// Hosts under which buckets are subdomains, lower case, without ports.
     pub base_domains: Vec<String>,
+    /// The peers whose forwarding headers say who the client is.
+    pub trusted_proxies: Vec<Proxy>,
     /// The ownership controls of a new bucket, unless its request names them.
     pub default_object_ownership: Ownership,
     /// Whether a new bucket has a public access block with all four settings on, or none.
@@ -30,7 +33,7 @@ pub struct GatewayConfig {
     pub busy_keeps_percent: u8,
     /// Connections at a time.
     pub connections_max: usize,
-    /// Connections at a time from one address.
+    /// Connections at a time from one address; of a client behind a trusted proxy, requests.
     pub connections_per_source_max: usize,
     /// Failed signatures of one access key from one address that are answered at once; one more each second. Keys that
     /// do not exist count as one.
@@ -58,6 +61,7 @@ impl GatewayConfig {
             region: "us-east-1".into(),
             region_is_strict: false,
             base_domains: Vec::new(),
+            trusted_proxies: Vec::new(),
             default_object_ownership: Ownership::BucketOwnerEnforced,
             default_block_public_access: true,
             in_flight_bytes_max: BODY_BYTES_IN_FLIGHT,

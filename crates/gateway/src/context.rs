@@ -10,7 +10,7 @@ use crate::head::Head;
 #[derive(Clone, Copy)]
 pub(crate) struct RequestContext<'a> {
     pub head: &'a Head,
-    /// The peer of the connection. No header changes it.
+    /// The peer of the connection, or the client that a trusted proxy names.
     pub address: IpAddr,
     pub now_ms: u64,
     /// The gateway's own region, not the one that the caller has chosen to sign with.

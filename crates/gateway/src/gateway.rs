@@ -49,9 +49,12 @@ pub struct Gateway {
 }
 
 /// What a connection tells about each of its requests.
+#[derive(Clone)]
 pub(crate) struct Origin {
     pub watch: Arc<Watch>,
-    /// Absent on a connection that is not encrypted.
+    /// Whether the client speaks TLS, with this gateway or with a trusted proxy.
+    pub encrypted: bool,
+    /// Absent unless the client speaks it with this gateway.
     pub tls_version: Option<&'static str>,
     /// The client's address.
     pub address: IpAddr,
@@ -109,7 +112,7 @@ impl Gateway {
         let domains = &inner.config.base_domains;
         let head = match refusal {
             Some(refusal) => Err(refusal),
-            None => Head::read(parts.method.clone(), &parts.uri, parts.headers, domains, origin.tls_version.is_some())
+            None => Head::read(parts.method.clone(), &parts.uri, parts.headers, domains, origin.encrypted)
                 .map(|head| Head { tls_version: origin.tls_version, ..head }),
         };
         let (mut response, closes) = match head {
@@ -350,6 +353,7 @@ mod tests {
     fn clients_of_one_ipv6_network_count_as_one_source_and_keep_their_addresses() {
         let origin = |text: &str| Origin {
             watch: Arc::default(),
+            encrypted: false,
             tls_version: None,
             address: text.parse().expect("an address"),
             stopping: Arc::default(),

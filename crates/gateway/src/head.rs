@@ -42,7 +42,7 @@ pub struct Head {
     pub query: Query,
     /// Bucket and key.
     pub target: Target,
-    /// Whether the connection is encrypted.
+    /// Whether the client's connection is encrypted.
     pub encrypted: bool,
     /// The version of TLS on such a connection.
     pub tls_version: Option<&'static str>,
@@ -168,8 +168,14 @@ fn without_port(host: &str) -> &str {
     }
 }
 
+/// Returns a host as configured domains are written: in lower case, without a port or a dot at its end.
+fn host_name(host: &str) -> String {
+    let host = without_port(host);
+    host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase()
+}
+
 fn virtual_bucket(host: &str, base_domains: &[String]) -> Option<String> {
-    let host = without_port(host).to_ascii_lowercase();
+    let host = host_name(host);
     // Of base domains that lie in one another the longest counts: `s3.example.com` is no bucket of `example.com`.
     let fits = base_domains.iter().filter_map(|domain| host.strip_suffix(domain.as_str()));
     let prefix = fits.filter(|prefix| prefix.is_empty() || prefix.ends_with('.')).min_by_key(|prefix| prefix.len())?;
@@ -296,6 +302,7 @@ mod tests {
         assert_eq!(target("s3.example.com:9000", "/b/k"), both("b", "k"));
         assert_eq!(target("my.dotted.s3.example.com:9000", "/k/l"), both("my.dotted", "k/l"));
         assert_eq!(target("B.S3.EXAMPLE.COM", "/k"), both("b", "k"));
+        assert_eq!(target("b.s3.example.com.:9000", "/k"), both("b", "k"));
         assert_eq!(target("other.example.com", "/b/k"), both("b", "k"));
         assert_eq!(target("[::1]:9000", "/my.dotted/k"), both("my.dotted", "k"));
         assert_eq!(target("127.0.0.1:9000", "/b"), (Some("b".into()), None));

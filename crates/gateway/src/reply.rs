@@ -31,6 +31,7 @@ pub trait Finish: Send + Sync {
 pub struct Body {
     kind: Kind,
     finish: Option<Box<dyn Finish>>,
+    held: Option<Box<dyn Send + Sync>>,
 }
 
 enum Kind {
@@ -66,7 +67,7 @@ pub enum Broken {
 
 impl Body {
     fn of(kind: Kind) -> Self {
-        Body { kind, finish: None }
+        Body { kind, finish: None, held: None }
     }
 
     /// Makes a body without bytes.
@@ -99,6 +100,11 @@ impl Body {
     pub fn with_finish(mut self, finish: Box<dyn Finish>) -> Self {
         self.finish = Some(finish);
         self
+    }
+
+    /// Keeps a value until the body has been sent or given up.
+    pub fn hold(&mut self, value: impl Send + Sync + 'static) {
+        self.held = Some(Box::new(value));
     }
 
     /// Drops the bytes and keeps the rest, for answers to HEAD.

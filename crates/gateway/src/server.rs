@@ -1,6 +1,6 @@
 //! The HTTP/1.1 server: accepts, limits, serves, and stops in order.
 
-use http::Request;
+use http::{HeaderMap, Request};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -8,7 +8,7 @@ use hyper_util::rt::TokioIo;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -20,9 +20,13 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_rustls::rustls::ProtocolVersion;
 
+use crate::admission::slow_down;
+use crate::config::GatewayConfig;
+use crate::error::S3Result;
 use crate::gateway::{DRAIN_BYTES_MAX, Gateway, Origin};
 use crate::guard::{Guarded, Watch};
 use crate::head::HEADER_COUNT_MAX;
+use crate::proxies::{Forwarded, is_proxy};
 use plinth_transport::{HandshakeGate, Pass, source_of};
 
 /// How long a TLS handshake may take.
@@ -73,7 +77,10 @@ pub async fn serve(
             }
         };
         let config = &gateway.inner.config;
-        let place = sources.enter(address, config.connections_per_source_max);
+        // A proxy connects for many clients: their requests count instead.
+        let clients = is_proxy(&config.trusted_proxies, address.ip()).then(|| sources.clone());
+        let max = if clients.is_some() { usize::MAX } else { config.connections_per_source_max };
+        let place = sources.enter(address.ip(), max);
         let place = place.filter(|_| connections.len() < config.connections_max);
         let pass = match (&place, &tls) {
             (Some(_), Some(_)) => gate.admit(address.ip(), Instant::now()).map(Some),
@@ -92,7 +99,7 @@ pub async fn serve(
         let stopping = Arc::clone(&stopping);
         connections.spawn(async move {
             let _place = place;
-            accept(stream, tls, pass, gateway, stopped, stopping).await;
+            accept(stream, tls, pass, clients, gateway, stopped, stopping).await;
         });
     }
     drop(listener);
@@ -109,6 +116,7 @@ async fn accept(
     stream: TcpStream,
     tls: Option<tokio_rustls::TlsAcceptor>,
     pass: Option<Pass>,
+    clients: Option<Sources>,
     gateway: Gateway,
     stopped: watch::Receiver<bool>,
     stopping: Arc<AtomicBool>,
@@ -117,9 +125,10 @@ async fn accept(
     // acknowledgement.
     let (Ok(()), Ok(source)) = (stream.set_nodelay(true), stream.peer_addr()) else { return };
     let watch = Arc::new(Watch::default());
-    let origin = |tls_version| Arc::new(Origin { watch, tls_version, address: source.ip(), stopping });
+    let encrypted = tls.is_some();
+    let origin = |tls_version| Arc::new(Origin { watch, encrypted, tls_version, address: source.ip(), stopping });
     match tls {
-        None => serve_stream(stream, origin(None), gateway, stopped).await,
+        None => serve_stream(stream, origin(None), clients, gateway, stopped).await,
         Some(acceptor) => {
             let shaken = tokio::time::timeout(HANDSHAKE_TIME_MAX, acceptor.accept(stream)).await;
             drop(pass);
@@ -127,7 +136,8 @@ async fn accept(
                 Ok(Ok(stream)) => {
                     // rustls speaks these two only.
                     let is_newest = stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
-                    serve_stream(stream, origin(Some(if is_newest { "1.3" } else { "1.2" })), gateway, stopped).await;
+                    let version = if is_newest { "1.3" } else { "1.2" };
+                    serve_stream(stream, origin(Some(version)), clients, gateway, stopped).await;
                 }
                 Ok(Err(error)) => tracing::debug!(%error, "handshake failed"),
                 Err(_) => tracing::debug!("handshake timed out"),
@@ -136,20 +146,33 @@ async fn accept(
     }
 }
 
-/// Serves one connection over any stream.
+/// Serves one connection over any stream. One from a trusted proxy has `clients`, where its requests count.
 async fn serve_stream(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     origin: Arc<Origin>,
+    clients: Option<Sources>,
     gateway: Gateway,
     mut stopped: watch::Receiver<bool>,
 ) {
     let io = TokioIo::new(Guarded::new(stream, Arc::clone(&origin.watch), gateway.inner.config.patience));
     let service = service_fn(|request: Request<Incoming>| {
         // Read here, not in the future: what the guard says belongs to this very head.
-        let refusal = origin.watch.refusal();
+        let mut refusal = origin.watch.refusal();
         origin.watch.set_busy(true);
-        let (gateway, origin) = (gateway.clone(), Arc::clone(&origin));
-        Box::pin(async move { Ok::<_, Infallible>(gateway.handle(request, &origin, refusal).await) })
+        let (gateway, mut origin, mut place) = (gateway.clone(), Arc::clone(&origin), None);
+        if let Some(clients) = clients.as_ref().filter(|_| refusal.is_none()) {
+            match enter_forwarded(Arc::make_mut(&mut origin), request.headers(), clients, &gateway.inner.config) {
+                Ok(entered) => place = entered,
+                Err(error) => refusal = Some(error),
+            }
+        }
+        Box::pin(async move {
+            let mut response = gateway.handle(request, &origin, refusal).await;
+            if let Some(place) = place {
+                response.body_mut().hold(place);
+            }
+            Ok::<_, Infallible>(response)
+        })
     });
     let mut builder = http1::Builder::new();
     builder.header_read_timeout(None).max_headers(HEADER_COUNT_MAX).max_buf_size(READ_BUFFER_BYTES_MAX).writev(true);
@@ -171,6 +194,24 @@ async fn serve_stream(
         return;
     }
     linger(connection.into_parts().io.into_inner().into_inner()).await;
+}
+
+/// Puts the client that a trusted proxy names in the proxy's stead, and counts the request like a connection of its own.
+fn enter_forwarded(
+    origin: &mut Origin,
+    headers: &HeaderMap,
+    clients: &Sources,
+    config: &GatewayConfig,
+) -> S3Result<Option<Place>> {
+    let forwarded = Forwarded::read(&config.trusted_proxies, headers)?;
+    if let Some(encrypted) = forwarded.encrypted {
+        (origin.encrypted, origin.tls_version) = (encrypted, None);
+    }
+    origin.address = forwarded.address.unwrap_or(origin.address);
+    if is_proxy(&config.trusted_proxies, origin.address) {
+        return Ok(None);
+    }
+    clients.enter(origin.address, config.connections_per_source_max).map(Some).ok_or_else(slow_down)
 }
 
 /// Closes our side and takes a little of what the client still sends (H2).
@@ -204,8 +245,8 @@ struct Place {
 }
 
 impl Sources {
-    fn enter(&self, address: SocketAddr, max: usize) -> Option<Place> {
-        let address = source_of(address.ip());
+    fn enter(&self, address: IpAddr, max: usize) -> Option<Place> {
+        let address = source_of(address);
         let mut counts = self.counts.lock().expect("no holder of this lock panics");
         let count = counts.entry(address).or_default();
         if *count >= max {
@@ -235,7 +276,7 @@ mod tests {
     #[test]
     fn addresses_of_one_ipv6_network_share_their_connections() {
         let sources = Sources::default();
-        let address = |text: &str| SocketAddr::new(text.parse().expect("an address"), 1);
+        let address = |text: &str| text.parse::<IpAddr>().expect("an address");
         let first = sources.enter(address("2001:db8::1"), 2).expect("free");
         let _second = sources.enter(address("2001:db8::ffff:1"), 2).expect("free");
         assert!(sources.enter(address("2001:db8:0:0:7::1"), 2).is_none(), "the same /64");

@@ -12,7 +12,7 @@ pub use action::Action;
 pub use compiled::Effect;
 pub use compiler::{POLICY_BYTES_MAX, PolicyError, PolicyKind};
 pub use context::{CONDITION_KEYS, ConditionKey, Context, MapContext, SESSION_CLAIMS, Values};
-pub use operator::condition_operators;
+pub use operator::{condition_operators, is_in_network, network};
 pub use pattern::EVALUATION_STEPS_MAX;
 
 pub(crate) use compiled::{Naming, Question, Reach};

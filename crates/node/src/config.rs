@@ -188,8 +188,11 @@ pub struct GatewaySection {
     pub listen: String,
     /// The region that the cluster reports; any well-formed region is accepted in signatures.
     pub region: String,
-    /// Domains below which the first label is a bucket (virtual-host style).
+    /// Domains below which a host name is a bucket's (virtual-host style), without ports.
     pub base_domains: Vec<String>,
+    /// Addresses and networks of the proxies whose `Forwarded` and `X-Forwarded-*` headers say who the client is.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub trusted_proxies: Vec<String>,
     /// Certificate and key for HTTPS, PEM; without them the socket speaks plain HTTP.
     pub tls_certificate: Option<PathBuf>,
     /// Private key for HTTPS, PEM.
@@ -215,6 +218,22 @@ pub struct GatewaySection {
 }
 
 impl GatewaySection {
+    /// Returns the trusted proxies, or what is wrong with one.
+    pub fn proxies(&self) -> Result<Vec<plinth_gateway::Proxy>, String> {
+        let parse = |text: &String| text.parse().map_err(|why| format!("gateway.trusted_proxies: \"{text}\" {why}"));
+        self.trusted_proxies.iter().map(parse).collect()
+    }
+
+    /// Checks domains and proxies. One that no request can match would be without effect.
+    fn check_names(&self) -> Result<(), String> {
+        let is_letter = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
+        let is_domain = |name: &str| name.split('.').all(|label| !label.is_empty() && label.bytes().all(is_letter));
+        if let Some(bad) = self.base_domains.iter().find(|name| !is_domain(name)) {
+            return Err(format!("gateway.base_domains: \"{bad}\" is no domain name in lower case without a port"));
+        }
+        self.proxies().map(drop)
+    }
+
     /// Returns the lockout settings.
     pub fn lockout(&self) -> LockoutRules {
         LockoutRules {
@@ -231,6 +250,7 @@ impl Default for GatewaySection {
             listen: "127.0.0.1:9000".into(),
             region: "us-east-1".into(),
             base_domains: Vec::new(),
+            trusted_proxies: Vec::new(),
             tls_certificate: None,
             tls_private_key: None,
             body_bytes_max: plinth_gateway::BODY_BYTES_IN_FLIGHT,
@@ -520,7 +540,7 @@ impl Config {
         if self.gateway.tls_certificate.is_some() != self.gateway.tls_private_key.is_some() {
             return fail("gateway.tls_certificate and gateway.tls_private_key go together");
         }
-        Ok(())
+        self.gateway.check_names().or_else(|text| fail(&text))
     }
 
     /// Makes paths that are relative to the folder `base` absolute, so that what is printed of them can be pasted anywhere.
@@ -629,6 +649,7 @@ pub fn default_text() -> String {
         gateway: GatewaySection {
             tls_certificate: Some("s3.crt".into()),
             tls_private_key: Some("s3.key".into()),
+            trusted_proxies: vec!["192.0.2.7".into()],
             oidc_issuers: vec![IssuerSection {
                 url: "https://id.example.com".into(),
                 algorithms: vec!["RS256".into()],
@@ -788,6 +809,18 @@ mod tests {
         let (_folder, file) = write(&default_text());
         let config = Config::load(&file, &[]).unwrap();
         assert_eq!(config.gateway.region, "us-east-1");
+    }
+
+    #[test]
+    fn domains_and_proxies_that_could_match_nothing_are_refused() {
+        for (good, bad, key) in [
+            ("base_domains = []", "base_domains = [\"s3.example.com:9000\"]", "gateway.base_domains"),
+            ("base_domains = []", "base_domains = [\"*.example.com\"]", "gateway.base_domains"),
+            ("192.0.2.7", "proxy.example.com", "gateway.trusted_proxies"),
+        ] {
+            let (_folder, file) = write(&default_text().replace(good, bad));
+            assert!(Config::load(&file, &[]).unwrap_err().to_string().contains(key), "{bad}");
+        }
     }
 
     #[test]

@@ -168,7 +168,7 @@ fn date(text: &str) -> Option<i128> {
 }
 
 /// Reads an address and the length of its prefix. IPv4 has to be written as IPv4.
-pub(super) fn network(text: &str) -> Option<(IpAddr, u32)> {
+pub fn network(text: &str) -> Option<(IpAddr, u32)> {
     let (address, prefix) = text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
     let address: IpAddr = address.parse().ok()?;
     let bits = if address.is_ipv4() { 32 } else { 128 };
@@ -176,7 +176,8 @@ pub(super) fn network(text: &str) -> Option<(IpAddr, u32)> {
     (prefix <= bits && address == address.to_canonical()).then_some((address, prefix))
 }
 
-fn is_in_network((address, (network, prefix)): (IpAddr, (IpAddr, u32))) -> bool {
+/// Returns whether an address lies in a network.
+pub fn is_in_network((address, (network, prefix)): (IpAddr, (IpAddr, u32))) -> bool {
     match (address.to_canonical(), network) {
         (IpAddr::V4(left), IpAddr::V4(right)) => (left.to_bits() ^ right.to_bits()).leading_zeros() >= prefix,
         (IpAddr::V6(left), IpAddr::V6(right)) => (left.to_bits() ^ right.to_bits()).leading_zeros() >= prefix,

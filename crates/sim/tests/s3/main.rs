@@ -18,5 +18,6 @@ mod lists;
 mod multipart;
 mod objects;
 mod policies;
+mod proxies;
 mod routes;
 mod writes;
