@@ -445,6 +445,19 @@ impl<'a> Access<'a> {
     }
 }
 
+/// Returns a configuration that tells how to answer browsers, whoever they are: CORS rules or a website's.
+///
+/// # Errors
+/// `NoSuchBucket`.
+pub(crate) async fn public_document<T: plinth_protocol::wire::Wire + Send + Sync + 'static>(
+    client: &Client,
+    bucket: &str,
+    kind: plinth_protocol::bucket::DocumentKind,
+) -> S3Result<Option<Arc<T>>> {
+    let bucket = find_bucket(client, bucket, false).await?.ok_or(Code::NoSuchBucket)?;
+    Ok(client.cached_document(&bucket, kind).await?)
+}
+
 async fn find_bucket(client: &Client, name: &str, fresh: bool) -> S3Result<Option<Arc<BucketRow>>> {
     if !is_bucket_name(name) {
         return Err(S3Error::from(Code::InvalidBucketName).element("BucketName", name));

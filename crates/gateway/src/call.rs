@@ -19,6 +19,7 @@ use crate::head::Head;
 use crate::large_forms::LargeForms;
 use crate::metrics::Metrics;
 use crate::payload::{BodyTerms, Claims, Payload};
+use crate::post::File;
 use crate::request_trace::{RequestTrace, Stage};
 use crate::s3_context::Stated;
 use crate::signature::{PayloadProof, Verified, Verifier, hex};
@@ -53,6 +54,8 @@ pub(crate) struct Call<'a> {
     pub head: &'a Head,
     pub verified: &'a mut Verified,
     pub incoming: &'a mut Option<Incoming>,
+    /// Of a form, what finds the file in the rest of `incoming`.
+    pub file: Option<Box<File>>,
     pub trace: &'a mut RequestTrace,
     pub operation: Operation,
     pub access: Access<'a>,
@@ -93,7 +96,10 @@ impl Call<'_> {
     pub fn payload(&mut self, bytes_max: u64) -> S3Result<Payload> {
         let sender = self.tenant.clone();
         let terms = BodyTerms { admission: &self.inner.admission, sender, patience: self.inner.config.patience };
-        Payload::open(self.head, self.verified, self.incoming, terms, bytes_max)
+        match self.file.take() {
+            Some(file) => Payload::open_file(file, self.incoming, terms),
+            None => Payload::open(self.head, self.verified, self.incoming, terms, bytes_max),
+        }
     }
 
     /// Reads a document body whole.

@@ -21,6 +21,8 @@ pub struct GatewayConfig {
     pub region_is_strict: bool,
     /// Hosts under which buckets are subdomains, lower case, without ports.
     pub base_domains: Vec<String>,
+    /// Hosts under which websites are subdomains. Each itself is the website of the bucket that has its name.
+    pub website_domains: Vec<String>,
     /// The peers whose forwarding headers say who the client is.
     pub trusted_proxies: Vec<Proxy>,
     /// The ownership controls of a new bucket, unless its request names them.
@@ -61,6 +63,7 @@ impl GatewayConfig {
             region: "us-east-1".into(),
             region_is_strict: false,
             base_domains: Vec::new(),
+            website_domains: Vec::new(),
             trusted_proxies: Vec::new(),
             default_object_ownership: Ownership::BucketOwnerEnforced,
             default_block_public_access: true,

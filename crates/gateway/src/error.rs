@@ -46,6 +46,11 @@ codes! {
 
     InvalidArgument 400 "Invalid Argument";
     InvalidRequest 400 "Invalid Request";
+    BadRequest 400 "The request is not valid.";
+    MalformedPOSTRequest 400 "The body of your POST request is not well-formed multipart/form-data.";
+    MaxPostPreDataLengthExceededError 400 "Your POST request fields preceding the upload file were too large.";
+    InvalidPolicyDocument 400 "The policy of the form is not valid.";
+    InvalidRedirectLocation 400 "The website redirect location must begin with 'http://', 'https://' or '/', and have at most 2 KiB.";
     InvalidURI 400 "Couldn't parse the specified URI.";
     MalformedXML 400 "The XML you provided was not well-formed or did not validate against our published schema.";
     InvalidBucketName 400 "The specified bucket is not valid.";
@@ -84,6 +89,7 @@ codes! {
     IdempotencyParameterMismatch 400 "The request uses a client token of an earlier request with other parameters.";
 
     AccessDenied 403 "Access Denied";
+    AccessForbidden 403 "CORSResponse: This CORS request is not allowed. No rule of the bucket has its origin, method and headers.";
     InvalidAccessKeyId 403 "The AWS Access Key Id you provided does not exist in our records.";
     SignatureDoesNotMatch 403 "The request signature we calculated does not match the signature you provided. Check your key and signing method.";
     RequestTimeTooSkewed 403 "The difference between the request time and the server's time is too large.";
@@ -96,6 +102,8 @@ codes! {
     ObjectLockConfigurationNotFoundError 404 "Object Lock configuration does not exist for this bucket.";
     NoSuchObjectLockConfiguration 404 "The specified object does not have an ObjectLock configuration.";
     NoSuchUpload 404 "The specified multipart upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.";
+    NoSuchCORSConfiguration 404 "The CORS configuration does not exist";
+    NoSuchWebsiteConfiguration 404 "The specified bucket does not have a website configuration";
     NoSuchBucketPolicy 404 "The bucket policy does not exist.";
     NoSuchPublicAccessBlockConfiguration 404 "The public access block configuration was not found.";
     OwnershipControlsNotFoundError 404 "The bucket ownership controls were not found.";
@@ -274,6 +282,11 @@ impl S3Error {
         xml.text("RequestId", request_id);
         xml.text("HostId", host_id);
         xml.close("Error");
+    }
+
+    /// Returns the elements that have been added.
+    pub fn elements(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.elements.iter().map(|(name, text)| (*name, text.as_str()))
     }
 
     /// Returns whether an element of this name has been added.

@@ -6,6 +6,7 @@
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::{Body as _, Incoming};
 use plinth_client::{Client, Tenant};
+use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_transport::source_of;
 use std::net::IpAddr;
@@ -14,33 +15,38 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use crate::access::Access;
+use crate::access::{Access, public_document};
 use crate::admission::Admission;
 use crate::call::{Call, Inner};
 use crate::config::GatewayConfig;
 use crate::context::RequestContext;
+use crate::cors::{Cors, CrossOrigin};
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::fairness::{ANONYMOUS, Fairness};
 use crate::form;
 use crate::guard::Watch;
 use crate::hashing::Hasher;
-use crate::head::Head;
+use crate::head::{Entry, Head, website_bucket};
 use crate::limits;
 use crate::metrics::Metrics;
 use crate::ops;
+use crate::post::{File, Upload};
 use crate::reply::{self, Body};
 use crate::request_trace::{RequestTrace, Stage};
-use crate::signature::{Verifier, hex};
+use crate::signature::{Verified, Verifier, hex};
 use crate::store::Store;
-use crate::support;
+use crate::support::{self, Operation, OperationRow};
 use crate::throttle::Throttle;
+use crate::website::{Serving, Step, Website, error_page};
 use crate::xml::Writer;
 
 /// What is read of a body after an early error, at most; then the connection closes.
 pub const DRAIN_BYTES_MAX: u64 = 256 << 10;
 /// How long that may take.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long an answer waits for its bucket's CORS rules; then it leaves without their headers.
+const CORS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The gateway; clones share everything.
 #[derive(Clone)]
@@ -62,10 +68,24 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
+    /// Returns whom the client counts as while it has shown no credentials.
+    fn anonymous(&self) -> Tenant {
+        Tenant { source: self.source(), account: ANONYMOUS.into() }
+    }
+
     /// What the client counts as: of an IPv6 address the 64 bits in front.
     fn source(&self) -> IpAddr {
         source_of(self.address)
     }
+}
+
+/// Who has sent a request.
+struct Sender {
+    verified: Verified,
+    /// When that was verified.
+    now_ms: u64,
+    /// Of a form, what reads its file.
+    file: Option<Box<File>>,
 }
 
 impl Gateway {
@@ -109,11 +129,14 @@ impl Gateway {
         let (parts, incoming) = request.into_parts();
         let is_empty = incoming.is_end_stream();
         let mut incoming = Some(incoming);
-        let domains = &inner.config.base_domains;
+        let (method, domains) = (parts.method.clone(), &inner.config.base_domains);
         let head = match refusal {
             Some(refusal) => Err(refusal),
-            None => Head::read(parts.method.clone(), &parts.uri, parts.headers, domains, origin.encrypted)
-                .map(|head| Head { tls_version: origin.tls_version, ..head }),
+            None => match website_bucket(&parts.headers, &inner.config.website_domains, domains) {
+                Some(bucket) => Head::read_website(method, &parts.uri, parts.headers, bucket, origin.encrypted),
+                None => Head::read(method, &parts.uri, parts.headers, domains, origin.encrypted),
+            }
+            .map(|head| Head { tls_version: origin.tls_version, ..head }),
         };
         let (mut response, closes) = match head {
             Ok(head) if form::is_form(&head) => {
@@ -127,14 +150,18 @@ impl Gateway {
                 // Where there is no body to read, hyper sends no 100; botocore, which waited for one, then
                 // misreads the next answer on this connection. A new connection puts it right.
                 let was_awaited = is_empty && head.expects_continue();
-                match self.answer(&head, &mut incoming, &mut trace, origin).await {
+                let (mut response, closes) = match self.dispatch(&head, &mut incoming, &mut trace, origin).await {
                     Ok(response) => (response, was_awaited),
                     Err(error) => {
                         let is_drained = drain(&head, incoming.take()).await && !origin.watch.is_in_body();
                         let closes = !is_drained || error.closes() || was_awaited;
                         (self.error_response(Some(&head), error, &trace), closes)
                     }
+                };
+                if head.headers.contains_key(header::ORIGIN) && head.method != Method::OPTIONS {
+                    Box::pin(self.allow_origin(&head, origin, response.headers_mut())).await;
                 }
+                (response, closes)
             }
             Err(error) => (self.error_response(None, error, &trace), true),
         };
@@ -148,20 +175,46 @@ impl Gateway {
         self.finish(response, &request_id, &parts.method, trace, Arc::clone(&origin.watch))
     }
 
-    async fn answer(
+    /// Finds out what a request is, and who sent it.
+    async fn dispatch(
         &self,
         head: &Head,
         incoming: &mut Option<Incoming>,
         trace: &mut RequestTrace,
         origin: &Origin,
     ) -> S3Result<Response<Body>> {
-        let (inner, source) = (&self.inner, origin.source());
+        if head.entry == Entry::Website && head.method != Method::OPTIONS {
+            let answer = Box::pin(self.serve_website(head, trace, origin)).await;
+            trace.set_operation("Website");
+            trace.set_target(&head.target, self.inner.config.log_keys);
+            return answer;
+        }
         let row = support::route(head)?;
         trace.set_operation(row.name);
-        trace.set_target(&head.target, inner.config.log_keys);
-        let now_ms = inner.client.now().millis();
-        let now = Seconds::from_millis(now_ms);
-        let mut verified = match inner.verifier.verify(head, source, now).await {
+        trace.set_target(&head.target, self.inner.config.log_keys);
+        match row.operation {
+            Some(Operation::Preflight) => return Box::pin(self.preflight(head, trace, origin)).await,
+            Some(Operation::PostObject) => return Box::pin(self.post(head, row, incoming, trace, origin)).await,
+            _ => {}
+        }
+        let sender = self.authenticate(head, trace, origin).await?;
+        self.answer(head, row, sender, incoming, trace, origin).await
+    }
+
+    async fn authenticate(&self, head: &Head, trace: &mut RequestTrace, origin: &Origin) -> S3Result<Sender> {
+        let now_ms = self.inner.client.now().millis();
+        let verified = self.inner.verifier.verify(head, origin.source(), Seconds::from_millis(now_ms)).await;
+        Ok(Sender { verified: self.proved(verified, trace, origin.source()).await?, now_ms, file: None })
+    }
+
+    /// Takes note of a verification.
+    async fn proved(
+        &self,
+        verified: S3Result<Verified>,
+        trace: &mut RequestTrace,
+        source: IpAddr,
+    ) -> S3Result<Verified> {
+        let verified = match verified {
             Ok(verified) => verified,
             Err(error) => {
                 trace.set_access_key(error.element_text("AWSAccessKeyId").unwrap_or_default());
@@ -170,6 +223,20 @@ impl Gateway {
         };
         trace.set_access_key(verified.access_key());
         trace.end(Stage::Authentication);
+        Ok(verified)
+    }
+
+    /// Authorises and performs the operation of a request whose sender is known.
+    async fn answer(
+        &self,
+        head: &Head,
+        row: &'static OperationRow,
+        Sender { mut verified, now_ms, file }: Sender,
+        incoming: &mut Option<Incoming>,
+        trace: &mut RequestTrace,
+        origin: &Origin,
+    ) -> S3Result<Response<Body>> {
+        let (inner, source) = (&self.inner, origin.source());
         let account = verified.principal.account().cloned().unwrap_or_else(|| ANONYMOUS.into());
         let tenant = Tenant { source, account };
         limits::admit(inner, &tenant, head, trace).await?;
@@ -186,7 +253,7 @@ impl Gateway {
                 access.check_bucket_exists()?;
                 let verified = &mut verified;
                 let mut call =
-                    Call { inner, head, verified, incoming, trace, operation, access, authorised, store, tenant };
+                    Call { inner, head, verified, incoming, file, trace, operation, access, authorised, store, tenant };
                 ops::perform(&mut call).await
             }
             Err(error) => Err(error),
@@ -200,6 +267,69 @@ impl Gateway {
             }
         }
         Err(error)
+    }
+
+    /// PostObject: the form's fields name its sender, and make a PutObject.
+    async fn post(
+        &self,
+        head: &Head,
+        row: &'static OperationRow,
+        incoming: &mut Option<Incoming>,
+        trace: &mut RequestTrace,
+        origin: &Origin,
+    ) -> S3Result<Response<Body>> {
+        support::check(head, row)?;
+        let (upload, mut file) = Upload::read(head, incoming.as_mut().ok_or(Code::InternalError)?).await?;
+        self.inner.metrics.received.inc_by(upload.received_bytes);
+        trace.received(upload.received_bytes);
+        trace.end(Stage::Body);
+        let now_ms = self.inner.client.now().millis();
+        let now = Seconds::from_millis(now_ms);
+        let verified = self.inner.verifier.verify_policy(head, upload.claim()?, origin.source(), now).await;
+        let verified = self.proved(verified, trace, origin.source()).await?;
+        let put = upload.put(&mut file, now)?;
+        trace.set_target(&put.target, self.inner.config.log_keys);
+        let sender = Sender { verified, now_ms, file: Some(file) };
+        Ok(upload.answer(self.answer(&put, support::route(&put)?, sender, incoming, trace, origin).await?))
+    }
+
+    /// Answers a request to a website domain by anonymous reads.
+    async fn serve_website(&self, head: &Head, trace: &mut RequestTrace, origin: &Origin) -> S3Result<Response<Body>> {
+        if !matches!(head.method, Method::GET | Method::HEAD) {
+            let error = S3Error::from(Code::MethodNotAllowed).element("Method", head.method.as_str());
+            return Err(error.header(header::ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS")));
+        }
+        let client = self.inner.client.on_behalf_of(origin.anonymous());
+        let website = public_document::<Website>(&client, head.bucket(), DocumentKind::Website).await?;
+        let website = website.ok_or(Code::NoSuchWebsiteConfiguration)?;
+        let (mut serving, mut step) = Serving::start(&website, head);
+        loop {
+            let read = match step {
+                Step::Read(read) => read,
+                Step::Done(answer) => return answer,
+            };
+            // Each read waits for its own turn.
+            trace.meter = None;
+            let (row, sender) = (support::route(&read)?, self.authenticate(&read, trace, origin).await?);
+            step = serving.handle_read(self.answer(&read, row, sender, &mut None, trace, origin).await);
+        }
+    }
+
+    async fn preflight(&self, head: &Head, trace: &mut RequestTrace, origin: &Origin) -> S3Result<Response<Body>> {
+        let (asked, tenant) = (CrossOrigin::read(head)?, origin.anonymous());
+        limits::admit(&self.inner, &tenant, head, trace).await?;
+        let client = self.inner.client.on_behalf_of(tenant);
+        asked.preflight(head, public_document::<Cors>(&client, head.bucket(), DocumentKind::Cors).await?.as_deref())
+    }
+
+    /// Adds to any answer what the bucket's CORS rules allow.
+    async fn allow_origin(&self, head: &Head, origin: &Origin, out: &mut http::HeaderMap) {
+        let (Some(bucket), Ok(asked)) = (&head.target.bucket, CrossOrigin::read(head)) else { return };
+        let client = self.inner.client.on_behalf_of(origin.anonymous());
+        let cors = public_document::<Cors>(&client, bucket, DocumentKind::Cors);
+        if let Ok(Ok(Some(cors))) = tokio::time::timeout(CORS_WAIT_MAX, cors).await {
+            cors.allow(&asked, out);
+        }
     }
 
     /// Counts a request whose sender is not proved, and delays its refusal where such are many.
@@ -246,6 +376,9 @@ impl Gateway {
             if !error.has_element(name) {
                 error = error.element(name, text);
             }
+        }
+        if head.is_some_and(|head| head.entry == Entry::Website) {
+            return error_page(&error, trace.request_id(), host_id);
         }
         error.write_xml(&mut xml, resource, trace.request_id(), host_id);
         let mut response = reply::xml_with(error.status(), xml);
@@ -296,6 +429,8 @@ fn name_target(head: &Head, error: &S3Error) -> Vec<(&'static str, String)> {
     let key = || head.target.key.clone().map(|name| ("Key", name));
     match error.code() {
         Code::NoSuchBucket
+        | Code::NoSuchCORSConfiguration
+        | Code::NoSuchWebsiteConfiguration
         | Code::NoSuchBucketPolicy
         | Code::NoSuchPublicAccessBlockConfiguration
         | Code::OwnershipControlsNotFoundError

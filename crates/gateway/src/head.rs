@@ -3,7 +3,7 @@
 //! Path and query are kept as sent beside their decoded forms, because the signature covers the
 //! former and the operation needs the latter. One typed [`Target`] serves authorisation and action.
 
-use http::{HeaderMap, Method, Uri, header};
+use http::{HeaderMap, HeaderName, Method, Uri, header};
 use plinth_protocol::UploadId;
 use std::borrow::Cow;
 
@@ -27,6 +27,17 @@ pub struct Target {
     pub key: Option<String>,
 }
 
+/// The way by which a request has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// As S3's API defines it.
+    Api,
+    /// As the form of a PostObject, for which this PutObject stands.
+    Form,
+    /// To a website domain.
+    Website,
+}
+
 /// A request's head.
 #[derive(Debug)]
 pub struct Head {
@@ -46,6 +57,8 @@ pub struct Head {
     pub encrypted: bool,
     /// The version of TLS on such a connection.
     pub tls_version: Option<&'static str>,
+    /// The way by which it has come.
+    pub entry: Entry,
 }
 
 impl Head {
@@ -71,7 +84,77 @@ impl Head {
         };
         let target = locate(host, &raw_path, base_domains)?;
         let query = Query::parse(&raw_query)?;
-        Ok(Head { method, raw_path, raw_query, headers, query, target, encrypted, tls_version: None })
+        Ok(Head {
+            method,
+            raw_path,
+            raw_query,
+            headers,
+            query,
+            target,
+            encrypted,
+            tls_version: None,
+            entry: Entry::Api,
+        })
+    }
+
+    /// Reads the head of a request to a bucket's website. Its query is the page's business.
+    ///
+    /// # Errors
+    /// `InvalidURI` where the path cannot be decoded to UTF-8.
+    pub fn read_website(
+        method: Method,
+        uri: &Uri,
+        headers: HeaderMap,
+        bucket: String,
+        encrypted: bool,
+    ) -> S3Result<Self> {
+        let key = decode(uri.path().strip_prefix('/').ok_or(Code::InvalidURI)?, false)?;
+        Ok(Head {
+            method,
+            raw_path: uri.path().to_owned(),
+            raw_query: uri.query().unwrap_or_default().to_owned(),
+            headers,
+            query: Query::default(),
+            target: Target { bucket: Some(bucket), key: Some(key).filter(|key| !key.is_empty()) },
+            encrypted,
+            tls_version: None,
+            entry: Entry::Website,
+        })
+    }
+
+    /// Makes a request of the same client for a key of the same bucket. It has no query, and of the headers only those by
+    /// which policies judge a client.
+    pub fn derived(&self, method: Method, key: String) -> Head {
+        let mut derived = Head {
+            method,
+            raw_path: self.raw_path.clone(),
+            raw_query: String::new(),
+            headers: HeaderMap::new(),
+            query: Query::default(),
+            target: Target { bucket: self.target.bucket.clone(), key: Some(key) },
+            encrypted: self.encrypted,
+            tls_version: self.tls_version,
+            entry: Entry::Api,
+        };
+        [header::HOST, header::REFERER, header::USER_AGENT].iter().for_each(|name| derived.copy_header(self, name));
+        derived
+    }
+
+    /// Adds the values that a header has in another request.
+    pub fn copy_header(&mut self, from: &Head, name: &HeaderName) {
+        for value in from.headers.get_all(name) {
+            self.headers.append(name, value.clone());
+        }
+    }
+
+    /// Returns the scheme of the URL that the client has used.
+    pub fn scheme(&self) -> &'static str {
+        if self.encrypted { "https" } else { "http" }
+    }
+
+    /// Returns the host of that URL, with its port.
+    pub fn host(&self) -> &str {
+        self.headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
     }
 
     /// Returns a header's value as text: repeats are joined with commas, bytes that are not UTF-8
@@ -174,13 +257,47 @@ fn host_name(host: &str) -> String {
     host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase()
 }
 
+/// Returns what stands before one of the domains in a host name, with its dot. Of domains that lie in one another the
+/// longest counts: `s3.example.com` is no bucket of `example.com`.
+fn before_domain<'a>(host: &'a str, domains: &[String]) -> Option<&'a str> {
+    let fits = domains.iter().filter_map(|domain| host.strip_suffix(domain.as_str()));
+    fits.filter(|prefix| prefix.is_empty() || prefix.ends_with('.')).min_by_key(|prefix| prefix.len())
+}
+
 fn virtual_bucket(host: &str, base_domains: &[String]) -> Option<String> {
     let host = host_name(host);
-    // Of base domains that lie in one another the longest counts: `s3.example.com` is no bucket of `example.com`.
-    let fits = base_domains.iter().filter_map(|domain| host.strip_suffix(domain.as_str()));
-    let prefix = fits.filter(|prefix| prefix.is_empty() || prefix.ends_with('.')).min_by_key(|prefix| prefix.len())?;
-    let bucket = prefix.strip_suffix('.')?;
+    let bucket = before_domain(&host, base_domains)?.strip_suffix('.')?;
     (!bucket.is_empty()).then(|| bucket.to_owned())
+}
+
+/// Returns the bucket whose website a request is for, if it is for one.
+pub fn website_bucket(headers: &HeaderMap, website_domains: &[String], base_domains: &[String]) -> Option<String> {
+    if website_domains.is_empty() {
+        return None;
+    }
+    let host = host_name(headers.get(header::HOST)?.to_str().ok()?);
+    let prefix = before_domain(&host, website_domains)?;
+    let is_api = before_domain(&host, base_domains).is_some_and(|other| other.len() <= prefix.len());
+    (!is_api).then(|| prefix.strip_suffix('.').unwrap_or(&host).to_owned())
+}
+
+/// Returns whether a byte stands for itself in every part of a URL.
+pub fn is_unreserved(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~')
+}
+
+/// Percent-encodes all but the ASCII bytes that `keep` names.
+pub fn encode(text: &str, keep: fn(u8) -> bool) -> String {
+    let mut out = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if keep(byte) { out.push(byte as char) } else { out.push_str(&format!("%{byte:02X}")) }
+    }
+    out
+}
+
+/// Writes a key as the path of a URL.
+pub fn encode_key(key: &str) -> String {
+    encode(key, |byte| byte == b'/' || is_unreserved(byte))
 }
 
 /// Percent-decodes once. In a query `+` is a space; in a path it stays.
@@ -320,6 +437,19 @@ mod tests {
         assert_eq!(bucket("s3.example.com:9000"), None);
         assert_eq!(bucket("example.com"), None);
         assert_eq!(bucket("xs3.example.com").as_deref(), Some("xs3"));
+    }
+
+    #[test]
+    fn w1_of_website_and_base_domains_the_longest_counts() {
+        let bucket = |host: &str| {
+            let headers = HeaderMap::from_iter([(header::HOST, host.parse().expect("a value"))]);
+            website_bucket(&headers, &["example.com".into(), "web.s3.example.com".into()], &["s3.example.com".into()])
+        };
+        assert_eq!(bucket("A.b.web.s3.example.com:80").as_deref(), Some("a.b"));
+        assert_eq!(bucket("example.com").as_deref(), Some("example.com"));
+        for api in ["s3.example.com", "b.s3.example.com", "notexample.com", "[::1]:80"] {
+            assert_eq!(bucket(api), None, "{api}");
+        }
     }
 
     #[test]

@@ -21,6 +21,7 @@ use crate::error::{Code, S3Error, S3Result};
 use crate::hashing;
 use crate::head::Head;
 use crate::pace::{Pace, Patience};
+use crate::post::File;
 use crate::signature::{PayloadProof, Verified};
 
 /// Largest body of a PUT or part.
@@ -54,6 +55,7 @@ pub struct Payload {
 enum Framing {
     Plain { left: u64, hash: Option<(Box<Context>, [u8; 32])> },
     Chunked(Box<Decoder>),
+    Form(Box<File>),
     Ended,
 }
 
@@ -117,7 +119,22 @@ impl Payload {
                 Framing::Chunked(Box::new(Decoder::new(verified.chunks.take(), trailer, declared, length)))
             }
         };
-        Ok(Payload {
+        Ok(Payload::new(incoming, framing, length, reservation, &terms))
+    }
+
+    /// Prepares to read the file of a form, whose fields have been read.
+    ///
+    /// # Errors
+    /// `SlowDown`.
+    pub fn open_file(file: Box<File>, incoming: &mut Option<Incoming>, terms: BodyTerms<'_>) -> S3Result<Self> {
+        let length = *file.possible_bytes().end();
+        let reservation = terms.admission.admit(length, &terms.sender)?;
+        let incoming = incoming.take().ok_or(Code::InternalError)?;
+        Ok(Payload::new(incoming, Framing::Form(file), length, reservation, &terms))
+    }
+
+    fn new(incoming: Incoming, framing: Framing, length: u64, reservation: Reservation, terms: &BodyTerms<'_>) -> Self {
+        Payload {
             incoming,
             framing,
             length,
@@ -128,10 +145,10 @@ impl Payload {
             waiting_since: None,
             reservation,
             trailers: Vec::new(),
-        })
+        }
     }
 
-    /// Returns the declared length of the content.
+    /// Returns the declared length of the content. The file of a form may be a little shorter.
     pub fn length(&self) -> u64 {
         self.length
     }
@@ -151,7 +168,7 @@ impl Payload {
     fn waiting_bytes(&self) -> u64 {
         match &self.framing {
             Framing::Chunked(decoder) => decoder.held_bytes(),
-            Framing::Plain { .. } | Framing::Ended => 0,
+            Framing::Plain { .. } | Framing::Form(_) | Framing::Ended => 0,
         }
     }
 
@@ -165,6 +182,11 @@ impl Payload {
                 Framing::Ended => return Ok(None),
                 Framing::Chunked(decoder) => {
                     if let Some(piece) = decoder.poll_piece() {
+                        return Ok(Some(piece));
+                    }
+                }
+                Framing::Form(file) => {
+                    if let Some(piece) = file.poll_piece()? {
                         return Ok(Some(piece));
                     }
                 }
@@ -185,6 +207,11 @@ impl Payload {
                 (Framing::Chunked(decoder), Some(bytes)) => {
                     decoder.handle_bytes(bytes)?;
                     self.reservation.grow_to(self.received_lately, decoder.held_bytes())?;
+                }
+                (Framing::Form(file), Some(bytes)) => file.handle_bytes(bytes),
+                (Framing::Form(file), None) => {
+                    file.finish()?;
+                    self.framing = Framing::Ended;
                 }
                 (Framing::Chunked(decoder), None) => {
                     self.trailers = decoder.finish()?;

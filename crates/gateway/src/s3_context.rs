@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::context::RequestContext;
 use crate::copy_source::parse_source;
 use crate::dates::Seconds;
+use crate::head::Entry;
 use crate::support::Operation::{self, *};
 use crate::{lock, tags};
 
@@ -121,12 +122,14 @@ impl<'a> S3Context<'a> {
             ConditionKey::GrantWrite => request.header("x-amz-grant-write"),
             ConditionKey::GrantWriteAcp => request.header("x-amz-grant-write-acp"),
             ConditionKey::ObjectOwnership => request.header("x-amz-object-ownership"),
+            ConditionKey::WebsiteRedirectLocation => request.header("x-amz-website-redirect-location"),
             ConditionKey::StorageClass => request.header("x-amz-storage-class"),
             // Requests with these are refused. One that a policy allows learns that, instead of being denied.
             ConditionKey::ServerSideEncryption
             | ConditionKey::ServerSideEncryptionKmsKeyId
-            | ConditionKey::ServerSideEncryptionCustomerAlgorithm
-            | ConditionKey::WebsiteRedirectLocation => request.header(key.to_string().strip_prefix("s3:")?),
+            | ConditionKey::ServerSideEncryptionCustomerAlgorithm => {
+                request.header(key.to_string().strip_prefix("s3:")?)
+            }
             _ => request.get(key),
         }
     }
@@ -136,6 +139,7 @@ impl Context for S3Context<'_> {
     fn get(&self, key: &ConditionKey<'_>) -> Option<Values<'_>> {
         let request = &self.request;
         match (key, self.item) {
+            (ConditionKey::AuthType, _) if request.head.entry == Entry::Form => self.signed_at.map(|_| "POST".into()),
             (ConditionKey::AuthType, _) if self.presigned => Some("REST-QUERY-STRING".into()),
             (ConditionKey::AuthType, _) => self.signed_at.map(|_| "REST-HEADER".into()),
             (ConditionKey::SignatureVersion, _) => self.signed_at.map(|_| "AWS4-HMAC-SHA256".into()),

@@ -16,6 +16,11 @@ const STANDARD_VALUE_BYTES_MAX: usize = 8 << 10;
 const PREFIX: &str = "x-amz-meta-";
 const DEFAULT_CONTENT_TYPE: &str = "binary/octet-stream";
 
+/// Where a website sends those who ask for the object.
+pub const REDIRECT_LOCATION: &str = "x-amz-website-redirect-location";
+/// Longest value of it.
+const REDIRECT_BYTES_MAX: usize = 2 << 10;
+
 /// Standard headers that an object keeps.
 const STANDARD: [HeaderName; 6] = [
     header::CONTENT_TYPE,
@@ -41,6 +46,13 @@ pub fn read(head: &Head) -> S3Result<StoredHeaders> {
         if !value.is_empty() {
             standard.push((name.as_str().to_owned(), value));
         }
+    }
+    if let Some(location) = head.header(REDIRECT_LOCATION)? {
+        let is_address = ["/", "http://", "https://"].iter().any(|start| location.starts_with(start));
+        if !is_address || location.len() > REDIRECT_BYTES_MAX || HeaderValue::try_from(&*location).is_err() {
+            return Err(Code::InvalidRedirectLocation.into());
+        }
+        standard.push((REDIRECT_LOCATION.to_owned(), location.into_owned()));
     }
     let mut user: Vec<(String, String)> = Vec::new();
     let mut bytes = 0;
@@ -71,6 +83,14 @@ pub fn read(head: &Head) -> S3Result<StoredHeaders> {
             .element("MaxSizeAllowed", METADATA_BYTES_MAX.to_string()));
     }
     Ok(StoredHeaders { standard, user })
+}
+
+/// Returns what a copy keeps of its source's headers: all but the redirect, which it has only if it is `given` one.
+pub fn copied(source: &StoredHeaders, given: StoredHeaders) -> StoredHeaders {
+    let mut kept = source.clone();
+    kept.standard.retain(|(name, _)| name != REDIRECT_LOCATION);
+    kept.standard.extend(given.standard.into_iter().filter(|(name, _)| name == REDIRECT_LOCATION));
+    kept
 }
 
 /// Takes the transfer's own coding out of `Content-Encoding`; others stay (K5).

@@ -190,6 +190,9 @@ pub struct GatewaySection {
     pub region: String,
     /// Domains below which a host name is a bucket's (virtual-host style), without ports.
     pub base_domains: Vec<String>,
+    /// Domains below which a host name is that of a bucket's static website.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub website_domains: Vec<String>,
     /// Addresses and networks of the proxies whose `Forwarded` and `X-Forwarded-*` headers say who the client is.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub trusted_proxies: Vec<String>,
@@ -228,8 +231,13 @@ impl GatewaySection {
     fn check_names(&self) -> Result<(), String> {
         let is_letter = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
         let is_domain = |name: &str| name.split('.').all(|label| !label.is_empty() && label.bytes().all(is_letter));
-        if let Some(bad) = self.base_domains.iter().find(|name| !is_domain(name)) {
-            return Err(format!("gateway.base_domains: \"{bad}\" is no domain name in lower case without a port"));
+        for (key, domains) in [("base_domains", &self.base_domains), ("website_domains", &self.website_domains)] {
+            if let Some(bad) = domains.iter().find(|name| !is_domain(name)) {
+                return Err(format!("gateway.{key}: \"{bad}\" is no domain name in lower case without a port"));
+            }
+        }
+        if let Some(both) = self.website_domains.iter().find(|name| self.base_domains.contains(name)) {
+            return Err(format!("gateway.website_domains: \"{both}\" is also in gateway.base_domains"));
         }
         self.proxies().map(drop)
     }
@@ -250,6 +258,7 @@ impl Default for GatewaySection {
             listen: "127.0.0.1:9000".into(),
             region: "us-east-1".into(),
             base_domains: Vec::new(),
+            website_domains: Vec::new(),
             trusted_proxies: Vec::new(),
             tls_certificate: None,
             tls_private_key: None,
@@ -649,6 +658,7 @@ pub fn default_text() -> String {
         gateway: GatewaySection {
             tls_certificate: Some("s3.crt".into()),
             tls_private_key: Some("s3.key".into()),
+            website_domains: vec!["web.example.net".into()],
             trusted_proxies: vec!["192.0.2.7".into()],
             oidc_issuers: vec![IssuerSection {
                 url: "https://id.example.com".into(),
@@ -816,6 +826,7 @@ mod tests {
         for (good, bad, key) in [
             ("base_domains = []", "base_domains = [\"s3.example.com:9000\"]", "gateway.base_domains"),
             ("base_domains = []", "base_domains = [\"*.example.com\"]", "gateway.base_domains"),
+            ("base_domains = []", "base_domains = [\"web.example.net\"]", "gateway.website_domains"),
             ("192.0.2.7", "proxy.example.com", "gateway.trusted_proxies"),
         ] {
             let (_folder, file) = write(&default_text().replace(good, bad));

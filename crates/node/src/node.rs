@@ -337,6 +337,7 @@ impl Node {
             settings.issuers = Some(Arc::new(PinnedIssuers::open(&section.oidc_issuers)?));
             settings.region = section.region.clone();
             settings.base_domains = section.base_domains.clone();
+            settings.website_domains = section.website_domains.clone();
             settings.trusted_proxies = section.proxies().map_err(failed)?;
             settings.default_object_ownership = self.config.s3.default_object_ownership.into();
             settings.default_block_public_access = self.config.s3.default_block_public_access;

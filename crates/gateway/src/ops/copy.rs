@@ -142,7 +142,7 @@ pub(super) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
     }
     let headers = match (replaces, &source.view.body) {
         (true, _) => given,
-        (false, Some(body)) => body.headers.clone(),
+        (false, Some(body)) => stored::copied(&body.headers, given),
         (false, None) => StoredHeaders { standard: Vec::new(), user: Vec::new() },
     };
     let sums = BodySums::new(call.inner.hasher.body(row.size_bytes), Some(algorithm), None);
@@ -184,6 +184,7 @@ fn names_a_change(head: &Head) -> bool {
     let named =
         ["x-amz-storage-class", "x-amz-checksum-algorithm", "x-amz-object-lock-mode", "x-amz-object-lock-legal-hold"];
     named.iter().any(|name| head.has(name))
+        || head.has(stored::REDIRECT_LOCATION)
         || head.header("x-amz-tagging-directive").is_ok_and(|directive| directive.as_deref() == Some("REPLACE"))
 }
 

@@ -14,11 +14,13 @@ mod multipart;
 mod object_acl;
 mod object_lock;
 mod object_view;
+mod payment;
 mod properties;
 mod put;
 mod tagging;
 mod uploads;
 mod versions;
+mod web;
 
 use http::Response;
 
@@ -35,6 +37,8 @@ pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::DeleteObjects => Box::pin(delete::delete_objects(call)).await,
         Operation::CompleteMultipartUpload => multipart::complete(call).await,
         Operation::CreateBucket => Box::pin(bucket::create(call)).await,
+        Operation::PutBucketCors | Operation::PutBucketWebsite => Box::pin(web::put(call)).await,
+        Operation::PutBucketRequestPayment => Box::pin(payment::put(call)).await,
         Operation::PutBucketPolicy => Box::pin(bucket_access::put_policy(call)).await,
         Operation::PutPublicAccessBlock => Box::pin(bucket_access::put_public_access(call)).await,
         Operation::PutBucketOwnershipControls => Box::pin(bucket_access::put_ownership(call)).await,
@@ -76,6 +80,9 @@ async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::DeleteBucketPolicy
         | Operation::DeletePublicAccessBlock
         | Operation::DeleteBucketOwnershipControls => Box::pin(bucket_access::delete(call)).await,
+        Operation::GetBucketCors | Operation::GetBucketWebsite => Box::pin(web::get(call)).await,
+        Operation::DeleteBucketCors | Operation::DeleteBucketWebsite => Box::pin(web::delete(call)).await,
+        Operation::GetBucketRequestPayment => Ok(payment::get()),
         Operation::GetBucketAccelerateConfiguration => bucket::accelerate(call),
         Operation::GetBucketConfiguration => bucket::configuration(call),
         Operation::GetObjectAcl => object_acl::get(call).await,

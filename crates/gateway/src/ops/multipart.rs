@@ -319,9 +319,7 @@ fn agree(
 }
 
 fn location(head: &Head) -> String {
-    let scheme = if head.encrypted { "https" } else { "http" };
-    let host = head.headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    format!("{scheme}://{host}{}", head.raw_path)
+    format!("{}://{}{}", head.scheme(), head.host(), head.raw_path)
 }
 
 fn write_result(location: &str, bucket: &str, key: &str, row: &ObjectRow) -> Writer {

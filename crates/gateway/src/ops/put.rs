@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use plinth_client::ObjectWriter;
-use plinth_protocol::meta::{ObjectCommand, Outcome, PutObject, RefusalKind};
+use plinth_protocol::meta::{ObjectCommand, Outcome, PutObject, RefusalKind, WriteKind};
 use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, Etag, ObjectBody};
 
 use std::time::Duration;
@@ -15,6 +15,7 @@ use crate::checksum::{BodyDigest, BodySums};
 use crate::conditions;
 use crate::error::S3Result;
 use crate::fairness::Meter;
+use crate::head::Entry;
 use crate::payload::{Claims, OBJECT_BODY_BYTES_MAX, Payload, content_length};
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
@@ -145,7 +146,7 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         version,
         tags,
         lock,
-        via: None,
+        via: (call.head.entry == Entry::Form).then_some(WriteKind::Post),
     };
     let command = ObjectCommand::PutObject(put);
     let outcome = call.store.commit(call.grant()?, command, token).await?;

@@ -3,12 +3,7 @@
 use std::borrow::Cow;
 
 use crate::error::{Code, S3Error, S3Result};
-use crate::head::{HEADER_COUNT_MAX, Head, hex_byte};
-
-/// Returns whether SigV4 leaves a byte unencoded.
-fn is_unreserved(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~')
-}
+use crate::head::{HEADER_COUNT_MAX, Head, hex_byte, is_unreserved};
 
 fn push_encoded(out: &mut String, byte: u8) {
     const HEX: &[u8; 16] = b"0123456789ABCDEF";

@@ -94,7 +94,7 @@ pub struct Verified {
     pub credential: Option<Arc<Credential>>,
     /// How the body is proved.
     pub payload: PayloadProof,
-    /// Whether the credentials stood in the query.
+    /// Whether it was signed for later use by somebody else: in its query, or as a form.
     pub presigned: bool,
     /// Signs the chunks of a signed chunked body.
     pub chunks: Option<ChunkSigner>,
@@ -208,6 +208,17 @@ struct Claim<'a> {
     expires: Option<i64>,
 }
 
+/// What the fields of a PostObject claim about its signature.
+pub struct PolicyClaim<'a> {
+    pub algorithm: &'a str,
+    pub credential: &'a str,
+    pub date: &'a str,
+    pub signature: &'a str,
+    /// What is signed: the policy in base64.
+    pub policy: &'a str,
+    pub token: Option<&'a str>,
+}
+
 struct Scope<'a> {
     access_key: &'a str,
     service: Service,
@@ -247,6 +258,73 @@ impl Verifier {
         self.verify_request(head, Some(body), source, now).await
     }
 
+    /// Proves the signature of a form's policy. A form without one is anonymous.
+    ///
+    /// # Errors
+    /// As [`Verifier::verify`], but `InvalidArgument` for a field that can't be read.
+    pub async fn verify_policy(
+        &self,
+        head: &Head,
+        form: Option<PolicyClaim<'_>>,
+        source: IpAddr,
+        now: Seconds,
+    ) -> S3Result<Verified> {
+        let unsigned = Verified { presigned: true, ..Verified::anonymous(head, Service::S3)? };
+        let Some(form) = form else { return Ok(unsigned) };
+        if form.algorithm != ALGORITHM {
+            let text = format!("X-Amz-Algorithm only supports \"{ALGORITHM}\"");
+            return Err(S3Error::argument("X-Amz-Algorithm", form.algorithm, text));
+        }
+        let date = Seconds::parse_amz(form.date);
+        let date =
+            date.ok_or_else(|| S3Error::argument("X-Amz-Date", form.date, "The date is not yyyyMMddTHHmmssZ."))?;
+        // The policy has its own expiration. Beyond a week, a derived key that has leaked must be of no use.
+        let expires = Some(PRESIGNED_S_MAX);
+        let claim = Claim { credential: form.credential, signed_headers: "", signature: form.signature, date, expires };
+        let in_a_field = |error: S3Error| match error.code() {
+            Code::AccessDenied => error,
+            _ => S3Error::argument("X-Amz-Credential", form.credential, error.message().to_owned()),
+        };
+        let scope = self.scope(&claim, &[Service::S3]).map_err(in_a_field)?;
+        check_times(&claim, &scope, now).map_err(in_a_field)?;
+        let check = |key: &hmac::Key| {
+            let computed = hex(hmac::sign(key, form.policy.as_bytes()).as_ref());
+            constant_time::verify_slices_are_equal(computed.as_bytes(), form.signature.as_bytes()).map_err(|_| {
+                S3Error::from(Code::SignatureDoesNotMatch)
+                    .element("AWSAccessKeyId", scope.access_key)
+                    .element("StringToSign", form.policy)
+                    .element("SignatureProvided", form.signature)
+            })
+        };
+        let (credential, _) = self.prove(&claim, &scope, form.token, source, now, check).await?;
+        let (principal, arn) = (credential.principal.clone(), credential.arn.clone());
+        Ok(Verified { principal, arn, signed_at: Some(date), credential: Some(credential), ..unsigned })
+    }
+
+    /// Finds the key that a claim names, has `check` compare the signature, and records the result for the lockout.
+    async fn prove(
+        &self,
+        claim: &Claim<'_>,
+        scope: &Scope<'_>,
+        token: Option<&str>,
+        source: IpAddr,
+        now: Seconds,
+        check: impl FnOnce(&hmac::Key) -> S3Result<()>,
+    ) -> S3Result<(Arc<Credential>, Arc<hmac::Key>)> {
+        let &Scope { access_key, service, .. } = scope;
+        // No key has such an id: nobody need be asked, and nothing remembered.
+        if !is_access_key_id(access_key) {
+            return Err(Code::InvalidAccessKeyId.into());
+        }
+        let attempt = Attempt { access_key, token, source, service, now_ms: now.0.unsigned_abs().saturating_mul(1000) };
+        // A lock is found before the signature is looked at: neither the answer nor its time tells whether it was right.
+        let credential = self.keys.find(&attempt).await.map_err(|error| refusal(error, access_key, source))?;
+        let key = self.derived.get(&credential, claim.credential, scope.date, scope.region, service);
+        let checked = check(&key);
+        self.keys.record(&credential, &attempt, checked.is_ok());
+        checked.map(|()| (credential, key))
+    }
+
     async fn verify_request(
         &self,
         head: &Head,
@@ -269,20 +347,9 @@ impl Verifier {
             }
         };
         let payload = PayloadProof::parse(&payload_text)?;
-        let Scope { access_key, service, .. } = scope;
-        // No key has such an id: nobody need be asked, and nothing remembered.
-        if !is_access_key_id(access_key) {
-            return Err(Code::InvalidAccessKeyId.into());
-        }
-        let (token, now_ms) = (head.header(TOKEN)?, now.0.unsigned_abs().saturating_mul(1000));
-        let attempt = Attempt { access_key, token: token.as_deref(), source, service, now_ms };
-        // A lock is found before the signature is looked at: neither the answer nor its time tells whether it was right.
-        let credential = self.keys.find(&attempt).await.map_err(|error| refusal(error, access_key, source))?;
-        let key = self.derived.get(&credential, claim.credential, scope.date, scope.region, service);
-
-        let checked = check_signature(head, &claim, &scope, &payload_text, &key);
-        self.keys.record(&credential, &attempt, checked.is_ok());
-        checked?;
+        let token = head.header(TOKEN)?;
+        let check = |key: &hmac::Key| check_signature(head, &claim, &scope, &payload_text, key);
+        let (credential, key) = self.prove(&claim, &scope, token.as_deref(), source, now, check).await?;
         let chunks = matches!(payload, PayloadProof::Chunked { signed: true, .. }).then(|| ChunkSigner {
             key,
             date: claim.date.amz(),
@@ -292,7 +359,7 @@ impl Verifier {
         Ok(Verified {
             principal: credential.principal.clone(),
             arn: credential.arn.clone(),
-            service,
+            service: scope.service,
             signed_at: Some(claim.date),
             credential: Some(credential),
             payload,
@@ -443,7 +510,8 @@ fn claim(head: &Head) -> S3Result<Option<Claim<'_>>> {
     }
 }
 
-fn outdated() -> S3Error {
+/// Returns the answer to signature version 2.
+pub fn outdated() -> S3Error {
     Code::InvalidRequest
         .with("The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256.")
 }

@@ -77,6 +77,48 @@ pub const CREATE_BUCKET: Document = Document {
     ],
 };
 
+/// The body of PutBucketCors.
+pub const CORS: Document = Document {
+    root: "CORSConfiguration",
+    elements: &[
+        known("CORSRule"),
+        known("CORSRule/ID"),
+        known("CORSRule/AllowedOrigin"),
+        known("CORSRule/AllowedMethod"),
+        known("CORSRule/AllowedHeader"),
+        known("CORSRule/ExposeHeader"),
+        known("CORSRule/MaxAgeSeconds"),
+    ],
+};
+
+/// The body of PutBucketWebsite.
+pub const WEBSITE: Document = Document {
+    root: "WebsiteConfiguration",
+    elements: &[
+        known("RedirectAllRequestsTo"),
+        known("RedirectAllRequestsTo/HostName"),
+        known("RedirectAllRequestsTo/Protocol"),
+        known("IndexDocument"),
+        known("IndexDocument/Suffix"),
+        known("ErrorDocument"),
+        known("ErrorDocument/Key"),
+        known("RoutingRules"),
+        known("RoutingRules/RoutingRule"),
+        known("RoutingRules/RoutingRule/Condition"),
+        known("RoutingRules/RoutingRule/Condition/KeyPrefixEquals"),
+        known("RoutingRules/RoutingRule/Condition/HttpErrorCodeReturnedEquals"),
+        known("RoutingRules/RoutingRule/Redirect"),
+        known("RoutingRules/RoutingRule/Redirect/HostName"),
+        known("RoutingRules/RoutingRule/Redirect/HttpRedirectCode"),
+        known("RoutingRules/RoutingRule/Redirect/Protocol"),
+        known("RoutingRules/RoutingRule/Redirect/ReplaceKeyPrefixWith"),
+        known("RoutingRules/RoutingRule/Redirect/ReplaceKeyWith"),
+    ],
+};
+
+/// The body of PutBucketRequestPayment.
+pub const REQUEST_PAYMENT: Document = Document { root: "RequestPaymentConfiguration", elements: &[known("Payer")] };
+
 /// The body of PutBucketAcl and PutObjectAcl.
 pub const ACCESS_CONTROL_POLICY: Document = Document {
     root: "AccessControlPolicy",
@@ -144,6 +186,9 @@ pub const ELEMENTS: &[&Document] = &[
     &COMPLETE,
     &DELETE,
     &CREATE_BUCKET,
+    &CORS,
+    &WEBSITE,
+    &REQUEST_PAYMENT,
     &ACCESS_CONTROL_POLICY,
     &PUBLIC_ACCESS_BLOCK,
     &OWNERSHIP_CONTROLS,

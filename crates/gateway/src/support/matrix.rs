@@ -93,6 +93,7 @@ fn needs(needs: Needs) -> String {
     let authentication = match needs.authentication {
         Authentication::Signed => "signed",
         Authentication::Optional => "signed or anonymous",
+        Authentication::Ignored => return "none | | none".to_owned(),
     };
     format!("`{}` | {resource} | {authentication}", needs.action.name())
 }

@@ -38,7 +38,8 @@ pub fn route(head: &Head) -> S3Result<&'static OperationRow> {
         (Some(_), None) => Level::Bucket,
         (Some(_), Some(_)) => Level::Object,
     };
-    let subresource = subresource(head)?;
+    // A preflight has the URL of the request that it asks about.
+    let subresource = if head.method == http::Method::OPTIONS { None } else { subresource(head)? };
     let method = head.method.as_str();
     let candidates = OPERATIONS.iter().filter(|row| {
         row.level == level

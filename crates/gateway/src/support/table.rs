@@ -81,6 +81,9 @@ const fn refused(
     }
 }
 
+/// A preflight is answered by the bucket's CORS rules alone.
+const NOTHING: Needs = Needs { action: A::GetBucketCORS, resource: Bucket, authentication: Authentication::Ignored };
+
 const B: Level = Level::Bucket;
 const O: Level = Level::Object;
 
@@ -104,6 +107,9 @@ pub const OPERATIONS: &[OperationRow] = &[
     done(PutObject, "PutObject", "PUT", O, None, anyone(A::PutObject, Object)),
     OperationRow { header: Some("x-amz-copy-source"), ..done(CopyObject, "CopyObject", "PUT", O, None,
         signed(A::PutObject, Object)) },
+    done(PostObject, "PostObject", "POST", B, None, anyone(A::PutObject, Object)),
+    done(Preflight, "Preflight", "OPTIONS", B, None, NOTHING),
+    done(Preflight, "Preflight", "OPTIONS", O, None, NOTHING),
     done(GetObject, "GetObject", "GET", O, None, anyone(A::GetObject, Object)),
     done(HeadObject, "HeadObject", "HEAD", O, None, anyone(A::GetObject, Object)),
     done(DeleteObject, "DeleteObject", "DELETE", O, None, anyone(A::DeleteObject, Object)),
@@ -194,12 +200,13 @@ pub const OPERATIONS: &[OperationRow] = &[
     refused("GetBucketLifecycleConfiguration", "GET", B, "lifecycle", signed(A::GetLifecycleConfiguration, Bucket)),
     refused("PutBucketLifecycleConfiguration", "PUT", B, "lifecycle", signed(A::PutLifecycleConfiguration, Bucket)),
     refused("DeleteBucketLifecycle", "DELETE", B, "lifecycle", signed(A::PutLifecycleConfiguration, Bucket)),
-    refused("GetBucketCors", "GET", B, "cors", signed(A::GetBucketCORS, Bucket)),
-    refused("PutBucketCors", "PUT", B, "cors", signed(A::PutBucketCORS, Bucket)),
-    refused("DeleteBucketCors", "DELETE", B, "cors", signed(A::PutBucketCORS, Bucket)),
-    refused("GetBucketWebsite", "GET", B, "website", signed(A::GetBucketWebsite, Bucket)),
-    refused("PutBucketWebsite", "PUT", B, "website", signed(A::PutBucketWebsite, Bucket)),
-    refused("DeleteBucketWebsite", "DELETE", B, "website", signed(A::DeleteBucketWebsite, Bucket)),
+    done(GetBucketCors, "GetBucketCors", "GET", B, Some("cors"), signed(A::GetBucketCORS, Bucket)),
+    done(PutBucketCors, "PutBucketCors", "PUT", B, Some("cors"), signed(A::PutBucketCORS, Bucket)),
+    done(DeleteBucketCors, "DeleteBucketCors", "DELETE", B, Some("cors"), signed(A::PutBucketCORS, Bucket)),
+    done(GetBucketWebsite, "GetBucketWebsite", "GET", B, Some("website"), signed(A::GetBucketWebsite, Bucket)),
+    done(PutBucketWebsite, "PutBucketWebsite", "PUT", B, Some("website"), signed(A::PutBucketWebsite, Bucket)),
+    done(DeleteBucketWebsite, "DeleteBucketWebsite", "DELETE", B, Some("website"),
+        signed(A::DeleteBucketWebsite, Bucket)),
     refused("GetBucketLogging", "GET", B, "logging", signed(A::GetBucketLogging, Bucket)),
     refused("PutBucketLogging", "PUT", B, "logging", signed(A::PutBucketLogging, Bucket)),
     refused("GetBucketNotificationConfiguration", "GET", B, "notification", signed(A::GetBucketNotification, Bucket)),
@@ -207,8 +214,10 @@ pub const OPERATIONS: &[OperationRow] = &[
     refused("GetBucketReplication", "GET", B, "replication", signed(A::GetReplicationConfiguration, Bucket)),
     refused("PutBucketReplication", "PUT", B, "replication", signed(A::PutReplicationConfiguration, Bucket)),
     refused("DeleteBucketReplication", "DELETE", B, "replication", signed(A::PutReplicationConfiguration, Bucket)),
-    refused("GetBucketRequestPayment", "GET", B, "requestPayment", signed(A::GetBucketRequestPayment, Bucket)),
-    refused("PutBucketRequestPayment", "PUT", B, "requestPayment", signed(A::PutBucketRequestPayment, Bucket)),
+    done(GetBucketRequestPayment, "GetBucketRequestPayment", "GET", B, Some("requestPayment"),
+        signed(A::GetBucketRequestPayment, Bucket)),
+    done(PutBucketRequestPayment, "PutBucketRequestPayment", "PUT", B, Some("requestPayment"),
+        signed(A::PutBucketRequestPayment, Bucket)),
     refused("GetBucketInventoryConfiguration", "GET", B, "inventory", signed(A::GetInventoryConfiguration, Bucket)),
     refused("PutBucketInventoryConfiguration", "PUT", B, "inventory", signed(A::PutInventoryConfiguration, Bucket)),
     refused("DeleteBucketInventoryConfiguration", "DELETE", B, "inventory",
@@ -251,9 +260,6 @@ pub const OPERATIONS: &[OperationRow] = &[
     refused("GetBucketAbac", "GET", B, "abac", signed(A::GetBucketAbac, Bucket)),
     refused("PutBucketAbac", "PUT", B, "abac", signed(A::PutBucketAbac, Bucket)),
     refused("Commit of many keys", "POST", B, "plinth-commit", signed(A::PutObject, Bucket)),
-    OperationRow { subresource: None, ..refused("PostObject", "POST", B, "", signed(A::PutObject, Bucket)) },
-    OperationRow { subresource: None, ..refused("Preflight", "OPTIONS", B, "", signed(A::ListBucket, Bucket)) },
-    OperationRow { subresource: None, ..refused("Preflight", "OPTIONS", O, "", signed(A::ListBucket, Bucket)) },
 ];
 
 /// Names in a query that make another operation of a request; two of them conflict.
@@ -378,6 +384,9 @@ const BODIES: &[Operation] = &[
     CompleteMultipartUpload,
     DeleteObjects,
     CreateBucket,
+    PutBucketCors,
+    PutBucketWebsite,
+    PutBucketRequestPayment,
     PutBucketPolicy,
     PutPublicAccessBlock,
     PutBucketOwnershipControls,
@@ -462,6 +471,7 @@ pub const HEADERS: &[HeaderRow] = &[
     refuses("x-amz-checksum-xxhash*", Code::InvalidRequest),
     // Objects.
     header("x-amz-meta-*", CREATES),
+    header("x-amz-website-redirect-location", CREATES),
     one_of("x-amz-storage-class", CREATES, &["STANDARD"], InvalidStorageClass),
     one_of("x-amz-acl", WITH_ACL, CANNED_ACLS, InvalidArgument),
     header("x-amz-grant-read", WITH_ACL),
@@ -526,7 +536,6 @@ pub const HEADERS: &[HeaderRow] = &[
     refuses("x-amz-server-side-encryption*", NotImplemented),
     refuses("x-amz-object-lock-*", NotImplemented),
     refuses("x-amz-mfa", NotImplemented),
-    refuses("x-amz-website-redirect-location", NotImplemented),
     refuses("x-amz-write-offset-bytes", NotImplemented),
     refuses("x-amz-rename-source*", NotImplemented),
     refuses("x-amz-if-match-*", NotImplemented),

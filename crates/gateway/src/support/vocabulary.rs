@@ -68,6 +68,8 @@ pub enum Authentication {
     Signed,
     /// Anonymous requests are authorised like all others.
     Optional,
+    /// Credentials are not looked at, and nothing is authorised.
+    Ignored,
 }
 
 /// The operations that the gateway answers.
@@ -83,6 +85,16 @@ pub enum Operation {
     GetBucketAcl,
     GetBucketAccelerateConfiguration,
     GetBucketConfiguration,
+    GetBucketCors,
+    PutBucketCors,
+    DeleteBucketCors,
+    Preflight,
+    GetBucketWebsite,
+    PutBucketWebsite,
+    DeleteBucketWebsite,
+    GetBucketRequestPayment,
+    PutBucketRequestPayment,
+    PostObject,
     ListObjects,
     ListObjectsV2,
     ListMultipartUploads,

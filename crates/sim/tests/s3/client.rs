@@ -110,6 +110,7 @@ impl Server {
         let keys = TestKeys(keys, ClusterKeys::start(client.clone(), wrapping_key.clone(), Default::default()));
         let mut config = GatewayConfig::new(Arc::new(keys), wrapping_key);
         config.base_domains = vec!["s3.test".into()];
+        config.website_domains = vec!["web.s3.test".into()];
         change(&mut config);
         let registry = Registry::new();
         let metrics = Metrics::register(&registry).expect("fresh registry");

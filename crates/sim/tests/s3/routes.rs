@@ -24,6 +24,9 @@ const ACTIONS: &[(&str, &str)] = &[
     ("DeleteObjects", "DeleteObject"),
     ("CopyObject", "PutObject"),
     ("HeadObject", "GetObject"),
+    ("GetBucketCors", "GetBucketCORS"),
+    ("PutBucketCors", "PutBucketCORS"),
+    ("DeleteBucketCors", "PutBucketCORS"),
     ("CreateMultipartUpload", "PutObject"),
     ("UploadPart", "PutObject"),
     ("UploadPartCopy", "PutObject"),
@@ -53,6 +56,11 @@ const DOCUMENTS: &[(&str, &str)] = &[
     ),
     ("legal-hold", "<LegalHold><Status>OFF</Status></LegalHold>"),
 ];
+
+/// Returns the rows whose requests are signed in their heads. `forms.rs` and `cors.rs` test the others.
+fn rows() -> impl Iterator<Item = &'static OperationRow> {
+    OPERATIONS.iter().filter(|row| !matches!(row.operation, Some(Operation::PostObject | Operation::Preflight)))
+}
 
 /// Returns every action that a row needs, each with its resource.
 fn needs(server: &Server, row: &OperationRow) -> Vec<(String, String)> {
@@ -97,6 +105,9 @@ fn request_of(server: &Server, row: &OperationRow, key: &str, upload: &str) -> R
         Some(CopyObject | UploadPartCopy) => ask.header("x-amz-copy-source", "/bucket/source"),
         Some(DeleteObjects) => with_md5(ask.body(format!("<Delete><Object><Key>{key}</Key></Object></Delete>"))),
         Some(CompleteMultipartUpload) => ask.body(format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>")),
+        Some(PutBucketCors) => with_md5(ask.body(crate::cors::ANY_PAGE)),
+        Some(PutBucketWebsite) => with_md5(ask.body(crate::websites::website(""))),
+        Some(PutBucketRequestPayment) => with_md5(ask.body(payer("BucketOwner"))),
         Some(GetObjectAttributes) => ask.header("x-amz-object-attributes", "ETag"),
         Some(PutBucketAcl | PutObjectAcl) => ask.header("x-amz-acl", "private"),
         Some(PutBucketPolicy) => ask.body(idle_policy(server)),
@@ -119,12 +130,18 @@ async fn configure(server: &Server, row: &OperationRow) {
     }
 }
 
+fn payer(name: &str) -> String {
+    format!("<RequestPaymentConfiguration><Payer>{name}</Payer></RequestPaymentConfiguration>")
+}
+
 fn idle_policy(server: &Server) -> String {
     policy(json!({"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": server.s3_arn("bucket/unused")}))
 }
 
 /// Makes all that the requests name, and returns the upload's id.
 async fn fill(server: &Server) -> String {
+    server.set_cors(crate::cors::ANY_PAGE).await;
+    server.set_website(&crate::websites::website("")).await;
     for path in ["/bucket/k", "/bucket/source"] {
         server.send(request("PUT", path).body("v")).await.expect_status(200);
     }
@@ -143,7 +160,7 @@ async fn p1_all_other_actions_and_resources_together_open_no_route_and_touch_not
     server.send(request("PUT", "/empty")).await.expect_status(200);
     let upload = fill(&server).await;
     let user = server.user_with("account-1", "u", json!({"Effect": "Allow", "Action": "*", "Resource": "*"})).await;
-    for row in OPERATIONS {
+    for row in rows() {
         for (action, resource) in needs(&server, row) {
             let mut all_else = vec![json!({"Effect": "Allow", "NotAction": action, "Resource": "*"})];
             all_else.extend(row.operation.map(|_| json!({"Effect": "Allow", "Action": "*", "NotResource": resource})));
@@ -158,7 +175,7 @@ async fn p1_all_other_actions_and_resources_together_open_no_route_and_touch_not
 async fn p1_the_right_action_opens_every_route_and_its_commits_name_the_caller() {
     let server = Server::with_bucket().await;
     let user = server.user_with("account-1", "u", json!({"Effect": "Deny", "Action": "*", "Resource": "*"})).await;
-    for row in OPERATIONS.iter().filter(|row| row.operation.is_some()) {
+    for row in rows().filter(|row| row.operation.is_some()) {
         let upload = fill(&server).await;
         configure(&server, row).await;
         let allow = |(action, resource)| json!({"Effect": "Allow", "Action": action, "Resource": resource});
@@ -174,6 +191,23 @@ async fn p1_the_right_action_opens_every_route_and_its_commits_name_the_caller()
                 row.name
             );
         }
+    }
+}
+
+#[tokio::test]
+async fn payment_annotations_and_rdma_are_accepted_only_where_they_ask_for_nothing() {
+    let server = Server::with_bucket().await;
+    let pay = |name| with_md5(request("PUT", "/bucket?requestPayment").body(payer(name)));
+    server.send(pay("Requester")).await.expect_error(501, "NotImplemented");
+    server.send(pay("Nobody")).await.expect_error(400, "MalformedXML");
+    assert_eq!(server.send(request("GET", "/bucket?requestPayment")).await.element("Payer").unwrap(), "BucketOwner");
+    let answer = server.send(request("PUT", "/bucket/k").header("x-amz-rdma-token", "t")).await;
+    assert_eq!(answer.expect_error(501, "NotImplemented").header("x-amz-rdma-reply"), Some("501"));
+    assert!(server.keys().await.is_empty());
+    server.send(request("PUT", "/bucket/k")).await.expect_status(200);
+    for (directive, status) in [("EXCLUDE", 200), ("PERHAPS", 400)] {
+        let copy = request("PUT", "/bucket/copy").header("x-amz-copy-source", "/bucket/k");
+        server.send(copy.header("x-amz-object-annotation-directive", directive)).await.expect_status(status);
     }
 }
 
@@ -193,7 +227,7 @@ async fn p1_outsiders_get_the_same_refusal_after_the_same_work_whether_or_not_th
     for (mode, reads_max) in [("BucketOwnerEnforced", 0), ("ObjectWriter", 1)] {
         server.send(request("PUT", "/bucket?ownershipControls").body(ownership(mode))).await.expect_status(200);
         for caller in [OTHER_KEY, &admin, ANONYMOUS] {
-            for row in OPERATIONS.iter().filter(|row| caller == ANONYMOUS || !is_own(row)) {
+            for row in rows().filter(|row| caller == ANONYMOUS || !is_own(row)) {
                 let ask = |key, upload| match (request_of(&server, row, key, upload), row.level) {
                     (ask, Level::Object) => ask.header("if-none-match", "*").header("range", "bytes=9-"),
                     (ask, _) => ask,
@@ -221,7 +255,7 @@ async fn p3_a_policy_that_allows_everything_opens_only_the_routes_for_anonymous_
     server.send(request("DELETE", "/bucket?publicAccessBlock")).await.expect_status(204);
     let all = [server.s3_arn("bucket"), server.s3_arn("bucket/*")];
     server.set_policy(json!({"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": all})).await;
-    for row in OPERATIONS {
+    for row in rows() {
         let answer = server.send_as(ANONYMOUS, request_of(&server, row, "k", &upload)).await;
         assert_eq!(answer.status == 403, row.needs.authentication == Authentication::Signed, "{}", row.name);
     }
@@ -234,7 +268,7 @@ async fn p3_a_policy_that_allows_everything_opens_only_the_routes_for_anonymous_
 #[tokio::test]
 async fn h1_no_route_of_a_private_bucket_asks_an_outsider_for_its_body() {
     let server = Server::with_bucket().await;
-    for row in OPERATIONS {
+    for row in rows() {
         let ask = Request { access_key: OTHER_KEY.into(), ..request_of(&server, row, "k", ETAG) };
         if !ask.body.is_empty() {
             let (head, _) = ask.header("expect", "100-continue").sign_parts(&server);
