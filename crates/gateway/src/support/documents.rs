@@ -172,11 +172,20 @@ pub const OBJECT_LOCK: Document = Document {
         known("Rule/DefaultRetention/Mode"),
         known("Rule/DefaultRetention/Days"),
         known("Rule/DefaultRetention/Years"),
+        unknown("Rule/DefaultRetention/DefaultEventHold", NotImplemented),
     ],
 };
 
 /// The body of PutObjectRetention.
-pub const RETENTION: Document = Document { root: "Retention", elements: &[known("Mode"), known("RetainUntilDate")] };
+pub const RETENTION: Document = Document {
+    root: "Retention",
+    elements: &[
+        known("Mode"),
+        known("RetainUntilDate"),
+        unknown("EventHold", NotImplemented),
+        unknown("EventHoldDuration", NotImplemented),
+    ],
+};
 
 /// The body of PutObjectLegalHold.
 pub const LEGAL_HOLD: Document = Document { root: "LegalHold", elements: &[known("Status")] };

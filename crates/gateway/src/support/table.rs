@@ -534,7 +534,7 @@ pub const HEADERS: &[HeaderRow] = &[
     harmless("x-amz-optional-object-attributes", "asks for particulars of restored objects, of which there are none"),
     // Not built yet.
     refuses("x-amz-server-side-encryption*", NotImplemented),
-    refuses("x-amz-object-lock-*", NotImplemented),
+    refuses("x-amz-object-lock-event-hold*", NotImplemented),
     refuses("x-amz-mfa", NotImplemented),
     refuses("x-amz-write-offset-bytes", NotImplemented),
     refuses("x-amz-rename-source*", NotImplemented),
