@@ -2,8 +2,8 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak clients rust-clients faults bench chaos fmt fmt-check lint lint-scripts deny doc \
-	build-packages test-packages env test-programs
+.PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak clients warehouse rust-clients faults bench chaos fmt fmt-check lint lint-scripts deny doc \
+	build-packages test-packages client-tools env test-programs
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
 .NOTPARALLEL:
 
@@ -21,7 +21,7 @@ JOBS ?= $(shell nproc)
 CARGO ?= cargo
 
 BUILD_PACKAGES := clang libclang-dev g++ make
-TEST_PACKAGES := awscli fuse3 git openssl restic s3fs shellcheck sqlite3 strace python3-venv
+TEST_PACKAGES := awscli fuse3 git openssl restic s3cmd s3fs shellcheck skopeo sqlite3 strace python3-venv
 DENY_VERSION := 0.20.2
 
 TOOLS := $(CARGO_TARGET_DIR)/tools-$(DENY_VERSION)
@@ -38,6 +38,9 @@ RUST_CLIENTS := $(RUST_CLIENTS_TARGET)/debug/plinth-rust-clients
 # One virtual environment per content of requirements.txt: a changed pin makes a new one.
 VENV := $(CARGO_TARGET_DIR)/python-$(shell sha256sum tests/requirements.txt | cut -c1-12)
 PYTHON := $(VENV)/bin/python
+# Other people's servers, engines and models that tests use, each in a folder of its own. Nothing of it is installed.
+CLIENT_TOOLS := $(CARGO_TARGET_DIR)/client-tools
+PIP_UNPACK := $(VENV)/bin/pip install --quiet --disable-pip-version-check --no-deps --no-compile --use-pep517 --require-hashes
 # Clusters of `make clients` have several object shards, those of `make faults` one: so `make test` sees both.
 SHARDS_OF_CLIENTS := 4
 # The tests with real processes run these: built with debug assertions, as the Rust tests are, and together with them.
@@ -47,7 +50,7 @@ PROGRAMS := --bin plinth --bin plinth-history --bin plinth-sim
 # For pytest, ARGS are parts of tests' names; what begins with a dash is an option of its own.
 EMPTY :=
 PARTS = $(subst $(EMPTY) $(EMPTY), or ,$(strip $(filter-out -%,$(ARGS))))
-PYTEST = $(PYTHON) -m pytest --plinth=$(TESTED) $(if $(PARTS),-k '$(PARTS)') $(filter -%,$(ARGS))
+PYTEST = $(PYTHON) -m pytest --plinth=$(TESTED) --tools=$(CLIENT_TOOLS) $(if $(PARTS),-k '$(PARTS)') $(filter -%,$(ARGS))
 
 help: ## List every target
 	@echo "Plinth. Targets of this Makefile (make TARGET, optionally ARGS='...'):"
@@ -68,7 +71,7 @@ test: ## All that must pass: format, lints, licences, all tests; what each took
 	@python3 tests/stages.py $(TOTALS) $(STAGES)
 
 # Compiled in a stage of its own, so that the times of the others are those of the tests.
-test-programs: build-packages rust-clients $(VENV)/ready $(DENY)
+test-programs: build-packages rust-clients client-tools $(DENY)
 	$(CARGO) test --workspace --no-run -j $(JOBS)
 	@$(MAKE) --no-print-directory programs
 
@@ -96,9 +99,30 @@ programs: build-packages $(if $(RELEASE),plinth)
 	@$(CARGO) build --quiet --workspace $(PROGRAMS) --test swarm -j $(JOBS)
 	$(if $(RELEASE),$(CARGO) build --release -p plinth-history -j $(JOBS))
 
-clients: programs $(VENV)/ready rust-clients ## Real S3 clients against a cluster of separate processes (PLINTH_FULL=1: full sizes)
+clients: programs client-tools rust-clients ## Real S3 clients against a cluster of separate processes (PLINTH_FULL=1: full sizes)
 	@mkdir -p $(TOTALS)
-	PLINTH_SHARDS=$${PLINTH_SHARDS:-$(SHARDS_OF_CLIENTS)} $(PYTEST) --rust-clients=$(RUST_CLIENTS) --totals=$(TOTALS)/clients.json tests/s3
+	PLINTH_SHARDS=$${PLINTH_SHARDS:-$(SHARDS_OF_CLIENTS)} $(PYTEST) --rust-clients=$(RUST_CLIENTS) --totals=$(TOTALS)/clients.json \
+		-m 'not warehouse' tests/s3
+
+client-tools: $(VENV)/ready
+	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
+	@tests/debian-unpack $(CLIENT_TOOLS)/registry docker-registry
+	@tests/debian-unpack $(CLIENT_TOOLS)/postgresql postgresql pgbackrest
+	@$(call python-unpack,model)
+
+warehouse: programs client-tools ## ClickHouse, Iceberg, Spark and Trino through a proxy (downloads 1.5 GB; not part of `make test`)
+	@tests/debian-packages default-jdk-headless
+	@$(call python-unpack,engines)
+	@# Trino's server is in conda-forge only. Without it, its test is skipped.
+	@if [ ! -d $(CLIENT_TOOLS)/trino/opt ] && command -v micromamba >/dev/null; then \
+		micromamba create --quiet --yes --no-deps --prefix $(CLIENT_TOOLS)/trino --channel conda-forge trino-server=434; fi
+	PYTHONPATH=$(CLIENT_TOOLS)/engines PLINTH_SHARDS=$${PLINTH_SHARDS:-$(SHARDS_OF_CLIENTS)} $(PYTEST) -m warehouse tests/s3
+
+# Puts the packages of tests/requirements-NAME.txt into a folder, unless they are there.
+python-unpack = cmp --quiet tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt || { \
+	echo "Unpacking tests/requirements-$(1).txt into $(CLIENT_TOOLS)/$(1)" && rm -rf $(CLIENT_TOOLS)/$(1) \
+	&& $(PIP_UNPACK) --target $(CLIENT_TOOLS)/$(1) --requirement tests/requirements-$(1).txt \
+	&& cp tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt; }
 
 # The heavy Rust SDKs are a package of their own, so that the product's lock file and builds never see them.
 rust-clients: build-packages ## Build the driver of the aws-sdk-s3 and object_store crates

@@ -23,6 +23,7 @@ def pytest_addoption(parser):
     )
     parser.addoption("--endpoint", metavar="URL", help="an S3 server that runs already; keys from the environment")
     parser.addoption("--rust-clients", metavar="PROGRAM", help="the driver of the Rust SDKs")
+    parser.addoption("--tools", metavar="FOLDER", help="where make has put other people's servers, engines and models")
     parser.addoption("--totals", metavar="FILE", help="where to write the counts, as JSON")
 
 

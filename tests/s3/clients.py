@@ -1,5 +1,6 @@
 """What every client test shares: the server under test, buckets, files with known bytes, programs."""
 
+import collections
 import contextlib
 import hashlib
 import os
@@ -23,12 +24,18 @@ SIZES = [0, 1, 4096, 4097, 65492, 65536, 1 * MIB, 1 * MIB + 1, 5 * MIB, 13 * MIB
 # Programs of PyPI packages lie beside the interpreter of the virtual environment.
 PROGRAMS = pathlib.Path(sys.executable).parent
 PROGRAM_SECONDS_MAX = 900 if FULL else 180
+# Where clients look for the authority of the server's certificate.
+AUTHORITY_VARIABLES = ("SSL_CERT_FILE", "CURL_CA_BUNDLE", "AWS_CA_BUNDLE")
+
+Proxied = collections.namedtuple("Proxied", "status method host target")
 
 
 class ClientTest:
     """Facts about one client, which `client` names in the output."""
 
     client = None
+    # The fixture of the proxy through which the client reaches the server, over TLS.
+    proxy = None
 
     @classmethod
     def prepare(cls):
@@ -36,9 +43,11 @@ class ClientTest:
 
     @pytest.fixture(scope="class", autouse=True)
     @classmethod
-    def place_of_the_class(cls, server):
-        cls.server = server
-        with tempfile.TemporaryDirectory(prefix="plinth-client-", ignore_cleanup_errors=True) as folder:
+    def place_of_the_class(cls, server, request):
+        cls.server = request.getfixturevalue(cls.proxy) if cls.proxy else server
+        cls.tools = request.config.getoption("tools")
+        scratch = tempfile.TemporaryDirectory(prefix="plinth-client-", ignore_cleanup_errors=True)
+        with scratch as folder, pytest.MonkeyPatch.context() as own:
             cls.folder = pathlib.Path(folder)
             cls.environment = {
                 "PATH": os.environ["PATH"],
@@ -51,16 +60,30 @@ class ClientTest:
                 "AWS_PAGER": "",
                 "NO_COLOR": "1",
             }
+            for name in AUTHORITY_VARIABLES if cls.proxy else ():
+                cls.environment[name] = str(cls.server.tls_authority)
+                own.setenv(name, str(cls.server.tls_authority))
             cls.prepare()
             yield
 
     @pytest.fixture(autouse=True)
     def end_of_the_test(self):
         with contextlib.ExitStack() as self.at_the_end:
+            self.proxy_log_start = self.server.proxy_log.stat().st_size if self.proxy else 0
             yield
+        if self.proxy:
+            # Clients hide much by trying again, or another way.
+            assert [request for request in self.proxied() if request.status >= 500] == []
+
+    def proxied(self):
+        """The requests that the proxy has passed on during this test."""
+        lines = self.server.proxy_log.read_bytes()[self.proxy_log_start:].decode(errors="replace").splitlines()
+        found = (re.fullmatch(r"(\d{3}) ([A-Z]+) (\S+) (\S+)", line) for line in lines)
+        return [Proxied(int(match[1]), *match.groups()[1:]) for match in found if match]
 
     def s3(self):
-        return wire.S3(self.server.endpoint, self.server.access_key, self.server.secret_key, self.server.region)
+        endpoint = self.server.gateway_endpoint or self.server.endpoint
+        return wire.S3(endpoint, self.server.access_key, self.server.secret_key, self.server.region)
 
     def bucket(self, word):
         """A new, empty bucket with a name of its own."""
@@ -75,12 +98,12 @@ class ClientTest:
         write_random(path, size)
         return path
 
-    def program(self, *command, ok=True, folder=None, more=None):
+    def program(self, *command, ok=True, folder=None, more=None, **options):
         """Runs a program; fails the test with its output when it ends badly. Returns its standard output."""
         words = [str(word) for word in command]
         done = subprocess.run(
             words, env={**self.environment, **(more or {})}, cwd=folder or self.folder, stdin=subprocess.DEVNULL,
-            capture_output=True, text=True, errors="replace", timeout=PROGRAM_SECONDS_MAX,
+            capture_output=True, text=True, errors="replace", timeout=PROGRAM_SECONDS_MAX, **options,
         )
         if ok and done.returncode != 0:
             pytest.fail(f"{' '.join(words)}\nexit {done.returncode}\n{tail(done.stdout)}\n{tail(done.stderr)}")

@@ -1,14 +1,17 @@
 """The S3 server that all client tests share: a cluster of separate processes, or any server that runs already."""
 
 import dataclasses
+import json
 import os
 import pathlib
+import re
 import subprocess
 
 import pytest
 
 pytest.register_assert_rewrite("clients")
 
+import proxies  # noqa: E402
 from cluster import Cluster  # noqa: E402
 
 
@@ -26,6 +29,10 @@ class Server:
     plinth: str | None = None
     tls_endpoint: str | None = None
     tls_authority: pathlib.Path | None = None
+    # Only where `endpoint` is a proxy: a gateway itself, the proxy under the base domain, and its log of requests.
+    gateway_endpoint: str | None = None
+    virtual_endpoint: str | None = None
+    proxy_log: pathlib.Path | None = None
 
 
 @pytest.fixture(scope="session")
@@ -38,6 +45,8 @@ def server(request):
     # A second gateway speaks HTTPS: SDKs send trailers only there.
     cluster = Cluster(plinth, gateway=2)
     tls_endpoint, tls_authority = speak_tls(cluster)
+    for node in cluster.of_role("gateway"):
+        configure_gateway(node, base_domains=[proxies.DOMAIN], trusted_proxies=[proxies.SOURCE])
     with cluster:
         yield Server(
             cluster.endpoint, cluster.access_key, cluster.secret_key, rust_clients,
@@ -50,6 +59,25 @@ def server(request):
                     print(f"{node.name} ended with {node.process.returncode}:\n{node.log_tail()}")
 
 
+@pytest.fixture(scope="session")
+def proxy_certificates(server):
+    if server.cluster is None:
+        pytest.skip("no proxy: the runner did not make the cluster")
+    return proxies.certificates(server.cluster.folder)
+
+
+@pytest.fixture(scope="session")
+def nginx(request, server, proxy_certificates):
+    with proxies.proxy("nginx", server, request.config.getoption("tools"), *proxy_certificates) as behind:
+        yield behind
+
+
+@pytest.fixture(scope="session")
+def haproxy(request, server, proxy_certificates):
+    with proxies.proxy("haproxy", server, request.config.getoption("tools"), *proxy_certificates) as behind:
+        yield behind
+
+
 def speak_tls(cluster):
     """Gives the last gateway a certificate of its own; returns its address and the certificate's file."""
     node = cluster.of_role("gateway")[-1]
@@ -59,9 +87,14 @@ def speak_tls(cluster):
          "-subj", "/CN=127.0.0.1", "-addext", "subjectAltName=IP:127.0.0.1,DNS:localhost", "-keyout", key, "-out", certificate],
         check=True, capture_output=True,
     )
+    configure_gateway(node, tls_certificate=str(certificate), tls_private_key=str(key))
+    return node.endpoint.replace("http://", "https://"), certificate
+
+
+def configure_gateway(node, **settings):
     config = pathlib.Path(node.config)
-    lines = f'[gateway]\ntls_certificate = "{certificate}"\ntls_private_key = "{key}"'
     text = config.read_text()
     assert text.count("[gateway]") == 1, f"{config} has one section for the gateway"
-    config.write_text(text.replace("[gateway]", lines))
-    return node.endpoint.replace("http://", "https://"), certificate
+    for name, value in settings.items():
+        text = re.sub(f"(?m)^{name} = .*\n", "", text).replace("[gateway]", f"[gateway]\n{name} = {json.dumps(value)}")
+    config.write_text(text)

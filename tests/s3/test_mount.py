@@ -34,9 +34,13 @@ class TestS3fs(ClientTest):
         folder = self.folder / f"{name}-{bucket}"
         folder.mkdir()
         log = open(self.folder / f"{name}-{bucket}.log", "w+b")
+        virtual = self.server.virtual_endpoint
+        place = ["-o", f"url={virtual}"] if virtual else ["-o", f"url={self.server.endpoint}", "-o", "use_path_request_style"]
+        # s3fs reads CURL_CA_BUNDLE only after a first request has failed.
+        attempts = 2 if self.proxy else 1
         command = [
-            "s3fs", bucket, str(folder), "-f", "-o", f"passwd_file={self.secret}", "-o", f"url={self.server.endpoint}",
-            "-o", "use_path_request_style", "-o", "retries=1", "-o", f"endpoint={self.server.region}", "-o", "dbglevel=err",
+            "s3fs", bucket, str(folder), "-f", "-o", f"passwd_file={self.secret}", *place,
+            "-o", f"retries={attempts}", "-o", f"endpoint={self.server.region}", "-o", "dbglevel=err",
         ]
         process = subprocess.Popen(command, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         deadline = time.monotonic() + MOUNT_SECONDS_MAX

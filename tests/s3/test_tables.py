@@ -43,10 +43,13 @@ class TestDuckDb(ClientTest):
         extension = next(pathlib.Path(duckdb_extension_httpfs.__file__).parent.rglob("httpfs.duckdb_extension"))
         database = duckdb.connect(config={"memory_limit": "3GB", "threads": 2, "temp_directory": str(self.folder / "spilled")})
         database.execute(f"LOAD '{extension}'")
-        server = urllib.parse.urlsplit(self.server.endpoint)
+        server = urllib.parse.urlsplit(self.server.virtual_endpoint or self.server.endpoint)
+        style = "vhost" if self.server.virtual_endpoint else "path"
+        if self.proxy:
+            database.execute(f"SET ca_cert_file = '{self.server.tls_authority}'")
         database.execute(
             f"CREATE SECRET (TYPE s3, KEY_ID '{self.server.access_key}', SECRET '{self.server.secret_key}', REGION '{self.server.region}',"
-            f" ENDPOINT '{server.netloc}', URL_STYLE 'path', USE_SSL {str(server.scheme == 'https').lower()})"
+            f" ENDPOINT '{server.netloc}', URL_STYLE '{style}', USE_SSL {str(server.scheme == 'https').lower()})"
         )
         return database
 
@@ -81,17 +84,22 @@ class TestArrow(ClientTest):
     def prepare(cls):
         package("pyarrow", "26.0.1")
 
+    def store(self):
+        from pyarrow import fs
+
+        server = urllib.parse.urlsplit(self.server.virtual_endpoint or self.server.endpoint)
+        more = {"force_virtual_addressing": True, "tls_ca_file_path": str(self.server.tls_authority)} if self.proxy else {}
+        return fs.S3FileSystem(
+            access_key=self.server.access_key, secret_key=self.server.secret_key, region=self.server.region,
+            endpoint_override=server.netloc, scheme=server.scheme, **more,
+        )
+
     def test_a_dataset_comes_back_equal(self):
         import pyarrow
         import pyarrow.dataset
         from pyarrow import fs
 
-        bucket = self.bucket("arrow")
-        server = urllib.parse.urlsplit(self.server.endpoint)
-        store = fs.S3FileSystem(
-            access_key=self.server.access_key, secret_key=self.server.secret_key, region=self.server.region,
-            endpoint_override=server.netloc, scheme=server.scheme,
-        )
+        bucket, store = self.bucket("arrow"), self.store()
         rows = 300_000
         table = pyarrow.table({"id": range(rows), "part": [i % 3 for i in range(rows)], "text": [f"row {i}" for i in range(rows)]})
         layout = pyarrow.dataset.partitioning(pyarrow.schema([("part", pyarrow.int64())]), flavor="hive")

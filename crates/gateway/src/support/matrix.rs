@@ -17,7 +17,6 @@ const REASONS: &[(&str, &[&str])] = &[
     ("later work: object annotations", &["annotation"]),
     ("later work: further checksums", &["checksum"]),
     ("later work: access by tags of buckets", &["abac"]),
-    ("later work: requester pays", &["requestpayment"]),
     ("later work: event holds of object lock", &["eventhold", "event-hold"]),
     ("later work: reading parts of open uploads", &["getpart", "`?part`"]),
     (

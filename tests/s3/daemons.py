@@ -1,0 +1,60 @@
+"""Servers other than Plinth that tests start: where their programs are, and their life."""
+
+import contextlib
+import os
+import pathlib
+import signal
+import socket
+import subprocess
+import time
+
+import pytest
+
+START_SECONDS_MAX = 60
+STOP_SECONDS_MAX = 20
+
+
+def debian_files(tools, group, pattern):
+    """The folder that has a file like `pattern`: the one that tests/debian-unpack made for `group`, else the system's."""
+    for root in (pathlib.Path(tools or "/") / group / "files", pathlib.Path("/")):
+        if any(root.glob(pattern)):
+            return root
+    pytest.skip(f"/{pattern}: neither unpacked by make nor installed")
+
+
+def libraries_of(*roots):
+    """What programs that were unpacked below `roots` need in their environment."""
+    return {"LD_LIBRARY_PATH": os.pathsep.join(str(folder) for root in roots for folder in root.glob("usr/lib/*-linux-gnu"))}
+
+
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return probe.getsockname()[1]
+
+
+def listens(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextlib.contextmanager
+def running(command, log, is_ready, seconds=START_SECONDS_MAX, **options):
+    """Runs a server for the time of a `with` block, which begins once `is_ready()`. No process of it is left."""
+    with open(log, "ab") as out:
+        process = subprocess.Popen(
+            [str(word) for word in command], stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True, **options
+        )
+    try:
+        deadline = time.monotonic() + seconds
+        while not is_ready():
+            if process.poll() is not None or time.monotonic() > deadline:
+                pytest.fail(f"{command[0]} does not start:\n{log.read_text(errors='replace')[-3000:]}")
+            time.sleep(0.05)
+        yield process
+    finally:
+        process.terminate()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(STOP_SECONDS_MAX)
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
