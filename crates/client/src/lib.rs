@@ -23,6 +23,7 @@ mod counters;
 mod damage;
 mod decode;
 mod delete;
+mod deliver;
 mod directory;
 mod directory_copy;
 mod disk;
@@ -59,6 +60,7 @@ pub use config::{
 };
 pub use counters::{CALL_TIME_BOUNDS_US, CallTimes, CounterSnapshot};
 pub use decode::decode_stripe;
+pub use deliver::Delivery;
 pub use directory::DIRECTORY_AGE_MAX;
 pub use fill_in::{Unfilled, Worker};
 pub use read::ObjectReader;

@@ -9,7 +9,8 @@
 //!
 //! [`census::run`] counts the fragments on all disks and compares them with the rows of the metadata. It is the proof that a
 //! cluster has healed, and the only place that notices a fragment which went without anybody's knowledge. Gateways
-//! order one each week by themselves (`schedule.rs`).
+//! order one each week by themselves (`schedule.rs`), and each day a [`LifecycleWorker`]'s and an [`InventoryWorker`]'s job
+//! if some bucket has a use for it.
 //!
 //! What metadata nodes do periodically for themselves, such as detecting failed nodes, is in
 //! `crates/meta/src/node/maintenance.rs`.
@@ -17,20 +18,32 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod census;
+mod configured;
 mod emptied;
 mod garbage;
+mod inventory;
+mod lifecycle;
 mod maintenance;
 mod orders;
 mod repack;
 mod repair;
 mod runner;
 mod schedule;
+mod tour;
 
+pub use inventory::{INVENTORY_FILE_ROWS, InventoryWorker};
+pub use lifecycle::LifecycleWorker;
 pub use maintenance::Maintenance;
 pub use repack::{REPACK_RATE_BYTES, RepackWorker};
-pub use runner::{Next, Progress, Runner, Step, Worker};
+pub use runner::{Daily, Next, Progress, Runner, Step, Worker};
 
 /// Returns the workers with which every gateway starts its [`Runner`]: one for each kind of one-off job that it can do.
-pub fn workers() -> Vec<Box<dyn Worker>> {
-    vec![Box::new(census::CensusWorker), Box::new(RepackWorker)]
+/// `day_ms` is the length of a day for lifecycle rules and inventories.
+pub fn workers(day_ms: u64) -> Vec<Box<dyn Worker>> {
+    vec![
+        Box::new(census::CensusWorker),
+        Box::new(RepackWorker),
+        Box::new(LifecycleWorker { day_ms }),
+        Box::new(InventoryWorker { day_ms, file_rows: INVENTORY_FILE_ROWS }),
+    ]
 }

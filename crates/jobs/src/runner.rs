@@ -9,6 +9,7 @@ use crate::orders::time_of;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
+use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::map::FEATURE_LEVEL_THREE;
 use plinth_protocol::meta::{
     Command, JOB_CURSOR_BYTES_MAX, JOB_RESULT_BYTES_MAX, JobCommand, JobEnd, JobKind, JobProgress, JobRow, JobState,
@@ -40,6 +41,11 @@ pub trait Worker: Send + Sync + 'static {
     /// Returns the kind of job.
     fn kind(&self) -> JobKind;
 
+    /// Returns when gateways order the job by themselves, if they do so every day.
+    fn daily(&self) -> Option<Daily> {
+        None
+    }
+
     /// Does the next part of the job: from the beginning without a cursor, else from where that one says.
     ///
     /// It tells meanwhile how far the whole job is. Failures that pass by themselves (`Unavailable`, `Busy` and their like)
@@ -50,6 +56,15 @@ pub trait Worker: Send + Sync + 'static {
         cursor: Option<Bytes>,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Step, Failure>>;
+}
+
+/// When a daily job is due: after each midnight of the system group's time.
+#[derive(Debug, Clone, Copy)]
+pub struct Daily {
+    /// Only if some bucket has a document of this kind.
+    pub needs: DocumentKind,
+    /// The length of a day in milliseconds.
+    pub day_ms: u64,
 }
 
 /// How far a job is, as its worker tells; reports to the system group take it from here.
@@ -105,7 +120,10 @@ impl Runner {
         let client = client.clone();
         let task = tokio::spawn(async move {
             let kinds = futures_util::future::join_all(workers.iter().map(|worker| serve(&client, &**worker)));
-            futures_util::future::join(kinds, crate::schedule::run(&client)).await;
+            let daily = workers.iter().filter_map(|worker| Some((worker.kind(), worker.daily()?)));
+            let daily = daily.map(|(kind, daily)| crate::schedule::run_daily(&client, kind, daily.needs, daily.day_ms));
+            let daily = futures_util::future::join_all(daily);
+            futures_util::future::join3(kinds, daily, crate::schedule::run(&client)).await;
         });
         Runner { task }
     }

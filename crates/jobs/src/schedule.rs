@@ -1,12 +1,16 @@
-//! What is done from time to time without an order: a census each week, and one after disks have started again.
+//! What is done from time to time without an order: a census each week, one after disks have started again, and the
+//! daily jobs of lifecycle rules and inventories.
 //!
 //! Every gateway looks whether one is due. The system group makes the job only if none has ended meanwhile, so that
 //! several gateways make one.
 
+use crate::configured;
 use plinth_client::Client;
-use plinth_protocol::map::{FEATURE_LEVEL_FOUR, FEATURE_LEVEL_THREE};
+use plinth_protocol::bucket::DocumentKind;
+use plinth_protocol::map::{FEATURE_LEVEL_FOUR, FEATURE_LEVEL_SIX, FEATURE_LEVEL_THREE};
 use plinth_protocol::meta::{
-    Command, CreateJob, JOB_IDLE_MS_MIN, JobCommand, JobKind, JobRow, JobState, JobsQuery, Outcome, Query, Reply,
+    Command, CreateJob, DAILY_IDLE_MS_MIN, JOB_IDLE_MS_MIN, JobCommand, JobKind, JobRow, JobState, JobsQuery, Outcome,
+    Query, Reply,
 };
 use plinth_protocol::{Failure, GROUP_SYSTEM, HybridTime};
 use std::time::Duration;
@@ -20,6 +24,10 @@ const FIRST_AFTER: Duration = Duration::from_secs(24 * 3600);
 const AFTER_START_EVERY: Duration = Duration::from_millis(JOB_IDLE_MS_MIN);
 /// Pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
+/// The reason of the daily jobs that gateways order.
+const DAILY_REASON: &str = "the daily job";
+/// Looks for a daily job in a day, but no more than one a second.
+const DAILY_LOOKS: u64 = 144;
 /// How long a request for jobs may take.
 const META_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -50,21 +58,57 @@ async fn look(client: &Client, running_for: Duration) -> Result<(), Failure> {
     } else {
         return Ok(());
     };
+    order(client, JobKind::Census, reason, idle.as_millis() as u64).await
+}
+
+/// Makes a job, unless one of its kind has ended within `idle_ms`.
+async fn order(client: &Client, kind: JobKind, reason: &str, idle_ms: u64) -> Result<(), Failure> {
     let map = client.map();
     let own = client.config().node;
     let create = CreateJob {
-        kind: JobKind::Census,
+        kind,
         by: map.node(own).map_or_else(|| own.to_string(), |node| node.name.clone()),
         reason: reason.into(),
-        idle_ms: Some(idle.as_millis() as u64),
+        idle_ms: Some(idle_ms),
         cursor: None,
     };
     let command = Command::Job(JobCommand::CreateJob(create));
     if let Outcome::Job(row) = client.mutate(GROUP_SYSTEM, command, None, Instant::now() + META_TIMEOUT).await? {
-        tracing::info!(job = %row.id, reason, "a census is ordered");
+        tracing::info!(job = %row.id, %kind, reason, "a job is ordered");
     }
     // Otherwise another gateway was faster, or an operator.
     Ok(())
+}
+
+/// Orders a job after each midnight while some bucket has a document that `needs` it.
+pub(crate) async fn run_daily(client: &Client, kind: JobKind, needs: DocumentKind, day_ms: u64) {
+    let pause_ms = (day_ms / DAILY_LOOKS).max(DAILY_IDLE_MS_MIN);
+    let look = || async move {
+        let query = Query::Jobs(JobsQuery::new(true));
+        let Reply::Jobs(list) = client.query(GROUP_SYSTEM, query, Instant::now() + META_TIMEOUT).await? else {
+            return Ok(());
+        };
+        let now = client.group_time(GROUP_SYSTEM).unwrap_or(HybridTime(0));
+        if is_due_today(&list.jobs, kind, now, day_ms) && configured::next(client, needs, None, None).await?.is_some() {
+            return order(client, kind, DAILY_REASON, pause_ms).await;
+        }
+        Ok(())
+    };
+    loop {
+        tokio::time::sleep(client.jitter(Duration::from_millis(pause_ms))).await;
+        if client.map().feature_level >= FEATURE_LEVEL_SIX
+            && let Err(failure) = look().await
+        {
+            tracing::info!(%kind, %failure, "whether a daily job is due is not known; it is asked again");
+        }
+    }
+}
+
+/// Returns whether a daily job is due. Those of operators don't count: they may have been for one bucket.
+fn is_due_today(jobs: &[JobRow], kind: JobKind, now: HybridTime, day_ms: u64) -> bool {
+    let is_todays =
+        |job: &JobRow| job.created.reason == DAILY_REASON && job.created.at.millis() / day_ms >= now.millis() / day_ms;
+    jobs.iter().filter(|job| job.kind == kind).all(|job| job.state.is_finished() && !is_todays(job))
 }
 
 /// Returns whether a census is due at this time of the system group, at a gateway that has run for so long.
@@ -131,6 +175,20 @@ mod tests {
         assert!(due(&[]) && due(&[census(JobState::Done, 17), census(JobState::Failed, 19)]));
         assert!(!due(&[census(JobState::Done, 17), census(JobState::Done, 19)]));
         assert!(!due(&[census(JobState::Failed, 20)]) && !due(&[census(JobState::Running, 17)]));
+    }
+
+    #[test]
+    fn a_daily_job_is_due_once_after_each_midnight() {
+        let day_ms = DAY.as_millis() as u64;
+        let job = |state, day, reason: &str| {
+            let mut job = JobRow { kind: JobKind::Lifecycle, ..census(state, day) };
+            job.created.reason = reason.into();
+            job
+        };
+        let due = |job| is_due_today(&[job], JobKind::Lifecycle, HybridTime::from_millis(21 * day_ms - 1), day_ms);
+        assert!(due(job(JobState::Done, 19, DAILY_REASON)) && due(job(JobState::Done, 20, "one bucket")));
+        assert!(!due(job(JobState::Done, 20, DAILY_REASON)) && !due(job(JobState::Paused, 1, DAILY_REASON)));
+        assert!(due(census(JobState::Running, 20)));
     }
 
     #[test]

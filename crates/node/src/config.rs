@@ -396,9 +396,20 @@ impl Default for LogSection {
 pub struct TestSection {
     /// Milliseconds by which the process's wall clock is ahead of the machine's, behind it where negative.
     pub clock_offset_ms: i64,
+    /// The length of a day for this gateway's lifecycle and inventory jobs, in seconds. Rules delete that much sooner.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lifecycle_day_seconds: Option<std::num::NonZeroU32>,
 }
 
 impl TestSection {
+    /// Returns the length of a day for lifecycle rules in milliseconds, and warns if it is not the real one.
+    pub(crate) fn lifecycle_day_ms(&self) -> u64 {
+        self.lifecycle_day_seconds.map_or(plinth_protocol::lock::DAY_MS, |seconds| {
+            tracing::warn!(seconds, "test.lifecycle_day_seconds is set: lifecycle rules delete early on purpose");
+            u64::from(seconds.get()) * 1000
+        })
+    }
+
     fn is_default(&self) -> bool {
         *self == TestSection::default()
     }

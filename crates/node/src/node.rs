@@ -330,7 +330,7 @@ impl Node {
             };
             self.measures.set_gateway_client(client.clone());
             self.maintenance = Some(Maintenance::start(&client));
-            self.runner = Some(Runner::start(&client, plinth_jobs::workers()));
+            self.runner = Some(Runner::start(&client, plinth_jobs::workers(self.config.test.lifecycle_day_ms())));
             let (section, wrapping_key) = (&self.config.gateway, Arc::new(wrapping_key));
             let keys = ClusterKeys::start(client.clone(), wrapping_key.clone(), section.lockout());
             let mut settings = GatewayConfig::new(keys, wrapping_key);

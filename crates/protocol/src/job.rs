@@ -3,7 +3,7 @@
 //! Standing work always exists and every gateway does its part of it. A one-off job has an end and one worker at a time.
 
 use crate::ids::{HybridTime, JobId, NodeId};
-use crate::map::{FEATURE_LEVEL, FEATURE_LEVEL_FOUR};
+use crate::map::{FEATURE_LEVEL, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_SIX};
 use crate::{numbered, record};
 use bytes::Bytes;
 use std::fmt;
@@ -36,6 +36,10 @@ numbered! {
         Buckets = 4,
         /// Compares the fragments on the disks with the rows of the metadata.
         Census = 16,
+        /// Applies the lifecycle rules of buckets.
+        Lifecycle = 17,
+        /// Writes the inventory reports of buckets.
+        Inventory = 18,
         /// Rewrites stored data with the code of new objects.
         Repack = 28,
         /// Moves slots, round after round, until each disk has its share. The leader of the system group does it.
@@ -47,6 +51,11 @@ impl JobKind {
     /// Returns whether the work always exists.
     pub fn is_standing(self) -> bool {
         (self as u8) < 16
+    }
+
+    /// Returns whether gateways order one each day.
+    pub fn is_daily(self) -> bool {
+        matches!(self, JobKind::Lifecycle | JobKind::Inventory)
     }
 
     /// Returns the id under which standing work is steered.
@@ -62,6 +71,8 @@ impl JobKind {
             JobKind::Relocation => "relocation",
             JobKind::Buckets => "buckets",
             JobKind::Census => "census",
+            JobKind::Lifecycle => "lifecycle",
+            JobKind::Inventory => "inventory",
             JobKind::Repack => "repack",
             JobKind::Rebalance => "rebalance",
         }
@@ -227,6 +238,7 @@ impl JobsQuery {
         match kind {
             JobKind::Repair | JobKind::Garbage | JobKind::Relocation | JobKind::Census => true,
             JobKind::Buckets | JobKind::Repack | JobKind::Rebalance => self.level >= Some(FEATURE_LEVEL_FOUR),
+            JobKind::Lifecycle | JobKind::Inventory => self.level >= Some(FEATURE_LEVEL_SIX),
         }
     }
 }

@@ -29,6 +29,7 @@ fn messages() -> Samples {
     samples::layout::samples(&mut samples);
     samples::jobs::samples(&mut samples);
     samples::quota::samples(&mut samples);
+    samples::lifecycle::samples(&mut samples);
     samples::versions::samples(&mut samples);
     samples
 }

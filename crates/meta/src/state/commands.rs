@@ -176,7 +176,7 @@ commands! { apply, request:
         Condemn(condemn) => Shards, GATEWAYS, 3, apply.condemn(condemn);
         // A census takes back what it finds needed after all. Keeping garbage harms nobody.
         Restore(restore) => Shards, GATEWAYS_AND_OPERATORS, 3, apply.restore(restore);
-        CreateJob(create) => System, creators(create), 3, apply.create_job(create);
+        CreateJob(create) => System, creators(create), if create.kind.is_daily() { 6 } else { 3 }, apply.create_job(create);
         LeaseJob(take) => System, GATEWAYS, 3, apply.lease_job(take);
         ReportJob(report) => System, GATEWAYS, 3, apply.report_job(report);
         ControlJob(control) => System, OPERATORS, 3, apply.control_job(control);

@@ -2,7 +2,7 @@
 
 use crate::operator::client::{Operator, deadline, unexpected};
 use crate::operator::command::OutputFormat;
-use crate::operator::jobs::command::{CondemnedCommand, GcCommand, JobCommand, JobName, Restored};
+use crate::operator::jobs::command::{CondemnedCommand, DailyJob, GcCommand, JobCommand, JobName, Restored};
 use crate::operator::look::Look;
 use crate::operator::report::{Report, harmless, table};
 use plinth_jobs::census::CensusReport;
@@ -10,12 +10,15 @@ use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::garbage::Garbage;
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
+use plinth_protocol::inventory::InventoryCursor;
+use plinth_protocol::lifecycle::{BucketTour, LifecycleCursor};
 use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE};
 use plinth_protocol::meta::{
-    BucketsQuery, Command as Change, ControlJob, JobChange, JobCommand as JobChanges, JobKind, JobOrder, JobRow,
-    JobState, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply, ShardStat,
+    BucketsQuery, Command as Change, ControlJob, CreateJob, JobChange, JobCommand as JobChanges, JobKind, JobOrder,
+    JobRow, JobState, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply, ShardStat,
 };
 use plinth_protocol::object::BucketState;
+use plinth_protocol::wire::Wire;
 use serde_json::{Value, json};
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -38,6 +41,7 @@ const USER_CHARACTERS_MAX: usize = 64;
 pub(crate) async fn run(operator: &Operator, command: &JobCommand) -> Result<Report, Error> {
     let (job, order, reason) = match command {
         JobCommand::List => return list(operator).await,
+        JobCommand::Start { job, bucket, reason } => return start(operator, *job, bucket.clone(), reason).await,
         JobCommand::Show { job } => return show(operator, *job).await,
         JobCommand::Watch { job } => {
             let output = if std::io::stdout().is_terminal() { operator.output } else { OutputFormat::Json };
@@ -49,6 +53,30 @@ pub(crate) async fn run(operator: &Operator, command: &JobCommand) -> Result<Rep
         JobCommand::Throttle { job, rate, reason } => (job, JobOrder::Throttle(rate.0), reason),
     };
     steer(operator, *job, order, reason).await
+}
+
+/// Orders a daily job now.
+async fn start(operator: &Operator, job: DailyJob, only: Option<String>, reason: &str) -> Result<Report, Error> {
+    look(operator).await?;
+    if let Some(name) = &only
+        && operator.client.bucket_now(name).await?.is_none()
+    {
+        return Err(Error::new(ErrorCode::NotFound, format!("there is no bucket {name}; see plinth bucket list")));
+    }
+    let tour = BucketTour { only, ..BucketTour::default() };
+    let (kind, cursor) = match job {
+        DailyJob::Lifecycle => (JobKind::Lifecycle, LifecycleCursor { tour, ..Default::default() }.to_bytes()),
+        DailyJob::Inventory => (JobKind::Inventory, InventoryCursor { tour, ..Default::default() }.to_bytes()),
+    };
+    let create =
+        CreateJob { kind, by: who(operator).await?, reason: reason.into(), idle_ms: None, cursor: Some(cursor) };
+    match operator.change(Change::Job(JobChanges::CreateJob(create))).await? {
+        Outcome::Job(row) => {
+            let text = format!("{kind} {} begins within seconds; to follow it: plinth job watch {kind}", row.id);
+            Ok(Report::done("JobChange", json!({"id": row.id.to_string()}), text))
+        }
+        other => Err(unexpected(&Reply::Outcome(other))),
+    }
 }
 
 /// Carries out a garbage collection command.
@@ -113,7 +141,7 @@ impl Left {
                 let count = total(|shard| shard.away.unwrap_or(0));
                 Some(Left { count, unit: "stripes", exposed: 0, lost: 0, is_exact })
             }
-            JobKind::Census | JobKind::Repack | JobKind::Rebalance => None,
+            JobKind::Census | JobKind::Lifecycle | JobKind::Inventory | JobKind::Repack | JobKind::Rebalance => None,
         }
     }
 

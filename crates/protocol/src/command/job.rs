@@ -144,6 +144,8 @@ record! {
 
 /// Shortest time without a job of a kind, in milliseconds, after which a gateway makes one by itself.
 pub const JOB_IDLE_MS_MIN: u64 = 6 * 60 * 60 * 1000;
+/// The same for daily jobs, whose days are short in tests.
+pub const DAILY_IDLE_MS_MIN: u64 = 1000;
 
 record! {
     /// A new one-off job.
@@ -232,8 +234,9 @@ impl CreateJob {
         check_length(self.by.len(), JOB_TEXT_BYTES_MAX, "by")?;
         check_length(self.reason.len(), JOB_TEXT_BYTES_MAX, "reason")?;
         check_length(self.cursor.as_ref().map_or(0, Bytes::len), JOB_CURSOR_BYTES_MAX, "cursor")?;
+        let idle_ms_min = if self.kind.is_daily() { DAILY_IDLE_MS_MIN } else { JOB_IDLE_MS_MIN };
         match self.idle_ms {
-            Some(idle_ms) if idle_ms < JOB_IDLE_MS_MIN => Err(WireError::OutOfRange("idle_ms")),
+            Some(idle_ms) if idle_ms < idle_ms_min => Err(WireError::OutOfRange("idle_ms")),
             Some(_) if self.cursor.is_some() => Err(WireError::OutOfRange("cursor")),
             _ => Ok(()),
         }

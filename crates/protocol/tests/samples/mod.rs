@@ -8,6 +8,7 @@ pub mod garbage;
 pub mod iam;
 pub mod jobs;
 pub mod layout;
+pub mod lifecycle;
 pub mod moves;
 pub mod object;
 pub mod queries;

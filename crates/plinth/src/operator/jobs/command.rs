@@ -12,6 +12,19 @@ use std::str::FromStr;
 pub enum JobCommand {
     /// Lists standing work and one-off jobs with state, progress and who changed them last.
     List,
+    /// Applies lifecycle rules or writes inventory reports now. Gateways do both by themselves after each midnight UTC.
+    ///
+    /// Example: plinth job start inventory --bucket sales
+    Start {
+        /// What to do.
+        job: DailyJob,
+        /// Only for this bucket. Its weekly reports are then written whether or not they are due.
+        #[arg(long)]
+        bucket: Option<String>,
+        /// Why: `job list` shows it.
+        #[arg(long, default_value = "")]
+        reason: String,
+    },
     /// Shows a job: who wants it and why, which node has it, how far it is, and what came of it.
     Show {
         /// Kind or id.
@@ -64,6 +77,15 @@ pub enum JobCommand {
         #[arg(long, default_value = "")]
         reason: String,
     },
+}
+
+/// The jobs that `job start` orders.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum DailyJob {
+    /// Expires versions and aborts uploads by the rules of their buckets.
+    Lifecycle,
+    /// Writes inventory reports.
+    Inventory,
 }
 
 /// Garbage collection commands. Pause and resume are short for `job … garbage`.

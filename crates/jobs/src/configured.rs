@@ -1,0 +1,32 @@
+//! Finds the buckets that have some kind of configuration.
+
+use plinth_client::Client;
+use plinth_protocol::Failure;
+use plinth_protocol::bucket::DocumentKind;
+use plinth_protocol::meta::BucketsQuery;
+use plinth_protocol::object::{BucketRow, BucketState};
+
+/// Buckets that are asked for at a time.
+const BUCKETS_AT_A_TIME: u32 = 100;
+
+/// Returns the first active bucket after a name that has a document of this kind.
+pub(crate) async fn next(
+    client: &Client,
+    kind: DocumentKind,
+    only: Option<&str>,
+    after: Option<String>,
+) -> Result<Option<BucketRow>, Failure> {
+    let prefix = only.unwrap_or_default().to_owned();
+    let mut query = BucketsQuery { prefix, after, limit: BUCKETS_AT_A_TIME, account: None };
+    let is_wanted = |row: &BucketRow| {
+        row.state == BucketState::Active && row.documents.contains(&kind) && only.is_none_or(|name| name == row.name)
+    };
+    loop {
+        let page = client.buckets(query.clone()).await?;
+        query.after = page.buckets.last().filter(|_| page.more).map(|row| row.name.clone());
+        let found = page.buckets.into_iter().find(is_wanted);
+        if found.is_some() || query.after.is_none() {
+            return Ok(found);
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! The lifecycle job: applies the rules of every bucket that has some (decision 103).
+//!
+//! A step reads one page of versions or uploads, has it judged, and commits what is due. The shard deletes only versions
+//! that still are as they were judged, under the rules that judged them, so a step may be repeated or come late.
+
+mod judge;
+
+use crate::runner::{Daily, Next, Progress, Step, Worker};
+use crate::tour::{self, META_TIMEOUT, Stop};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use judge::Judge;
+use plinth_client::Client;
+use plinth_protocol::bucket::DocumentKind;
+use plinth_protocol::lifecycle::{JudgedVersion, Lifecycle, LifecycleCursor, LifecyclePlace, LifecycleRule};
+use plinth_protocol::meta::{
+    AbortUpload, Command, JobCommand, JobKind, LIST_ENTRIES_MAX, ObjectCommand, Outcome, RefusalKind, UploadsQuery,
+};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::versions::{EXPIRIES_MAX, Expire, Expiry, VersionsQuery};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime};
+use tokio::time::Instant;
+
+/// Uploads of one step. Each abort is a commit of its own.
+const UPLOADS_AT_A_TIME: u32 = 100;
+/// Versions that are judged before other tasks get their turn: each may meet 1,000 rules.
+const VERSIONS_AT_A_TIME: usize = 16;
+/// For how long the count of a key's newer versions is relied on, in milliseconds. After a longer pause the key is judged
+/// again from its newest version: some of them may have been deleted.
+const COUNT_VALID_MS: u64 = 60_000;
+/// Changes of a bucket's configuration that one job goes along with. No tenant can keep the job to itself.
+const CHANGES_MAX: u32 = 20;
+
+/// Expires versions and aborts uploads.
+pub struct LifecycleWorker {
+    /// The length of a day in milliseconds. Only tests have another than `DAY_MS`.
+    pub day_ms: u64,
+}
+
+/// What a page has come to.
+enum Page {
+    /// The bucket has more.
+    More,
+    /// It has nothing more, or is gone.
+    Last,
+    /// The shard has later rules than those that judged it.
+    Outdated,
+    /// The shard's time is in doubt.
+    Held,
+}
+
+impl Worker for LifecycleWorker {
+    fn kind(&self) -> JobKind {
+        JobKind::Lifecycle
+    }
+
+    fn daily(&self) -> Option<Daily> {
+        Some(Daily { needs: DocumentKind::Lifecycle, day_ms: self.day_ms })
+    }
+
+    fn step<'a>(
+        &'a self,
+        client: &'a Client,
+        cursor: Option<Bytes>,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Step, Failure>> {
+        Box::pin(async move {
+            let mut cursor = cursor.map_or(Ok(LifecycleCursor::default()), |bytes| LifecycleCursor::decode(&bytes))?;
+            let page = match tour::bucket(client, DocumentKind::Lifecycle, &mut cursor.tour).await? {
+                Some(Stop::At(bucket)) => match self.page(client, &bucket, &mut cursor, progress).await {
+                    Err(failure) if failure.kind == FailureKind::NotFound => Page::Last,
+                    page => page?,
+                },
+                Some(Stop::Gone) => Page::Last,
+                None => {
+                    progress.tell(cursor.tour.done, Some(cursor.tour.done), "objects");
+                    return Ok(Step { bytes: 0, next: Next::Done(result(&cursor)) });
+                }
+            };
+            match page {
+                Page::More => {}
+                Page::Outdated if cursor.place.changes < CHANGES_MAX => cursor.place.changes += 1,
+                Page::Last | Page::Outdated | Page::Held => {
+                    cursor.held += u64::from(matches!(page, Page::Held));
+                    cursor.unsteady += u64::from(matches!(page, Page::Outdated));
+                    cursor.place = LifecyclePlace::default();
+                    tour::leave(&mut cursor.tour, progress);
+                }
+            }
+            Ok(Step { bytes: 0, next: Next::GoOn(cursor.to_bytes()) })
+        })
+    }
+}
+
+impl LifecycleWorker {
+    async fn page(
+        &self,
+        client: &Client,
+        bucket: &BucketRow,
+        cursor: &mut LifecycleCursor,
+        progress: &Progress,
+    ) -> Result<Page, Failure> {
+        let Some(lifecycle) = client.cached_document::<Lifecycle>(bucket, DocumentKind::Lifecycle).await? else {
+            return Ok(Page::Last);
+        };
+        let pass = Pass { client, bucket, lifecycle: &lifecycle, day_ms: self.day_ms };
+        let place = &mut cursor.place;
+        match (next_prefix(&lifecycle, place), place.at_uploads) {
+            (Some(prefix), false) => pass.versions(prefix, cursor, progress).await,
+            (Some(prefix), true) => pass.uploads(prefix, cursor).await,
+            (None, false) => {
+                *place = LifecyclePlace { at_uploads: true, changes: place.changes, ..LifecyclePlace::default() };
+                Ok(Page::More)
+            }
+            (None, true) => Ok(Page::Last),
+        }
+    }
+}
+
+/// Returns the first prefix of a rule whose keys are not done. Keys that no rule can select are never read.
+fn next_prefix<'a>(lifecycle: &'a Lifecycle, place: &LifecyclePlace) -> Option<&'a str> {
+    let acts = |rule: &&LifecycleRule| match place.at_uploads {
+        true => rule.abort_days.is_some(),
+        false => rule.expiration.is_some() || rule.noncurrent.is_some(),
+    };
+    let is_open =
+        |prefix: &&str| place.prefix.as_deref().is_none_or(|done| *prefix > done && !prefix.starts_with(done));
+    lifecycle.enabled().filter(acts).map(|rule| rule.filter.prefix()).filter(is_open).min()
+}
+
+fn result(cursor: &LifecycleCursor) -> String {
+    let mut text = format!("{} versions expired, {} uploads aborted", cursor.expired, cursor.aborted);
+    if cursor.held > 0 {
+        text += &format!("; {} buckets wait until their shard's time is confirmed, see plinth status", cursor.held);
+    }
+    if cursor.unsteady > 0 {
+        text += &format!("; {} buckets wait for the next job: their configuration kept changing", cursor.unsteady);
+    }
+    text
+}
+
+/// One bucket under one revision of its rules.
+struct Pass<'a> {
+    client: &'a Client,
+    bucket: &'a BucketRow,
+    lifecycle: &'a Lifecycle,
+    day_ms: u64,
+}
+
+impl Pass<'_> {
+    async fn versions(&self, prefix: &str, cursor: &mut LifecycleCursor, progress: &Progress) -> Result<Page, Failure> {
+        let last = cursor.place.version.clone();
+        let is_recent = |last: &JudgedVersion| {
+            let now_ms = tour::time_ms(self.client, self.shard(&last.key));
+            now_ms.is_ok_and(|now_ms| now_ms.saturating_sub(last.judged_ms) <= COUNT_VALID_MS)
+        };
+        let query = VersionsQuery {
+            bucket: self.bucket.bucket,
+            prefix: prefix.into(),
+            delimiter: None,
+            after: last.as_ref().map(|last| last.key.clone()),
+            after_version: None,
+            after_modified: last
+                .as_ref()
+                .map(|last| if is_recent(last) { last.modified } else { HybridTime(u64::MAX) }),
+            limit: LIST_ENTRIES_MAX,
+        };
+        let mut page = self.client.versions(query).await?;
+        let shard = self.shard(page.entries.first().map_or(prefix, |entry| &entry.key));
+        let in_shard = page.entries.partition_point(|entry| self.shard(&entry.key) == shard);
+        let more = page.more || in_shard < page.entries.len();
+        page.entries.truncate(in_shard);
+        let objects = page.entries.iter().filter(|entry| !entry.row.marker).count();
+        let mut judge = Judge::new(self.lifecycle, tour::time_ms(self.client, shard)?, self.day_ms, last);
+        for (index, entry) in page.entries.into_iter().enumerate() {
+            judge.handle_version(entry);
+            if (index + 1) % VERSIONS_AT_A_TIME == 0 {
+                tokio::task::yield_now().await;
+            }
+        }
+        let (last, expiries) = judge.finish();
+        if !expiries.is_empty()
+            && let Some(stop) = self.check(shard).await?
+        {
+            return Ok(stop);
+        }
+        for expiries in expiries.chunks(EXPIRIES_MAX) {
+            match self.expire(shard, expiries.to_vec()).await? {
+                Ok(count) => cursor.expired += count,
+                Err(stop) => return Ok(stop),
+            }
+        }
+        tour::advance(&mut cursor.tour, objects as u64, progress);
+        cursor.place.version = last.filter(|_| more);
+        if !more {
+            cursor.place.prefix = Some(prefix.into());
+        }
+        Ok(Page::More)
+    }
+
+    async fn uploads(&self, prefix: &str, cursor: &mut LifecycleCursor) -> Result<Page, Failure> {
+        let (bucket, (after_key, after_upload)) = (self.bucket.bucket, cursor.place.upload.clone().unzip());
+        let (prefix, limit) = (prefix.to_owned(), UPLOADS_AT_A_TIME);
+        let query = UploadsQuery { bucket, prefix: prefix.clone(), delimiter: None, after_key, after_upload, limit };
+        let page = self.client.uploads(query).await?;
+        // The shard that has been checked, and its time before that.
+        let mut checked: Option<(GroupId, u64)> = None;
+        for entry in &page.uploads {
+            let shard = self.shard(&entry.key);
+            let known = checked.filter(|(checked, _)| *checked == shard);
+            let now_ms = known.map_or_else(|| tour::time_ms(self.client, shard), |(_, now_ms)| Ok(now_ms))?;
+            if self.lifecycle.abort(&entry.key, entry.row.initiated, self.day_ms).is_none_or(|(at, _)| at > now_ms) {
+                continue;
+            }
+            if known.is_none()
+                && let Some(stop) = self.check(shard).await?
+            {
+                return Ok(stop);
+            }
+            checked = Some((shard, now_ms));
+            let abort =
+                ObjectCommand::AbortUpload(AbortUpload { bucket, key: entry.key.clone(), upload: entry.upload });
+            let outcome =
+                self.client.mutate(shard, Command::Object(abort), None, Instant::now() + META_TIMEOUT).await?;
+            cursor.aborted += u64::from(!matches!(outcome, Outcome::Refused(_)));
+        }
+        cursor.place.upload = page.uploads.last().filter(|_| page.more).map(|entry| (entry.key.clone(), entry.upload));
+        if cursor.place.upload.is_none() {
+            cursor.place.prefix = Some(prefix);
+        }
+        Ok(Page::More)
+    }
+
+    fn shard(&self, key: &str) -> GroupId {
+        self.client.group_of(self.bucket.bucket, key)
+    }
+
+    /// Checks that the rules, and every time that the shard has told so far, can be relied on.
+    ///
+    /// A shard notices a jump of time with the first commit after it, so an empty one goes before the question.
+    async fn check(&self, shard: GroupId) -> Result<Option<Page>, Failure> {
+        if let Err(stop) = self.expire(shard, Vec::new()).await? {
+            return Ok(Some(stop));
+        }
+        let stat = tour::shard_stat(self.client, shard).await?;
+        Ok((stat.expiry_held_ms.is_some() || stat.recovered.is_some()).then_some(Page::Held))
+    }
+
+    /// Commits expiries, and returns how many have taken effect, or why the page ends here.
+    async fn expire(&self, shard: GroupId, expiries: Vec<Expiry>) -> Result<Result<u64, Page>, Failure> {
+        let expire = Expire { bucket: self.bucket.bucket, revision: self.bucket.rules().revision, expiries };
+        let command = Command::Job(JobCommand::Expire(expire));
+        match self.client.mutate(shard, command, None, Instant::now() + META_TIMEOUT).await? {
+            Outcome::Changed(count) => Ok(Ok(count)),
+            Outcome::Refused(refusal) => match refusal.kind {
+                RefusalKind::StaleEpoch => Ok(Err(Page::Outdated)),
+                RefusalKind::NoSuchBucket => Ok(Err(Page::Last)),
+                _ => Err(Failure::new(FailureKind::Unavailable, refusal.text)),
+            },
+            _ => Err(Failure::new(FailureKind::Internal, "unexpected answer: Changed")),
+        }
+    }
+}
