@@ -5,7 +5,7 @@
 
 use http::HeaderValue;
 use http::header::{ALLOW, IF_MATCH, LAST_MODIFIED};
-use plinth_client::Client;
+use plinth_client::{Client, Delivery};
 use plinth_iam::authorisation::Layer;
 use plinth_iam::directory::{Directory, account_id};
 use plinth_iam::policy::Action;
@@ -16,14 +16,14 @@ use plinth_protocol::meta::{Expectation, ObjectView};
 use plinth_protocol::object::{BucketRow, ObjectRow};
 use std::sync::{Arc, LazyLock};
 
-use crate::context::RequestContext;
+use crate::context::{DeliveryRequest, RequestContext};
 use crate::copy_source::CopySource;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::is_bucket_name;
 use crate::s3_context::{Item, Later, S3Context, Stated};
 use crate::signature::{Credential, Verified, refusal};
-use crate::store::{Found, Store, read_row, settings_of};
+use crate::store::{Found, GRANTED_BUCKET, Store, read_row, settings_of};
 use crate::support::{Authentication, Needs, Operation, OperationRow, ResourceKind};
 use crate::version_id;
 
@@ -292,6 +292,25 @@ impl<'a> Access<'a> {
         Ok(grant)
     }
 
+    /// Checks that the caller may write below a prefix of the bucket that reports or logs of the request's bucket are to go
+    /// to (decision 104). Returns whether `owner` owns that bucket, by default the request's bucket's owner; nothing if it
+    /// does not exist. Such a one is judged as a private bucket of that same owner.
+    pub async fn delivery(&self, bucket: &str, owner: Option<&str>, prefix: &str) -> S3Result<Option<bool>> {
+        let source = self.bucket.as_ref().ok_or(Code::NoSuchBucket)?;
+        let found = find_bucket(self.client, bucket, true).await?;
+        let is_owned = found.as_ref().map(|found| Delivery { from: &source.owner, bucket, owner }.is_owned(found));
+        if is_owned != Some(false) {
+            let future =
+                || Arc::new(BucketRow { bucket: GRANTED_BUCKET, name: bucket.into(), ..BucketRow::clone(source) });
+            let key = format!("{prefix}{}", self.context.request.now_ms);
+            let resource =
+                Resource::Object { bucket: &found.unwrap_or_else(future), key: &key, acl: ObjectAcl::Unknown };
+            let context = DeliveryRequest(self.context.request);
+            authorise(&self.directory, &self.principal, Action::PutObject, resource, &context).map_err(refused)?;
+        }
+        Ok(is_owned)
+    }
+
     /// Authorises an action on the bucket that the request creates.
     pub fn new_bucket(&self, action: Action, location: Option<&str>) -> S3Result<Grant> {
         self.decide(action, Resource::NewBucket(self.context.request.head.bucket()), Item::NewBucket(location))
@@ -346,6 +365,11 @@ impl<'a> Access<'a> {
     /// Returns whether the caller is an account itself.
     fn is_root(&self) -> bool {
         self.principal.identity().is_some_and(|identity| identity.subject == Subject::Root)
+    }
+
+    /// Returns the time at which the request is decided, in milliseconds since 1970.
+    pub fn now_ms(&self) -> u64 {
+        self.context.request.now_ms
     }
 
     /// Returns the directory that decides.

@@ -9,6 +9,7 @@ use plinth_protocol::object::BucketRow;
 use std::sync::Arc;
 
 use crate::access::{Access, Authorised};
+use crate::access_log::AccessLog;
 use crate::acl::{self, Owners};
 use crate::admission::Admission;
 use crate::config::GatewayConfig;
@@ -38,6 +39,7 @@ pub(crate) struct Inner {
     pub client: Client,
     pub config: GatewayConfig,
     pub metrics: Metrics,
+    pub access_log: Arc<AccessLog>,
     pub admission: Admission,
     pub fairness: Arc<Fairness>,
     pub hasher: Hasher,

@@ -46,6 +46,8 @@ pub struct GatewayConfig {
     pub slow_after: Duration,
     /// How the log names objects.
     pub log_keys: KeyLogging,
+    /// How long lines of access logs wait to be delivered.
+    pub access_log_every: Duration,
     /// How long requests in flight may go on after the order to stop.
     pub drain: Duration,
     /// Where access keys come from.
@@ -75,6 +77,7 @@ impl GatewayConfig {
             patience: Patience::default(),
             slow_after: Duration::from_secs(1),
             log_keys: KeyLogging::Hash,
+            access_log_every: Duration::from_secs(60),
             drain: Duration::from_secs(25),
             keys,
             wrapping_key,

@@ -40,3 +40,12 @@ impl Context for RequestContext<'_> {
         }
     }
 }
+
+/// A request that configures deliveries, as the policies of their destination see it: with the ACL that they will have.
+pub(crate) struct DeliveryRequest<'a>(pub RequestContext<'a>);
+
+impl Context for DeliveryRequest<'_> {
+    fn get(&self, key: &ConditionKey<'_>) -> Option<Values<'_>> {
+        if matches!(key, ConditionKey::Acl) { Some("bucket-owner-full-control".into()) } else { self.0.get(key) }
+    }
+}

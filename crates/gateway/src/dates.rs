@@ -14,6 +14,8 @@ pub struct Seconds(pub i64);
 const HTTP: StaticFormatDescription =
     format_description!("[weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT");
 const XML: StaticFormatDescription = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].000Z");
+const LOG: StaticFormatDescription =
+    format_description!("[day]/[month repr:short]/[year]:[hour]:[minute]:[second] +0000");
 const AMZ: StaticFormatDescription = format_description!("[year][month][day]T[hour][minute][second]Z");
 
 const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
@@ -52,6 +54,11 @@ impl Seconds {
         let mut out = [0; 24];
         self.date_time().format_into(&mut &mut out[..], XML).expect("the form has 24 bytes");
         out
+    }
+
+    /// Writes `21/Oct/2015:07:28:00 +0000` as access logs do.
+    pub fn log(self) -> String {
+        self.format(LOG)
     }
 
     /// Writes `20151021T072800Z` as signatures do.

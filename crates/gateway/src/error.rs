@@ -80,6 +80,9 @@ codes! {
     InvalidWriteOffset 400 "The write offset value that you specified does not match the current object size.";
     TooManyParts 400 "You have attempted to add more parts than the maximum of 10000 that are allowed for this object.";
     TooManyConfigurations 400 "You are attempting to create a new configuration but have already reached the limit.";
+    IdMismatch 400 "The id in the document is not the one in the request's query.";
+    InvalidS3DestinationBucket 400 "The destination must be the ARN of a bucket.";
+    InvalidTargetBucketForLogging 400 "The target bucket for logging does not exist, or has another owner than the logged bucket.";
     MalformedPolicy 400 "Policies must be valid JSON in UTF-8.";
     MalformedACLError 400 "The ACL you provided was not well-formed or did not validate against our published schema.";
     MissingSecurityHeader 400 "Your request was missing a required header.";
@@ -106,6 +109,7 @@ codes! {
     NoSuchWebsiteConfiguration 404 "The specified bucket does not have a website configuration";
     NoSuchBucketPolicy 404 "The bucket policy does not exist.";
     NoSuchPublicAccessBlockConfiguration 404 "The public access block configuration was not found.";
+    NoSuchLifecycleConfiguration 404 "The lifecycle configuration does not exist.";
     OwnershipControlsNotFoundError 404 "The bucket ownership controls were not found.";
     NoSuchConfiguration 404 "The specified configuration does not exist.";
 

@@ -16,6 +16,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::access::{Access, public_document};
+use crate::access_log::{AccessLog, Asked};
 use crate::admission::Admission;
 use crate::call::{Call, Inner};
 use crate::config::GatewayConfig;
@@ -96,6 +97,7 @@ impl Gateway {
             HeaderValue::try_from(hex(&client.draw().to_be_bytes())).expect("digits are a valid header value");
         let admission = Admission::new(config.in_flight_bytes_max);
         let fairness = Fairness::new(config.busy_keeps_percent, metrics.throttled_s.clone());
+        let access_log = AccessLog::new(client.clone(), metrics.clone(), config.region.clone());
         let hasher = Hasher::start();
         let forms = Default::default();
         let throttle = Throttle::new(config.failures_free);
@@ -104,6 +106,7 @@ impl Gateway {
                 client,
                 config,
                 metrics,
+                access_log,
                 admission,
                 fairness,
                 hasher,
@@ -155,7 +158,7 @@ impl Gateway {
                     Err(error) => {
                         let is_drained = drain(&head, incoming.take()).await && !origin.watch.is_in_body();
                         let closes = !is_drained || error.closes() || was_awaited;
-                        (self.error_response(Some(&head), error, &trace), closes)
+                        (self.error_response(Some(&head), error, &mut trace), closes)
                     }
                 };
                 if head.headers.contains_key(header::ORIGIN) && head.method != Method::OPTIONS {
@@ -163,7 +166,7 @@ impl Gateway {
                 }
                 (response, closes)
             }
-            Err(error) => (self.error_response(None, error, &trace), true),
+            Err(error) => (self.error_response(None, error, &mut trace), true),
         };
         if !response.status().is_success() {
             Box::pin(limits::count_refused(inner, origin.source(), &mut trace)).await;
@@ -246,6 +249,12 @@ impl Gateway {
         check_limits(head)?;
         let request = RequestContext { head, address: origin.address, now_ms, region: &inner.config.region };
         let access = Access::prepare(&client, row, &verified, request).await?;
+        if let Some(bucket) = access.bucket().filter(|bucket| bucket.documents.contains(&DocumentKind::Logging)) {
+            let (request_id, host_id) = (trace.request_id(), inner.host_id.to_str().expect("made from digits"));
+            let at = Seconds::from_millis(now_ms);
+            let asked = Asked { head, row, verified: &verified, address: origin.address, request_id, host_id, at };
+            trace.logged = Box::pin(inner.access_log.begin(bucket, asked)).await;
+        }
         let bucket_id = access.bucket().map(|bucket| bucket.bucket);
         let answer = match access.authorise().await {
             Ok(authorised) => {
@@ -352,13 +361,14 @@ impl Gateway {
         error
     }
 
-    fn error_response(&self, head: Option<&Head>, mut error: S3Error, trace: &RequestTrace) -> Response<Body> {
+    fn error_response(&self, head: Option<&Head>, mut error: S3Error, trace: &mut RequestTrace) -> Response<Body> {
         let inner = &self.inner;
         if head.is_some_and(|head| matches!(head.method, Method::GET | Method::HEAD)) {
             error = error.for_a_read();
         }
         inner.metrics.failed(error.code().name());
         error.tell(trace.request_id());
+        trace.logged.iter_mut().for_each(|entry| entry.line.handle_error(error.code()));
         match error.code() {
             Code::SlowDown => inner.metrics.rejected("throttle"),
             Code::QuotaExceeded => inner.metrics.rejected("quota"),
@@ -414,7 +424,7 @@ impl Gateway {
         if let Some(meter) = &mut trace.meter {
             meter.handle_answer(response.body().size_hint().lower());
         }
-        trace.answered(response.status(), watch);
+        trace.answered(response.status(), response.headers(), watch);
         response.map(|body| body.with_finish(Box::new(trace)))
     }
 }

@@ -11,6 +11,7 @@
 //! its name, never passed over. `DESIGN.md` beside this crate tells why the front is our own.
 
 mod access;
+mod access_log;
 mod acl;
 mod admission;
 mod bucket_name;

@@ -25,6 +25,10 @@ pub struct Metrics {
     pub in_flight_bytes: IntGauge,
     /// Seconds that requests have waited for their account's rates.
     pub throttled_s: Counter,
+    /// Lines of access logs that have been written.
+    pub log_lines_delivered: IntCounter,
+    /// Those that had no room, or could not be written.
+    pub log_lines_dropped: IntCounter,
     rejected: IntCounterVec,
     slow: IntCounterVec,
 }
@@ -68,6 +72,8 @@ impl Metrics {
             sent: counter("plinth_s3_sent_bytes_total", "Bytes of response bodies sent.")?,
             in_flight_requests: gauge("plinth_s3_in_flight_requests", "S3 requests being answered.")?,
             in_flight_bytes: gauge("plinth_s3_in_flight_bytes", "Bytes reserved for request bodies being read.")?,
+            log_lines_delivered: counter("plinth_s3_access_log_delivered_lines_total", "Access log lines written.")?,
+            log_lines_dropped: counter("plinth_s3_access_log_dropped_lines_total", "Access log lines dropped.")?,
             rejected: counters(
                 "plinth_s3_rejected_requests_total",
                 "S3 requests refused before their operation began.",

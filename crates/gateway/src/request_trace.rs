@@ -1,12 +1,13 @@
 //! Request traces: counters, one log line and the time of each stage, reported when a request ends.
 
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
 
+use crate::access_log::Entry;
 use crate::fairness::{Kind, Meter, Sample};
 use crate::guard::Watch;
 use crate::head::Target;
@@ -92,6 +93,8 @@ pub struct RequestTrace {
     pub is_counted: bool,
     /// Present once the request has been admitted.
     pub meter: Option<Meter>,
+    /// Present if its bucket has an access log.
+    pub(crate) logged: Option<Box<Entry>>,
 }
 
 impl RequestTrace {
@@ -118,6 +121,7 @@ impl RequestTrace {
             watch: None,
             is_counted: false,
             meter: None,
+            logged: None,
         }
     }
 
@@ -161,7 +165,10 @@ impl RequestTrace {
     }
 
     /// Takes note of the answer's head.
-    pub fn answered(&mut self, status: StatusCode, watch: Arc<Watch>) {
+    pub fn answered(&mut self, status: StatusCode, headers: &HeaderMap, watch: Arc<Watch>) {
+        if let Some(entry) = &mut self.logged {
+            entry.line.handle_answer(headers, self.started.elapsed());
+        }
         self.status = status.as_u16();
         self.watch = Some(watch);
         self.metrics.answered(self.operation, self.status, self.started.elapsed().as_secs_f64());
@@ -231,6 +238,9 @@ impl Drop for RequestTrace {
             meter.finish(self.last, self.received + self.sent, self.sample());
         }
         let duration = self.last - self.started;
+        if let Some(entry) = self.logged.take() {
+            entry.finish(self.status, self.sent, duration);
+        }
         self.metrics.in_flight_requests.dec();
         self.metrics.sent.inc_by(self.sent);
         self.metrics.duration(self.operation).observe(duration.as_secs_f64());

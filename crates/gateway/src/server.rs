@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_rustls::rustls::ProtocolVersion;
@@ -39,14 +39,31 @@ const LINGER_TIME_MAX: Duration = Duration::from_secs(2);
 const HANDSHAKES_PER_SECOND_MAX: u32 = 2_000;
 /// How often refused connections are told of.
 const REFUSALS_TOLD_EVERY: Duration = Duration::from_secs(10);
+/// How long a gateway that stops waits for its access logs to be delivered.
+const LAST_DELIVERY_TIME_MAX: Duration = Duration::from_secs(4);
 /// Pause after the listener failed, typically for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// hyper's read buffer of one connection: the memory of a body that nobody takes.
 const READ_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// Serves S3 on a listener until `shutdown` is ready; then takes no more connections, lets requests
-/// in flight finish within the configured time, and returns.
+/// in flight finish within the configured time, delivers the access logs, and returns.
 pub async fn serve(
+    listener: TcpListener,
+    tls: Option<tokio_rustls::TlsAcceptor>,
+    gateway: Gateway,
+    shutdown: impl Future<Output = ()> + Send,
+) {
+    let (stop_log, log_stopped) = oneshot::channel();
+    let log = tokio::spawn(gateway.inner.access_log.clone().run(gateway.inner.config.access_log_every, log_stopped));
+    serve_connections(listener, tls, gateway, shutdown).await;
+    drop(stop_log);
+    if tokio::time::timeout(LAST_DELIVERY_TIME_MAX, log).await.is_err() {
+        tracing::warn!("the last lines of access logs may not have been delivered");
+    }
+}
+
+async fn serve_connections(
     listener: TcpListener,
     tls: Option<tokio_rustls::TlsAcceptor>,
     gateway: Gateway,

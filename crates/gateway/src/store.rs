@@ -8,6 +8,7 @@ use plinth_iam::directory::Directory;
 use plinth_iam::policy::Action;
 use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind, DocumentName, DocumentsPage, DocumentsQuery};
 use plinth_protocol::iam::{BucketAccess, Edit, Entity, EntityKind};
+use plinth_protocol::lifecycle::Lifecycle;
 use plinth_protocol::map::FEATURE_LEVEL_SIX;
 use plinth_protocol::meta::{
     BucketsPage, BucketsQuery, ChangeObject, ClientToken, Command, ListPage, ListQuery, ObjectChange, ObjectCommand,
@@ -21,6 +22,7 @@ use plinth_protocol::versions::{VersionsPage, VersionsQuery};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind, UploadId, VersionId};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -290,6 +292,11 @@ impl Store {
         let found = page.documents.first().filter(|document| document.name.id == id);
         let content = found.map(|document| T::decode(&document.content)).transpose();
         content.map_err(|error| S3Error::from(Code::InternalError).because(format!("{kind:?} can't be read: {error}")))
+    }
+
+    /// Returns the lifecycle rules of the granted bucket. Whoever may use a key may know when it expires.
+    pub async fn lifecycle(&self, grant: &Grant) -> S3Result<Option<Arc<Lifecycle>>> {
+        Ok(self.client.cached_document(grant.bucket().ok_or_else(|| misused(grant))?, DocumentKind::Lifecycle).await?)
     }
 
     /// Reads a page of the granted bucket's documents of a kind, from an id on.

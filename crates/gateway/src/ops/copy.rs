@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use super::answer::{decided, put_future_version, read_version, unexpected};
 use super::keep_alive::{Done, answer_when_done};
+use super::lifecycle::Outlook;
 use super::multipart::{open_upload, part_algorithm, part_number, part_row, upload_id, version_of};
 use super::properties::Properties;
 use crate::call::Call;
@@ -125,7 +126,7 @@ pub(super) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let replaces = directive.as_deref() == Some("REPLACE");
     let given = stored::read(call.head)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
-    let source = source(call).await?;
+    let (source, outlook) = (source(call).await?, Outlook::of(call).await?);
     let properties = properties(call, &source).await?;
     let row = &source.view.row;
     if row.size_bytes > COPY_BYTES_MAX {
@@ -148,7 +149,7 @@ pub(super) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let sums = BodySums::new(call.inner.hasher.body(row.size_bytes), Some(algorithm), None);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(row.size_bytes));
     let (version, copied) = (call.store.draw_version(), source.version_header());
-    let copy = Copy { grant, version, properties, headers, expectation, sums, meter };
+    let copy = Copy { outlook, grant, version, properties, headers, expectation, sums, meter };
     // A repetition answers with the version of the first try.
     let expected = version.filter(|_| token.is_none());
     let store = call.store.clone();
@@ -198,6 +199,7 @@ fn copy_algorithm(call: &Call<'_>, row: &ObjectRow) -> S3Result<ChecksumAlgorith
 
 /// A copy that has been judged.
 struct Copy {
+    outlook: Outlook,
     grant: Grant,
     version: Option<VersionId>,
     properties: Properties,
@@ -244,7 +246,7 @@ impl Copy {
         let (Outcome::Object(row), replayed) = decided(outcome)? else { return Err(unexpected("Object")) };
         let mut xml = Writer::document(400);
         write_result(&mut xml, "CopyObjectResult", &row.etag, row.modified, row.checksum.as_ref());
-        Ok(Done::new(xml, replayed, row.version))
+        Ok(Done::of_object(xml, replayed, &row, &self.outlook))
     }
 }
 

@@ -8,6 +8,7 @@ use plinth_protocol::{Failure, FailureKind};
 use std::ops::Range;
 
 use super::answer::{etag_value, put_checksum, put_etag, put_read_version};
+use super::lifecycle::Outlook;
 use super::object_view::object_view;
 use super::properties;
 use crate::call::Call;
@@ -63,6 +64,7 @@ pub(super) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     if part.is_some() && range_header.is_some() {
         return Code::InvalidRequest.fail("Cannot specify both Range header and partNumber query parameter");
     }
+    let outlook = Outlook::of(call).await?;
     let mut failed: Option<(ObjectRow, Failure)> = None;
     loop {
         let view = object_view(call, true).await?;
@@ -78,6 +80,7 @@ pub(super) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         write_headers(call.head, &view, &slice, response.headers_mut())?;
         put_read_version(response.headers_mut(), call.bucket()?, &view.row);
         properties::write_headers(call, &view.row, response.headers_mut())?;
+        outlook.put_expiration(response.headers_mut(), &view.row);
         if call.operation == Operation::HeadObject {
             return Ok(response);
         }

@@ -2,10 +2,12 @@
 
 use http::{HeaderMap, Response};
 use plinth_protocol::VersionId;
+use plinth_protocol::object::ObjectRow;
 use std::future::Future;
 use std::pin::Pin;
 
 use super::answer::{put_future_version, put_replayed, put_version};
+use super::lifecycle::Outlook;
 use crate::call::Call;
 use crate::error::S3Result;
 use crate::reply::{self, Body, KEEP_ALIVE_EVERY};
@@ -27,6 +29,13 @@ impl Done {
         let mut headers = HeaderMap::new();
         put_version(&mut headers, version);
         Done { xml, replayed, headers }
+    }
+
+    /// Makes the answer for a new object.
+    pub fn of_object(xml: Writer, replayed: bool, row: &ObjectRow, outlook: &Outlook) -> Self {
+        let mut done = Done::new(xml, replayed, row.version);
+        outlook.put_expiration(&mut done.headers, row);
+        done
     }
 }
 

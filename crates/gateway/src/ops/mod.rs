@@ -8,8 +8,11 @@ mod configuration;
 mod copy;
 mod delete;
 mod get;
+mod inventory;
 mod keep_alive;
+mod lifecycle;
 mod list;
+mod logging;
 mod multipart;
 mod object_acl;
 mod object_lock;
@@ -39,6 +42,9 @@ pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::CreateBucket => Box::pin(bucket::create(call)).await,
         Operation::PutBucketCors | Operation::PutBucketWebsite => Box::pin(web::put(call)).await,
         Operation::PutBucketRequestPayment => Box::pin(payment::put(call)).await,
+        Operation::PutBucketLifecycleConfiguration => Box::pin(lifecycle::put(call)).await,
+        Operation::PutBucketLogging => Box::pin(logging::put(call)).await,
+        Operation::PutBucketInventoryConfiguration => Box::pin(inventory::put(call)).await,
         Operation::PutBucketPolicy => Box::pin(bucket_access::put_policy(call)).await,
         Operation::PutPublicAccessBlock => Box::pin(bucket_access::put_public_access(call)).await,
         Operation::PutBucketOwnershipControls => Box::pin(bucket_access::put_ownership(call)).await,
@@ -83,6 +89,11 @@ async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::GetBucketCors | Operation::GetBucketWebsite => Box::pin(web::get(call)).await,
         Operation::DeleteBucketCors | Operation::DeleteBucketWebsite => Box::pin(web::delete(call)).await,
         Operation::GetBucketRequestPayment => Ok(payment::get()),
+        Operation::GetBucketLifecycleConfiguration => Box::pin(lifecycle::get(call)).await,
+        Operation::DeleteBucketLifecycle => Box::pin(lifecycle::delete(call)).await,
+        Operation::GetBucketLogging => Box::pin(logging::get(call)).await,
+        Operation::GetBucketInventoryConfiguration => Box::pin(inventory::get(call)).await,
+        Operation::DeleteBucketInventoryConfiguration => Box::pin(inventory::delete(call)).await,
         Operation::GetBucketAccelerateConfiguration => bucket::accelerate(call),
         Operation::GetBucketConfiguration => bucket::configuration(call),
         Operation::GetObjectAcl => object_acl::get(call).await,

@@ -10,6 +10,7 @@ use plinth_protocol::{HybridTime, RequestId, UploadId, VersionId};
 
 use super::answer::{decided, put_checksum, put_etag, put_future_version, put_replayed, unexpected};
 use super::keep_alive::{Done, answer_when_done};
+use super::lifecycle::Outlook;
 use super::properties::Properties;
 use super::put::receive;
 use crate::call::Call;
@@ -78,6 +79,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         (None, None) => None,
     };
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
+    let outlook = Outlook::of(call).await?;
     let upload = token.as_ref().map_or_else(|| call.store.draw_upload(), TokenScope::upload_id);
     let create = CreateUpload {
         bucket: GRANTED_BUCKET,
@@ -106,6 +108,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     xml.close("InitiateMultipartUploadResult");
     let mut response = reply::xml(xml);
     put_future_version(response.headers_mut(), call.bucket()?, version_of(upload));
+    outlook.put_abort(response.headers_mut(), HybridTime::from_millis(call.access.now_ms()));
     if let (Some(algorithm), Some(kind)) = (algorithm, kind) {
         let out = response.headers_mut();
         out.insert("x-amz-checksum-algorithm", HeaderValue::from_static(checksum::value_name(algorithm)));
@@ -273,14 +276,14 @@ pub(super) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let bucket = call.bucket()?.bucket;
     let named = || CompleteUpload { bucket, key: call.head.key().to_owned(), ..complete.clone() };
     let token = token.map(|token| token.complete(|hash| add_record(hash, &named())));
-    let location = location(call.head);
+    let (location, outlook) = (location(call.head), Outlook::of(call).await?);
     let (name, key) = (call.head.bucket().to_owned(), call.head.key().to_owned());
     let (store, grant) = (call.store.clone(), call.grant()?.clone());
     let work = async move {
         let command = ObjectCommand::CompleteUpload(complete);
         let outcome = store.commit(&grant, command, token).await?;
         let (Outcome::Object(row), replayed) = decided(outcome)? else { return Err(unexpected("Object")) };
-        Ok(Done::new(write_result(&location, &name, &key, &row), replayed, row.version))
+        Ok(Done::of_object(write_result(&location, &name, &key, &row), replayed, &row, &outlook))
     };
     let answer = answer_when_done(call, version_of(upload), Box::pin(work)).await;
     call.trace.end(Stage::Commit);

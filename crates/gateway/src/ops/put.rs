@@ -9,6 +9,7 @@ use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, Etag, ObjectBody
 use std::time::Duration;
 
 use super::answer::{decided, put_checksum, put_etag, put_replayed, put_version, unexpected};
+use super::lifecycle::Outlook;
 use super::properties::Properties;
 use crate::call::Call;
 use crate::checksum::{BodyDigest, BodySums};
@@ -108,6 +109,7 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     let epoch = call.access.directory().epoch();
     let headers = stored::read(call.head)?;
     let claims = Claims::read(call.head, call.verified.presigned)?;
+    let outlook = Outlook::of(call).await?;
     check_lock(call, &properties).await?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let algorithm = claims.algorithm().unwrap_or(ChecksumAlgorithm::Crc64Nvme);
@@ -156,6 +158,7 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     let mut response = reply::empty(StatusCode::OK);
     put_etag(response.headers_mut(), &row.etag);
     put_version(response.headers_mut(), row.version);
+    outlook.put_expiration(response.headers_mut(), &row);
     if let Some(checksum) = &row.checksum {
         put_checksum(response.headers_mut(), checksum);
     }

@@ -5,6 +5,7 @@ use plinth_protocol::UploadId;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, PartsPage, UploadEntry, UploadsPage, UploadsQuery};
 use plinth_protocol::object::{Etag, UploadRow};
 
+use super::lifecycle::Outlook;
 use super::list::{encoding, page_size, term};
 use super::multipart::{open_upload, upload_id};
 use crate::acl::Owners;
@@ -59,7 +60,9 @@ pub(super) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         xml.close("Part");
     }
     xml.close("ListPartsResult");
-    Ok(reply::xml(xml))
+    let mut response = reply::xml(xml);
+    Outlook::of(call).await?.put_abort(response.headers_mut(), open.initiated);
+    Ok(response)
 }
 
 /// ListMultipartUploads: by key, then upload id; pages with both markers (M8).

@@ -137,6 +137,81 @@ pub const ACCESS_CONTROL_POLICY: Document = Document {
     ],
 };
 
+/// The body of PutBucketLifecycleConfiguration.
+pub const LIFECYCLE: Document = Document {
+    root: "LifecycleConfiguration",
+    elements: &[
+        known("Rule"),
+        known("Rule/ID"),
+        known("Rule/Status"),
+        known("Rule/Prefix"),
+        known("Rule/Filter"),
+        known("Rule/Filter/Prefix"),
+        known("Rule/Filter/Tag"),
+        known("Rule/Filter/Tag/Key"),
+        known("Rule/Filter/Tag/Value"),
+        known("Rule/Filter/ObjectSizeGreaterThan"),
+        known("Rule/Filter/ObjectSizeLessThan"),
+        known("Rule/Filter/And"),
+        known("Rule/Filter/And/Prefix"),
+        known("Rule/Filter/And/Tag"),
+        known("Rule/Filter/And/Tag/Key"),
+        known("Rule/Filter/And/Tag/Value"),
+        known("Rule/Filter/And/ObjectSizeGreaterThan"),
+        known("Rule/Filter/And/ObjectSizeLessThan"),
+        known("Rule/Expiration"),
+        known("Rule/Expiration/Days"),
+        known("Rule/Expiration/Date"),
+        known("Rule/Expiration/ExpiredObjectDeleteMarker"),
+        known("Rule/NoncurrentVersionExpiration"),
+        known("Rule/NoncurrentVersionExpiration/NoncurrentDays"),
+        known("Rule/NoncurrentVersionExpiration/NewerNoncurrentVersions"),
+        known("Rule/AbortIncompleteMultipartUpload"),
+        known("Rule/AbortIncompleteMultipartUpload/DaysAfterInitiation"),
+        unknown("Rule/Transition", NotImplemented),
+        unknown("Rule/NoncurrentVersionTransition", NotImplemented),
+    ],
+};
+
+/// The body of PutBucketInventoryConfiguration.
+pub const INVENTORY: Document = Document {
+    root: "InventoryConfiguration",
+    elements: &[
+        known("Id"),
+        known("IsEnabled"),
+        known("Destination"),
+        known("Destination/S3BucketDestination"),
+        known("Destination/S3BucketDestination/AccountId"),
+        known("Destination/S3BucketDestination/Bucket"),
+        known("Destination/S3BucketDestination/Format"),
+        known("Destination/S3BucketDestination/Prefix"),
+        unknown("Destination/S3BucketDestination/Encryption", NotImplemented),
+        known("Filter"),
+        known("Filter/Prefix"),
+        known("IncludedObjectVersions"),
+        known("OptionalFields"),
+        known("OptionalFields/Field"),
+        known("Schedule"),
+        known("Schedule/Frequency"),
+    ],
+};
+
+/// The body of PutBucketLogging.
+pub const LOGGING: Document = Document {
+    root: "BucketLoggingStatus",
+    elements: &[
+        known("LoggingEnabled"),
+        known("LoggingEnabled/TargetBucket"),
+        known("LoggingEnabled/TargetPrefix"),
+        known("LoggingEnabled/TargetGrants"),
+        unknown("LoggingEnabled/TargetGrants/Grant", NotImplemented),
+        known("LoggingEnabled/TargetObjectKeyFormat"),
+        known("LoggingEnabled/TargetObjectKeyFormat/SimplePrefix"),
+        known("LoggingEnabled/TargetObjectKeyFormat/PartitionedPrefix"),
+        known("LoggingEnabled/TargetObjectKeyFormat/PartitionedPrefix/PartitionDateSource"),
+    ],
+};
+
 /// The body of PutPublicAccessBlock.
 pub const PUBLIC_ACCESS_BLOCK: Document = Document {
     root: "PublicAccessBlockConfiguration",
@@ -199,6 +274,9 @@ pub const ELEMENTS: &[&Document] = &[
     &WEBSITE,
     &REQUEST_PAYMENT,
     &ACCESS_CONTROL_POLICY,
+    &LIFECYCLE,
+    &INVENTORY,
+    &LOGGING,
     &PUBLIC_ACCESS_BLOCK,
     &OWNERSHIP_CONTROLS,
     &VERSIONING,

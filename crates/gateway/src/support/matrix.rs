@@ -33,6 +33,7 @@ const REASONS: &[(&str, &[&str])] = &[
     ),
     ("never: a service of AWS's own network or billing", &["accelerate", "analytics", "metrics", "intelligenttiering"]),
     ("never: the store runs no code over objects", &["select", "writegetobjectresponse"]),
+    ("never: log objects belong to the owner of their bucket", &["targetgrants"]),
     ("never: AWS has ended it", &["torrent"]),
     ("never: accounts have no MFA devices or e-mail addresses", &["mfa", "emailaddress"]),
     ("never: not part of AWS's API", &["content-range", "allow-unordered", "rdma"]),

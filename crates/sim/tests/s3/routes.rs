@@ -20,6 +20,12 @@ const ACTIONS: &[(&str, &str)] = &[
     ("DeleteBucketTagging", "PutBucketTagging"),
     ("GetObjectLockConfiguration", "GetBucketObjectLockConfiguration"),
     ("PutObjectLockConfiguration", "PutBucketObjectLockConfiguration"),
+    ("GetBucketLifecycleConfiguration", "GetLifecycleConfiguration"),
+    ("PutBucketLifecycleConfiguration", "PutLifecycleConfiguration"),
+    ("DeleteBucketLifecycle", "PutLifecycleConfiguration"),
+    ("GetBucketInventoryConfiguration", "GetInventoryConfiguration"),
+    ("PutBucketInventoryConfiguration", "PutInventoryConfiguration"),
+    ("DeleteBucketInventoryConfiguration", "PutInventoryConfiguration"),
     ("ListMultipartUploads", "ListBucketMultipartUploads"),
     ("DeleteObjects", "DeleteObject"),
     ("CopyObject", "PutObject"),
@@ -46,6 +52,14 @@ const ACTIONS: &[(&str, &str)] = &[
 const DOCUMENTS: &[(&str, &str)] = &[
     ("versioning", "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"),
     ("tagging", "<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>"),
+    (
+        "lifecycle",
+        "<LifecycleConfiguration><Rule><Filter/><Status>Disabled</Status><Expiration><Days>1</Days></Expiration></Rule>\
+        </LifecycleConfiguration>",
+    ),
+    ("logging", "<BucketLoggingStatus/>"),
+    // Its document names a bucket of the test.
+    ("inventory", ""),
     (
         "object-lock",
         "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>",
@@ -79,7 +93,10 @@ fn needs(server: &Server, row: &OperationRow) -> Vec<(String, String)> {
         Some(Operation::GetObjectAttributes) => Some("bucket/k"),
         _ => None,
     };
-    [(action, resource)].into_iter().chain(read.map(|path| ("s3:GetObject".into(), server.s3_arn(path)))).collect()
+    let read = read.map(|path| ("s3:GetObject".into(), server.s3_arn(path)));
+    let delivers = row.operation == Some(Operation::PutBucketInventoryConfiguration);
+    let write = delivers.then(|| ("s3:PutObject".into(), server.s3_arn("bucket/inv/*")));
+    [(action, resource)].into_iter().chain(read).chain(write).collect()
 }
 
 /// A request that the bucket's owner would succeed with.
@@ -94,6 +111,7 @@ fn request_of(server: &Server, row: &OperationRow, key: &str, upload: &str) -> R
     let query = match (row.subresource, row.parameter) {
         (Some("uploadId"), _) if row.method == "PUT" => format!("?partNumber=1&uploadId={upload}"),
         (Some("uploadId"), _) => format!("?uploadId={upload}"),
+        (Some("inventory"), _) => "?inventory&id=a".to_owned(),
         (Some(name), _) => format!("?{name}"),
         (None, Some((name, value))) => format!("?{name}={value}"),
         (None, None) => String::new(),
@@ -110,6 +128,7 @@ fn request_of(server: &Server, row: &OperationRow, key: &str, upload: &str) -> R
         Some(PutBucketRequestPayment) => with_md5(ask.body(payer("BucketOwner"))),
         Some(GetObjectAttributes) => ask.header("x-amz-object-attributes", "ETag"),
         Some(PutBucketAcl | PutObjectAcl) => ask.header("x-amz-acl", "private"),
+        Some(PutBucketInventoryConfiguration) => ask.body(crate::deliveries::inventory(server, "a", "bucket")),
         Some(PutBucketPolicy) => ask.body(idle_policy(server)),
         Some(PutPublicAccessBlock) => ask.body(block("BlockPublicAcls")),
         Some(PutBucketOwnershipControls) => ask.body(ownership("ObjectWriter")),
