@@ -686,7 +686,8 @@ pub fn default_text() -> String {
     };
     let text = toml::to_string_pretty(&config).expect("the configuration's types all have a TOML form");
     // Left out of the files that `plinth init` writes.
-    text + "\n[test]\nclock_offset_ms = 0\n"
+    let s3 = toml::to_string_pretty(&config.s3).expect("the section has a TOML form");
+    format!("{text}\n[s3]\n{s3}\n[test]\nclock_offset_ms = 0\n")
 }
 
 fn toml_files(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {
@@ -890,6 +891,14 @@ mod tests {
             let error = Config::load(&file, &[]).unwrap_err().to_string();
             assert!(error.contains(says), "{error} says not {says}");
         }
+    }
+
+    #[test]
+    fn o1_p9_the_defaults_of_new_buckets_can_be_set() {
+        let (_folder, file) = write(&default_text().replace("BucketOwnerEnforced", "ObjectWriter"));
+        let open = [("PLINTH__S3__DEFAULT_BLOCK_PUBLIC_ACCESS".to_string(), "false".to_string())];
+        let s3 = Config::load(&file, &open).unwrap().s3;
+        assert_eq!((s3.default_object_ownership, s3.default_block_public_access), (OwnershipName::ObjectWriter, false));
     }
 
     #[test]
