@@ -169,6 +169,23 @@ async fn f3_a_file_that_is_far_too_large_or_forbidden_is_refused_before_it_is_se
 }
 
 #[tokio::test]
+async fn fields_that_never_end_are_given_up_and_hold_nothing_of_the_budget_of_bodies() {
+    let server = Server::with_bucket().await;
+    let ask = Form::new(&server).request("/bucket");
+    let bytes = as_browser(&server, &ask.clone().header("expect", "100-continue"));
+    let mut connection = server.connect().await;
+    assert_eq!(connection.exchange(&bytes[..bytes.len() - ask.body.len() + 10], false).await.status, 100);
+    server
+        .post(Request { sends_length: false, body: Vec::new(), ..ask })
+        .await
+        .expect_error(411, "MissingContentLength");
+    assert_eq!(server.gauge("plinth_s3_in_flight_bytes"), 0);
+    tokio::time::pause();
+    let answer = connection.answer(false).await.expect_error(400, "RequestTimeout");
+    assert_eq!(answer.header("connection"), Some("close"));
+}
+
+#[tokio::test]
 async fn f3_the_answer_is_the_one_that_the_form_asks_for() {
     let server = Server::with_bucket().await;
     server.set_cors(crate::cors::ANY_PAGE).await;
