@@ -48,6 +48,7 @@ pub(super) enum Stop {
     End,
 }
 
+#[derive(Debug)]
 enum Within {
     /// The value of the field with this name, or what stands before the first boundary.
     Value(Option<String>),
@@ -56,6 +57,7 @@ enum Within {
 }
 
 /// Reads fields, up to [`FIELDS_BYTES_MAX`].
+#[derive(Debug)]
 pub(super) struct FieldReader {
     /// What ends a part: a line break, two hyphens and the boundary.
     delimiter: Vec<u8>,
@@ -277,7 +279,7 @@ mod tests {
     }
 
     /// Returns the fields and the file of a body that comes in pieces of a size.
-    fn read(body: &[u8], step: usize) -> S3Result<(Vec<(String, Vec<u8>)>, Vec<u8>)> {
+    fn read(body: &[u8], step: usize) -> S3Result<(FieldReader, Vec<u8>)> {
         let mut reader = FieldReader::new("Multipart/Form-Data; charset=x; boundary=bb")?;
         let mut pieces = body.chunks(step).map(Bytes::copy_from_slice);
         let first = loop {
@@ -298,7 +300,7 @@ mod tests {
         }
         file.finish()?;
         assert!(file.possible_bytes().contains(&(content.len() as u64)));
-        Ok((reader.fields, content))
+        Ok((reader, content))
     }
 
     #[test]
@@ -346,8 +348,8 @@ mod tests {
         #[test]
         fn the_file_is_the_same_however_it_arrives(content in "(\r\n--b-|\r\n--|\r\n|\r|--|x){0,12}", step in 1..200usize) {
             let body = format!("{}{}{}--bb--\r\nrest", part("Key", &content), part("FILE", &content), part("submit", ""));
-            let (fields, file) = read(body.as_bytes(), step).unwrap();
-            prop_assert_eq!(fields, [("key".to_owned(), file.clone())]);
+            let (reader, file) = read(body.as_bytes(), step).unwrap();
+            prop_assert_eq!(reader.fields, [("key".to_owned(), file.clone())]);
             prop_assert_eq!(file, content.as_bytes());
         }
 
@@ -361,7 +363,7 @@ mod tests {
                 let at = at.index(body.len());
                 body.splice(at..=at, text.bytes());
             }
-            let read = |step| read(&body, step).map_err(|error| error.code());
+            let read = |step| read(&body, step).map(|(reader, file)| (reader.fields, file)).map_err(|error| error.code());
             prop_assert_eq!(read(step), read(1000));
         }
     }

@@ -1,5 +1,6 @@
 //! What the tests of configuration documents share.
 
+#[allow(clippy::disallowed_methods)] // Golden files are files of this repository, not data of a node.
 #[path = "../../../../tests/format/golden.rs"]
 mod golden;
 
