@@ -36,6 +36,7 @@ mod holds;
 mod layout;
 mod list;
 mod map_changes;
+mod outbox;
 mod read;
 mod readers;
 mod repack;

@@ -56,6 +56,8 @@ pub struct GatewayConfig {
     pub wrapping_key: WrappingKey,
     /// The OpenID Connect issuers whose tokens accounts may trust.
     pub issuers: Option<Arc<dyn Issuers>>,
+    /// The targets of events by name, each with the accounts that may use it; `*` stands for all.
+    pub event_targets: std::collections::BTreeMap<String, Vec<String>>,
 }
 
 impl GatewayConfig {
@@ -82,6 +84,7 @@ impl GatewayConfig {
             keys,
             wrapping_key,
             issuers: None,
+            event_targets: Default::default(),
         }
     }
 }

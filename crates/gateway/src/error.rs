@@ -377,6 +377,10 @@ impl From<Refusal> for S3Error {
             RefusalKind::PartTooSmall => Code::EntityTooSmall,
             RefusalKind::SizeMismatch | RefusalKind::InvalidChecksum => Code::InvalidRequest,
             RefusalKind::QuotaExceeded => return S3Error::new(Code::QuotaExceeded, refusal.text),
+            RefusalKind::QueueFull => {
+                return S3Error::new(Code::ServiceUnavailable, refusal.text)
+                    .header(header::RETRY_AFTER, retry_after(None));
+            }
             RefusalKind::BadDigest => Code::BadDigest,
             RefusalKind::TokenMismatch => Code::IdempotencyParameterMismatch,
             RefusalKind::ObjectTooLarge => Code::EntityTooLarge,
@@ -398,6 +402,7 @@ impl From<Refusal> for S3Error {
             | RefusalKind::Invalid
             | RefusalKind::NoSuchCertificate
             | RefusalKind::NoSuchJob
+            | RefusalKind::NoSuchQueue
             | RefusalKind::JobConflict
             | RefusalKind::OutdatedDisk
             | RefusalKind::ForeignDisk => {

@@ -7,6 +7,7 @@ use plinth_iam::Grant;
 use plinth_iam::directory::Directory;
 use plinth_iam::policy::Action;
 use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind, DocumentName, DocumentsPage, DocumentsQuery};
+use plinth_protocol::events::{QueueChange, QueueName};
 use plinth_protocol::iam::{BucketAccess, Edit, Entity, EntityKind};
 use plinth_protocol::lifecycle::Lifecycle;
 use plinth_protocol::map::FEATURE_LEVEL_SIX;
@@ -266,6 +267,7 @@ impl Store {
             BucketChange::Versioning(_) => &[Action::PutBucketVersioning],
             BucketChange::Lock(_) => &[Action::PutBucketObjectLockConfiguration],
             BucketChange::Atomic => &[],
+            BucketChange::Notifications(_) => &[Action::PutBucketNotification],
             BucketChange::PutDocument(document) => actions_of(document.name.kind).1,
             BucketChange::DeleteDocument(name) => actions_of(name.kind).1,
         };
@@ -284,6 +286,15 @@ impl Store {
             self.client.resume_bucket(BucketRow::clone(&row)).await?;
         }
         Ok(row.rules().clone())
+    }
+
+    /// Queues a test event of the granted bucket for a target.
+    pub async fn test_target(&self, grant: &Grant, target: &str) -> S3Result<()> {
+        let bucket = bucket_of(grant, &[Action::PutBucketNotification])?;
+        let queue = QueueName { target: target.to_owned(), account: bucket.owner.clone() };
+        let (group, test) = (self.client.group_of(bucket.bucket, ""), QueueChange::Test(bucket.name.clone()));
+        self.client.change_queue(group, &queue, test, Instant::now() + COMMIT_WAIT_MAX).await??;
+        Ok(())
     }
 
     /// Reads a document of the granted bucket, with every change that any gateway has acknowledged.

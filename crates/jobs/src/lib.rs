@@ -20,6 +20,7 @@
 pub mod census;
 mod configured;
 mod emptied;
+pub mod events;
 mod garbage;
 mod inventory;
 mod lifecycle;

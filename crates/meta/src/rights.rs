@@ -39,6 +39,8 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Plans(_) => &[Role::Admin],
         Query::Fit(_) => &[Role::Gateway],
         Query::Quotas(_) => &[Role::Meta, Role::Admin],
+        Query::Queues(_) => &[Role::Gateway, Role::Meta, Role::Admin],
+        Query::Events(_) => &[Role::Gateway],
         Query::Garbage => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Map(_) | Query::MapChanges(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
     }

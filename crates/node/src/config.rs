@@ -5,6 +5,7 @@
 //! line and the nearest known key: a misspelt setting must never be silently without effect.
 
 use crate::issuers::IssuerSection;
+use crate::sinks::TargetSection;
 use plinth_protocol::Role;
 use plinth_protocol::key_activity::{LOCK_MS_MAX, LockoutRules};
 use serde::{Deserialize, Serialize};
@@ -218,6 +219,9 @@ pub struct GatewaySection {
     /// The OpenID Connect issuers whose tokens accounts may trust.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub oidc_issuers: Vec<IssuerSection>,
+    /// Where buckets may have their events sent. Give all gateways the same.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub event_targets: Vec<TargetSection>,
 }
 
 impl GatewaySection {
@@ -269,6 +273,7 @@ impl Default for GatewaySection {
             lockout_known_source_failures: LockoutRules::default().known_source_failures,
             lockout_seconds: LockoutRules::default().lock_ms / 1000,
             oidc_issuers: Vec::new(),
+            event_targets: Vec::new(),
         }
     }
 }
@@ -573,6 +578,8 @@ impl Config {
         fix(&mut self.security.private_key);
         self.storage.disks.iter_mut().for_each(fix);
         self.gateway.oidc_issuers.iter_mut().filter_map(|issuer| issuer.ca_certificate.as_mut()).for_each(fix);
+        let targets = self.gateway.event_targets.iter_mut();
+        targets.flat_map(|target| [&mut target.secret_file, &mut target.ca_certificate]).flatten().for_each(fix);
         let options = [
             &mut self.security.ca_private_key,
             &mut self.security.wrapping_key,
@@ -671,6 +678,7 @@ pub fn default_text() -> String {
             tls_private_key: Some("s3.key".into()),
             website_domains: vec!["web.example.net".into()],
             trusted_proxies: vec!["192.0.2.7".into()],
+            event_targets: vec![TargetSection::example()],
             oidc_issuers: vec![IssuerSection {
                 url: "https://id.example.com".into(),
                 algorithms: vec!["RS256".into()],

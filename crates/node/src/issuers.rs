@@ -160,7 +160,8 @@ impl Issuer {
     }
 }
 
-fn connector(file: &Path) -> Result<TlsConnector, AnyError> {
+/// Returns what makes TLS connections that trust only the CAs in a file.
+pub(crate) fn connector(file: &Path) -> Result<TlsConnector, AnyError> {
     let pem = files::read_text(file).map_err(|error| format!("{}: {error}", file.display()))?;
     let mut roots = rustls::RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
@@ -174,7 +175,8 @@ fn connector(file: &Path) -> Result<TlsConnector, AnyError> {
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+/// A connection, with TLS or without.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 async fn exchange(stream: Box<dyn Stream>, uri: &Uri) -> Result<Value, AnyError> {

@@ -8,6 +8,7 @@
 
 pub mod admission;
 pub mod announce;
+pub mod backlog;
 pub mod clock;
 pub mod config;
 pub mod connect;
@@ -40,6 +41,7 @@ pub mod registry;
 pub mod renewal;
 pub mod scrub;
 pub mod service;
+pub mod sinks;
 pub mod verdict;
 pub mod view;
 pub mod voters;

@@ -132,6 +132,7 @@ pub fn check(config: &Config) -> Result<(), Error> {
     if config.has_role(RoleName::Gateway) {
         https::open(config)?;
         PinnedIssuers::open(&config.gateway.oidc_issuers)?;
+        crate::sinks::open(&config.gateway.event_targets)?;
     }
     Ok(())
 }
@@ -335,6 +336,8 @@ impl Node {
             let keys = ClusterKeys::start(client.clone(), wrapping_key.clone(), section.lockout());
             let mut settings = GatewayConfig::new(keys, wrapping_key);
             settings.issuers = Some(Arc::new(PinnedIssuers::open(&section.oidc_issuers)?));
+            settings.event_targets =
+                section.event_targets.iter().map(|target| (target.name.clone(), target.accounts.clone())).collect();
             settings.region = section.region.clone();
             settings.base_domains = section.base_domains.clone();
             settings.website_domains = section.website_domains.clone();
@@ -350,6 +353,7 @@ impl Node {
             if let Some(https) = tls {
                 self.tasks.push(tokio::spawn(https.watch(self.measures.clone(), self.stop.subscribe())));
             }
+            self.start_delivery(&client)?;
             let gateway = Gateway::new(settings, client.clone(), metrics);
             let mut stop = self.stop.subscribe();
             let stopped = async move {
@@ -359,6 +363,20 @@ impl Node {
             self.tasks.push(tokio::spawn(plinth_gateway::serve(listener, acceptor, gateway, stopped)));
             Ok(())
         })
+    }
+
+    /// Starts to deliver events. What is under way when the node stops is sent again by another gateway.
+    fn start_delivery(&mut self, client: &Client) -> Result<(), Error> {
+        let (section, mut stop) = (&self.config.gateway, self.stop.subscribe());
+        let targets = crate::sinks::open(&section.event_targets)?;
+        let delivery = plinth_jobs::events::deliver(client.clone(), targets, section.region.clone());
+        self.tasks.push(tokio::spawn(async move {
+            tokio::select! {
+                () = delivery => {}
+                _ = stop.wait_for(|stop| *stop) => {}
+            }
+        }));
+        Ok(())
     }
 
     /// Returns what the node knows of a disk; none where it is not this node's.

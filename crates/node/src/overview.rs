@@ -84,6 +84,7 @@ pub struct Overview {
     names: BTreeMap<BucketId, String>,
     garbage: crate::garbage::Garbage,
     quotas: crate::quotas::Counted,
+    backlogs: Vec<crate::backlog::Backlog>,
     jobs: Vec<JobRow>,
     stripes: Option<Redundancy>,
     /// The pace of repair, which each overview hands to the next.
@@ -107,6 +108,7 @@ impl Overview {
             overview.jobs = list.jobs;
         }
         overview.quotas = crate::quotas::ask(client, deadline).await.unwrap_or_default();
+        overview.backlogs = crate::backlog::ask(client, deadline).await.unwrap_or_default();
         overview.garbage = crate::garbage::Garbage::ask(client).await;
         overview
     }
@@ -205,6 +207,7 @@ impl Overview {
             crate::quotas::family(&self.quotas, &self.names),
         ]
         .into_iter()
+        .chain(crate::backlog::families(&self.backlogs))
         .chain(self.garbage.families(&self.shards, &self.jobs))
         .collect()
     }

@@ -12,6 +12,7 @@ pub mod command;
 mod credentials;
 pub mod disks;
 pub mod durability;
+pub mod events;
 pub mod identities;
 pub mod jobs;
 pub mod layout;

@@ -38,6 +38,8 @@ record! {
         3 => versioning: Option<Versioning>,
         /// Present once object lock is enabled, which is for ever.
         4 => lock: Option<LockRule>,
+        /// Absent unless it has a rule.
+        90 => notifications: Option<Box<crate::events::Notifications>>,
     }
 }
 
@@ -85,6 +87,8 @@ choice! {
         4 => PutDocument(BucketDocument),
         /// Refused as `NoSuchDocument` if it has an id and does not exist.
         5 => DeleteDocument(DocumentName),
+        /// Replaces all notification rules.
+        90 => Notifications(crate::events::Notifications),
     }
 }
 

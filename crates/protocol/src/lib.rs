@@ -12,6 +12,7 @@
 mod admission;
 pub mod bucket;
 mod command;
+pub mod events;
 pub mod frame;
 #[doc(hidden)]
 pub mod fuzz;

@@ -123,6 +123,7 @@ choice! {
         241 => Committed(Vec<StepResult>),
         /// None has.
         242 => Aborted(Abort),
+        270 => Queue(Box<crate::events::QueueRow>),
     }
 }
 
@@ -193,6 +194,9 @@ numbered! {
         TooManyBuckets = 192,
         /// The write would exceed the quota of its bucket or account.
         QuotaExceeded = 230,
+        /// The change would add an event to a queue whose backlog has reached its bound.
+        QueueFull = 232,
+        NoSuchQueue = 233,
         NoSuchVersion = 240,
         /// The version that was named, or the key's latest, is a delete marker.
         DeleteMarker = 241,
@@ -297,6 +301,10 @@ choice! {
         /// Of an object shard: the bytes of the object, current or not, that fragments with this owner may belong to.
         241 => Body(Owner),
         250 => Documents(crate::bucket::DocumentsQuery),
+        /// Of an object shard: its queues of events.
+        270 => Queues(crate::events::QueuesQuery),
+        /// Of an object shard: the oldest events of a queue that are not delivered.
+        271 => Events(crate::events::QueueName),
     }
 }
 
@@ -426,6 +434,8 @@ choice! {
         /// The version that was asked for is a delete marker.
         242 => Marker(ObjectRow),
         250 => Documents(crate::bucket::DocumentsPage),
+        270 => Queues(crate::events::QueuesPage),
+        271 => Events(crate::events::EventsPage),
     }
 }
 

@@ -30,6 +30,7 @@ fn messages() -> Samples {
     samples::jobs::samples(&mut samples);
     samples::quota::samples(&mut samples);
     samples::lifecycle::samples(&mut samples);
+    samples::events::samples(&mut samples);
     samples::versions::samples(&mut samples);
     samples
 }

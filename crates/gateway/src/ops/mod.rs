@@ -14,6 +14,7 @@ mod lifecycle;
 mod list;
 mod logging;
 mod multipart;
+mod notification;
 mod object_acl;
 mod object_lock;
 mod object_view;
@@ -48,6 +49,7 @@ pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::PutBucketPolicy => Box::pin(bucket_access::put_policy(call)).await,
         Operation::PutPublicAccessBlock => Box::pin(bucket_access::put_public_access(call)).await,
         Operation::PutBucketOwnershipControls => Box::pin(bucket_access::put_ownership(call)).await,
+        Operation::PutBucketNotificationConfiguration => Box::pin(notification::put(call)).await,
         Operation::PutBucketAcl => Box::pin(bucket_access::put_acl(call)).await,
         Operation::PutObjectAcl => Box::pin(object_acl::put(call)).await,
         Operation::PutBucketVersioning => Box::pin(versions::put_status(call)).await,
@@ -96,6 +98,7 @@ async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::DeleteBucketInventoryConfiguration => Box::pin(inventory::delete(call)).await,
         Operation::GetBucketAccelerateConfiguration => bucket::accelerate(call),
         Operation::GetBucketConfiguration => bucket::configuration(call),
+        Operation::GetBucketNotificationConfiguration => Box::pin(notification::get(call)).await,
         Operation::GetObjectAcl => object_acl::get(call).await,
         Operation::GetObjectTagging => Box::pin(tagging::get(call)).await,
         Operation::DeleteObjectTagging => Box::pin(tagging::delete(call)).await,

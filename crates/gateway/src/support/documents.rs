@@ -212,6 +212,33 @@ pub const LOGGING: Document = Document {
     ],
 };
 
+/// The body of PutBucketNotificationConfiguration.
+pub const NOTIFICATION: Document = Document {
+    root: "NotificationConfiguration",
+    elements: &[
+        known("TopicConfiguration"),
+        known("TopicConfiguration/Id"),
+        known("TopicConfiguration/Topic"),
+        known("TopicConfiguration/Event"),
+        known("TopicConfiguration/Filter"),
+        known("TopicConfiguration/Filter/S3Key"),
+        known("TopicConfiguration/Filter/S3Key/FilterRule"),
+        known("TopicConfiguration/Filter/S3Key/FilterRule/Name"),
+        known("TopicConfiguration/Filter/S3Key/FilterRule/Value"),
+        known("QueueConfiguration"),
+        known("QueueConfiguration/Id"),
+        known("QueueConfiguration/Queue"),
+        known("QueueConfiguration/Event"),
+        known("QueueConfiguration/Filter"),
+        known("QueueConfiguration/Filter/S3Key"),
+        known("QueueConfiguration/Filter/S3Key/FilterRule"),
+        known("QueueConfiguration/Filter/S3Key/FilterRule/Name"),
+        known("QueueConfiguration/Filter/S3Key/FilterRule/Value"),
+        unknown("CloudFunctionConfiguration", NotImplemented),
+        unknown("EventBridgeConfiguration", NotImplemented),
+    ],
+};
+
 /// The body of PutPublicAccessBlock.
 pub const PUBLIC_ACCESS_BLOCK: Document = Document {
     root: "PublicAccessBlockConfiguration",
@@ -277,6 +304,7 @@ pub const ELEMENTS: &[&Document] = &[
     &LIFECYCLE,
     &INVENTORY,
     &LOGGING,
+    &NOTIFICATION,
     &PUBLIC_ACCESS_BLOCK,
     &OWNERSHIP_CONTROLS,
     &VERSIONING,

@@ -138,6 +138,8 @@ pub enum Operation {
     PutBucketPolicy,
     DeleteBucketPolicy,
     GetBucketPolicyStatus,
+    GetBucketNotificationConfiguration,
+    PutBucketNotificationConfiguration,
     GetPublicAccessBlock,
     PutPublicAccessBlock,
     DeletePublicAccessBlock,

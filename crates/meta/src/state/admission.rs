@@ -70,6 +70,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Job(JobCommand::FinishDeletes(finish)) => EACH + 2 * finish.rows.len(),
         Command::Job(JobCommand::ParkDeletes(park)) => EACH + 4 * park.rows.len(),
         Command::Job(JobCommand::AdvanceSafePoint(_)) => EACH + 4 * super::KEPT_ROWS_MAX,
+        Command::Job(JobCommand::ChangeQueue(_)) => EACH + 2 * super::outbox::TRIM_ROWS_MAX,
         Command::Job(JobCommand::Condemn(condemn)) => EACH + 5 * condemn.orphans.len(),
         Command::Job(JobCommand::IssueTicket(scope)) => EACH + WIDTH_MAX * scope.stripes.len(),
         Command::Job(JobCommand::Restore(restore)) => EACH + 3 * restore.stripes.len(),
@@ -186,6 +187,7 @@ fn check_change(change: &BucketChange) -> Checked {
     let (name, bytes) = match change {
         BucketChange::PutDocument(document) => (&document.name, document.content.len()),
         BucketChange::DeleteDocument(name) => (name, 0),
+        BucketChange::Notifications(notifications) => return notifications.check(),
         BucketChange::Versioning(_) | BucketChange::Lock(_) | BucketChange::Atomic => return Ok(()),
     };
     let (id_bytes, bytes_max) = match name.kind {
@@ -269,6 +271,7 @@ fn check_acl(acl: Option<&Acl>) -> Checked {
 fn check_job(command: &JobCommand) -> Checked {
     match command {
         JobCommand::FillIn(filled) => check_filled(filled),
+        JobCommand::ChangeQueue(order) => order.check(),
         JobCommand::FinishDeletes(finish) => check_deletes(&finish.rows),
         JobCommand::ParkDeletes(park) => check_deletes(&park.rows),
         JobCommand::AdvanceSafePoint(periods) => {

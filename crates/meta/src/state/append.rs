@@ -3,10 +3,12 @@
 use super::apply::{Apply, Decided, count_up, decided, refusal, refuse};
 use super::holder::Holder;
 use super::objects::check_expectation;
+use super::outbox::Subject;
 use super::quotas::Change;
 use super::store::{Family, KeyRange, View};
 use super::uploads::PartHead;
 use super::{StateError, keys, multipart, rows};
+use plinth_protocol::events::EventKind;
 use plinth_protocol::meta::{AppendObject, Outcome, RefusalKind};
 use plinth_protocol::object::{
     Body, Checksum, ChecksumKind, OBJECT_BYTES_MAX, ObjectBody, ObjectRow, PartRow, PartSpan,
@@ -56,11 +58,16 @@ impl<V: View> Apply<'_, V> {
         else {
             return Ok(refuse(RefusalKind::ObjectTooLarge, "an object has at most 48.8 TiB"));
         };
+        decided!(self.check_outbox(append.bucket, &append.key, EventKind::Put));
         let parts = decided!(self.new_parts(request, append));
-        match current {
+        let outcome = match current {
             Some(row) if row.upload.is_some() => self.extend(request, append, row, size_bytes, parts),
             current => self.begin_parts(request, append, current, size_bytes, parts),
+        }?;
+        if let Outcome::Object(row) = &outcome {
+            self.raise(append.bucket, &append.key, EventKind::Put, Subject::Object(row))?;
         }
+        Ok(outcome)
     }
 
     fn new_parts(&mut self, request: RequestId, append: &AppendObject) -> Decided<NewParts> {

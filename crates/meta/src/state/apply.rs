@@ -8,6 +8,7 @@ use super::store::{Batch, Cursor, Family, KeyRange, View};
 use super::{StateError, keys};
 use plinth_env::{InjectedFault, RarePath, injected, reached};
 use plinth_protocol::bucket::BucketRules;
+use plinth_protocol::events::{Event, QueueName};
 use plinth_protocol::lock::ObjectLock;
 use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{Outcome, RULES_STRICT, Refusal, RefusalKind};
@@ -42,6 +43,10 @@ pub(super) struct Apply<'a, V: View> {
     pub(super) displaced_lock: Option<ObjectLock>,
     /// Part rows that the entry's Completes have looked at.
     pub(super) parts_read: usize,
+    /// Events of the present command, until it is decided.
+    pub(super) raised: Vec<(QueueName, Event)>,
+    /// Events that the entry has written.
+    pub(super) events: u32,
 }
 
 /// The changes of an entry up to some moment.
@@ -121,6 +126,8 @@ impl<'a, V: View> Apply<'a, V> {
             displaced: None,
             displaced_lock: None,
             parts_read: 0,
+            raised: Vec::new(),
+            events: 0,
         })
     }
 

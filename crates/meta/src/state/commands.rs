@@ -7,6 +7,7 @@
 use super::StateError;
 use super::apply::Apply;
 use super::store::View;
+use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::map::State;
 use plinth_protocol::meta::*;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, RequestId, Role};
@@ -176,6 +177,7 @@ commands! { apply, request:
         Condemn(condemn) => Shards, GATEWAYS, 3, apply.condemn(condemn);
         // A census takes back what it finds needed after all. Keeping garbage harms nobody.
         Restore(restore) => Shards, GATEWAYS_AND_OPERATORS, 3, apply.restore(restore);
+        ChangeQueue(order) => Shards, queue_callers(&order.change), 6, apply.change_queue(request, order);
         CreateJob(create) => System, creators(create), if create.kind.is_daily() { 6 } else { 3 }, apply.create_job(create);
         LeaseJob(take) => System, GATEWAYS, 3, apply.lease_job(take);
         ReportJob(report) => System, GATEWAYS, 3, apply.report_job(report);
@@ -190,6 +192,15 @@ fn creators(create: &CreateJob) -> &'static [Role] {
         JobKind::Repack | JobKind::Rebalance => NOBODY,
         _ if create.idle_ms.is_some() => GATEWAYS,
         _ => OPERATORS,
+    }
+}
+
+/// Returns who may change a queue: only operators give events up or have them sent again.
+fn queue_callers(change: &QueueChange) -> &'static [Role] {
+    match change {
+        QueueChange::Lease(_) | QueueChange::Report(_) | QueueChange::Trim => GATEWAYS,
+        QueueChange::Test(_) => GATEWAYS_AND_OPERATORS,
+        QueueChange::Replay(_) | QueueChange::Drop => OPERATORS,
     }
 }
 
@@ -247,6 +258,9 @@ pub(crate) const fn speaks_of(command: &Command) -> Option<NodeId> {
         Command::Cluster(command) => command,
         Command::Job(JobCommand::IssueTicket(scope)) => return Some(scope.gateway),
         Command::Job(JobCommand::LeaseJob(take)) => return Some(take.node),
+        Command::Job(JobCommand::ChangeQueue(ChangeQueue { change: QueueChange::Lease(take), .. })) => {
+            return Some(take.node);
+        }
         _ => return None,
     };
     match command {

@@ -31,6 +31,9 @@ fn change_rules(rules: &mut BucketRules, change: &BucketChange) -> Result<(), Re
         BucketChange::Lock(rule) => rules.lock = Some(*rule),
         BucketChange::Atomic if rules.versioning.is_some() => return wrong("An atomic bucket cannot have versions."),
         BucketChange::Atomic => rules.atomic = true,
+        BucketChange::Notifications(new) => {
+            rules.notifications = (!new.rules.is_empty()).then(|| Box::new(new.clone()))
+        }
         BucketChange::PutDocument(_) | BucketChange::DeleteDocument(_) => {}
     }
     rules.revision = rules.revision.saturating_add(1);

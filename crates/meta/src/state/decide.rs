@@ -54,6 +54,8 @@ impl<V: View> Apply<'_, V> {
         {
             return Ok(Outcome::Refused(refusal));
         }
-        self.execute(mutation.request, &mutation.command)
+        let outcome = self.execute(mutation.request, &mutation.command)?;
+        self.write_raised(mutation.request, mutation.actor.as_ref(), &outcome)?;
+        Ok(outcome)
     }
 }

@@ -2,8 +2,10 @@
 
 use super::apply::{Apply, decided, refuse};
 use super::history::{self, Version};
+use super::outbox::Subject;
 use super::store::{Family, View};
 use super::{StateError, keys};
+use plinth_protocol::events::EventKind;
 use plinth_protocol::meta::{Outcome, RefusalKind};
 use plinth_protocol::versions::{EXPIRIES_MAX, Expire, Expiry};
 use plinth_protocol::{BucketId, RequestId};
@@ -50,7 +52,7 @@ impl<V: View> Apply<'_, V> {
         Ok(holds.then_some(found))
     }
 
-    /// Returns whether it has gone: a locked version stays.
+    /// Returns whether it has gone: a locked version stays, and so does one whose event finds its queue full.
     fn expire_version(
         &mut self,
         request: RequestId,
@@ -58,9 +60,17 @@ impl<V: View> Apply<'_, V> {
         key: &str,
         version: Version,
     ) -> Result<bool, StateError> {
-        if version.is_current && self.rules(bucket)?.versioning.is_some() {
-            return Ok(self.mark(bucket, key, Some(version.row), request)?.is_ok());
+        let marks = version.is_current && self.rules(bucket)?.versioning.is_some();
+        let kind = if marks { EventKind::ExpiredWithMarker } else { EventKind::Expired };
+        if self.check_outbox(bucket, key, kind)?.is_err() {
+            return Ok(false);
         }
-        Ok(self.remove(bucket, key, version, false)?.is_ok())
+        let id = version.row.version;
+        let done = match marks {
+            true => self.mark(bucket, key, Some(version.row), request)?.map(|marker| Some(marker.version)),
+            false => self.remove(bucket, key, version, false)?.map(|()| id),
+        };
+        let Ok(id) = done else { return Ok(false) };
+        self.raise(bucket, key, kind, Subject::Removed(id)).map(|()| true)
     }
 }

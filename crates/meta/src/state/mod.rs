@@ -55,6 +55,7 @@ mod map_changes;
 mod moves;
 mod multipart;
 mod objects;
+mod outbox;
 mod paging;
 mod query;
 pub(crate) mod quota_plan;

@@ -3,12 +3,14 @@
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::history::{self, Version};
 use super::holder::Holder;
+use super::outbox::Subject;
 use super::store::{Family, View};
 use super::{StateError, keys};
 use plinth_protocol::RequestId;
+use plinth_protocol::events::EventKind;
 use plinth_protocol::meta::{
     ChangeObject, DeleteObject, Expectation, ExpectationKind, ObjectChange, Outcome, PutObject, RULES_STRICT, Refusal,
-    RefusalKind, SetObjectAcl,
+    RefusalKind, SetObjectAcl, WriteKind,
 };
 use plinth_protocol::object::{Body, Etag, INLINE_ROW_BYTES_MAX, ObjectBody, ObjectRow, check_key};
 use plinth_protocol::stripe::StripeRef;
@@ -80,6 +82,14 @@ impl<V: View> Apply<'_, V> {
         };
         decided!(self.identify(bucket, key, &mut row, put.version));
         let holder = Holder::of_object(bucket, key, &row);
+        let kind = match put.via {
+            None => EventKind::Put,
+            Some(WriteKind::Copy) => EventKind::Copy,
+            Some(WriteKind::Post) => EventKind::Post,
+        };
+        if let Err(refusal) = self.announce(bucket, key, kind, Subject::Object(&row))? {
+            return self.refuse_body(holder, &put.body.body, refusal);
+        }
         if let Err(refusal) = self.charge(bucket, succession.change(Some(put.size_bytes)))? {
             return self.refuse_body(holder, &put.body.body, refusal);
         }
@@ -100,7 +110,10 @@ impl<V: View> Apply<'_, V> {
             return Ok(Outcome::Refused(refusal));
         }
         if delete.version.is_none() && self.rules(bucket)?.versioning.is_some() {
-            return Ok(Outcome::Removed(decided!(self.mark(bucket, key, found.map(|current| current.row), request))));
+            decided!(self.check_outbox(bucket, key, EventKind::MarkerCreated));
+            let removal = decided!(self.mark(bucket, key, found.map(|current| current.row), request));
+            self.raise(bucket, key, EventKind::MarkerCreated, Subject::Removed(Some(removal.version)))?;
+            return Ok(Outcome::Removed(removal));
         }
         let outcome = match delete.version {
             Some(version) => {
@@ -109,6 +122,7 @@ impl<V: View> Apply<'_, V> {
             None => Outcome::Deleted(found.is_some()),
         };
         if let Some(version) = found {
+            decided!(self.announce(bucket, key, EventKind::Deleted, Subject::Removed(version.row.version)));
             decided!(self.remove(bucket, key, version, delete.bypass));
         }
         Ok(outcome)
@@ -121,6 +135,7 @@ impl<V: View> Apply<'_, V> {
         else {
             return Ok(refuse(RefusalKind::PreconditionFailed, "the object or its ACL has changed"));
         };
+        decided!(self.announce(set.bucket, &set.key, EventKind::AclPut, Subject::Object(&found.row)));
         let (family, place) = found.place(set.bucket, &set.key);
         self.put(family, place, &ObjectRow { acl: set.new.clone(), ..found.row });
         Ok(Outcome::Done)
@@ -132,6 +147,15 @@ impl<V: View> Apply<'_, V> {
             decided!(self.check_lock_enabled(change.bucket));
         }
         let found = decided!(self.changeable(change));
+        let kind = match &change.change {
+            ObjectChange::Tags(tags) if tags.is_empty() => Some(EventKind::TagsDeleted),
+            ObjectChange::Tags(_) => Some(EventKind::TagsPut),
+            ObjectChange::Retention(_) => Some(EventKind::RetentionPut),
+            ObjectChange::LegalHold(_) => None,
+        };
+        if let Some(kind) = kind {
+            decided!(self.announce(change.bucket, &change.key, kind, Subject::Object(&found.row)));
+        }
         let ((family, place), mut row) = (found.place(change.bucket, &change.key), found.row);
         let mut lock = row.lock.as_deref().copied().unwrap_or_default();
         match &change.change {
@@ -156,7 +180,7 @@ impl<V: View> Apply<'_, V> {
         })
     }
 
-    /// Queues the stripes of a write that a quota refuses. As orphans they would take their space for weeks.
+    /// Queues the stripes of a write that a quota or a full queue refuses. As orphans they would take their space for weeks.
     pub(super) fn refuse_body(&mut self, holder: Holder<'_>, body: &Body, why: Refusal) -> Result<Outcome, StateError> {
         if let Body::Stripes(stripes) = body {
             if self.since_moves(body)? != Ok(None) {

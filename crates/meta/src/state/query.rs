@@ -90,6 +90,8 @@ fn of_system(query: &Query) -> bool {
         | Query::Fit(_)
         | Query::Quotas(_)
         | Query::Garbage
+        | Query::Queues(_)
+        | Query::Events(_)
         | Query::FillIns(_)
         | Query::Exposed(_)
         | Query::Repairs(_)
@@ -118,6 +120,8 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::KeptParts(query) => safe_point::kept_parts(view, query).map(Reply::Parts),
         Query::Fit(query) => super::quotas::fit(view, query).map(Reply::Outcome),
         Query::Quotas(from) => super::quotas::page(view, *from).map(Reply::Quotas),
+        Query::Queues(query) => super::outbox::queues(view, query).map(Reply::Queues),
+        Query::Events(queue) => super::outbox::events(view, queue).map(Reply::Events),
         Query::Garbage => safe_point::stat(view).map(Reply::Garbage),
         Query::FillIns(query) => fill_ins(view, query, |_| true),
         Query::Repairs(query) => repairs::page(view, query).map(Reply::Repairs),

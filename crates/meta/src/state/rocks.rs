@@ -277,7 +277,10 @@ fn family_options(family: Family, memory: &RocksMemory) -> Options {
         options.set_memtable_prefix_bloom_ratio(BUFFER_FILTER_RATIO);
         options.set_memtable_whole_key_filtering(true);
     }
-    if matches!(family, Family::Tokens | Family::TokenExpiry | Family::Deletes | Family::FillIns | Family::Uploads) {
+    if matches!(
+        family,
+        Family::Tokens | Family::TokenExpiry | Family::Deletes | Family::FillIns | Family::Uploads | Family::Outbox
+    ) {
         options.add_compact_on_deletion_collector_factory(TOMBSTONES_WINDOW, TOMBSTONES_TRIGGER, 0.5);
     }
     // SAFETY: the pointer is that of a live `Options`, used within these calls.

@@ -37,7 +37,11 @@ pub(crate) fn check_row(family: Family, key: &[u8], row: &[u8]) -> Result<(), Wi
             keys::GONE => keys::parse_gone(key).and_then(keys::parse).and_then(|_| read::<rows::GoneVersion>(row)),
             other => Err(WireError::UnknownVariant(other.into())),
         },
-        Family::Outbox => Err(WireError::Malformed("a row where this version has none")),
+        Family::Outbox => match tag_of(key)? {
+            super::outbox::QUEUE => read::<plinth_protocol::events::QueueRow>(row),
+            super::outbox::EVENT => read::<plinth_protocol::events::Event>(row),
+            other => Err(WireError::UnknownVariant(other.into())),
+        },
     }
 }
 

@@ -27,7 +27,7 @@ pub enum Family {
     Deletes = 5,
     /// Stripes that owe fragments.
     FillIns = 6,
-    /// Events and replication (none yet).
+    /// Events, and the queues in which they wait.
     Outbox = 7,
     /// Remembered outcomes.
     Tokens = 8,

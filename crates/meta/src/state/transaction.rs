@@ -4,10 +4,12 @@ use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::history::Version;
 use super::holder::Holder;
 use super::objects::check_expectation;
+use super::outbox::Subject;
 use super::quotas::Change;
 use super::store::{Family, View};
 use super::{StateError, keys};
 use plinth_env::{InjectedFault, injected};
+use plinth_protocol::events::EventKind;
 use plinth_protocol::meta::{
     Abort, CopyStep, Outcome, PutObject, RefusalKind, RenameStep, Step, StepResult, StepSource, Transaction, WriteKind,
 };
@@ -105,6 +107,8 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = check_expectation(rename.expectation.as_ref(), replaced.as_ref().map(|row| &row.etag)) {
             return Ok(Outcome::Refused(refusal));
         }
+        decided!(self.announce(bucket, to, EventKind::Copy, Subject::Object(&source)));
+        decided!(self.announce(bucket, from, EventKind::Deleted, Subject::Removed(None)));
         decided!(self.charge(bucket, Change::of_object(replaced.as_ref(), None)));
         if let Some(replaced) = replaced {
             self.destroy(bucket, to, &Version::current(replaced))?;

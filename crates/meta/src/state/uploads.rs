@@ -6,11 +6,13 @@
 use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use super::holder::Holder;
 use super::objects::{check_expectation, same_etag};
+use super::outbox::Subject;
 use super::quotas::Change;
 use super::store::{Family, KeyRange, View};
 use super::{StateError, keys, rows};
 use super::{history, multipart};
 use bytes::Bytes;
+use plinth_protocol::events::EventKind;
 use plinth_protocol::meta::{
     AbortUpload, CompletePart, CompleteUpload, CreateUpload, Outcome, PutPart, RULES_STRICT, Refusal, RefusalKind,
 };
@@ -185,6 +187,7 @@ impl<V: View> Apply<'_, V> {
             ..ObjectRow::new(size_bytes, etag, succession.modified, request)
         };
         decided!(self.identify(complete.bucket, &complete.key, &mut row, Some(VersionId(complete.upload.0))));
+        decided!(self.announce(complete.bucket, &complete.key, EventKind::Complete, Subject::Object(&row)));
         decided!(self.charge_end(complete.bucket, &upload, succession.change(Some(size_bytes))));
         let body = ObjectBody { headers: upload.headers, body: Body::Parts(spans(&listed)) };
         self.publish(complete.bucket, &complete.key, succession, &row, &body)?;

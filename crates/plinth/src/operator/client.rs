@@ -93,6 +93,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Error {
         | RefusalKind::NoSuchCertificate
         | RefusalKind::NoSuchAccount
         | RefusalKind::NoSuchJob
+        | RefusalKind::NoSuchQueue
         | RefusalKind::InvalidToken => ErrorCode::NotFound,
         RefusalKind::AlreadyExists | RefusalKind::StaleEpoch | RefusalKind::JobConflict => ErrorCode::Conflict,
         _ => ErrorCode::Refused,

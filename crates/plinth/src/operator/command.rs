@@ -83,6 +83,9 @@ pub enum Command {
     /// Quotas of accounts and buckets, and rates of accounts: set, show, list, clear.
     #[command(subcommand)]
     Quota(crate::operator::quota::command::QuotaCommand),
+    /// Bucket notifications: list backlogs, test a target, replay or drop its events.
+    #[command(subcommand)]
+    Event(crate::operator::events::command::EventCommand),
     /// Raft groups and their voters.
     #[command(subcommand)]
     Raft(RaftCommand),

@@ -65,6 +65,7 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
         Command::Clock(ClockCommand::Confirm) => clock_confirm(operator).await,
         Command::Job(command) => jobs::run(operator, command).await,
         Command::Quota(command) => super::quota::run(operator, command).await,
+        Command::Event(command) => super::events::run(operator, command).await,
         Command::Gc(command) => jobs::run_gc(operator, command).await,
         Command::Census(command) => census::run(operator, command).await,
     }

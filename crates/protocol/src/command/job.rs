@@ -64,6 +64,8 @@ choice! {
         230 => LearnQuotas(crate::quota::LearnQuotas),
         /// Deletes versions that lifecycle rules have judged.
         260 => Expire(crate::versions::Expire),
+        /// Delivers, tests, replays or drops the events of a queue.
+        270 => ChangeQueue(crate::events::ChangeQueue),
     }
 }
 

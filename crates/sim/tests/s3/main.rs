@@ -14,6 +14,7 @@ mod conformance;
 mod copies;
 mod cors;
 mod deliveries;
+mod events;
 mod forms;
 mod http;
 mod keys;

@@ -39,6 +39,8 @@ const ACTIONS: &[(&str, &str)] = &[
     ("CompleteMultipartUpload", "PutObject"),
     ("ListParts", "ListMultipartUploadParts"),
     ("DeleteBucketOwnershipControls", "PutBucketOwnershipControls"),
+    ("GetBucketNotificationConfiguration", "GetBucketNotification"),
+    ("PutBucketNotificationConfiguration", "PutBucketNotification"),
     ("GetPublicAccessBlock", "GetBucketPublicAccessBlock"),
     ("PutPublicAccessBlock", "PutBucketPublicAccessBlock"),
     ("DeletePublicAccessBlock", "PutBucketPublicAccessBlock"),
@@ -68,6 +70,7 @@ const DOCUMENTS: &[(&str, &str)] = &[
         "retention",
         "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2999-01-01T00:00:00Z</RetainUntilDate></Retention>",
     ),
+    ("notification", "<NotificationConfiguration/>"),
     ("legal-hold", "<LegalHold><Status>OFF</Status></LegalHold>"),
 ];
 

@@ -18,6 +18,7 @@ mod map_changes;
 mod models;
 mod moves;
 mod objects;
+mod outbox;
 mod plans;
 mod quotas;
 mod recovery;

@@ -1,0 +1,176 @@
+//! The targets of events that the configuration names, and the connections to them (decision 107).
+//!
+//! No request of a tenant makes a gateway connect anywhere else. Each protocol has a file that only publishes: it sends
+//! messages, and waits until the receiver has confirmed them. Retries, order and time limits are `plinth_jobs::events`.
+
+mod amqp;
+mod endpoint;
+mod kafka;
+mod nats;
+mod webhook;
+
+use crate::error::{Error, ErrorCode};
+use crate::files;
+use crate::issuers::connector;
+use endpoint::{Endpoint, demand};
+use http::Uri;
+use plinth_jobs::events::{Sink, SinkError, Target};
+use plinth_protocol::events::{BACKLOG_BYTES_DEFAULT, QueueName};
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::sync::Arc;
+use zeroize::Zeroizing;
+
+/// Smallest bound of a backlog in bytes.
+const BACKLOG_BYTES_MIN: u64 = 4 << 10;
+/// Longest subject, exchange, routing key, topic, user name or secret of a broker, in bytes.
+const NAME_BYTES_MAX: usize = 249;
+
+type NewSink = fn(Arc<Endpoint>) -> Box<dyn Sink>;
+
+/// A place to which buckets may have their events sent.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TargetSection {
+    /// The last part of its ARN: up to 80 letters, digits, `-` and `_`.
+    pub name: String,
+    /// The accounts whose buckets may use it; `*` stands for all.
+    pub accounts: Vec<String>,
+    /// `http://` or `https://` for a webhook; `nats://`, `amqp://` or `kafka://` for a broker.
+    pub url: String,
+    /// NATS: the subject, which a JetStream stream must store. AMQP: the routing key. Kafka: the topic.
+    pub topic: Option<String>,
+    /// AMQP: the exchange, unless it is the default one.
+    pub exchange: Option<String>,
+    /// The user name that goes with the secret.
+    pub user: Option<String>,
+    /// A file with the user's password, or without a user with a token.
+    pub secret_file: Option<PathBuf>,
+    /// The certificates of the CAs that may sign the target's certificate, PEM. It turns TLS on; `https` needs it.
+    pub ca_certificate: Option<PathBuf>,
+    /// Bytes of one account's events that may wait in one shard, from 4 KiB on. Beyond it changes are refused.
+    pub backlog_bytes_max: Option<u64>,
+}
+
+impl TargetSection {
+    /// Returns a target that has every setting.
+    pub(crate) fn example() -> Self {
+        TargetSection {
+            name: "search-index".into(),
+            accounts: vec!["sales".into()],
+            url: "amqp://broker.example.com:5671".into(),
+            topic: Some("changes".into()),
+            exchange: Some("s3".into()),
+            user: Some("plinth".into()),
+            secret_file: Some("broker.password".into()),
+            ca_certificate: Some("broker-ca.crt".into()),
+            backlog_bytes_max: Some(BACKLOG_BYTES_DEFAULT),
+        }
+    }
+}
+
+/// Checks the settings, and reads secrets and certificates. Nothing is connected before it has an event.
+pub fn open(sections: &[TargetSection]) -> Result<Vec<Target>, Error> {
+    let open = |section: &TargetSection| {
+        let is_twice = sections.iter().filter(|other| other.name == section.name).count() > 1;
+        let target = if is_twice { Err("it is named twice".into()) } else { target(section) };
+        let text = |error| format!("gateway.event_targets: {}: {error}", section.name);
+        target.map_err(|error| Error::new(ErrorCode::Configuration, text(error)))
+    };
+    sections.iter().map(open).collect()
+}
+
+fn target(section: &TargetSection) -> Result<Target, SinkError> {
+    let name = QueueName { target: section.name.clone(), account: String::new() };
+    demand(name.check().is_ok(), "a name has 1 to 80 letters, digits, - and _")?;
+    demand(!section.accounts.is_empty(), "accounts must name who may use it")?;
+    let backlog_bytes_max = section.backlog_bytes_max.unwrap_or(BACKLOG_BYTES_DEFAULT);
+    demand(backlog_bytes_max >= BACKLOG_BYTES_MIN, "backlog_bytes_max must be at least 4096")?;
+    let uri: Uri = section.url.parse()?;
+    let scheme = uri.scheme_str().unwrap_or_default();
+    let (port, sink): (u16, NewSink) = match scheme {
+        "http" => (80, webhook::sink),
+        "https" => (443, webhook::sink),
+        "nats" => (4222, nats::sink),
+        "amqp" => (5672, amqp::sink),
+        "kafka" => (9092, kafka::sink),
+        _ => return Err("the URL must begin with http, https, nats, amqp or kafka".into()),
+    };
+    check_protocol(section, &uri)?;
+    let endpoint = Arc::new(Endpoint {
+        host: uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned(),
+        port: uri.port_u16().unwrap_or(port),
+        uri,
+        topic: section.topic.clone().unwrap_or_default(),
+        exchange: section.exchange.clone().unwrap_or_default(),
+        user: section.user.clone(),
+        secret: section.secret_file.as_deref().map(secret).transpose()?,
+        tls: section.ca_certificate.as_deref().map(connector).transpose()?,
+    });
+    let sink = Box::new(move || sink(endpoint.clone()));
+    Ok(Target { name: name.target, accounts: section.accounts.clone(), backlog_bytes_max, sink })
+}
+
+/// Refuses settings that the protocol needs and lacks, or has no use for.
+fn check_protocol(section: &TargetSection, uri: &Uri) -> Result<(), SinkError> {
+    let (scheme, authority) = (uri.scheme_str().unwrap_or_default(), uri.authority().map_or("", |all| all.as_str()));
+    demand(!authority.contains('@'), "credentials belong in user and secret_file")?;
+    demand(uri.port().is_some() || uri.host() == Some(authority), "the port must be a number below 65536")?;
+    let mut names = [&section.topic, &section.exchange, &section.user].into_iter().flatten();
+    let is_name = |name: &str| name.len() <= NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic());
+    demand(
+        names.all(|name| !name.is_empty() && is_name(name)),
+        "topic, exchange and user have 1 to 249 visible bytes",
+    )?;
+    demand(section.exchange.is_none() || scheme == "amqp", "only amqp has an exchange")?;
+    demand(section.user.is_none() || section.secret_file.is_some(), "user needs secret_file")?;
+    if scheme.starts_with("http") {
+        demand(section.topic.is_none(), "a webhook has no topic")?;
+        return demand(
+            section.ca_certificate.is_some() == (scheme == "https"),
+            "https, and only it, has ca_certificate",
+        );
+    }
+    demand(section.topic.is_some(), "a broker needs a topic")?;
+    demand(uri.query().is_none() && (uri.path().len() <= 1 || scheme == "amqp"), "the URL has more than a broker")?;
+    demand(is_name(uri.path()), "the virtual host is too long")?;
+    demand(section.user.is_some() || scheme != "amqp", "amqp needs user and secret_file")?;
+    demand(section.user.is_some() == section.secret_file.is_some() || scheme == "nats", "secret_file needs user")
+}
+
+fn secret(file: &std::path::Path) -> Result<Zeroizing<String>, SinkError> {
+    let bytes = Zeroizing::new(files::read_secret(file).map_err(|error| format!("{}: {error}", file.display()))?);
+    let text = std::str::from_utf8(&bytes)?.trim_end_matches(['\r', '\n']);
+    demand(!text.is_empty() && !text.contains(char::is_control), "secret_file must hold one line")?;
+    Ok(text.to_owned().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_without_a_meaning_are_refused() {
+        let opens = |lines: &str| {
+            let section: TargetSection = toml::from_str(&format!("name = 't'\naccounts = ['a']\n{lines}")).unwrap();
+            open(&[section]).is_ok()
+        };
+        assert!(opens("url = 'http://[::1]/events?x=1'") && opens("url = 'nats://n:1'\ntopic = 's3.events'"));
+        for lines in [
+            "url = 'ftp://h'",
+            "url = 'https://h'",
+            "url = 'http://h:99999'",
+            "url = 'http://mai:secret@h'",
+            "url = 'http://h'\ntopic = 't'",
+            "url = 'http://h'\nuser = 'mai'",
+            "url = 'http://h'\nbacklog_bytes_max = 1",
+            "url = 'nats://h'",
+            "url = 'nats://h'\ntopic = 'a b'",
+            "url = 'nats://h'\ntopic = 't'\nexchange = 'e'",
+            "url = 'amqp://h'\ntopic = 't'",
+            "url = 'kafka://h/path'\ntopic = 't'",
+        ] {
+            assert!(!opens(lines), "{lines}");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! AMQP 0-9-1: persistent, mandatory messages, which RabbitMQ's publisher confirms confirm.
+//!
+//! A frame is its type 1, channel 2, length 4, payload and the byte CE. A method's payload begins with its class 2 and
+//! its number 2. All numbers are big-endian.
+
+use super::endpoint::{BROKER_MESSAGES_MAX, Endpoint, demand};
+use crate::issuers::Stream;
+use futures_util::future::BoxFuture;
+use plinth_jobs::events::{Message, Sink, SinkError};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufStream};
+
+/// Longest frame that is read, in bytes.
+const FRAME_BYTES_MAX: u32 = 128 << 10;
+/// Bytes of a body in one frame: what the smallest frame that a broker may demand holds.
+const BODY_FRAME_BYTES: usize = 4096 - 8;
+const FRAME_END: u8 = 0xce;
+const METHOD: u8 = 1;
+const HEADER: u8 = 2;
+const BODY: u8 = 3;
+/// The one channel that is opened. 0 is the connection itself.
+const CHANNEL: u16 = 1;
+
+/// Class and number.
+type Method = [u8; 4];
+const START: Method = [0, 10, 0, 10];
+const START_OK: Method = [0, 10, 0, 11];
+const TUNE: Method = [0, 10, 0, 30];
+const TUNE_OK: Method = [0, 10, 0, 31];
+const OPEN: Method = [0, 10, 0, 40];
+const OPEN_OK: Method = [0, 10, 0, 41];
+const CLOSE: Method = [0, 10, 0, 50];
+const CHANNEL_OPEN: Method = [0, 20, 0, 10];
+const CHANNEL_OPEN_OK: Method = [0, 20, 0, 11];
+const CHANNEL_CLOSE: Method = [0, 20, 0, 40];
+const PUBLISH: Method = [0, 60, 0, 40];
+const RETURN: Method = [0, 60, 0, 50];
+const ACK: Method = [0, 60, 0, 80];
+const NACK: Method = [0, 60, 0, 120];
+const CONFIRM_SELECT: Method = [0, 85, 0, 10];
+const CONFIRM_SELECT_OK: Method = [0, 85, 0, 11];
+
+struct Amqp {
+    endpoint: Arc<Endpoint>,
+    connection: Option<Connection>,
+}
+
+struct Connection {
+    stream: BufStream<Box<dyn Stream>>,
+    /// Messages so far. The broker numbers them from 1.
+    published: u64,
+}
+
+pub(super) fn sink(endpoint: Arc<Endpoint>) -> Box<dyn Sink> {
+    Box::new(Amqp { endpoint, connection: None })
+}
+
+impl Sink for Amqp {
+    fn messages_max(&self) -> usize {
+        BROKER_MESSAGES_MAX
+    }
+
+    fn send<'a>(&'a mut self, messages: &'a [Message]) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(async move {
+            let connection = match &mut self.connection {
+                Some(connection) => connection,
+                None => self.connection.insert(Connection::open(&self.endpoint).await?),
+            };
+            let mut waiting = BTreeSet::new();
+            for message in messages {
+                waiting.insert(connection.publish(&self.endpoint, &message.body).await?);
+            }
+            while !waiting.is_empty() {
+                let arguments = connection.expect(ACK).await?;
+                let Some((tag, [flags])) = arguments.split_first_chunk() else { return Err("a malformed ack".into()) };
+                let (tag, with_earlier) = (u64::from_be_bytes(*tag), flags & 1 == 1);
+                waiting.retain(|number| *number > tag || (*number < tag && !with_earlier));
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Encodes a string of at most 255 bytes; the configuration has no longer names.
+fn short(text: &str) -> Vec<u8> {
+    [&[text.len() as u8], text.as_bytes()].concat()
+}
+
+/// Encodes a long string or a table.
+fn long(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
+}
+
+impl Connection {
+    async fn open(endpoint: &Endpoint) -> Result<Connection, SinkError> {
+        let stream = BufStream::new(endpoint.connect(&endpoint.host, endpoint.port).await?);
+        let mut this = Connection { stream, published: 0 };
+        this.stream.write_all(b"AMQP\0\0\x09\x01").await?;
+        this.expect(START).await?;
+        // With this capability the broker says that a password is wrong, instead of hanging up.
+        let capabilities = long(&[&short("authentication_failure_close")[..], b"t\x01"].concat());
+        let properties = long(&[&short("capabilities")[..], b"F", &capabilities].concat());
+        let response = long(&endpoint.sasl_plain().unwrap_or_default());
+        this.write(METHOD, 0, &[&START_OK, &properties, &short("PLAIN"), &response, &short("en_US")]).await?;
+        let tune = this.expect(TUNE).await?;
+        // The broker's limits of channels and frames, and no heartbeats: each round has a time limit.
+        this.write(METHOD, 0, &[&TUNE_OK, tune.get(..6).ok_or("a malformed tune")?, &[0, 0]]).await?;
+        let virtual_host = endpoint.uri.path().get(1..).filter(|name| !name.is_empty()).unwrap_or("/");
+        this.write(METHOD, 0, &[&OPEN, &short(virtual_host), &[0, 0]]).await?;
+        this.expect(OPEN_OK).await?;
+        this.write(METHOD, CHANNEL, &[&CHANNEL_OPEN, &[0]]).await?;
+        this.expect(CHANNEL_OPEN_OK).await?;
+        this.write(METHOD, CHANNEL, &[&CONFIRM_SELECT, &[0]]).await?;
+        this.expect(CONFIRM_SELECT_OK).await?;
+        Ok(this)
+    }
+
+    /// Sends a message, and returns its number.
+    async fn publish(&mut self, endpoint: &Endpoint, body: &[u8]) -> Result<u64, SinkError> {
+        const MANDATORY: u8 = 1;
+        const HAS_TYPE_AND_MODE: [u8; 2] = [0x90, 0];
+        const PERSISTENT: u8 = 2;
+        let (exchange, key) = (short(&endpoint.exchange), short(&endpoint.topic));
+        self.write(METHOD, CHANNEL, &[&PUBLISH, &[0, 0], &exchange, &key, &[MANDATORY]]).await?;
+        let (size, json) = ((body.len() as u64).to_be_bytes(), short("application/json"));
+        self.write(HEADER, CHANNEL, &[&PUBLISH[..2], &[0, 0], &size, &HAS_TYPE_AND_MODE, &json, &[PERSISTENT]]).await?;
+        for piece in body.chunks(BODY_FRAME_BYTES) {
+            self.write(BODY, CHANNEL, &[piece]).await?;
+        }
+        self.published += 1;
+        Ok(self.published)
+    }
+
+    async fn write(&mut self, kind: u8, channel: u16, payload: &[&[u8]]) -> Result<(), SinkError> {
+        let frame = [&[kind][..], &channel.to_be_bytes(), &long(&payload.concat()), &[FRAME_END]].concat();
+        Ok(self.stream.write_all(&frame).await?)
+    }
+
+    /// Reads the next method, which must be the wanted one, and returns its arguments.
+    async fn expect(&mut self, wanted: Method) -> Result<Vec<u8>, SinkError> {
+        self.stream.flush().await?;
+        loop {
+            let (kind, _channel) = (self.stream.read_u8().await?, self.stream.read_u16().await?);
+            let length = self.stream.read_u32().await?;
+            demand(length <= FRAME_BYTES_MAX, "this is no AMQP 0-9-1 broker")?;
+            let mut payload = vec![0; length as usize];
+            self.stream.read_exact(&mut payload).await?;
+            demand(self.stream.read_u8().await? == FRAME_END, "this is no AMQP 0-9-1 broker")?;
+            let Some((method, arguments)) = payload.split_first_chunk().filter(|_| kind == METHOD) else { continue };
+            return match (*method, arguments) {
+                _ if *method == wanted => Ok(arguments.to_vec()),
+                // A message that no queue takes is returned first, and acknowledged afterwards.
+                (CLOSE | CHANNEL_CLOSE | RETURN, [_, _, length, rest @ ..]) => {
+                    let text = String::from_utf8_lossy(rest.get(..usize::from(*length)).unwrap_or(rest));
+                    Err(format!("the broker answered {text}").into())
+                }
+                (NACK, _) => Err("the broker has refused a message".into()),
+                _ => Err(format!("the broker sent the unexpected method {method:?}").into()),
+            };
+        }
+    }
+}

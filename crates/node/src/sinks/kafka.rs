@@ -1,0 +1,189 @@
+//! Kafka: each event is a record whose key is `bucket/key`, confirmed by all replicas that are in sync.
+//!
+//! `kafka-protocol` encodes the messages. The versions are those that Kafka 2.1 to 4 have in common.
+
+use super::endpoint::{BROKER_MESSAGES_MAX, Endpoint, demand};
+use crate::issuers::Stream;
+use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{
+    ApiKey, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, RequestHeader, ResponseHeader,
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse, TopicName,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use kafka_protocol::records::{
+    Compression, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, Record, RecordBatchEncoder,
+    RecordEncodeOptions, TimestampType,
+};
+use plinth_iam::secret::sha256;
+use plinth_jobs::events::{Message, Sink, SinkError};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// Longest answer of a broker in bytes.
+const ANSWER_BYTES_MAX: u32 = 4 << 20;
+/// How long a leader waits for its replicas, in milliseconds.
+const REPLICAS_WAIT_MS: i32 = 8_000;
+const ALL_REPLICAS: i16 = -1;
+
+/// A request and its version.
+type Api = (ApiKey, i16);
+const HANDSHAKE: Api = (ApiKey::SaslHandshake, 1);
+const AUTHENTICATE: Api = (ApiKey::SaslAuthenticate, 0);
+const METADATA: Api = (ApiKey::Metadata, 4);
+const PRODUCE: Api = (ApiKey::Produce, 7);
+
+/// Host and port of a broker.
+type Address = (String, u16);
+
+struct Kafka {
+    endpoint: Arc<Endpoint>,
+    /// The leader of each partition; empty until the first message.
+    leaders: Vec<Option<Address>>,
+    connections: BTreeMap<Address, Connection>,
+}
+
+struct Connection {
+    stream: Box<dyn Stream>,
+    requests: i32,
+}
+
+pub(super) fn sink(endpoint: Arc<Endpoint>) -> Box<dyn Sink> {
+    Box::new(Kafka { endpoint, leaders: Vec::new(), connections: BTreeMap::new() })
+}
+
+impl Sink for Kafka {
+    fn messages_max(&self) -> usize {
+        BROKER_MESSAGES_MAX
+    }
+
+    fn send<'a>(&'a mut self, messages: &'a [Message]) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(async move {
+            if self.leaders.is_empty() {
+                self.leaders = self.find_leaders().await?;
+            }
+            let mut brokers: BTreeMap<Address, BTreeMap<usize, Vec<&Message>>> = BTreeMap::new();
+            for message in messages {
+                let [a, b, c, d, ..] = sha256(message.key.as_bytes());
+                let partition = u32::from_be_bytes([a, b, c, d]) as usize % self.leaders.len();
+                let leader = self.leaders[partition].clone().ok_or("a partition has no leader")?;
+                brokers.entry(leader).or_default().entry(partition).or_default().push(message);
+            }
+            for (leader, partitions) in brokers {
+                self.produce(leader, partitions).await?;
+            }
+            Ok(())
+        })
+    }
+}
+
+fn check(code: i16) -> Result<(), SinkError> {
+    ResponseError::try_from_code(code).map_or(Ok(()), |error| Err(format!("the broker answered {error}").into()))
+}
+
+impl Kafka {
+    fn topic(&self) -> TopicName {
+        TopicName(StrBytes::from_string(self.endpoint.topic.clone()))
+    }
+
+    async fn connection(&mut self, address: Address) -> Result<&mut Connection, SinkError> {
+        let place = match self.connections.entry(address) {
+            Entry::Occupied(known) => return Ok(known.into_mut()),
+            Entry::Vacant(place) => place,
+        };
+        let stream = self.endpoint.connect(&place.key().0, place.key().1).await?;
+        let mut connection = Connection { stream, requests: 0 };
+        if let Some(response) = self.endpoint.sasl_plain() {
+            let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
+            check(connection.ask::<SaslHandshakeResponse>(HANDSHAKE, handshake).await?.error_code)?;
+            let proof = SaslAuthenticateRequest::default().with_auth_bytes(response.into());
+            check(connection.ask::<SaslAuthenticateResponse>(AUTHENTICATE, proof).await?.error_code)?;
+        }
+        Ok(place.insert(connection))
+    }
+
+    async fn find_leaders(&mut self) -> Result<Vec<Option<Address>>, SinkError> {
+        let topic = MetadataRequestTopic::default().with_name(Some(self.topic()));
+        let request = MetadataRequest::default().with_topics(Some(vec![topic]));
+        let first = (self.endpoint.host.clone(), self.endpoint.port);
+        let answer: MetadataResponse = self.connection(first).await?.ask(METADATA, request).await?;
+        let topic = answer.topics.first().ok_or("the broker does not know the topic")?;
+        check(topic.error_code)?;
+        demand(!topic.partitions.is_empty(), "the topic has no partitions")?;
+        let leader = |index: usize| {
+            let partition = topic.partitions.iter().find(|partition| partition.partition_index as usize == index)?;
+            let broker = answer.brokers.iter().find(|broker| broker.node_id == partition.leader_id)?;
+            Some((broker.host.to_string(), u16::try_from(broker.port).ok()?))
+        };
+        Ok((0..topic.partitions.len()).map(leader).collect())
+    }
+
+    async fn produce(&mut self, leader: Address, partitions: BTreeMap<usize, Vec<&Message>>) -> Result<(), SinkError> {
+        let mut topic = TopicProduceData::default().with_name(self.topic());
+        for (index, messages) in &partitions {
+            let data = PartitionProduceData::default().with_index(*index as i32).with_records(Some(batch(messages)?));
+            topic.partition_data.push(data);
+        }
+        let request = ProduceRequest::default().with_acks(ALL_REPLICAS).with_timeout_ms(REPLICAS_WAIT_MS);
+        let answer: ProduceResponse =
+            self.connection(leader).await?.ask(PRODUCE, request.with_topic_data(vec![topic])).await?;
+        let results: Vec<_> = answer.responses.iter().flat_map(|topic| &topic.partition_responses).collect();
+        demand(results.len() == partitions.len(), "the broker has not answered for every partition")?;
+        results.into_iter().try_for_each(|result| check(result.error_code))
+    }
+}
+
+fn batch(messages: &[&Message]) -> Result<Bytes, SinkError> {
+    let record = |(message, at): (&&Message, i32)| Record {
+        transactional: false,
+        control: false,
+        delete_horizon: false,
+        partition_leader_epoch: NO_PARTITION_LEADER_EPOCH,
+        producer_id: NO_PRODUCER_ID,
+        producer_epoch: NO_PRODUCER_EPOCH,
+        timestamp_type: TimestampType::Creation,
+        offset: at.into(),
+        // The encoder begins another batch unless sequence and offset rise together.
+        sequence: NO_SEQUENCE + at,
+        timestamp: message.at_ms as i64,
+        key: Some(message.key.clone().into()),
+        value: Some(message.body.clone()),
+        headers: Default::default(),
+    };
+    let (records, mut bytes) = (messages.iter().zip(0..).map(record).collect::<Vec<_>>(), BytesMut::new());
+    RecordBatchEncoder::encode(
+        &mut bytes,
+        &records,
+        &RecordEncodeOptions { version: 2, compression: Compression::None },
+    )?;
+    Ok(bytes.freeze())
+}
+
+impl Connection {
+    async fn ask<R: Decodable>(&mut self, (key, version): Api, request: impl Encodable) -> Result<R, SinkError> {
+        self.requests = self.requests.wrapping_add(1);
+        let header = RequestHeader::default()
+            .with_request_api_key(key as i16)
+            .with_request_api_version(version)
+            .with_correlation_id(self.requests)
+            .with_client_id(Some(StrBytes::from_static_str("plinth")));
+        let mut bytes = BytesMut::new();
+        header.encode(&mut bytes, key.request_header_version(version))?;
+        request.encode(&mut bytes, version)?;
+        self.stream.write_all(&[&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat()).await?;
+        self.stream.flush().await?;
+        let length = self.stream.read_u32().await?;
+        demand(length <= ANSWER_BYTES_MAX, "this is no Kafka broker, or it demands TLS")?;
+        let mut answer = vec![0; length as usize];
+        self.stream.read_exact(&mut answer).await?;
+        let mut answer = Bytes::from(answer);
+        let header = ResponseHeader::decode(&mut answer, key.response_header_version(version))?;
+        demand(header.correlation_id == self.requests, "the broker has answered another request")?;
+        Ok(R::decode(&mut answer, version)?)
+    }
+}
