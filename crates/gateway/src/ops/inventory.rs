@@ -190,7 +190,7 @@ fn write(xml: &mut Writer, id: &str, inventory: &Inventory) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::xml::tampered;
+    use crate::xml::samples::mutated;
     use plinth_protocol::bucket::{DOCUMENT_BYTES_MAX, NAMED_DOCUMENT_BYTES_MAX};
     use proptest::prelude::*;
 
@@ -218,8 +218,8 @@ mod tests {
         #![proptest_config(plinth_tests::seed::cases(512))]
 
         #[test]
-        fn a_changed_document_is_refused_or_reads_back_as_it_was_understood(body in tampered(DOCUMENT)) {
-            match read(body.as_bytes(), "a") {
+        fn a_changed_document_is_refused_or_reads_back_as_it_was_understood(body in mutated(DOCUMENT)) {
+            match read(&body, "a") {
                 Ok(inventory) => {
                     let mut xml = Writer::bare();
                     xml.open(INVENTORY.root);

@@ -94,7 +94,8 @@ fn write(logging: Option<&Logging>) -> Writer {
 mod tests {
     use super::*;
     use crate::support::check_document;
-    use crate::xml::{XmlLimits, parse, tampered};
+    use crate::xml::samples::mutated;
+    use crate::xml::{XmlLimits, parse};
     use proptest::prelude::*;
 
     const DOCUMENT: &str = "<BucketLoggingStatus><LoggingEnabled><TargetBucket>logs</TargetBucket><TargetPrefix>p\
@@ -118,8 +119,8 @@ mod tests {
         #![proptest_config(plinth_tests::seed::cases(256))]
 
         #[test]
-        fn a_changed_document_is_refused_or_reads_back_as_it_was_understood(body in tampered(DOCUMENT)) {
-            match logging(body.as_bytes()) {
+        fn a_changed_document_is_refused_or_reads_back_as_it_was_understood(body in mutated(DOCUMENT)) {
+            match logging(&body) {
                 Ok(read) => prop_assert_eq!(logging(&write(read.as_ref()).into_vec()).unwrap(), read),
                 Err(error) => prop_assert!(matches!(error.code().status(), 400 | 501)),
             }

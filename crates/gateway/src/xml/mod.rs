@@ -3,11 +3,7 @@
 mod read;
 #[cfg(test)]
 pub mod samples;
-#[cfg(test)]
-mod tampered;
 mod write;
 
 pub use read::{Element, XmlLimits, parse};
-#[cfg(test)]
-pub use tampered::tampered;
 pub use write::{UrlEncoded, Writer};

@@ -235,7 +235,8 @@ fn write_filter(xml: &mut Writer, filter: &LifecycleFilter) {
 mod tests {
     use super::*;
     use crate::support::check_document;
-    use crate::xml::{parse, tampered};
+    use crate::xml::parse;
+    use crate::xml::samples::mutated;
     use proptest::prelude::*;
 
     const RULES: &str = "<LifecycleConfiguration><Rule><ID>a</ID><Filter><And><Prefix>p</Prefix><Tag><Key>k</Key>\
@@ -266,8 +267,8 @@ mod tests {
         #![proptest_config(plinth_tests::seed::cases(1024))]
 
         #[test]
-        fn a_changed_document_is_refused_or_reads_back_as_it_was_understood(body in tampered(RULES)) {
-            match rules(body.as_bytes()) {
+        fn a_changed_document_is_refused_or_reads_back_as_it_was_understood(body in mutated(RULES)) {
+            match rules(&body) {
                 Ok(read) => prop_assert_eq!(rules(&write(&read).into_vec()).unwrap(), read),
                 Err(error) => prop_assert!(matches!(error.code().status(), 400 | 501)),
             }
