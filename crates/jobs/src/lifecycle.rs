@@ -29,7 +29,8 @@ const VERSIONS_AT_A_TIME: usize = 16;
 /// For how long the count of a key's newer versions is relied on, in milliseconds. After a longer pause the key is judged
 /// again from its newest version: some of them may have been deleted.
 const COUNT_VALID_MS: u64 = 60_000;
-/// Changes of a bucket's configuration that one job goes along with. No tenant can keep the job to itself.
+/// Refusals in one bucket that a job bears, one for each change of its configuration. No tenant can keep the job to
+/// itself.
 const CHANGES_MAX: u32 = 20;
 
 /// Expires versions and aborts uploads.
@@ -44,8 +45,8 @@ enum Page {
     More,
     /// It has nothing more, or is gone.
     Last,
-    /// The shard has later rules than those that judged it.
-    Outdated,
+    /// The shard refuses it, as it does when it has later rules than those that judged it.
+    Refused,
     /// The shard's time is in doubt.
     Held,
 }
@@ -80,10 +81,10 @@ impl Worker for LifecycleWorker {
             };
             match page {
                 Page::More => {}
-                Page::Outdated if cursor.place.changes < CHANGES_MAX => cursor.place.changes += 1,
-                Page::Last | Page::Outdated | Page::Held => {
+                Page::Refused if cursor.place.changes < CHANGES_MAX => cursor.place.changes += 1,
+                Page::Last | Page::Refused | Page::Held => {
                     cursor.held += u64::from(matches!(page, Page::Held));
-                    cursor.unsteady += u64::from(matches!(page, Page::Outdated));
+                    cursor.unsteady += u64::from(matches!(page, Page::Refused));
                     cursor.place = LifecyclePlace::default();
                     tour::leave(&mut cursor.tour, progress);
                 }
@@ -135,7 +136,7 @@ fn result(cursor: &LifecycleCursor) -> String {
         text += &format!("; {} buckets wait until their shard's time is confirmed, see plinth status", cursor.held);
     }
     if cursor.unsteady > 0 {
-        text += &format!("; {} buckets wait for the next job: their configuration kept changing", cursor.unsteady);
+        text += &format!("; {} buckets wait for the next job: their shard kept refusing, see the log", cursor.unsteady);
     }
     text
 }
@@ -253,11 +254,11 @@ impl Pass<'_> {
         let command = Command::Job(JobCommand::Expire(expire));
         match self.client.mutate(shard, command, None, Instant::now() + META_TIMEOUT).await? {
             Outcome::Changed(count) => Ok(Ok(count)),
-            Outcome::Refused(refusal) => match refusal.kind {
-                RefusalKind::StaleEpoch => Ok(Err(Page::Outdated)),
-                RefusalKind::NoSuchBucket => Ok(Err(Page::Last)),
-                _ => Err(Failure::new(FailureKind::Unavailable, refusal.text)),
-            },
+            Outcome::Refused(refusal) if refusal.kind == RefusalKind::NoSuchBucket => Ok(Err(Page::Last)),
+            Outcome::Refused(refusal) => {
+                tracing::info!(bucket = self.bucket.name, why = refusal.text, "expiry refused");
+                Ok(Err(Page::Refused))
+            }
             _ => Err(Failure::new(FailureKind::Internal, "unexpected answer: Changed")),
         }
     }
