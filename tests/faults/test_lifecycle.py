@@ -1,4 +1,4 @@
-"""Inventory and lifecycle jobs whose gateway is killed in the middle, and the access log of one that stops."""
+"""Inventory and lifecycle jobs whose gateway is killed in the middle, the access log of one that stops, a jump of time."""
 
 import collections
 import concurrent.futures
@@ -40,6 +40,13 @@ def size_of(number):
     return STRIPED_BYTES if number < STRIPED else number % 100
 
 
+def connect(cluster):
+    return pytest.importorskip("boto3").client(
+        "s3", endpoint_url=cluster.endpoint, region_name="us-east-1",
+        aws_access_key_id=cluster.access_key, aws_secret_access_key=cluster.secret_key,
+    )
+
+
 class PeakMemory(threading.Thread):
     """The most that a node has had resident in any of its runs, above what it has at first."""
 
@@ -77,12 +84,7 @@ class TestDailyJobs(FaultTest):
         self.gateway = self.cluster.node("g1")
 
     def test_both_end_with_the_right_result_and_space_comes_back(self):
-        boto3, self.parquet = pytest.importorskip("boto3"), pytest.importorskip("pyarrow.parquet")
-        cluster = self.cluster
-        self.s3 = boto3.client(
-            "s3", endpoint_url=cluster.endpoint, region_name="us-east-1",
-            aws_access_key_id=cluster.access_key, aws_secret_access_key=cluster.secret_key,
-        )
+        self.s3, self.parquet = connect(self.cluster), pytest.importorskip("pyarrow.parquet")
         for bucket in ("data", "reports"):
             self.s3.create_bucket(Bucket=bucket)
         with concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
@@ -194,3 +196,34 @@ class TestDailyJobs(FaultTest):
         assert self.cluster.command("gc", "status")["pending_bytes"] == STRIPED * STRIPED_BYTES
         self.cluster.command("gc", "resume")
         until(lambda: self.cluster.command("gc", "status")["pending_bytes"] == 0, "expired data is destroyed")
+
+
+class TestJumpOfTime(FaultTest):
+    client = "lifecycle rules after the metadata's time has jumped by a week"
+
+    @pytest.fixture(autouse=True)
+    def cluster_of_its_own(self, new_cluster):
+        self.cluster = new_cluster(meta=1)
+        self.cluster.start(self.cluster.nodes)
+
+    def apply_rules(self):
+        job = self.cluster.command("job", "start", "lifecycle")["id"]
+        until(lambda: self.cluster.command("job", "show", job)["state"] == "done", "the job ends")
+        return self.cluster.command("job", "show", job)["result"]
+
+    def test_nothing_expires_until_an_operator_confirms_it(self):
+        s3, meta = connect(self.cluster), self.cluster.node("m1")
+        for bucket in ("objects", "uploads"):
+            s3.create_bucket(Bucket=bucket)
+            s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [{
+                "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1},
+                "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 1},
+            }]})
+        s3.put_object(Bucket="objects", Key="k", Body=b"v")
+        s3.create_multipart_upload(Bucket="uploads", Key="k")
+        meta.stop()
+        meta.settings["PLINTH__TEST__CLOCK_OFFSET_MS"] = str(7 * 24 * 3600 * 1000)
+        self.cluster.start([meta])
+        assert self.apply_rules().startswith("0 versions expired, 0 uploads aborted; 2 buckets wait")
+        self.cluster.command("clock", "confirm")
+        assert self.apply_rules() == "1 versions expired, 1 uploads aborted"

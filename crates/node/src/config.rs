@@ -401,15 +401,15 @@ impl Default for LogSection {
 pub struct TestSection {
     /// Milliseconds by which the process's wall clock is ahead of the machine's, behind it where negative.
     pub clock_offset_ms: i64,
-    /// The length of a day for this gateway's lifecycle and inventory jobs, in seconds. Rules delete that much sooner.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub lifecycle_day_seconds: Option<std::num::NonZeroU32>,
+    /// The length of a day for this gateway's lifecycle and inventory jobs, in seconds; 0 = real days. Rules delete that
+    /// much sooner.
+    pub lifecycle_day_seconds: u32,
 }
 
 impl TestSection {
     /// Returns the length of a day for lifecycle rules in milliseconds, and warns if it is not the real one.
     pub(crate) fn lifecycle_day_ms(&self) -> u64 {
-        self.lifecycle_day_seconds.map_or(plinth_protocol::lock::DAY_MS, |seconds| {
+        std::num::NonZeroU32::new(self.lifecycle_day_seconds).map_or(plinth_protocol::lock::DAY_MS, |seconds| {
             tracing::warn!(seconds, "test.lifecycle_day_seconds is set: lifecycle rules delete early on purpose");
             u64::from(seconds.get()) * 1000
         })
@@ -695,7 +695,7 @@ pub fn default_text() -> String {
     let text = toml::to_string_pretty(&config).expect("the configuration's types all have a TOML form");
     // Left out of the files that `plinth init` writes.
     let s3 = toml::to_string_pretty(&config.s3).expect("the section has a TOML form");
-    format!("{text}\n[s3]\n{s3}\n[test]\nclock_offset_ms = 0\n")
+    format!("{text}\n[s3]\n{s3}\n[test]\nclock_offset_ms = 0\nlifecycle_day_seconds = 0\n")
 }
 
 fn toml_files(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {

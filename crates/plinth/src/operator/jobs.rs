@@ -58,10 +58,11 @@ pub(crate) async fn run(operator: &Operator, command: &JobCommand) -> Result<Rep
 /// Orders a daily job now.
 async fn start(operator: &Operator, job: DailyJob, only: Option<String>, reason: &str) -> Result<Report, Error> {
     look(operator).await?;
-    if let Some(name) = &only
-        && operator.client.bucket_now(name).await?.is_none()
-    {
-        return Err(Error::new(ErrorCode::NotFound, format!("there is no bucket {name}; see plinth bucket list")));
+    if let Some(name) = &only {
+        let query = BucketsQuery { prefix: name.clone(), after: None, limit: 1, account: None };
+        if operator.client.buckets(query).await?.buckets.iter().all(|row| row.name != *name) {
+            return Err(Error::new(ErrorCode::NotFound, format!("there is no bucket {name}; see plinth bucket list")));
+        }
     }
     let tour = BucketTour { only, ..BucketTour::default() };
     let (kind, cursor) = match job {
