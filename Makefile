@@ -21,7 +21,7 @@ JOBS ?= $(shell nproc)
 CARGO ?= cargo
 
 BUILD_PACKAGES := clang libclang-dev g++ make
-TEST_PACKAGES := awscli fuse3 git nats-server openssl rabbitmq-server restic s3cmd s3fs shellcheck skopeo sqlite3 strace python3-venv
+TEST_PACKAGES := awscli fuse3 git openssl restic s3cmd s3fs shellcheck skopeo sqlite3 strace python3-venv
 DENY_VERSION := 0.20.2
 
 TOOLS := $(CARGO_TARGET_DIR)/tools-$(DENY_VERSION)
@@ -107,6 +107,7 @@ clients: programs client-tools rust-clients ## Real S3 clients against a cluster
 client-tools: $(VENV)/ready
 	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
 	@tests/debian-unpack $(CLIENT_TOOLS)/registry docker-registry
+	@tests/debian-unpack $(CLIENT_TOOLS)/brokers nats-server rabbitmq-server
 	@tests/debian-unpack $(CLIENT_TOOLS)/postgresql postgresql pgbackrest
 	@$(call python-unpack,model)
 

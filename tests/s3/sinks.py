@@ -5,7 +5,6 @@ import contextlib
 import http.server
 import json
 import os
-import shutil
 import signal
 import socket
 import ssl
@@ -15,6 +14,7 @@ import time
 
 import pytest
 
+import daemons
 from cluster import free_ports
 
 SECRET = "a-secret-of-the-sink"
@@ -86,13 +86,16 @@ class Webhook:
 class Broker:
     """A broker's process. `prepare` makes the place that stores events, and `messages` reads all that it holds."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, tools):
+        self.tools = tools
         self.folder, self.port, self.process = folder / type(self).__name__, free_ports(), None
         self.folder.mkdir()
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(self.folder)}
 
-    def program(self, name):
-        return shutil.which(name, path=f"/usr/lib/rabbitmq/bin:/usr/sbin:{os.environ['PATH']}") or pytest.skip(f"no {name}")
+    def program(self, pattern):
+        root = daemons.debian_files(self.tools, "brokers", pattern)
+        self.environment = daemons.libraries_of(root) | self.environment
+        return next(root.glob(pattern))
 
     def spawn(self, *command):
         with open(self.folder / "output", "ab") as log:
@@ -106,8 +109,7 @@ class Broker:
 
         def listens():
             assert self.process.poll() is None, (self.folder / "output").read_text()[-3000:]
-            with socket.socket() as probe:
-                return probe.connect_ex(("127.0.0.1", self.port)) == 0
+            return daemons.listens(self.port)
 
         until(listens, "the broker listens", 300)
 
@@ -120,15 +122,15 @@ class Broker:
 
 
 class Nats(Broker):
-    def __init__(self, folder, tls):
-        super().__init__(folder)
+    def __init__(self, folder, tools, tls):
+        super().__init__(folder, tools)
         self.tls = tls
         self.settings = {"url": f"nats://127.0.0.1:{self.port}", "topic": "s3.events", "user": "plinth"}
         self.settings["ca_certificate"] = str(tls[0])
 
     def command(self):
         return [
-            self.program("nats-server"), "-js", "-sd", self.folder, "-a", "127.0.0.1", "-p", self.port,
+            self.program("usr/sbin/nats-server"), "-js", "-sd", self.folder, "-a", "127.0.0.1", "-p", self.port,
             "--user", "plinth", "--pass", SECRET, "--tls", "--tlscert", self.tls[0], "--tlskey", self.tls[1],
         ]
 
@@ -161,8 +163,8 @@ class Nats(Broker):
 
 
 class Amqp(Broker):
-    def __init__(self, folder, tls):
-        super().__init__(folder)
+    def __init__(self, folder, tools, tls):
+        super().__init__(folder, tools)
         self.pika, self.mapper = pytest.importorskip("pika"), None
         self.settings = {"url": f"amqp://127.0.0.1:{self.port + 1}", "topic": "events", "user": "plinth"}
         self.settings["ca_certificate"] = str(tls[0])
@@ -181,9 +183,15 @@ class Amqp(Broker):
         }
 
     def command(self):
-        server = self.program("rabbitmq-server")
-        # Erlang would start its port mapper as a daemon, which outlives the test.
-        self.mapper = self.mapper or self.spawn(self.program("epmd"))
+        server = self.program("usr/lib/rabbitmq/lib/*/sbin/rabbitmq-server")
+        erlang = self.program("usr/lib/erlang/erts-*/bin/erlexec").parent
+        # Debian's `erl` is a script that knows only the installed place.
+        if not self.mapper:
+            (self.folder / "erl").symlink_to(erlang / "erlexec")
+            self.environment |= {"ROOTDIR": str(erlang.parents[1]), "BINDIR": str(erlang), "EMU": "beam", "PROGNAME": "erl"}
+            self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
+            # Erlang would start its port mapper as a daemon, which outlives the test.
+            self.mapper = self.spawn(erlang / "epmd")
         return [server]
 
     def connect(self):

@@ -149,8 +149,8 @@ class TestWebhooks:
 class TestBrokers:
     client = "notifications"
 
-    def check(self, plinth, folder, kind, nowhere):
-        with contextlib.closing(kind(folder, sinks.certify(folder))) as broker:
+    def check(self, plinth, request, folder, kind, nowhere):
+        with contextlib.closing(kind(folder, request.config.getoption("tools"), sinks.certify(folder))) as broker:
             broker.start()
             targets = {"broker": broker.settings, "denied": {**broker.settings, "user": "nobody"}}
             with cluster_with(plinth, folder, targets) as cluster:
@@ -174,11 +174,11 @@ class TestBrokers:
                 drain(cluster, "broker")
                 assert_whole_and_in_order(broker.messages(), written)
 
-    def test_nats_stores_every_event_in_order_across_its_crash(self, plinth, tmp_path):
-        self.check(plinth, tmp_path, sinks.Nats, "no JetStream stream")
+    def test_nats_stores_every_event_in_order_across_its_crash(self, plinth, request, tmp_path):
+        self.check(plinth, request, tmp_path, sinks.Nats, "no JetStream stream")
 
-    def test_rabbitmq_stores_every_event_in_order_across_its_crash(self, plinth, tmp_path):
-        self.check(plinth, tmp_path, sinks.Amqp, "NO_ROUTE")
+    def test_rabbitmq_stores_every_event_in_order_across_its_crash(self, plinth, request, tmp_path):
+        self.check(plinth, request, tmp_path, sinks.Amqp, "NO_ROUTE")
 
     def test_a_mock_of_kafka_gets_each_key_in_one_partition_in_order(self, plinth, tmp_path):
         kafka, written = sinks.MockKafka(), {f"k{n}": 3 for n in range(20)}
