@@ -59,7 +59,10 @@ class TestBrowsers(ClientTest):
     def test_f5_a_session_signs_forms_for_what_it_may_write(self):
         bucket = self.bucket("session-form")
         iam, sts = (self.session.client(name, endpoint_url=self.server.endpoint) for name in ["iam", "sts"])
-        policy = lambda **statement: json.dumps({"Version": "2012-10-17", "Statement": {"Effect": "Allow"} | statement})
+
+        def policy(**statement):
+            return json.dumps({"Version": "2012-10-17", "Statement": {"Effect": "Allow"} | statement})
+
         trust = policy(Action="sts:AssumeRole", Principal={"AWS": sts.get_caller_identity()["Account"]})
         role = iam.create_role(RoleName=bucket, AssumeRolePolicyDocument=trust)["Role"]["Arn"]
         writes = policy(Action="s3:PutObject", Resource=f"arn:aws:s3:::{bucket}/mine")

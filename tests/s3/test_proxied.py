@@ -210,6 +210,7 @@ class TestS3cmdThroughHaproxy(ClientTest):
         self.s3cmd("mv", "--recursive", f"{bucket}/a/", f"{bucket}/b/")
         self.s3cmd("modify", "--add-header=Cache-Control:no-store", f"{bucket}/b/empty")
         assert hashlib.md5((source / "parts").read_bytes()).hexdigest() in self.s3cmd("info", f"{bucket}/b/parts")
+        assert "us-east-1" in self.s3cmd("info", bucket)
         self.s3cmd("sync", f"{bucket}/b/", f"{self.folder}/down/")
         self.assert_same_tree(source, self.folder / "down")
         self.s3cmd("rb", "--recursive", "--force", bucket)

@@ -396,6 +396,7 @@ const BODIES: &[Operation] = &[
     PutBucketRequestPayment,
     PutBucketLifecycleConfiguration,
     PutBucketLogging,
+    PutBucketNotificationConfiguration,
     PutBucketInventoryConfiguration,
     PutBucketPolicy,
     PutPublicAccessBlock,
