@@ -35,7 +35,6 @@ const REASONS: &[(&str, &[&str])] = &[
     ("never: the store runs no code over objects", &["select", "writegetobjectresponse", "cloudfunction"]),
     ("never: events go only to the targets that operators name", &["eventbridge"]),
     ("never: log objects belong to the owner of their bucket", &["targetgrants"]),
-    ("never: events go to the targets that the operator names", &["cloudfunction", "eventbridge"]),
     ("never: AWS has ended it", &["torrent"]),
     ("never: accounts have no MFA devices or e-mail addresses", &["mfa", "emailaddress"]),
     ("never: not part of AWS's API", &["content-range", "allow-unordered", "rdma"]),
