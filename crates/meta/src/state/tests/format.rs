@@ -750,3 +750,40 @@ fn rows_of_the_iam_directory_keep_their_bytes() {
         ],
     );
 }
+
+#[test]
+fn rows_of_versions_keep_their_bytes() {
+    use plinth_protocol::bucket::DocumentKind;
+    use plinth_protocol::lock::{LegalHold, ObjectLock};
+    let (at, id, bucket) = (HybridTime(9), Some(VersionId(0x0102)), BUCKET);
+    let body = keys::body(bucket, KEY, id);
+    let lock = Some(ObjectLock { legal_hold: Some(LegalHold::Off), ..ObjectLock::default() });
+    let (key, stripes) = ("k".into(), vec![stripe(1, 9)]);
+    let delete =
+        DeferredDelete { at, bucket, key, stripes, upload: None, part: None, copies: None, version: None, id, lock };
+    let open = OpenBucketRow {
+        opened: at,
+        objects: 1,
+        bytes: 2,
+        attempt: None,
+        quota: None,
+        markers: Some(3),
+        has_rules: true,
+    };
+    assert_golden(
+        "meta_version_rows.hex",
+        &[
+            ("body-key", body.clone()),
+            ("history-key", keys::history(bucket, KEY, at)),
+            ("index-key", keys::index(&body)),
+            ("index", rows::encode(&VersionRow { modified: at, stripes: true, gone: true })),
+            ("gone-key", keys::gone(at, &body)),
+            ("gone", rows::encode(&GoneVersion { modified: at })),
+            ("rules-key", keys::bucket_rules(bucket)),
+            ("document-key", keys::document(bucket, DocumentKind::Inventory, "daily")),
+            ("open-bucket", rows::encode(&open)),
+            ("deferred-delete", rows::encode(&delete)),
+            ("discarded-upload", rows::encode(&DiscardedUpload { at, from: None, version: None, lock })),
+        ],
+    );
+}

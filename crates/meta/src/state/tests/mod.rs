@@ -4,6 +4,7 @@ mod admission;
 mod bench;
 mod buckets;
 mod condemned;
+mod configuration;
 mod deduplication;
 mod differential;
 mod discards;
@@ -14,6 +15,7 @@ mod holders;
 mod iam;
 mod jobs;
 mod listing;
+mod locks;
 mod map_changes;
 mod models;
 mod moves;
@@ -28,6 +30,7 @@ mod safe_point;
 mod states;
 mod system;
 mod uploads;
+mod versions;
 
 use super::store::dump;
 use super::{Family, LogPosition, Machine, MemoryStore, Store, keys};
@@ -158,7 +161,10 @@ impl<S: Store> Replica<S> {
     /// Checks that the counters are the sums of the rows (V16).
     pub fn assert_counters(&self) {
         let stat = self.stat();
-        let objects = self.rows(Family::Objects) as u64;
+        let rows = dump(&self.machine.store().view()).unwrap();
+        let history = rows.iter().filter(|row| row.0 == Family::Versions && row.1[0] == keys::HISTORY);
+        let noncurrent = history.filter(|row| !super::rows::decode::<ObjectRow>(row.0, &row.2).unwrap().marker).count();
+        let objects = (self.rows(Family::Objects) + noncurrent) as u64;
         assert_eq!(stat.objects, objects);
         assert_eq!(stat.buckets.iter().map(|(_, usage)| usage.objects).sum::<u64>(), objects);
         assert_eq!(stat.buckets.iter().map(|(_, usage)| usage.bytes).sum::<u64>(), stat.object_bytes);
@@ -171,7 +177,6 @@ impl<S: Store> Replica<S> {
         assert_eq!(stat.away.unwrap_or(0), count(super::moves::has_away));
         assert_eq!(self.rows(Family::FillIns) as u64, count(StripeRef::has_work), "no row without work");
         let tags = [keys::DISCARDED_UPLOADS, keys::DISCARDED_BUCKETS].concat();
-        let rows = dump(&self.machine.store().view()).unwrap();
         for (family, key, row) in rows.iter().filter(|row| row.0 == Family::State) {
             assert_eq!(super::check_row(*family, key, row), Ok(()), "fsck knows the row under {key:?}");
         }
@@ -182,7 +187,7 @@ impl<S: Store> Replica<S> {
         };
         assert_eq!(stat.condemned.unwrap_or(0), rows.iter().filter(is_condemned).count() as u64);
         assert_eq!(self.rows(Family::Tokens), self.rows(Family::TokenExpiry));
-        assert_eq!(self.rows(Family::Objects), self.rows(Family::Bodies));
+        assert_eq!(objects, self.rows(Family::Bodies) as u64);
     }
 }
 
