@@ -278,13 +278,14 @@ impl<'a> Access<'a> {
     /// Authorises one key of the body (D2).
     pub async fn each_key(
         &self,
+        action: Action,
         key: &str,
         version: Option<&str>,
         expectation: Option<&Expectation>,
     ) -> S3Result<Grant> {
         let bucket = self.bucket.as_ref().ok_or(Code::NoSuchBucket)?;
         self.check_owner(EXPECTED_OWNER, bucket)?;
-        let question = Question { action: self.action(), bucket, key, item: Item::Key { version, expectation } };
+        let question = Question { action, bucket, key, item: Item::Key { version, expectation } };
         let grant = self.decide_key(question, Object::Unread)?;
         if expectation.is_some_and(|expectation| expectation.etag.is_some()) {
             self.check_may_compare(question).await?;
@@ -309,6 +310,30 @@ impl<'a> Access<'a> {
             authorise(&self.directory, &self.principal, Action::PutObject, resource, &context).map_err(refused)?;
         }
         Ok(is_owned)
+    }
+
+    /// Authorises the reading of a key in the request's bucket, and reads its current object if it has one.
+    pub async fn readable(&self, key: &str) -> S3Result<Option<(Grant, ObjectView)>> {
+        let (bucket, item) =
+            (self.bucket.as_ref().ok_or(Code::NoSuchBucket)?, Item::Key { version: None, expectation: None });
+        let question = Question { action: Action::GetObject, bucket, key, item };
+        if let Err(open @ Open::Denied(_)) = self.decide_key(question, Object::Unread) {
+            return Err(open.into());
+        }
+        let Some(view) = self.find(question, true).await?.into_object() else { return Ok(None) };
+        Ok(Some((self.decide_key(question, Object::Read(Some(&view.row)))?, view)))
+    }
+
+    /// Says that a key in the request's bucket is missing, if the caller could learn it from a listing (X2).
+    pub fn no_such_key(&self, key: &str) -> S3Error {
+        match self.bucket.as_ref().map(|bucket| self.check_may_list(bucket, key)) {
+            Some(Ok(())) => S3Error::from(Code::NoSuchKey).element("Key", key),
+            _ => Code::AccessDenied.into(),
+        }
+    }
+
+    fn check_may_list(&self, bucket: &Arc<BucketRow>, key: &str) -> S3Result<()> {
+        self.decide(Action::ListBucket, Resource::Bucket(bucket), Item::Listing(key)).map(drop).map_err(refused)
     }
 
     /// Authorises an action on the bucket that the request creates.
@@ -442,8 +467,7 @@ impl<'a> Access<'a> {
             Found::Marker(row) => Some(row),
             Found::Nothing => None,
         };
-        self.decide(Action::ListBucket, Resource::Bucket(question.bucket), Item::Listing(question.key))
-            .map_err(refused)?;
+        self.check_may_list(question.bucket, question.key)?;
         Err(missing(question, S3Context { item: question.item, ..self.context }.version(), marker))
     }
 

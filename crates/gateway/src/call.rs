@@ -42,7 +42,7 @@ pub(crate) struct Inner {
     pub access_log: Arc<AccessLog>,
     pub admission: Admission,
     pub fairness: Arc<Fairness>,
-    pub hasher: Hasher,
+    pub hasher: Arc<Hasher>,
     pub verifier: Verifier,
     pub throttle: Throttle,
     pub host_id: HeaderValue,

@@ -98,7 +98,7 @@ impl Gateway {
         let admission = Admission::new(config.in_flight_bytes_max);
         let fairness = Fairness::new(config.busy_keeps_percent, metrics.throttled_s.clone());
         let access_log = AccessLog::new(client.clone(), metrics.clone(), config.region.clone());
-        let hasher = Hasher::start();
+        let hasher = Arc::new(Hasher::start());
         let forms = Default::default();
         let throttle = Throttle::new(config.failures_free);
         Gateway {

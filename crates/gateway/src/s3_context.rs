@@ -2,7 +2,7 @@
 
 use plinth_iam::policy::{ConditionKey, Context, Values};
 use plinth_protocol::lock::{DAY_MS, ObjectLock};
-use plinth_protocol::meta::Expectation;
+use plinth_protocol::meta::{Expectation, ExpectationKind};
 use plinth_protocol::object::{ObjectRow, Tags};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,7 +20,7 @@ pub(crate) enum Item<'a> {
     Target,
     /// A bucket that is to be created in this location.
     NewBucket(Option<&'a str>),
-    /// A key of DeleteObjects, or the source of a copy.
+    /// A key in the body, or the source of a copy.
     Key { version: Option<&'a str>, expectation: Option<&'a Expectation> },
     /// A listing that would show this key.
     Listing(&'a str),
@@ -160,7 +160,14 @@ impl Context for S3Context<'_> {
             (ConditionKey::LocationConstraint, Item::NewBucket(location)) => location.map(Values::from),
             (ConditionKey::Prefix, Item::Listing(key)) => Some(key.into()),
             (ConditionKey::IfMatch, Item::Key { expectation, .. }) => {
-                Some(expectation?.etag.as_deref().unwrap_or("*").to_ascii_lowercase().into())
+                let matching = expectation.filter(|expectation| expectation.kind != ExpectationKind::Absent)?;
+                Some(matching.etag.as_deref().unwrap_or("*").to_ascii_lowercase().into())
+            }
+            (ConditionKey::IfNoneMatch, Item::Key { expectation, .. }) => {
+                (expectation?.kind == ExpectationKind::Absent).then_some("*".into())
+            }
+            (ConditionKey::ObjectCreationOperation, _) if matches!(self.operation, Some(RenameObject | Commit)) => {
+                Some(true.into())
             }
             (_, Item::Target | Item::NewBucket(_)) => self.of_target(key),
             (_, Item::Key { .. } | Item::Listing(_)) => request.get(key),

@@ -13,8 +13,8 @@ use plinth_protocol::lifecycle::Lifecycle;
 use plinth_protocol::map::FEATURE_LEVEL_SIX;
 use plinth_protocol::meta::{
     BucketsPage, BucketsQuery, ChangeObject, ClientToken, Command, ListPage, ListQuery, ObjectChange, ObjectCommand,
-    ObjectQuery, ObjectView, Outcome, PartsPage, PartsQuery, Query, RefusalKind, Reply, UploadQuery, UploadsPage,
-    UploadsQuery,
+    ObjectQuery, ObjectView, Outcome, PartsPage, PartsQuery, Query, RefusalKind, Reply, Step, Transaction, UploadQuery,
+    UploadsPage, UploadsQuery,
 };
 use plinth_protocol::object::{BucketRow, ObjectRow, UploadRow};
 use plinth_protocol::quota::FitQuery;
@@ -33,6 +33,9 @@ use crate::error::{Code, S3Error, S3Result};
 pub const COMMIT_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Only the commit checks writes up to this size against quotas: asking before would cost more than it saves.
 const UNCHECKED_BYTES_MAX: u64 = 256 << 10;
+
+/// Largest encoded transaction: with its envelope it fits into one request to a shard.
+const TRANSACTION_BYTES_MAX: usize = 1000 << 10;
 
 /// Stands for the bucket in the commands and queries that operations make. The store puts the grant's in its place.
 pub(crate) const GRANTED_BUCKET: BucketId = BucketId(0);
@@ -69,17 +72,30 @@ fn actions_of(kind: DocumentKind) -> (Action, &'static [Action]) {
 
 /// What bytes are written for.
 #[derive(Clone, Copy)]
-pub(crate) enum Piece {
+pub(crate) enum Piece<'a> {
     /// An object, with the id that it has if its bucket needs one.
     Object(Option<VersionId>),
     /// A part of an upload.
     Part(UploadId, u16),
+    /// A part that is appended to an object. The parts of a renamed one stand under the key that it was written to.
+    Appended { home: Option<&'a str>, upload: UploadId, number: u16 },
 }
 
-impl Piece {
+impl Piece<'_> {
     fn part(self) -> Option<(UploadId, u16)> {
-        if let Piece::Part(upload, number) = self { Some((upload, number)) } else { None }
+        match self {
+            Piece::Object(_) => None,
+            Piece::Part(upload, number) | Piece::Appended { upload, number, .. } => Some((upload, number)),
+        }
     }
+}
+
+/// A step of a transaction, with the grant for its key and the one for its source.
+pub(crate) struct GrantedStep {
+    pub step: Step,
+    pub grant: Grant,
+    /// To delete the source of a rename; to read that of a copy, if there is one.
+    pub source: Option<Grant>,
 }
 
 /// What a key has as a version.
@@ -159,8 +175,47 @@ impl Store {
         Ok(self.client.mutate(group, Command::Object(command), token, Instant::now() + COMMIT_WAIT_MAX).await?)
     }
 
+    /// Commits several steps in the bucket of their grants.
+    pub async fn transact(&self, granted: Vec<GrantedStep>, token: Option<ClientToken>) -> S3Result<Outcome> {
+        let bucket = granted.first().and_then(|first| first.grant.bucket()).ok_or(Code::InternalError)?.bucket;
+        let check = |grant: &Grant, action, key: &str| match object_of(grant, &[action])? {
+            granted if granted == (bucket, key) => Ok(()),
+            _ => Err(misused(grant)),
+        };
+        let mut steps = Vec::with_capacity(granted.len());
+        for GrantedStep { mut step, grant, source } in granted {
+            match &mut step {
+                Step::Complete(complete) => {
+                    check(&grant, Action::PutObject, &complete.key)?;
+                    complete.bucket = bucket;
+                }
+                Step::Delete(delete) => {
+                    check(&grant, Action::DeleteObject, &delete.key)?;
+                    delete.bucket = bucket;
+                }
+                Step::Copy(copy) => {
+                    check(&grant, Action::PutObject, &copy.key)?;
+                    source.map_or(Ok(()), |read| check(&read, Action::GetObject, &copy.source.key))?;
+                }
+                Step::Rename(rename) => {
+                    check(&grant, Action::PutObject, &rename.key)?;
+                    check(&source.ok_or_else(|| misused(&grant))?, Action::DeleteObject, &rename.source.key)?;
+                }
+            }
+            steps.push(step);
+        }
+        let command = Command::Object(ObjectCommand::Transact(Transaction { bucket, steps }));
+        if command.to_wire().len() > TRANSACTION_BYTES_MAX {
+            return Err(Code::MaxMessageLengthExceeded.into());
+        }
+        Ok(self
+            .client
+            .mutate(self.client.group_of(bucket, ""), command, token, Instant::now() + COMMIT_WAIT_MAX)
+            .await?)
+    }
+
     /// Refuses a large write that a quota would refuse now, before its bytes are read. The commit decides again.
-    pub async fn check_quotas(&self, grant: &Grant, piece: Piece, size_bytes: u64) -> S3Result<()> {
+    pub async fn check_quotas(&self, grant: &Grant, piece: Piece<'_>, size_bytes: u64) -> S3Result<()> {
         if size_bytes <= UNCHECKED_BYTES_MAX {
             return Ok(());
         }
@@ -178,9 +233,10 @@ impl Store {
     }
 
     /// Starts to write the bytes of the granted key, or of a part of an upload to it.
-    pub fn write(&self, grant: &Grant, piece: Piece, size_bytes: u64) -> S3Result<ObjectWriter> {
+    pub fn write(&self, grant: &Grant, piece: Piece<'_>, size_bytes: u64) -> S3Result<ObjectWriter> {
         let (bucket, key) = object_of(grant, &[Action::PutObject])?;
         let (upload, part) = piece.part().unzip();
+        let key = if let Piece::Appended { home: Some(home), .. } = piece { home } else { key };
         let version = if let Piece::Object(version) = piece { version } else { None };
         Ok(self.client.write(
             Owner { bucket, key: key.to_owned(), upload, part, ordinal: 0, offset: 0, version },

@@ -54,13 +54,17 @@ pub(super) fn put_checksum(headers: &mut HeaderMap, checksum: &Checksum) {
 pub(super) fn decided(outcome: Outcome) -> S3Result<(Outcome, bool)> {
     match outcome {
         Outcome::Replayed(first) => match *first {
-            Outcome::Refused(refusal) => Err(S3Error::from(refusal)
-                .header(HeaderName::from_static("x-plinth-replayed"), HeaderValue::from_static("true"))),
+            Outcome::Refused(refusal) => Err(replayed(refusal.into())),
             first => Ok((first, true)),
         },
         Outcome::Refused(refusal) => Err(refusal.into()),
         outcome => Ok((outcome, false)),
     }
+}
+
+/// Marks an error as the first answer given again.
+pub(super) fn replayed(error: S3Error) -> S3Error {
+    error.header(HeaderName::from_static("x-plinth-replayed"), HeaderValue::from_static("true"))
 }
 
 pub(super) fn put_replayed(response: &mut Response<Body>, replayed: bool) {

@@ -36,13 +36,14 @@ use crate::version_id;
 use crate::xml::Writer;
 
 /// Largest source of a copy.
-const COPY_BYTES_MAX: u64 = 5 << 30;
+pub(super) const COPY_BYTES_MAX: u64 = 5 << 30;
 
-struct Source {
-    grant: Grant,
-    view: ObjectView,
+/// An object that the caller may read.
+pub(super) struct Source {
+    pub grant: Grant,
+    pub view: ObjectView,
     /// Its version, if the request names one.
-    named: Option<String>,
+    pub named: Option<String>,
 }
 
 impl Source {
@@ -80,12 +81,12 @@ async fn source(call: &mut Call<'_>) -> S3Result<Source> {
 }
 
 /// Reads a range of an object and writes it for another key, or for a part.
-async fn transfer(
+pub(super) async fn transfer(
     store: &Store,
     source: &Source,
     bytes: Range<u64>,
     target: &Grant,
-    piece: Piece,
+    piece: Piece<'_>,
     mut sums: BodySums,
     mut meter: Option<Meter>,
 ) -> S3Result<(BodyDigest, Place)> {

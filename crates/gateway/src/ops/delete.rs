@@ -2,6 +2,7 @@
 
 use http::{HeaderValue, Response, StatusCode};
 use plinth_iam::Grant;
+use plinth_iam::policy::Action;
 use plinth_protocol::meta::{ClientToken, DeleteObject, Expectation, ObjectCommand, Outcome};
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_protocol::versions::Removal;
@@ -126,7 +127,7 @@ async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result
         let grant = match version.map(|text| version_id::parse("VersionId", text)).transpose() {
             _ if is_too_long => Err(Code::KeyTooLongError.into()),
             Err(error) => Err(error),
-            Ok(_) => call.access.each_key(&one.key, version, one.expectation.as_ref()).await,
+            Ok(_) => call.access.each_key(Action::DeleteObject, &one.key, version, one.expectation.as_ref()).await,
         };
         grants.push(grant.map(|grant| {
             let bypass = bypasses && version.is_some() && may_bypass(call, &grant, version);

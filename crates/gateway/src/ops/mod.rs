@@ -1,6 +1,7 @@
 //! The operations, one function each, in files by area.
 
 mod answer;
+mod append;
 mod attributes;
 mod bucket;
 mod bucket_access;
@@ -22,6 +23,7 @@ mod payment;
 mod properties;
 mod put;
 mod tagging;
+mod transaction;
 mod uploads;
 mod versions;
 mod web;
@@ -36,10 +38,12 @@ use crate::support::Operation;
 /// Answers a request that has been routed, proved, authorised and checked.
 pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     match call.operation {
+        Operation::PutObject if call.head.has(append::OFFSET_HEADER) => Box::pin(append::append(call)).await,
         Operation::PutObject => put::put_object(call).await,
         Operation::UploadPart => multipart::upload_part(call).await,
         Operation::DeleteObjects => Box::pin(delete::delete_objects(call)).await,
         Operation::CompleteMultipartUpload => multipart::complete(call).await,
+        Operation::Commit => Box::pin(transaction::commit(call)).await,
         Operation::CreateBucket => Box::pin(bucket::create(call)).await,
         Operation::PutBucketCors | Operation::PutBucketWebsite => Box::pin(web::put(call)).await,
         Operation::PutBucketRequestPayment => Box::pin(payment::put(call)).await,
@@ -71,6 +75,7 @@ async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::GetObject | Operation::HeadObject => get::get_object(call).await,
         Operation::DeleteObject => delete::delete_object(call).await,
         Operation::CopyObject => Box::pin(copy::copy_object(call)).await,
+        Operation::RenameObject => Box::pin(transaction::rename(call)).await,
         Operation::UploadPartCopy => Box::pin(copy::upload_part_copy(call)).await,
         Operation::ListObjectsV2 => list::list_v2(call).await,
         Operation::ListObjects => list::list_v1(call).await,

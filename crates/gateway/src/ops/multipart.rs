@@ -187,15 +187,21 @@ pub(super) async fn abort(call: &mut Call<'_>) -> S3Result<Response<Body>> {
 
 /// One part as the document lists it.
 #[derive(Debug)]
-struct Listed {
-    part: CompletePart,
+pub(super) struct Listed {
+    pub part: CompletePart,
     algorithm: Option<ChecksumAlgorithm>,
 }
 
 fn read_document(body: &[u8]) -> S3Result<Vec<Listed>> {
     let root = parse(body, XmlLimits::LARGE)?;
     check_document(&root, &COMPLETE)?;
-    let parts = root.children.iter().map(read_part).collect::<S3Result<Vec<_>>>()?;
+    read_parts(&root)
+}
+
+/// Reads the `Part` children of an element (M3).
+pub(super) fn read_parts(parent: &Element) -> S3Result<Vec<Listed>> {
+    let parts =
+        parent.children.iter().filter(|child| child.name == "Part").map(read_part).collect::<S3Result<Vec<_>>>()?;
     if parts.is_empty() || parts.len() > usize::from(PART_NUMBER_MAX) {
         return Err(Code::MalformedXML.into());
     }

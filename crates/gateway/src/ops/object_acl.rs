@@ -1,6 +1,7 @@
 //! The owner and the ACL of an object: at its creation, and by GetObjectAcl and PutObjectAcl.
 
 use http::{Response, StatusCode};
+use plinth_iam::Grant;
 use plinth_protocol::iam::{Acl, Ownership};
 use plinth_protocol::meta::{ObjectCommand, SetObjectAcl};
 
@@ -15,7 +16,12 @@ use crate::store::{GRANTED_BUCKET, GRANTED_KEY};
 
 /// Returns what is stored with the object that a request creates.
 pub(super) fn of_new_object(call: &Call<'_>) -> S3Result<Option<Box<Acl>>> {
-    let bucket = call.bucket()?;
+    of_written(call, call.grant()?)
+}
+
+/// The same for a key that need not be the one in the path.
+pub(super) fn of_written(call: &Call<'_>, grant: &Grant) -> S3Result<Option<Box<Acl>>> {
+    let bucket = grant.bucket().ok_or(Code::InternalError)?;
     let settings = call.access.settings(bucket);
     let stated = StatedAcl::from_headers(call.head)?;
     // Anonymous callers own nothing: all of them would share it.
@@ -31,7 +37,7 @@ pub(super) fn of_new_object(call: &Call<'_>) -> S3Result<Option<Box<Acl>>> {
         Some(stated) => stated.resolve(writer, &bucket.owner)?,
     };
     if acl::names_others(&new, &bucket.owner) {
-        call.access.check_may_share(call.grant()?, &acl::private(writer))?;
+        call.access.check_may_share(grant, &acl::private(writer))?;
     }
     acl::check_new(&new, settings, call.access.directory())?;
     Ok(acl::stored(new, &bucket.owner).map(Box::new))

@@ -30,7 +30,7 @@ use crate::token::{TokenScope, add_record};
 /// Whatever is wrong with the body, before anything is made durable beyond garbage.
 pub(super) async fn receive(
     call: &mut Call<'_>,
-    piece: Piece,
+    piece: Piece<'_>,
     claims: &Claims,
     stored: ChecksumAlgorithm,
 ) -> S3Result<(BodyDigest, Place)> {

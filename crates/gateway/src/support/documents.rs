@@ -63,6 +63,41 @@ pub const DELETE: Document = Document {
     ],
 };
 
+/// The body of the commit of many keys.
+pub const COMMIT: Document = Document {
+    root: "Commit",
+    elements: &[
+        known("Put"),
+        known("Put/Key"),
+        known("Put/UploadId"),
+        known("Put/IfMatch"),
+        known("Put/IfNoneMatch"),
+        known("Put/Part"),
+        known("Put/Part/PartNumber"),
+        known("Put/Part/ETag"),
+        known("Put/Part/ChecksumCRC32"),
+        known("Put/Part/ChecksumCRC32C"),
+        known("Put/Part/ChecksumCRC64NVME"),
+        known("Put/Part/ChecksumSHA1"),
+        known("Put/Part/ChecksumSHA256"),
+        known("Copy"),
+        known("Copy/Key"),
+        known("Copy/Source"),
+        known("Copy/SourceIfMatch"),
+        known("Copy/IfMatch"),
+        known("Copy/IfNoneMatch"),
+        known("Rename"),
+        known("Rename/Key"),
+        known("Rename/Source"),
+        known("Rename/SourceIfMatch"),
+        known("Rename/IfMatch"),
+        known("Rename/IfNoneMatch"),
+        known("Delete"),
+        known("Delete/Key"),
+        known("Delete/IfMatch"),
+    ],
+};
+
 /// The body of CreateBucket.
 pub const CREATE_BUCKET: Document = Document {
     root: "CreateBucketConfiguration",
@@ -296,6 +331,7 @@ pub const LEGAL_HOLD: Document = Document { root: "LegalHold", elements: &[known
 pub const ELEMENTS: &[&Document] = &[
     &COMPLETE,
     &DELETE,
+    &COMMIT,
     &CREATE_BUCKET,
     &CORS,
     &WEBSITE,

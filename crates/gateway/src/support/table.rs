@@ -110,6 +110,8 @@ pub const OPERATIONS: &[OperationRow] = &[
     done(PostObject, "PostObject", "POST", B, None, anyone(A::PutObject, Object)),
     done(Preflight, "Preflight", "OPTIONS", B, None, NOTHING),
     done(Preflight, "Preflight", "OPTIONS", O, None, NOTHING),
+    done(RenameObject, "RenameObject", "PUT", O, Some("renameObject"), signed(A::PutObject, Object)),
+    done(Commit, "Commit", "POST", B, Some("plinth-commit"), signed(A::PutObject, EachKey)),
     done(GetObject, "GetObject", "GET", O, None, anyone(A::GetObject, Object)),
     done(HeadObject, "HeadObject", "HEAD", O, None, anyone(A::GetObject, Object)),
     done(DeleteObject, "DeleteObject", "DELETE", O, None, anyone(A::DeleteObject, Object)),
@@ -232,7 +234,6 @@ pub const OPERATIONS: &[OperationRow] = &[
     refused("GetObjectTorrent", "GET", O, "torrent", signed(A::GetObject, Object)),
     refused("SelectObjectContent", "POST", O, "select", signed(A::GetObject, Object)),
     refused("RestoreObject", "POST", O, "restore", signed(A::RestoreObject, Object)),
-    refused("RenameObject", "PUT", O, "renameObject", signed(A::PutObject, Object)),
     refused("CreateSession", "GET", B, "session", signed(A::ListBucket, Bucket)),
     refused("GetBucketMetadataTableConfiguration", "GET", B, "metadataTable",
         signed(A::GetBucketMetadataTableConfiguration, Bucket)),
@@ -266,7 +267,6 @@ pub const OPERATIONS: &[OperationRow] = &[
         ..refused("WriteGetObjectResponse", "POST", B, "", signed(A::PutObject, Bucket)) },
     refused("GetBucketAbac", "GET", B, "abac", signed(A::GetBucketAbac, Bucket)),
     refused("PutBucketAbac", "PUT", B, "abac", signed(A::PutBucketAbac, Bucket)),
-    refused("Commit of many keys", "POST", B, "plinth-commit", signed(A::PutObject, Bucket)),
 ];
 
 /// Names in a query that make another operation of a request; two of them conflict.
@@ -390,6 +390,7 @@ const BODIES: &[Operation] = &[
     UploadPart,
     CompleteMultipartUpload,
     DeleteObjects,
+    Commit,
     CreateBucket,
     PutBucketCors,
     PutBucketWebsite,
@@ -422,11 +423,21 @@ const CANNED_ACLS: &[&str] = &[
     "bucket-owner-full-control",
     "log-delivery-write",
 ];
-const CONDITIONAL: &[Operation] =
-    &[GetObject, HeadObject, GetObjectAttributes, PutObject, CopyObject, CompleteMultipartUpload, DeleteObject];
+const CONDITIONAL: &[Operation] = &[
+    GetObject,
+    HeadObject,
+    GetObjectAttributes,
+    PutObject,
+    CopyObject,
+    RenameObject,
+    CompleteMultipartUpload,
+    DeleteObject,
+];
 const MUTATIONS: &[Operation] = &[
     PutObject,
     CopyObject,
+    RenameObject,
+    Commit,
     DeleteObject,
     CreateMultipartUpload,
     UploadPart,
@@ -521,6 +532,14 @@ pub const HEADERS: &[HeaderRow] = &[
     // No object has annotations: copying them and leaving them out come to the same.
     one_of("x-amz-object-annotation-directive", &[CopyObject], &["COPY", "EXCLUDE"], InvalidArgument),
     refuses("x-amz-copy-source-server-side-encryption-*", NotImplemented),
+    // Appends, renames and commits.
+    header("x-amz-write-offset-bytes", &[PutObject]),
+    header("x-amz-rename-source", &[RenameObject]),
+    header("x-amz-rename-source-if-match", &[RenameObject]),
+    header("x-amz-rename-source-if-none-match", &[RenameObject]),
+    header("x-amz-rename-source-if-modified-since", &[RenameObject]),
+    header("x-amz-rename-source-if-unmodified-since", &[RenameObject]),
+    one_of("x-plinth-commit-version", &[Commit], &["1"], NotImplemented),
     // Multipart and attributes.
     header("x-amz-mp-object-size", &[CompleteMultipartUpload]),
     header("x-amz-object-attributes", &[GetObjectAttributes]),
@@ -554,12 +573,9 @@ pub const HEADERS: &[HeaderRow] = &[
     refuses("x-amz-server-side-encryption*", NotImplemented),
     refuses("x-amz-object-lock-event-hold*", NotImplemented),
     refuses("x-amz-mfa", NotImplemented),
-    refuses("x-amz-write-offset-bytes", NotImplemented),
-    refuses("x-amz-rename-source*", NotImplemented),
     refuses("x-amz-if-match-*", NotImplemented),
     refuses("x-amz-create-session-mode", NotImplemented),
     refuses("x-amz-rdma-token", NotImplemented),
-    refuses("x-plinth-commit-version", NotImplemented),
 ];
 
 /// One query parameter.

@@ -109,6 +109,8 @@ pub enum Operation {
     DeleteObjects,
     PutObject,
     CopyObject,
+    RenameObject,
+    Commit,
     GetObject,
     HeadObject,
     DeleteObject,

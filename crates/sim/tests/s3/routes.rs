@@ -29,6 +29,8 @@ const ACTIONS: &[(&str, &str)] = &[
     ("ListMultipartUploads", "ListBucketMultipartUploads"),
     ("DeleteObjects", "DeleteObject"),
     ("CopyObject", "PutObject"),
+    ("RenameObject", "PutObject"),
+    ("Commit", "PutObject"),
     ("HeadObject", "GetObject"),
     ("GetBucketCors", "GetBucketCORS"),
     ("PutBucketCors", "PutBucketCORS"),
@@ -88,7 +90,7 @@ fn needs(server: &Server, row: &OperationRow) -> Vec<(String, String)> {
     let resource = match (row.level, row.operation) {
         (Level::Service, _) => "*".to_owned(),
         (_, Some(Operation::CreateBucket | Operation::DeleteBucket)) => server.s3_arn("empty"),
-        (Level::Object, _) | (_, Some(Operation::DeleteObjects)) => server.s3_arn("bucket/k"),
+        (Level::Object, _) | (_, Some(Operation::DeleteObjects | Operation::Commit)) => server.s3_arn("bucket/k"),
         (Level::Bucket, _) => server.s3_arn("bucket"),
     };
     let read = match row.operation {
@@ -129,6 +131,12 @@ fn request_of(server: &Server, row: &OperationRow, key: &str, upload: &str) -> R
         Some(PutBucketCors) => with_md5(ask.body(crate::cors::ANY_PAGE)),
         Some(PutBucketWebsite) => with_md5(ask.body(crate::websites::website(""))),
         Some(PutBucketRequestPayment) => with_md5(ask.body(payer("BucketOwner"))),
+        Some(RenameObject) => ask.header("x-amz-rename-source", "source"),
+        Some(Commit) => with_md5(
+            ask.body(format!("<Commit><Put><Key>{key}</Key><UploadId>{upload}</UploadId>{part}</Put></Commit>")),
+        )
+        .header("x-plinth-commit-version", "1")
+        .header("x-amz-client-token", "once"),
         Some(GetObjectAttributes) => ask.header("x-amz-object-attributes", "ETag"),
         Some(PutBucketAcl | PutObjectAcl) => ask.header("x-amz-acl", "private"),
         Some(PutBucketInventoryConfiguration) => ask.body(crate::deliveries::inventory(server, "a", "bucket")),
@@ -197,7 +205,9 @@ async fn p1_all_other_actions_and_resources_together_open_no_route_and_touch_not
 async fn p1_the_right_action_opens_every_route_and_its_commits_name_the_caller() {
     let server = Server::with_bucket().await;
     let user = server.user_with("account-1", "u", json!({"Effect": "Deny", "Action": "*", "Resource": "*"})).await;
-    for row in rows().filter(|row| row.operation.is_some()) {
+    // `extensions.rs` has an atomic bucket for these two.
+    let needs_atomic = |operation| matches!(operation, Operation::RenameObject | Operation::Commit);
+    for row in rows().filter(|row| row.operation.is_some_and(|operation| !needs_atomic(operation))) {
         let upload = fill(&server).await;
         configure(&server, row).await;
         let allow = |(action, resource)| json!({"Effect": "Allow", "Action": action, "Resource": resource});

@@ -1,0 +1,362 @@
+//! RenameObject and the commit of many keys: one Raft commit in an atomic bucket (docs/extensions.md).
+//!
+//! Sources are read and judged here, since their rows may decide the authorisation. The commit then insists on exactly
+//! those objects. The conditions of destinations are decided by the commit.
+
+use http::{Response, StatusCode};
+use plinth_iam::Grant;
+use plinth_iam::policy::Action;
+use plinth_protocol::meta::{
+    Abort, ClientToken, CompleteUpload, CopyStep, DeleteObject, Expectation, ExpectationKind, Outcome, RefusalKind,
+    RenameStep, STEPS_MAX, Step, StepResult, StepSource,
+};
+use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, Etag, KEY_BYTES_MAX, ObjectRow};
+use plinth_protocol::{HybridTime, RequestId, UploadId, VersionId};
+use std::collections::BTreeSet;
+
+use super::answer::{decided, put_replayed, unexpected};
+use super::copy::{COPY_BYTES_MAX, Source, transfer};
+use super::keep_alive::{Done, answer_when_done};
+use super::multipart::read_parts;
+use super::object_acl;
+use super::object_view::TRIES_MAX;
+use crate::call::Call;
+use crate::checksum::BodySums;
+use crate::conditions::{self, Verdict};
+use crate::error::{Code, S3Error, S3Result};
+use crate::fairness::Meter;
+use crate::hashing::Hasher;
+use crate::head::decode;
+use crate::payload::Claims;
+use crate::reply::{self, Body};
+use crate::request_trace::Stage;
+use crate::store::{GRANTED_BUCKET, GrantedStep, Piece, Store};
+use crate::support::{COMMIT, check_document};
+use crate::token::{TokenScope, add_record};
+use crate::xml::{Element, Writer, XmlLimits, parse};
+
+const SOURCE_HEADER: &str = "x-amz-rename-source";
+/// How many entries count as one request against an account's rates.
+const ENTRIES_AT_ONCE: usize = 64;
+
+/// One change as the client has asked for it.
+struct Entry {
+    key: String,
+    expectation: Option<Expectation>,
+    kind: Kind,
+}
+
+enum Kind {
+    Put(CompleteUpload),
+    Copy(Named),
+    Rename(Named),
+    Delete,
+}
+
+/// The source of a copy or a rename.
+struct Named {
+    key: String,
+    /// The ETag that it must have.
+    etag: Option<String>,
+}
+
+/// Entries that have been authorised and judged, up to the first one whose source is not as it should be.
+#[derive(Default)]
+struct Plan {
+    steps: Vec<GrantedStep>,
+    /// The sources whose bytes are still to be copied, with the positions of their steps.
+    copies: Vec<(usize, Source)>,
+    /// Why the last step fails. It is sent all the same: an earlier one may fail first, and a repetition gets its first
+    /// answer from the shard.
+    failure: Option<S3Error>,
+}
+
+/// RenameObject.
+pub(super) async fn rename(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let text = call.head.header(SOURCE_HEADER)?.unwrap_or_default();
+    let path = decode(&text, false).map_err(|_| S3Error::argument(SOURCE_HEADER, &text, "The source is not a key."))?;
+    let path = path.strip_prefix('/').unwrap_or(&path);
+    let from = path.strip_prefix(call.head.bucket()).and_then(|rest| rest.strip_prefix('/')).unwrap_or(path);
+    let (source, expectation) =
+        (Named { key: checked_key(from)?, etag: None }, conditions::write_expectation(call.head, false)?);
+    let entries = [Entry { key: call.head.key().to_owned(), expectation, kind: Kind::Rename(source) }];
+    // Its source must exist, which is a condition: a repetition without a token would fail by it.
+    let condition = Expectation { kind: ExpectationKind::Present, etag: None };
+    let token = TokenScope::read(call.head, call.verified, call.operation, Some(&condition))?
+        .map(|token| token.complete(|hash| add_record(hash.field(from.as_bytes()), &entries[0].expectation)));
+    for _ in 0..TRIES_MAX {
+        let plan = plan(call, &entries).await?;
+        let committed = plan.commit(&call.store, token.clone()).await?;
+        call.trace.end(Stage::Commit);
+        match committed {
+            Ok((_, replayed)) => {
+                let mut response = reply::empty(StatusCode::OK);
+                put_replayed(&mut response, replayed);
+                return Ok(response);
+            }
+            // The source was replaced after it was read: its successor is judged instead.
+            Err((_, error)) if error.code() == Code::ConditionalRequestConflict => {}
+            Err((_, error)) => return Err(error),
+        }
+    }
+    Err(Code::ConditionalRequestConflict.into())
+}
+
+/// The commit of many keys.
+pub(super) async fn commit(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    for name in ["x-plinth-commit-version", "x-amz-client-token"] {
+        if !call.head.has(name) {
+            return Code::InvalidRequest.fail(format!("Missing required header for this request: {name}"));
+        }
+    }
+    call.demand_checksum()?;
+    let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
+    let body = call.document(&Claims::read(call.head, call.verified.presigned)?, XmlLimits::LARGE).await?;
+    let entries = read_document(&body)?;
+    let token = token.map(|token| token.complete(|hash| _ = hash.field(&body)));
+    if let Some(meter) = &mut call.trace.meter {
+        meter.batch(entries.len(), ENTRIES_AT_ONCE).await;
+    }
+    let mut plan = plan(call, &entries).await?;
+    let meters =
+        plan.copies.iter().map(|(_, source)| Some(call.trace.meter.as_ref()?.for_copy(source.view.row.size_bytes)));
+    let (store, hasher, meters) = (call.store.clone(), call.inner.hasher.clone(), meters.collect());
+    let work = async move {
+        plan.copy(&store, &hasher, meters).await?;
+        match plan.commit(&store, token).await? {
+            Ok((results, replayed)) => Ok(Done::new(write_result(&entries, &results), replayed, None)),
+            Err((at, error)) => Err(naming(error, &entries, at)),
+        }
+    };
+    let answer = answer_when_done(call, None, Box::pin(work)).await;
+    call.trace.end(Stage::Commit);
+    answer
+}
+
+/// Adds the position of an entry, from 1, and its key to an error.
+fn naming(error: S3Error, entries: &[Entry], at: usize) -> S3Error {
+    let error = error.element("Entry", (at + 1).to_string());
+    match entries.get(at).filter(|_| !error.has_element("Key")) {
+        Some(entry) => error.element("Key", &entry.key),
+        None => error,
+    }
+}
+
+async fn plan(call: &Call<'_>, entries: &[Entry]) -> S3Result<Plan> {
+    let mut grants = Vec::with_capacity(entries.len());
+    for (at, entry) in entries.iter().enumerate() {
+        let action = if matches!(entry.kind, Kind::Delete) { Action::DeleteObject } else { Action::PutObject };
+        let grant = call.access.each_key(action, &entry.key, None, entry.expectation.as_ref()).await;
+        grants.push(grant.map_err(|error| naming(error, entries, at))?);
+        // A decision can take a millisecond.
+        tokio::task::yield_now().await;
+    }
+    if !call.access.bucket().is_some_and(|bucket| bucket.rules().atomic) {
+        return Err(S3Error::not_implemented(&format!("{} in a bucket that is not atomic", call.operation.name())));
+    }
+    check_sources(entries)?;
+    let mut plan = Plan::default();
+    for (at, (entry, grant)) in entries.iter().zip(grants).enumerate() {
+        plan.add(call, entry, grant).await.map_err(|error| naming(error, entries, at))?;
+        if plan.failure.is_some() {
+            break;
+        }
+    }
+    if plan.copies.iter().map(|(_, source)| source.view.row.size_bytes).fold(0, u64::saturating_add) > COPY_BYTES_MAX {
+        return Code::InvalidRequest.fail("The sources of a commit's copies can have 5 GiB together.");
+    }
+    Ok(plan)
+}
+
+/// Refuses a source that is its own destination, or that an earlier entry changes: it is judged before the commit.
+fn check_sources(entries: &[Entry]) -> S3Result<()> {
+    let mut changed = BTreeSet::new();
+    for (at, entry) in entries.iter().enumerate() {
+        changed.insert(&entry.key);
+        let (Kind::Copy(source) | Kind::Rename(source)) = &entry.kind else { continue };
+        if changed.contains(&source.key) {
+            let text = "The source is the destination, or is changed by an earlier entry.";
+            return Err(naming(Code::InvalidRequest.with(text), entries, at));
+        }
+        changed.extend(matches!(entry.kind, Kind::Rename(_)).then_some(&source.key));
+    }
+    Ok(())
+}
+
+/// What a commit has done, and whether it had before; or the step that has failed, and why.
+type Committed = Result<(Vec<StepResult>, bool), (usize, S3Error)>;
+
+impl Plan {
+    async fn add(&mut self, call: &Call<'_>, entry: &Entry, grant: Grant) -> S3Result<()> {
+        let (key, expectation) = (entry.key.clone(), entry.expectation.clone());
+        let (step, source) = match &entry.kind {
+            Kind::Put(complete) => (Step::Complete(CompleteUpload { key, expectation, ..complete.clone() }), None),
+            Kind::Delete => (
+                Step::Delete(DeleteObject { bucket: GRANTED_BUCKET, key, expectation, version: None, bypass: false }),
+                None,
+            ),
+            Kind::Rename(named) => {
+                let removal = call.access.each_key(Action::DeleteObject, &named.key, None, None).await?;
+                let (source, _) = self.judge(call, named, &grant).await?;
+                let acl = object_acl::of_written(call, &grant)?;
+                (Step::Rename(RenameStep { source, key, expectation, acl }), Some(removal))
+            }
+            Kind::Copy(named) => {
+                let (source, found) = self.judge(call, named, &grant).await?;
+                let row = found.as_ref().map(|found| &found.view.row);
+                let copy = CopyStep {
+                    source,
+                    key,
+                    expectation,
+                    version: call.store.draw_version().unwrap_or(VersionId::NULL),
+                    body: None,
+                    etag: row.map_or(Etag { md5: [0; 16], parts: None }, |row| row.etag.clone()),
+                    checksum: row.and_then(|row| row.checksum.clone()),
+                    acl: object_acl::of_written(call, &grant)?,
+                };
+                let read = found.as_ref().map(|found| found.grant.clone());
+                // The shard itself copies bytes that stand in the row.
+                self.copies.extend(found.filter(|found| !is_inline(found)).map(|found| (self.steps.len(), found)));
+                (Step::Copy(copy), read)
+            }
+        };
+        self.steps.push(GrantedStep { step, grant, source });
+        Ok(())
+    }
+
+    /// Reads a source and judges its conditions. One that fails is named so that the shard refuses it.
+    async fn judge(
+        &mut self,
+        call: &Call<'_>,
+        named: &Named,
+        target: &Grant,
+    ) -> S3Result<(StepSource, Option<Source>)> {
+        let mut source = StepSource { key: named.key.clone(), request: RequestId(0), modified: HybridTime(0) };
+        let Some((grant, view)) = call.access.readable(&named.key).await? else {
+            self.failure = Some(call.access.no_such_key(&named.key));
+            return Ok((source, None));
+        };
+        let row = &view.row;
+        let may_tag = || {
+            call.access.allows_on_other(&grant, Action::GetObjectTagging, None, Some(row))
+                && call.access.allows_on_other(target, Action::PutObjectTagging, None, None)
+        };
+        if !row.tags.is_empty() && !may_tag() {
+            return Err(Code::AccessDenied.into());
+        }
+        if let Some(condition) = failed_condition(call, named, row)? {
+            self.failure = Some(conditions::failed(&condition));
+            return Ok((source, None));
+        }
+        (source.request, source.modified) = (row.request, row.modified);
+        Ok((source, Some(Source { grant, view, named: None })))
+    }
+
+    /// Writes the bytes of the copies, one after the other.
+    async fn copy(&mut self, store: &Store, hasher: &Hasher, meters: Vec<Option<Meter>>) -> S3Result<()> {
+        for ((at, source), meter) in self.copies.iter().zip(meters) {
+            let GrantedStep { step: Step::Copy(copy), grant, .. } = &mut self.steps[*at] else { continue };
+            let size_bytes = source.view.row.size_bytes;
+            let algorithm = copy.checksum.as_ref().map_or(ChecksumAlgorithm::Crc64Nvme, |checksum| checksum.algorithm);
+            let (sums, piece) =
+                (BodySums::new(hasher.body(size_bytes), Some(algorithm), None), Piece::Object(Some(copy.version)));
+            let (digest, place) = transfer(store, source, 0..size_bytes, grant, piece, sums, meter).await?;
+            (copy.body, copy.etag, copy.checksum) =
+                (Some(place), Etag { md5: digest.md5, parts: None }, digest.checksum);
+        }
+        Ok(())
+    }
+
+    async fn commit(self, store: &Store, token: Option<ClientToken>) -> S3Result<Committed> {
+        let last = self.steps.len().saturating_sub(1);
+        Ok(match decided(store.transact(self.steps, token).await?)? {
+            (Outcome::Committed(results), replayed) => Ok((results, replayed)),
+            (Outcome::Aborted(Abort { step, refusal }), replayed) => {
+                let is_foreseen = step as usize == last && refusal.kind == RefusalKind::SourceChanged;
+                let error = self.failure.filter(|_| is_foreseen).unwrap_or_else(|| refusal.into());
+                Err((step as usize, if replayed { super::answer::replayed(error) } else { error }))
+            }
+            _ => return Err(unexpected("Committed")),
+        })
+    }
+}
+
+fn is_inline(source: &Source) -> bool {
+    source.view.body.as_ref().is_some_and(|body| matches!(body.body, Place::Inline(_)))
+}
+
+/// Returns the condition of a source that does not hold: an entry's own, or one in the headers of a rename.
+fn failed_condition(call: &Call<'_>, named: &Named, row: &ObjectRow) -> S3Result<Option<String>> {
+    if named.etag.as_ref().is_some_and(|etag| !etag.eq_ignore_ascii_case(&row.etag.to_string())) {
+        return Ok(Some("SourceIfMatch".into()));
+    }
+    Ok(match conditions::judge_read(call.head, "x-amz-rename-source-", row)? {
+        Verdict::Proceed => None,
+        Verdict::NotModified => Some(format!("{SOURCE_HEADER}-If-None-Match")),
+        Verdict::Failed(condition) => Some(format!("{SOURCE_HEADER}-{condition}")),
+    })
+}
+
+fn checked_key(key: &str) -> S3Result<String> {
+    match key.len() {
+        0 => Code::InvalidArgument.fail("A key is missing or empty."),
+        1..=KEY_BYTES_MAX => Ok(key.to_owned()),
+        _ => Err(Code::KeyTooLongError.into()),
+    }
+}
+
+fn read_document(body: &[u8]) -> S3Result<Vec<Entry>> {
+    let root = parse(body, XmlLimits::LARGE)?;
+    check_document(&root, &COMMIT)?;
+    if !(1..=STEPS_MAX).contains(&root.children.len()) {
+        return Err(Code::MalformedXML.into());
+    }
+    root.children.iter().map(read_entry).collect()
+}
+
+fn read_entry(element: &Element) -> S3Result<Entry> {
+    let key = |name: &str| checked_key(element.child_text(name)?.unwrap_or_default());
+    let expectation = match (element.child_text("IfMatch")?, element.child_text("IfNoneMatch")?.map(str::trim)) {
+        (None, None) => None,
+        (Some(etag), None) => Some(conditions::matching(etag)?),
+        (None, Some("*")) => Some(Expectation { kind: ExpectationKind::Absent, etag: None }),
+        _ => return Err(S3Error::not_implemented("IfNoneMatch with a value other than *, or together with IfMatch,")),
+    };
+    let named = || {
+        let condition = element.child_text("SourceIfMatch")?.map(conditions::matching).transpose()?;
+        Ok::<_, S3Error>(Named { key: key("Source")?, etag: condition.and_then(|condition| condition.etag) })
+    };
+    let kind = match element.name.as_str() {
+        "Put" => {
+            let upload = element.child_text("UploadId")?.ok_or(Code::MalformedXML)?.trim();
+            Kind::Put(CompleteUpload {
+                bucket: GRANTED_BUCKET,
+                key: String::new(),
+                upload: u128::from_str_radix(upload, 16).map(UploadId).map_err(|_| Code::NoSuchUpload)?,
+                parts: read_parts(element)?.into_iter().map(|listed| listed.part).collect(),
+                expectation: None,
+                size_bytes: None,
+                checksum: None,
+            })
+        }
+        "Copy" => Kind::Copy(named()?),
+        "Rename" => Kind::Rename(named()?),
+        _ => Kind::Delete,
+    };
+    Ok(Entry { key: key("Key")?, expectation, kind })
+}
+
+fn write_result(entries: &[Entry], results: &[StepResult]) -> Writer {
+    let mut xml = Writer::document(200 + entries.len() * 120);
+    xml.root("CommitResult");
+    for (entry, result) in entries.iter().zip(results) {
+        xml.open("Entry");
+        xml.text("Key", &entry.key);
+        if let Some(etag) = &result.etag {
+            xml.etag("ETag", etag);
+        }
+        xml.close("Entry");
+    }
+    xml.close("CommitResult");
+    xml
+}
