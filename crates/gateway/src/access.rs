@@ -13,7 +13,7 @@ use plinth_iam::principal::Principal;
 use plinth_iam::{Denial, Grant, ObjectAcl, Resource, authorise};
 use plinth_protocol::iam::{Acl, BucketAccess, DirectoryEpoch, Subject};
 use plinth_protocol::meta::{Expectation, ObjectView};
-use plinth_protocol::object::{BucketRow, ObjectRow};
+use plinth_protocol::object::{BucketRow, ObjectRow, Tags};
 use std::sync::{Arc, LazyLock};
 
 use crate::context::{DeliveryRequest, RequestContext};
@@ -471,16 +471,42 @@ impl<'a> Access<'a> {
         Err(missing(question, S3Context { item: question.item, ..self.context }.version(), marker))
     }
 
+    /// Returns whether the caller may bypass the governance retention of the granted key. `version` is one from the body.
+    pub async fn may_bypass(&self, grant: &Grant, version: Option<&str>) -> S3Result<bool> {
+        let (bucket, key) = grant.bucket().zip(grant.key()).ok_or(Code::InternalError)?;
+        let item = version.map_or(Item::Target, |_| Item::Key { version, expectation: None });
+        Box::pin(self.is_allowed(Question { action: Action::BypassGovernanceRetention, bucket, key, item })).await
+    }
+
+    /// Decides a question, by the object's row if that is needed.
+    async fn is_allowed(&self, question: Question<'_>) -> S3Result<bool> {
+        let mut decided = self.decide_key(question, Object::Unread);
+        if matches!(decided, Err(Open::NeedsRow)) {
+            let row = self.find(question, false).await?.into_object().map(|view| view.row);
+            decided = self.decide_key(question, Object::Read(row.as_ref()));
+        }
+        Ok(decided.is_ok())
+    }
+
+    /// Checks that the caller may give the granted key the content and the tags of another one in its bucket.
+    pub fn check_may_take(
+        &self,
+        grant: &Grant,
+        expectation: Option<&Expectation>,
+        source: &str,
+        tags: &Tags,
+    ) -> S3Result<()> {
+        let stated = Stated { tags: tags.clone(), ..Stated::default() };
+        let allows = |action| self.allows(grant, action, Item::Copy { expectation, source, stated: &stated }, None);
+        let is_allowed = allows(Action::PutObject) && (tags.is_empty() || allows(Action::PutObjectTagging));
+        if is_allowed { Ok(()) } else { Err(Code::AccessDenied.into()) }
+    }
+
     /// Comparing an ETag tells something of the content, so it needs the permission to read (C3).
     async fn check_may_compare(&self, write: Question<'_>) -> S3Result<()> {
         let version = S3Context { item: write.item, ..self.context }.version();
         let read = Question { action: Action::GetObject, item: Item::Key { version, expectation: None }, ..write };
-        let mut decided = self.decide_key(read, Object::Unread);
-        if matches!(decided, Err(Open::NeedsRow)) {
-            let row = self.find(read, false).await?.into_object().map(|view| view.row);
-            decided = self.decide_key(read, Object::Read(row.as_ref()));
-        }
-        Ok(decided.map(drop)?)
+        if self.is_allowed(read).await? { Ok(()) } else { Err(Code::AccessDenied.into()) }
     }
 
     /// Evaluates an expected owner: an account's id or its name.

@@ -22,6 +22,8 @@ pub(crate) enum Item<'a> {
     NewBucket(Option<&'a str>),
     /// A key in the body, or the source of a copy.
     Key { version: Option<&'a str>, expectation: Option<&'a Expectation> },
+    /// The destination of a rename, or of a copy within a commit.
+    Copy { expectation: Option<&'a Expectation>, source: &'a str, stated: &'a Stated },
     /// A listing that would show this key.
     Listing(&'a str),
 }
@@ -63,15 +65,15 @@ impl<'a> S3Context<'a> {
         match self.item {
             Item::Target => self.request.head.query.get("versionId"),
             Item::Key { version, .. } => version,
-            Item::NewBucket(_) | Item::Listing(_) => None,
+            Item::NewBucket(_) | Item::Copy { .. } | Item::Listing(_) => None,
         }
     }
 
     /// Returns a key about the tags or the lock that the request sets.
     fn of_stated(&self, key: &ConditionKey<'_>) -> Option<Values<'static>> {
-        let Stated { tags, lock } = match self.later {
-            Some(Later { stated: Some(stated), .. }) => (*stated).clone(),
-            later => {
+        let Stated { tags, lock } = match (self.item, self.later) {
+            (Item::Copy { stated, .. }, _) | (_, Some(&Later { stated: Some(stated), .. })) => stated.clone(),
+            (_, later) => {
                 later.inspect(|later| later.asked_stated.store(true, Ordering::Relaxed));
                 // The operation refuses headers that can't be read.
                 let lock = lock::from_headers(self.request.head).ok()?.unwrap_or_default();
@@ -159,18 +161,24 @@ impl Context for S3Context<'_> {
             (ConditionKey::VersionId, _) => self.version().map(Values::from),
             (ConditionKey::LocationConstraint, Item::NewBucket(location)) => location.map(Values::from),
             (ConditionKey::Prefix, Item::Listing(key)) => Some(key.into()),
-            (ConditionKey::IfMatch, Item::Key { expectation, .. }) => {
+            (ConditionKey::IfMatch, Item::Key { expectation, .. } | Item::Copy { expectation, .. }) => {
                 let matching = expectation.filter(|expectation| expectation.kind != ExpectationKind::Absent)?;
                 Some(matching.etag.as_deref().unwrap_or("*").to_ascii_lowercase().into())
             }
-            (ConditionKey::IfNoneMatch, Item::Key { expectation, .. }) => {
+            (ConditionKey::IfNoneMatch, Item::Key { expectation, .. } | Item::Copy { expectation, .. }) => {
                 (expectation?.kind == ExpectationKind::Absent).then_some("*".into())
             }
             (ConditionKey::ObjectCreationOperation, _) if matches!(self.operation, Some(RenameObject | Commit)) => {
                 Some(true.into())
             }
+            (ConditionKey::CopySource, Item::Copy { source, .. }) => {
+                Some(format!("{}/{source}", request.head.bucket()).into())
+            }
+            (ConditionKey::RequestObjectTag(_) | ConditionKey::RequestObjectTagKeys, Item::Copy { .. }) => {
+                self.of_stated(key)
+            }
             (_, Item::Target | Item::NewBucket(_)) => self.of_target(key),
-            (_, Item::Key { .. } | Item::Listing(_)) => request.get(key),
+            (_, Item::Key { .. } | Item::Copy { .. } | Item::Listing(_)) => request.get(key),
         }
     }
 }

@@ -153,6 +153,11 @@ impl Store {
             }
             ObjectCommand::DeleteObject(delete) => {
                 let named = delete.version.is_some();
+                // A delete marker takes room and makes none, which a leader can't tell before the commit.
+                let marks = !named && grant.bucket().is_some_and(|row| row.rules().versioning.is_some());
+                if marks && self.client.is_growth_refused() {
+                    return Err(Code::InsufficientStorage.into());
+                }
                 delete.version = for_cluster(&self.client, delete.version);
                 (
                     &mut delete.bucket,

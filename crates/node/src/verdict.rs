@@ -5,7 +5,9 @@
 
 use crate::wording::bytes_text;
 use crate::wording::{state_text, time_text};
-use plinth_protocol::map::{ClusterMap, DiskRecord, FEATURE_LEVEL, NodeRecord, PlacementGroup, State};
+use plinth_protocol::map::{
+    ClusterMap, DiskRecord, FEATURE_LEVEL, FEATURE_LEVEL_FIVE, NodeRecord, PlacementGroup, State,
+};
 use plinth_protocol::meta::{JobRow, NodeReason, NodeReport, RaftGroupStatus, ShardStat, VoterSight};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{DiskId, GROUP_SYSTEM, GroupId, NodeId, Role};
@@ -183,7 +185,15 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     for (text, resume) in jobs::paused(collected.jobs) {
         found.warn("J601", text, collected.command(&resume));
     }
-    if collected.map.feature_level < FEATURE_LEVEL {
+    if (FEATURE_LEVEL_FIVE..FEATURE_LEVEL).contains(&collected.map.feature_level) {
+        let text =
+            "some nodes run an older version, or are down: buckets cannot be configured, and objects have no tags";
+        found.warn(
+            "M113",
+            text.into(),
+            "upgrade and start all nodes; one that is gone for good: plinth node remove".into(),
+        );
+    } else if collected.map.feature_level < FEATURE_LEVEL {
         let text = "some metadata nodes run an older version: no bucket is created or deleted through upgraded gateways, \
                     no node joins, no certificate is renewed";
         let next = "upgrade all metadata nodes; one that is gone for good: plinth raft remove".into();

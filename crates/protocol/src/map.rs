@@ -220,7 +220,7 @@ record! {
 /// | 6 | this version | configurations of buckets, versions, object lock, tags, events, appends, transactions |
 ///
 /// A cluster is at the level that its map names. The leader of the system group raises it once every voter has told that
-/// it knows the next one; until then nobody sends what an older voter could not read, or would apply otherwise.
+/// it knows the next one; from level 6 on, every node. Until then nobody sends what an older voter could not read, or would apply otherwise.
 pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_SIX;
 /// The second level.
 pub const FEATURE_LEVEL_TWO: u32 = 2;

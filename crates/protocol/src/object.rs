@@ -239,6 +239,8 @@ record! {
         1 => number: u16,
         2 => size_bytes: u64,
         3 => checksum: Option<Bytes>,
+        /// Kept once the object has been appended to.
+        70 -> md5: Option<[u8; 16]>,
     }
 }
 

@@ -138,7 +138,7 @@ impl State {
         let mut spans = Vec::new();
         for number in numbers {
             let size_bytes = self.parts[&(upload, *number)].size_bytes;
-            spans.push(PartSpan { number: *number, size_bytes, checksum: None });
+            spans.push(PartSpan { number: *number, size_bytes, checksum: None, md5: None });
         }
         let size = spans.iter().map(|span| span.size_bytes).sum();
         let mut row = object_row(size);

@@ -91,7 +91,10 @@ pub(super) async fn transfer(
     mut meter: Option<Meter>,
 ) -> S3Result<(BodyDigest, Place)> {
     let length = bytes.end - bytes.start;
-    store.check_quotas(target, piece, length).await?;
+    // An append copies the object that it replaces, which adds nothing.
+    if !matches!(piece, Piece::Appended { .. }) {
+        store.check_quotas(target, piece, length).await?;
+    }
     let mut writer = store.write(target, piece, length)?;
     match source.view.body.as_ref().map(|body| &body.body) {
         Some(Place::Inline(whole)) => {

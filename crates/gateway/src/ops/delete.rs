@@ -9,7 +9,7 @@ use plinth_protocol::versions::Removal;
 use tokio::task::JoinSet;
 
 use super::answer::{decided, put_replayed, put_version, unexpected};
-use super::object_lock::{asks_to_bypass, may_bypass};
+use super::object_lock::bypasses;
 use crate::call::Call;
 use crate::conditions;
 use crate::error::{Code, S3Result};
@@ -31,7 +31,7 @@ const DELETES_AT_ONCE: usize = 64;
 pub(super) async fn delete_object(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let version = version_id::named(call.head)?;
     let expectation = conditions::write_expectation(call.head, true)?;
-    let bypass = version.is_some() && asks_to_bypass(call)? && may_bypass(call, call.grant()?, None);
+    let bypass = version.is_some() && bypasses(call, call.grant()?, None).await?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let token = token.map(|token| {
         token.complete(|hash| {
@@ -119,7 +119,6 @@ async fn take_result(running: &mut JoinSet<(usize, Deleted)>, results: &mut [Opt
 
 /// Authorises every key, and says whether its governance retention is bypassed. A caller who may delete none of them is refused as by any other operation.
 async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result<Vec<S3Result<(Grant, bool)>>> {
-    let bypasses = asks_to_bypass(call)?;
     let mut grants = Vec::with_capacity(deletions.len());
     for one in deletions {
         // The length of a key bounds the time that patterns take to match it.
@@ -129,10 +128,10 @@ async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result
             Err(error) => Err(error),
             Ok(_) => call.access.each_key(Action::DeleteObject, &one.key, version, one.expectation.as_ref()).await,
         };
-        grants.push(grant.map(|grant| {
-            let bypass = bypasses && version.is_some() && may_bypass(call, &grant, version);
-            (grant, bypass)
-        }));
+        grants.push(match grant {
+            Ok(grant) if version.is_some() => bypasses(call, &grant, version).await.map(|bypass| (grant, bypass)),
+            grant => grant.map(|grant| (grant, false)),
+        });
         // A decision can take a millisecond.
         tokio::task::yield_now().await;
     }

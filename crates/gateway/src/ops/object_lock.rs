@@ -3,7 +3,6 @@
 
 use http::{Response, StatusCode};
 use plinth_iam::Grant;
-use plinth_iam::policy::Action;
 use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::lock::ObjectLock;
 use plinth_protocol::meta::{ObjectChange, RefusalKind, RetentionChange};
@@ -44,7 +43,7 @@ pub(super) async fn put_retention(call: &mut Call<'_>) -> S3Result<Response<Body
     let retention = lock::read_retention(&call.xml(&RETENTION).await?)?;
     call.authorise_stated(Stated { lock: ObjectLock { retention, ..ObjectLock::default() }, ..Stated::default() })
         .await?;
-    let bypass = asks_to_bypass(call)? && may_bypass(call, call.grant()?, None);
+    let bypass = bypasses(call, call.grant()?, None).await?;
     change_object(call, StatusCode::OK, ObjectChange::Retention(RetentionChange { retention, bypass })).await
 }
 
@@ -62,17 +61,12 @@ pub(super) async fn put_legal_hold(call: &mut Call<'_>) -> S3Result<Response<Bod
     change_object(call, StatusCode::OK, ObjectChange::LegalHold(hold)).await
 }
 
-/// Returns whether the request asks to bypass governance retention. It is as if it did not unless [`may_bypass`].
-pub(super) fn asks_to_bypass(call: &Call<'_>) -> S3Result<bool> {
-    Ok(call.head.header("x-amz-bypass-governance-retention")?.is_some_and(|value| value.eq_ignore_ascii_case("true")))
-}
-
-/// Returns whether the caller may bypass the governance retention of the granted key; `version` is one from the body.
-pub(super) fn may_bypass(call: &Call<'_>, grant: &Grant, version: Option<&str>) -> bool {
-    match version {
-        Some(version) => call.access.allows_on_other(grant, Action::BypassGovernanceRetention, Some(version), None),
-        None => call.access.also_allows(grant, Action::BypassGovernanceRetention, None),
-    }
+/// Returns whether the request asks to bypass the governance retention of the granted key, and may. `version` is one from
+/// the body.
+pub(super) async fn bypasses(call: &Call<'_>, grant: &Grant, version: Option<&str>) -> S3Result<bool> {
+    let asks =
+        call.head.header("x-amz-bypass-governance-retention")?.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    Ok(asks && call.access.may_bypass(grant, version).await?)
 }
 
 /// Reads a part of the granted version's lock.

@@ -197,12 +197,12 @@ impl Plan {
             ),
             Kind::Rename(named) => {
                 let removal = call.access.each_key(Action::DeleteObject, &named.key, None, None).await?;
-                let (source, _) = self.judge(call, named, &grant).await?;
+                let (source, _) = self.judge(call, entry, named, &grant).await?;
                 let acl = object_acl::of_written(call, &grant)?;
                 (Step::Rename(RenameStep { source, key, expectation, acl }), Some(removal))
             }
             Kind::Copy(named) => {
-                let (source, found) = self.judge(call, named, &grant).await?;
+                let (source, found) = self.judge(call, entry, named, &grant).await?;
                 let row = found.as_ref().map(|found| &found.view.row);
                 let copy = CopyStep {
                     source,
@@ -228,6 +228,7 @@ impl Plan {
     async fn judge(
         &mut self,
         call: &Call<'_>,
+        entry: &Entry,
         named: &Named,
         target: &Grant,
     ) -> S3Result<(StepSource, Option<Source>)> {
@@ -237,11 +238,8 @@ impl Plan {
             return Ok((source, None));
         };
         let row = &view.row;
-        let may_tag = || {
-            call.access.allows_on_other(&grant, Action::GetObjectTagging, None, Some(row))
-                && call.access.allows_on_other(target, Action::PutObjectTagging, None, None)
-        };
-        if !row.tags.is_empty() && !may_tag() {
+        call.access.check_may_take(target, entry.expectation.as_ref(), &named.key, &row.tags)?;
+        if !row.tags.is_empty() && !call.access.allows_on_other(&grant, Action::GetObjectTagging, None, Some(row)) {
             return Err(Code::AccessDenied.into());
         }
         if let Some(condition) = failed_condition(call, named, row)? {

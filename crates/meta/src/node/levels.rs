@@ -4,10 +4,13 @@
 //! out what the cluster's level does not cover, and the leader of the system group raises the level once every voter has
 //! told, with its Raft messages, that it knows the next one. The level is a row of the system group: who leads next, and
 //! whoever hears nothing of a voter that is away, goes by the same one.
+//!
+//! From level 6 on it waits for all nodes. An older storage node would store fragments without their version id, and an
+//! older gateway would open a bucket without its object lock.
 
 use super::voter::Inner;
 use crate::state::commands::rule;
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, FEATURE_LEVEL_TWO};
+use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, FEATURE_LEVEL_FIVE, FEATURE_LEVEL_TWO};
 use plinth_protocol::meta::{Mutation, RULES_STRICT};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, NodeId};
 use std::collections::BTreeSet;
@@ -53,22 +56,26 @@ impl Inner {
             if self.level() == 0 {
                 return Err(Failure::new(FailureKind::Unavailable, "this voter does not know the feature level yet"));
             }
-            let text = "some metadata nodes run an older version: this waits until the last of them has been upgraded";
+            let text = "some nodes run an older version: this waits until the last of them has been upgraded";
             return Err(Failure::new(FailureKind::Conflict, text));
         }
         let is_older = level < FEATURE_LEVEL_TWO && mutation.issued.is_some();
         Ok(is_older.then(|| Mutation { issued: None, ..mutation.clone() }))
     }
 
-    /// Returns whether the cluster may rise to the level that this version knows: every voter has told that it knows it.
-    pub(super) fn may_rise(&self, map: &ClusterMap) -> bool {
+    /// Returns the level that the cluster may rise to, given those that its nodes have answered a ping with.
+    pub(super) fn next_level(&self, map: &ClusterMap, mut pinged: impl Iterator<Item = (NodeId, u32)>) -> Option<u32> {
         if map.feature_level >= FEATURE_LEVEL {
-            return false;
+            return None;
         }
         let status = self.open_groups().into_iter().map(|group| group.raft.status());
         let members = status.flat_map(|status| status.voters.into_iter().chain(status.learners));
         let recorded = map.voters.iter().chain(map.shards.iter().flat_map(|shard| &shard.voters)).copied();
         let members: BTreeSet<NodeId> = members.chain(recorded).collect();
-        members.iter().all(|node| self.voter_registry.knows_level(*node, FEATURE_LEVEL))
+        let voters_know = members.iter().all(|node| self.voter_registry.knows_level(*node, FEATURE_LEVEL));
+        let others_know = pinged.all(|(node, level)| level >= FEATURE_LEVEL || members.contains(&node));
+        // A node that is gone for good must not keep the cluster from the levels that it takes to remove it.
+        Some(if others_know { FEATURE_LEVEL } else { FEATURE_LEVEL_FIVE })
+            .filter(|next| voters_know && *next > map.feature_level)
     }
 }

@@ -11,11 +11,12 @@ use crate::raft::group::RaftGroup;
 use crate::room::Sizes;
 use crate::state::{Background, commands};
 use plinth_env::{RarePath, reached};
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, FEATURE_LEVEL_THREE, NodeRecord};
+use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE, NodeRecord};
 use plinth_protocol::meta::{
     ClusterCommand, Command, JobCommand, MOVED_GROUPS_MAX, Member, MovedGroup, Outcome, Query, RULES_STRICT,
     RefusalKind, Reply, SlotMoves,
 };
+use plinth_protocol::wire::Wire;
 use plinth_protocol::{Epoch, Failure, FailureKind, GROUP_SYSTEM, GroupId, Method, NodeId};
 use plinth_transport::{Call, Peer};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -282,17 +283,10 @@ async fn record_voters(inner: &Arc<Inner>, leadership: &mut Leadership) {
     }
 }
 
-/// Raises the cluster's feature level to the one that this version knows.
-async fn raise_level(inner: &Arc<Inner>) {
-    match inner
-        .command(GROUP_SYSTEM, Command::Cluster(ClusterCommand::RaiseFeatureLevel(FEATURE_LEVEL)), COMMAND_MAX)
-        .await
-    {
-        Ok(_) => tracing::info!(
-            event = "feature_level",
-            level = FEATURE_LEVEL,
-            "feature level raised: every voter runs this version"
-        ),
+/// Raises the cluster's feature level.
+async fn raise_level(inner: &Arc<Inner>, level: u32) {
+    match inner.command(GROUP_SYSTEM, Command::Cluster(ClusterCommand::RaiseFeatureLevel(level)), COMMAND_MAX).await {
+        Ok(_) => tracing::info!(event = "feature_level", level, "feature level raised"),
         Err(failure) => tracing::debug!(%failure, "feature level not raised yet; retrying"),
     }
 }
@@ -301,9 +295,6 @@ async fn raise_level(inner: &Arc<Inner>) {
 /// nothing.
 async fn ping_nodes(inner: &Arc<Inner>, detector: &mut FailureDetector) -> Option<ClusterMap> {
     let map = inner.cluster_map().await.ok()?;
-    if inner.may_rise(&map) {
-        raise_level(inner).await;
-    }
     let own = inner.config.node;
     let pings = map.nodes.iter().filter(|node| node.node != own && watched(node.state)).map(|node| ping(inner, node));
     let heard = futures_util::future::join_all(pings).await;
@@ -311,8 +302,14 @@ async fn ping_nodes(inner: &Arc<Inner>, detector: &mut FailureDetector) -> Optio
     if inner.leaving.load(Ordering::Acquire) {
         return None;
     }
+    if let Some(level) = inner.next_level(&map, heard.iter().map(|(node, _, level)| (*node, *level))) {
+        raise_level(inner, level).await;
+    }
     let now = Instant::now();
-    detector.handle_pings(heard.into_iter().chain([(own, Ping::Answered)]).collect(), now);
+    detector.handle_pings(
+        heard.into_iter().map(|(node, ping, _)| (node, ping)).chain([(own, Ping::Answered)]).collect(),
+        now,
+    );
     for node in map.nodes.iter().filter(|node| watched(node.state)) {
         let state = detector.state(node.node, node.state, &inner.config.limits, now);
         if state != node.state {
@@ -326,16 +323,19 @@ async fn ping_nodes(inner: &Arc<Inner>, detector: &mut FailureDetector) -> Optio
     Some(map)
 }
 
-async fn ping(inner: &Arc<Inner>, node: &NodeRecord) -> (NodeId, Ping) {
+/// Also returns the feature level that the node knows; 0 if it has not told.
+async fn ping(inner: &Arc<Inner>, node: &NodeRecord) -> (NodeId, Ping, u32) {
     let peer = Peer { node: node.node, incarnation: Some(node.incarnation), address: node.address.clone() };
     let call = Call { method: Method::Ping, header: Default::default(), payload: Vec::new(), deadline: PING_TIME_MAX };
     let started = Instant::now();
-    let ping = match inner.wires.link.call(&peer, call).await {
+    let answer = inner.wires.link.call(&peer, call).await;
+    let level = answer.as_ref().map_or(0, |answer| u32::decode(&answer.header).unwrap_or(0));
+    let ping = match answer {
         Ok(_) => Ping::Answered,
         // Too busy to answer is alive.
         Err(failure) if failure.kind == FailureKind::Busy => Ping::Answered,
         Err(_) if started.elapsed() < PING_TIME_MAX / 2 => Ping::Refused,
         Err(_) => Ping::Silent,
     };
-    (node.node, ping)
+    (node.node, ping, level)
 }

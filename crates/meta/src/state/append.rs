@@ -5,11 +5,11 @@ use super::holder::Holder;
 use super::objects::check_expectation;
 use super::outbox::Subject;
 use super::quotas::Change;
-use super::store::{Family, KeyRange, View};
+use super::store::{Family, View};
 use super::uploads::PartHead;
 use super::{StateError, keys, multipart, rows};
 use plinth_protocol::events::EventKind;
-use plinth_protocol::meta::{AppendObject, Outcome, RefusalKind};
+use plinth_protocol::meta::{AppendObject, Outcome, Refusal, RefusalKind};
 use plinth_protocol::object::{
     Body, Checksum, ChecksumKind, OBJECT_BYTES_MAX, ObjectBody, ObjectRow, PartRow, PartSpan,
 };
@@ -20,7 +20,7 @@ type NewParts = Vec<(u16, PartRow)>;
 
 fn span((number, part): &(u16, PartRow)) -> PartSpan {
     let checksum = part.checksum.as_ref().map(|checksum| checksum.value.clone());
-    PartSpan { number: *number, size_bytes: part.size_bytes, checksum }
+    PartSpan { number: *number, size_bytes: part.size_bytes, checksum, md5: Some(part.md5) }
 }
 
 /// Returns the checksum of an object that has `spans` once a part is added; none unless the part has one that fits.
@@ -113,7 +113,9 @@ impl<V: View> Apply<'_, V> {
         }
         decided!(self.identify(bucket, key, &mut row, Some(VersionId(upload.0))));
         let succession = self.succession(bucket, key, current)?;
-        decided!(self.charge(bucket, succession.change(Some(size_bytes))));
+        if let Err(refusal) = self.charge(bucket, succession.change(size_bytes))? {
+            return self.refuse_parts(key, append, refusal);
+        }
         self.publish(bucket, key, succession, &row, &ObjectBody { headers, body: Body::Parts(spans) })?;
         self.put_parts(key, append, &parts);
         Ok(Outcome::Object(row))
@@ -137,10 +139,12 @@ impl<V: View> Apply<'_, V> {
         if !follows || old.upload != Some(append.upload) || append.head.is_some() {
             return Ok(refuse(RefusalKind::Invalid, "the part does not follow those of the object"));
         }
-        let mut md5s = decided!(self.md5s(holder.key, append, &spans));
-        decided!(self.charge(append.bucket, Change::of_object(Some(&old), Some(size_bytes))));
-        md5s.push(append.part.md5);
+        decided!(self.add_md5s(holder.key, append, &mut spans));
+        if let Err(refusal) = self.charge(append.bucket, Change::of_object(Some(&old), Some(size_bytes)))? {
+            return self.refuse_parts(holder.key, append, refusal);
+        }
         spans.extend(parts.iter().map(span));
+        let md5s: Vec<[u8; 16]> = spans.iter().filter_map(|span| span.md5).collect();
         let row = ObjectRow {
             size_bytes,
             etag: multipart::etag(md5s.iter()),
@@ -157,18 +161,29 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Object(row))
     }
 
-    /// Returns the MD5s of an object's parts.
-    fn md5s(&self, home: &str, append: &AppendObject, spans: &[PartSpan]) -> Decided<Vec<[u8; 16]>> {
+    /// Gives the spans of a completed upload the MD5s of their parts. Later appends need not read the parts again.
+    fn add_md5s(&self, home: &str, append: &AppendObject, spans: &mut [PartSpan]) -> Decided<()> {
         // Parts that its Complete has left out may still have the new part's number, for a second or two.
         if self.is_discarded(append.bucket, home, append.upload)? {
             return Ok(Err(refusal(RefusalKind::SourceChanged, "the upload is still being taken apart")));
         }
-        let mut md5s = Vec::with_capacity(spans.len() + 1);
-        self.each(Family::Parts, &KeyRange::of_prefix(&keys::upload(append.bucket, home, append.upload)), |_, row| {
-            md5s.push(PartHead::decode(row).map_err(rows::unreadable(Family::Parts))?.md5);
-            Ok(true)
-        })?;
-        Ok(if md5s.len() == spans.len() { Ok(md5s) } else { Err(refusal(RefusalKind::Invalid, "parts are missing")) })
+        for span in spans.iter_mut().filter(|span| span.md5.is_none()) {
+            let Some(row) = self.get(Family::Parts, &keys::part(append.bucket, home, append.upload, span.number))?
+            else {
+                return Ok(Err(refusal(RefusalKind::Invalid, "a part is missing")));
+            };
+            span.md5 = Some(PartHead::decode(&row).map_err(rows::unreadable(Family::Parts))?.md5);
+        }
+        Ok(Ok(()))
+    }
+
+    /// Queues the stripes of an append that a quota refuses.
+    fn refuse_parts(&mut self, home: &str, append: &AppendObject, why: Refusal) -> Result<Outcome, StateError> {
+        let holder = Holder::of_part(append.bucket, home, append.upload, append.number);
+        if let Some(head) = &append.head {
+            self.refuse_body(holder, &head.body, why.clone())?;
+        }
+        self.refuse_body(holder, &append.part.body, why)
     }
 
     fn put_parts(&mut self, home: &str, append: &AppendObject, parts: &NewParts) {

@@ -161,9 +161,6 @@ impl<'a, V: View> Apply<'a, V> {
         let held = self.shard.record.expiry_held_ms.unwrap_or(0).saturating_add(gap_ms);
         self.shard.record.expiry_held_ms = Some(held);
         self.expiry_now = self.now.before(held);
-        if let Some(jumped_ms) = &mut self.shard.record.jumped_ms {
-            count_up(jumped_ms, gap_ms);
-        }
     }
 
     /// Whether all voters let expiry wait after a jump of time: those of an older version do not know of that, and their

@@ -7,6 +7,7 @@
 use super::StateError;
 use super::apply::Apply;
 use super::store::View;
+use plinth_protocol::bucket::{BucketChange, DocumentKind};
 use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::map::State;
 use plinth_protocol::meta::*;
@@ -236,19 +237,28 @@ fn moves_slots(change: &ChangePlacement) -> bool {
 /// Returns whether a command adds rows on behalf of a client: what is refused where voters have little room. Deletes,
 /// background work and what operators order to help pass.
 pub(crate) fn grows(command: &Command) -> bool {
-    if let Command::Object(ObjectCommand::Transact(transaction)) = command {
-        return transaction.steps.iter().any(|step| matches!(step, Step::Complete(_) | Step::Copy(_)));
-    }
-    matches!(
-        command,
+    match command {
+        Command::Object(ObjectCommand::Transact(transaction)) => {
+            transaction.steps.iter().any(|step| matches!(step, Step::Complete(_) | Step::Copy(_)))
+        }
+        Command::Object(ObjectCommand::ChangeObject(ChangeObject { change: ObjectChange::Tags(tags), .. })) => {
+            !tags.is_empty()
+        }
+        // Lifecycle rules are a way to make room.
+        Command::Bucket(BucketCommand::ConfigureBucket(ConfigureBucket {
+            change: BucketChange::PutDocument(document),
+            ..
+        })) => document.name.kind != DocumentKind::Lifecycle,
         Command::Object(
             ObjectCommand::PutObject(_)
-                | ObjectCommand::AppendObject(_)
-                | ObjectCommand::CreateUpload(_)
-                | ObjectCommand::PutPart(_)
-                | ObjectCommand::CompleteUpload(_)
-        ) | Command::Bucket(BucketCommand::CreateBucket(_))
-    )
+            | ObjectCommand::AppendObject(_)
+            | ObjectCommand::CreateUpload(_)
+            | ObjectCommand::PutPart(_)
+            | ObjectCommand::CompleteUpload(_),
+        )
+        | Command::Bucket(BucketCommand::CreateBucket(_)) => true,
+        _ => false,
+    }
 }
 
 /// Returns the node that alone may send the command, where it speaks of one.

@@ -1,9 +1,9 @@
 //! Object lock: which versions may not be destroyed, and which changes of a lock are allowed (decision 94).
 //!
 //! A retention is measured in the shard's time less its jumps since the retention was set, whether an operator has
-//! confirmed them or not. So no clock ends a retention early, and a cluster that was down for days prolongs it.
+//! confirmed them or not. So no clock ends a retention early, and a cluster that was down prolongs it.
 
-use super::apply::{Apply, Decided, refusal};
+use super::apply::{Apply, Decided, count_up, refusal};
 use super::rows::{AppliedRow, ShardRow};
 use super::store::{Family, View};
 use super::{StateError, keys, paging};
@@ -12,6 +12,9 @@ use plinth_protocol::lock::{LegalHold, ObjectLock, Retention, RetentionMode};
 use plinth_protocol::meta::{Refusal, RefusalKind, RetentionChange};
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::{BucketId, HybridTime};
+
+/// A longer time between two entries counts as a jump. The leader of a shard writes one each minute, to move the safe point.
+const JUMP_MS_MIN: u64 = 10 * 60 * 1000;
 
 /// Returns the retention of a lock, unless it has ended.
 fn running(lock: &ObjectLock, shard: &ShardRow, now: HybridTime) -> Option<Retention> {
@@ -33,6 +36,13 @@ pub(super) fn still_protects<V: View>(view: &V, lock: &ObjectLock) -> Result<boo
 }
 
 impl<V: View> Apply<'_, V> {
+    /// Takes note of the time since the entry before.
+    pub(super) fn note_gap(&mut self, gap_ms: u64) {
+        if let Some(jumped_ms) = self.shard.record.jumped_ms.as_mut().filter(|_| gap_ms > JUMP_MS_MIN) {
+            count_up(jumped_ms, gap_ms);
+        }
+    }
+
     /// Refuses to let a locked version be destroyed. A governance retention that is bypassed is taken off the row.
     pub(super) fn unlock(&self, row: &mut ObjectRow, bypass: bool) -> Result<(), Refusal> {
         let Some(lock) = row.lock.as_deref_mut().filter(|_| !injected(InjectedFault::IgnoreObjectLock)) else {

@@ -148,6 +148,7 @@ impl<S: Store> Machine<S> {
                 tracing::error!(event = "time_gap", %group, hours, "time jumped: nothing expires for as long, until `plinth clock confirm`");
                 apply.hold_expiry(gap_ms);
             }
+            apply.note_gap(gap_ms);
             let outcomes = mutations.iter().map(|mutation| apply.decide(mutation)).collect::<Result<_, _>>()?;
             apply.forget_expired(mutations.len())?;
             Ok(outcomes)

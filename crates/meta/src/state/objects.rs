@@ -90,7 +90,7 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = self.announce(bucket, key, kind, Subject::Object(&row))? {
             return self.refuse_body(holder, &put.body.body, refusal);
         }
-        if let Err(refusal) = self.charge(bucket, succession.change(Some(put.size_bytes)))? {
+        if let Err(refusal) = self.charge(bucket, succession.change(put.size_bytes))? {
             return self.refuse_body(holder, &put.body.body, refusal);
         }
         self.publish(bucket, key, succession, &row, body)?;

@@ -22,16 +22,22 @@ pub(super) struct Change {
     objects: [Option<u64>; 2],
     /// Bytes of counted parts before and after.
     parts: [u64; 2],
+    /// It is counted, but never refused.
+    unchecked: bool,
 }
 
 impl Change {
     pub(super) fn of_object(old: Option<&ObjectRow>, size_bytes: Option<u64>) -> Self {
-        Change { objects: [old.map(|row| row.size_bytes), size_bytes], parts: [0, 0] }
+        Change { objects: [old.map(|row| row.size_bytes), size_bytes], ..Change::default() }
+    }
+
+    pub(super) fn unchecked(self) -> Self {
+        Change { unchecked: true, ..self }
     }
 
     fn of_part(since: HybridTime, old: Option<&PartRow>, size_bytes: u64) -> Self {
         let old = old.filter(|old| old.modified > since).map_or(0, |old| old.size_bytes);
-        Change { objects: [None, None], parts: [old, size_bytes] }
+        Change { parts: [old, size_bytes], ..Change::default() }
     }
 
     fn usage(&self) -> [QuotaUsage; 2] {
@@ -50,6 +56,7 @@ impl Change {
             growth > 0 && max.is_some_and(|max| used.saturating_add(growth) > max)
         };
         let unit = match () {
+            () if self.unchecked => return Ok(()),
             () if is_over(used.bytes, growth.bytes, quota.bytes) => "bytes",
             () if is_over(used.objects, growth.objects, quota.objects) => "objects",
             () => return Ok(()),
@@ -61,7 +68,7 @@ impl Change {
 /// Returns what a bucket counts with.
 pub(super) fn usage(row: &OpenBucketRow) -> QuotaUsage {
     let parts = row.quota.as_ref().map_or(0, |quota| quota.parts.bytes);
-    QuotaUsage { bytes: row.bytes.saturating_add(parts), objects: row.objects }
+    QuotaUsage { bytes: row.bytes.saturating_add(parts), objects: row.objects.saturating_add(row.markers.unwrap_or(0)) }
 }
 
 fn counted_bytes(upload: &UploadRow, since: Option<HybridTime>) -> u64 {
@@ -190,7 +197,7 @@ pub(super) fn fit<V: View>(view: &V, query: &FitQuery) -> Result<Outcome, StateE
         apply.charge_part(bucket, key, upload, old.as_ref(), size_bytes)?
     } else {
         let old = apply.read(Family::Objects, &keys::object(bucket, key))?;
-        let change = apply.succession(bucket, key, old)?.change(Some(size_bytes));
+        let change = apply.succession(bucket, key, old)?.change(size_bytes);
         apply.charge(bucket, change)?
     };
     Ok(charged.map_or_else(Outcome::Refused, |()| Outcome::Done))

@@ -188,7 +188,7 @@ impl<V: View> Apply<'_, V> {
         };
         decided!(self.identify(complete.bucket, &complete.key, &mut row, Some(VersionId(complete.upload.0))));
         decided!(self.announce(complete.bucket, &complete.key, EventKind::Complete, Subject::Object(&row)));
-        decided!(self.charge_end(complete.bucket, &upload, succession.change(Some(size_bytes))));
+        decided!(self.charge_end(complete.bucket, &upload, succession.change(size_bytes)));
         let body = ObjectBody { headers: upload.headers, body: Body::Parts(spans(&listed)) };
         self.publish(complete.bucket, &complete.key, succession, &row, &body)?;
         self.drop_unlisted(complete.bucket, &complete.key, complete.upload, &unlisted)?;
@@ -350,6 +350,6 @@ fn spans(listed: &[Listed]) -> Vec<PartSpan> {
     let value = |part: &Listed| part.row.checksum.as_ref().map(|checksum| Bytes::clone(&checksum.value));
     listed
         .iter()
-        .map(|part| PartSpan { number: part.number, size_bytes: part.row.size_bytes, checksum: value(part) })
+        .map(|part| PartSpan { number: part.number, size_bytes: part.row.size_bytes, checksum: value(part), md5: None })
         .collect()
 }

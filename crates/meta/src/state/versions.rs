@@ -24,9 +24,9 @@ pub(super) struct Succession {
 }
 
 impl Succession {
-    /// Returns what a new version of this size, or with none a delete marker, means for quotas.
-    pub(super) fn change(&self, size_bytes: Option<u64>) -> Change {
-        Change::of_object(self.destroyed.as_ref().and_then(Version::object), size_bytes)
+    /// Returns what a new version of this size means for quotas. A marker counts as an empty object.
+    pub(super) fn change(&self, size_bytes: u64) -> Change {
+        Change::of_object(self.destroyed.as_ref().map(|version| &version.row), Some(size_bytes))
     }
 }
 
@@ -98,6 +98,9 @@ impl<V: View> Apply<'_, V> {
         let place = Holder::of_object(bucket, key, row).row();
         if row.body_id().is_some() {
             self.put(Family::Versions, keys::index(&place), &index_row(row));
+        } else if self.rules(bucket)?.versioning.is_some() {
+            // The position of an earlier `null` version is not this one's.
+            self.batch.delete(Family::Versions, keys::index(&place));
         }
         self.put(Family::Objects, keys::object(bucket, key), row);
         self.put(Family::Bodies, place, body);
@@ -119,7 +122,9 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = self.identify(bucket, key, &mut row, Some(VersionId(request.0)))? {
             return Ok(Err(refusal));
         }
-        if let Err(refusal) = self.charge(bucket, succession.change(None))? {
+        // Whoever is over a quota can still delete an object, but not mark keys that have none.
+        let change = if succession.kept.is_some() { succession.change(0).unchecked() } else { succession.change(0) };
+        if let Err(refusal) = self.charge(bucket, change)? {
             return Ok(Err(refusal));
         }
         self.make_way(bucket, key, succession)?;
@@ -134,7 +139,7 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = self.unlock(&mut version.row, bypass) {
             return Ok(Err(refusal));
         }
-        if let Err(refusal) = self.charge(bucket, Change::of_object(version.object(), None))? {
+        if let Err(refusal) = self.charge(bucket, Change::of_object(Some(&version.row), None))? {
             return Ok(Err(refusal));
         }
         let is_latest = version.is_current

@@ -73,7 +73,7 @@ pub fn inline() -> Body {
 }
 
 fn span() -> PartSpan {
-    PartSpan { number: 10_000, size_bytes: 5 << 30, checksum: Some(Bytes::from_static(b"\x01\x02\x03\x04")) }
+    PartSpan { number: 10_000, size_bytes: 5 << 30, checksum: Some(Bytes::from_static(b"\x01\x02\x03\x04")), md5: None }
 }
 
 pub fn object_body() -> ObjectBody {
@@ -136,7 +136,7 @@ pub fn samples(samples: &mut Samples) {
         Body::Inline(Bytes::new()),
         Body::Stripes(vec![stripe(), bare_stripe()]),
         Body::Stripes(vec![]),
-        Body::Parts(vec![span(), PartSpan { number: 1, size_bytes: 0, checksum: None }]),
+        Body::Parts(vec![span(), PartSpan { number: 1, size_bytes: 0, checksum: None, md5: None }]),
     ]);
     samples.record([object_body()]);
     samples.record([

@@ -106,6 +106,7 @@ fn rows(samples: &mut Samples) {
     samples.record([home.clone()]);
     let (home, made) = (Some(Box::new(home)), Some(TIME));
     samples.grown(LEVEL, ObjectRow { version, marker: true, tags: tags(), lock: lock(), home, made, ..object_row() });
+    samples.grown(LEVEL, PartSpan { number: 2, size_bytes: 9, checksum: None, md5: Some(etag().md5) });
     samples.grown(LEVEL, UploadRow { tags: tags(), lock: lock(), ..upload_row() });
     let (holder, bucket, stripes) = (StripeHolder::Object, BUCKET, vec![stripe()]);
     samples.grown(

@@ -183,3 +183,20 @@ async fn p1_every_key_of_an_extension_needs_its_permissions() {
         }
     }
 }
+
+#[tokio::test]
+async fn policies_judge_the_destination_of_a_rename_as_that_of_a_copy() {
+    let server = atomic().await;
+    server.send(request("PUT", "/bucket/from").header("x-amz-tagging", "public=yes")).await.expect_status(200);
+    let all = json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*"});
+    let user = server.user_with("account-1", "u", all.clone()).await;
+    for (key, value) in
+        [("s3:RequestObjectTag/public", "yes".to_owned()), ("s3:x-amz-copy-source", server.own("bucket/from"))]
+    {
+        let denial = json!({"Effect": "Deny", "Action": "s3:PutObject", "Resource": "*", "Condition": {"StringEquals": {key: value}}});
+        server.set_user("account-1", "u", json!([all, denial])).await;
+        for ask in [rename("from", "to"), commit("t", "<Copy><Key>to</Key><Source>from</Source></Copy>")] {
+            server.send_as(&user, ask).await.expect_error(403, "AccessDenied");
+        }
+    }
+}

@@ -39,7 +39,7 @@ fn configure(default: &str) -> Request {
 }
 
 #[tokio::test]
-async fn o1_only_governance_yields_and_only_to_a_caller_who_may_bypass_it_and_asks_to() {
+async fn g1_only_governance_yields_and_only_to_a_caller_who_may_bypass_it_and_asks_to() {
     let server = locking().await;
     let all = json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*"});
     let denial = json!({"Effect": "Deny", "Action": "s3:BypassGovernanceRetention", "Resource": "*"});
@@ -77,7 +77,7 @@ async fn o1_only_governance_yields_and_only_to_a_caller_who_may_bypass_it_and_as
 }
 
 #[tokio::test]
-async fn o2_a_legal_hold_protects_until_it_is_lifted() {
+async fn g2_a_legal_hold_protects_until_it_is_lifted() {
     let server = locking().await;
     let version = id(&server.send(request("PUT", "/bucket/k")).await);
     let status = async || server.send(request("GET", "/bucket/k?legal-hold")).await;
@@ -91,7 +91,7 @@ async fn o2_a_legal_hold_protects_until_it_is_lifted() {
 }
 
 #[tokio::test]
-async fn o3_a_default_retention_reaches_every_new_version_and_a_copy_gets_no_other() {
+async fn g3_a_default_retention_reaches_every_new_version_and_a_copy_gets_no_other() {
     let server = locking().await;
     server.send(put_retained("COMPLIANCE", UNTIL)).await.expect_status(200);
     server.send(configure("<Mode>GOVERNANCE</Mode><Years>1</Years>")).await.expect_status(200);
@@ -165,6 +165,25 @@ async fn policies_see_the_lock_in_headers_and_in_documents() {
         for ask in [retain, put_retained] {
             server.send_as(&user, ask(denied.0, denied.1)).await.expect_status(403);
             server.send_as(&user, ask("GOVERNANCE", UNTIL)).await.expect_status(200);
+        }
+    }
+}
+
+#[tokio::test]
+async fn g1_a_denial_of_the_bypass_sees_the_tags_of_the_version() {
+    let server = locking().await;
+    let condition = json!({"StringEquals": {"s3:ExistingObjectTag/case": "open"}});
+    let denial =
+        json!({"Effect": "Deny", "Action": "s3:BypassGovernanceRetention", "Resource": "*", "Condition": condition});
+    let user = server
+        .user_with("account-1", "u", json!([{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}, denial]))
+        .await;
+    for (tags, code) in [("case=open", Some("AccessDenied")), ("case=closed", None)] {
+        let version = id(&server.send(put_retained("GOVERNANCE", UNTIL).header("x-amz-tagging", tags)).await);
+        let batch = format!("<Delete><Object><Key>k</Key><VersionId>{version}</VersionId></Object></Delete>");
+        let batch = with_md5(request("POST", "/bucket?delete").body(batch));
+        for ask in [retain("GOVERNANCE", "2998-01-01T00:00:00Z"), of("DELETE", &version), batch] {
+            assert_eq!(server.send_as(&user, ask.header(BYPASS, "true")).await.element("Code").as_deref(), code);
         }
     }
 }

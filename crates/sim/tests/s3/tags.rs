@@ -116,7 +116,7 @@ async fn a_bucket_has_tags_from_its_creation_and_every_gateway_sees_their_change
 }
 
 #[tokio::test]
-async fn reserved_names_are_refused_and_an_account_keeps_its_namespace() {
+async fn b4_reserved_names_are_refused_and_an_account_keeps_its_namespace() {
     let server = Server::start().await;
     let name = |account: &str| format!("/b-{}-us-east-1-an", account_id(&server.own(account)));
     let own = |path: &str| request("PUT", path).header("x-amz-bucket-namespace", "account-regional");

@@ -45,7 +45,7 @@ pub async fn upload(server: &Server, key: &str, body: &[u8]) -> (Answer, String)
 }
 
 #[tokio::test]
-async fn n1_every_write_is_a_version_that_stays_readable() {
+async fn v1_every_write_is_a_version_that_stays_readable() {
     let server = Server::with_bucket().await;
     let old = server.send(request("PUT", "/bucket/k").body(vec![0; 70_000])).await;
     assert_eq!(old.header("x-amz-version-id"), None);
@@ -82,7 +82,7 @@ async fn n1_every_write_is_a_version_that_stays_readable() {
 }
 
 #[tokio::test]
-async fn n2_a_delete_marker_hides_its_key_until_it_is_deleted() {
+async fn v2_a_delete_marker_hides_its_key_until_it_is_deleted() {
     let server = versioned().await;
     let version = put(&server, "v").await;
     let deleted = server.send(request("DELETE", "/bucket/k")).await.expect_status(204);
@@ -114,7 +114,7 @@ async fn b3_a_bucket_with_only_a_delete_marker_is_not_empty() {
 }
 
 #[tokio::test]
-async fn n3_a_suspended_bucket_replaces_only_its_null_version() {
+async fn v3_a_suspended_bucket_replaces_only_its_null_version() {
     let server = versioned().await;
     let kept = put(&server, "kept").await;
     server.send(versioning("Suspended")).await.expect_status(200);
@@ -128,7 +128,7 @@ async fn n3_a_suspended_bucket_replaces_only_its_null_version() {
 }
 
 #[tokio::test]
-async fn n4_pages_of_versions_go_on_after_versions_that_were_deleted() {
+async fn v4_pages_of_versions_go_on_after_versions_that_were_deleted() {
     let server = versioned().await;
     let mut all = Vec::new();
     for key in ["c/1", "b", "b", "b", "b", "a", "a"] {
@@ -154,7 +154,7 @@ async fn n4_pages_of_versions_go_on_after_versions_that_were_deleted() {
 }
 
 #[tokio::test]
-async fn n5_copies_conditions_acls_and_attributes_take_a_version() {
+async fn v5_copies_conditions_acls_and_attributes_take_a_version() {
     let server = versioned().await;
     let (old, new) = (put(&server, vec![1; 70_000]).await, put(&server, "new").await);
     let etag = server.send(of("HEAD", &old)).await.header("etag").unwrap().to_owned();
@@ -189,7 +189,7 @@ async fn d2_a_batch_deletes_versions_and_makes_markers() {
 }
 
 #[tokio::test]
-async fn n6_versions_need_permissions_of_their_own() {
+async fn v6_versions_need_permissions_of_their_own() {
     let server = versioned().await;
     let version = put(&server, "v").await;
     let plain =

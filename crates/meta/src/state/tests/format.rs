@@ -114,7 +114,7 @@ fn full_part(object: &ObjectRow) -> PartRow {
 #[test]
 fn shard_rows_are_those_of_the_golden_file() {
     let object = full_object();
-    let spans = vec![PartSpan { number: 2, size_bytes: 1_000, checksum: Some(Bytes::from_static(&[1])) }];
+    let spans = vec![PartSpan { number: 2, size_bytes: 1_000, checksum: Some(Bytes::from_static(&[1])), md5: None }];
     let body = |body| ObjectBody { headers: headers(), body };
     let part = full_part(&object);
     let upload = UploadRow {

@@ -70,7 +70,8 @@ fn remove(shard: &mut Shard, bypass: bool) -> Outcome {
 
 /// Lets time pass in steps that are no jumps.
 fn wait(shard: &mut Shard, ms: u64) {
-    (0..ms.div_ceil(DAY_MS / 2)).for_each(|_| advance(shard, DAY_MS / 2));
+    const STEP_MS: u64 = 9 * 60_000;
+    (0..ms.div_ceil(STEP_MS)).for_each(|_| advance(shard, STEP_MS));
 }
 
 /// Returns whether the version can be read, and whether garbage collection would destroy any bytes.
@@ -83,7 +84,7 @@ fn state(shard: &mut Shard) -> (bool, bool) {
 }
 
 /// What somebody may do before deleting the version; the argument says whether they may bypass governance.
-const ATTEMPTS: [(&str, fn(&mut Shard, bool)); 10] = [
+const ATTEMPTS: [(&str, fn(&mut Shard, bool)); 11] = [
     ("nothing", |_, _| {}),
     ("overwrite", |shard, _| _ = shard.run(ObjectCommand::PutObject(put_version("k", 9)).into())),
     ("delete marker", |shard, _| _ = shard.run(ObjectCommand::DeleteObject(delete("k")).into())),
@@ -108,7 +109,8 @@ const ATTEMPTS: [(&str, fn(&mut Shard, bool)); 10] = [
         assert_eq!(shard.run(expire(&versions[1], Some(&versions[0]))), Outcome::Changed(0));
     }),
     ("clock ten years ahead", |shard, _| advance(shard, TEN_YEARS_MS)),
-    ("that jump confirmed", |shard, _| {
+    ("clock ahead by hours, again and again", |shard, _| (0..9).for_each(|_| advance(shard, DAY_MS / 2))),
+    ("a jump of ten years confirmed", |shard, _| {
         advance(shard, TEN_YEARS_MS);
         shard.run(ClusterCommand::ConfirmTime.into());
     }),

@@ -88,8 +88,8 @@ fn complete_publishes_without_moving_parts() {
     let body = shard.object("k").unwrap().body.unwrap();
     assert_eq!(body.headers, headers());
     let spans = vec![
-        PartSpan { number: 1, size_bytes: PART_BYTES_MIN, checksum: None },
-        PartSpan { number: 4, size_bytes: 7, checksum: None },
+        PartSpan { number: 1, size_bytes: PART_BYTES_MIN, checksum: None, md5: None },
+        PartSpan { number: 4, size_bytes: 7, checksum: None, md5: None },
     ];
     assert_eq!(body.body, Body::Parts(spans));
     assert_eq!(parts_of(&shard, 0, 10), Ok((vec![1, 4], false)), "the manifest of the finished upload");

@@ -6,6 +6,7 @@ use super::*;
 use crate::state::{CONDEMNED_MS, check, check_row};
 use plinth_env::InjectedFault;
 use plinth_protocol::bucket::{BucketRules, Versioning};
+use plinth_protocol::quota::{LearnQuotas, Quota};
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::versions::{Expire, Expiry, VersionEntry, VersionsPage, VersionsQuery};
 use rand::rngs::StdRng;
@@ -511,4 +512,63 @@ fn r4_a_reader_holds_an_object_that_is_renamed_and_then_deleted() {
     assert_eq!(shard.doomed(), []);
     shard.run(JobCommand::ReleaseRead(hold).into());
     assert_eq!(shard.doomed(), [stripe(1, BYTES).stripe]);
+}
+
+#[test]
+fn a_listing_after_a_null_version_does_not_go_on_where_an_earlier_one_stood() {
+    let mut shard = ruled_by(with_versioning(Versioning::Suspended));
+    let put = |shard: &mut Shard, versioning, number| {
+        rule(shard, with_versioning(versioning));
+        object_row(shard.run(ObjectCommand::PutObject(put_version("k", number)).into()));
+    };
+    put(&mut shard, Versioning::Suspended, 1);
+    for (versioning, number) in [(Versioning::Enabled, 2), (Versioning::Suspended, 3)] {
+        put(&mut shard, versioning, number);
+        shard.run(ObjectCommand::DeleteObject(delete_version("k", VersionId::NULL)).into());
+    }
+    assert_eq!(page(&shard, Some(("k".into(), Some(VersionId::NULL))), None, 9).entries.len(), 1);
+}
+
+fn limit(shard: &mut Shard, quota: Quota) {
+    let (account, elsewhere, as_of) = ("root".into(), Default::default(), HybridTime(1));
+    let learn = LearnQuotas { account, quota, elsewhere, counted: vec![(BUCKET, quota)], released: Vec::new(), as_of };
+    assert_eq!(shard.run(JobCommand::LearnQuotas(learn).into()), Outcome::Done);
+}
+
+#[test]
+fn versions_and_markers_count_against_quotas_but_an_object_can_always_be_deleted() {
+    let mut shard = with_five_versions();
+    limit(&mut shard, Quota { bytes: None, objects: Some(5) });
+    assert_refused(shard.run(ObjectCommand::PutObject(put_version("k", 6)).into()), RefusalKind::QuotaExceeded);
+    assert!(matches!(shard.run(ObjectCommand::DeleteObject(delete("k")).into()), Outcome::Removed(_)));
+    for (version, is_refused) in [(1, true), (2, false)] {
+        shard.run(ObjectCommand::DeleteObject(delete_version("k", VersionId(version))).into());
+        let marked = shard.run(ObjectCommand::DeleteObject(delete("absent")).into());
+        assert_eq!(matches!(marked, Outcome::Refused(_)), is_refused, "{marked:?}");
+    }
+}
+
+#[test]
+fn the_stripes_of_an_append_that_a_quota_refuses_are_deleted() {
+    let mut model = Model::new(1, false);
+    model.append("a");
+    limit(&mut model.shard, Quota { bytes: Some(BYTES), objects: None });
+    let row = model.shard.object("a").unwrap().row;
+    let append = AppendObject {
+        bucket: BUCKET,
+        key: "a".into(),
+        offset: BYTES,
+        base: Some((row.request, row.modified)),
+        upload: row.upload.unwrap(),
+        head: None,
+        number: 2,
+        part: part(2, BYTES, 7).part,
+        expectation: None,
+        headers: headers(),
+        acl: None,
+        tags: Vec::new(),
+    };
+    assert_refused(model.run(ObjectCommand::AppendObject(Box::new(append))), RefusalKind::QuotaExceeded);
+    model.destroyed.insert(7);
+    model.check_garbage();
 }
