@@ -8,6 +8,7 @@ import wire
 from cluster import Cluster
 from load import Load
 from test_heal import HEALED_SECONDS_MAX, TOLD_SECONDS_MAX, HealTest, codes, is_whole
+from test_versions import ENABLED, put_version, send_document, versions
 
 OLD = os.environ.get("PLINTH_OLD")
 
@@ -34,12 +35,17 @@ class TestUpgrade(HealTest):
         with load:
             # Old gateways meet new storage nodes, and new gateways old ones.
             for node in map(self.cluster.node, ["m1", "m2", "m3", "s1", "s2", "s3", "g1", "s4", "s5", "s6"]):
+                if node.name == "s6":
+                    # It would store fragments without their version ids.
+                    with pytest.raises(wire.Refused, match="OperationAborted"):
+                        send_document(tenant, "PUT", "/tenants", "versioning", ENABLED)
                 node.kill()
                 node.plinth = plinth
                 self.cluster.start([node])
                 load.wait_for_answers()
             self.wait_for(lambda status: "M113" not in codes(status), HEALED_SECONDS_MAX, "the level is raised")
             self.check_accounts(tenant)
+            self.check_versions(tenant)
             self.lose_disk("s1")
             self.wait_for(lambda status: "D201" in codes(status), TOLD_SECONDS_MAX, "the loss is told")
             self.cluster.command("disk", "replace", "s1/d0")
@@ -60,3 +66,10 @@ class TestUpgrade(HealTest):
         for other in [self.caller("--account", "root"), self.caller("--account", "tenant", "--user", "new")]:
             with pytest.raises(wire.Refused, match="AccessDenied"):
                 other.get("tenants", "key")
+
+    def check_versions(self, tenant):
+        """An old object becomes its key's null version."""
+        send_document(tenant, "PUT", "/tenants", "versioning", ENABLED)
+        new = put_version(tenant, "tenants", "key", b"new")
+        assert versions(tenant, "tenants") == [("key", new), ("key", "null")]
+        assert tenant.request("GET", "/tenants/key", {"versionId": "null"})[2] == b"theirs"
