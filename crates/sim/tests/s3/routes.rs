@@ -143,6 +143,7 @@ fn request_of(server: &Server, row: &OperationRow, key: &str, upload: &str) -> R
         Some(PutBucketPolicy) => ask.body(idle_policy(server)),
         Some(PutPublicAccessBlock) => ask.body(block("BlockPublicAcls")),
         Some(PutBucketOwnershipControls) => ask.body(ownership("ObjectWriter")),
+        None if row.header.is_some() => row.header.iter().fold(ask, |ask, name| ask.header(name, "x")),
         _ => match DOCUMENTS.iter().find(|(name, _)| row.method == "PUT" && row.subresource == Some(name)) {
             Some((_, document)) => with_md5(ask.body(*document)),
             None => ask,
