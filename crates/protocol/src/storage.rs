@@ -98,6 +98,7 @@ record! {
 
 choice! {
     /// The reply's header; frames of a read travel as payload.
+    #[allow(clippy::large_enum_variant)]
     pub enum StorageReply {
         1 => Stored,
         2 => Frames,

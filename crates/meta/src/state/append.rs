@@ -73,8 +73,10 @@ impl<V: View> Apply<'_, V> {
     fn new_parts(&mut self, request: RequestId, append: &AppendObject) -> Decided<NewParts> {
         let mut parts = NewParts::new();
         for (number, part) in append.head.iter().map(|head| (1, head)).chain([(append.number, &append.part)]) {
-            let moved = self.check_body(&part.body, part.size_bytes).map(|()| self.since_moves(&part.body));
-            let body = match moved.map_or_else(|refusal| Ok(Err(refusal)), |moved| moved)? {
+            if let Err(refusal) = self.check_body(&part.body, part.size_bytes) {
+                return Ok(Err(refusal));
+            }
+            let body = match self.since_moves(&part.body)? {
                 Ok(moved) => moved.unwrap_or_else(|| part.body.clone()),
                 Err(refusal) => return Ok(Err(refusal)),
             };

@@ -84,7 +84,9 @@ fn state(shard: &mut Shard) -> (bool, bool) {
 }
 
 /// What somebody may do before deleting the version; the argument says whether they may bypass governance.
-const ATTEMPTS: [(&str, fn(&mut Shard, bool)); 11] = [
+type Attempt = fn(&mut Shard, bool);
+
+const ATTEMPTS: [(&str, Attempt); 11] = [
     ("nothing", |_, _| {}),
     ("overwrite", |shard, _| _ = shard.run(ObjectCommand::PutObject(put_version("k", 9)).into())),
     ("delete marker", |shard, _| _ = shard.run(ObjectCommand::DeleteObject(delete("k")).into())),

@@ -279,12 +279,12 @@ impl Model {
     }
 
     /// Returns the stripes that a reader of a version finds.
-    fn read(&self, key: &str, version: Option<VersionId>) -> Result<Vec<StripeRef>, Reply> {
+    fn read(&self, key: &str, version: Option<VersionId>) -> Result<Vec<StripeRef>, Box<Reply>> {
         let view =
             match self.shard.query(Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: true, version }))
             {
                 Reply::Object(view) => view,
-                other => return Err(other),
+                other => return Err(other.into()),
             };
         let bodies = match view.row.upload {
             Some(upload) => {
@@ -315,7 +315,7 @@ impl Model {
                     version.stripes.iter().map(|(number, _)| stripe(*number, BYTES).stripe).collect();
                 match self.read(key, id) {
                     Ok(stripes) => assert_eq!(stripes.iter().map(|it| it.stripe).collect::<Vec<_>>(), wanted),
-                    Err(reply) => assert!(wanted.is_empty() && matches!(reply, Reply::Marker(_)), "{reply:?}"),
+                    Err(reply) => assert!(wanted.is_empty() && matches!(*reply, Reply::Marker(_)), "{reply:?}"),
                 }
             }
         }
