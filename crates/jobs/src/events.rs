@@ -155,7 +155,11 @@ impl Queue {
 
     async fn take_turn(&self, target: &Target, region: &str) -> Result<(), Failure> {
         let take = LeaseQueue { node: self.client.config().node, backlog_bytes_max: target.backlog_bytes_max };
-        let Some(lease) = self.change(QueueChange::Lease(take)).await?.and_then(|row| row.lease) else { return Ok(()) };
+        let Some(QueueRow { lease: Some(lease), error, .. }) = self.change(QueueChange::Lease(take)).await? else {
+            return Ok(());
+        };
+        // A target that is slow or limits its rate may fail every full round, but still take a few events at a time.
+        let mut width = if error.is_some() { 1 } else { usize::MAX };
         let (mut sink, began, mut reported) = ((target.sink)(), Instant::now(), Instant::now());
         while began.elapsed() < TURN_MAX && reported.elapsed() < IDLE_MAX {
             let page = self.client.events(self.group, &self.name, Instant::now() + META_TIMEOUT).await?;
@@ -163,7 +167,7 @@ impl Queue {
                 tokio::time::sleep(IDLE_PAUSE).await;
                 continue;
             }
-            let (delivered, error) = send(&mut *sink, &page, &self.name.account, region).await;
+            let (delivered, error) = send(&mut *sink, &page, &mut width, &self.name.account, region).await;
             if let Some(error) = &error {
                 tracing::warn!(event = "event_not_delivered", name = target.name, error, "a target has not confirmed");
             }
@@ -178,10 +182,18 @@ impl Queue {
 }
 
 /// Sends the events of a page until a report is due. Returns the first number that is not confirmed, and any error.
-async fn send(sink: &mut dyn Sink, page: &EventsPage, account: &str, region: &str) -> (u64, Option<String>) {
+///
+/// A round has at most `width` events, which doubles with each round that is confirmed.
+async fn send(
+    sink: &mut dyn Sink,
+    page: &EventsPage,
+    width: &mut usize,
+    account: &str,
+    region: &str,
+) -> (u64, Option<String>) {
     let (began, mut rest, mut delivered) = (Instant::now(), &page.events[..], page.first);
     while !rest.is_empty() && began.elapsed() < REPORT_EVERY {
-        let (round, later) = rest.split_at(round_length(rest, sink.messages_max()));
+        let (round, later) = rest.split_at(round_length(rest, sink.messages_max().min(*width)));
         let messages: Vec<Message> = round.iter().map(|event| Message::new(event, account, region)).collect();
         let sent = tokio::time::timeout(ROUND_TIME_MAX, sink.send(&messages)).await;
         if let Err(error) = sent.unwrap_or_else(|_| Err(format!("no confirmation within {ROUND_TIME_MAX:?}").into())) {
@@ -189,7 +201,7 @@ async fn send(sink: &mut dyn Sink, page: &EventsPage, account: &str, region: &st
             reason.truncate(reason.floor_char_boundary(QUEUE_TEXT_BYTES_MAX));
             return (delivered, Some(reason));
         }
-        (rest, delivered) = (later, delivered + round.len() as u64);
+        (rest, delivered, *width) = (later, delivered + round.len() as u64, width.saturating_mul(2));
     }
     (delivered, None)
 }

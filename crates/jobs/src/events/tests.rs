@@ -41,11 +41,19 @@ impl Sink for Stalling {
 async fn no_round_repeats_a_key_and_only_confirmed_rounds_count() {
     let page = EventsPage { first: 10, events: ["a", "b", "a", "c", "d", "e", "e"].map(event).into() };
     let mut sink = Stalling(9, Vec::new());
-    assert_eq!(send(&mut sink, &page, "sales", "r").await, (17, None));
+    assert_eq!(send(&mut sink, &page, &mut 8, "sales", "r").await, (17, None));
     assert_eq!(sink.1, ["ab", "acd", "e", "e"]);
     let mut sink = Stalling(1, Vec::new());
-    assert_eq!(send(&mut sink, &page, "sales", "r").await, (12, Some("no confirmation within 10s".into())));
+    assert_eq!(send(&mut sink, &page, &mut 8, "sales", "r").await, (12, Some("no confirmation within 10s".into())));
     assert_eq!(sink.1, ["ab", "acd"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rounds_grow_from_one_event_after_a_failure() {
+    let page = EventsPage { first: 0, events: ["a", "b", "c", "d", "e", "f", "g"].map(event).into() };
+    let mut sink = Stalling(9, Vec::new());
+    assert_eq!(send(&mut sink, &page, &mut 1, "sales", "r").await, (7, None));
+    assert_eq!(sink.1, ["a", "bc", "def", "g"]);
 }
 
 #[test]

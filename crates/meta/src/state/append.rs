@@ -58,7 +58,6 @@ impl<V: View> Apply<'_, V> {
         else {
             return Ok(refuse(RefusalKind::ObjectTooLarge, "an object has at most 48.8 TiB"));
         };
-        decided!(self.check_outbox(append.bucket, &append.key, EventKind::Put));
         let parts = decided!(self.new_parts(request, append));
         let outcome = match current {
             Some(row) if row.upload.is_some() => self.extend(request, append, row, size_bytes, parts),
@@ -115,7 +114,7 @@ impl<V: View> Apply<'_, V> {
         }
         decided!(self.identify(bucket, key, &mut row, Some(VersionId(upload.0))));
         let succession = self.succession(bucket, key, current)?;
-        if let Err(refusal) = self.charge(bucket, succession.change(size_bytes))? {
+        if let Err(refusal) = self.admit_append(append, succession.change(size_bytes))? {
             return self.refuse_parts(key, append, refusal);
         }
         self.publish(bucket, key, succession, &row, &ObjectBody { headers, body: Body::Parts(spans) })?;
@@ -142,7 +141,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::Invalid, "the part does not follow those of the object"));
         }
         decided!(self.add_md5s(holder.key, append, &mut spans));
-        if let Err(refusal) = self.charge(append.bucket, Change::of_object(Some(&old), Some(size_bytes)))? {
+        if let Err(refusal) = self.admit_append(append, Change::of_object(Some(&old), Some(size_bytes)))? {
             return self.refuse_parts(holder.key, append, refusal);
         }
         spans.extend(parts.iter().map(span));
@@ -161,6 +160,14 @@ impl<V: View> Apply<'_, V> {
         self.put(Family::Bodies, holder.row(), &ObjectBody { headers, body: Body::Parts(spans) });
         self.put_parts(holder.key, append, &parts);
         Ok(Outcome::Object(row))
+    }
+
+    /// Checks that the append's event has room, and charges its bytes.
+    fn admit_append(&mut self, append: &AppendObject, change: Change) -> Decided<()> {
+        match self.check_outbox(append.bucket, &append.key, EventKind::Put)? {
+            Ok(()) => self.charge(append.bucket, change),
+            full => Ok(full),
+        }
     }
 
     /// Gives the spans of a completed upload the MD5s of their parts. Later appends need not read the parts again.

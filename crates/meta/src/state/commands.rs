@@ -244,6 +244,9 @@ pub(crate) fn grows(command: &Command) -> bool {
         Command::Object(ObjectCommand::ChangeObject(ChangeObject { change: ObjectChange::Tags(tags), .. })) => {
             !tags.is_empty()
         }
+        Command::Job(JobCommand::ChangeQueue(ChangeQueue { queue, change: QueueChange::Test(_) })) => {
+            !queue.account.is_empty()
+        }
         // Lifecycle rules are a way to make room.
         Command::Bucket(BucketCommand::ConfigureBucket(ConfigureBucket {
             change: BucketChange::PutDocument(document),

@@ -109,7 +109,7 @@ impl Kafka {
 
     async fn find_leaders(&mut self) -> Result<Vec<Option<Address>>, SinkError> {
         let topic = MetadataRequestTopic::default().with_name(Some(self.topic()));
-        let request = MetadataRequest::default().with_topics(Some(vec![topic]));
+        let request = MetadataRequest::default().with_topics(Some(vec![topic])).with_allow_auto_topic_creation(false);
         let first = (self.endpoint.host.clone(), self.endpoint.port);
         let answer: MetadataResponse = self.connection(first).await?.ask(METADATA, request).await?;
         let topic = answer.topics.first().ok_or("the broker does not know the topic")?;

@@ -36,6 +36,25 @@ fn put(shard: &Shard, key: &str) -> Command {
     ObjectCommand::PutObject(PutObject { version, ..put_inline(key, b"abc") }).into()
 }
 
+/// Makes an object of the stripe of this number by an append.
+fn first_append(key: &str, number: u64) -> Command {
+    let append = AppendObject {
+        bucket: BUCKET,
+        key: key.into(),
+        offset: 0,
+        base: None,
+        upload: UploadId(1 << 64 | u128::from(number)),
+        head: None,
+        number: 1,
+        part: super::uploads::part(1, 9000, number).part,
+        expectation: None,
+        headers: headers(),
+        acl: None,
+        tags: Vec::new(),
+    };
+    ObjectCommand::AppendObject(Box::new(append)).into()
+}
+
 fn write(shard: &mut Shard, key: &str) -> ObjectRow {
     object_row(shard.run(put(shard, key)))
 }
@@ -147,6 +166,8 @@ fn a_full_queue_refuses_its_changes_and_no_others() {
     let large = put_stripes("a", vec![stripe(1, 9000)]);
     assert_refused(shard.run(ObjectCommand::PutObject(large).into()), RefusalKind::QueueFull);
     assert_eq!(shard.doomed(), [stripe(1, 9000).stripe]);
+    assert_refused(shard.run(first_append("append", 2)), RefusalKind::QueueFull);
+    assert_eq!(shard.doomed(), [1, 2].map(|number| stripe(number, 9000).stripe));
     assert_refused(shard.run(ObjectCommand::DeleteObject(delete("a")).into()), RefusalKind::QueueFull);
     assert_eq!(expire(&mut shard, "a", &made), Outcome::Changed(0));
     assert_eq!((shard.object("a").unwrap().row, told(&shard).len()), (made, taken + 1));
@@ -154,7 +175,8 @@ fn a_full_queue_refuses_its_changes_and_no_others() {
         write(&mut shard, key);
     }
     row(report(&mut shard, fence, 2, None));
-    write(&mut shard, "a");
+    object_row(shard.run(first_append("append", 3)));
+    assert_eq!(told(&shard).last().unwrap(), "Put append");
     shard.assert_counters();
 }
 
