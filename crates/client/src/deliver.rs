@@ -87,6 +87,10 @@ impl Client {
         content: &[u8],
     ) -> Result<[u8; 16], Failure> {
         let bucket = self.check_delivery(delivery, key).await?.bucket;
+        // A commit would be refused before it is proposed, and nothing would delete the stripes.
+        if self.is_growth_refused() {
+            return Err(Failure::new(FailureKind::Full, "the metadata has no room for growth"));
+        }
         let (version, size_bytes) = (self.draw_version(), content.len() as u64);
         let owner = Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version };
         let mut writer = self.write(owner, Some(size_bytes));

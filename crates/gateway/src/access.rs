@@ -299,8 +299,14 @@ impl<'a> Access<'a> {
     pub async fn delivery(&self, bucket: &str, owner: Option<&str>, prefix: &str) -> S3Result<Option<bool>> {
         let source = self.bucket.as_ref().ok_or(Code::NoSuchBucket)?;
         let found = find_bucket(self.client, bucket, true).await?;
-        let is_owned = found.as_ref().map(|found| Delivery { from: &source.owner, bucket, owner }.is_owned(found));
-        if is_owned != Some(false) {
+        let delivery = Delivery { from: &source.owner, bucket, owner };
+        let is_owned = found.as_ref().map(|found| delivery.is_owned(found));
+        // Nobody can tell what a user may do in another account's future bucket.
+        if found.is_none() && !self.is_root() && !delivery.is_owned(source) {
+            return Err(Code::AccessDenied.into());
+        }
+        // Only who may write a bucket learns whether a guess at its owner is right.
+        if is_owned != Some(false) || owner.is_some() {
             let future =
                 || Arc::new(BucketRow { bucket: GRANTED_BUCKET, name: bucket.into(), ..BucketRow::clone(source) });
             let key = format!("{prefix}{}", self.context.request.now_ms);

@@ -307,10 +307,9 @@ impl Report<'_> {
                 .await
         };
         let (time, hive_time) = (time_text(place.began_ms, MANIFEST_TIME), time_text(place.began_ms, HIVE_TIME));
-        put(format!("hive/dt={hive_time}/symlink.txt"), "text/plain", links).await?;
         let md5 = put(format!("{time}/manifest.json"), "application/json", format!("{manifest:#}\n")).await?;
-        put(format!("{time}/manifest.checksum"), "text/plain", format!("{}\n", Etag { md5, parts: None }))
-            .await
-            .map(drop)
+        put(format!("{time}/manifest.checksum"), "text/plain", format!("{}\n", Etag { md5, parts: None })).await?;
+        // Last, because it is what tells that this week has its report.
+        put(format!("hive/dt={hive_time}/symlink.txt"), "text/plain", links).await.map(drop)
     }
 }

@@ -441,7 +441,7 @@ impl Votes {
             collected.shards.into_iter().flatten().filter_map(|shard| shard.expiry_held_ms).max().unwrap_or(0);
         if held_ms > 0 {
             let text = format!(
-                "time jumped by {} h, so deleted data is kept for as long; confirm it unless clocks are wrong",
+                "time jumped by {} h, so deleted data is kept for as long and lifecycle rules wait; confirm it unless clocks are wrong",
                 held_ms / 3_600_000
             );
             found.warn("M111", text, collected.command("clock confirm"));

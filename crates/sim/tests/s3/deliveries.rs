@@ -187,6 +187,16 @@ async fn nothing_is_delivered_where_its_account_or_its_author_may_not_write() {
     for ask in [put_logging(&server, "own"), configure("own"), configure("absent")] {
         server.send_as(&user, ask).await.expect_error(403, "AccessDenied");
     }
+    let of = |target, account| {
+        let named = format!("<AccountId>{}</AccountId><Format>", server.own(account));
+        put_inventory("b", inventory(&server, "b", target).replace("<Format>", &named))
+    };
+    let user = server.user_with("account-1", "v", json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*"})).await;
+    server.send_as(&user, of("absent", "account-1")).await.expect_status(204);
+    server.send_as(&user, of("absent", "account-2")).await.expect_error(403, "AccessDenied");
+    for guess in ["account-1", "account-2"] {
+        server.send(of("out", guess)).await.expect_error(403, "AccessDenied");
+    }
 }
 
 #[tokio::test]
