@@ -4,7 +4,7 @@ use plinth_protocol::BucketId;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::object::BucketRow;
 use std::any::Any;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -14,17 +14,36 @@ const CACHE_ENTRIES_MAX: usize = 10_000;
 /// How long a bucket is remembered. The shard refuses a bucket that is closed, so that an old entry
 /// costs a wasted request, not a wrong answer. But a new bucket of the name is authorised as the old one until then.
 const CACHE_FOR: Duration = Duration::from_secs(4);
-/// Most encoded bytes of the documents that are remembered; beyond them that memory starts anew.
+/// Most encoded bytes of the documents that are remembered; beyond them the largest go, so that one tenant
+/// cannot push out the small ones of all others.
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 /// What a document counts with beside its bytes.
 const DOCUMENT_ENTRY_BYTES: usize = 128;
 
-/// Decoded documents, each with the revision at which it was read.
+type DocumentKey = (BucketId, DocumentKind);
+
+/// A decoded document.
+struct Known {
+    /// The revision at which it was read.
+    revision: u64,
+    content: Arc<dyn Any + Send + Sync>,
+    bytes: usize,
+}
+
 #[derive(Default)]
 struct Documents {
-    known: BTreeMap<(BucketId, DocumentKind), (u64, Arc<dyn Any + Send + Sync>)>,
-    /// Of all that have been put, replaced ones too.
+    known: BTreeMap<DocumentKey, Known>,
+    by_size: BTreeSet<(usize, DocumentKey)>,
     bytes: usize,
+}
+
+impl Documents {
+    fn remove(&mut self, name: DocumentKey) {
+        if let Some(known) = self.known.remove(&name) {
+            self.by_size.remove(&(known.bytes, name));
+            self.bytes -= known.bytes;
+        }
+    }
 }
 
 /// Buckets that were seen active, by name. What was absent is never remembered.
@@ -58,24 +77,29 @@ impl BucketCache {
     /// Returns a document that is at least as new as the row.
     pub(crate) fn document<T: Send + Sync + 'static>(&self, row: &BucketRow, kind: DocumentKind) -> Option<Arc<T>> {
         let documents = self.documents.lock().unwrap_or_else(PoisonError::into_inner);
-        let (revision, content) = documents.known.get(&(row.bucket, kind))?;
+        let Known { revision, content, .. } = documents.known.get(&(row.bucket, kind))?;
         content.clone().downcast().ok().filter(|_| *revision >= row.rules().revision)
     }
 
     /// Remembers a document of so many encoded bytes.
     pub(crate) fn put_document(
         &self,
-        name: (BucketId, DocumentKind),
+        name: DocumentKey,
         revision: u64,
         content: Arc<dyn Any + Send + Sync>,
         bytes: usize,
     ) {
         let mut documents = self.documents.lock().unwrap_or_else(PoisonError::into_inner);
-        if documents.bytes + bytes > DOCUMENT_BYTES_MAX {
-            *documents = Documents::default();
+        let bytes = bytes + DOCUMENT_ENTRY_BYTES;
+        documents.remove(name);
+        while documents.bytes + bytes > DOCUMENT_BYTES_MAX
+            && let Some(&(_, largest)) = documents.by_size.last()
+        {
+            documents.remove(largest);
         }
-        documents.bytes += bytes + DOCUMENT_ENTRY_BYTES;
-        documents.known.insert(name, (revision, content));
+        documents.bytes += bytes;
+        documents.by_size.insert((bytes, name));
+        documents.known.insert(name, Known { revision, content, bytes });
     }
 
     /// Forgets a bucket.
@@ -86,5 +110,21 @@ impl BucketCache {
     /// Forgets everything: a shard refused a bucket that was thought to be there.
     pub(crate) fn clear(&self) {
         self.lock().clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_documents_do_not_push_out_a_small_one() {
+        let (cache, name) = (BucketCache::default(), |number| (BucketId(number), DocumentKind::Cors));
+        cache.put_document(name(0), 1, Arc::new(()), 100);
+        (1..40).chain(1..40).for_each(|number| cache.put_document(name(number), 1, Arc::new(()), 900 << 10));
+        let documents = cache.documents.lock().unwrap();
+        assert!(documents.known.contains_key(&name(0)) && documents.known.contains_key(&name(39)));
+        assert_eq!((documents.known.len(), documents.by_size.len()), (19, 19));
+        assert_eq!(documents.bytes, documents.known.values().map(|known| known.bytes).sum::<usize>());
     }
 }

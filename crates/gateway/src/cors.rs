@@ -15,6 +15,8 @@ use crate::xml::{Element, Writer};
 
 /// Most rules of a bucket.
 const RULES_MAX: usize = 100;
+/// Most `AllowedHeader` elements of all rules together. Each is compared with each header that a stranger names.
+const ALLOWED_HEADERS_MAX: usize = 1000;
 /// Longest id of a rule, in characters.
 const ID_CHARACTERS_MAX: usize = 255;
 /// Largest configuration as it is stored, in bytes.
@@ -53,6 +55,10 @@ impl Cors {
     /// # Errors
     /// `MalformedXML` for a wrong structure, `InvalidRequest` for a wrong value.
     pub fn read(root: &Element) -> S3Result<Self> {
+        let elements = root.children.iter().flat_map(|rule| &rule.children);
+        if elements.filter(|element| element.name == "AllowedHeader").count() > ALLOWED_HEADERS_MAX {
+            return Code::InvalidRequest.fail(format!("CORS rules can allow at most {ALLOWED_HEADERS_MAX} headers."));
+        }
         match root.children.len() {
             0 => Err(Code::MalformedXML.into()),
             1..=RULES_MAX => Ok(Cors { rules: root.children.iter().map(CorsRule::read).collect::<S3Result<_>>()? }),

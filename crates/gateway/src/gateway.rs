@@ -162,7 +162,7 @@ impl Gateway {
                     }
                 };
                 if head.headers.contains_key(header::ORIGIN) && head.method != Method::OPTIONS {
-                    Box::pin(self.allow_origin(&head, origin, response.headers_mut())).await;
+                    Box::pin(self.allow_origin(&head, &mut trace, origin, response.headers_mut())).await;
                 }
                 (response, closes)
             }
@@ -308,6 +308,7 @@ impl Gateway {
             let error = S3Error::from(Code::MethodNotAllowed).element("Method", head.method.as_str());
             return Err(error.header(header::ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS")));
         }
+        limits::admit(&self.inner, &origin.anonymous(), head, trace).await?;
         let client = self.inner.client.on_behalf_of(origin.anonymous());
         let website = public_document::<Website>(&client, head.bucket(), DocumentKind::Website).await?;
         let website = website.ok_or(Code::NoSuchWebsiteConfiguration)?;
@@ -332,8 +333,13 @@ impl Gateway {
     }
 
     /// Adds to any answer what the bucket's CORS rules allow.
-    async fn allow_origin(&self, head: &Head, origin: &Origin, out: &mut http::HeaderMap) {
+    async fn allow_origin(&self, head: &Head, trace: &mut RequestTrace, origin: &Origin, out: &mut http::HeaderMap) {
         let (Some(bucket), Ok(asked)) = (&head.target.bucket, CrossOrigin::read(head)) else { return };
+        // The rules may have to be fetched, which only a request that has had its turn may cause.
+        limits::count(&self.inner, origin.source(), trace).await;
+        if trace.meter.is_none() {
+            return;
+        }
         let client = self.inner.client.on_behalf_of(origin.anonymous());
         let cors = public_document::<Cors>(&client, bucket, DocumentKind::Cors);
         if let Ok(Ok(Some(cors))) = tokio::time::timeout(CORS_WAIT_MAX, cors).await {

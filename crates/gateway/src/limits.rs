@@ -27,13 +27,18 @@ pub(crate) async fn admit(inner: &Inner, tenant: &Tenant, head: &Head, trace: &m
     Ok(())
 }
 
-/// Counts a request that is refused. One that was not authenticated counts as anonymous, whatever key it names.
-pub(crate) async fn count_refused(inner: &Inner, source: IpAddr, trace: &mut RequestTrace) {
-    if !trace.is_counted {
+/// Counts a request unless that is done. One that was not authenticated counts as anonymous, whatever key it names.
+pub(crate) async fn count(inner: &Inner, source: IpAddr, trace: &mut RequestTrace) {
+    if !std::mem::replace(&mut trace.is_counted, true) {
         let tenant = Tenant { account: ANONYMOUS.into(), source };
         trace.meter = inner.fairness.admit(Instant::now(), tenant, Rates::default(), 0).await.ok();
         trace.end(Stage::Throttled);
     }
+}
+
+/// Counts a request that is refused.
+pub(crate) async fn count_refused(inner: &Inner, source: IpAddr, trace: &mut RequestTrace) {
+    count(inner, source, trace).await;
     overlap().await;
 }
 

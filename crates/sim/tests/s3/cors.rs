@@ -45,6 +45,8 @@ async fn n1_rules_come_back_as_stored_and_a_wrong_document_leaves_them() {
     server.set_cors(&before_any(&APP.repeat(99))).await;
     server.send(put(&before_any(&APP.repeat(100)))).await.expect_error(400, "InvalidRequest");
     server.send(put(&ANY_PAGE.replace('*', &"a".repeat(64 << 10)))).await.expect_error(400, "MaxMessageLengthExceeded");
+    let headers = "<AllowedHeader>a</AllowedHeader>".repeat(1001) + "</CORSRule>";
+    server.send(put(&ANY_PAGE.replace("</CORSRule>", &headers))).await.expect_error(400, "InvalidRequest");
     server.send(put("<CORSConfiguration>")).await.expect_error(400, "MalformedXML");
     assert_eq!(get().await.expect_status(200).text().matches(APP).count(), 99);
     for _ in 0..2 {
