@@ -7,7 +7,7 @@ use crate::payload::Pool;
 use crate::report::Report;
 use clap::ValueEnum;
 use http::Method;
-use plinth_sigv4::Signer;
+use plinth_sigv4::{Signer, canonical_query};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
@@ -35,6 +35,8 @@ pub enum Operation {
     Head,
     /// Reads pages of 1,000 keys from random places on.
     List,
+    /// The same with versions, each of which counts as a key. In a bucket with versioning, each `fill` adds one to every key.
+    ListVersions,
     /// Deletes every key of the key space once, then ends.
     Delete,
     /// 70 % get, 15 % put, 10 % head, 5 % list.
@@ -261,7 +263,8 @@ impl Client {
             Operation::Get | Operation::Mixed => self.get(number).await,
             Operation::Head => self.plain(Method::HEAD, number).await,
             Operation::Delete => self.plain(Method::DELETE, ticket).await,
-            Operation::List => self.list(number).await,
+            Operation::List => self.list(number, "list-type=2", "start-after").await,
+            Operation::ListVersions => self.list(number, "versions=", "key-marker").await,
         }
     }
 
@@ -335,12 +338,13 @@ impl Client {
         }
     }
 
-    async fn list(&mut self, number: u64) -> Result<Moved, Failed> {
+    /// Reads a page of the listing that `kind` selects; `marker` is its parameter for the key to begin after.
+    async fn list(&mut self, number: u64, kind: &str, marker: &str) -> Result<Moved, Failed> {
         let path = format!("/{}", self.run.plan.bucket);
         let after = self.list_after.take().unwrap_or_else(|| self.key(number));
         let encode = |text: &str| percent_encoding::utf8_percent_encode(text, ENCODED).to_string();
         let (prefix, start) = (encode(&self.run.plan.prefix), encode(&after));
-        let query = format!("list-type=2&max-keys={PAGE_KEYS}&prefix={prefix}&start-after={start}");
+        let query = canonical_query(&format!("{kind}&max-keys={PAGE_KEYS}&prefix={prefix}&{marker}={start}"));
         let call = Call { method: Method::GET, path: &path, query: &query, content: Content::None };
         let page = self.connection.call_kept(call).await?;
         let (keys, last) = keys_of(&page);
