@@ -18,8 +18,8 @@ const IF_UNMODIFIED_SINCE: &str = "if-unmodified-since";
 pub enum Verdict {
     /// Go on.
     Proceed,
-    /// 304.
-    NotModified,
+    /// 304; names the header that says so.
+    NotModified(&'static str),
     /// 412; names the header that failed.
     Failed(&'static str),
 }
@@ -42,11 +42,13 @@ fn matches(list: &str, etag: &Etag, weak: bool) -> bool {
 ///
 /// # Errors
 /// `InvalidArgument` where headers contradict their query parameters.
-pub fn judge_read(head: &Head, prefix: &str, row: &ObjectRow) -> S3Result<Verdict> {
+pub fn judge_read(head: &Head, prefix: &str, row: &ObjectRow, now_ms: u64) -> S3Result<Verdict> {
     let header = |name: &str| head.header(&format!("{prefix}{name}"));
     // A date that cannot be read counts as absent (RFC 9110, sections 13.1.3 and 13.1.4).
     let date = |name: &str| Ok::<_, S3Error>(header(name)?.and_then(|text| Seconds::parse_http(&text)));
     let modified = Seconds::from_millis(row.modified.millis());
+    // S3 ignores an `If-Modified-Since` in the future. The row's time may be ahead of this gateway's.
+    let unchanged = modified..=modified.max(Seconds::from_millis(now_ms));
     if let Some(list) = header(IF_MATCH)? {
         if !matches(&list, &row.etag, false) {
             return Ok(Verdict::Failed("If-Match"));
@@ -56,10 +58,10 @@ pub fn judge_read(head: &Head, prefix: &str, row: &ObjectRow) -> S3Result<Verdic
     }
     if let Some(list) = header(IF_NONE_MATCH)? {
         if matches(&list, &row.etag, true) {
-            return Ok(Verdict::NotModified);
+            return Ok(Verdict::NotModified("If-None-Match"));
         }
-    } else if date(IF_MODIFIED_SINCE)?.is_some_and(|since| modified <= since) {
-        return Ok(Verdict::NotModified);
+    } else if date(IF_MODIFIED_SINCE)?.is_some_and(|since| unchanged.contains(&since)) {
+        return Ok(Verdict::NotModified("If-Modified-Since"));
     }
     Ok(Verdict::Proceed)
 }

@@ -37,7 +37,7 @@ pub(super) async fn attributes(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         limit: number(call, "x-amz-max-parts")?.unwrap_or(PARTS_MAX).min(PARTS_MAX),
     };
     let view = object_view(call, true).await?;
-    super::get::judge(call.head, &view)?;
+    super::get::judge(call, &view)?;
     let row = &view.row;
     let has = |name: &str| wanted.iter().any(|wanted| wanted == name);
     let mut xml = Writer::document(600);

@@ -70,11 +70,12 @@ async fn source(call: &mut Call<'_>) -> S3Result<Source> {
         return Err(Code::KeyTooLongError.into());
     }
     let (grant, view) = call.access.source(&named).await?;
-    match conditions::judge_read(call.head, "x-amz-copy-source-", &view.row)? {
+    match conditions::judge_read(call.head, "x-amz-copy-source-", &view.row, call.access.now_ms())? {
         Verdict::Proceed => {}
         // A copy is no read: what would be "not modified" there is a failed condition here.
-        Verdict::NotModified => return Err(conditions::failed("x-amz-copy-source-If-None-Match")),
-        Verdict::Failed(condition) => return Err(conditions::failed(&format!("x-amz-copy-source-{condition}"))),
+        Verdict::NotModified(condition) | Verdict::Failed(condition) => {
+            return Err(conditions::failed(&format!("x-amz-copy-source-{condition}")));
+        }
     }
     call.trace.end(Stage::Row);
     Ok(Source { grant, view, named: named.version })

@@ -71,7 +71,7 @@ pub(super) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         if let Some((_, failure)) = failed.take_if(|(row, _)| *row == view.row) {
             return Err(read_failure(failure));
         }
-        judge(call.head, &view)?;
+        judge(call, &view)?;
         let slice = match part {
             Some(number) => part_slice(&view, number)?,
             None => range_slice(call.head, range_header, &view.row)?,
@@ -103,12 +103,12 @@ fn is_gone(failure: &Failure) -> bool {
 }
 
 /// Decides the conditions of a read (C5).
-pub(super) fn judge(head: &Head, view: &ObjectView) -> S3Result<()> {
+pub(super) fn judge(call: &Call<'_>, view: &ObjectView) -> S3Result<()> {
     let row = &view.row;
-    match conditions::judge_read(head, "", row)? {
+    match conditions::judge_read(call.head, "", row, call.access.now_ms())? {
         Verdict::Proceed => Ok(()),
         Verdict::Failed(condition) => Err(conditions::failed(condition)),
-        Verdict::NotModified => {
+        Verdict::NotModified(_) => {
             let mut error = S3Error::from(Code::NotModified)
                 .header(header::ETAG, etag_value(&row.etag))
                 .header(header::LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header());

@@ -35,12 +35,15 @@ async fn y2_failed_source_conditions_are_412() {
         ("x-amz-copy-source-if-match", "\"x\"", 412),
         ("x-amz-copy-source-if-none-match", etag, 412),
         ("x-amz-copy-source-if-none-match", "\"x\"", 200),
-        ("x-amz-copy-source-if-modified-since", future, 412),
+        ("x-amz-copy-source-if-modified-since", future, 200),
         ("x-amz-copy-source-if-modified-since", past, 200),
         ("x-amz-copy-source-if-unmodified-since", past, 412),
     ] {
         server.send(copy("k", "bucket/s").header(name, value)).await.expect_status(status);
     }
+    let (source, name) = (server.send(request("HEAD", "/bucket/s")).await, "x-amz-copy-source-If-Modified-Since");
+    let unchanged = copy("k", "bucket/s").header(&name.to_lowercase(), source.header("last-modified").unwrap());
+    assert_eq!(server.send(unchanged).await.expect_status(412).element("Condition").unwrap(), name);
     // Its own condition is decided at commit.
     server.send(copy("k", "bucket/s").header("if-none-match", "*")).await.expect_error(412, "PreconditionFailed");
 }

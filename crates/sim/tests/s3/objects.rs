@@ -128,6 +128,8 @@ async fn c5_e3_conditions_on_reads_have_a_precedence() {
     let answer = put(&server, "k", b"v").await;
     let etag = answer.header("etag").expect("a tag").to_owned();
     let (past, future) = ("Wed, 21 Oct 2015 07:28:00 GMT", "Wed, 21 Oct 2099 07:28:00 GMT");
+    let read = get(&server, "k", &[]).await;
+    let modified = read.header("last-modified").expect("a date");
     let weak = format!("W/{etag}");
     let bare = etag.trim_matches('"').to_owned();
     for (headers, status) in [
@@ -139,9 +141,9 @@ async fn c5_e3_conditions_on_reads_have_a_precedence() {
         (vec![("if-unmodified-since", future)], 200),
         (vec![("if-none-match", etag.as_str())], 304),
         (vec![("if-none-match", "\"other\"")], 200),
-        (vec![("if-none-match", "\"other\""), ("if-modified-since", future)], 200),
+        (vec![("if-none-match", "\"other\""), ("if-modified-since", modified)], 200),
         (vec![("if-none-match", etag.as_str()), ("if-modified-since", past)], 304),
-        (vec![("if-modified-since", future)], 304),
+        (vec![("if-modified-since", future)], 200),
         (vec![("if-modified-since", past)], 200),
         (vec![("if-modified-since", "not a date")], 200),
         // E3: quotes do not matter; weak tags match in If-None-Match only.
