@@ -21,10 +21,11 @@ pub(crate) fn check(key: &str, value: &str) -> S3Result<()> {
     let is_allowed = |c: char| c.is_alphanumeric() || c.is_whitespace() && !c.is_control() || "+-=._:/@".contains(c);
     let fits = |text: &str, length_max| text.encode_utf16().count() <= length_max && text.chars().all(is_allowed);
     if key.is_empty() || !fits(key, KEY_LENGTH_MAX) {
-        return Code::InvalidTag.fail("The TagKey you have provided is invalid");
+        return Err(Code::InvalidTag.with("The TagKey you have provided is invalid").element("TagKey", key));
     }
     if !fits(value, VALUE_LENGTH_MAX) {
-        return Err(Code::InvalidTag.with("The TagValue you have provided is invalid").element("TagKey", key));
+        let error = Code::InvalidTag.with("The TagValue you have provided is invalid");
+        return Err(error.element("TagKey", key).element("TagValue", value));
     }
     if key.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("aws:")) {
         return Err(Code::InvalidTag.with("Your TagKey cannot be prefixed with aws:").element("TagKey", key));
@@ -34,10 +35,11 @@ pub(crate) fn check(key: &str, value: &str) -> S3Result<()> {
 
 /// Checks a set of at most `most` tags, and orders it by key.
 fn checked(mut tags: Tags, most: usize) -> S3Result<Tags> {
-    if tags.len() > most {
-        return Code::InvalidTag.fail(format!("A tag set cannot have more than {most} tags"));
-    }
     tags.iter().try_for_each(|(key, value)| check(key, value))?;
+    if tags.len() > most {
+        let counted = if most == BUCKET_TAGS_MAX { "Bucket tag count" } else { "Object tags" };
+        return Code::BadRequest.fail(format!("{counted} cannot be greater than {most}"));
+    }
     tags.sort();
     match tags.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         Some(pair) => {
@@ -50,10 +52,14 @@ fn checked(mut tags: Tags, most: usize) -> S3Result<Tags> {
 /// Reads `x-amz-tagging`, which is encoded like a query.
 pub(crate) fn from_header(head: &Head) -> S3Result<Tags> {
     let Some(text) = head.header(HEADER)? else { return Ok(Tags::new()) };
-    let malformed = |_| S3Error::argument(HEADER, &text, "The header must be URL query parameters in UTF-8.");
+    let malformed = || S3Error::argument(HEADER, &text, "The header must be URL query parameters in UTF-8.");
     let tags = text.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        Ok((decode(key, true).map_err(malformed)?, decode(value, true).map_err(malformed)?))
+        // Tags that are joined with commas, as in `a=1,b=2`, are no query.
+        if key.is_empty() || value.contains(',') && value.contains('=') {
+            return Err(malformed());
+        }
+        decode(key, true).ok().zip(decode(value, true).ok()).ok_or_else(malformed)
     });
     checked(tags.collect::<S3Result<_>>()?, OBJECT_TAGS_MAX)
 }

@@ -56,12 +56,17 @@ async fn wrong_tags_are_refused_and_nothing_is_stored() {
         &[("k", &long_value)],
         &[("aws:k", "")],
         &[("k", "*")],
-        &eleven,
     ] {
         server.send(tag("/bucket/k", tags)).await.expect_error(400, "InvalidTag");
     }
     server.send(put("a=1&a=2")).await.expect_error(400, "InvalidTag");
-    server.send(put("a=%ff")).await.expect_error(400, "InvalidArgument");
+    server.send(tag("/bucket/k", &eleven)).await.expect_error(400, "BadRequest");
+    server.send(put(&names.join("&"))).await.expect_error(400, "BadRequest");
+    for header in ["a=%ff", "=", "a=1,b=2"] {
+        server.send(put(header)).await.expect_error(400, "InvalidArgument");
+    }
+    let refused = server.send(put("a=1*")).await.expect_error(400, "InvalidTag");
+    assert_eq!(["TagKey", "TagValue"].map(|name| refused.element(name).unwrap()), ["a", "1*"]);
     assert_eq!(values(&server, "/bucket/k").await, [value]);
 }
 
