@@ -76,7 +76,7 @@ codes! {
     AccessControlListNotSupported 400 "The bucket does not allow ACLs.";
     InvalidTag 400 "The tag provided was not a valid tag.";
     IllegalVersioningConfigurationException 400 "The Versioning element must be specified.";
-    InvalidRetentionPeriod 400 "The default retention period must be a positive integer of at most 100 years.";
+    MissingRequestBodyError 400 "Request Body is empty";
     InvalidWriteOffset 400 "The write offset value that you specified does not match the current object size.";
     TooManyParts 400 "You have attempted to add more parts than the maximum of 10000 that are allowed for this object.";
     TooManyConfigurations 400 "You are attempting to create a new configuration but have already reached the limit.";

@@ -61,7 +61,8 @@ pub(crate) fn from_headers(head: &Head) -> S3Result<Option<ObjectLock>> {
     let retention = match (head.header(MODE_HEADER)?, head.header(UNTIL_HEADER)?) {
         (None, None) => None,
         (Some(mode), Some(until)) => Some(Retention {
-            mode: parse_mode(&mode).ok_or_else(|| S3Error::argument(MODE_HEADER, &mode, "Unknown retention mode."))?,
+            mode: parse_mode(&mode)
+                .ok_or_else(|| S3Error::argument(MODE_HEADER, &mode, "Unknown wormMode directive."))?,
             until_ms: parse_date(&until).ok_or_else(|| {
                 S3Error::argument(UNTIL_HEADER, &until, "The retain until date must be provided in ISO 8601 format")
             })?,
@@ -127,8 +128,11 @@ pub(crate) fn read_rule(root: &Element) -> S3Result<LockRule> {
         _ => return Err(Code::MalformedXML.into()),
     };
     let count: i64 = value(default, name, |text| text.parse().ok())?;
-    let count =
-        u32::try_from(count).ok().filter(|_| (1..=most).contains(&count)).ok_or(Code::InvalidRetentionPeriod)?;
+    let invalid = || {
+        let why = if count > most { "too large" } else { "must be a positive integer value" };
+        S3Error::argument(name, &count.to_string(), format!("Default retention period {why}."))
+    };
+    let count = u32::try_from(count).ok().filter(|_| (1..=most).contains(&count)).ok_or_else(invalid)?;
     Ok(LockRule { default: Some(DefaultRetention { mode, count, in_years }) })
 }
 

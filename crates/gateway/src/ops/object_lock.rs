@@ -10,7 +10,7 @@ use plinth_protocol::meta::{ObjectChange, RefusalKind, RetentionChange};
 use super::configuration::configure;
 use super::object_view::{change_object, object_view};
 use crate::call::Call;
-use crate::error::{Code, S3Result};
+use crate::error::{Code, S3Error, S3Result};
 use crate::lock;
 use crate::reply::{self, Body};
 use crate::s3_context::Stated;
@@ -25,6 +25,9 @@ pub(super) async fn get_configuration(call: &mut Call<'_>) -> S3Result<Response<
 
 /// PutObjectLockConfiguration.
 pub(super) async fn put_configuration(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    if matches!(call.head.content_length(), None | Some(0)) && !call.head.is_transfer_chunked() {
+        return Err(Code::MissingRequestBodyError.into());
+    }
     let rule = lock::read_rule(&call.xml(&OBJECT_LOCK).await?)?;
     configure(call, StatusCode::OK, BucketChange::Lock(rule)).await
 }
@@ -43,6 +46,11 @@ pub(super) async fn put_retention(call: &mut Call<'_>) -> S3Result<Response<Body
     let retention = lock::read_retention(&call.xml(&RETENTION).await?)?;
     call.authorise_stated(Stated { lock: ObjectLock { retention, ..ObjectLock::default() }, ..Stated::default() })
         .await?;
+    // S3 says this before it looks for the key.
+    if let Some(over) = retention.filter(|retention| retention.until_ms <= call.access.now_ms()) {
+        let error = S3Error::from(RefusalKind::RetentionOver).element("ArgumentName", "RetainUntilDate");
+        return Err(error.element("ArgumentValue", lock::show_date(over.until_ms)));
+    }
     let bypass = bypasses(call, call.grant()?, None).await?;
     change_object(call, StatusCode::OK, ObjectChange::Retention(RetentionChange { retention, bypass })).await
 }

@@ -172,6 +172,6 @@ async fn check_lock(call: &Call<'_>, properties: &Properties) -> S3Result<()> {
     if properties.lock.is_some() && rule.is_none() && Box::pin(call.store.rules(call.grant()?)).await?.lock.is_none() {
         return Err(RefusalKind::LockNotEnabled.into());
     }
-    let is_retained = properties.lock.as_ref().is_some_and(|lock| lock.retention.is_some());
-    if is_retained || rule.is_some_and(|rule| rule.default.is_some()) { call.demand_checksum() } else { Ok(()) }
+    let is_locked = properties.lock.is_some();
+    if is_locked || rule.is_some_and(|rule| rule.default.is_some()) { call.demand_checksum() } else { Ok(()) }
 }

@@ -79,6 +79,8 @@ async fn g1_only_governance_yields_and_only_to_a_caller_who_may_bypass_it_and_as
 #[tokio::test]
 async fn g2_a_legal_hold_protects_until_it_is_lifted() {
     let server = locking().await;
+    let unproved = request("PUT", "/bucket/k").header("x-amz-object-lock-legal-hold", "ON").body("v");
+    server.send(unproved).await.expect_error(400, "InvalidRequest");
     let version = id(&server.send(request("PUT", "/bucket/k")).await);
     let status = async || server.send(request("GET", "/bucket/k?legal-hold")).await;
     status().await.expect_error(404, "NoSuchObjectLockConfiguration");
@@ -123,8 +125,9 @@ async fn a_lock_that_cannot_hold_is_refused() {
     server.send(configure(day)).await.expect_error(409, "InvalidBucketState");
     server.send(versioning("Enabled")).await.expect_status(200);
     for (ask, status, code) in [
-        (configure("<Mode>COMPLIANCE</Mode><Days>0</Days>"), 400, "InvalidRetentionPeriod"),
-        (configure("<Mode>COMPLIANCE</Mode><Years>101</Years>"), 400, "InvalidRetentionPeriod"),
+        (configure("<Mode>COMPLIANCE</Mode><Days>0</Days>"), 400, "InvalidArgument"),
+        (configure("<Mode>COMPLIANCE</Mode><Years>101</Years>"), 400, "InvalidArgument"),
+        (request("PUT", "/bucket?object-lock"), 400, "MissingRequestBodyError"),
         (configure("<Mode>COMPLIANCE</Mode><Days>1</Days><Years>1</Years>"), 400, "MalformedXML"),
         (configure("<Mode>compliance</Mode><Days>1</Days>"), 400, "MalformedXML"),
         (configure(&format!("{day}<DefaultEventHold/>")), 501, "NotImplemented"),
@@ -142,6 +145,12 @@ async fn a_lock_that_cannot_hold_is_refused() {
     // An object from before the lock can get one.
     server.send(retain("COMPLIANCE", UNTIL)).await.expect_status(200);
     server.send(of("DELETE", "null")).await.expect_error(403, "AccessDenied");
+}
+
+#[tokio::test]
+async fn a_date_in_the_past_is_refused_before_the_key_is_looked_for() {
+    let answer = locking().await.send(retain("GOVERNANCE", "2001-01-01T00:00:00Z")).await;
+    assert_eq!(answer.expect_error(400, "InvalidArgument").element("ArgumentName").unwrap(), "RetainUntilDate");
 }
 
 #[tokio::test]
