@@ -547,16 +547,24 @@ async fn find_bucket(client: &Client, name: &str, fresh: bool) -> S3Result<Optio
 
 /// Returns the error for a version that does not exist or is a delete marker.
 fn missing(question: Question<'_>, version: Option<&str>, marker: Option<ObjectRow>) -> S3Error {
+    use Action::{DeleteObjectTagging, GetObjectTagging, PutObjectLegalHold, PutObjectRetention, PutObjectTagging};
+    let means_marker = version.is_some()
+        || matches!(
+            question.action,
+            GetObjectTagging | PutObjectTagging | DeleteObjectTagging | PutObjectRetention | PutObjectLegalHold
+        );
     let error = match (version, &marker) {
+        (_, Some(row)) if means_marker && matches!(question.item, Item::Target) => {
+            S3Error::from(Code::MethodNotAllowed)
+                .element("ResourceType", "DeleteMarker")
+                .header(ALLOW, HeaderValue::from_static("DELETE"))
+                .header(LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header())
+        }
         (None, _) => S3Error::from(Code::NoSuchKey).element("Key", question.key),
         (Some(id), None) => S3Error::from(Code::NoSuchVersion).element("Key", question.key).element("VersionId", id),
-        (Some(_), Some(_)) if !matches!(question.item, Item::Target) => {
+        (Some(_), Some(_)) => {
             Code::InvalidRequest.with("The source of a copy request may not refer to a delete marker by version id.")
         }
-        (Some(_), Some(row)) => S3Error::from(Code::MethodNotAllowed)
-            .element("ResourceType", "DeleteMarker")
-            .header(ALLOW, HeaderValue::from_static("DELETE"))
-            .header(LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header()),
     };
     let Some(row) = marker.filter(|_| matches!(question.item, Item::Target)) else { return error };
     error

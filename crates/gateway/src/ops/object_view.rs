@@ -37,7 +37,10 @@ pub(super) async fn change_object(
         match outcome {
             Outcome::Refused(refusal) if refusal.kind == RefusalKind::PreconditionFailed => {}
             Outcome::Refused(refusal)
-                if matches!(refusal.kind, RefusalKind::NoSuchKey | RefusalKind::NoSuchVersion) =>
+                if matches!(
+                    refusal.kind,
+                    RefusalKind::NoSuchKey | RefusalKind::NoSuchVersion | RefusalKind::DeleteMarker
+                ) =>
             {
                 // A read says so only to those who may know (X2).
                 object_view(call, false).await?;

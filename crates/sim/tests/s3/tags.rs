@@ -71,6 +71,21 @@ async fn wrong_tags_are_refused_and_nothing_is_stored() {
 }
 
 #[tokio::test]
+async fn v2_a_delete_marker_has_no_tags_and_only_those_who_may_list_learn_of_it() {
+    let server = Server::with_bucket().await;
+    server.send(crate::versions::versioning("Enabled")).await.expect_status(200);
+    server.send(request("DELETE", "/bucket/k")).await.expect_status(204);
+    let tagger = json!({"Effect": "Allow", "Action": "s3:*Tagging", "Resource": "*"});
+    let tagger = server.user_with("account-1", "u", tagger).await;
+    for ask in [request("GET", "/bucket/k?tagging"), tag("/bucket/k", &[]), request("DELETE", "/bucket/k?tagging")] {
+        let answer = server.send(ask.clone()).await.expect_error(405, "MethodNotAllowed");
+        assert_eq!(answer.element("ResourceType").unwrap(), "DeleteMarker");
+        assert_eq!(answer.header("x-amz-delete-marker"), Some("true"));
+        server.send_as(&tagger, ask).await.expect_error(403, "AccessDenied");
+    }
+}
+
+#[tokio::test]
 async fn k8_a_configuration_needs_a_checksum() {
     let server = Server::with_bucket().await;
     let bare = request("PUT", "/bucket?tagging").body(tag("/bucket", &[("a", "1")]).body);
