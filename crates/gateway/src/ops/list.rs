@@ -158,8 +158,7 @@ pub(super) async fn list_v2(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     // Clients that page in a loop begin with an empty one.
     let place = match token.filter(|token| !token.is_empty()) {
         Some(token) => Some(decode_token(token)?),
-        None if start_after.is_empty() => None,
-        None => Some(Place { after: start_after.clone(), is_prefix: false }),
+        None => place_behind(&start_after, &terms),
     };
     let token = token.map(str::to_owned);
     let page = page(call, &terms, place).await?;
@@ -191,9 +190,7 @@ pub(super) async fn list_v1(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     }
     let terms = terms(&call.head.query)?;
     let marker = term(&call.head.query, "marker")?;
-    let place =
-        (!marker.is_empty()).then(|| Place { is_prefix: is_common_prefix(&marker, &terms), after: marker.clone() });
-    let page = page(call, &terms, place).await?;
+    let page = page(call, &terms, place_behind(&marker, &terms)).await?;
 
     let mut xml = Writer::document(600 + page.entries.len() * 420 + page.prefixes.len() * 80);
     xml.root("ListBucketResult");
@@ -208,12 +205,16 @@ pub(super) async fn list_v1(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     Ok(reply::xml(xml))
 }
 
-/// Returns whether a marker is what NextMarker says for a common prefix: everything under it has
-/// been shown with it.
-fn is_common_prefix(marker: &str, terms: &Terms) -> bool {
-    let Some(delimiter) = terms.delimiter.as_deref() else { return false };
-    let Some(rest) = marker.strip_prefix(terms.prefix.as_str()) else { return false };
-    rest.find(delimiter).is_some_and(|at| at + delimiter.len() == rest.len())
+/// Returns the common prefix that a marker lies in. It does not sort after the marker, so the listing skips all of it (L2).
+pub(super) fn common_prefix<'a>(marker: &'a str, prefix: &str, delimiter: Option<&str>) -> Option<&'a str> {
+    let delimiter = delimiter?;
+    let at = marker.strip_prefix(prefix)?.find(delimiter)?;
+    Some(&marker[..prefix.len() + at + delimiter.len()])
+}
+
+fn place_behind(marker: &str, terms: &Terms) -> Option<Place> {
+    let common = common_prefix(marker, &terms.prefix, terms.delimiter.as_deref());
+    (!marker.is_empty()).then(|| Place { after: common.unwrap_or(marker).to_owned(), is_prefix: common.is_some() })
 }
 
 fn write_page(xml: &mut Writer, page: &ListPage, terms: &Terms, owners: Option<Owners<'_>>) {
@@ -269,18 +270,16 @@ mod tests {
     }
 
     #[test]
-    fn l4_a_marker_that_names_a_common_prefix_skips_it() {
-        let terms = |prefix: &str| Terms {
-            prefix: prefix.into(),
-            delimiter: Some("/".into()),
-            max_keys: 1,
-            encoding: UrlEncoded::No,
-        };
-        assert!(is_common_prefix("a/", &terms("")));
-        assert!(is_common_prefix("p/a/", &terms("p/")));
-        assert!(!is_common_prefix("a/b", &terms("")));
-        assert!(!is_common_prefix("a/b/", &terms("")));
-        assert!(!is_common_prefix("a", &terms("")));
+    fn l2_a_marker_lies_in_the_common_prefix_that_its_key_would() {
+        for (marker, prefix, common) in [
+            ("a/", "", Some("a/")),
+            ("p/a/", "p/", Some("p/a/")),
+            ("a/b/", "", Some("a/")),
+            ("a", "", None),
+            ("a/b", "p/", None),
+        ] {
+            assert_eq!(common_prefix(marker, prefix, Some("/")), common);
+        }
     }
 
     proptest! {

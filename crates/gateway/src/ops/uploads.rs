@@ -6,7 +6,7 @@ use plinth_protocol::meta::{LIST_ENTRIES_MAX, PartsPage, UploadEntry, UploadsPag
 use plinth_protocol::object::{Etag, UploadRow};
 
 use super::lifecycle::Outlook;
-use super::list::{encoding, page_size, term};
+use super::list::{common_prefix, encoding, page_size, term};
 use super::multipart::{open_upload, upload_id};
 use crate::acl::Owners;
 use crate::call::Call;
@@ -83,11 +83,12 @@ pub(super) async fn list_uploads(call: &mut Call<'_>) -> S3Result<Response<Body>
                 .map_err(|_| S3Error::argument("upload-id-marker", text, "Invalid uploadId marker"))?,
         )),
     };
+    let after_key = common_prefix(&key_marker, &prefix, delimiter.as_deref()).unwrap_or(&key_marker);
     let ask = UploadsQuery {
         bucket: GRANTED_BUCKET,
         prefix: prefix.clone(),
         delimiter: delimiter.clone(),
-        after_key: Some(key_marker.clone()).filter(|key| !key.is_empty()),
+        after_key: Some(after_key.to_owned()).filter(|key| !key.is_empty()),
         after_upload,
         limit: limit.clamp(1, LIST_ENTRIES_MAX),
     };
@@ -108,7 +109,9 @@ pub(super) async fn list_uploads(call: &mut Call<'_>) -> S3Result<Response<Body>
     if let Some(delimiter) = &delimiter {
         xml.name("Delimiter", delimiter, encoding);
     }
-    xml.name("Prefix", &prefix, encoding);
+    if call.head.query.has("prefix") {
+        xml.name("Prefix", &prefix, encoding);
+    }
     if encoding == UrlEncoded::Yes {
         xml.plain("EncodingType", b"url");
     }
@@ -126,17 +129,14 @@ pub(super) async fn list_uploads(call: &mut Call<'_>) -> S3Result<Response<Body>
     Ok(reply::xml(xml))
 }
 
-/// Where the next page begins: after the last upload or the last common prefix, whichever is later.
+/// Names the last upload, also on the last page. A common prefix after it counts only where another page follows.
 fn write_next_markers(xml: &mut Writer, page: &UploadsPage, encoding: UrlEncoded) {
-    match (page.uploads.last(), page.prefixes.last()) {
-        _ if !page.more => {}
-        (Some(entry), prefix) if prefix.is_none_or(|prefix| entry.key > *prefix) => {
-            xml.name("NextKeyMarker", &entry.key, encoding);
-            xml.text("NextUploadIdMarker", &entry.upload.to_string());
-        }
-        (_, Some(prefix)) => xml.name("NextKeyMarker", prefix, encoding),
-        _ => {}
-    }
+    let (key, upload) = match (page.uploads.last(), page.prefixes.last().filter(|_| page.more)) {
+        (Some(entry), prefix) if Some(&entry.key) > prefix => (entry.key.as_str(), entry.upload.to_string()),
+        (_, prefix) => (prefix.map_or("", String::as_str), String::new()),
+    };
+    xml.name("NextKeyMarker", key, encoding);
+    xml.text("NextUploadIdMarker", &upload);
 }
 
 /// One `Upload` of a listing.

@@ -181,3 +181,27 @@ async fn p2_attributes_also_need_the_permission_to_read_and_a_version_its_own() 
     server.send_as(&user, request("GET", "/bucket/k?versionId=null")).await.expect_status(200);
     server.send_as(&user, request("GET", "/bucket/k")).await.expect_error(403, "AccessDenied");
 }
+
+#[tokio::test]
+async fn l2_a_marker_inside_a_common_prefix_skips_all_of_it() {
+    let server = Server::with_bucket().await;
+    for key in ["a/1", "a/2", "b"] {
+        server.send(request("PUT", &format!("/bucket/{key}"))).await.expect_status(200);
+        server.send(request("POST", &format!("/bucket/{key}?uploads"))).await.expect_status(200);
+    }
+    for marker in ["marker", "list-type=2&start-after", "versions&key-marker", "uploads&key-marker"] {
+        let page = server.send(request("GET", &format!("/bucket?delimiter=%2F&{marker}=a%2F1"))).await;
+        assert_eq!((page.elements("Key"), page.element("CommonPrefixes")), (vec!["b".into()], None), "{marker}");
+    }
+}
+
+#[tokio::test]
+async fn m8_the_last_page_of_uploads_has_markers_too() {
+    let server = Server::with_bucket().await;
+    let empty = server.send(request("GET", "/bucket?uploads")).await.expect_status(200);
+    assert_eq!((empty.element("NextKeyMarker"), empty.element("Prefix")), (Some(String::new()), None));
+    start(&server, |create| create).await;
+    let page = server.send(request("GET", "/bucket?uploads")).await.expect_status(200);
+    assert_eq!(page.elements("NextKeyMarker"), ["m"]);
+    assert_eq!(page.elements("NextUploadIdMarker"), page.elements("UploadId"));
+}
