@@ -6,6 +6,7 @@
 use http::header::{self, HeaderName};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use plinth_protocol::record;
+use std::sync::Arc;
 
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::{HEADER_COUNT_MAX, Head};
@@ -183,16 +184,15 @@ impl CrossOrigin {
     /// Reads a preflight, or a request itself. As in S3, a method that either announces counts instead of its own.
     ///
     /// # Errors
-    /// `BadRequest` without an origin, and for a method or a header's name that no rule can have.
+    /// `BadRequest` without an origin, and for an announced method or a header's name that no rule can have.
     pub fn read(head: &Head) -> S3Result<Self> {
         let origin = head.header("origin")?.filter(|origin| !origin.is_empty());
         let origin =
             origin.ok_or_else(|| Code::BadRequest.with("Insufficient information. Origin request header needed."))?;
         let announced = head.header(REQUEST_METHOD)?;
         let method = announced.as_deref().unwrap_or(head.method.as_str());
-        if !METHODS.contains(&method) {
-            let shown = announced.as_deref().unwrap_or("null");
-            return Code::BadRequest.fail(format!("Invalid Access-Control-Request-Method: {shown}"));
+        if announced.is_some() && !METHODS.contains(&method) {
+            return Err(invalid_method(method));
         }
         let mut headers = Vec::new();
         let names = head.header("access-control-request-headers")?.unwrap_or_default();
@@ -209,17 +209,23 @@ impl CrossOrigin {
     /// Answers a preflight by the rules of its bucket.
     ///
     /// # Errors
-    /// `AccessForbidden` unless a rule allows it.
-    pub fn preflight(&self, head: &Head, cors: Option<&Cors>) -> S3Result<Response<Body>> {
+    /// `AccessForbidden` unless a rule allows it, also without a bucket. `BadRequest` if there are rules but no method.
+    pub fn preflight(&self, head: &Head, cors: S3Result<Option<Arc<Cors>>>) -> S3Result<Response<Body>> {
         let mut response = reply::empty(StatusCode::OK);
-        let error: S3Error = match cors {
-            Some(cors) if cors.allow(self, response.headers_mut()) => return Ok(response),
-            Some(_) => Code::AccessForbidden.into(),
-            None => Code::AccessForbidden.with("CORSResponse: CORS is not enabled for this bucket."),
+        let (text, resource) = match cors {
+            Ok(Some(_)) if !METHODS.contains(&self.method.as_str()) => return Err(invalid_method("null")),
+            Ok(Some(cors)) if cors.allow(self, response.headers_mut()) => return Ok(response),
+            Ok(Some(_)) => (Code::AccessForbidden.text(), if head.target.key.is_some() { "OBJECT" } else { "BUCKET" }),
+            Ok(None) => ("CORSResponse: CORS is not enabled for this bucket.", "BUCKET"),
+            Err(error) if error.code() == Code::NoSuchBucket => ("CORSResponse: The bucket does not exist.", "BUCKET"),
+            Err(error) => return Err(error),
         };
-        let resource = if head.target.key.is_some() { "OBJECT" } else { "BUCKET" };
-        Err(error.element("Method", &self.method).element("ResourceType", resource))
+        Err(Code::AccessForbidden.with(text).element("Method", &self.method).element("ResourceType", resource))
     }
+}
+
+fn invalid_method(method: &str) -> S3Error {
+    Code::BadRequest.with(format!("Invalid Access-Control-Request-Method: {method}"))
 }
 
 #[cfg(test)]

@@ -329,7 +329,7 @@ impl Gateway {
         let (asked, tenant) = (CrossOrigin::read(head)?, origin.anonymous());
         limits::admit(&self.inner, &tenant, head, trace).await?;
         let client = self.inner.client.on_behalf_of(tenant);
-        asked.preflight(head, public_document::<Cors>(&client, head.bucket(), DocumentKind::Cors).await?.as_deref())
+        asked.preflight(head, public_document::<Cors>(&client, head.bucket(), DocumentKind::Cors).await)
     }
 
     /// Adds to any answer what the bucket's CORS rules allow.

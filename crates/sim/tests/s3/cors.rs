@@ -60,7 +60,9 @@ async fn n2_a_preflight_is_answered_by_the_first_rule_that_allows_all_that_it_as
     let server = Server::with_bucket().await;
     let ask = |request| server.send_as(ANONYMOUS, request);
     ask(preflight("/bucket/k", PAGE, "PUT")).await.expect_error(403, "AccessForbidden");
-    ask(preflight("/absent/k", PAGE, "PUT")).await.expect_error(404, "NoSuchBucket");
+    ask(preflight("/absent/k", PAGE, "PUT")).await.expect_error(403, "AccessForbidden");
+    let bare = ask(request("OPTIONS", "/bucket/k").header("origin", PAGE)).await.expect_error(403, "AccessForbidden");
+    assert_eq!([bare.elements("Method"), bare.elements("ResourceType")].concat(), ["OPTIONS", "BUCKET"]);
     server.set_cors(&before_any(APP)).await;
     let naming = |names| preflight("/bucket/k", PAGE, "PUT").header("access-control-request-headers", names);
     let answer = ask(naming("X-AMZ-Date,x-amz-meta-a")).await.expect_status(200);
