@@ -456,6 +456,7 @@ fn name_target(head: &Head, error: &S3Error) -> Vec<(&'static str, String)> {
         | Code::BucketNotEmpty
         | Code::BucketAlreadyExists
         | Code::BucketAlreadyOwnedByYou => bucket().into_iter().collect(),
+        Code::MethodNotAllowed => vec![("Method", head.method.to_string())],
         Code::NoSuchKey => key().into_iter().collect(),
         Code::NoSuchUpload => head.query.get("uploadId").map(|id| ("UploadId", id.to_owned())).into_iter().collect(),
         _ => Vec::new(),

@@ -67,10 +67,13 @@ pub fn unsatisfiable(size_bytes: u64) -> S3Error {
 /// Parses `x-amz-copy-source-range`: both ends given, inside the source (Y4).
 ///
 /// # Errors
-/// `InvalidArgument` for any other form, and outside the source.
+/// `InvalidRequest` if it begins beyond the source. `InvalidArgument` if it ends there, and for any other form.
 pub fn parse_copy_source(text: &str, size_bytes: u64) -> S3Result<Range<u64>> {
     match ByteRange::parse(text) {
         Some(ByteRange::From { first, last: Some(last) }) if last < size_bytes => Ok(first..last + 1),
+        Some(ByteRange::From { first, last: Some(_) }) if first > size_bytes => {
+            Code::InvalidRequest.fail(format!("The range begins beyond the source, which has {size_bytes} bytes."))
+        }
         Some(ByteRange::From { last: Some(_), .. }) => Err(S3Error::argument(
             "x-amz-copy-source-range",
             text,

@@ -153,7 +153,8 @@ pub(super) fn of_new_bucket(call: &Call<'_>, owner: &str, location: Option<&str>
     settings.ownership = Some(config.default_object_ownership);
     if let Some(name) = call.head.header("x-amz-object-ownership")? {
         call.access.new_bucket(Action::PutBucketOwnershipControls, location)?;
-        settings.ownership = Some(parse_ownership(&name).ok_or(Code::InvalidArgument)?);
+        let unknown = || S3Error::argument("x-amz-object-ownership", &name, "There is no such object ownership.");
+        settings.ownership = Some(parse_ownership(&name).ok_or_else(unknown)?);
     }
     let stated = StatedAcl::from_headers(call.head)?.map(|stated| stated.resolve(owner, owner)).transpose()?;
     settings.acl = stated.and_then(|new| acl::stored(new, owner));

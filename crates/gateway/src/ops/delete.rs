@@ -125,7 +125,7 @@ async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result
         let (version, is_too_long) = (one.version.as_deref(), one.key.len() > KEY_BYTES_MAX);
         let grant = match version.map(|text| version_id::parse("VersionId", text)).transpose() {
             _ if is_too_long => Err(Code::KeyTooLongError.into()),
-            Err(error) => Err(error),
+            Err(_) => Err(Code::NoSuchVersion.into()),
             Ok(_) => call.access.each_key(Action::DeleteObject, &one.key, version, one.expectation.as_ref()).await,
         };
         grants.push(match grant {

@@ -57,7 +57,11 @@ impl Website {
     pub fn read(root: &Element) -> S3Result<Self> {
         if let Some(all) = root.child("RedirectAllRequestsTo")? {
             let redirect = Redirect::read(all)?;
-            if root.children.len() > 1 || redirect.host.is_none() {
+            if root.children.len() > 1 {
+                let text = "A website that redirects all requests can have no other setting.";
+                return Err(S3Error::argument("RedirectAllRequestsTo", "not null", text));
+            }
+            if redirect.host.is_none() {
                 return Err(Code::MalformedXML.into());
             }
             return Ok(Website {
@@ -128,7 +132,7 @@ impl RoutingRule {
             return Ok(RoutingRule { key_prefix: None, error_status: None, redirect });
         };
         if condition.children.is_empty() {
-            return Err(Code::MalformedXML.into());
+            return Code::InvalidRequest.fail("A Condition is empty. Omit it to redirect every request.");
         }
         let is_error = |status| matches!(status, 400..=417 | 500..=505);
         Ok(RoutingRule {
@@ -239,7 +243,7 @@ mod tests {
         let one_more = "<RoutingRule><Redirect><HostName>h</HostName></Redirect></RoutingRule>";
         for (content, code) in [
             (String::new(), Code::InvalidArgument),
-            (format!("{ALL}{INDEX}"), Code::MalformedXML),
+            (format!("{ALL}{INDEX}"), Code::InvalidArgument),
             (ALL.replace("<HostName>h</HostName>", ""), Code::MalformedXML),
             (ALL.replace("http", "ftp"), Code::InvalidRequest),
             (ALL.replace(">h<", ">h&#13;&#10;a: b<"), Code::InvalidRequest),
@@ -252,7 +256,7 @@ mod tests {
             (changed("302", "3xx"), Code::MalformedXML),
             (changed("404", "399"), Code::InvalidRequest),
             (changed("<ReplaceKeyWith>k</ReplaceKeyWith>", ""), Code::MalformedXML),
-            (changed("<RoutingRule><Redirect>", "<RoutingRule><Condition/><Redirect>"), Code::MalformedXML),
+            (changed("<RoutingRule><Redirect>", "<RoutingRule><Condition/><Redirect>"), Code::InvalidRequest),
             (changed("<ReplaceKeyWith>", "<ReplaceKeyPrefixWith/><ReplaceKeyWith>"), Code::InvalidRequest),
         ] {
             assert_eq!(read(document(&content).as_bytes()).expect_err(&content).code(), code, "{content}");

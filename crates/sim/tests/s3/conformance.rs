@@ -1,8 +1,9 @@
 //! Small things in which other people's suites and clients expect what AWS does.
 
-use crate::callers::policy;
+use crate::callers::{policy, with_md5};
 use crate::client::{Answer, OTHER_KEY, Request, Server, request};
 use crate::objects::crc32_base64;
+use crate::websites::website;
 use serde_json::json;
 
 async fn with_object() -> Server {
@@ -204,4 +205,16 @@ async fn m8_the_last_page_of_uploads_has_markers_too() {
     let page = server.send(request("GET", "/bucket?uploads")).await.expect_status(200);
     assert_eq!(page.elements("NextKeyMarker"), ["m"]);
     assert_eq!(page.elements("NextUploadIdMarker"), page.elements("UploadId"));
+}
+
+#[tokio::test]
+async fn wrong_settings_of_a_bucket_have_the_codes_of_aws() {
+    let server = Server::with_bucket().await;
+    let put = |more| server.send(with_md5(request("PUT", "/bucket?website").body(website(more))));
+    let all = "<RedirectAllRequestsTo><HostName>h</HostName></RedirectAllRequestsTo>";
+    put(all).await.expect_error(400, "InvalidArgument");
+    let rule = "<RoutingRules><RoutingRule><Condition/><Redirect><HostName>h</HostName></Redirect></RoutingRule></RoutingRules>";
+    put(rule).await.expect_error(400, "InvalidRequest");
+    let answer = server.send(request("PUT", "/new").header("x-amz-object-ownership", "Nobody")).await;
+    assert_eq!(answer.expect_error(400, "InvalidArgument").elements("ArgumentName"), ["x-amz-object-ownership"]);
 }

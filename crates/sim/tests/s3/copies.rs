@@ -93,6 +93,7 @@ async fn e2_y4_part_copies_take_exact_ranges() {
     for bad in ["bytes=0-", "bytes=-5", "bytes=0-100000", "0-5", "bytes=5-1"] {
         server.send(part(bad)).await.expect_error(400, "InvalidArgument");
     }
+    server.send(part("bytes=200000-200001")).await.expect_error(400, "InvalidRequest");
     let answer = server.send(part("bytes=10-99998")).await.expect_status(200);
     let tag = answer.element("ETag").expect("a tag");
     let list = format!(

@@ -96,6 +96,8 @@ async fn v2_a_delete_marker_hides_its_key_until_it_is_deleted() {
     server.send(copy(&format!("/bucket/k?versionId={marker}"))).await.expect_error(400, "InvalidRequest");
     server.send(request("PUT", "/bucket/k").header("if-match", "*")).await.expect_error(404, "NoSuchKey");
     server.send(request("DELETE", "/bucket/k?tagging")).await.expect_error(405, "MethodNotAllowed");
+    let tags = server.send(request("GET", "/bucket/k?tagging")).await.expect_error(405, "MethodNotAllowed");
+    assert_eq!(tags.elements("Method"), ["GET"]);
     let listing = server.send(request("GET", "/bucket?versions")).await;
     assert_eq!(
         (listing.elements("DeleteMarker").len(), listing.elements("IsLatest")),
@@ -184,7 +186,7 @@ async fn d2_a_batch_deletes_versions_and_makes_markers() {
         .map(|id| format!("<Object><Key>k</Key><VersionId>{id}</VersionId></Object>"));
     let document = format!("<Delete>{}<Object><Key>k</Key></Object></Delete>", named.concat());
     let answer = server.send(with_md5(request("POST", "/bucket?delete").body(document))).await.expect_status(200);
-    assert_eq!((answer.elements("Deleted").len(), answer.elements("Code")), (3, vec!["InvalidArgument".into()]));
+    assert_eq!((answer.elements("Deleted").len(), answer.elements("Code")), (3, vec!["NoSuchVersion".into()]));
     assert_eq!(ids(&server).await, answer.elements("DeleteMarkerVersionId"));
 }
 
