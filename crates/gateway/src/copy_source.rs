@@ -13,7 +13,7 @@ pub(crate) struct CopySource {
 }
 
 /// Reads `x-amz-copy-source`: the leading `/` is optional, `?versionId=` is split off literally, the
-/// rest is percent-decoded once (Y1).
+/// rest is decoded once, with `+` as a space (Y1).
 ///
 /// # Errors
 /// `InvalidArgument`; `NotImplemented` for an access-point ARN.
@@ -33,7 +33,7 @@ pub(crate) fn parse_source(text: &str) -> S3Result<CopySource> {
         None => (text, None),
     };
     version.map(|text| crate::version_id::parse("x-amz-copy-source", text)).transpose()?;
-    let decoded = decode(path, false).map_err(|_| bad())?;
+    let decoded = decode(path, true).map_err(|_| bad())?;
     let decoded = decoded.strip_prefix('/').unwrap_or(&decoded);
     match decoded.split_once('/') {
         Some((bucket, key)) if !bucket.is_empty() && !key.is_empty() => {
@@ -59,7 +59,7 @@ mod tests {
         let pair = |bucket: &str, key: &str| (bucket.to_owned(), key.to_owned());
         assert_eq!(source_of("/b/k"), pair("b", "k"));
         assert_eq!(source_of("b/k"), pair("b", "k"));
-        assert_eq!(source_of("b/a%2Bb+c%20d%252F"), pair("b", "a+b+c d%2F"));
+        assert_eq!(source_of("b/a%2Bb+c%20d%252F"), pair("b", "a+b c d%2F"));
         assert_eq!(source_of("b%2Fk"), pair("b", "k"));
         assert_eq!(source_of("b/k?versionId=null"), pair("b", "k"));
         assert_eq!(source_of("b/k%3FversionId=x"), pair("b", "k?versionId=x"));

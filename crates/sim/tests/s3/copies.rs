@@ -15,7 +15,7 @@ fn copy(key: &str, source: &str) -> Request {
 async fn y1_sources_are_found_as_clients_write_them() {
     let server = Server::with_bucket().await;
     put(&server, "a%20b%2Bc", "v").await;
-    for source in ["/bucket/a%20b%2Bc", "bucket/a%20b%2Bc", "bucket/a%20b+c", "bucket/a%20b%2Bc?versionId=null"] {
+    for source in ["/bucket/a%20b%2Bc", "bucket/a%20b%2Bc", "bucket%2Fa+b%2Bc", "bucket/a%20b%2Bc?versionId=null"] {
         server.send(copy("k", source)).await.expect_status(200);
     }
     server.send(copy("k", "bucket/none")).await.expect_error(404, "NoSuchKey");
