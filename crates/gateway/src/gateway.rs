@@ -457,6 +457,9 @@ fn name_target(head: &Head, error: &S3Error) -> Vec<(&'static str, String)> {
         | Code::BucketAlreadyExists
         | Code::BucketAlreadyOwnedByYou => bucket().into_iter().collect(),
         Code::MethodNotAllowed => vec![("Method", head.method.to_string())],
+        Code::InvalidRange => {
+            head.header("range").into_iter().flatten().map(|range| ("RangeRequested", range.into_owned())).collect()
+        }
         Code::NoSuchKey => key().into_iter().collect(),
         Code::NoSuchUpload => head.query.get("uploadId").map(|id| ("UploadId", id.to_owned())).into_iter().collect(),
         _ => Vec::new(),

@@ -125,9 +125,10 @@ impl Store {
         Store { client }
     }
 
-    /// Draws the id of a new upload.
+    /// Draws the id of a new upload. Its first 48 bits are the time, so that a key's uploads are listed oldest first (M8).
+    /// Nothing else relies on that clock: the 80 random bits keep ids apart.
     pub fn draw_upload(&self) -> UploadId {
-        UploadId(self.client.draw())
+        UploadId((u128::from(self.client.now().millis()) << 80) | (self.client.draw() >> 48))
     }
 
     /// Draws the id of a new object.

@@ -6,6 +6,7 @@ use http::Response;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ListPage, ListQuery};
 use plinth_protocol::object::{ChecksumKind, ObjectRow};
 
+use super::bucket::put_region;
 use crate::acl::Owners;
 use crate::call::Call;
 use crate::checksum;
@@ -179,8 +180,7 @@ pub(super) async fn list_v2(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     }
     xml.number("KeyCount", (page.entries.len() + page.prefixes.len()) as u64);
     write_page(&mut xml, &page, &terms, owners);
-    xml.close("ListBucketResult");
-    Ok(reply::xml(xml))
+    finish(call, xml)
 }
 
 /// ListObjects, the first version: NextMarker only with a delimiter (L4).
@@ -201,8 +201,7 @@ pub(super) async fn list_v1(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         xml.name("NextMarker", &next.after, terms.encoding);
     }
     write_page(&mut xml, &page, &terms, Some(call.owners()?));
-    xml.close("ListBucketResult");
-    Ok(reply::xml(xml))
+    finish(call, xml)
 }
 
 /// Returns the common prefix that a marker lies in. It does not sort after the marker, so the listing skips all of it (L2).
@@ -215,6 +214,13 @@ pub(super) fn common_prefix<'a>(marker: &'a str, prefix: &str, delimiter: Option
 fn place_behind(marker: &str, terms: &Terms) -> Option<Place> {
     let common = common_prefix(marker, &terms.prefix, terms.delimiter.as_deref());
     (!marker.is_empty()).then(|| Place { after: common.unwrap_or(marker).to_owned(), is_prefix: common.is_some() })
+}
+
+fn finish(call: &Call<'_>, mut xml: Writer) -> S3Result<Response<Body>> {
+    xml.close("ListBucketResult");
+    let mut response = reply::xml(xml);
+    put_region(call, &mut response)?;
+    Ok(response)
 }
 
 fn write_page(xml: &mut Writer, page: &ListPage, terms: &Terms, owners: Option<Owners<'_>>) {

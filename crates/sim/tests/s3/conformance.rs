@@ -218,3 +218,24 @@ async fn wrong_settings_of_a_bucket_have_the_codes_of_aws() {
     let answer = server.send(request("PUT", "/new").header("x-amz-object-ownership", "Nobody")).await;
     assert_eq!(answer.expect_error(400, "InvalidArgument").elements("ArgumentName"), ["x-amz-object-ownership"]);
 }
+
+#[tokio::test]
+async fn m8_the_ids_of_later_uploads_begin_with_a_later_time() {
+    let server = Server::with_bucket().await;
+    let mut times = Vec::new();
+    for _ in 0..8 {
+        let target = start(&server, |create| create).await;
+        times.push(target.split_once('=').expect("an id").1[..12].to_owned());
+    }
+    assert!(times.is_sorted(), "{times:?}");
+}
+
+#[tokio::test]
+async fn listings_name_their_region_and_a_refused_range_is_repeated() {
+    let server = with_object().await;
+    for target in ["/bucket", "/bucket?list-type=2"] {
+        assert_eq!(server.send(request("GET", target)).await.header("x-amz-bucket-region"), Some("us-east-1"));
+    }
+    let answer = server.send(request("GET", "/bucket/k").header("range", "bytes=20-30")).await;
+    assert_eq!(answer.expect_error(416, "InvalidRange").elements("RangeRequested"), ["bytes=20-30"]);
+}
