@@ -551,7 +551,12 @@ fn missing(question: Question<'_>, version: Option<&str>, marker: Option<ObjectR
     let means_marker = version.is_some()
         || matches!(
             question.action,
-            GetObjectTagging | PutObjectTagging | DeleteObjectTagging | PutObjectRetention | PutObjectLegalHold
+            GetObjectTagging
+                | PutObjectTagging
+                | DeleteObjectTagging
+                | PutObjectRetention
+                | PutObjectLegalHold
+                | Action::PutObjectAcl
         );
     let error = match (version, &marker) {
         (_, Some(row)) if means_marker && matches!(question.item, Item::Target) => {

@@ -98,6 +98,8 @@ async fn v2_a_delete_marker_hides_its_key_until_it_is_deleted() {
     server.send(request("DELETE", "/bucket/k?tagging")).await.expect_error(405, "MethodNotAllowed");
     let tags = server.send(request("GET", "/bucket/k?tagging")).await.expect_error(405, "MethodNotAllowed");
     assert_eq!(tags.elements("Method"), ["GET"]);
+    let acl = request("PUT", "/bucket/k?acl").header("x-amz-acl", "private");
+    server.send(acl).await.expect_error(405, "MethodNotAllowed");
     let listing = server.send(request("GET", "/bucket?versions")).await;
     assert_eq!(
         (listing.elements("DeleteMarker").len(), listing.elements("IsLatest")),
