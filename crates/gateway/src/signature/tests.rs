@@ -207,6 +207,19 @@ fn k7_a_chunk_with_a_wrong_byte_releases_nothing() {
     }
 }
 
+#[test]
+fn k7_the_final_chunk_needs_its_signature_too() {
+    let (request, mut chunks) = published_chunks();
+    chunks[2].1 = chunks[1].1;
+    let mut verified = verify(&request).expect("the published signature");
+    let mut decoder = crate::chunked::Decoder::new(verified.chunks.take(), false, Vec::new(), 66_560);
+    let errors = chunks.map(|(size, signature)| {
+        let chunk = format!("{size:x};chunk-signature={signature}\r\n{}\r\n", "a".repeat(size));
+        decoder.handle_bytes(chunk.into()).err().map(|error| error.code())
+    });
+    assert_eq!(errors, [None, None, Some(Code::SignatureDoesNotMatch)]);
+}
+
 /// The published example of a signed trailer over the same chunks.
 #[test]
 fn published_trailer_signature_verifies() {

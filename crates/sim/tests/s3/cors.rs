@@ -47,6 +47,9 @@ async fn n1_rules_come_back_as_stored_and_a_wrong_document_leaves_them() {
     server.send(put(&ANY_PAGE.replace('*', &"a".repeat(64 << 10)))).await.expect_error(400, "MaxMessageLengthExceeded");
     let headers = "<AllowedHeader>a</AllowedHeader>".repeat(1001) + "</CORSRule>";
     server.send(put(&ANY_PAGE.replace("</CORSRule>", &headers))).await.expect_error(400, "InvalidRequest");
+    for (right, wrong) in [("*.app", "*.*"), ("X-Amz-*", "X-*-*"), ("ETag", "E*")] {
+        server.send(put(&before_any(&APP.replace(right, wrong)))).await.expect_error(400, "InvalidRequest");
+    }
     server.send(put("<CORSConfiguration>")).await.expect_error(400, "MalformedXML");
     assert_eq!(get().await.expect_status(200).text().matches(APP).count(), 99);
     for _ in 0..2 {

@@ -27,7 +27,7 @@ async fn l2_common_prefixes_count_as_one_and_appear_once() {
     let server = with_keys(&["a/1", "a/2", "a/3", "b", "c::x::1", "c::x::2", "d"]).await;
     let mut seen = Vec::new();
     let mut token = String::new();
-    loop {
+    for _ in 0..10 {
         let page = server.send(request("GET", &format!("/bucket?list-type=2&delimiter=%2F&max-keys=1{token}"))).await;
         let page = page.expect_status(200);
         assert_eq!(page.element("KeyCount").as_deref(), Some("1"));

@@ -101,7 +101,13 @@ async fn g3_a_default_retention_reaches_every_new_version_and_a_copy_gets_no_oth
     server.send(request("PUT", "/bucket/plain").body("v")).await.expect_error(400, "InvalidRequest");
     server.send(with_md5(request("PUT", "/bucket/plain").body("v"))).await.expect_status(200);
     server.send(request("PUT", "/bucket/copy").header("x-amz-copy-source", "/bucket/k")).await.expect_status(200);
-    for key in ["plain", "copy"] {
+    let upload = server.send(request("POST", "/bucket/parts?uploads")).await.element("UploadId").unwrap();
+    let target = format!("/bucket/parts?uploadId={upload}");
+    let part = server.send(with_md5(request("PUT", &format!("{target}&partNumber=1")).body("v"))).await;
+    let list = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", part.header("etag").unwrap());
+    let list = format!("<CompleteMultipartUpload>{list}</CompleteMultipartUpload>");
+    server.send(request("POST", &target).body(list)).await.expect_status(200);
+    for key in ["plain", "copy", "parts"] {
         let retention = server.send(request("GET", &format!("/bucket/{key}?retention"))).await;
         assert_eq!(retention.element("Mode").unwrap(), "GOVERNANCE");
     }

@@ -48,7 +48,7 @@ async fn get(server: &Server, target: &str) -> Answer {
 #[tokio::test]
 async fn m1_uneven_parts_in_any_order_with_gaps() {
     let server = Server::with_bucket().await;
-    let id = create(&server, "k", &[("x-amz-meta-a", "b"), ("content-type", "text/x")]).await;
+    let id = create(&server, "k", &[]).await;
     let (one, two, three) = (bytes(1, PART), bytes(2, PART + 12_345), bytes(3, 10));
     let tag3 = upload(&server, "k", &id, 900, three.clone()).await;
     let tag1 = upload(&server, "k", &id, 2, one.clone()).await;
@@ -64,9 +64,6 @@ async fn m1_uneven_parts_in_any_order_with_gaps() {
     let whole = [one, two, three].concat();
     let back = get(&server, "/bucket/k").await.expect_status(200);
     assert!(back.body == whole);
-    // M7: what Create said holds.
-    assert_eq!(back.header("x-amz-meta-a"), Some("b"));
-    assert_eq!(back.header("content-type"), Some("text/x"));
     // Parts are read by their order in the object.
     let second = get(&server, "/bucket/k?partNumber=2").await.expect_status(206);
     assert_eq!(second.body.len(), PART + 12_345);
@@ -153,6 +150,17 @@ async fn m6_an_aborted_upload_is_gone() {
     server.send(part("k", &id, 2, bytes(1, 10))).await.expect_error(404, "NoSuchUpload");
     server.send(part("k", "nonsense", 2, bytes(1, 10))).await.expect_error(404, "NoSuchUpload");
     assert!(server.keys().await.is_empty());
+}
+
+#[tokio::test]
+async fn m7_metadata_and_tags_are_those_of_create() {
+    let server = Server::with_bucket().await;
+    let id = create(&server, "k", &[("x-amz-meta-a", "b"), ("content-type", "text/x"), ("x-amz-tagging", "c=d")]).await;
+    let tag = upload(&server, "k", &id, 1, bytes(1, 10)).await;
+    server.send(complete("k", &id, &[(1, &tag)]).header("content-type", "application/xml")).await.expect_status(200);
+    let back = get(&server, "/bucket/k").await.expect_status(200);
+    let shown = ["x-amz-meta-a", "content-type", "x-amz-tagging-count"].map(|name| back.header(name));
+    assert_eq!(shown, [Some("b"), Some("text/x"), Some("1")]);
 }
 
 #[tokio::test]

@@ -186,7 +186,7 @@ async fn k1_all_five_checksums_are_verified_stored_and_echoed() {
         ("x-amz-checksum-crc32", "NhCmhg==", "NhCmhw=="),
         ("x-amz-checksum-crc32c", "mnG7TA==", "mnG7TQ=="),
         ("x-amz-checksum-crc64nvme", "M3eFcAZSQlc=", "M3eFcAZSQlg="),
-        ("x-amz-checksum-sha1", "qvTGHdzF6KLavt4PO0gs2a6pQ00=", "qvTGHdzF6KLavt4PO0gs2a6pQ01="),
+        ("x-amz-checksum-sha1", "qvTGHdzF6KLavt4PO0gs2a6pQ00=", "qvTGHdzF6KLavt4PO0gs2a6pQ04="),
         (
             "x-amz-checksum-sha256",
             "LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ=",
@@ -199,8 +199,7 @@ async fn k1_all_five_checksums_are_verified_stored_and_echoed() {
         let shown = get(&server, "k", &[("x-amz-checksum-mode", "ENABLED")]).await.expect_status(200);
         assert_eq!(shown.header(name), Some(good));
         let wrong = request("PUT", "/bucket/wrong").header(name, bad).body("hello");
-        let wrong = server.send(wrong).await;
-        assert_eq!(wrong.status, 400, "{}", wrong.text());
+        server.send(wrong).await.expect_error(400, "BadDigest");
         assert_eq!(server.keys().await, ["k"]);
     }
     let none = put(&server, "none", b"hello").await;

@@ -75,7 +75,7 @@ fn parts_of(shard: &Replica<MemoryStore>, from: u16, limit: u32) -> Result<(Vec<
 }
 
 #[test]
-fn complete_publishes_without_moving_parts() {
+fn m2_t2_complete_publishes_without_moving_parts() {
     let (mut shard, parts) = with_parts();
     assert!(shard.object("k").is_none(), "M7: an open upload does not make its key exist");
     let row = object_row(
