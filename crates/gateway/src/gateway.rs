@@ -461,6 +461,9 @@ fn name_target(head: &Head, error: &S3Error) -> Vec<(&'static str, String)> {
             head.header("range").into_iter().flatten().map(|range| ("RangeRequested", range.into_owned())).collect()
         }
         Code::NoSuchKey => key().into_iter().collect(),
+        // A write has one condition at most (C1).
+        Code::PreconditionFailed if head.has("if-match") => vec![("Condition", "If-Match".into())],
+        Code::PreconditionFailed if head.has("if-none-match") => vec![("Condition", "If-None-Match".into())],
         Code::NoSuchUpload => head.query.get("uploadId").map(|id| ("UploadId", id.to_owned())).into_iter().collect(),
         _ => Vec::new(),
     }

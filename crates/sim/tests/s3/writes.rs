@@ -243,3 +243,14 @@ async fn refused_words_leave_the_body_unread_and_no_object() {
     server.send(request("GET", "/bucket?replication")).await.expect_error(501, "NotImplemented");
     server.send(request("GET", "/bucket?acl&policy")).await.expect_error(400, "InvalidArgument");
 }
+
+#[tokio::test]
+async fn a_refused_write_names_its_condition() {
+    let server = Server::with_bucket().await;
+    server.send(request("PUT", "/bucket/k")).await.expect_status(200);
+    for (method, name, value) in [("PUT", "If-None-Match", "*"), ("PUT", "If-Match", "x"), ("DELETE", "If-Match", "x")]
+    {
+        let answer = server.send(request(method, "/bucket/k").header(&name.to_lowercase(), value)).await;
+        assert_eq!(answer.expect_status(412).element("Condition").unwrap(), name);
+    }
+}
