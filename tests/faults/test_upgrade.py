@@ -36,7 +36,9 @@ class TestUpgrade(HealTest):
             # Old gateways meet new storage nodes, and new gateways old ones.
             for node in map(self.cluster.node, ["m1", "m2", "m3", "s1", "s2", "s3", "g1", "s4", "s5", "s6"]):
                 if node.name == "s6":
-                    # It would store fragments without their version ids.
+                    # Its connection was to the old gateway.
+                    tenant.close()
+                    # s6 would store fragments without their version ids.
                     with pytest.raises(wire.Refused, match="OperationAborted"):
                         send_document(tenant, "PUT", "/tenants", "versioning", ENABLED)
                 node.kill()
