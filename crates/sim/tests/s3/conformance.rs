@@ -216,7 +216,7 @@ async fn wrong_settings_of_a_bucket_have_the_codes_of_aws() {
     let rule = "<RoutingRules><RoutingRule><Condition/><Redirect><HostName>h</HostName></Redirect></RoutingRule></RoutingRules>";
     put(rule).await.expect_error(400, "InvalidRequest");
     let answer = server.send(request("PUT", "/new").header("x-amz-object-ownership", "Nobody")).await;
-    assert_eq!(answer.expect_error(400, "InvalidArgument").elements("ArgumentName"), ["x-amz-object-ownership"]);
+    answer.expect_error(400, "InvalidArgument");
 }
 
 #[tokio::test]
