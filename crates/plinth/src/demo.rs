@@ -155,12 +155,11 @@ fn present(args: &DemoArgs, plan: &Plan, laid: &Laid, steps: &[Step], human: boo
     let endpoint = format!("http://{}", gateway.s3.expect("found by its S3 socket"));
     let metrics = format!("http://{}/metrics", gateway.health);
     let exports = format!(
-        "export AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={} AWS_DEFAULT_REGION=us-east-1\n",
+        "export AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={} AWS_DEFAULT_REGION=us-east-1 AWS_ENDPOINT_URL={endpoint}\n",
         laid.access_key, *laid.secret_key
     );
     if let Some(file) = &args.env_file {
-        let text = format!("{exports}export AWS_ENDPOINT_URL={endpoint}\n");
-        files::write_secret(file, text.as_bytes()).map_err(|error| file_error(file, error))?;
+        files::write_secret(file, exports.as_bytes()).map_err(|error| file_error(file, error))?;
     }
     if !human {
         let steps: Vec<_> = steps.iter().map(|step| json!({"text": step.text, "ms": step.milliseconds})).collect();
