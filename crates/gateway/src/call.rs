@@ -1,6 +1,6 @@
 //! A request on its way through an operation: what the gateway has proved of it, and what operations need.
 
-use http::HeaderValue;
+use http::{HeaderMap, HeaderValue};
 use hyper::body::{Body as _, Incoming};
 use plinth_client::{Client, Tenant};
 use plinth_iam::Grant;
@@ -75,6 +75,15 @@ impl Call<'_> {
     /// Returns the granted bucket.
     pub fn bucket(&self) -> S3Result<&BucketRow> {
         Ok(self.grant()?.bucket().ok_or(Code::InternalError)?)
+    }
+
+    /// Names the region of the granted bucket.
+    pub fn put_region(&self, out: &mut HeaderMap) -> S3Result<()> {
+        let region = self.bucket()?.location.as_deref().unwrap_or(&self.inner.config.region);
+        if let Ok(region) = HeaderValue::try_from(region) {
+            out.insert("x-amz-bucket-region", region);
+        }
+        Ok(())
     }
 
     /// Returns who owns the objects of the granted bucket.

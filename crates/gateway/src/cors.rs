@@ -16,7 +16,7 @@ use crate::xml::{Element, Writer};
 
 /// Most rules of a bucket.
 const RULES_MAX: usize = 100;
-/// Most `AllowedHeader` elements of all rules together. Each is compared with each header that a stranger names.
+/// Most `AllowedHeader` elements of all rules together. Each is compared with each header that a request names.
 const ALLOWED_HEADERS_MAX: usize = 1000;
 /// Longest id of a rule, in characters.
 const ID_CHARACTERS_MAX: usize = 255;

@@ -102,20 +102,11 @@ fn read_document(body: &[u8]) -> S3Result<(Option<String>, Tags)> {
     Ok((location.map(str::to_owned), tags.unwrap_or_default()))
 }
 
-/// Names the region of the request's bucket.
-pub(super) fn put_region(call: &Call<'_>, response: &mut Response<Body>) -> S3Result<()> {
-    let region = call.bucket()?.location.as_deref().unwrap_or(&call.inner.config.region);
-    if let Ok(region) = HeaderValue::try_from(region) {
-        response.headers_mut().insert("x-amz-bucket-region", region);
-    }
-    Ok(())
-}
-
 /// HeadBucket.
 pub(super) fn head(call: &Call<'_>) -> S3Result<Response<Body>> {
     let bucket = call.bucket()?;
     let mut response = reply::empty(StatusCode::OK);
-    put_region(call, &mut response)?;
+    call.put_region(response.headers_mut())?;
     response.headers_mut().insert("x-amz-access-point-alias", HeaderValue::from_static("false"));
     put_arn(&mut response, &bucket.name);
     if bucket.rules().atomic {

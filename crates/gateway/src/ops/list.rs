@@ -6,7 +6,6 @@ use http::Response;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ListPage, ListQuery};
 use plinth_protocol::object::{ChecksumKind, ObjectRow};
 
-use super::bucket::put_region;
 use crate::acl::Owners;
 use crate::call::Call;
 use crate::checksum;
@@ -219,7 +218,7 @@ fn place_behind(marker: &str, terms: &Terms) -> Option<Place> {
 fn finish(call: &Call<'_>, mut xml: Writer) -> S3Result<Response<Body>> {
     xml.close("ListBucketResult");
     let mut response = reply::xml(xml);
-    put_region(call, &mut response)?;
+    call.put_region(response.headers_mut())?;
     Ok(response)
 }
 
