@@ -116,6 +116,8 @@ class TestRotAtRest(FaultTest):
         for node in map(cluster.node, ["s1", "s2", "s3", "m1"]):
             assert sum(node.metric("plinth_scrub_corruptions_total")) == 2, f"{node.name}: one found, one repaired"
             assert sum(node.metric("plinth_scrub_verified_bytes_total")) > 0
+        # The disk counts a fragment as repaired before its shard has struck it off the owed ones.
+        until(lambda: cluster.command("status")["owed_stripes"] == 0, "nothing is owed")
         self.a_voter_with_a_damaged_log_is_replaced()
         assert cluster.offline_census(restart=False)["whole"]
         assert [cluster.offline("fsck", path)[0] for path in [*disks[:3], meta]] == [0] * 4
