@@ -62,7 +62,7 @@ class TestReports(ClientTest):
         assert (shown(first), first["IsTruncated"], first["NextMarker"]) == ((["d/s.x"], ["d/s/"]), True, "d/s/")
         for marker, expected in {
             "d/s/": (["d/s1", "d/s2"], []), "a": (["d/s.x", "d/s1", "d/s2"], ["d/s/"]), "d/s.x": (["d/s1", "d/s2"], ["d/s/"]),
-            "d/s/1": (["d/s1", "d/s2"], []), "z": ([], []),
+            "d/s/1": (["d/s1", "d/s2"], ["d/s/"]), "z": ([], []),
         }.items():
             found = page(Marker=marker)
             assert (shown(found), found["IsTruncated"]) == (expected, False), marker

@@ -189,7 +189,10 @@ pub(super) async fn list_v1(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     }
     let terms = terms(&call.head.query)?;
     let marker = term(&call.head.query, "marker")?;
-    let page = page(call, &terms, place_behind(&marker, &terms)).await?;
+    // Only a marker that is a common prefix skips it here: one inside it shows it again if keys of it follow (L2).
+    let place = place_behind(&marker, &terms)
+        .map(|place| Place { is_prefix: place.is_prefix && place.after == marker, after: marker.clone() });
+    let page = page(call, &terms, place).await?;
 
     let mut xml = Writer::document(600 + page.entries.len() * 420 + page.prefixes.len() * 80);
     xml.root("ListBucketResult");

@@ -190,7 +190,9 @@ async fn l2_a_marker_inside_a_common_prefix_skips_all_of_it() {
         server.send(request("PUT", &format!("/bucket/{key}"))).await.expect_status(200);
         server.send(request("POST", &format!("/bucket/{key}?uploads"))).await.expect_status(200);
     }
-    for marker in ["marker", "list-type=2&start-after", "versions&key-marker", "uploads&key-marker"] {
+    let page = server.send(request("GET", "/bucket?delimiter=%2F&marker=a%2F1")).await;
+    assert!(page.element("CommonPrefixes").is_some(), "except in version 1");
+    for marker in ["list-type=2&start-after", "versions&key-marker", "uploads&key-marker"] {
         let page = server.send(request("GET", &format!("/bucket?delimiter=%2F&{marker}=a%2F1"))).await;
         assert_eq!((page.elements("Key"), page.element("CommonPrefixes")), (vec!["b".into()], None), "{marker}");
     }
