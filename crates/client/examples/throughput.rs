@@ -84,7 +84,7 @@ async fn main() {
         measure("get", CLIENTS, size, count, &client, move |client, _| {
             let view = view.clone();
             async move {
-                let mut reader = client.open(BUCKET, "key", &view, 0..size as u64);
+                let mut reader = client.open(BUCKET, "key", &view, 0..size as u64, None);
                 while let Some(part) = reader.next().await {
                     std::hint::black_box(part.unwrap());
                 }

@@ -7,6 +7,7 @@ use crate::config::{ClientConfig, META_CALLS_MAX, REBUILD_BYTES_MAX};
 use crate::counters::{CounterSnapshot, Counters};
 use crate::directory_copy::DirectoryCopy;
 use crate::health::{ExtraShare, Percentile95, Uptime};
+use crate::keks::Keks;
 use crate::readers::Readers;
 use crate::share::{Shared, Tenant};
 use crate::times::GroupTimes;
@@ -65,6 +66,7 @@ pub(crate) struct Inner {
     pub(crate) meta_turns: Shared,
     pub(crate) buckets: BucketCache,
     pub(crate) directory: DirectoryCopy,
+    pub(crate) keks: Keks,
     pub(crate) writer: WriterSlot,
     pub(crate) write_budget: Shared,
     pub(crate) read_budget: Shared,
@@ -224,6 +226,7 @@ impl Inner {
             meta_turns: Shared::new(config.meta_turns_max),
             buckets: BucketCache::default(),
             directory: DirectoryCopy::default(),
+            keks: Keks::default(),
             writer: WriterSlot::default(),
             write_budget: Shared::new(config.write_bytes_max),
             read_budget: Shared::new(config.read_bytes_max),
@@ -273,6 +276,7 @@ async fn keep_map_fresh(inner: Weak<Inner>) {
         if trimmed.elapsed() >= POOL_TRIM_EVERY {
             trimmed = Instant::now();
             inner.pool.trim();
+            inner.keks.forget_old();
         }
         if let Err(failure) = Client::own(inner).refresh_map().await {
             tracing::debug!(%failure, "map not refreshed");

@@ -90,6 +90,8 @@ pub struct ClientConfig {
     pub fill_in_after: Duration,
     /// Pause between two rounds of maintenance.
     pub maintenance_every: Duration,
+    /// Objects are stored unencrypted unless their writer asks for encryption.
+    pub writes_in_clear: bool,
 }
 
 impl ClientConfig {
@@ -111,6 +113,7 @@ impl ClientConfig {
             deferred_delete_after: RETENTION,
             fill_in_after: Duration::from_secs(5),
             maintenance_every: Duration::from_secs(5),
+            writes_in_clear: false,
         }
     }
 }

@@ -66,6 +66,10 @@ counters! {
     fragment_writes_failed,
     /// Fragments whose frames did not verify.
     fragments_corrupt,
+    /// Runs of frames that verified, but whose seals did not open.
+    seals_broken,
+    /// Questions for a KEK: each has the KMS unwrap one.
+    keks_borrowed,
     /// Fragments that a disk did not have although a row names them.
     fragments_absent,
     /// Calls that were refused because a queue was full, and were repeated.

@@ -93,7 +93,7 @@ impl Client {
         }
         let (version, size_bytes) = (self.draw_version(), content.len() as u64);
         let owner = Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version };
-        let mut writer = self.write(owner, Some(size_bytes));
+        let mut writer = self.write(owner, Some(size_bytes), self.default_key(bucket).await?.into());
         let (mut md5, mut crc) = (Md5::new(), crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme));
         for piece in content.chunks(PIECE_BYTES) {
             md5.update(piece);
@@ -110,7 +110,7 @@ impl Client {
             size_bytes,
             etag: Etag { md5, parts: None },
             checksum: Some(Checksum { algorithm, kind: ChecksumKind::FullObject, value, parts: None }),
-            body: ObjectBody { headers, body: writer.finish().await? },
+            body: ObjectBody::new(headers, writer.finish().await?),
             expectation: None,
             acl: None,
             version,

@@ -93,7 +93,14 @@ impl Client {
             // The put that the writer gave up may have arrived after all.
             if !self.has_fragment(location, fragment).await.map_err(Unfilled::Disk)? {
                 let whole = StripeRef { missing: None, away: None, ..stripe.clone() };
-                let header = FragmentHeader { fragment, stripe: whole, owner: Some(owner.clone()), made: self.made() };
+                let header = FragmentHeader {
+                    fragment,
+                    stripe: whole,
+                    owner: Some(owner.clone()),
+                    made: self.made(),
+                    envelope: None,
+                    is_compressed: false,
+                };
                 let worker =
                     worker.filter(|worker| worker.node == location.peer.node && !worker.is_bypassed.load(Relaxed));
                 if let Some(worker) = worker {

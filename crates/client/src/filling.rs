@@ -1,7 +1,8 @@
-//! Filling a stripe: bytes are copied once, straight to their place in a frame. A full frame gets
+//! Filling a stripe: bytes are copied once, straight to their place in a frame. A full frame is sealed and gets
 //! its checksum trailer at once, and a full row its parity, while the bytes are still in the processor's cache.
 
 use crate::layout::{StripeShape, frame_range};
+use crate::sealing::{DataKey, FramePlace};
 use bytes::Bytes;
 use plinth_erasure::{Codec, ErasureError, Shape, WIDTH_MAX};
 use plinth_memory::buffer::AlignedBuf;
@@ -9,7 +10,7 @@ use plinth_memory::classes::Pool;
 use plinth_protocol::frame::{
     FRAME_BYTES, FRAME_PAYLOAD_BYTES, SEAL_BYTES, TRAILER_BYTES, fragment_bytes, frame_count, write_trailer,
 };
-use plinth_protocol::stripe::Code;
+use plinth_protocol::stripe::{Code, Sealing};
 use plinth_protocol::{Failure, FailureKind, FragmentId, StripeId};
 use std::sync::Arc;
 
@@ -17,6 +18,16 @@ use std::sync::Arc;
 pub(crate) fn codec_of(code: Code) -> Result<Arc<Codec>, Failure> {
     Codec::get(Shape { matrix: code.matrix, k: code.k, m: code.m })
         .map_err(|error: ErasureError| Failure::new(FailureKind::Invalid, error.to_string()))
+}
+
+/// Where the seals of a stripe's frames come from.
+pub(crate) enum Seals {
+    /// They stay zero.
+    None,
+    /// Each frame is sealed with this key. The place is that of the first one.
+    Key(DataKey, FramePlace),
+    /// The bytes are sealed already; this is the seal of the frame that is open.
+    Given(Sealing, [u8; SEAL_BYTES]),
 }
 
 /// A stripe that is being filled.
@@ -31,6 +42,7 @@ pub(crate) struct Filling {
     payload: usize,
     /// Rows whose parity is made.
     rows_coded: usize,
+    pub(crate) seals: Seals,
 }
 
 /// A stripe whose fragments are complete: every frame has its trailer.
@@ -39,6 +51,7 @@ pub(crate) struct ClosedStripe {
     pub(crate) code: Code,
     pub(crate) payload_bytes: u64,
     pub(crate) fragment_payload_bytes: u32,
+    pub(crate) sealing: Option<Sealing>,
     /// Index and frames of each fragment: data, then parity from k.
     pub(crate) fragments: Vec<(u8, Bytes)>,
 }
@@ -48,7 +61,8 @@ impl Filling {
     pub(crate) fn new(stripe: StripeId, code: Code, shape: StripeShape, pool: &Arc<Pool>) -> Result<Self, Failure> {
         let codec = codec_of(code)?;
         let (data, parity) = (Vec::with_capacity(shape.data_count()), Vec::with_capacity(code.m.into()));
-        Ok(Filling { stripe, code, codec, shape, pool: pool.clone(), data, parity, payload: 0, rows_coded: 0 })
+        let (pool, seals) = (pool.clone(), Seals::None);
+        Ok(Filling { stripe, code, codec, shape, pool, data, parity, payload: 0, rows_coded: 0, seals })
     }
 
     /// Returns the payload bytes so far.
@@ -98,13 +112,22 @@ impl Filling {
         count
     }
 
-    /// Zeroes what the payload leaves of a frame and writes its trailer.
+    /// Seals a frame, zeroes what the payload leaves of it and writes its trailer.
     fn finish_data_frame(&mut self, index: usize, row: usize, in_frame: usize) {
         let range = frame_range(row * FRAME_PAYLOAD_BYTES + in_frame, row);
         let frame = &mut self.data[index][range];
         let body = frame.len() - TRAILER_BYTES;
         assert!(in_frame + SEAL_BYTES <= body);
-        frame[in_frame..body].fill(0);
+        let seal = match &self.seals {
+            Seals::None => [0; SEAL_BYTES],
+            Seals::Given(_, seal) => *seal,
+            Seals::Key(key, first) => {
+                let offset = first.offset + (index * self.shape.fragment_payload + row * FRAME_PAYLOAD_BYTES) as u64;
+                key.seal_frame(FramePlace { offset, ..*first }, &mut frame[..in_frame])
+            }
+        };
+        frame[in_frame..body - SEAL_BYTES].fill(0);
+        frame[body - SEAL_BYTES..body].copy_from_slice(&seal);
         write_trailer(frame, FragmentId { stripe: self.stripe, index: index as u8 }, row as u16);
     }
 
@@ -167,6 +190,10 @@ impl Filling {
             code: self.code,
             payload_bytes: self.payload as u64,
             fragment_payload_bytes: self.shape.fragment_payload as u32,
+            sealing: match self.seals {
+                Seals::None => None,
+                Seals::Key(_, FramePlace { sealing, .. }) | Seals::Given(sealing, _) => Some(sealing),
+            },
             fragments: fragments.collect(),
         }
     }

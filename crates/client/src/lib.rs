@@ -8,7 +8,7 @@
 //! missing, slow or corrupt.
 //!
 //! Read `route` for the way to the metadata, `layout` and `filling` for how a stripe is laid out
-//! and made, `send` for the quorum, `fetch` for degraded and hedged reads, `share` for what
+//! and made, `sealing` and `keks` for encryption, `send` for the quorum, `fetch` for degraded and hedged reads, `share` for what
 //! bounds it all.
 
 mod bucket;
@@ -17,6 +17,7 @@ mod census;
 mod chance;
 mod client;
 mod cluster_view;
+mod compression;
 mod config;
 mod configuration;
 mod counters;
@@ -33,9 +34,11 @@ mod filling;
 mod health;
 mod hints;
 mod holds;
+mod keks;
 mod layout;
 mod list;
 mod map_changes;
+mod opening;
 mod outbox;
 mod read;
 mod readers;
@@ -44,6 +47,7 @@ mod repair;
 mod route;
 #[doc(hidden)]
 pub mod saga;
+mod sealing;
 mod send;
 mod share;
 mod streak;
@@ -64,6 +68,8 @@ pub use decode::decode_stripe;
 pub use deliver::Delivery;
 pub use directory::DIRECTORY_AGE_MAX;
 pub use fill_in::{Unfilled, Worker};
+pub use keks::{KEK_DESTROYED, KEK_KEEP_MAX};
 pub use read::ObjectReader;
+pub use sealing::{CustomerKey, DataKey, Kek, Protection};
 pub use share::Tenant;
-pub use write::ObjectWriter;
+pub use write::{ObjectWriter, Storing};

@@ -1,12 +1,14 @@
 //! Reading an object: pieces of its stripes, fetched ahead, handed out in order.
 
 use crate::client::{Client, unexpected};
+use crate::compression::Expanding;
 use crate::config::{
     CHUNK_BYTES_MAX, READ_ACCOUNT_TIMES_FREE, READ_AHEAD_BYTES_MAX, READ_LEAN_BYTES_MAX, READ_SHARE_OF_FREE,
 };
-use crate::fetch::Rows;
 use crate::layout::{Piece, pieces};
+use crate::opening::SealedStripe;
 use crate::readers::{LongRead, Reclaimable};
+use crate::sealing::DataKey;
 use crate::share::{Share, with_held};
 use crate::task::Task;
 use bytes::Bytes;
@@ -15,7 +17,7 @@ use futures_util::stream::FuturesOrdered;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES};
 use plinth_protocol::map::FEATURE_LEVEL_FOUR;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectView, PartsPage, PartsQuery, Query, Reply};
-use plinth_protocol::object::{Body, PartSpan};
+use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Compression, ObjectBody, PartRow, PartSpan};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{BucketId, Failure, FailureKind, HybridTime, UploadId};
 use plinth_transport::BoxFuture;
@@ -34,14 +36,24 @@ const RETENTION_DOUBT: Duration = Duration::from_secs(10);
 /// Bytes of part rows that one page should stay below.
 const PARTS_PAGE_BYTES: u64 = 256 << 10;
 /// Estimated bytes of a part row without its stripes.
-const PART_ROW_BYTES: u64 = 200;
+const PART_ROW_BYTES: u64 = 300;
 /// Estimated bytes of one stripe reference in a part row.
-const STRIPE_REF_BYTES: u64 = 80;
+const STRIPE_REF_BYTES: u64 = 112;
+/// Bytes of one compressed chunk in a part row.
+const FRAME_ENTRY_BYTES: u64 = 4;
 
 impl Client {
     /// Reads a range of an object, given as a query for it with `body` answered. A range beyond the
-    /// object, or a view without body, makes the reader fail at its first bytes with `Invalid`.
-    pub fn open(&self, bucket: BucketId, key: &str, view: &ObjectView, range: Range<u64>) -> ObjectReader {
+    /// object, or a view without body, makes the reader fail at its first bytes with `Invalid`. `data_key` is that of
+    /// the body's envelope ([`Client::key_of`]).
+    pub fn open(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        view: &ObjectView,
+        range: Range<u64>,
+        data_key: Option<DataKey>,
+    ) -> ObjectReader {
         let key = view.row.home_key(key);
         let mut window = Window {
             client: self.clone(),
@@ -49,6 +61,7 @@ impl Client {
             whose: (bucket, key.into()),
             version: view.row.made(),
             alive: None,
+            expanding: Expanding::default(),
             sources: VecDeque::new(),
             parts: None,
             pieces: VecDeque::new(),
@@ -63,18 +76,22 @@ impl Client {
             is_awaited: false,
         };
         let body = view.body.as_ref().filter(|_| range.start <= range.end && range.end <= view.row.size_bytes);
-        match (body.map(|body| &body.body), view.row.upload) {
-            (None, _) => {
-                window.failure = Some(Failure::new(FailureKind::Invalid, "no such range, or no body to read"));
+        let named = data_key.as_ref().map(|key| key.envelope().key);
+        let begun = match (body, view.row.upload) {
+            (None, _) => Err(Failure::new(FailureKind::Invalid, "no such range, or no body to read")),
+            (Some(body), _) if body.envelope.as_ref().map(|envelope| envelope.key) != named => {
+                Err(Failure::new(FailureKind::Invalid, "the key is not the object's"))
             }
-            (Some(Body::Parts(spans)), Some(upload)) => {
-                window.parts = Parts::over(bucket, key, upload, spans, range);
+            (Some(ObjectBody { body: Body::Parts(spans), .. }), Some(upload)) => {
+                window.parts = Parts::over(bucket, key, upload, spans, range, data_key);
+                Ok(())
             }
-            (Some(Body::Parts(_)), None) => {
-                window.failure = Some(Failure::new(FailureKind::Corrupt, "parts without an upload"));
+            (Some(ObjectBody { body, compression, .. }), _) => {
+                let (compression, size_bytes) = (compression.as_deref(), view.row.size_bytes);
+                window.push(Whole { body, compression, size_bytes, part: None, key: data_key }, range)
             }
-            (Some(whole), _) => window.push_body(whole, range),
-        }
+        };
+        window.failure = begun.err();
         let window = Arc::new(Mutex::new(window));
         let number = self.inner.readers.enter(window.clone());
         ObjectReader { client: self.clone(), window, number }
@@ -99,7 +116,7 @@ impl ObjectReader {
     /// As [`ObjectReader::next`], for callers that poll.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
         let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
-        let polled = window.poll_next(cx);
+        let polled = window.poll_expanded(cx);
         window.asked = Instant::now();
         window.is_awaited = polled.is_pending();
         polled
@@ -122,19 +139,20 @@ struct Window {
     version: HybridTime,
     /// Of a long read: its hold ends when this is dropped.
     alive: Option<oneshot::Sender<()>>,
+    expanding: Expanding,
     /// What follows, not yet cut into pieces.
     sources: VecDeque<Source>,
     /// Parts whose rows are not yet fetched.
     parts: Option<Parts>,
-    pieces: VecDeque<(Arc<StripeRef>, Piece)>,
+    pieces: VecDeque<(Arc<SealedStripe>, Piece)>,
     /// Pieces that are being fetched; they answer in order.
     fetches: FuturesOrdered<BoxFuture<'static, Result<Chunk, Failure>>>,
     /// What `fetches` are, in the same order.
-    fetching: VecDeque<(Arc<StripeRef>, Piece)>,
+    fetching: VecDeque<(Arc<SealedStripe>, Piece)>,
     fetching_bytes: usize,
-    paging: Option<BoxFuture<'static, Result<PartsPage, Failure>>>,
+    paging: Option<BoxFuture<'static, Result<Page, Failure>>>,
     /// The piece whose frames are in `ready`.
-    current: Option<(Arc<StripeRef>, Piece)>,
+    current: Option<(Arc<SealedStripe>, Piece)>,
     ready: VecDeque<Bytes>,
     failure: Option<Failure>,
     /// When the caller last asked.
@@ -148,8 +166,20 @@ enum Source {
     /// Here: a part that was small enough for its row.
     Inline(Bytes),
     /// In this range of a stripe's payload.
-    Stripe(StripeRef, Range<u64>),
+    Stripe(Arc<SealedStripe>, Range<u64>),
 }
+
+/// The bytes of an object that is not made of parts, or of one part.
+struct Whole<'a> {
+    body: &'a Body,
+    compression: Option<&'a Compression>,
+    size_bytes: u64,
+    part: Option<u16>,
+    key: Option<DataKey>,
+}
+
+/// Part rows by number, each with its key.
+type Page = Vec<(u16, PartRow, Option<DataKey>)>;
 
 /// A fetched piece: a run of frames and the payload bytes of it that are wanted.
 struct Chunk {
@@ -189,6 +219,24 @@ impl Reclaimable for Window {
 }
 
 impl Window {
+    fn poll_expanded(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
+        loop {
+            match self.expanding.poll() {
+                Ok(Some(bytes)) => return Poll::Ready(Some(Ok(bytes))),
+                Ok(None) => {}
+                Err(failure) => {
+                    self.abandon();
+                    return Poll::Ready(Some(Err(failure)));
+                }
+            }
+            match ready!(self.poll_next(cx)) {
+                Some(Ok(stored)) => self.expanding.handle(stored),
+                end => return Poll::Ready(end),
+            }
+        }
+    }
+
+    /// Returns the next stored bytes, opened.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
         loop {
             if let Some(bytes) = self.ready.pop_front() {
@@ -245,6 +293,7 @@ impl Window {
         self.sources.clear();
         self.pieces.clear();
         self.ready.clear();
+        self.expanding = Expanding::default();
         (self.parts, self.paging, self.current) = (None, None, None);
     }
 
@@ -321,8 +370,7 @@ impl Window {
                 return false;
             }
             let Some(Source::Stripe(stripe, range)) = self.sources.pop_front() else { return false };
-            let stripe = Arc::new(stripe);
-            let cut = pieces(&stripe, range, CHUNK_BYTES_MAX / FRAME_BYTES);
+            let cut = pieces(&stripe.reference, range, CHUNK_BYTES_MAX / FRAME_BYTES);
             self.pieces.extend(cut.into_iter().map(|piece| (stripe.clone(), piece)));
         }
         true
@@ -335,8 +383,7 @@ impl Window {
         self.fetching.push_back((stripe.clone(), piece.clone()));
         // A task of its own: it goes on, and gives its turn back, also while nobody takes what the reader has.
         let fetch = Task::spawn(async move {
-            let rows = Rows { stripe: &stripe, index: piece.index, first: piece.first, count: piece.count };
-            let frames = client.fetch_in_turn(rows).await?;
+            let frames = client.fetch_opened(&stripe, &piece).await?;
             Ok(Chunk { frames: with_held(frames, held), wanted: piece.wanted })
         });
         self.fetches.push_back(Box::pin(fetch.done()));
@@ -356,50 +403,57 @@ impl Window {
         }
     }
 
-    /// Queues a range of a body that is not made of parts.
-    fn push_body(&mut self, body: &Body, range: Range<u64>) {
+    /// Queues a range of an object or part.
+    fn push(&mut self, whole: Whole<'_>, range: Range<u64>) -> Result<(), Failure> {
+        let corrupt = |text: &str| Err(Failure::new(FailureKind::Corrupt, text));
         if range.is_empty() {
-            return;
+            return Ok(());
         }
-        match body {
-            Body::Inline(bytes) if range.end <= bytes.len() as u64 => {
-                self.sources.push_back(Source::Inline(bytes.slice(range.start as usize..range.end as usize)));
-            }
-            Body::Stripes(stripes) => {
-                let mut start = 0u64;
-                for stripe in stripes {
-                    if stripe.plain_bytes.is_some() || stripe.sealing.is_some() || stripe.pack_offset.is_some() {
-                        let text =
-                            format!("{}: compressed, encrypted or packed stripes can't be read yet", stripe.stripe);
-                        self.failure = Some(Failure::new(FailureKind::Invalid, text));
-                        return;
-                    }
-                    if let Err(failure) = check_stripe(stripe) {
-                        self.failure = Some(failure);
-                        return;
-                    }
-                    let end = start + stripe.payload_bytes;
-                    let wanted = range.start.max(start)..range.end.min(end);
-                    if wanted.start < wanted.end {
-                        let of_stripe = wanted.start - start..wanted.end - start;
-                        self.sources.push_back(Source::Stripe(stripe.clone(), of_stripe));
-                    }
-                    start = end;
-                }
-                if start < range.end {
-                    self.failure = Some(Failure::new(FailureKind::Corrupt, "the stripes are shorter than the object"));
-                }
-            }
-            _ => self.failure = Some(Failure::new(FailureKind::Corrupt, "the body does not hold the range")),
+        // Bytes in clear under an envelope are somebody else's.
+        if !whole.body.is_sealed_with(whole.key.as_ref().map(|key| key.envelope().key)) {
+            return corrupt("the bytes are not sealed as their envelope says");
         }
+        let range = self.expanding.expect(whole.compression, whole.size_bytes, range)?;
+        let bytes = match (whole.body, &whole.key) {
+            (Body::Inline(bytes), _) => bytes.clone(),
+            (Body::Sealed(sealed), Some(key)) => key.open_row(whole.part, sealed)?,
+            (Body::Stripes(stripes), _) => return self.push_stripes(&whole, stripes, range),
+            _ => return corrupt("parts without an upload"),
+        };
+        if range.end > bytes.len() as u64 {
+            return corrupt("the body does not hold the range");
+        }
+        self.sources.push_back(Source::Inline(bytes.slice(range.start as usize..range.end as usize)));
+        Ok(())
+    }
+
+    fn push_stripes(&mut self, whole: &Whole<'_>, stripes: &[StripeRef], range: Range<u64>) -> Result<(), Failure> {
+        let mut start = 0u64;
+        for stripe in stripes {
+            if stripe.plain_bytes.is_some() || stripe.pack_offset.is_some() {
+                let text = format!("{}: packs can't be read yet", stripe.stripe);
+                return Err(Failure::new(FailureKind::Invalid, text));
+            }
+            check_stripe(stripe)?;
+            let end = start + stripe.payload_bytes;
+            let wanted = range.start.max(start)..range.end.min(end);
+            if wanted.start < wanted.end {
+                let (reference, key) = (stripe.clone(), whole.key.clone());
+                let stripe = Arc::new(SealedStripe { reference, key, part: whole.part, offset: start });
+                self.sources.push_back(Source::Stripe(stripe, wanted.start - start..wanted.end - start));
+            }
+            start = end;
+        }
+        let short = || Failure::new(FailureKind::Corrupt, "the stripes are shorter than the object");
+        if start < range.end { Err(short()) } else { Ok(()) }
     }
 
     /// Queues what a page of part rows holds of the range.
-    fn take_page(&mut self, page: PartsPage) -> Result<(), Failure> {
+    fn take_page(&mut self, page: Page) -> Result<(), Failure> {
         let gone = || Failure::new(FailureKind::Conflict, "the object changed while it was read");
         let Some(parts) = &mut self.parts else { return Ok(()) };
         let mut found = Vec::new();
-        for (number, row) in page.parts {
+        for (number, row, key) in page {
             let Some((span, range)) = parts.wanted.front() else { break };
             if number < span.number {
                 continue; // Uploaded, but not part of the object.
@@ -407,7 +461,7 @@ impl Window {
             if number != span.number || row.size_bytes != span.size_bytes {
                 return Err(gone());
             }
-            found.push((row.body, range.clone()));
+            found.push((number, row, key, range.clone()));
             parts.wanted.pop_front();
         }
         if parts.wanted.is_empty() {
@@ -415,8 +469,10 @@ impl Window {
         } else if found.is_empty() {
             return Err(gone());
         }
-        found.into_iter().for_each(|(body, range)| self.push_body(&body, range));
-        Ok(())
+        found.into_iter().try_for_each(|(number, PartRow { body, compression, size_bytes, .. }, key, range)| {
+            let compression = compression.as_deref();
+            self.push(Whole { body: &body, compression, size_bytes, part: Some(number), key }, range)
+        })
     }
 }
 
@@ -433,10 +489,19 @@ struct Parts {
     upload: UploadId,
     /// Each with the range that is wanted of it.
     wanted: VecDeque<(PartSpan, Range<u64>)>,
+    /// The key of those that have none of their own.
+    shared: Option<DataKey>,
 }
 
 impl Parts {
-    fn over(bucket: BucketId, key: &str, upload: UploadId, spans: &[PartSpan], range: Range<u64>) -> Option<Self> {
+    fn over(
+        bucket: BucketId,
+        key: &str,
+        upload: UploadId,
+        spans: &[PartSpan],
+        range: Range<u64>,
+        shared: Option<DataKey>,
+    ) -> Option<Self> {
         let mut wanted = VecDeque::new();
         let mut start = 0u64;
         for span in spans {
@@ -447,11 +512,11 @@ impl Parts {
             }
             start = end;
         }
-        (!wanted.is_empty()).then(|| Parts { bucket, key: key.into(), upload, wanted })
+        (!wanted.is_empty()).then(|| Parts { bucket, key: key.into(), upload, wanted, shared })
     }
 
     /// Asks for the next rows: as many as should fit into one page.
-    fn page(&self, client: Client) -> impl Future<Output = Result<PartsPage, Failure>> + Send + use<> {
+    fn page(&self, client: Client) -> impl Future<Output = Result<Page, Failure>> + Send + use<> {
         let stripe_bytes = {
             let view = client.view();
             u64::from(view.map.fragment_bytes_max).max(FRAME_BYTES as u64) * u64::from(view.code().k)
@@ -459,7 +524,8 @@ impl Parts {
         let mut page_bytes = 0u64;
         let fits = |(span, _): &&(PartSpan, Range<u64>)| {
             let stripes = span.size_bytes.div_ceil(stripe_bytes.max(1));
-            page_bytes = stripes.saturating_mul(STRIPE_REF_BYTES).saturating_add(PART_ROW_BYTES + page_bytes);
+            let frames = span.size_bytes / COMPRESSED_CHUNK_BYTES as u64 * FRAME_ENTRY_BYTES;
+            page_bytes = stripes.saturating_mul(STRIPE_REF_BYTES).saturating_add(PART_ROW_BYTES + frames + page_bytes);
             page_bytes <= PARTS_PAGE_BYTES
         };
         let limit = (self.wanted.iter().take_while(fits).count().max(1) as u32).min(LIST_ENTRIES_MAX);
@@ -470,6 +536,7 @@ impl Parts {
             from: self.wanted.front().map_or(0, |(span, _)| span.number),
             limit,
         };
+        let (bucket, shared) = (self.bucket, self.shared.clone());
         async move {
             let group = client.group_of(query.bucket, &query.key);
             let ask = |query| client.query(group, query, Instant::now() + PARTS_TIMEOUT);
@@ -478,10 +545,28 @@ impl Parts {
                 reply = ask(Query::KeptParts(query)).await?;
             }
             match reply {
-                Reply::Parts(page) => Ok(page),
+                Reply::Parts(page) => with_keys(&client, bucket, page, shared).await,
                 Reply::Absent(_) => Err(Failure::new(FailureKind::Conflict, "the object changed while it was read")),
                 _ => Err(unexpected("Parts")),
             }
         }
     }
+}
+
+/// Gives each part its key: its own, else that of its object.
+async fn with_keys(
+    client: &Client,
+    bucket: BucketId,
+    page: PartsPage,
+    shared: Option<DataKey>,
+) -> Result<Page, Failure> {
+    let mut parts = Page::with_capacity(page.parts.len());
+    for (number, row) in page.parts {
+        let key = match &row.envelope {
+            Some(own) => Some(client.open_key(bucket, own, shared.as_ref().and_then(DataKey::customer)).await?),
+            None => shared.clone(),
+        };
+        parts.push((number, row, key));
+    }
+    Ok(parts)
 }

@@ -1,9 +1,18 @@
-//! Rewriting one object or part with the code of new stripes: through the ordinary reader and writer.
+//! Rewriting one object or part with the code of new stripes: through the ordinary writer.
+//!
+//! Sealed blocks are moved as they are. That needs no key, and nobody has the keys of SSE-C.
 
 use crate::client::{Client, unexpected};
+use crate::config::CHUNK_BYTES_MAX;
+use crate::fetch::Rows;
+use crate::layout::pieces;
+use crate::opening::blocks;
+use crate::read::check_stripe;
+use crate::write::{ObjectWriter, Storing};
+use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES};
 use plinth_protocol::meta::{JobCommand, ObjectView, Outcome, Repack, StripesRow};
-use plinth_protocol::object::{Body, Etag, ObjectBody, ObjectRow, StoredHeaders};
-use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::object::{Body, Content, Etag, ObjectBody, ObjectRow, StoredHeaders};
+use plinth_protocol::stripe::{Sealing, StripeRef};
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, RequestId};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -12,12 +21,11 @@ use tokio::time::Instant;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns stripes as an object that can be read.
-fn as_object(stripes: &[StripeRef]) -> ObjectView {
-    let size_bytes = stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
+fn as_object(stripes: &[StripeRef], size_bytes: u64) -> ObjectView {
     let etag = Etag { md5: [0; 16], parts: None };
     let row = ObjectRow::new(size_bytes, etag, HybridTime(0), RequestId(0));
     let headers = StoredHeaders { standard: Vec::new(), user: Vec::new() };
-    ObjectView { row, body: Some(ObjectBody { headers, body: Body::Stripes(stripes.to_vec()) }) }
+    ObjectView { row, body: Some(ObjectBody::new(headers, Body::Stripes(stripes.to_vec()).into())) }
 }
 
 impl Client {
@@ -31,21 +39,21 @@ impl Client {
         row: &StripesRow,
         pace: impl Fn(u64) -> F,
     ) -> Result<(), Failure> {
-        let view = as_object(&row.stripes);
-        let size_bytes = view.row.size_bytes;
+        let size_bytes = row.stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
         let owner = row.owner();
-        let mut reader = self.open(row.bucket, &row.key, &view, 0..size_bytes);
-        let mut writer = self.write(owner.clone(), Some(size_bytes));
-        while let Some(bytes) = reader.next().await.transpose()? {
-            writer.write(&bytes).await?;
-            pace(bytes.len() as u64).await;
-        }
-        let mut body = writer.finish().await?;
-        if let Body::Stripes(stripes) = &mut body {
-            for stripe in stripes {
-                self.make_whole(stripe).await;
+        let mut writer = self.write(owner.clone(), Some(size_bytes), Storing::default());
+        match row.stripes.first().and_then(|stripe| stripe.sealing) {
+            Some(sealing) => self.move_blocks(&row.stripes, sealing, &mut writer, pace).await?,
+            None => {
+                let mut reader =
+                    self.open(row.bucket, &row.key, &as_object(&row.stripes, size_bytes), 0..size_bytes, None);
+                while let Some(bytes) = reader.next().await.transpose()? {
+                    writer.write(&bytes).await?;
+                    pace(bytes.len() as u64).await;
+                }
             }
         }
+        let body = self.finish_whole(writer).await?.body;
         let old = row.stripes.iter().map(|stripe| stripe.stripe).collect();
         let command = JobCommand::Repack(Repack { owner, old, size_bytes, body });
         match self.mutate(group, command.into(), None, Instant::now() + COMMIT_TIMEOUT).await? {
@@ -56,6 +64,42 @@ impl Client {
             Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Conflict, refusal.text)),
             _ => Err(unexpected("Repack")),
         }
+    }
+
+    async fn move_blocks<F: Future<Output = ()>>(
+        &self,
+        stripes: &[StripeRef],
+        sealing: Sealing,
+        writer: &mut ObjectWriter,
+        pace: impl Fn(u64) -> F,
+    ) -> Result<(), Failure> {
+        stripes.iter().try_for_each(check_stripe)?;
+        for run in stripes.split_inclusive(|stripe| !stripe.payload_bytes.is_multiple_of(FRAME_PAYLOAD_BYTES as u64)) {
+            let mut left: u64 = run.iter().map(|stripe| stripe.payload_bytes).sum();
+            for stripe in run {
+                for piece in pieces(stripe, 0..stripe.payload_bytes, CHUNK_BYTES_MAX / FRAME_BYTES) {
+                    let rows = Rows { stripe, index: piece.index, first: piece.first, count: piece.count };
+                    let frames = self.fetch_in_turn(rows).await?;
+                    for block in blocks(rows, &frames) {
+                        writer.write_sealed(sealing, block, left).await?;
+                        left -= block.0.len() as u64;
+                    }
+                    pace(piece.wanted.len() as u64).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Finishes a write whose stripes are to replace others.
+    pub(crate) async fn finish_whole(&self, writer: ObjectWriter) -> Result<Content, Failure> {
+        let mut content = writer.finish().await?;
+        if let Body::Stripes(stripes) = &mut content.body {
+            for stripe in stripes {
+                self.make_whole(stripe).await;
+            }
+        }
+        Ok(content)
     }
 
     /// Tries to write the fragment that a write has not waited for. The shard takes only whole stripes, and deletes others.

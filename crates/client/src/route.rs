@@ -9,7 +9,6 @@ use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{
     ClientToken, Command, GroupQuery, MetaRequest, Mutation, ObjectCommand, Outcome, Query, RefusalKind, Reply,
 };
-use plinth_protocol::object::Body;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, Method, NodeId, RequestId, WriterId};
 use plinth_transport::{Call, Peer};
@@ -66,11 +65,16 @@ impl Client {
             ..Actor::default()
         });
         let mut mutation = Mutation { group, request, writer, token, command, issued, seen, actor };
-        let (mut outcome, alone) = self.ask_outcome(&mutation, deadline).await?;
+        let (mut outcome, mut alone) = self.ask_outcome(&mutation, deadline).await?;
         if is_out_of_time(&outcome) && alone {
             // Nothing of this request is under way any more: it may be issued anew, in the time that came with the answer.
             mutation.issued = self.inner.times.now(group);
             (outcome, _) = self.ask_outcome(&mutation, deadline).await?;
+        }
+        while is_under_old_kek(&outcome) && Box::pin(self.renew_envelopes(&mut mutation.command)).await? {
+            mutation.request = fresh_request((self.inner.config.clock)(), self.inner.chance.u128());
+            mutation.issued = self.inner.times.now(group);
+            (outcome, alone) = self.ask_outcome(&mutation, deadline).await?;
         }
         if let Outcome::Refused(refusal) = &outcome {
             match refusal.kind {
@@ -281,6 +285,10 @@ fn is_out_of_time(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Refused(refusal) if kinds.contains(&refusal.kind))
 }
 
+fn is_under_old_kek(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Refused(refusal) if refusal.kind == RefusalKind::KekTooOld)
+}
+
 /// What to do after a voter failed to answer.
 enum Step {
     Next,
@@ -416,12 +424,10 @@ fn writer_of(command: &Command) -> Option<WriterId> {
         Command::Object(ObjectCommand::PutObject(put)) => &put.body.body,
         Command::Object(ObjectCommand::PutPart(put)) => &put.part.body,
         Command::Job(plinth_protocol::meta::JobCommand::Repack(repack)) => &repack.body,
+        Command::Job(plinth_protocol::meta::JobCommand::Reseal(reseal)) => &reseal.content.body,
         _ => return None,
     };
-    match body {
-        Body::Stripes(stripes) => stripes.iter().map(|stripe| stripe.stripe.writer()).min(),
-        Body::Inline(_) | Body::Parts(_) => None,
-    }
+    body.stripes().iter().map(|stripe| stripe.stripe.writer()).min()
 }
 
 #[cfg(test)]

@@ -41,15 +41,23 @@ fn about_the_cluster(failure: Failure) -> Failure {
     }
 }
 
+/// What the fragments of a stripe tell a scan of the disks.
+#[derive(Clone)]
+pub(crate) struct Label {
+    pub(crate) owner: Owner,
+    pub(crate) envelope: Option<Box<plinth_protocol::encryption::Envelope>>,
+    pub(crate) is_compressed: bool,
+}
+
 impl Client {
     /// Makes a stripe durable; returns how a row refers to it. Fails with `Full`, `Busy` or
     /// `Unavailable`: what else a disk may answer says nothing about the object.
-    pub(crate) async fn send_stripe(&self, mut closed: ClosedStripe, owner: Owner) -> Result<StripeRef, Failure> {
+    pub(crate) async fn send_stripe(&self, mut closed: ClosedStripe, label: Label) -> Result<StripeRef, Failure> {
         let mut shunned: Vec<DiskId> = Vec::new();
         let mut tries = 0;
         loop {
             tries += 1;
-            match self.try_stripe(&closed, &owner, &mut shunned).await {
+            match self.try_stripe(&closed, &label, &mut shunned).await {
                 Ok(reference) => {
                     self.inner.counters.stripes_written.add(1);
                     self.inner.counters.bytes_written.add(closed.payload_bytes);
@@ -71,7 +79,7 @@ impl Client {
     async fn try_stripe(
         &self,
         closed: &ClosedStripe,
-        owner: &Owner,
+        label: &Label,
         shunned: &mut Vec<DiskId>,
     ) -> Result<StripeRef, Failure> {
         let view = self.view();
@@ -89,7 +97,7 @@ impl Client {
             fragment_payload_bytes: closed.fragment_payload_bytes,
             missing: None,
             plain_bytes: None,
-            sealing: None,
+            sealing: closed.sealing,
             pack_offset: None,
             away: None,
         };
@@ -106,8 +114,10 @@ impl Client {
                 let header = FragmentHeader {
                     fragment: reference.fragment(*index),
                     stripe: reference.clone(),
-                    owner: Some(owner.clone()),
+                    owner: Some(label.owner.clone()),
                     made,
+                    envelope: label.envelope.clone(),
+                    is_compressed: label.is_compressed,
                 };
                 let put = self.put_fragment(location, IoClass::Write, header, frames.clone());
                 async move { (position, put.await) }

@@ -1,23 +1,49 @@
 //! Writing an object: inline while it is tiny, else stripe by stripe.
 
 use crate::client::Client;
+use crate::compression::{Chunk, Compressing};
 use crate::config::{SHORT_STRIPES_MAX, STAGED_BYTES_MAX, STRIPES_IN_FLIGHT_MAX};
-use crate::filling::Filling;
+use crate::filling::{Filling, Seals};
 use crate::layout::StripeShape;
+use crate::sealing::{DataKey, FramePlace};
+use crate::send::Label;
 use crate::share::Share;
 use crate::task::Task;
 use bytes::Bytes;
 use plinth_memory::classes::Pool;
-use plinth_protocol::object::{Body, INLINE_BYTES_MAX};
-use plinth_protocol::stripe::{Owner, StripeRef};
+use plinth_protocol::frame::SEAL_BYTES;
+use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Content, INLINE_BYTES_MAX};
+use plinth_protocol::stripe::{Owner, Sealing, StripeRef};
+use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
 use std::collections::VecDeque;
+
+/// Largest envelope in the header of a fragment, in bytes. Only a long context of SSE-KMS makes a larger one.
+const LABEL_ENVELOPE_BYTES_MAX: usize = 1024;
+
+/// What happens to an object's bytes before they are erasure-coded.
+#[derive(Clone, Default)]
+pub struct Storing {
+    /// They are sealed with this key. Absent: they are stored in clear.
+    pub key: Option<DataKey>,
+    /// They are compressed first, if a sample shrinks.
+    pub compresses: bool,
+}
+
+impl From<Option<DataKey>> for Storing {
+    fn from(key: Option<DataKey>) -> Self {
+        Storing { key, compresses: false }
+    }
+}
 
 impl Client {
     /// Starts an object or part. The writer fills in the owner's ordinal and offset; `size_hint` is
     /// the object's size in bytes where it is known: a wrong one costs space, nothing else.
-    pub fn write(&self, owner: Owner, size_hint: Option<u64>) -> ObjectWriter {
+    pub fn write(&self, owner: Owner, size_hint: Option<u64>, storing: Storing) -> ObjectWriter {
+        let is_tiny = size_hint.is_some_and(|size| size <= INLINE_BYTES_MAX as u64);
         ObjectWriter {
+            compressing: (storing.compresses && !is_tiny).then(|| (Box::default(), size_hint)),
+            key: storing.key.map(|key| (key, self.draw())),
             client: self.clone(),
             owner: Owner { ordinal: 0, offset: 0, ..owner },
             size_hint,
@@ -36,7 +62,12 @@ pub struct ObjectWriter {
     client: Client,
     /// Whose bytes the next stripe holds; its offset is where that stripe starts.
     owner: Owner,
+    /// How many bytes will be stored.
     size_hint: Option<u64>,
+    /// With the object's size before compression.
+    compressing: Option<(Box<Compressing>, Option<u64>)>,
+    /// With the id of this write.
+    key: Option<(DataKey, u128)>,
     /// Bytes that have come since the last stripe, while they are too few to open one for: all of them may yet go into
     /// the row, or their sender may be slow.
     staged: Vec<u8>,
@@ -53,8 +84,56 @@ impl ObjectWriter {
     /// Takes the next bytes; waits while the client's memory for writing is taken or too many of
     /// the object's stripes are on their way. After an error the object can only be dropped.
     pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Failure> {
+        while let Some((compressing, _)) = self.compressing.as_mut().filter(|_| !bytes.is_empty()) {
+            bytes = compressing.take(bytes);
+            if compressing.waiting_bytes() == COMPRESSED_CHUNK_BYTES {
+                Box::pin(self.close_chunk()).await?;
+            }
+        }
+        self.store(bytes).await
+    }
+
+    /// Stores the chunk that waits to be compressed, if there is one.
+    async fn close_chunk(&mut self) -> Result<(), Failure> {
+        let Some((compressing, size)) = self.compressing.as_mut().filter(|(it, _)| it.waiting_bytes() > 0) else {
+            return Ok(());
+        };
+        match compressing.close_chunk()? {
+            Chunk::Frame(frame) => {
+                self.size_hint = size.map(|size| compressing.estimate(size));
+                self.store(&frame).await
+            }
+            Chunk::NotWorth(chunk) => {
+                self.compressing = None;
+                self.store(&chunk).await
+            }
+        }
+    }
+
+    /// Takes one block that is sealed already. `run_bytes` are those up to the end of the next block that is not full, or of
+    /// the last one: a stripe ends there.
+    pub(crate) async fn write_sealed(
+        &mut self,
+        sealing: Sealing,
+        (block, seal): (&[u8], [u8; SEAL_BYTES]),
+        run_bytes: u64,
+    ) -> Result<(), Failure> {
+        if self.open.is_none() {
+            self.size_hint = Some(self.owner.offset + run_bytes);
+        }
+        let filling = self.open_stripe().await?;
+        filling.seals = Seals::Given(sealing, seal);
+        if filling.take(block) < block.len() {
+            return Err(Failure::new(FailureKind::Corrupt, "a sealed block does not fit into a frame"));
+        }
+        if filling.is_full() { self.dispatch().await } else { Ok(()) }
+    }
+
+    async fn store(&mut self, mut bytes: &[u8]) -> Result<(), Failure> {
         while !bytes.is_empty() {
             if self.open.is_none() && self.staged.len() + bytes.len() < STAGED_BYTES_MAX {
+                // A seal is added without another copy.
+                self.staged.reserve(bytes.len() + SEAL_BYTES);
                 self.staged.extend_from_slice(bytes);
                 return Ok(());
             }
@@ -66,7 +145,7 @@ impl ObjectWriter {
     }
 
     /// Returns the bytes of the object that are yet to come for the open stripe, or for the next one. A caller that pauses
-    /// only where these end holds no stripe buffer meanwhile.
+    /// only where these end holds no stripe buffer meanwhile, unless the object is compressed.
     pub fn rest_of_stripe(&self) -> std::ops::Range<u64> {
         let (taken, max) = match &self.open {
             Some((filling, _)) => (filling.payload(), filling.payload_max()),
@@ -75,7 +154,8 @@ impl ObjectWriter {
                 (self.staged.len(), StripeShape::choose(view.code(), view.map.fragment_bytes_max, None).payload_max)
             }
         };
-        self.owner.offset + taken as u64..self.owner.offset + max.max(taken + 1) as u64
+        let start = self.compressing.as_ref().map_or(self.owner.offset + taken as u64, |(it, _)| it.taken_bytes());
+        start..start + max.saturating_sub(taken).max(1) as u64
     }
 
     /// Takes note that the sender of the object is silent. Where others wait for memory, the open stripe is sent as it
@@ -126,7 +206,12 @@ impl ObjectWriter {
             let bytes = shape.fragment_sizes(code).map(Pool::capacity).sum();
             let held = self.client.inner.write_budget.acquire_or_reserve(&self.client.tenant, bytes).await;
             let stripe = self.client.new_stripe_id().await?;
-            self.open = Some((Filling::new(stripe, code, shape, &self.client.inner.pool)?, held));
+            let mut filling = Filling::new(stripe, code, shape, &self.client.inner.pool)?;
+            if let Some((key, id)) = &self.key {
+                let Owner { part, offset, .. } = self.owner;
+                filling.seals = Seals::Key(key.clone(), FramePlace { sealing: key.sealing(*id), part, offset });
+            }
+            self.open = Some((filling, held));
         }
         Ok(&mut self.open.as_mut().expect("opened above").0)
     }
@@ -138,36 +223,50 @@ impl ObjectWriter {
             self.done.push(oldest.done().await?);
         }
         let (filling, held) = self.open.take().expect("a stripe is open");
-        let owner = self.next_owner(filling.payload());
+        let label = self.next_label(filling.payload());
         let client = self.client.clone();
         self.in_flight.push_back(Task::spawn(async move {
-            let reference = client.send_stripe(filling.close(), owner).await;
+            let reference = client.send_stripe(filling.close(), label).await;
             drop(held);
             reference
         }));
         Ok(())
     }
 
-    /// Returns the owner of the stripe that is closed now, and moves on after it.
-    fn next_owner(&mut self, payload: usize) -> Owner {
-        let owner = self.owner.clone();
+    /// Returns the label of the stripe that is closed now, and moves on after it.
+    fn next_label(&mut self, payload: usize) -> Label {
+        let envelope = self.key.as_ref().map(|(key, _)| Box::new(key.envelope().clone()));
+        let envelope = envelope.filter(|it| it.kms.is_none() || it.to_wire().len() <= LABEL_ENVELOPE_BYTES_MAX);
+        let label = Label { owner: self.owner.clone(), envelope, is_compressed: self.compressing.is_some() };
         self.owner.ordinal += 1;
         self.owner.offset += payload as u64;
-        owner
+        label
     }
 
     /// Makes the rest durable; returns where the bytes are. Nothing refers to them until the caller
-    /// commits a row with this body.
-    pub async fn finish(mut self) -> Result<Body, Failure> {
+    /// commits a row with this content.
+    pub async fn finish(mut self) -> Result<Content, Failure> {
+        if self.compressing.is_some() {
+            Box::pin(self.close_chunk()).await?;
+        }
+        let body = self.finish_body().await?;
+        let envelope = self.key.map(|(key, _)| Box::new(key.envelope().clone()));
+        Ok(Content { body, envelope, compression: self.compressing.and_then(|(it, _)| it.finish()) })
+    }
+
+    async fn finish_body(&mut self) -> Result<Body, Failure> {
         let staged = std::mem::take(&mut self.staged);
         if self.open.is_none() && self.owner.ordinal == 0 && staged.len() <= INLINE_BYTES_MAX {
-            return Ok(Body::Inline(Bytes::from(staged)));
+            return Ok(match &self.key {
+                Some((key, _)) if !staged.is_empty() => Body::Sealed(key.seal_row(self.owner.part, staged)),
+                _ => Body::Inline(Bytes::from(staged)),
+            });
         }
         self.fill(&staged).await?;
         let last = match self.open.take() {
             Some((filling, held)) => {
-                let owner = self.next_owner(filling.payload());
-                let reference = self.client.send_stripe(filling.close(), owner).await?;
+                let label = self.next_label(filling.payload());
+                let reference = self.client.send_stripe(filling.close(), label).await?;
                 drop(held);
                 Some(reference)
             }
@@ -177,6 +276,6 @@ impl ObjectWriter {
             self.done.push(oldest.done().await?);
         }
         self.done.extend(last);
-        Ok(Body::Stripes(self.done))
+        Ok(Body::Stripes(std::mem::take(&mut self.done)))
     }
 }

@@ -260,7 +260,7 @@ async fn readers_that_hold_all_memory_do_not_stop_the_others() {
     let mut idle = Vec::new();
     for _ in 0..300 {
         // Each takes its first bytes and then stops, as a client does that no longer reads.
-        let mut reader = client.open(BUCKET, "key", &view, 0..6_000_000);
+        let mut reader = client.open(BUCKET, "key", &view, 0..6_000_000, None);
         let first = reader.next().await.unwrap().unwrap();
         idle.push((reader, first));
     }
@@ -296,7 +296,7 @@ async fn readers_that_stall_give_back_what_they_fetched_ahead() {
     let view = view(&client, "key").await.unwrap();
     let mut idle = Vec::new();
     for _ in 0..40 {
-        let mut reader = client.open(BUCKET, "key", &view, 0..6_000_000);
+        let mut reader = client.open(BUCKET, "key", &view, 0..6_000_000, None);
         // What a client is given and has read is gone from memory.
         let first = reader.next().await.unwrap().unwrap().to_vec();
         idle.push((reader, first));
@@ -356,14 +356,15 @@ async fn uploads_that_stall_do_not_stop_the_others() {
         let client = client.clone();
         let bytes = bytes.clone();
         slow.push(tokio::spawn(async move {
-            let mut writer = client.write(owner(&format!("slow{number}")), Some(bytes.len() as u64));
+            let mut writer =
+                client.write(owner(&format!("slow{number}")), Some(bytes.len() as u64), Default::default());
             writer.write(&bytes[..200_000]).await.unwrap();
             for _ in 0..60 {
                 tokio::time::sleep(Duration::from_millis(500)).await;
                 writer.handle_stall().await.unwrap();
             }
             writer.write(&bytes[200_000..]).await.unwrap();
-            let body = writer.finish().await.unwrap();
+            let body = writer.finish().await.unwrap().body;
             publish(&client, &format!("slow{number}"), bytes.len(), body).await.unwrap();
         }));
     }
@@ -385,12 +386,12 @@ async fn a_slow_upload_that_nobody_waits_for_fills_its_stripes() {
     let cluster = Cluster::new(Shape { nodes: 5, ..Shape::default() });
     let client = cluster.client().await;
     let bytes = noise(1, 700_000);
-    let mut writer = client.write(owner("key"), Some(bytes.len() as u64));
+    let mut writer = client.write(owner("key"), Some(bytes.len() as u64), Default::default());
     for piece in bytes.chunks(70_000) {
         writer.write(piece).await.unwrap();
         writer.handle_stall().await.unwrap();
     }
-    let body = writer.finish().await.unwrap();
+    let body = writer.finish().await.unwrap().body;
     assert_eq!(stripes(&body).len(), 1);
 }
 

@@ -168,8 +168,12 @@ async fn a_bucket_with_objects_stays_open_in_every_shard() {
     };
     {
         let mut state = cluster.meta.state.lock().unwrap();
-        let body =
-            plinth_protocol::object::ObjectBody { headers: no_headers(), body: Body::Inline(Default::default()) };
+        let body = plinth_protocol::object::ObjectBody {
+            headers: no_headers(),
+            body: Body::Inline(Default::default()),
+            compression: None,
+            envelope: None,
+        };
         state.objects.insert((row.bucket, "zebra".into()), (fakes_row(), body));
     }
     assert_eq!(refused(client.delete_bucket("name", row.bucket).await.unwrap()), RefusalKind::BucketNotEmpty);
@@ -192,6 +196,7 @@ fn fakes_row() -> plinth_protocol::object::ObjectRow {
         marker: false,
         tags: Vec::new(),
         version: None,
+        encryption: None,
     }
 }
 

@@ -63,11 +63,11 @@ async fn a_wrong_size_hint_costs_nothing_but_space() {
     let client = cluster.client().await;
     let bytes = noise(5, 900_000);
     for hint in [1, 5000, 300_000, 899_999, 900_001, 5_000_000] {
-        let mut writer = client.write(owner("key"), Some(hint));
+        let mut writer = client.write(owner("key"), Some(hint), Default::default());
         for part in bytes.chunks(33_333) {
             writer.write(part).await.unwrap();
         }
-        let body = writer.finish().await.unwrap();
+        let body = writer.finish().await.unwrap().body;
         publish(&client, "key", bytes.len(), body).await.unwrap();
         check(&bytes, &get(&client, "key").await.unwrap(), &format!("hint {hint}"));
     }
@@ -185,6 +185,8 @@ async fn put_parts(client: &plinth_client::Client, cluster: &Cluster, sizes: &[u
             checksum: None,
             body,
             request: RequestId(0),
+            compression: None,
+            envelope: None,
         };
         cluster.meta.state.lock().unwrap().parts.insert((upload, number), part);
         numbers.push(number);

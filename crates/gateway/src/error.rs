@@ -355,6 +355,10 @@ impl From<Refusal> for S3Error {
             RefusalKind::ObjectLocked => {
                 return Code::AccessDenied.with("Access Denied because object protected by object lock.");
             }
+            RefusalKind::NoSuchKek | RefusalKind::KekTooOld => {
+                return Code::AccessDenied.with("The encryption key of this bucket has been destroyed.");
+            }
+            RefusalKind::KmsUnavailable => Code::ServiceUnavailable,
             RefusalKind::LockNotEnabled => {
                 return Code::InvalidRequest.with("Bucket is missing Object Lock Configuration");
             }

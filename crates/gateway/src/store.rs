@@ -2,11 +2,12 @@
 //!
 //! A call also checks that the grant is for an action that allows it, so a permission to list can't delete.
 
-use plinth_client::{Client, ObjectReader, ObjectWriter};
+use plinth_client::{Client, DataKey, ObjectReader, ObjectWriter, Storing};
 use plinth_iam::Grant;
 use plinth_iam::directory::Directory;
 use plinth_iam::policy::Action;
 use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind, DocumentName, DocumentsPage, DocumentsQuery};
+use plinth_protocol::encryption::Envelope;
 use plinth_protocol::events::{QueueChange, QueueName};
 use plinth_protocol::iam::{BucketAccess, Edit, Entity, EntityKind};
 use plinth_protocol::lifecycle::Lifecycle;
@@ -16,7 +17,7 @@ use plinth_protocol::meta::{
     ObjectQuery, ObjectView, Outcome, PartsPage, PartsQuery, Query, RefusalKind, Reply, Step, Transaction, UploadQuery,
     UploadsPage, UploadsQuery,
 };
-use plinth_protocol::object::{BucketRow, ObjectRow, UploadRow};
+use plinth_protocol::object::{BucketRow, INLINE_BYTES_MAX, ObjectRow, Tags, UploadRow};
 use plinth_protocol::quota::FitQuery;
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::versions::{VersionsPage, VersionsQuery};
@@ -67,6 +68,7 @@ fn actions_of(kind: DocumentKind) -> (Action, &'static [Action]) {
         DocumentKind::Lifecycle => (GetLifecycleConfiguration, &[PutLifecycleConfiguration]),
         DocumentKind::Logging => (GetBucketLogging, &[PutBucketLogging]),
         DocumentKind::Inventory => (GetInventoryConfiguration, &[PutInventoryConfiguration]),
+        DocumentKind::Encryption => (GetEncryptionConfiguration, &[PutEncryptionConfiguration]),
     }
 }
 
@@ -238,8 +240,30 @@ impl Store {
         }
     }
 
+    /// Draws the DEK of a new object at the granted key.
+    pub async fn new_key(&self, grant: &Grant) -> S3Result<Option<DataKey>> {
+        self.client.default_key(bucket_of(grant, &[Action::PutObject])?.bucket).await.map_err(key_failure)
+    }
+
+    /// Opens the envelope of the granted object, or of an upload to its key.
+    pub async fn open_key(&self, grant: &Grant, envelope: Option<&Envelope>) -> S3Result<Option<DataKey>> {
+        let Some(envelope) = envelope else { return Ok(None) };
+        let bucket = grant.bucket().ok_or_else(|| misused(grant))?.bucket;
+        self.client.open_key(bucket, envelope, None).await.map(Some).map_err(key_failure)
+    }
+
     /// Starts to write the bytes of the granted key, or of a part of an upload to it.
-    pub fn write(&self, grant: &Grant, piece: Piece<'_>, size_bytes: u64) -> S3Result<ObjectWriter> {
+    pub async fn write(
+        &self,
+        grant: &Grant,
+        piece: Piece<'_>,
+        size_bytes: u64,
+        data_key: Option<DataKey>,
+    ) -> S3Result<ObjectWriter> {
+        let tags = self.client.cached_document::<Tags>(bucket_of(grant, &[Action::PutObject])?, DocumentKind::Tags);
+        let compresses = size_bytes > INLINE_BYTES_MAX as u64
+            && self.client.can_encrypt()
+            && tags.await?.is_some_and(|tags| crate::tags::asks_for_compression(&tags));
         let (bucket, key) = object_of(grant, &[Action::PutObject])?;
         let (upload, part) = piece.part().unzip();
         let key = if let Piece::Appended { home: Some(home), .. } = piece { home } else { key };
@@ -247,13 +271,20 @@ impl Store {
         Ok(self.client.write(
             Owner { bucket, key: key.to_owned(), upload, part, ordinal: 0, offset: 0, version },
             Some(size_bytes),
+            Storing { key: data_key, compresses },
         ))
     }
 
     /// Starts to read the granted object.
-    pub fn open(&self, grant: &Grant, view: &ObjectView, bytes: Range<u64>) -> Result<ObjectReader, Failure> {
+    pub fn open(
+        &self,
+        grant: &Grant,
+        view: &ObjectView,
+        bytes: Range<u64>,
+        data_key: Option<DataKey>,
+    ) -> Result<ObjectReader, Failure> {
         let (bucket, key) = object_of(grant, &[Action::GetObject, Action::GetObjectVersion])?;
-        Ok(self.client.open(bucket, key, view, bytes))
+        Ok(self.client.open(bucket, key, view, bytes, data_key))
     }
 
     /// Reads an open upload to the granted key.
@@ -453,6 +484,7 @@ fn changers(change: &ObjectChange) -> &'static [Action] {
         }
         ObjectChange::Retention(_) => &[PutObjectRetention],
         ObjectChange::LegalHold(_) => &[PutObjectLegalHold],
+        ObjectChange::Envelope(_) => &[],
     }
 }
 
@@ -469,6 +501,14 @@ fn instead_of(wanted: &str, reply: &Reply) -> S3Error {
     match reply {
         Reply::Absent(kind) => (*kind).into(),
         _ => Failure::new(FailureKind::Internal, format!("unexpected answer: {wanted}")).into(),
+    }
+}
+
+fn key_failure(failure: Failure) -> S3Error {
+    match failure.kind {
+        FailureKind::NotFound => Code::NoSuchBucket.into(),
+        FailureKind::Denied if failure.text == plinth_client::KEK_DESTROYED => RefusalKind::NoSuchKek.into(),
+        _ => failure.into(),
     }
 }
 

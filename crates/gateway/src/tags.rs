@@ -85,3 +85,22 @@ pub(crate) fn write(xml: &mut Writer, tags: &[(String, String)]) {
         xml.close("Tag");
     }
 }
+
+/// The tag of a bucket whose new objects are compressed.
+const COMPRESSION: &str = "plinth:compression";
+
+/// Returns whether a bucket with these tags has its new objects compressed.
+pub(crate) fn asks_for_compression(tags: &Tags) -> bool {
+    tags.iter().any(|(key, value)| key == COMPRESSION && value == "zstd")
+}
+
+/// Refuses tags of a bucket that are ours by their prefix, but mean nothing.
+pub(crate) fn check_settings(tags: &Tags) -> S3Result<()> {
+    let is_known = |(key, value): &(String, String)| key == COMPRESSION && matches!(&**value, "zstd" | "off");
+    match tags.iter().all(|tag| is_known(tag) || !tag.0.to_ascii_lowercase().starts_with("plinth:")) {
+        true => Ok(()),
+        false => {
+            Code::InvalidTag.fail("The only tag with the prefix plinth: is plinth:compression, which is zstd or off.")
+        }
+    }
+}

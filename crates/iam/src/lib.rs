@@ -10,6 +10,7 @@ pub mod arn;
 pub mod authorisation;
 pub mod directory;
 pub mod keys;
+pub mod kms;
 mod managed;
 pub mod oidc;
 pub mod policy;

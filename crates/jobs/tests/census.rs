@@ -60,9 +60,9 @@ async fn a_whole_cluster_is_found_whole_in_any_number_of_parts() {
     // A part of an upload counts like an object.
     let (upload, number) = (UploadId(5), 3);
     let owner = Owner { upload: Some(upload), part: Some(number), ..owner("parts") };
-    let mut writer = client.write(owner, Some(SIZE as u64));
+    let mut writer = client.write(owner, Some(SIZE as u64), Default::default());
     writer.write(&noise(9, SIZE)).await.unwrap();
-    let body = writer.finish().await.unwrap();
+    let body = writer.finish().await.unwrap().body;
     let part = PartRow {
         size_bytes: SIZE as u64,
         md5: [0; 16],
@@ -70,6 +70,8 @@ async fn a_whole_cluster_is_found_whole_in_any_number_of_parts() {
         checksum: None,
         body,
         request: RequestId(0),
+        compression: None,
+        envelope: None,
     };
     let put =
         Command::Object(ObjectCommand::PutPart(PutPart { bucket: BUCKET, key: "parts".into(), upload, number, part }));

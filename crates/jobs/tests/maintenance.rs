@@ -119,9 +119,9 @@ async fn fragments_that_disks_find_damaged_are_written_anew() {
 async fn part_of(client: &Client, owner: Owner, upload: UploadId) -> StripeRef {
     let (bytes, key) = (noise(1, SIZE), owner.key.clone());
     let number = owner.part.unwrap();
-    let mut writer = client.write(owner, Some(bytes.len() as u64));
+    let mut writer = client.write(owner, Some(bytes.len() as u64), Default::default());
     writer.write(&bytes).await.unwrap();
-    let body = writer.finish().await.unwrap();
+    let body = writer.finish().await.unwrap().body;
     let stripe = stripes(&body)[0].clone();
     let part = PartRow {
         size_bytes: SIZE as u64,
@@ -130,6 +130,8 @@ async fn part_of(client: &Client, owner: Owner, upload: UploadId) -> StripeRef {
         checksum: None,
         body,
         request: RequestId(0),
+        compression: None,
+        envelope: None,
     };
     let put = ObjectCommand::PutPart(PutPart { bucket: BUCKET, key: key.clone(), upload, number, part });
     client.mutate(client.group_of(BUCKET, &key), Command::Object(put), None, soon()).await.unwrap();

@@ -55,6 +55,8 @@ fn put(number: u64) -> Command {
         body: ObjectBody {
             headers: StoredHeaders { standard: vec![], user: vec![] },
             body: Body::Stripes(vec![stripe]),
+            compression: None,
+            envelope: None,
         },
         expectation: None,
         acl: None,

@@ -234,6 +234,7 @@ fn create(bucket: BucketId, key: &str, upload: UploadId) -> Vec<Command> {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     };
     vec![Command::Bucket(BucketCommand::OpenBucket(bucket)), Command::Object(ObjectCommand::CreateUpload(create))]
 }
@@ -272,7 +273,8 @@ fn before(command: &Command) -> Vec<Command> {
 fn behind(command: &Command) -> Vec<Command> {
     let over = |bucket: BucketId, key: &str| {
         let etag = Etag { md5: [0; 16], parts: None };
-        let body = ObjectBody { headers: no_headers(), body: Body::Inline(Bytes::new()) };
+        let body =
+            ObjectBody { headers: no_headers(), body: Body::Inline(Bytes::new()), compression: None, envelope: None };
         let put = PutObject {
             bucket,
             key: key.into(),

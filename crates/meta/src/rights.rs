@@ -41,6 +41,8 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Quotas(_) => &[Role::Meta, Role::Admin],
         Query::Queues(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Events(_) => &[Role::Gateway],
+        Query::Kek(_) => &[Role::Gateway, Role::Meta],
+        Query::KekRing(_) => &[Role::Meta, Role::Admin],
         Query::Garbage => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Map(_) | Query::MapChanges(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
     }

@@ -210,7 +210,7 @@ impl Node {
             // Disks and logs open before the socket does: nobody is answered from a half-open node.
             node.start_storage().await?;
             node.listen(&credentials).await?;
-            node.start_meta().await?;
+            node.start_meta(&secrets).await?;
             let (reports, orders) = disks::report_orders();
             if let Some(control) = control.or_else(|| node.own_control(reports)) {
                 let _ = node.service.parts.control.set(control);
@@ -235,11 +235,14 @@ impl Node {
         Ok(())
     }
 
-    async fn start_meta(&mut self) -> Result<(), Error> {
+    async fn start_meta(&mut self, secrets: &Secrets) -> Result<(), Error> {
         if !self.config.has_role(RoleName::Meta) {
             return Ok(());
         }
         let config = meta_config(&self.config, &self.identity, &self.voters, self.env.clone())?;
+        let wrapping_key =
+            secrets.wrapping_key.as_ref().ok_or_else(|| failed("role meta needs security.wrapping_key"))?;
+        let _ = self.service.parts.keys.set(crate::kms::open(self.identity.cluster, wrapping_key).map_err(failed)?);
         let meta = MetaNode::start(config, self.link.clone()).await.map_err(failed)?;
         let _ = self.service.parts.meta.set(meta);
         Ok(())

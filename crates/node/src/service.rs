@@ -10,13 +10,14 @@ mod tests;
 pub mod trespass;
 
 use crate::admission::Admission;
+use crate::keks::KeyService;
 use crate::peers::PeerCheck;
 use bytes::Bytes;
 use disk_reports::DiskReports;
 use plinth_meta::MetaNode;
 use plinth_protocol::frame::FRAME_BYTES;
 use plinth_protocol::map::FEATURE_LEVEL;
-use plinth_protocol::meta::{AdminReply, AdminRequest, MetaRequest, NodeReport};
+use plinth_protocol::meta::{AdminReply, AdminRequest, GroupQuery, MetaRequest, NodeReport, Query};
 use plinth_protocol::repair::RepairRequest;
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
@@ -40,6 +41,8 @@ pub trait ProcessControl: Send + Sync + 'static {
 pub struct Parts {
     /// The meta role.
     pub meta: OnceLock<MetaNode>,
+    /// The KMS of the meta role.
+    pub keys: OnceLock<KeyService>,
     /// The storage role.
     pub storage: OnceLock<StorageNode>,
     /// Admission of nodes that join, renewal of certificates.
@@ -111,6 +114,10 @@ impl Parts {
                 let mut asked = MetaRequest::decode(&request.header)?;
                 plinth_meta::check_caller(&asked, request.caller.node, &request.caller.roles)?;
                 plinth_meta::record_actor(&mut asked, request.caller.node, &request.caller.roles, request.source);
+                if let MetaRequest::Query(GroupQuery { query: Query::Kek(query), .. }) = asked {
+                    let lent = started(&self.keys, "KMS")?.lend(meta, query, request.deadline);
+                    return Ok(header_only(&Box::pin(lent).await?));
+                }
                 let _turn = self.disk_reports.check(meta, &asked, request.caller.node, request.deadline).await?;
                 let header = meta.handle_meta_encoded(asked, request.deadline).await?;
                 Ok(Response { header, payload: Vec::new() })

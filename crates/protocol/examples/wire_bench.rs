@@ -77,6 +77,8 @@ pub fn put_object() -> Mutation {
         body: ObjectBody {
             headers: StoredHeaders { standard: vec![("content-type".into(), "image/jpeg".into())], user: vec![] },
             body: Body::Stripes(vec![stripe()]),
+            compression: None,
+            envelope: None,
         },
         expectation: None,
         acl: None,
@@ -113,6 +115,7 @@ pub fn list_page() -> ListPage {
         marker: false,
         tags: Vec::new(),
         version: None,
+        encryption: None,
     };
     let entries = (0..PAGE_KEYS).map(|number| (key(number), object(number))).collect();
     ListPage { entries, prefixes: vec![], more: true }
@@ -134,6 +137,8 @@ pub fn storage_request() -> StorageRequest {
         stripe: stripe(),
         owner: Some(owner),
         made: time(0).0,
+        envelope: None,
+        is_compressed: false,
     };
     StorageRequest {
         disk: DiskId(0x5c1f_8f0b_3e5d_6a7b_8c9d_019a_c9d3_0d2e),

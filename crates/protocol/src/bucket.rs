@@ -53,6 +53,7 @@ numbered! {
         Logging = 5,
         /// The only kind of which a bucket may have several.
         Inventory = 6,
+        Encryption = 7,
     }
 }
 

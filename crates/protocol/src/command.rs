@@ -7,6 +7,7 @@ mod bucket;
 mod cluster;
 mod iam;
 mod job;
+mod key;
 mod layout;
 mod object;
 mod state;
@@ -15,6 +16,7 @@ pub use bucket::*;
 pub use cluster::*;
 pub use iam::*;
 pub use job::*;
+pub use key::*;
 pub use layout::*;
 pub use object::*;
 pub use state::*;
@@ -66,6 +68,8 @@ families! {
     Iam(IamCommand),
     /// Reports of background work.
     Job(JobCommand),
+    /// KEKs.
+    Key(KeyCommand),
 }
 
 /// Joins lists of numbers into one in ascending order. Fails to compile where a number is taken twice.

@@ -3,7 +3,7 @@
 //! Standing work always exists and every gateway does its part of it. A one-off job has an end and one worker at a time.
 
 use crate::ids::{HybridTime, JobId, NodeId};
-use crate::map::{FEATURE_LEVEL, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_SIX};
+use crate::map::{FEATURE_LEVEL, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_SEVEN, FEATURE_LEVEL_SIX};
 use crate::{numbered, record};
 use bytes::Bytes;
 use std::fmt;
@@ -40,6 +40,8 @@ numbered! {
         Lifecycle = 17,
         /// Writes the inventory reports of buckets.
         Inventory = 18,
+        /// Encrypts what is stored in clear, or gives objects new DEKs.
+        Encrypt = 19,
         /// Rewrites stored data with the code of new objects.
         Repack = 28,
         /// Moves slots, round after round, until each disk has its share. The leader of the system group does it.
@@ -73,6 +75,7 @@ impl JobKind {
             JobKind::Census => "census",
             JobKind::Lifecycle => "lifecycle",
             JobKind::Inventory => "inventory",
+            JobKind::Encrypt => "encrypt",
             JobKind::Repack => "repack",
             JobKind::Rebalance => "rebalance",
         }
@@ -239,6 +242,7 @@ impl JobsQuery {
             JobKind::Repair | JobKind::Garbage | JobKind::Relocation | JobKind::Census => true,
             JobKind::Buckets | JobKind::Repack | JobKind::Rebalance => self.level >= Some(FEATURE_LEVEL_FOUR),
             JobKind::Lifecycle | JobKind::Inventory => self.level >= Some(FEATURE_LEVEL_SIX),
+            JobKind::Encrypt => self.level >= Some(FEATURE_LEVEL_SEVEN),
         }
     }
 }

@@ -11,7 +11,9 @@
 
 mod admission;
 pub mod bucket;
+pub mod checksum;
 mod command;
+pub mod encryption;
 pub mod events;
 pub mod frame;
 #[doc(hidden)]

@@ -221,7 +221,7 @@ record! {
 ///
 /// A cluster is at the level that its map names. The leader of the system group raises it once every voter has told that
 /// it knows the next one; from level 6 on, every node. Until then nobody sends what an older voter could not read, or would apply otherwise.
-pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_SIX;
+pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_SEVEN;
 /// The second level.
 pub const FEATURE_LEVEL_TWO: u32 = 2;
 /// The third level.
@@ -232,6 +232,8 @@ pub const FEATURE_LEVEL_FOUR: u32 = 4;
 pub const FEATURE_LEVEL_FIVE: u32 = 5;
 /// The sixth level.
 pub const FEATURE_LEVEL_SIX: u32 = 6;
+/// The seventh level.
+pub const FEATURE_LEVEL_SEVEN: u32 = 7;
 
 record! {
     /// The first place that a shard owns.

@@ -214,6 +214,12 @@ numbered! {
         WrongOffset = 248,
         /// The object that an append, a copy or a rename has read is no longer the key's; nothing was changed.
         SourceChanged = 249,
+        /// An envelope is under a version of the KEK that is below the shard's floor; nothing was changed.
+        KekTooOld = 100,
+        /// The KEK has no such version, or it has been destroyed.
+        NoSuchKek = 101,
+        /// The KMS does not answer, or refuses.
+        KmsUnavailable = 102,
     }
 }
 
@@ -305,6 +311,10 @@ choice! {
         270 => Queues(crate::events::QueuesQuery),
         /// Of an object shard: the oldest events of a queue that are not delivered.
         271 => Events(crate::events::QueueName),
+        /// The versions of a KEK, which are none before the first write to its bucket.
+        300 => KekRing(crate::encryption::KekScope),
+        /// The leader of the system group answers it, with the help of the KMS.
+        301 => Kek(crate::encryption::KekQuery),
     }
 }
 
@@ -436,6 +446,8 @@ choice! {
         250 => Documents(crate::bucket::DocumentsPage),
         270 => Queues(crate::events::QueuesPage),
         271 => Events(crate::events::EventsPage),
+        300 => KekRing(crate::encryption::KekRing),
+        301 => Kek(crate::encryption::KekLoan),
     }
 }
 

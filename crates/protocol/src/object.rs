@@ -1,6 +1,8 @@
 //! Objects, uploads and parts as the namespace keeps them.
 
 use crate::bucket::{BucketRules, DocumentKind};
+use crate::encryption::{Encryption, Envelope};
+use crate::frame::SEAL_BYTES;
 use crate::iam::Acl;
 use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
 use crate::lock::ObjectLock;
@@ -18,6 +20,8 @@ pub const PART_NUMBER_MAX: u16 = 10_000;
 pub const INLINE_BYTES_MAX: usize = 4096;
 /// Most bytes of an object that may stand in its row, whatever the default.
 pub const INLINE_ROW_BYTES_MAX: usize = 64 << 10;
+/// Bytes of an object that are compressed together, and so the least that a read decompresses.
+pub const COMPRESSED_CHUNK_BYTES: usize = 128 << 10;
 /// Largest object in bytes (S3: 10,000 parts of 5 GiB).
 pub const OBJECT_BYTES_MAX: u64 = PART_NUMBER_MAX as u64 * (5 << 30);
 /// Most grants of an ACL (S3).
@@ -116,6 +120,8 @@ record! {
         74 => home: Option<Box<Home>>,
         /// When it was first committed, if it has been renamed or appended to since.
         75 -> made: Option<HybridTime>,
+        /// The kind of its body's envelope; absent if that has none.
+        100 => encryption: Option<Encryption>,
     }
 }
 
@@ -136,6 +142,7 @@ impl ObjectRow {
             lock: None,
             home: None,
             made: None,
+            encryption: None,
         }
     }
 
@@ -188,10 +195,68 @@ choice! {
         2 => Stripes(Vec<StripeRef>),
         /// In the stripes of these parts, in order; ask for the part rows by upload.
         3 => Parts(Vec<PartSpan>),
+        /// In the row itself, as one sealed block.
+        4 => Sealed(SealedBytes),
+    }
+}
+
+record! {
+    /// A sealed block that stands in a row.
+    pub struct SealedBytes {
+        /// The DEK's name in its envelope.
+        1 => key: u64,
+        /// The ciphertext, then nonce and tag.
+        2 => block: Bytes,
+    }
+}
+
+record! {
+    /// How the bytes of an object or part are compressed: each chunk of [`COMPRESSED_CHUNK_BYTES`] is one zstd frame
+    /// (RFC 8878). The body holds these frames, one after the other.
+    pub struct Compression {
+        /// The bytes of each frame.
+        1 => frames: Vec<u32>,
+    }
+}
+
+impl Compression {
+    /// Returns the bytes of all frames, if they can be those of an object or part of `size_bytes`.
+    pub fn stored_bytes(&self, size_bytes: u64) -> Result<u64, wire::WireError> {
+        let is_possible = self.frames.len() as u64 == size_bytes.div_ceil(COMPRESSED_CHUNK_BYTES as u64)
+            && self.frames.iter().all(|bytes| (1..=2 * COMPRESSED_CHUNK_BYTES).contains(&(*bytes as usize)));
+        let sum = || self.frames.iter().copied().map(u64::from).sum();
+        is_possible.then(sum).ok_or(wire::WireError::OutOfRange("compression"))
+    }
+}
+
+record! {
+    /// The bytes of an object or part as a writer has stored them.
+    pub struct Content {
+        1 => body: Body,
+        2 => envelope: Option<Box<Envelope>>,
+        3 => compression: Option<Box<Compression>>,
     }
 }
 
 impl Body {
+    /// Returns the stripes that it names itself.
+    pub fn stripes(&self) -> &[StripeRef] {
+        match self {
+            Body::Stripes(stripes) => stripes,
+            Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) => &[],
+        }
+    }
+
+    /// Returns whether all bytes that it holds are sealed with this DEK, or without one, whether none are sealed.
+    pub fn is_sealed_with(&self, key: Option<u64>) -> bool {
+        match self {
+            Body::Inline(bytes) => key.is_none() || bytes.is_empty(),
+            Body::Sealed(sealed) => key == Some(sealed.key),
+            Body::Stripes(stripes) => stripes.iter().all(|stripe| stripe.sealing.as_ref().map(|it| it.key) == key),
+            Body::Parts(_) => true,
+        }
+    }
+
     /// Checks that a body that is not made of parts can be that of an object or part of `size_bytes`:
     /// each stripe is possible, none is named twice, and together they hold what they should.
     ///
@@ -205,6 +270,9 @@ impl Body {
             Body::Inline(bytes) if bytes.len() > INLINE_ROW_BYTES_MAX => return refuse("inline bytes"),
             Body::Inline(bytes) if bytes.len() as u64 != size_bytes => return refuse("size_bytes"),
             Body::Inline(_) => return Ok(()),
+            Body::Sealed(sealed) if sealed.block.len() > INLINE_ROW_BYTES_MAX => return refuse("inline bytes"),
+            Body::Sealed(sealed) if sealed.block.len() as u64 == size_bytes + SEAL_BYTES as u64 => return Ok(()),
+            Body::Sealed(_) => return refuse("size_bytes"),
             Body::Parts(_) => return refuse("body"),
             Body::Stripes(stripes) => stripes,
         };
@@ -249,6 +317,23 @@ record! {
     pub struct ObjectBody {
         1 => headers: StoredHeaders,
         2 => body: Body,
+        /// The DEK of the body, and of those parts that have none of their own.
+        100 => envelope: Option<Box<Envelope>>,
+        101 => compression: Option<Box<Compression>>,
+    }
+}
+
+impl ObjectBody {
+    /// Joins headers and bytes.
+    pub fn new(headers: StoredHeaders, Content { body, envelope, compression }: Content) -> Self {
+        ObjectBody { headers, body, envelope, compression }
+    }
+}
+
+impl From<Body> for Content {
+    /// Returns bytes that are neither sealed nor compressed, or the parts of an object without a DEK.
+    fn from(body: Body) -> Self {
+        Content { body, envelope: None, compression: None }
     }
 }
 
@@ -268,6 +353,8 @@ record! {
         60 -> counted: Option<crate::quota::CountedParts>,
         72 -> tags: Tags,
         73 => lock: Option<Box<ObjectLock>>,
+        /// The DEK of its parts.
+        100 => envelope: Option<Box<Envelope>>,
     }
 }
 
@@ -280,6 +367,9 @@ record! {
         4 => checksum: Option<Checksum>,
         5 => body: Body,
         6 => request: RequestId,
+        /// A DEK of its own, in the place of its upload's: the part was appended or sealed anew, or the upload has none.
+        100 => envelope: Option<Box<Envelope>>,
+        101 => compression: Option<Box<Compression>>,
     }
 }
 

@@ -10,6 +10,8 @@
 //! |                  | 2   | `StripeRef`                                                       |
 //! |                  | 3   | `Owner`, where known                                              |
 //! |                  | 4   | hybrid time when the stripe was closed                            |
+//! |                  | 5   | `Envelope` (see [`crate::encryption`]), where known               |
+//! |                  | 6   | whether the object or part is compressed, where known             |
 //! | `StripeRef`      | 1   | stripe id, 16 bytes                                               |
 //! |                  | 2   | placement group                                                   |
 //! |                  | 3   | generation of the placement group                                 |
@@ -22,8 +24,8 @@
 //! |                  | 10  | offset of the object in its pack, where packed                    |
 //! |                  | 11  | bit i: fragment i is on its slot's earlier disk; absent when none is |
 //! | `Sealing`        | 1   | algorithm                                                         |
-//! |                  | 2   | number of the key                                                 |
-//! |                  | 3   | nonce base, 16 bytes                                              |
+//! |                  | 2   | name of the DEK                                                   |
+//! |                  | 3   | id of the write, 16 bytes                                         |
 //! | `Owner`          | 1   | bucket id                                                         |
 //! |                  | 2   | key                                                               |
 //! |                  | 3   | upload id, 16 bytes, where it is a part                           |
@@ -129,11 +131,14 @@ impl Wire for Code {
 }
 
 record! {
-    /// Encryption of a stripe (C18): which algorithm, under which key, with which nonce base.
+    /// Encryption of a stripe (C18): each frame of a data fragment is one sealed block.
+    #[derive(Copy)]
     pub struct Sealing {
         1 => algorithm: u8,
+        /// The DEK's name in its envelope.
         2 => key: u64,
-        3 => nonce: u128,
+        /// Drawn for each write of an object or part. Its blocks open under no other.
+        3 => id: u128,
     }
 }
 
@@ -281,6 +286,10 @@ record! {
         3 => owner: Option<Owner>,
         /// Hybrid logical time at the gateway when the stripe was closed.
         4 => made: u64,
+        /// The DEK as it was wrapped when the stripe was written: for a scan of the disks without metadata.
+        5 -> envelope: Option<Box<crate::encryption::Envelope>>,
+        /// The bytes of the object or part are a run of zstd frames.
+        6 -> is_compressed: bool,
     }
 }
 

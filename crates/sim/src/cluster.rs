@@ -66,6 +66,10 @@ pub struct Cluster {
     pub map: ClusterMap,
     /// The retention period of metadata nodes that start from now on.
     pub retention_ms: u64,
+    /// The KMS of all metadata nodes.
+    pub kms: Arc<crate::MemoryKms>,
+    /// For how long metadata nodes that start from now on lend a KEK.
+    pub kek_keep: std::time::Duration,
     folder: tempfile::TempDir,
     nodes: BTreeMap<NodeId, Node>,
 }
@@ -79,6 +83,8 @@ impl Cluster {
             network: LocalNetwork::new(),
             map,
             retention_ms: meta::RETENTION_MS,
+            kms: Arc::default(),
+            kek_keep: std::time::Duration::from_secs(300),
             folder,
             nodes: BTreeMap::new(),
         };
@@ -106,6 +112,7 @@ impl Cluster {
             limits: MetaLimits { log_segment_bytes: 4 << 20, retention_ms: self.retention_ms, ..MetaLimits::default() },
             map_refresh_every: None,
             bytes_in_flight_max: plinth_storage::BYTES_IN_FLIGHT_MAX,
+            kms: (self.kms.clone(), self.kek_keep),
         };
         let running = Node::start(record, place).await.expect("the node starts");
         self.network.attach(identity, Arc::new(running.service.clone()));

@@ -1,8 +1,11 @@
 //! Starting one node of a cluster in this process, whatever world it runs in.
 
+use crate::kms::MemoryKms;
 use plinth_client::{Client, ClientConfig};
+use plinth_iam::kms::Kms;
 use plinth_journal::sim::Chance;
 use plinth_meta::{Env, MetaConfig, MetaLimits, MetaNode};
+use plinth_node::keks::KeyService;
 use plinth_node::peers::PeerCheck;
 use plinth_node::service::NodeService;
 use plinth_protocol::map::{ClusterMap, NodeRecord};
@@ -33,6 +36,8 @@ pub(crate) struct Place {
     pub(crate) map_refresh_every: Option<Duration>,
     /// Bound of storage nodes.
     pub(crate) bytes_in_flight_max: u64,
+    /// The KMS of metadata nodes, and for how long they lend a KEK.
+    pub(crate) kms: (Arc<MemoryKms>, Duration),
 }
 
 /// A running node.
@@ -59,6 +64,10 @@ impl Node {
             let learning = tokio::spawn(learn_map(config, place.link, peers));
             return Ok(Node { service, learning: Some(learning) });
         }
+        let (kms, keep): (Arc<dyn Kms>, _) = (place.kms.0, place.kms.1);
+        let (cluster, provider) = (place.map.cluster, String::from("memory"));
+        let providers = [(provider.clone(), kms)].into();
+        let _ = service.parts.keys.set(KeyService { cluster, providers, provider, root_key: None, keep });
         let config = MetaConfig {
             cluster: place.map.cluster,
             node: record.node,

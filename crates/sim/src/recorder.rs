@@ -3,14 +3,14 @@
 use crate::invariant::v06_write_quorum::Durability;
 use crate::trace::Trace;
 use md5::{Digest, Md5};
-use plinth_client::Client;
+use plinth_client::{Client, DataKey};
 use plinth_history::{History, Input, Operation, Outcome, Output, Verb};
 use plinth_journal::sim::Chance;
 use plinth_protocol::meta::{
     ClientToken, Command, CompletePart, CompleteUpload, CreateUpload, DeleteObject, Expectation, ExpectationKind,
     ListQuery, ObjectCommand, ObjectQuery, Outcome as Decided, PutObject, PutPart, Query, RefusalKind, Reply,
 };
-use plinth_protocol::object::{Body, Etag, ObjectBody, PartRow, StoredHeaders};
+use plinth_protocol::object::{Content, Etag, ObjectBody, PartRow, StoredHeaders};
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::{BucketId, Failure, FailureKind, HybridTime, RequestId, UploadId};
 use std::cell::RefCell;
@@ -119,12 +119,12 @@ impl Recorder {
     }
 
     /// Makes bytes durable; nothing names them yet.
-    async fn store(&self, owner: Owner, bytes: &[u8]) -> Result<Body, Failure> {
-        let mut writer = self.client.write(owner, Some(bytes.len() as u64));
+    async fn store(&self, owner: Owner, bytes: &[u8], key: Option<DataKey>) -> Result<Content, Failure> {
+        let mut writer = self.client.write(owner, Some(bytes.len() as u64), key.into());
         writer.write(bytes).await.map_err(without_effect)?;
-        let body = writer.finish().await.map_err(without_effect)?;
-        self.durability.check(&body);
-        Ok(body)
+        let content = writer.finish().await.map_err(without_effect)?;
+        self.durability.check(&content.body);
+        Ok(content)
     }
 
     /// Returns the condition as the history and as the command have it.
@@ -169,14 +169,15 @@ impl Recorder {
         let expectation = self.expectation(key, condition, &mut input);
         for _ in 0..2 {
             let asked = async {
-                let body = self.store(self.owner(key, None), bytes).await?;
+                let data_key = self.client.default_key(self.bucket).await.map_err(without_effect)?;
+                let content = self.store(self.owner(key, None), bytes, data_key).await?;
                 let put = PutObject {
                     bucket: self.bucket,
                     key: key.into(),
                     size_bytes: bytes.len() as u64,
                     etag: etag.clone(),
                     checksum: None,
-                    body: ObjectBody { headers: StoredHeaders { standard: vec![], user: vec![] }, body },
+                    body: ObjectBody::new(StoredHeaders { standard: vec![], user: vec![] }, content),
                     expectation: expectation.clone(),
                     acl: None,
                     lock: None,
@@ -209,7 +210,9 @@ impl Recorder {
         let asked = async {
             let headers = StoredHeaders { standard: vec![], user: vec![] };
             let (bucket, key_text) = (self.bucket, key.to_string());
+            let data_key = self.client.default_key(bucket).await.map_err(without_effect)?;
             let create = CreateUpload {
+                envelope: data_key.as_ref().map(|key| Box::new(key.envelope().clone())),
                 bucket,
                 key: key_text.clone(),
                 upload,
@@ -222,7 +225,7 @@ impl Recorder {
                 tags: Vec::new(),
             };
             self.decide(key, ObjectCommand::CreateUpload(create), None).await.map_err(without_effect)?;
-            let body = self.store(self.owner(key, Some((upload, 1))), bytes).await?;
+            let body = self.store(self.owner(key, Some((upload, 1))), bytes, data_key).await?.body;
             let row = PartRow {
                 size_bytes: bytes.len() as u64,
                 md5: part,
@@ -230,6 +233,8 @@ impl Recorder {
                 checksum: None,
                 body,
                 request: RequestId(0),
+                compression: None,
+                envelope: None,
             };
             let put = PutPart { bucket, key: key_text.clone(), upload, number: 1, part: row };
             self.decide(key, ObjectCommand::PutPart(put), None).await.map_err(without_effect)?;
@@ -281,7 +286,8 @@ impl Recorder {
             if verb == Verb::Head {
                 return Ok(Output { etag, size, ..status(200) });
             }
-            let mut reader = self.client.open(self.bucket, key, &view, 0..view.row.size_bytes);
+            let data_key = self.client.key_of(self.bucket, &view, None).await?;
+            let mut reader = self.client.open(self.bucket, key, &view, 0..view.row.size_bytes, data_key);
             let mut bytes = Vec::new();
             while let Some(piece) = reader.next().await {
                 bytes.extend_from_slice(&piece?);

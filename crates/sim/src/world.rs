@@ -50,6 +50,8 @@ const ORDER_PAUSE: Duration = Duration::from_millis(200);
 const JOBS_HOST: &str = "jobs";
 /// How often most clients ask for the cluster map: so seldom that they work with old ones.
 const STALE_MAP: Duration = Duration::from_secs(6);
+/// For how long a KEK is lent: short, so that faults meet its renewal.
+const KEK_KEEP: Duration = Duration::from_secs(20);
 /// One client in so many asks as often as a real gateway.
 const FRESH_MAP_ONE_IN: u64 = 4;
 /// How long deleted data is kept in a run: longer than any read takes.
@@ -141,6 +143,8 @@ pub struct World {
     chance: Chance,
     /// What clients will do from the next step on.
     clients: Vec<LocalFuture>,
+    /// The KMS of all metadata nodes.
+    pub(crate) kms: Arc<crate::MemoryKms>,
     /// Nodes whose start has failed, and when they are started again.
     failed: Rc<RefCell<BTreeMap<NodeId, Duration>>>,
 }
@@ -202,6 +206,7 @@ impl World {
             chance,
             clients: Vec::new(),
             failed: Rc::default(),
+            kms: Arc::default(),
         };
         world.judge_messages();
         for node in world.nodes() {
@@ -262,10 +267,10 @@ impl World {
     fn add(&mut self, node: NodeId, change: fn(&mut MetaLimits)) {
         let (machines, services, map) = (self.machines.clone(), self.services.clone(), self.map.clone());
         let (wall_ms, network, seed) = (self.wall_ms.clone(), self.network.clone(), self.chance.draw());
-        let failed = self.failed.clone();
+        let (failed, kms) = (self.failed.clone(), self.kms.clone());
         self.sim.host(self.name(node), move || {
             let (machines, services, map) = (machines.clone(), services.clone(), map.clone());
-            let (wall_ms, network, failed) = (wall_ms.clone(), network.clone(), failed.clone());
+            let (wall_ms, network, failed, kms) = (wall_ms.clone(), network.clone(), failed.clone(), kms.clone());
             async move {
                 let record = map.node(node).expect("the node is in the founding map");
                 let (identity, machine) = (identity(&map, record), &machines[&node]);
@@ -278,6 +283,7 @@ impl World {
                     limits: limits(),
                     map_refresh_every: Some(STALE_MAP),
                     bytes_in_flight_max: BYTES_IN_FLIGHT_MAX,
+                    kms: (kms, KEK_KEEP),
                 };
                 change(&mut place.limits);
                 let started = Node::start(record, place).await;

@@ -79,9 +79,9 @@ fn owner(bucket: BucketId, key: &str) -> Owner {
 }
 
 async fn write(client: &Client, owner: Owner, bytes: &[u8]) -> Body {
-    let mut writer = client.write(owner, Some(bytes.len() as u64));
+    let mut writer = client.write(owner, Some(bytes.len() as u64), Default::default());
     writer.write(bytes).await.unwrap();
-    writer.finish().await.unwrap()
+    writer.finish().await.unwrap().body
 }
 
 async fn put_as_part(client: &Client, bucket: BucketId, key: &str, bytes: &[u8]) {
@@ -117,7 +117,7 @@ async fn view(client: &Client, bucket: BucketId, key: &str) -> ObjectView {
 /// Opens a reader. It fetches nothing before it is asked for bytes.
 async fn open(client: &Client, bucket: BucketId, key: &str) -> ObjectReader {
     let view = view(client, bucket, key).await;
-    client.open(bucket, key, &view, 0..view.row.size_bytes)
+    client.open(bucket, key, &view, 0..view.row.size_bytes, None)
 }
 
 async fn read(mut reader: ObjectReader) -> Result<Vec<u8>, Failure> {

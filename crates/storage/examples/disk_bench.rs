@@ -39,6 +39,8 @@ fn header(stripe: u64, payload: usize) -> FragmentHeader {
         },
         owner: None,
         made: 1,
+        envelope: None,
+        is_compressed: false,
     }
 }
 

@@ -48,7 +48,7 @@ fn header() -> FragmentHeader {
             fragment_payload_bytes: 125_000,
             missing: Some(0b100),
             plain_bytes: Some(2_000_000),
-            sealing: Some(Sealing { algorithm: 1, key: 9, nonce: 7 }),
+            sealing: Some(Sealing { algorithm: 1, key: 9, id: 7 }),
             pack_offset: None,
             away: None,
         },
@@ -62,6 +62,8 @@ fn header() -> FragmentHeader {
             version: None,
         }),
         made: 0x1234_5678,
+        envelope: None,
+        is_compressed: false,
     }
 }
 

@@ -143,7 +143,8 @@ impl State {
         let size = spans.iter().map(|span| span.size_bytes).sum();
         let mut row = object_row(size);
         row.upload = Some(upload);
-        let body = ObjectBody { headers: super::no_headers(), body: Body::Parts(spans) };
+        let body =
+            ObjectBody { headers: super::no_headers(), body: Body::Parts(spans), compression: None, envelope: None };
         self.objects.insert((bucket, key.into()), (row.clone(), body.clone()));
         ObjectView { row, body: Some(body) }
     }
@@ -522,6 +523,7 @@ pub fn object_row(size_bytes: u64) -> ObjectRow {
         marker: false,
         tags: Vec::new(),
         version: None,
+        encryption: None,
     }
 }
 

@@ -242,11 +242,11 @@ pub fn soon() -> Instant {
 
 /// Writes bytes in steps; returns their body.
 pub async fn write(client: &Client, key: &str, bytes: &[u8], step: usize, known: bool) -> Result<Body, Failure> {
-    let mut writer = client.write(owner(key), known.then_some(bytes.len() as u64));
+    let mut writer = client.write(owner(key), known.then_some(bytes.len() as u64), Default::default());
     for part in bytes.chunks(step.max(1)) {
         writer.write(part).await?;
     }
-    writer.finish().await
+    Ok(writer.finish().await?.body)
 }
 
 /// Publishes a body as an object.
@@ -257,7 +257,7 @@ pub async fn publish(client: &Client, key: &str, size: usize, body: Body) -> Res
         size_bytes: size as u64,
         etag: Etag { md5: [0; 16], parts: None },
         checksum: None,
-        body: plinth_protocol::object::ObjectBody { headers: no_headers(), body },
+        body: plinth_protocol::object::ObjectBody { headers: no_headers(), body, compression: None, envelope: None },
         expectation: None,
         acl: None,
         lock: None,
@@ -287,7 +287,7 @@ pub async fn view(client: &Client, key: &str) -> Result<ObjectView, Failure> {
 }
 
 pub async fn read(client: &Client, key: &str, view: &ObjectView, range: Range<u64>) -> Result<Vec<u8>, Failure> {
-    let mut reader = client.open(BUCKET, key, view, range);
+    let mut reader = client.open(BUCKET, key, view, range, None);
     let mut bytes = Vec::new();
     while let Some(part) = reader.next().await {
         bytes.extend_from_slice(&part?);

@@ -53,12 +53,13 @@ pub(super) async fn append(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let (upload, number) = next_part(call, object.as_ref().map(|object| &object.view))?;
     let home = row.filter(|row| row.upload.is_some()).map(|row| row.home_key(call.head.key()));
     let piece = Piece::Appended { home, upload, number };
-    let (digest, place) = receive(call, piece, &claims, algorithm).await?;
+    let key = call.store.new_key(call.grant()?).await?;
+    let (digest, content) = receive(call, piece, &claims, algorithm, key).await?;
     let head = match object.as_ref().filter(|object| object.view.row.upload.is_none() && offset > 0) {
         Some(plain) => Some(first_part(call, plain, upload, algorithm).await?),
         None => None,
     };
-    let part = part_row(digest, place);
+    let part = part_row(digest, content, None);
     let token = token.map(|token| {
         token.complete(|hash| {
             hash.field(OFFSET_HEADER.as_bytes()).field(&offset.to_le_bytes()).field(&part.md5);
@@ -112,7 +113,7 @@ async fn first_part(
     let size_bytes = plain.view.row.size_bytes;
     let sums = BodySums::new(call.inner.hasher.body(size_bytes), Some(algorithm), None);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(size_bytes));
-    let piece = Piece::Appended { home: None, upload, number: 1 };
-    let (digest, place) = transfer(&call.store, plain, 0..size_bytes, call.grant()?, piece, sums, meter).await?;
-    Ok(part_row(digest, place))
+    let piece = (Piece::Appended { home: None, upload, number: 1 }, call.store.new_key(call.grant()?).await?);
+    let (digest, content) = transfer(&call.store, plain, 0..size_bytes, call.grant()?, piece, sums, meter).await?;
+    Ok(part_row(digest, content, None))
 }

@@ -68,7 +68,7 @@ fn first_changes(call: &Call<'_>, location: Option<&str>, tags: &Tags) -> S3Resu
     }
     if !tags.is_empty() {
         call.access.new_bucket(Action::TagResource, location)?;
-        changes.push(tagging::bucket_change(tags));
+        changes.push(tagging::bucket_change(tags)?);
     }
     Ok(changes)
 }

@@ -2,11 +2,12 @@
 //! proved again and written anew.
 
 use http::{HeaderName, HeaderValue, Response};
+use plinth_client::DataKey;
 use plinth_iam::Grant;
 use plinth_iam::policy::Action;
 use plinth_protocol::meta::{ObjectCommand, ObjectView, Outcome, PutObject, PutPart, WriteKind};
 use plinth_protocol::object::{
-    Body as Place, Checksum, ChecksumAlgorithm, Etag, KEY_BYTES_MAX, ObjectBody, ObjectRow, StoredHeaders,
+    Checksum, ChecksumAlgorithm, Content, Etag, KEY_BYTES_MAX, ObjectBody, ObjectRow, StoredHeaders,
 };
 use plinth_protocol::{HybridTime, VersionId};
 use std::ops::Range;
@@ -14,7 +15,8 @@ use std::ops::Range;
 use super::answer::{decided, put_future_version, read_version, unexpected};
 use super::keep_alive::{Done, answer_when_done};
 use super::lifecycle::Outlook;
-use super::multipart::{open_upload, part_algorithm, part_number, part_row, upload_id, version_of};
+use super::multipart::{open_upload, part_algorithm, part_key, part_number, part_row, upload_id, version_of};
+use super::object_view::envelope_of;
 use super::properties::Properties;
 use crate::call::Call;
 use crate::checksum::{self, BodyDigest, BodySums};
@@ -87,33 +89,22 @@ pub(super) async fn transfer(
     source: &Source,
     bytes: Range<u64>,
     target: &Grant,
-    piece: Piece<'_>,
+    (piece, key): (Piece<'_>, Option<DataKey>),
     mut sums: BodySums,
     mut meter: Option<Meter>,
-) -> S3Result<(BodyDigest, Place)> {
+) -> S3Result<(BodyDigest, Content)> {
     let length = bytes.end - bytes.start;
     // An append copies the object that it replaces, which adds nothing.
     if !matches!(piece, Piece::Appended { .. }) {
         store.check_quotas(target, piece, length).await?;
     }
-    let mut writer = store.write(target, piece, length)?;
-    match source.view.body.as_ref().map(|body| &body.body) {
-        Some(Place::Inline(whole)) => {
-            let bytes = bytes.start as usize..bytes.end as usize;
-            let piece =
-                if bytes.end <= whole.len() { whole.slice(bytes) } else { return Err(Code::InternalError.into()) };
-            sums.update(&piece).await;
-            writer.write(&piece).await?;
-        }
-        _ if length == 0 => {}
-        _ => {
-            let mut reader = store.open(&source.grant, &source.view, bytes)?;
-            while let Some(piece) = reader.next().await {
-                let piece = piece.map_err(super::get::read_failure)?;
-                sums.update(&piece).await;
-                super::put::write_paced(&mut writer, &mut meter, &piece, length).await?;
-            }
-        }
+    let mut writer = store.write(target, piece, length, key).await?;
+    let source_key = store.open_key(&source.grant, envelope_of(&source.view)).await?;
+    let mut reader = store.open(&source.grant, &source.view, bytes, source_key)?;
+    while let Some(piece) = reader.next().await {
+        let piece = piece.map_err(super::get::read_failure)?;
+        sums.update(&piece).await;
+        super::put::write_paced(&mut writer, &mut meter, &piece, length).await?;
     }
     let (digest, md5) = sums.finish();
     if digest.size_bytes != length {
@@ -217,9 +208,9 @@ struct Copy {
 impl Copy {
     async fn run(self, store: &Store, source: Source, token: Option<TokenScope>) -> S3Result<Done> {
         let size_bytes = source.view.row.size_bytes;
-        let (digest, place) =
-            transfer(store, &source, 0..size_bytes, &self.grant, Piece::Object(self.version), self.sums, self.meter)
-                .await?;
+        let piece = (Piece::Object(self.version), store.new_key(&self.grant).await?);
+        let (digest, content) =
+            transfer(store, &source, 0..size_bytes, &self.grant, piece, self.sums, self.meter).await?;
         let token = token.map(|token| {
             token.complete(|hash| {
                 source.add_to(hash);
@@ -238,7 +229,7 @@ impl Copy {
             // A copy is one plain object, also of a multipart source (E2).
             etag: Etag { md5: digest.md5, parts: None },
             checksum: digest.checksum,
-            body: ObjectBody { headers: self.headers, body: place },
+            body: ObjectBody::new(self.headers, content),
             expectation: self.expectation,
             acl: self.properties.acl,
             version: self.version,
@@ -287,9 +278,9 @@ pub(super) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(bytes.end - bytes.start));
     let copied = source.version_header();
     let work = async move {
-        let (digest, place) =
-            transfer(&store, &source, bytes, &grant, Piece::Part(upload, number), sums, meter).await?;
-        let part = part_row(digest, place);
+        let piece = (Piece::Part(upload, number), part_key(&store, &grant, &open).await?);
+        let (digest, content) = transfer(&store, &source, bytes, &grant, piece, sums, meter).await?;
+        let part = part_row(digest, content, Some(&open));
         let token = token.map(|token| {
             token.complete(|hash| {
                 hash.field(&upload.0.to_le_bytes()).field(&number.to_le_bytes()).field(&part.md5);

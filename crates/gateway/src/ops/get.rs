@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+use plinth_client::DataKey;
 use plinth_protocol::meta::ObjectView;
 use plinth_protocol::object::{Body as Place, Checksum, ChecksumKind, ObjectRow, PartSpan};
 use plinth_protocol::{Failure, FailureKind};
@@ -9,7 +10,7 @@ use std::ops::Range;
 
 use super::answer::{etag_value, put_checksum, put_etag, put_read_version};
 use super::lifecycle::Outlook;
-use super::object_view::object_view;
+use super::object_view::{envelope_of, object_view};
 use super::properties;
 use crate::call::Call;
 use crate::conditions::{self, Verdict};
@@ -85,7 +86,8 @@ pub(super) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
             return Ok(response);
         }
         let row = view.row.clone();
-        match open(call, view, slice.bytes).await {
+        let key = call.store.open_key(call.grant()?, envelope_of(&view)).await?;
+        match open(call, view, slice.bytes, key).await {
             Ok(body) => {
                 *response.body_mut() = body;
                 return Ok(response);
@@ -206,21 +208,26 @@ fn write_checksum(row: &ObjectRow, slice: &Slice, out: &mut HeaderMap) {
 
 /// Opens the object up to its first bytes, so that a failure is still an S3 error; later ones break
 /// the connection (X3).
-async fn open(call: &mut Call<'_>, mut view: ObjectView, bytes: Range<u64>) -> Result<Body, Failure> {
+async fn open(call: &mut Call<'_>, view: ObjectView, bytes: Range<u64>, key: Option<DataKey>) -> Result<Body, Failure> {
     let internal = |text: &str| Err(Failure::new(FailureKind::Internal, text));
     let length = bytes.end - bytes.start;
     if length == 0 {
         return Ok(Body::empty());
     }
-    if let Some(Place::Inline(whole)) = view.body.as_mut().map(|body| &mut body.body) {
-        let whole = std::mem::take(whole);
+    // Most small objects need no reader.
+    let whole = match (view.body.as_ref().filter(|body| body.compression.is_none()).map(|body| &body.body), &key) {
+        (Some(Place::Inline(whole)), None) => Some(whole.clone()),
+        (Some(Place::Sealed(sealed)), Some(key)) => Some(key.open_row(None, sealed)?),
+        _ => None,
+    };
+    if let Some(whole) = whole {
         if whole.len() as u64 != view.row.size_bytes {
             return internal("row and inline bytes differ");
         }
         return Ok(Body::whole(whole.slice(bytes.start as usize..bytes.end as usize)));
     }
     let Ok(grant) = call.grant() else { return internal("an object without a grant") };
-    let mut reader = call.store.open(grant, &view, bytes)?;
+    let mut reader = call.store.open(grant, &view, bytes, key)?;
     let first = reader.next().await;
     call.trace.end(Stage::FirstBytes);
     match first {

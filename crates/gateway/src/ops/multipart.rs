@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode};
+use plinth_client::DataKey;
+use plinth_iam::Grant;
 use plinth_protocol::meta::{AbortUpload, CompletePart, CompleteUpload, CreateUpload, ObjectCommand, Outcome, PutPart};
 use plinth_protocol::object::{
-    Body as Place, Checksum, ChecksumAlgorithm, ChecksumKind, Etag, ObjectRow, PART_NUMBER_MAX, PartRow, UploadRow,
+    Checksum, ChecksumAlgorithm, ChecksumKind, Content, Etag, ObjectRow, PART_NUMBER_MAX, PartRow, UploadRow,
 };
 use plinth_protocol::{HybridTime, RequestId, UploadId, VersionId};
 
@@ -21,7 +23,7 @@ use crate::head::Head;
 use crate::payload::Claims;
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
-use crate::store::{GRANTED_BUCKET, GRANTED_KEY, Piece};
+use crate::store::{GRANTED_BUCKET, GRANTED_KEY, Piece, Store};
 use crate::stored;
 use crate::support::{COMPLETE, check_document};
 use crate::token::{TokenScope, add_record};
@@ -92,9 +94,10 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         initiator,
         tags,
         lock,
+        envelope: call.store.new_key(call.grant()?).await?.map(|key| Box::new(key.envelope().clone())),
     };
     let bucket = call.bucket()?.bucket;
-    let named = || CreateUpload { bucket, key: call.head.key().to_owned(), ..create.clone() };
+    let named = || CreateUpload { bucket, key: call.head.key().to_owned(), envelope: None, ..create.clone() };
     let token = token.map(|token| token.complete(|hash| add_record(hash, &named())));
     let command = ObjectCommand::CreateUpload(create);
     let outcome = call.store.commit(call.grant()?, command, token).await?;
@@ -118,15 +121,25 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     Ok(response)
 }
 
+/// Returns the DEK of a part: its upload's. The parts of an upload from before there was encryption get their own.
+pub(super) async fn part_key(store: &Store, grant: &Grant, upload: &UploadRow) -> S3Result<Option<DataKey>> {
+    match upload.envelope.as_deref() {
+        None => store.new_key(grant).await,
+        shared => store.open_key(grant, shared).await,
+    }
+}
+
 /// Returns the row of a part whose bytes are stored; the shard stamps it.
-pub(super) fn part_row(digest: BodyDigest, place: Place) -> PartRow {
+pub(super) fn part_row(digest: BodyDigest, content: Content, upload: Option<&UploadRow>) -> PartRow {
     PartRow {
         size_bytes: digest.size_bytes,
         md5: digest.md5,
         modified: HybridTime(0),
         checksum: digest.checksum,
-        body: place,
+        body: content.body,
         request: RequestId(0),
+        envelope: content.envelope.filter(|_| upload.is_none_or(|upload| upload.envelope.is_none())),
+        compression: content.compression,
     }
 }
 
@@ -143,8 +156,9 @@ pub(super) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>>
             checksum::value_name(algorithm)
         ));
     }
-    let (digest, place) = receive(call, Piece::Part(upload, number), &claims, algorithm).await?;
-    let part = part_row(digest, place);
+    let key = part_key(&call.store, call.grant()?, &open).await?;
+    let (digest, content) = receive(call, Piece::Part(upload, number), &claims, algorithm, key).await?;
+    let part = part_row(digest, content, Some(&open));
     let token = token.map(|token| {
         token.complete(|hash| {
             hash.field(&upload.0.to_le_bytes()).field(&number.to_le_bytes()).field(&part.md5);

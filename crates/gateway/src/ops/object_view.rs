@@ -1,6 +1,7 @@
 //! The row of the version that a request names: reading it, and changing its tags or its lock.
 
 use http::{Response, StatusCode};
+use plinth_protocol::encryption::Envelope;
 use plinth_protocol::meta::{ChangeObject, ObjectChange, ObjectCommand, ObjectView, Outcome, RefusalKind};
 
 use super::answer::{decided, put_read_version, unexpected};
@@ -19,6 +20,11 @@ pub(super) async fn object_view(call: &mut Call<'_>, body: bool) -> S3Result<Obj
     let view = call.object(body).await;
     call.trace.end(Stage::Row);
     view
+}
+
+/// Returns the envelope of an object that was read with its body.
+pub(super) fn envelope_of(view: &ObjectView) -> Option<&Envelope> {
+    view.body.as_ref()?.envelope.as_deref()
 }
 
 /// Commits a change of the granted version. If its row has decided the authorisation, the commit names that row.

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
-use plinth_client::ObjectWriter;
+use plinth_client::{DataKey, ObjectWriter};
 use plinth_protocol::meta::{ObjectCommand, Outcome, PutObject, RefusalKind, WriteKind};
-use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, Etag, ObjectBody};
+use plinth_protocol::object::{ChecksumAlgorithm, Content, Etag, ObjectBody};
 
 use std::time::Duration;
 
@@ -33,11 +33,12 @@ pub(super) async fn receive(
     piece: Piece<'_>,
     claims: &Claims,
     stored: ChecksumAlgorithm,
-) -> S3Result<(BodyDigest, Place)> {
+    key: Option<DataKey>,
+) -> S3Result<(BodyDigest, Content)> {
     call.store.check_quotas(call.grant()?, piece, content_length(call.head, call.verified.payload)?).await?;
     let mut payload = call.payload(OBJECT_BODY_BYTES_MAX)?;
     let stalled_after = call.inner.config.patience.stalled_after;
-    let mut writer = call.store.write(call.grant()?, piece, payload.length())?;
+    let mut writer = call.store.write(call.grant()?, piece, payload.length(), key).await?;
     let epoch = call.access.suspend();
     let mut sums = BodySums::new(call.inner.hasher.body(payload.length()), Some(stored), claims.algorithm());
     let received: S3Result<()> = async {
@@ -114,7 +115,8 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let algorithm = claims.algorithm().unwrap_or(ChecksumAlgorithm::Crc64Nvme);
     let version = call.store.draw_version();
-    let (digest, place) = receive(call, Piece::Object(version), &claims, algorithm).await?;
+    let key = call.store.new_key(call.grant()?).await?;
+    let (digest, content) = receive(call, Piece::Object(version), &claims, algorithm, key).await?;
     if call.access.directory().epoch() != epoch {
         properties = Properties::read(call)?;
     }
@@ -142,7 +144,7 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         size_bytes: digest.size_bytes,
         etag,
         checksum: digest.checksum,
-        body: ObjectBody { headers, body: place },
+        body: ObjectBody::new(headers, content),
         expectation,
         acl,
         version,

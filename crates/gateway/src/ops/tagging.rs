@@ -45,17 +45,22 @@ pub(super) async fn get_of_bucket(call: &mut Call<'_>) -> S3Result<Response<Body
 /// PutBucketTagging.
 pub(super) async fn put_of_bucket(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let tags = read(call, BUCKET_TAGS_MAX).await?;
-    configure(call, StatusCode::NO_CONTENT, bucket_change(&tags)).await
+    configure(call, StatusCode::NO_CONTENT, bucket_change(&tags)?).await
 }
 
 /// DeleteBucketTagging.
 pub(super) async fn delete_of_bucket(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    configure(call, StatusCode::NO_CONTENT, bucket_change(&Tags::new())).await
+    configure(call, StatusCode::NO_CONTENT, bucket_change(&Tags::new())?).await
 }
 
 /// Returns the change that gives a bucket these tags.
-pub(super) fn bucket_change(tags: &Tags) -> BucketChange {
-    if tags.is_empty() { delete_document(DocumentKind::Tags, "") } else { put_document(DocumentKind::Tags, "", tags) }
+pub(super) fn bucket_change(tags: &Tags) -> S3Result<BucketChange> {
+    tags::check_settings(tags)?;
+    Ok(if tags.is_empty() {
+        delete_document(DocumentKind::Tags, "")
+    } else {
+        put_document(DocumentKind::Tags, "", tags)
+    })
 }
 
 async fn read(call: &mut Call<'_>, most: usize) -> S3Result<Tags> {

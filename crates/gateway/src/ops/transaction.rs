@@ -10,7 +10,7 @@ use plinth_protocol::meta::{
     Abort, ClientToken, CompleteUpload, CopyStep, DeleteObject, Expectation, ExpectationKind, Outcome, RefusalKind,
     RenameStep, STEPS_MAX, Step, StepResult, StepSource,
 };
-use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, Etag, KEY_BYTES_MAX, ObjectRow};
+use plinth_protocol::object::{ChecksumAlgorithm, Etag, KEY_BYTES_MAX, ObjectRow};
 use plinth_protocol::{HybridTime, RequestId, UploadId, VersionId};
 use std::collections::BTreeSet;
 
@@ -213,10 +213,11 @@ impl Plan {
                     etag: row.map_or(Etag { md5: [0; 16], parts: None }, |row| row.etag.clone()),
                     checksum: row.and_then(|row| row.checksum.clone()),
                     acl: object_acl::of_written(call, &grant)?,
+                    compression: None,
+                    envelope: None,
                 };
                 let read = found.as_ref().map(|found| found.grant.clone());
-                // The shard itself copies bytes that stand in the row.
-                self.copies.extend(found.filter(|found| !is_inline(found)).map(|found| (self.steps.len(), found)));
+                self.copies.extend(found.map(|found| (self.steps.len(), found)));
                 (Step::Copy(copy), read)
             }
         };
@@ -256,11 +257,11 @@ impl Plan {
             let GrantedStep { step: Step::Copy(copy), grant, .. } = &mut self.steps[*at] else { continue };
             let size_bytes = source.view.row.size_bytes;
             let algorithm = copy.checksum.as_ref().map_or(ChecksumAlgorithm::Crc64Nvme, |checksum| checksum.algorithm);
-            let (sums, piece) =
-                (BodySums::new(hasher.body(size_bytes), Some(algorithm), None), Piece::Object(Some(copy.version)));
-            let (digest, place) = transfer(store, source, 0..size_bytes, grant, piece, sums, meter).await?;
-            (copy.body, copy.etag, copy.checksum) =
-                (Some(place), Etag { md5: digest.md5, parts: None }, digest.checksum);
+            let sums = BodySums::new(hasher.body(size_bytes), Some(algorithm), None);
+            let piece = (Piece::Object(Some(copy.version)), store.new_key(grant).await?);
+            let (digest, content) = transfer(store, source, 0..size_bytes, grant, piece, sums, meter).await?;
+            (copy.body, copy.envelope, copy.compression) = (Some(content.body), content.envelope, content.compression);
+            (copy.etag, copy.checksum) = (Etag { md5: digest.md5, parts: None }, digest.checksum);
         }
         Ok(())
     }
@@ -277,10 +278,6 @@ impl Plan {
             _ => return Err(unexpected("Committed")),
         })
     }
-}
-
-fn is_inline(source: &Source) -> bool {
-    source.view.body.as_ref().is_some_and(|body| matches!(body.body, Place::Inline(_)))
 }
 
 /// Returns the condition of a source that does not hold: an entry's own, or one in the headers of a rename.

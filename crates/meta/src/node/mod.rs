@@ -116,6 +116,17 @@ impl MetaNode {
         }
     }
 
+    /// Decides a command of this node's own, in a group that it leads.
+    pub async fn command(
+        &self,
+        group: plinth_protocol::GroupId,
+        command: plinth_protocol::meta::Command,
+        deadline: Instant,
+    ) -> Result<plinth_protocol::meta::Outcome, Failure> {
+        let outcome = self.inner.command(group, command, deadline.saturating_duration_since(Instant::now())).await;
+        outcome.map_err(|failure| self.inner.with_address(failure))
+    }
+
     /// As [`MetaNode::handle_meta`], with the reply's bytes; listings are not taken apart on the way.
     pub async fn handle_meta_encoded(&self, request: MetaRequest, deadline: Instant) -> Result<Bytes, Failure> {
         match request {

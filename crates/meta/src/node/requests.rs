@@ -140,6 +140,7 @@ fn walks(query: &Query) -> bool {
             | Query::Fit(_)
             | Query::Bucket(_)
             | Query::AccessKey(_)
+            | Query::KekRing(_)
             | Query::Map(_)
             | Query::MapChanges(_)
             | Query::Voters

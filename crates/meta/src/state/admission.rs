@@ -12,12 +12,12 @@ use plinth_protocol::map::{ClusterMap, DiskRecord, GROUP_MOVES_MAX, PlacementGro
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, BucketCommand, CONDEMNED_AT_A_TIME_MAX, ChangePlacement, ClusterCommand, Command,
     CompleteUpload, Condemn, CopyStep, CreateBucket, FINISHED_DELETES_MAX, FilledIn, Founding, IamCommand, JobCommand,
-    LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand,
+    KeyCommand, LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand,
     REASON_BYTES_MAX, RegisterNode, RenameStep, STEPS_MAX, SetDiskState, Step,
 };
 use plinth_protocol::object::{
-    ACL_BYTES_MAX, ACL_GRANTS_MAX, Body, INITIATOR_BYTES_MAX, OBJECT_TAGS_MAX, PART_NUMBER_MAX, TAG_BYTES_MAX, Tags,
-    check_key,
+    ACL_BYTES_MAX, ACL_GRANTS_MAX, Body, Compression, INITIATOR_BYTES_MAX, OBJECT_TAGS_MAX, PART_NUMBER_MAX, PartRow,
+    TAG_BYTES_MAX, Tags, check_key,
 };
 use plinth_protocol::quota::QUOTA_BUCKETS_MAX;
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
@@ -53,6 +53,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Object(ObjectCommand::PutObject(put)) => EACH + owed(&put.body.body),
         Command::Object(ObjectCommand::PutPart(put)) => EACH + 2 * owed(&put.part.body),
         Command::Job(JobCommand::Repack(repack)) => EACH + 4 * repack.old.len(),
+        Command::Job(JobCommand::Reseal(reseal)) => EACH + 4 * reseal.content.body.stripes().len(),
         // More parts may be there than are listed: those are passed over.
         Command::Object(ObjectCommand::CompleteUpload(complete)) => EACH + UNLISTED_PARTS_USUAL + complete.parts.len(),
         Command::Object(ObjectCommand::AppendObject(append)) => {
@@ -110,7 +111,12 @@ fn check_reason(reason: &str) -> Checked {
 }
 
 fn check_command(command: &Command) -> Checked {
+    let mut envelopes = Ok(());
+    command.each_envelope(|_, envelope| envelopes = envelope.check().and(envelopes.clone()));
+    envelopes?;
     match command {
+        Command::Key(KeyCommand::AddKek(add)) => add.check(),
+        Command::Key(KeyCommand::RaiseKekFloor(_)) => Ok(()),
         Command::Object(command) => check_object(command),
         Command::Job(command) => check_job(command),
         Command::Iam(command) => check_iam(command),
@@ -214,7 +220,7 @@ fn check_object(command: &ObjectCommand) -> Checked {
         ObjectCommand::PutObject(put) => {
             check_key(&put.key)?;
             check_acl(put.acl.as_deref()).and(check_tags(&put.tags))?;
-            put.body.body.check(put.size_bytes)
+            check_body(&put.body.body, put.body.compression.as_deref(), put.size_bytes)
         }
         ObjectCommand::DeleteObject(delete) => check_key(&delete.key),
         ObjectCommand::CreateUpload(create) => {
@@ -225,7 +231,7 @@ fn check_object(command: &ObjectCommand) -> Checked {
         ObjectCommand::PutPart(put) => {
             check_key(&put.key)?;
             check_part_number(put.number)?;
-            put.part.body.check(put.part.size_bytes)
+            check_part(&put.part)
         }
         ObjectCommand::CompleteUpload(complete) => check_complete(complete),
         ObjectCommand::AbortUpload(abort) => check_key(&abort.key),
@@ -235,18 +241,28 @@ fn check_object(command: &ObjectCommand) -> Checked {
         }
         ObjectCommand::ChangeObject(change) => match &change.change {
             ObjectChange::Tags(tags) => check_key(&change.key).and(check_tags(tags)),
-            ObjectChange::Retention(_) | ObjectChange::LegalHold(_) => check_key(&change.key),
+            ObjectChange::Retention(_) | ObjectChange::LegalHold(_) | ObjectChange::Envelope(_) => {
+                check_key(&change.key)
+            }
         },
         ObjectCommand::AppendObject(append) => {
             check_key(&append.key).and(check_part_number(append.number))?;
             check_acl(append.acl.as_deref()).and(check_tags(&append.tags))?;
-            append.head.iter().chain([&append.part]).try_for_each(|part| part.body.check(part.size_bytes))
+            append.head.iter().chain([&append.part]).try_for_each(check_part)
         }
         ObjectCommand::Transact(transaction) => {
             check_that((1..=STEPS_MAX).contains(&transaction.steps.len()), "steps")?;
             transaction.steps.iter().try_for_each(check_step)
         }
     }
+}
+
+fn check_body(body: &Body, compression: Option<&Compression>, size_bytes: u64) -> Checked {
+    body.check(compression.map_or(Ok(size_bytes), |compression| compression.stored_bytes(size_bytes))?)
+}
+
+fn check_part(part: &PartRow) -> Checked {
+    check_body(&part.body, part.compression.as_deref(), part.size_bytes)
 }
 
 fn check_step(step: &Step) -> Checked {
@@ -295,6 +311,10 @@ fn check_job(command: &JobCommand) -> Checked {
         JobCommand::IssueTicket(scope) => scope.check(),
         JobCommand::OweDamaged(damaged) => check_owner(&damaged.owner).and(damaged.stripe.check()),
         JobCommand::Repack(repack) => check_owner(&repack.owner).and(repack.body.check(repack.size_bytes)),
+        JobCommand::Reseal(reseal) => check_key(&reseal.key).and(match &reseal.content.body {
+            Body::Parts(spans) => check_that(spans.is_empty(), "parts"),
+            body => check_body(body, reseal.content.compression.as_deref(), reseal.size_bytes),
+        }),
         JobCommand::LeaseJob(take) => take.check(),
         JobCommand::ReportJob(report) => report.check(),
         JobCommand::ControlJob(control) => control.check(),

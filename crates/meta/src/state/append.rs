@@ -2,12 +2,14 @@
 
 use super::apply::{Apply, Decided, count_up, decided, refusal, refuse};
 use super::holder::Holder;
-use super::objects::check_expectation;
+use super::objects::{Stored, check_expectation};
 use super::outbox::Subject;
 use super::quotas::Change;
 use super::store::{Family, View};
 use super::uploads::PartHead;
 use super::{StateError, keys, multipart, rows};
+use plinth_protocol::checksum;
+use plinth_protocol::encryption::Envelope;
 use plinth_protocol::events::EventKind;
 use plinth_protocol::meta::{AppendObject, Outcome, Refusal, RefusalKind};
 use plinth_protocol::object::{
@@ -26,15 +28,15 @@ fn span((number, part): &(u16, PartRow)) -> PartSpan {
 /// Returns the checksum of an object that has `spans` once a part is added; none unless the part has one that fits.
 fn extended(whole: Option<&Checksum>, size_bytes: u64, part: &PartRow, spans: &[PartSpan]) -> Option<Checksum> {
     let (whole, added) = whole.zip(part.checksum.as_ref())?;
-    let kind = multipart::kind_of(whole.algorithm, Some(whole.kind)).filter(|_| added.algorithm == whole.algorithm)?;
+    let kind = checksum::kind_of(whole.algorithm, Some(whole.kind)).filter(|_| added.algorithm == whole.algorithm)?;
     let values: Vec<(u64, &[u8])> = match kind {
         ChecksumKind::FullObject => vec![(size_bytes, &whole.value), (part.size_bytes, &added.value)],
         ChecksumKind::Composite => {
             spans.iter().map(|span| Some((span.size_bytes, span.checksum.as_deref()?))).collect::<Option<_>>()?
         }
     };
-    let fit = values.iter().all(|(_, value)| value.len() == multipart::value_bytes(whole.algorithm));
-    fit.then(|| multipart::checksum(whole.algorithm, kind, &values))
+    let fit = values.iter().all(|(_, value)| value.len() == checksum::value_bytes(whole.algorithm));
+    fit.then(|| checksum::of_parts(whole.algorithm, kind, &values))
 }
 
 impl<V: View> Apply<'_, V> {
@@ -72,7 +74,7 @@ impl<V: View> Apply<'_, V> {
     fn new_parts(&mut self, request: RequestId, append: &AppendObject) -> Decided<NewParts> {
         let mut parts = NewParts::new();
         for (number, part) in append.head.iter().map(|head| (1, head)).chain([(append.number, &append.part)]) {
-            if let Err(refusal) = self.check_body(&part.body, part.size_bytes) {
+            if let Err(refusal) = self.check_stored(Stored::of_part(part, None), part.size_bytes) {
                 return Ok(Err(refusal));
             }
             let body = match self.since_moves(&part.body)? {
@@ -105,6 +107,12 @@ impl<V: View> Apply<'_, V> {
             Some(head) => extended(head.checksum.as_ref(), head.size_bytes, &append.part, &spans),
             None => append.part.checksum.clone(),
         };
+        // Each appended part has its own DEK. The object's envelope tells its kind of encryption.
+        let envelope = append.part.envelope.clone();
+        if append.head.as_ref().is_some_and(|head| head.envelope.is_some() != envelope.is_some()) {
+            return Ok(refuse(RefusalKind::Invalid, "only one of the parts is encrypted"));
+        }
+        row.encryption = envelope.as_deref().map(Envelope::encryption);
         let mut headers = append.headers.clone();
         (row.acl, row.tags) = (append.acl.clone(), append.tags.clone());
         if let Some(old) = &current {
@@ -117,7 +125,8 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = self.admit_append(append, succession.change(size_bytes))? {
             return self.refuse_parts(key, append, refusal);
         }
-        self.publish(bucket, key, succession, &row, &ObjectBody { headers, body: Body::Parts(spans) })?;
+        let body = ObjectBody { headers, body: Body::Parts(spans), envelope, compression: None };
+        self.publish(bucket, key, succession, &row, &body)?;
         self.put_parts(key, append, &parts);
         Ok(Outcome::Object(row))
     }
@@ -132,13 +141,17 @@ impl<V: View> Apply<'_, V> {
         parts: NewParts,
     ) -> Result<Outcome, StateError> {
         let holder = Holder::of_object(append.bucket, &append.key, &old);
-        let Some(ObjectBody { headers, body: Body::Parts(mut spans) }) = self.read(Family::Bodies, &holder.row())?
+        let Some(ObjectBody { headers, body: Body::Parts(mut spans), envelope, .. }) =
+            self.read(Family::Bodies, &holder.row())?
         else {
             return Ok(refuse(RefusalKind::Invalid, "the object has no parts"));
         };
         let follows = spans.last().is_some_and(|last| last.number < append.number);
         if !follows || old.upload != Some(append.upload) || append.head.is_some() {
             return Ok(refuse(RefusalKind::Invalid, "the part does not follow those of the object"));
+        }
+        if envelope.is_some() && append.part.envelope.is_none() {
+            return Ok(refuse(RefusalKind::SourceChanged, "the object has been encrypted"));
         }
         decided!(self.add_md5s(holder.key, append, &mut spans));
         if let Err(refusal) = self.admit_append(append, Change::of_object(Some(&old), Some(size_bytes)))? {
@@ -157,7 +170,11 @@ impl<V: View> Apply<'_, V> {
         };
         self.count_object(append.bucket, 0, append.part.size_bytes, count_up)?;
         self.put(Family::Objects, keys::object(append.bucket, &append.key), &row);
-        self.put(Family::Bodies, holder.row(), &ObjectBody { headers, body: Body::Parts(spans) });
+        self.put(
+            Family::Bodies,
+            holder.row(),
+            &ObjectBody { headers, body: Body::Parts(spans), envelope, compression: None },
+        );
         self.put_parts(holder.key, append, &parts);
         Ok(Outcome::Object(row))
     }

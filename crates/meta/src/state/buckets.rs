@@ -38,6 +38,7 @@ impl<V: View> Apply<'_, V> {
                     quota: None,
                     markers: None,
                     has_rules: false,
+                    kek_floor: None,
                 };
                 self.set_bucket(bucket, Some(row))?;
                 self.batch.delete(Family::State, keys::closed_bucket(bucket));

@@ -7,10 +7,11 @@
 use super::StateError;
 use super::apply::Apply;
 use super::store::View;
-use plinth_protocol::bucket::{BucketChange, DocumentKind};
+use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind};
 use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::map::State;
 use plinth_protocol::meta::*;
+use plinth_protocol::object::PartRow;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, RequestId, Role};
 
 /// Which groups decide a command.
@@ -87,13 +88,13 @@ commands! { apply, request:
         PutObject(put) => Shards, GATEWAYS, put_level(put), apply.put_object(request, put);
         DeleteObject(delete) => Shards, GATEWAYS, if delete.version.is_some() || delete.bypass { 6 } else { 1 }, apply.delete_object(request, delete);
         CreateUpload(create) => Shards, GATEWAYS, upload_level(create), apply.create_upload(request, create);
-        PutPart(put) => Shards, GATEWAYS, 1, apply.put_part(request, put);
+        PutPart(put) => Shards, GATEWAYS, part_level(&put.part, 1), apply.put_part(request, put);
         CompleteUpload(complete) => Shards, GATEWAYS, 1, apply.complete_upload(request, complete);
         AbortUpload(abort) => Shards, GATEWAYS, 1, apply.abort_upload(abort);
         SetObjectAcl(set) => Shards, GATEWAYS, if set.version_id.is_some() { 6 } else { 5 }, apply.set_object_acl(set);
-        ChangeObject(change) => Shards, GATEWAYS, 6, apply.change_object(change);
-        AppendObject(append) => Shards, GATEWAYS, 6, apply.append_object(request, append);
-        Transact(transaction) => Shards, GATEWAYS, 6, apply.transact(request, transaction);
+        ChangeObject(change) => Shards, GATEWAYS, if matches!(change.change, ObjectChange::Envelope(_)) { 7 } else { 6 }, apply.change_object(change);
+        AppendObject(append) => Shards, GATEWAYS, append.head.iter().fold(part_level(&append.part, 6), |level, head| part_level(head, level)), apply.append_object(request, append);
+        Transact(transaction) => Shards, GATEWAYS, transaction_level(transaction), apply.transact(request, transaction);
     }
     Bucket(BucketCommand) {
         OpenBucket(bucket) => Shards, GATEWAYS, 1, apply.open_bucket(*bucket, 0);
@@ -109,7 +110,7 @@ commands! { apply, request:
         BeginDeleteAttempt(bucket) => System, GATEWAYS, 2, apply.begin_delete_attempt(*bucket);
         ReopenBucket(change) => System, GATEWAYS, 2, apply.reopen_bucket(change);
         RemoveAttempt(change) => System, GATEWAYS, 2, apply.remove_attempt(change);
-        ConfigureBucket(configure) => System, GATEWAYS, 6, apply.configure_bucket(configure);
+        ConfigureBucket(configure) => System, GATEWAYS, change_level(&configure.change), apply.configure_bucket(configure);
         LearnRules(learn) => Shards, GATEWAYS, 6, apply.learn_rules(learn.bucket, &learn.rules);
         SettleRules(settle) => System, GATEWAYS, 6, apply.settle_rules(settle);
         OpenWithRules(open) => Shards, GATEWAYS, 6, apply.open_with_rules(open);
@@ -179,10 +180,15 @@ commands! { apply, request:
         // A census takes back what it finds needed after all. Keeping garbage harms nobody.
         Restore(restore) => Shards, GATEWAYS_AND_OPERATORS, 3, apply.restore(restore);
         ChangeQueue(order) => Shards, queue_callers(&order.change), 6, apply.change_queue(request, order);
-        CreateJob(create) => System, creators(create), if create.kind.is_daily() { 6 } else { 3 }, apply.create_job(create);
+        CreateJob(create) => System, creators(create), job_level(create.kind), apply.create_job(create);
         LeaseJob(take) => System, GATEWAYS, 3, apply.lease_job(take);
         ReportJob(report) => System, GATEWAYS, 3, apply.report_job(report);
         ControlJob(control) => System, OPERATORS, 3, apply.control_job(control);
+        Reseal(reseal) => Shards, GATEWAYS, 7, apply.reseal(reseal);
+    }
+    Key(KeyCommand) {
+        AddKek(add) => System, NOBODY, 7, apply.add_kek(add);
+        RaiseKekFloor(floor) => Shards, METADATA, 7, apply.raise_kek_floor(floor);
     }
 }
 
@@ -207,15 +213,46 @@ fn queue_callers(change: &QueueChange) -> &'static [Role] {
 
 fn bucket_level(create: &CreateBucket) -> u32 {
     match (&create.access, create.numbered) {
-        _ if !create.changes.is_empty() => 6,
+        _ if !create.changes.is_empty() => create.changes.iter().map(change_level).fold(6, u32::max),
         (Some(_), _) => 5,
         (None, true) => 2,
         (None, false) => 1,
     }
 }
 
+fn change_level(change: &BucketChange) -> u32 {
+    match change {
+        BucketChange::PutDocument(BucketDocument { name, .. }) | BucketChange::DeleteDocument(name)
+            if name.kind == DocumentKind::Encryption =>
+        {
+            7
+        }
+        _ => 6,
+    }
+}
+
+fn job_level(kind: JobKind) -> u32 {
+    match kind {
+        JobKind::Encrypt => 7,
+        _ if kind.is_daily() => 6,
+        _ => 3,
+    }
+}
+
+/// Returns the level of a command with this part, which is `plain` unless it is sealed or compressed.
+fn part_level(part: &PartRow, plain: u32) -> u32 {
+    if part.envelope.is_none() && part.compression.is_none() && part.body.is_sealed_with(None) { plain } else { 7 }
+}
+
+fn transaction_level(transaction: &Transaction) -> u32 {
+    let is_coded =
+        |step: &Step| matches!(step, Step::Copy(copy) if copy.envelope.is_some() || copy.compression.is_some());
+    if transaction.steps.iter().any(is_coded) { 7 } else { 6 }
+}
+
 fn put_level(put: &PutObject) -> u32 {
     match put.acl {
+        _ if put.body.envelope.is_some() || put.body.compression.is_some() => 7,
         _ if put.version.is_some() || !put.tags.is_empty() || put.lock.is_some() => 6,
         Some(_) => 5,
         None => 1,
@@ -224,6 +261,7 @@ fn put_level(put: &PutObject) -> u32 {
 
 fn upload_level(create: &CreateUpload) -> u32 {
     match (&create.acl, &create.initiator) {
+        _ if create.envelope.is_some() => 7,
         _ if !create.tags.is_empty() || create.lock.is_some() => 6,
         (None, None) => 1,
         _ => 5,

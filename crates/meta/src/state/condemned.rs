@@ -164,7 +164,7 @@ fn stripes_of(
     }
     let stripes = bodies.into_iter().flat_map(|body| match body {
         Body::Stripes(stripes) => stripes,
-        Body::Inline(_) | Body::Parts(_) => Vec::new(),
+        Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) => Vec::new(),
     });
     Ok(stripes.map(|stripe| stripe.stripe).collect())
 }

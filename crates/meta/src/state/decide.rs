@@ -2,7 +2,7 @@
 //! and of its client token, and the fence.
 
 use super::StateError;
-use super::apply::{Apply, refuse};
+use super::apply::{Apply, decided, refuse};
 use super::commands::rule;
 use super::keys::OutcomeKind;
 use super::store::View;
@@ -54,6 +54,7 @@ impl<V: View> Apply<'_, V> {
         {
             return Ok(Outcome::Refused(refusal));
         }
+        decided!(self.check_kek_floor(&mutation.command));
         let outcome = self.execute(mutation.request, &mutation.command)?;
         self.write_raised(mutation.request, mutation.actor.as_ref(), &outcome)?;
         Ok(outcome)

@@ -250,7 +250,12 @@ mod tests {
     fn rewriting_a_stripe_leaves_the_other_bytes() {
         let headers = StoredHeaders { standard: vec![("a".into(), "b".into())], user: vec![] };
         let stripes = vec![stripe(1, Some(3)), stripe(2, Some(4))];
-        let mut row = rows::encode(&ObjectBody { headers: headers.clone(), body: Body::Stripes(stripes) });
+        let mut row = rows::encode(&ObjectBody {
+            headers: headers.clone(),
+            body: Body::Stripes(stripes),
+            compression: None,
+            envelope: None,
+        });
         encode_field(40, true, &7u64, &mut row);
         let wanted = stripe(2, None);
         let clear = |wanted: StripeId| {
@@ -261,7 +266,12 @@ mod tests {
             }
         };
         let rewritten = rewrite_stripes(&row, OBJECT_BODY_TAG, clear(wanted.stripe)).unwrap().unwrap();
-        let mut expected = rows::encode(&ObjectBody { headers, body: Body::Stripes(vec![stripe(1, Some(3)), wanted]) });
+        let mut expected = rows::encode(&ObjectBody {
+            headers,
+            body: Body::Stripes(vec![stripe(1, Some(3)), wanted]),
+            compression: None,
+            envelope: None,
+        });
         encode_field(40, true, &7u64, &mut expected);
         assert_eq!(rewritten, expected);
         assert_eq!(rewrite_stripes(&row, OBJECT_BODY_TAG, clear(stripe(5, None).stripe)).unwrap(), None);
@@ -277,7 +287,7 @@ mod tests {
                 .map(|field| Body::decode(field.value).unwrap())
         };
         let headers = StoredHeaders { standard: vec![], user: vec![] };
-        let object = rows::encode(&ObjectBody { headers, body: body.clone() });
+        let object = rows::encode(&ObjectBody { headers, body: body.clone(), compression: None, envelope: None });
         assert_eq!(held(&object, OBJECT_BODY_TAG), Some(body.clone()));
         let part = rows::encode(&plinth_protocol::object::PartRow {
             size_bytes: 10,
@@ -286,6 +296,8 @@ mod tests {
             checksum: None,
             body: body.clone(),
             request: plinth_protocol::RequestId(1),
+            compression: None,
+            envelope: None,
         });
         assert_eq!(held(&part, PART_BODY_TAG), Some(body));
     }

@@ -7,12 +7,15 @@ use super::outbox::Subject;
 use super::store::{Family, View};
 use super::{StateError, keys};
 use plinth_protocol::RequestId;
+use plinth_protocol::encryption::Envelope;
 use plinth_protocol::events::EventKind;
 use plinth_protocol::meta::{
     ChangeObject, DeleteObject, Expectation, ExpectationKind, ObjectChange, Outcome, PutObject, RULES_STRICT, Refusal,
     RefusalKind, SetObjectAcl, WriteKind,
 };
-use plinth_protocol::object::{Body, Etag, INLINE_ROW_BYTES_MAX, ObjectBody, ObjectRow, check_key};
+use plinth_protocol::object::{
+    Body, Compression, Etag, INLINE_ROW_BYTES_MAX, ObjectBody, ObjectRow, PartRow, check_key,
+};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::versions::Removal;
 
@@ -39,6 +42,26 @@ pub(super) fn same_etag(text: &str, etag: &Etag) -> bool {
     text.trim_matches('"').eq_ignore_ascii_case(&etag.to_string())
 }
 
+/// Bytes that are about to be stored, with the envelope that will be theirs.
+#[derive(Clone, Copy)]
+pub(super) struct Stored<'a> {
+    pub body: &'a Body,
+    pub compression: Option<&'a Compression>,
+    pub envelope: Option<&'a Envelope>,
+}
+
+impl<'a> Stored<'a> {
+    fn of_object(body: &'a ObjectBody) -> Self {
+        Stored { body: &body.body, compression: body.compression.as_deref(), envelope: body.envelope.as_deref() }
+    }
+
+    /// Returns those of a part of an upload that has the envelope `shared`.
+    pub(super) fn of_part(part: &'a PartRow, shared: Option<&'a Envelope>) -> Self {
+        let envelope = part.envelope.as_deref().or(shared);
+        Stored { body: &part.body, compression: part.compression.as_deref(), envelope }
+    }
+}
+
 impl<V: View> Apply<'_, V> {
     pub(super) fn put_object(&mut self, request: RequestId, put: &PutObject) -> Result<Outcome, StateError> {
         decided!(self.bucket(put.bucket));
@@ -49,7 +72,7 @@ impl<V: View> Apply<'_, V> {
         // A late copy of the same request: its stripes are the ones referred to, not garbage.
         match current {
             Some(own @ ObjectRow { request: made_by, .. }) if made_by == request => Ok(self
-                .check_body(&put.body.body, put.size_bytes)
+                .check_stored(Stored::of_object(&put.body), put.size_bytes)
                 .map_or_else(Outcome::Refused, |()| Outcome::Object(own))),
             current => self.write_object(request, put, current),
         }
@@ -63,20 +86,21 @@ impl<V: View> Apply<'_, V> {
         current: Option<ObjectRow>,
     ) -> Result<Outcome, StateError> {
         let PutObject { bucket, ref key, .. } = *put;
-        let checked = self.check_body(&put.body.body, put.size_bytes);
+        let checked = self.check_stored(Stored::of_object(&put.body), put.size_bytes);
         let etag = current.as_ref().map(|row| &row.etag);
         if let Err(refusal) = checked.and_then(|()| check_expectation(put.expectation.as_ref(), etag)) {
             return Ok(Outcome::Refused(refusal));
         }
         decided!(self.check_new_lock(bucket, put.lock.as_deref()));
         let moved = decided!(self.since_moves(&put.body.body));
-        let moved = moved.map(|body| ObjectBody { headers: put.body.headers.clone(), body });
+        let moved = moved.map(|body| ObjectBody { body, ..put.body.clone() });
         let body = moved.as_ref().unwrap_or(&put.body);
         let succession = self.succession(bucket, key, current)?;
         let mut row = ObjectRow {
             checksum: put.checksum.clone(),
             acl: put.acl.clone(),
             tags: put.tags.clone(),
+            encryption: body.envelope.as_deref().map(Envelope::encryption),
             lock: self.new_lock(bucket, put.lock.as_deref())?,
             ..ObjectRow::new(put.size_bytes, put.etag.clone(), succession.modified, request)
         };
@@ -143,7 +167,7 @@ impl<V: View> Apply<'_, V> {
 
     pub(super) fn change_object(&mut self, change: &ChangeObject) -> Result<Outcome, StateError> {
         decided!(self.bucket(change.bucket));
-        if !matches!(change.change, ObjectChange::Tags(_)) {
+        if matches!(change.change, ObjectChange::Retention(_) | ObjectChange::LegalHold(_)) {
             decided!(self.check_lock_enabled(change.bucket));
         }
         let found = decided!(self.changeable(change));
@@ -151,7 +175,7 @@ impl<V: View> Apply<'_, V> {
             ObjectChange::Tags(tags) if tags.is_empty() => Some(EventKind::TagsDeleted),
             ObjectChange::Tags(_) => Some(EventKind::TagsPut),
             ObjectChange::Retention(_) => Some(EventKind::RetentionPut),
-            ObjectChange::LegalHold(_) => None,
+            ObjectChange::LegalHold(_) | ObjectChange::Envelope(_) => None,
         };
         if let Some(kind) = kind {
             decided!(self.announce(change.bucket, &change.key, kind, Subject::Object(&found.row)));
@@ -160,12 +184,30 @@ impl<V: View> Apply<'_, V> {
         let mut lock = row.lock.as_deref().copied().unwrap_or_default();
         match &change.change {
             ObjectChange::Tags(tags) => row.tags = tags.clone(),
+            ObjectChange::Envelope(new) => decided!(self.change_envelope(change, &mut row, new)),
             ObjectChange::LegalHold(hold) => lock.legal_hold = Some(*hold),
             ObjectChange::Retention(new) => lock = decided!(Ok::<_, StateError>(self.change_retention(lock, new))),
         }
         row.lock = (lock.retention.is_some() || lock.legal_hold.is_some()).then(|| Box::new(lock));
         self.put(family, place, &row);
         Ok(Outcome::Object(row))
+    }
+
+    /// Has the body of a version keep its DEK in another envelope.
+    fn change_envelope(&mut self, change: &ChangeObject, row: &mut ObjectRow, new: &Envelope) -> Decided<()> {
+        if let Err(refusal) = self.unlock(row, false) {
+            return Ok(Err(refusal));
+        }
+        let place = Holder::of_object(change.bucket, &change.key, row).row();
+        let is_same =
+            |old: &Envelope| (old.key, old.customer, old.hides_digests) == (new.key, new.customer, new.hides_digests);
+        let body: Option<ObjectBody> = self.read(Family::Bodies, &place)?;
+        let Some(body) = body.filter(|body| body.envelope.as_deref().is_some_and(is_same)) else {
+            return Ok(Err(refusal(RefusalKind::PreconditionFailed, "the object has another DEK")));
+        };
+        self.put(Family::Bodies, place, &ObjectBody { envelope: Some(Box::new(new.clone())), ..body });
+        row.encryption = Some(new.encryption());
+        Ok(Ok(()))
     }
 
     fn changeable(&self, change: &ChangeObject) -> Decided<Version> {
@@ -191,6 +233,16 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Refused(why))
     }
 
+    /// As [`Apply::check_body`], for an object or part of `size_bytes`; and that its envelope opens all of it.
+    pub(super) fn check_stored(&self, stored: Stored<'_>, size_bytes: u64) -> Result<(), Refusal> {
+        let invalid = |text: String| refusal(RefusalKind::Invalid, text);
+        if !stored.body.is_sealed_with(stored.envelope.map(|envelope| envelope.key)) {
+            return Err(invalid("the bytes are not sealed as their envelope says".into()));
+        }
+        let stored_bytes = stored.compression.map_or(Ok(size_bytes), |frames| frames.stored_bytes(size_bytes));
+        self.check_body(stored.body, stored_bytes.map_err(|error| invalid(error.to_string()))?)
+    }
+
     /// Checks that a body is possible for its size and that its writers are not fenced.
     pub(super) fn check_body(&self, body: &Body, size_bytes: u64) -> Result<(), Refusal> {
         let invalid = |text: &str| Err(refusal(RefusalKind::Invalid, text));
@@ -203,6 +255,7 @@ impl<V: View> Apply<'_, V> {
             Body::Inline(bytes) if bytes.len() > INLINE_ROW_BYTES_MAX => invalid("too many bytes for a row"),
             Body::Inline(bytes) if bytes.len() as u64 != size_bytes => invalid("size and inline bytes differ"),
             Body::Inline(_) => Ok(()),
+            Body::Sealed(_) => body.check(size_bytes).or_else(|error| invalid(&error.to_string())),
             Body::Parts(_) => invalid("parts come from CompleteUpload alone"),
             Body::Stripes(stripes) => {
                 let sound = |stripe: &StripeRef| stripe.pack_offset.is_some() || stripe.fragment_payload_bytes > 0;

@@ -65,6 +65,8 @@ fn of_system(query: &Query) -> bool {
         | Query::Bucket(_)
         | Query::Buckets(_)
         | Query::Documents(_)
+        | Query::KekRing(_)
+        | Query::Kek(_)
         | Query::AccessKey(_)
         | Query::AccessKeys
         | Query::Directory(_)
@@ -111,6 +113,11 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Versions(query) => version_listing::list(view, query).map(Reply::Versions),
         Query::Body(owner) => body(view, owner),
         Query::Documents(query) => configuration::documents(view, query),
+        Query::KekRing(scope) => {
+            Ok(super::keks::ring(view, *scope)?.map_or(Reply::Absent(RefusalKind::NoSuchBucket), Reply::KekRing))
+        }
+        // A node that has a KMS answers it before it gets here.
+        Query::Kek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
         Query::Parts(query) => parts(view, query),
         Query::Upload(query) => upload(view, query),
         Query::List(query) => listing::list(view, query).map(Reply::List),

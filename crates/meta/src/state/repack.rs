@@ -15,13 +15,6 @@ use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Record;
 use std::collections::BTreeSet;
 
-fn stripes(body: &Body) -> &[StripeRef] {
-    match body {
-        Body::Stripes(stripes) => stripes,
-        Body::Inline(_) | Body::Parts(_) => &[],
-    }
-}
-
 /// Whether new stripes are whole, and bear as many losses as any of the old ones.
 fn keeps_redundancy(old: &[StripeRef], new: &[StripeRef]) -> bool {
     let parity = old.iter().map(|stripe| stripe.code.m).max().unwrap_or(0);
@@ -30,7 +23,7 @@ fn keeps_redundancy(old: &[StripeRef], new: &[StripeRef]) -> bool {
 
 impl<V: View> Apply<'_, V> {
     pub(super) fn repack(&mut self, repack: &Repack) -> Result<Outcome, StateError> {
-        let new = stripes(&repack.body);
+        let new = repack.body.stripes();
         if new.is_empty() || new.iter().any(|stripe| stripe.pack_offset.is_some()) {
             return Ok(refuse(RefusalKind::Invalid, "a repack needs stripes of its own"));
         }
@@ -52,17 +45,18 @@ impl<V: View> Apply<'_, V> {
         body_of: fn(&mut T) -> &mut Body,
     ) -> Result<Outcome, StateError> {
         let row: Option<Kept<T>> = self.read_kept(family, &holder.row())?;
-        let Some(mut row) = row else { return self.discard_repack(holder, repack) };
-        let old = stripes(body_of(&mut row.record));
-        let held: BTreeSet<StripeId> = old.iter().map(|stripe| stripe.stripe).collect();
-        if stripes(&repack.body).iter().any(|stripe| held.contains(&stripe.stripe)) {
+        let Some(mut row) = row else { return self.discard_rewritten(holder, &repack.body) };
+        let old = &*body_of(&mut row.record);
+        let held: BTreeSet<StripeId> = old.stripes().iter().map(|stripe| stripe.stripe).collect();
+        if repack.body.stripes().iter().any(|stripe| held.contains(&stripe.stripe)) {
             return Ok(refuse(RefusalKind::AlreadyExists, "the row refers to the new stripes already"));
         }
-        let is_same = old.iter().map(|stripe| &stripe.stripe).eq(&repack.old)
-            && old.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add) == repack.size_bytes;
-        let new = self.since_moves(&repack.body)?.ok().map(|moved| moved.unwrap_or_else(|| repack.body.clone()));
-        let Some(new) = new.filter(|new| is_same && keeps_redundancy(old, stripes(new))) else {
-            return self.discard_repack(holder, repack);
+        let sealing = old.stripes().first().and_then(|stripe| stripe.sealing);
+        let is_same = old.stripes().iter().map(|stripe| &stripe.stripe).eq(&repack.old)
+            && old.stripes().iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add) == repack.size_bytes
+            && repack.body.stripes().iter().all(|stripe| stripe.sealing == sealing);
+        let Some(new) = self.rewritten(old, &repack.body)?.filter(|_| is_same) else {
+            return self.discard_rewritten(holder, &repack.body);
         };
         self.free(holder, body_of(&mut row.record))?;
         self.owe_fragments(holder, &new);
@@ -71,12 +65,18 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Changed(1))
     }
 
-    /// Queues the stripes of a repack that has lost. As orphans they would take their space for weeks.
-    fn discard_repack(&mut self, holder: Holder<'_>, repack: &Repack) -> Result<Outcome, StateError> {
-        if self.since_moves(&repack.body)? != Ok(None) {
+    /// Returns a body that is to replace another one as its row must have it; nothing if that would lower the redundancy.
+    pub(super) fn rewritten(&self, old: &Body, new: &Body) -> Result<Option<Body>, StateError> {
+        let new = self.since_moves(new)?.ok().map(|moved| moved.unwrap_or_else(|| new.clone()));
+        Ok(new.filter(|new| keeps_redundancy(old.stripes(), new.stripes())))
+    }
+
+    /// Queues the stripes of a rewrite that has lost. As orphans they would take their space for weeks.
+    pub(super) fn discard_rewritten(&mut self, holder: Holder<'_>, body: &Body) -> Result<Outcome, StateError> {
+        if self.since_moves(body)? != Ok(None) {
             self.note_left();
         }
-        self.doom(holder, stripes(&repack.body).iter().cloned());
+        self.doom(holder, body.stripes().iter().cloned());
         Ok(Outcome::Changed(0))
     }
 }

@@ -93,6 +93,7 @@ fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         registry::BUCKET => read::<BucketRow>(row),
         registry::BUCKET_ID | registry::BUCKET_OF_ACCOUNT => read::<BucketName>(row),
         registry::DOCUMENT => read::<plinth_protocol::bucket::BucketDocument>(row),
+        registry::KEK_RING => read::<plinth_protocol::encryption::KekRing>(row),
         registry::ACCESS_KEY => read::<AccessKeyRow>(row),
         registry::DIRECTORY_HEADER => read::<rows::DirectoryHeader>(row),
         registry::DIRECTORY_ROW => read::<plinth_protocol::iam::DirectoryRow>(row),

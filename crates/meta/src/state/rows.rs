@@ -268,6 +268,8 @@ record! {
         70 => markers: Option<u64>,
         /// Whether the shard has a row with its rules.
         71 => has_rules: bool,
+        /// The lowest version of its KEK that a new envelope may have.
+        100 => kek_floor: Option<u32>,
     }
 }
 

@@ -72,12 +72,16 @@ impl<V: View> Apply<'_, V> {
     fn copy(&mut self, request: RequestId, bucket: BucketId, copy: &CopyStep) -> Result<Outcome, StateError> {
         let source = decided!(self.source(bucket, &copy.source));
         let place = Holder::of_object(bucket, &copy.source.key, &source).row();
-        let Some(ObjectBody { headers, body }) = self.read(Family::Bodies, &place)? else {
+        let Some(old) = self.read::<ObjectBody>(Family::Bodies, &place)? else {
             return Ok(refuse(RefusalKind::Invalid, "the source has no body"));
         };
-        // Two rows never refer to one stripe.
-        let Some(body) = copy.body.clone().or(Some(body).filter(|body| matches!(body, Body::Inline(_)))) else {
-            return Ok(refuse(RefusalKind::Invalid, "the copy has no bytes"));
+        let body = match (copy.body.clone(), &old.body) {
+            (Some(body), _) => {
+                ObjectBody { body, envelope: copy.envelope.clone(), compression: copy.compression.clone(), ..old }
+            }
+            // Two rows never refer to one stripe, or to one DEK.
+            (None, Body::Inline(_)) if old.envelope.is_none() => old,
+            (None, _) => return Ok(refuse(RefusalKind::Invalid, "the copy has no bytes")),
         };
         let put = PutObject {
             bucket,
@@ -85,7 +89,7 @@ impl<V: View> Apply<'_, V> {
             size_bytes: source.size_bytes,
             etag: copy.etag.clone(),
             checksum: copy.checksum.clone(),
-            body: ObjectBody { headers, body },
+            body,
             expectation: copy.expectation.clone(),
             acl: copy.acl.clone(),
             version: Some(copy.version),

@@ -5,14 +5,17 @@
 
 use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use super::holder::Holder;
-use super::objects::{check_expectation, same_etag};
+use super::objects::{Stored, check_expectation, same_etag};
 use super::outbox::Subject;
 use super::quotas::Change;
 use super::store::{Family, KeyRange, View};
 use super::{StateError, keys, rows};
 use super::{history, multipart};
 use bytes::Bytes;
+use plinth_protocol::checksum;
+use plinth_protocol::encryption::Envelope;
 use plinth_protocol::events::EventKind;
+use plinth_protocol::frame::SEAL_BYTES;
 use plinth_protocol::meta::{
     AbortUpload, CompletePart, CompleteUpload, CreateUpload, Outcome, PutPart, RULES_STRICT, Refusal, RefusalKind,
 };
@@ -38,7 +41,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::Invalid, "a key has 1 to 1,024 bytes"));
         }
         let kind = match (create.algorithm, create.kind) {
-            (Some(algorithm), asked) => match multipart::kind_of(algorithm, asked) {
+            (Some(algorithm), asked) => match checksum::kind_of(algorithm, asked) {
                 Some(kind) => Some(kind),
                 None => {
                     return Ok(refuse(RefusalKind::InvalidChecksum, "algorithm and checksum type do not go together"));
@@ -69,6 +72,7 @@ impl<V: View> Apply<'_, V> {
             initiator: create.initiator.clone(),
             tags: create.tags.clone(),
             lock: create.lock.clone(),
+            envelope: create.envelope.clone(),
         };
         self.put(Family::Uploads, key, &row);
         count_up(&mut self.shard.record.uploads, 1);
@@ -93,7 +97,9 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = check_part(&upload, &put.part) {
             return Ok(Outcome::Refused(refusal));
         }
-        if let Err(refusal) = self.check_body(&put.part.body, put.part.size_bytes) {
+        if let Err(refusal) =
+            self.check_stored(Stored::of_part(&put.part, upload.envelope.as_deref()), put.part.size_bytes)
+        {
             return Ok(Outcome::Refused(refusal));
         }
         let moved = decided!(self.since_moves(&put.part.body));
@@ -159,7 +165,12 @@ impl<V: View> Apply<'_, V> {
         let Some(upload) = self.open_upload(complete.bucket, &complete.key, complete.upload)? else {
             // M5: the same list gets the same answer, another one none.
             let first = self.remembered(keys::OutcomeKind::Upload, complete.upload.0)?;
-            let same = self.valid(&first).filter(|first| first.parameters == Some(list));
+            // A gateway leaves the checksums out if they are sealed, but can't tell that of a finished upload.
+            let is_bare = |first: &rows::Remembered| {
+                matches!(&first.outcome, Outcome::Object(row) if row.encryption.is_some())
+                    && first.parameters == Some(multipart::list_hash(&without_checksums(complete)))
+            };
+            let same = self.valid(&first).filter(|first| first.parameters == Some(list) || is_bare(first));
             return Ok(same.map_or_else(no_such_upload, |first| first.outcome.clone()));
         };
         let (listed, unlisted) = decided!(self.listed_parts(complete));
@@ -183,13 +194,19 @@ impl<V: View> Apply<'_, V> {
             upload: Some(complete.upload),
             acl: upload.acl.clone(),
             tags: upload.tags.clone(),
+            encryption: upload.envelope.as_deref().map(Envelope::encryption),
             lock: self.new_lock(complete.bucket, upload.lock.as_deref())?,
             ..ObjectRow::new(size_bytes, etag, succession.modified, request)
         };
         decided!(self.identify(complete.bucket, &complete.key, &mut row, Some(VersionId(complete.upload.0))));
         decided!(self.announce(complete.bucket, &complete.key, EventKind::Complete, Subject::Object(&row)));
         decided!(self.charge_end(complete.bucket, &upload, succession.change(size_bytes)));
-        let body = ObjectBody { headers: upload.headers, body: Body::Parts(spans(&listed)) };
+        let body = ObjectBody {
+            headers: upload.headers,
+            body: Body::Parts(spans(&listed)),
+            envelope: upload.envelope,
+            compression: None,
+        };
         self.publish(complete.bucket, &complete.key, succession, &row, &body)?;
         self.drop_unlisted(complete.bucket, &complete.key, complete.upload, &unlisted)?;
         self.batch.delete(Family::Uploads, key);
@@ -266,14 +283,25 @@ struct Listed {
     row: PartHead,
 }
 
+fn without_checksums(complete: &CompleteUpload) -> CompleteUpload {
+    let parts = complete.parts.iter().map(|part| CompletePart { checksum: None, ..part.clone() }).collect();
+    CompleteUpload { parts, ..complete.clone() }
+}
+
+/// Returns whether the checksums of an upload are sealed, so that only gateways can judge them.
+fn hides_digests(upload: &UploadRow) -> bool {
+    upload.envelope.as_ref().is_some_and(|envelope| envelope.hides_digests)
+}
+
 fn check_part(upload: &UploadRow, part: &PartRow) -> Result<(), Refusal> {
     let invalid = |text: &str| Err(refusal(RefusalKind::InvalidChecksum, text));
+    let seal_bytes = if hides_digests(upload) { SEAL_BYTES } else { 0 };
     match (&part.checksum, upload.algorithm) {
         (None, Some(_)) => invalid("the upload wants a checksum with every part"),
         (Some(given), Some(wanted)) if given.algorithm != wanted => {
             invalid("the upload has another checksum algorithm")
         }
-        (Some(given), _) if given.value.len() != multipart::value_bytes(given.algorithm) => {
+        (Some(given), _) if given.value.len() != checksum::value_bytes(given.algorithm) + seal_bytes => {
             invalid("the checksum has a wrong length")
         }
         _ => Ok(()),
@@ -303,6 +331,9 @@ fn object_checksum(
     listed: &[Listed],
 ) -> Result<Option<Checksum>, Refusal> {
     let invalid = |text: &str| Err(refusal(RefusalKind::InvalidChecksum, text));
+    if hides_digests(upload) {
+        return Ok(complete.checksum.clone());
+    }
     let Some((algorithm, kind)) = effective_algorithm(upload, listed) else {
         if complete.checksum.is_some() {
             return invalid("the parts were uploaded without such a checksum");
@@ -320,7 +351,7 @@ fn object_checksum(
     let Some(values) = values else {
         return invalid("a part was uploaded without checksum");
     };
-    let sum = multipart::checksum(algorithm, kind, &values);
+    let sum = checksum::of_parts(algorithm, kind, &values);
     match &complete.checksum {
         Some(stated) if stated.algorithm != algorithm => invalid("the upload has another checksum algorithm"),
         Some(stated) if !agrees(stated, &sum) => {
@@ -338,7 +369,7 @@ fn agrees(stated: &Checksum, sum: &Checksum) -> bool {
 /// upload names none and every part carries it.
 fn effective_algorithm(upload: &UploadRow, listed: &[Listed]) -> Option<(ChecksumAlgorithm, ChecksumKind)> {
     if let Some(algorithm) = upload.algorithm {
-        return multipart::kind_of(algorithm, upload.kind).map(|kind| (algorithm, kind));
+        return checksum::kind_of(algorithm, upload.kind).map(|kind| (algorithm, kind));
     }
     let plain = |part: &Listed| {
         part.row.checksum.as_ref().is_some_and(|checksum| checksum.algorithm == ChecksumAlgorithm::Crc64Nvme)

@@ -22,6 +22,7 @@ fn create_upload(key: &str, upload: UploadId) -> Command {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     }))
 }
 
@@ -41,7 +42,16 @@ fn put_part(key: &str, upload: UploadId, number: u16) -> Command {
     };
     let (modified, request) = (HybridTime(0), RequestId(0));
     let body = Body::Stripes(vec![stripe]);
-    let part = PartRow { size_bytes: 9, md5: [0; 16], modified, checksum: None, body, request };
+    let part = PartRow {
+        size_bytes: 9,
+        md5: [0; 16],
+        modified,
+        checksum: None,
+        body,
+        request,
+        compression: None,
+        envelope: None,
+    };
     Command::Object(ObjectCommand::PutPart(PutPart { bucket: BUCKET, key: key.into(), upload, number, part }))
 }
 

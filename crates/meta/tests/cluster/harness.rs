@@ -557,7 +557,12 @@ pub fn put_command(key: &str, bytes: usize) -> Command {
         size_bytes: bytes as u64,
         etag: Etag { md5: [7; 16], parts: None },
         checksum: None,
-        body: ObjectBody { headers: StoredHeaders { standard: vec![], user: vec![] }, body: Body::Inline(inline) },
+        body: ObjectBody {
+            headers: StoredHeaders { standard: vec![], user: vec![] },
+            body: Body::Inline(inline),
+            compression: None,
+            envelope: None,
+        },
         expectation: None,
         acl: None,
         lock: None,

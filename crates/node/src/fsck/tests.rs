@@ -127,7 +127,14 @@ fn header(number: u64) -> FragmentHeader {
         offset: 0,
         version: None,
     };
-    FragmentHeader { fragment: fragment(number), stripe, owner: Some(owner), made: 1 }
+    FragmentHeader {
+        fragment: fragment(number),
+        stripe,
+        owner: Some(owner),
+        made: 1,
+        envelope: None,
+        is_compressed: false,
+    }
 }
 
 fn frames(number: u64) -> Bytes {
@@ -285,7 +292,12 @@ async fn voter_in_use(folder: &Path) -> MetaNode {
             size_bytes: 2_000,
             etag: Etag { md5: [7; 16], parts: None },
             checksum: None,
-            body: ObjectBody { headers, body: Body::Inline(vec![number as u8; 2_000].into()) },
+            body: ObjectBody {
+                headers,
+                body: Body::Inline(vec![number as u8; 2_000].into()),
+                compression: None,
+                envelope: None,
+            },
             expectation: None,
             acl: None,
             lock: None,

@@ -58,7 +58,17 @@ fn actions() -> Vec<(StorageAction, bool)> {
         away: None,
     };
     vec![
-        (StorageAction::Put(FragmentHeader { fragment, stripe, owner: None, made: 1 }), true),
+        (
+            StorageAction::Put(FragmentHeader {
+                fragment,
+                stripe,
+                owner: None,
+                made: 1,
+                envelope: None,
+                is_compressed: false,
+            }),
+            true,
+        ),
         (StorageAction::Read(ReadFrames { fragment, first: 0, count: 1 }), true),
         (StorageAction::Delete(DeleteFragments { fragments: vec![fragment], generations: vec![] }), true),
         (StorageAction::List(ListFragments { after: None, limit: 1 }), true),

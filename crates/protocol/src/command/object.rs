@@ -1,9 +1,12 @@
 //! Commands for objects and multipart uploads: one shard decides each, in one commit.
 
+use crate::encryption::Envelope;
 use crate::iam::Acl;
 use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
 use crate::lock::{LegalHold, ObjectLock, Retention};
-use crate::object::{Body, Checksum, ChecksumAlgorithm, ChecksumKind, Etag, ObjectBody, PartRow, StoredHeaders, Tags};
+use crate::object::{
+    Body, Checksum, ChecksumAlgorithm, ChecksumKind, Compression, Etag, ObjectBody, PartRow, StoredHeaders, Tags,
+};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
 
@@ -101,6 +104,7 @@ record! {
         51 => initiator: Option<String>,
         72 => tags: Tags,
         73 => lock: Option<Box<ObjectLock>>,
+        100 => envelope: Option<Box<Envelope>>,
     }
 }
 
@@ -126,7 +130,8 @@ record! {
         5 => expectation: Option<Expectation>,
         /// `x-amz-mp-object-size`, where given.
         6 => size_bytes: Option<u64>,
-        /// The object's checksum as the client states it.
+        /// The object's checksum as the client states it. If the upload hides digests: as the gateway has computed and
+        /// sealed it, and the parts are listed without theirs.
         7 => checksum: Option<Checksum>,
     }
 }
@@ -186,6 +191,9 @@ choice! {
         1 => Tags(Tags),
         2 => Retention(RetentionChange),
         3 => LegalHold(LegalHold),
+        /// The same DEK, wrapped otherwise. Refused as `PreconditionFailed` if the version has another DEK or none, and as
+        /// `ObjectLocked` while a lock protects it.
+        100 => Envelope(Box<Envelope>),
     }
 }
 
@@ -277,10 +285,12 @@ record! {
         3 => expectation: Option<Expectation>,
         /// The id that the new fragments name.
         4 => version: VersionId,
-        /// The copied bytes, which are durable. Absent if the source has its bytes in its row.
+        /// The copied bytes, which are durable. Absent if the source has its bytes in its row, and they stay unsealed.
         5 => body: Option<Body>,
         6 => etag: Etag,
         7 => checksum: Option<Checksum>,
         8 => acl: Option<Box<Acl>>,
+        100 => envelope: Option<Box<Envelope>>,
+        101 => compression: Option<Box<Compression>>,
     }
 }

@@ -51,6 +51,7 @@ fn create_upload() -> CreateUpload {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     }
 }
 

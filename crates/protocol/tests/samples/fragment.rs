@@ -10,7 +10,7 @@ pub fn fragment() -> FragmentId {
 }
 
 pub fn sealing() -> Sealing {
-    Sealing { algorithm: 1, key: 0x0123_4567, nonce: 0x0011_2233_4455_6677_8899_aabb_ccdd_eeff }
+    Sealing { algorithm: 1, key: 0x0123_4567, id: 0x0011_2233_4455_6677_8899_aabb_ccdd_eeff }
 }
 
 /// A stripe that is whole, plain and no pack.
@@ -51,7 +51,14 @@ pub fn owner() -> Owner {
 }
 
 pub fn header() -> FragmentHeader {
-    FragmentHeader { fragment: fragment(), stripe: stripe(), owner: Some(owner()), made: 0x0197_0000_1234_0007 }
+    FragmentHeader {
+        fragment: fragment(),
+        stripe: stripe(),
+        owner: Some(owner()),
+        made: 0x0197_0000_1234_0007,
+        envelope: None,
+        is_compressed: false,
+    }
 }
 
 /// A last frame of `payload` bytes, 200 that count up and a last one that is not zero, with a seal

@@ -46,6 +46,7 @@ pub fn object_row() -> ObjectRow {
         marker: false,
         tags: Vec::new(),
         version: None,
+        encryption: None,
     }
 }
 
@@ -77,7 +78,7 @@ fn span() -> PartSpan {
 }
 
 pub fn object_body() -> ObjectBody {
-    ObjectBody { headers: headers(), body: inline() }
+    ObjectBody { headers: headers(), body: inline(), compression: None, envelope: None }
 }
 
 pub fn upload_row() -> UploadRow {
@@ -92,6 +93,7 @@ pub fn upload_row() -> UploadRow {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     }
 }
 
@@ -103,6 +105,8 @@ pub fn part_row() -> PartRow {
         checksum: Some(checksum()),
         body: Body::Stripes(vec![stripe(), bare_stripe()]),
         request: REQUEST,
+        compression: None,
+        envelope: None,
     }
 }
 

@@ -152,6 +152,7 @@ fn commands(samples: &mut Samples) {
             initiator: None,
             tags: tags(),
             lock: lock(),
+            envelope: None,
         },
     );
     samples
@@ -225,6 +226,8 @@ fn transactions(samples: &mut Samples) {
         etag: etag(),
         checksum: Some(checksum()),
         acl: object_acl(),
+        compression: None,
+        envelope: None,
     };
     let parts = vec![CompletePart { number: 1, etag: "d0".into(), checksum: None }];
     let steps = vec![

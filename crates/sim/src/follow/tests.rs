@@ -72,7 +72,7 @@ fn put(body: Body) -> Command {
         size_bytes: if let Body::Stripes(_) = body { 60_000 } else { 0 },
         etag: Etag { md5: [0; 16], parts: None },
         checksum: None,
-        body: ObjectBody { headers, body },
+        body: ObjectBody { headers, body, compression: None, envelope: None },
         expectation: None,
         acl: None,
         lock: None,

@@ -88,6 +88,8 @@ impl Caches {
             let body = ObjectBody {
                 headers: StoredHeaders { standard: vec![], user: vec![] },
                 body: Body::Inline(bytes::Bytes::from_static(b"k")),
+                compression: None,
+                envelope: None,
             };
             let etag = Etag { md5: [1; 16], parts: None };
             let put = PutObject {

@@ -39,11 +39,11 @@ pub async fn bucket(client: &Client) -> BucketId {
 
 pub async fn put(client: &Client, bucket: BucketId, key: &str, bytes: &[u8]) {
     let owner = Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
-    let mut writer = client.write(owner, Some(bytes.len() as u64));
+    let mut writer = client.write(owner, Some(bytes.len() as u64), Default::default());
     for piece in bytes.chunks(100_000) {
         writer.write(piece).await.unwrap();
     }
-    let body = writer.finish().await.unwrap();
+    let body = writer.finish().await.unwrap().body;
     commit(client, bucket, key, bytes.len() as u64, body).await;
 }
 
@@ -75,7 +75,7 @@ pub async fn get(client: &Client, bucket: BucketId, key: &str) -> Option<Vec<u8>
         Reply::Absent(_) => return None,
         other => panic!("{other:?}"),
     };
-    let mut reader = client.open(bucket, key, &view, 0..view.row.size_bytes);
+    let mut reader = client.open(bucket, key, &view, 0..view.row.size_bytes, None);
     let mut bytes = Vec::new();
     while let Some(piece) = reader.next().await {
         let piece: Bytes = piece.unwrap();

@@ -299,6 +299,8 @@ impl Content {
             },
             owner: None,
             made: 1,
+            envelope: None,
+            is_compressed: false,
         }
     }
 

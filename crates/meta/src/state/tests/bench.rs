@@ -272,7 +272,7 @@ fn inline_bodies_are_seldom_written_again() {
             seed ^= seed << 17;
             bytes.extend_from_slice(&seed.to_le_bytes());
         }
-        ObjectBody { headers: headers(), body: Body::Inline(Bytes::from(bytes)) }
+        ObjectBody { headers: headers(), body: Body::Inline(Bytes::from(bytes)), compression: None, envelope: None }
     };
     let (mut stalls, mut before) = (0, (written_bytes(), process_cpu_ns()));
     for first in (0..keys).step_by(ENTRY as usize) {

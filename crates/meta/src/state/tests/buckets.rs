@@ -36,6 +36,7 @@ fn b3_close_wants_no_objects_and_aborts_uploads() {
             initiator: None,
             lock: None,
             tags: Vec::new(),
+            envelope: None,
         };
         shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
         let part = PartRow {
@@ -45,6 +46,8 @@ fn b3_close_wants_no_objects_and_aborts_uploads() {
             checksum: None,
             body: Body::Stripes(vec![stripe(id as u64, 8)]),
             request: RequestId(0),
+            compression: None,
+            envelope: None,
         };
         shard.run(Command::Object(ObjectCommand::PutPart(PutPart {
             bucket: BUCKET,

@@ -50,6 +50,8 @@ fn put_part(shard: &mut Replica<MemoryStore>, number: u16, sequence: u64) -> Out
         checksum: None,
         body: Body::Stripes(vec![stripe(sequence, BYTES)]),
         request: RequestId(0),
+        compression: None,
+        envelope: None,
     };
     let put = PutPart { bucket: BUCKET, key: "u".into(), upload: UPLOAD, number, part };
     shard.run(Command::Object(ObjectCommand::PutPart(put)))
@@ -70,6 +72,7 @@ fn with_rows() -> Replica<MemoryStore> {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     };
     assert_eq!(shard.run(Command::Object(ObjectCommand::CreateUpload(create))), Outcome::Done);
     assert!(matches!(put_part(&mut shard, 1, 2), Outcome::Part(_)));
@@ -209,7 +212,12 @@ fn a_condemned_stripe_with_a_row_is_never_handed_out() {
     assert_eq!(condemn(&mut shard, vec![orphan("k", None, 3), orphan("k", None, 4)]), 2);
     // No command does this: it stands for a bug.
     let mut batch = Batch::new();
-    let body = ObjectBody { headers: headers(), body: Body::Stripes(vec![stripe(3, BYTES)]) };
+    let body = ObjectBody {
+        headers: headers(),
+        body: Body::Stripes(vec![stripe(3, BYTES)]),
+        compression: None,
+        envelope: None,
+    };
     batch.put(Family::Bodies, keys::object(BUCKET, "k"), rows::encode(&body));
     shard.machine.store().write(&batch).unwrap();
     assert_eq!(shard.doomed(), [stripe(4, BYTES).stripe]);

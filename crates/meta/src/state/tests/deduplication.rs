@@ -93,6 +93,7 @@ fn tokens_remember_decided_results_only() {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     })));
     for _ in 0..2 {
         let mut mutation = shard.mutation(Command::Object(ObjectCommand::CompleteUpload(complete.clone())));

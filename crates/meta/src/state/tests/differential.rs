@@ -58,7 +58,7 @@ fn any_command() -> impl Strategy<Value = Command> {
     let put = (any_bucket(), any_key(), any_body(), any_expectation(), any::<bool>()).prop_map(
         |(bucket, key, (body, size_bytes), expectation, same)| {
             let etag = etag_of(if same { b"a" } else { key.as_bytes() });
-            let body = ObjectBody { headers: headers(), body };
+            let body = ObjectBody { headers: headers(), body, compression: None, envelope: None };
             Command::Object(ObjectCommand::PutObject(PutObject {
                 bucket,
                 key,
@@ -96,13 +96,15 @@ fn any_command() -> impl Strategy<Value = Command> {
             initiator: None,
             lock: None,
             tags: Vec::new(),
+            envelope: None,
         }))
     });
     let part = (any_bucket(), any_key(), upload(), 1u16..4, any_body()).prop_map(
         |(bucket, key, upload, number, (body, size_bytes))| {
             let md5 = md5_of(&[number as u8]);
             let (modified, request) = (HybridTime(0), RequestId(0));
-            let part = PartRow { size_bytes, md5, modified, checksum: None, body, request };
+            let part =
+                PartRow { size_bytes, md5, modified, checksum: None, body, request, compression: None, envelope: None };
             Command::Object(ObjectCommand::PutPart(PutPart { bucket, key, upload, number, part }))
         },
     );

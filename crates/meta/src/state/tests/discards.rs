@@ -35,6 +35,7 @@ fn create(key: &str, upload: u128) -> Command {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     }))
 }
 
@@ -49,6 +50,8 @@ fn part(key: &str, upload: u128, number: u16) -> Command {
             ..stripe(sequence(upload, number), PART_BYTES_MIN)
         }]),
         request: RequestId(0),
+        compression: None,
+        envelope: None,
     };
     Command::Object(ObjectCommand::PutPart(PutPart {
         bucket: BUCKET,

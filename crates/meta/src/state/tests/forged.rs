@@ -82,6 +82,7 @@ fn strict_rules_refuse_impossible_bodies_in_apply() {
             initiator: None,
             lock: None,
             tags: Vec::new(),
+            envelope: None,
         };
         shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
         let part = PartRow {
@@ -91,6 +92,8 @@ fn strict_rules_refuse_impossible_bodies_in_apply() {
             checksum: None,
             body: put.body.body,
             request: RequestId(0),
+            compression: None,
+            envelope: None,
         };
         let part = PutPart { bucket: BUCKET, key: "k".into(), upload: UploadId(1), number: 1, part };
         assert_refused(shard.run(Command::Object(ObjectCommand::PutPart(part))), RefusalKind::Invalid);
@@ -224,6 +227,8 @@ fn corpus() -> Vec<Vec<u8>> {
             checksum: None,
             body: put.body.body,
             request: RequestId(0),
+            compression: None,
+            envelope: None,
         };
         let number = (at % 3) as u16 * 5000;
         add(Command::Object(ObjectCommand::PutPart(PutPart {

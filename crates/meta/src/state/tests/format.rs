@@ -59,7 +59,7 @@ fn full_stripe() -> StripeRef {
     StripeRef {
         missing: Some(5),
         plain_bytes: Some(2_000),
-        sealing: Some(Sealing { algorithm: 1, key: 2, nonce: 3 }),
+        sealing: Some(Sealing { algorithm: 1, key: 2, id: 3 }),
         pack_offset: Some(4_096),
         ..stripe(9, 1_000)
     }
@@ -85,6 +85,7 @@ fn full_object() -> ObjectRow {
         marker: false,
         tags: Vec::new(),
         version: None,
+        encryption: None,
     }
 }
 
@@ -108,6 +109,8 @@ fn full_part(object: &ObjectRow) -> PartRow {
         checksum: object.checksum.clone(),
         body: Body::Stripes(vec![full_stripe()]),
         request: RequestId(7),
+        compression: None,
+        envelope: None,
     }
 }
 
@@ -115,7 +118,7 @@ fn full_part(object: &ObjectRow) -> PartRow {
 fn shard_rows_are_those_of_the_golden_file() {
     let object = full_object();
     let spans = vec![PartSpan { number: 2, size_bytes: 1_000, checksum: Some(Bytes::from_static(&[1])), md5: None }];
-    let body = |body| ObjectBody { headers: headers(), body };
+    let body = |body| ObjectBody { headers: headers(), body, compression: None, envelope: None };
     let part = full_part(&object);
     let upload = UploadRow {
         counted: None,
@@ -128,6 +131,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     };
     let deferred = DeferredDelete {
         at: object.modified,
@@ -189,6 +193,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         quota: None,
         has_rules: false,
         markers: None,
+        kek_floor: None,
     };
     let timed = ShardRow { forgotten: Some(HybridTime(20)), expiry_held_ms: Some(21), ..shard.clone() };
     let moved =
@@ -466,6 +471,7 @@ fn object_commands_are_those_of_the_golden_file() {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     };
     let complete = CompleteUpload {
         bucket,
@@ -674,7 +680,7 @@ proptest! {
     #[test]
     fn damaged_rows_never_panic(at in 0usize..400, bit in 0u8..8) {
         let owed = OwedFragments { at: HybridTime(5), owner: full_owner(), stripe: full_stripe() };
-        let body = ObjectBody { headers: headers(), body: Body::Stripes(vec![full_stripe(), stripe(2, 7)]) };
+        let body = ObjectBody { headers: headers(), body: Body::Stripes(vec![full_stripe(), stripe(2, 7)]), compression: None, envelope: None };
         for mut row in [rows::encode(&owed), rows::encode(&body), rows::encode(&full_object())] {
             let at = at % row.len();
             row[at] ^= 1 << bit;
@@ -769,6 +775,7 @@ fn rows_of_versions_keep_their_bytes() {
         quota: None,
         markers: Some(3),
         has_rules: true,
+        kek_floor: None,
     };
     assert_golden(
         "meta_version_rows.hex",

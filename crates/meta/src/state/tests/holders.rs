@@ -56,6 +56,7 @@ fn with_rows() -> Replica<MemoryStore> {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     };
     shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
     for number in 1..=2u16 {
@@ -66,6 +67,8 @@ fn with_rows() -> Replica<MemoryStore> {
             checksum: None,
             body: Body::Stripes(vec![stripe(100 + u64::from(number), BYTES)]),
             request: RequestId(0),
+            compression: None,
+            envelope: None,
         };
         let put = PutPart { bucket: BUCKET, key: "u".into(), upload, number, part };
         shard.run(Command::Object(ObjectCommand::PutPart(put)));

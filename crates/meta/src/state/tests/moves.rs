@@ -96,6 +96,7 @@ fn parts_of_uploads_and_of_finished_objects_owe_theirs() {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     };
     shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
     for number in 1..=5u16 {
@@ -106,6 +107,8 @@ fn parts_of_uploads_and_of_finished_objects_owe_theirs() {
             checksum: None,
             body: Body::Stripes(vec![stripe(number.into(), BYTES)]),
             request: RequestId(0),
+            compression: None,
+            envelope: None,
         };
         let put = PutPart { bucket: BUCKET, key: "k".into(), upload, number, part };
         shard.run(Command::Object(ObjectCommand::PutPart(put)));

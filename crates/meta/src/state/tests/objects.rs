@@ -216,7 +216,10 @@ fn nonsense_is_refused_without_effect() {
         put_inline(&long, b"x"),
         PutObject { size_bytes: 9, ..put_inline("k", b"x") },
         PutObject { size_bytes: 9, ..put_stripes("k", vec![stripe(1, 10)]) },
-        PutObject { body: ObjectBody { headers: headers(), body: Body::Parts(vec![]) }, ..put_inline("k", b"x") },
+        PutObject {
+            body: ObjectBody { headers: headers(), body: Body::Parts(vec![]), compression: None, envelope: None },
+            ..put_inline("k", b"x")
+        },
         put_stripes("k", vec![StripeRef { fragment_payload_bytes: 0, ..stripe(1, 10) }]),
     ];
     for put in refused {

@@ -18,6 +18,7 @@ pub fn create(key: &str, upload: UploadId) -> CreateUpload {
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     }
 }
 
@@ -29,6 +30,8 @@ pub fn part(number: u16, size_bytes: u64, sequence: u64) -> PutPart {
         checksum: None,
         body: Body::Stripes(vec![stripe(sequence, size_bytes)]),
         request: RequestId(0),
+        compression: None,
+        envelope: None,
     };
     PutPart { bucket: BUCKET, key: "k".into(), upload: UPLOAD, number, part }
 }

@@ -1,0 +1,69 @@
+//! KEKs: their versions in the system group, and their floors in the shards (decision 108).
+
+use super::apply::{Apply, Decided, decided, refusal, refuse};
+use super::history::Rows;
+use super::rows::BucketName;
+use super::store::{Family, View};
+use super::{StateError, keys};
+use plinth_env::{InjectedFault, injected};
+use plinth_protocol::encryption::{AddKek, KEK_VERSIONS_MAX, KekFloor, KekRing, KekScope, KekVersion};
+use plinth_protocol::meta::{Command, Outcome, RefusalKind};
+use plinth_protocol::object::BucketRow;
+
+/// Returns the versions of a KEK; nothing if it has none and its bucket does not exist.
+pub(super) fn ring(rows: &impl Rows, scope: KekScope) -> Result<Option<KekRing>, StateError> {
+    if let Some(ring) = rows.record(Family::Registry, &keys::kek_ring(scope))? {
+        return Ok(Some(ring));
+    }
+    let (account, bucket) = match scope {
+        KekScope::Secrets => Default::default(),
+        KekScope::Bucket(id) => {
+            let name: Option<BucketName> = rows.record(Family::Registry, &keys::bucket_id(id))?;
+            let row = name.map(|name| rows.record::<BucketRow>(Family::Registry, &keys::bucket_name(&name.name)));
+            let Some(row) = row.transpose()?.flatten() else { return Ok(None) };
+            (row.owner, row.name)
+        }
+    };
+    Ok(Some(KekRing { scope, account, bucket, versions: Vec::new() }))
+}
+
+impl<V: View> Apply<'_, V> {
+    pub(super) fn add_kek(&mut self, add: &AddKek) -> Result<Outcome, StateError> {
+        let Some(mut ring) = ring(self, add.scope)? else {
+            return Ok(refuse(RefusalKind::NoSuchBucket, "the bucket does not exist"));
+        };
+        if ring.versions.last().map_or(0, |last| last.number).checked_add(1) != Some(add.version.number) {
+            return Ok(refuse(RefusalKind::AlreadyExists, "the version does not follow the last one"));
+        }
+        if ring.versions.len() >= KEK_VERSIONS_MAX {
+            return Ok(refuse(RefusalKind::LimitExceeded, "the KEK has too many versions that are not destroyed"));
+        }
+        ring.versions.push(KekVersion { created: self.now, ..add.version.clone() });
+        self.put(Family::Registry, keys::kek_ring(add.scope), &ring);
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn raise_kek_floor(&mut self, floor: &KekFloor) -> Result<Outcome, StateError> {
+        let row = &mut decided!(self.bucket(floor.bucket)).record;
+        row.kek_floor = row.kek_floor.max(Some(floor.version));
+        Ok(Outcome::Done)
+    }
+
+    /// Refuses a command with an envelope below its bucket's floor. The rotation may have passed its row already, and the
+    /// old version is destroyed afterwards.
+    pub(super) fn check_kek_floor(&mut self, command: &Command) -> Decided<()> {
+        let mut lowest = None;
+        command.each_envelope(|bucket, envelope| {
+            lowest = Some((bucket, lowest.map_or(envelope.kek, |(_, kek)| envelope.kek.min(kek))));
+        });
+        let Some((bucket, kek)) = lowest else { return Ok(Ok(())) };
+        // The command itself refuses a bucket that is not open.
+        let floor = self.bucket(bucket)?.ok().and_then(|row| row.record.kek_floor).unwrap_or(0);
+        Ok(match kek < floor && !injected(InjectedFault::IgnoreKekFloor) {
+            true => {
+                Err(refusal(RefusalKind::KekTooOld, format!("version {kek} of the KEK is below the floor {floor}")))
+            }
+            false => Ok(()),
+        })
+    }
+}

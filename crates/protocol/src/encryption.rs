@@ -1,0 +1,209 @@
+//! Encryption at rest: what rows and the system group keep of keys (decision 108).
+//!
+//! ```text
+//! key in the KMS ─wraps─▶ KEK version of a bucket ─wraps─▶ DEK of an object or upload ─seals─▶ blocks
+//! never leaves it         `KekRing` in the system group    `Envelope` in the row
+//! ```
+
+use crate::hidden::Hidden;
+use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
+use crate::object::{Checksum, Content};
+use crate::wire::WireError;
+use crate::{choice, numbered, record};
+use bytes::Bytes;
+
+/// Bytes of a DEK or a KEK.
+pub const KEY_BYTES: usize = 32;
+/// Bytes of a key that is wrapped by AES-256-KWP (RFC 5649).
+pub const WRAPPED_KEY_BYTES: usize = KEY_BYTES + 8;
+/// Algorithm 1 of [`Sealing`](crate::stripe::Sealing): AES-256-GCM with a random nonce for each block.
+pub const ALGORITHM_AES_256_GCM: u8 = 1;
+/// Longest key id of SSE-KMS in bytes.
+pub const KMS_KEY_ID_BYTES_MAX: usize = 512;
+/// Longest encryption context of SSE-KMS in bytes.
+pub const KMS_CONTEXT_BYTES_MAX: usize = 2048;
+/// Longest name of a provider or of a key in it, in bytes.
+pub const KMS_NAME_BYTES_MAX: usize = 128;
+/// Longest KEK as a KMS has wrapped it, in bytes.
+pub const WRAPPED_KEK_BYTES_MAX: usize = 512;
+/// Most versions of one KEK that are not destroyed.
+pub const KEK_VERSIONS_MAX: usize = 64;
+
+numbered! {
+    /// The kinds of server-side encryption of S3.
+    pub enum Encryption {
+        /// SSE-S3: the bucket's KEK wraps the DEK.
+        S3 = 1,
+        /// SSE-KMS: a key that is derived from the bucket's KEK, a key id and a context does.
+        Kms = 2,
+        /// SSE-C: as SSE-S3, but the blocks open only with the DEK and the customer's key together.
+        Customer = 3,
+    }
+}
+
+record! {
+    /// A wrapped DEK.
+    pub struct Envelope {
+        /// The version of the bucket's KEK, from 1.
+        1 => kek: u32,
+        2 => wrapped: [u8; WRAPPED_KEY_BYTES],
+        /// A random name of the DEK, which whatever is sealed with it repeats. It stays when the DEK is wrapped anew.
+        3 => key: u64,
+        4 => kms: Option<Box<KmsChoice>>,
+        /// Of SSE-C: 16 bytes of salt, then 16 of their MAC under the customer's key.
+        5 => customer: Option<[u8; 32]>,
+        /// ETags are keyed, and checksums sealed: a digest of a short text tells the text.
+        6 => hides_digests: bool,
+    }
+}
+
+impl Envelope {
+    /// Returns its kind.
+    pub fn encryption(&self) -> Encryption {
+        match (&self.customer, &self.kms) {
+            (Some(_), _) => Encryption::Customer,
+            (None, Some(_)) => Encryption::Kms,
+            (None, None) => Encryption::S3,
+        }
+    }
+
+    /// Checks what can be checked without a key.
+    pub fn check(&self) -> Result<(), WireError> {
+        let fits =
+            |kms: &KmsChoice| kms.key_id.len() <= KMS_KEY_ID_BYTES_MAX && kms.context.len() <= KMS_CONTEXT_BYTES_MAX;
+        let is_sound = self.kek > 0 && self.kms.as_deref().is_none_or(|kms| fits(kms) && self.customer.is_none());
+        is_sound.then_some(()).ok_or(WireError::OutOfRange("envelope"))
+    }
+}
+
+record! {
+    /// What a request for SSE-KMS has named.
+    pub struct KmsChoice {
+        1 => key_id: String,
+        /// JSON, as it came; empty if there is none.
+        2 => context: String,
+        /// Stored to be shown: every object is under a key of its bucket.
+        3 => bucket_key: bool,
+    }
+}
+
+choice! {
+    /// What a KEK protects.
+    #[derive(Copy, PartialOrd, Ord)]
+    pub enum KekScope {
+        /// The DEKs of a bucket.
+        1 => Bucket(BucketId),
+        /// The secrets of access keys, and the keys that sign sessions.
+        2 => Secrets,
+    }
+}
+
+record! {
+    /// A key in a KMS.
+    pub struct KmsKey {
+        /// The name of the provider in the configuration of metadata nodes.
+        1 => provider: String,
+        2 => name: String,
+        /// It wraps one KEK version and nothing else, so destroying it destroys that version in every snapshot.
+        3 => is_own: bool,
+    }
+}
+
+record! {
+    /// One version of a KEK.
+    pub struct KekVersion {
+        /// Counts from 1.
+        1 => number: u32,
+        2 => kms_key: KmsKey,
+        3 => wrapped: Bytes,
+        /// Stamped by the system group.
+        4 => created: HybridTime,
+    }
+}
+
+record! {
+    /// The versions of a KEK. It outlives its bucket.
+    pub struct KekRing {
+        1 => scope: KekScope,
+        /// The bucket's owner and name; empty for the secrets.
+        2 => account: String,
+        3 => bucket: String,
+        /// Oldest first. The last one wraps new keys.
+        4 => versions: Vec<KekVersion>,
+    }
+}
+
+record! {
+    /// A new version of a KEK. Refused as `AlreadyExists` unless its number follows the last one.
+    pub struct AddKek {
+        1 => scope: KekScope,
+        2 => version: KekVersion,
+    }
+}
+
+impl AddKek {
+    /// Checks what can be checked without any state.
+    pub fn check(&self) -> Result<(), WireError> {
+        let KekVersion { kms_key, wrapped, .. } = &self.version;
+        let fits = kms_key.provider.len().max(kms_key.name.len()) <= KMS_NAME_BYTES_MAX
+            && (1..=WRAPPED_KEK_BYTES_MAX).contains(&wrapped.len());
+        fits.then_some(()).ok_or(WireError::OutOfRange("version"))
+    }
+}
+
+record! {
+    /// Asks for a KEK itself.
+    pub struct KekQuery {
+        1 => scope: KekScope,
+        /// Absent: the one that wraps new keys, which is made if there is none.
+        2 => version: Option<u32>,
+    }
+}
+
+record! {
+    /// A KEK, lent for a while.
+    pub struct KekLoan {
+        1 => version: u32,
+        2 => key: Hidden<[u8; KEY_BYTES]>,
+        /// For how long after it has asked the borrower may keep it, in milliseconds.
+        3 => keep_ms: u64,
+    }
+}
+
+record! {
+    /// The lowest version of a bucket's KEK that a shard still accepts. It never falls.
+    pub struct KekFloor {
+        1 => bucket: BucketId,
+        2 => version: u32,
+    }
+}
+
+record! {
+    /// Gives a row the same bytes under a new DEK, by compare-and-set. The outcome is how many rows have changed. The stripes
+    /// that the row does not refer to afterwards, old or new, are deleted.
+    pub struct Reseal {
+        1 => bucket: BucketId,
+        /// Of a part: the key that it stands under.
+        2 => key: String,
+        3 => target: ResealTarget,
+        /// The request that made the row.
+        4 => request: RequestId,
+        /// The DEK that the row's own envelope has named, if it had one.
+        5 => old: Option<u64>,
+        6 => size_bytes: u64,
+        /// It has an envelope. An object of parts keeps its body, and takes the envelope only if it has none.
+        7 => content: Content,
+        /// Takes the place of an object's checksum, which was sealed with the old DEK.
+        8 => checksum: Option<Checksum>,
+    }
+}
+
+choice! {
+    /// The row that is sealed anew.
+    pub enum ResealTarget {
+        /// A version of an object, which may be `null`.
+        1 => Object(VersionId),
+        /// A part of an upload, open or finished.
+        2 => Part((UploadId, u16)),
+    }
+}
