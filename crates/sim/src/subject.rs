@@ -69,6 +69,7 @@ fn of_command(command: &Command) -> String {
         Command::Bucket(command) => variant(command),
         Command::Cluster(command) => variant(command),
         Command::Iam(command) => variant(command),
+        Command::Key(command) => variant(command),
     }
 }
 

@@ -105,7 +105,7 @@ fn put(bucket: BucketId) -> Command {
         size_bytes: 0,
         etag: Etag { md5: [0; 16], parts: None },
         checksum: None,
-        body: ObjectBody { headers, body: Body::Inline(Bytes::new()) },
+        body: ObjectBody { headers, body: Body::Inline(Bytes::new()), compression: None, envelope: None },
         expectation: None,
         acl: None,
         lock: None,

@@ -97,11 +97,21 @@ async fn put_as_part(client: &Client, bucket: BucketId, key: &str, bytes: &[u8])
         initiator: None,
         lock: None,
         tags: Vec::new(),
+        envelope: None,
     };
     run(client, ObjectCommand::CreateUpload(create)).await;
     let body = write(client, Owner { upload: Some(upload), part: Some(1), ..owner(bucket, key) }, bytes).await;
     let (size_bytes, modified, request) = (bytes.len() as u64, HybridTime(0), RequestId(0));
-    let part = PartRow { size_bytes, md5: ETAG.md5, modified, checksum: None, body, request };
+    let part = PartRow {
+        size_bytes,
+        md5: ETAG.md5,
+        modified,
+        checksum: None,
+        body,
+        request,
+        compression: None,
+        envelope: None,
+    };
     run(client, ObjectCommand::PutPart(PutPart { bucket, key: key.into(), upload, number: 1, part })).await;
     let (key, parts) = (key.into(), vec![CompletePart { number: 1, etag: ETAG.to_string(), checksum: None }]);
     let complete = CompleteUpload { bucket, key, upload, parts, expectation: None, size_bytes: None, checksum: None };
@@ -224,7 +234,8 @@ async fn fail_two_uploads(client: &Client, bucket: BucketId, key: &str, bytes: &
     let body = write(client, owner(bucket, key), bytes).await;
     let Body::Stripes(stripes) = &body else { panic!("no stripes") };
     let writer = stripes[0].stripe.writer();
-    let (body, size_bytes) = (ObjectBody { headers: HEADERS, body }, bytes.len() as u64);
+    let (body, size_bytes) =
+        (ObjectBody { headers: HEADERS, body, compression: None, envelope: None }, bytes.len() as u64);
     let expectation = Some(Expectation { kind: ExpectationKind::Absent, etag: None });
     let put = PutObject {
         bucket,

@@ -142,7 +142,12 @@ impl Left {
                 let count = total(|shard| shard.away.unwrap_or(0));
                 Some(Left { count, unit: "stripes", exposed: 0, lost: 0, is_exact })
             }
-            JobKind::Census | JobKind::Lifecycle | JobKind::Inventory | JobKind::Repack | JobKind::Rebalance => None,
+            JobKind::Census
+            | JobKind::Lifecycle
+            | JobKind::Inventory
+            | JobKind::Encrypt
+            | JobKind::Repack
+            | JobKind::Rebalance => None,
         }
     }
 

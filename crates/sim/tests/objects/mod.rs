@@ -54,7 +54,12 @@ pub async fn commit(client: &Client, bucket: BucketId, key: &str, size_bytes: u6
         size_bytes,
         etag: Etag { md5: [7; 16], parts: None },
         checksum: None,
-        body: ObjectBody { headers: StoredHeaders { standard: vec![], user: vec![] }, body },
+        body: ObjectBody {
+            headers: StoredHeaders { standard: vec![], user: vec![] },
+            body,
+            compression: None,
+            envelope: None,
+        },
         expectation: None,
         acl: None,
         lock: None,
