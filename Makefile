@@ -21,7 +21,7 @@ JOBS ?= $(shell nproc)
 CARGO ?= cargo
 
 BUILD_PACKAGES := clang libclang-dev g++ make
-TEST_PACKAGES := awscli fuse3 git openssl restic s3cmd s3fs shellcheck skopeo sqlite3 strace python3-venv
+TEST_PACKAGES := awscli fuse3 git openssl restic s3cmd s3fs shellcheck skopeo softhsm2 sqlite3 strace python3-venv
 DENY_VERSION := 0.20.2
 
 TOOLS := $(CARGO_TARGET_DIR)/tools-$(DENY_VERSION)
@@ -76,6 +76,7 @@ test-programs: build-packages rust-clients client-tools $(DENY)
 	@$(MAKE) --no-print-directory programs
 
 unit: build-packages ## The Rust tests of all crates, tests/tidy.rs among them
+	@tests/debian-packages softhsm2
 	@mkdir -p $(TOTALS)
 	@rm -f $(CAUGHT)
 	set -o pipefail; PLINTH_CAUGHT=$(CAUGHT) $(CARGO) test --workspace -j $(JOBS) 2>&1 | tee $(TOTALS)/rust.log

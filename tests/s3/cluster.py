@@ -5,6 +5,7 @@ Nodes can be killed, stopped, paused and started one by one; leaving the `with` 
 (kept when PLINTH_KEEP is set or when the block ended with an error).
 """
 
+import functools
 import json
 import os
 import pathlib
@@ -45,6 +46,8 @@ class Node:
         self.process = None
         # Settings on top of the configuration file, from the next start on: PLINTH__SECTION__KEY.
         self.settings = {}
+        # A command that the server is run by, from the next start on.
+        self.launcher = []
 
     @property
     def role(self):
@@ -62,7 +65,7 @@ class Node:
         assert not self.is_running(), f"{self.name} runs already"
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                [self.plinth, "server", "--config", self.config],
+                [*self.launcher, self.plinth, "server", "--config", self.config],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
                 env={**os.environ, **self.settings},
             )
@@ -131,7 +134,8 @@ class Cluster:
     # Object shards of new clusters; the option --shards of the tests sets it.
     shards = 1
 
-    def __init__(self, plinth, meta=3, storage=6, gateway=1, single=False, options=(), certificate_lifetime=None):
+    def __init__(self, plinth, meta=3, storage=6, gateway=1, single=False, options=(), certificate_lifetime=None, kms=None):
+        """`kms`: the options of `plinth init` about keys; without any, a shared folder, so that keys can be shredded."""
         self.plinth = str(pathlib.Path(plinth).resolve())
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="plinth-cluster-"))
         self.base_port = free_ports()
@@ -145,6 +149,9 @@ class Cluster:
             arguments += options or ["--segment-mib", SEGMENT_MIB]
         # Early versions, from which upgrades are tested, don't know the option.
         arguments += ["--shards", self.shards] if self.shards > 1 else []
+        if kms is None and knows_kms(self.plinth):
+            kms = ["--kms-folder", self.folder / "kms"]
+        arguments += kms or []
         if certificate_lifetime:
             arguments += ["--certificate-lifetime", certificate_lifetime]
         command = [self.plinth, "init", *arguments, "--output", "json"]
@@ -323,6 +330,11 @@ class Cluster:
             print(f"The cluster's folder and logs are kept: {self.folder}", file=sys.stderr)
         else:
             shutil.rmtree(self.folder, ignore_errors=True)
+
+
+@functools.cache
+def knows_kms(plinth):
+    return "--kms-folder" in subprocess.run([plinth, "init", "cluster", "--help"], capture_output=True, text=True).stdout
 
 
 def url_of(address):

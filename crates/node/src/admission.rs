@@ -11,6 +11,7 @@
 
 use crate::clock::wall_clock;
 use crate::config::SecuritySection;
+use crate::inheritance::Inheritance;
 use crate::registry::address_holder;
 use bytes::Bytes;
 use plinth_client::Client;
@@ -43,6 +44,7 @@ pub struct Admission {
     client: Client,
     /// Handed to joining gateways and metadata nodes.
     wrapping_key: Option<Zeroizing<Vec<u8>>>,
+    inheritance: Inheritance,
     /// How long nodes' certificates are valid.
     lifetime: Duration,
     /// Bounds what unauthenticated peers can make the cluster do at once.
@@ -61,7 +63,12 @@ impl Admission {
     ) -> Self {
         let lifetime = Duration::from_secs(security.certificate_lifetime_seconds);
         let (decisions, joins) = (Semaphore::new(DECISIONS_MAX), Semaphore::new(JOINS_MAX));
-        Admission { authority, client, wrapping_key, lifetime, decisions, joins }
+        Admission { authority, client, wrapping_key, inheritance: Inheritance::default(), lifetime, decisions, joins }
+    }
+
+    /// Has joining nodes take over these settings.
+    pub fn passing_on(self, inheritance: Inheritance) -> Self {
+        Admission { inheritance, ..self }
     }
 
     /// Checks the token, registers the node, signs its certificate. A refusal comes late, and its request is counted
@@ -87,6 +94,8 @@ impl Admission {
         }
         self.check_token(&token, &request.roles, public_key, deadline).await?;
         self.check_address(&request, public_key, deadline).await?;
+        let packed = self.inheritance.pack(request.roles.contains(&Role::Meta));
+        let (settings, key_files) = packed.map_err(|error| Failure::new(FailureKind::Internal, error.text))?;
         let node = NodeRecord {
             node: NodeId(0),
             name: request.name.clone(),
@@ -111,7 +120,7 @@ impl Admission {
         let certificate = self.certify(&self.identity_of(&node), None, &request.csr, self.lifetime, deadline).await?;
         let map = self.map(deadline).await?;
         tracing::info!(node = %node.node, name = %node.name, "node admitted");
-        Ok(self.reply(node, certificate, map))
+        Ok(JoinReply { settings: Some(settings), key_files, ..self.reply(node, certificate, map) })
     }
 
     fn reply(&self, node: NodeRecord, certificate: String, map: ClusterMap) -> JoinReply {
@@ -121,7 +130,17 @@ impl Admission {
         let ca_private_key = admits.then(|| Bytes::copy_from_slice(self.authority.key_pem().as_bytes()).into());
         let certificate_lifetime_s = admits.then_some(self.lifetime.as_secs());
         let ca = self.authority.certificate_pem().to_string();
-        JoinReply { node, certificate, ca, map, wrapping_key, ca_private_key, certificate_lifetime_s }
+        JoinReply {
+            node,
+            certificate,
+            ca,
+            map,
+            wrapping_key,
+            ca_private_key,
+            certificate_lifetime_s,
+            settings: None,
+            key_files: Vec::new(),
+        }
     }
 
     /// Fails unless the commit that is to use the token can succeed, as far as a read tells.

@@ -5,6 +5,8 @@
 //! line and the nearest known key: a misspelt setting must never be silently without effect.
 
 use crate::issuers::IssuerSection;
+use crate::kms::settings::{KmsSection, Provider};
+use crate::security_profile::SecurityProfile;
 use crate::sinks::TargetSection;
 use plinth_protocol::Role;
 use plinth_protocol::key_activity::{LOCK_MS_MAX, LockoutRules};
@@ -26,6 +28,9 @@ pub struct Config {
     /// The databases of the meta role.
     #[serde(default)]
     pub meta: MetaSection,
+    /// The key management service of the meta role.
+    #[serde(default, skip_serializing_if = "KmsSection::is_default")]
+    pub kms: KmsSection,
     /// Disks of the storage role.
     #[serde(default)]
     pub storage: StorageSection,
@@ -118,6 +123,9 @@ pub struct SecuritySection {
     /// renew theirs at two thirds of it.
     #[serde(default = "certificate_lifetime_seconds")]
     pub certificate_lifetime_seconds: u64,
+    /// The standard whose demands the node checks when it starts. Give all nodes the same.
+    #[serde(default)]
+    pub profile: SecurityProfile,
 }
 
 impl SecuritySection {
@@ -565,7 +573,20 @@ impl Config {
         if self.gateway.tls_certificate.is_some() != self.gateway.tls_private_key.is_some() {
             return fail("gateway.tls_certificate and gateway.tls_private_key go together");
         }
-        self.gateway.check_names().or_else(|text| fail(&text))
+        self.gateway.check_names().and_then(|()| self.check_keys()).or_else(|text| fail(&text))
+    }
+
+    /// Checks where keys come from, and what the security profile demands.
+    fn check_keys(&self) -> Result<(), String> {
+        let SecuritySection { profile, wrapping_key, .. } = &self.security;
+        self.kms.check()?;
+        if self.has_role(RoleName::Meta) {
+            if self.kms.provider == Provider::WrappingKey && wrapping_key.is_none() {
+                return Err("role meta needs kms.provider or security.wrapping_key".into());
+            }
+            profile.check_kms(&self.kms)?;
+        }
+        Ok(())
     }
 
     /// Makes paths that are relative to the folder `base` absolute, so that what is printed of them can be pasted anywhere.
@@ -577,6 +598,7 @@ impl Config {
         fix(&mut self.security.certificate);
         fix(&mut self.security.private_key);
         self.storage.disks.iter_mut().for_each(fix);
+        self.kms.start_paths_at(&base);
         self.gateway.oidc_issuers.iter_mut().filter_map(|issuer| issuer.ca_certificate.as_mut()).for_each(fix);
         let targets = self.gateway.event_targets.iter_mut();
         targets.flat_map(|target| [&mut target.secret_file, &mut target.ca_certificate]).flatten().for_each(fix);
@@ -669,9 +691,11 @@ pub fn default_text() -> String {
             ca_private_key: Some("ca.key".into()),
             wrapping_key: Some("wrapping.key".into()),
             certificate_lifetime_seconds: SecuritySection::CERTIFICATE_LIFETIME_SECONDS,
+            profile: SecurityProfile::None,
         },
         cluster: ClusterSection { meta: vec!["1@127.0.0.1:7001".into()], founding: Some("founding".into()) },
         meta: MetaSection::default(),
+        kms: KmsSection::example(),
         storage: StorageSection { disks: vec!["d0".into()], ..StorageSection::default() },
         gateway: GatewaySection {
             tls_certificate: Some("s3.crt".into()),

@@ -4,8 +4,9 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use zeroize::Zeroizing;
 
 /// Returns a path without symbolic links.
 pub fn real_path(path: &Path) -> io::Result<PathBuf> {
@@ -17,14 +18,37 @@ pub fn read_text(file: &Path) -> io::Result<String> {
     fs::read_to_string(file)
 }
 
-/// Reads a file that must be readable by its owner alone.
-pub fn read_secret(file: &Path) -> io::Result<Vec<u8>> {
-    let mode = fs::metadata(file)?.permissions().mode();
+/// Fails unless a file or a folder is its owner's alone.
+pub fn check_closed(path: &Path) -> io::Result<()> {
+    let found = fs::metadata(path)?;
+    let (mode, wanted) = (found.permissions().mode(), if found.is_dir() { 700 } else { 600 });
     if mode & 0o077 != 0 {
-        let text = format!("readable by others (mode {:o}): chmod 600 it", mode & 0o777);
+        let text = format!("readable by others (mode {:o}): chmod {wanted} it", mode & 0o777);
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
     }
+    Ok(())
+}
+
+/// Reads a file that must be readable by its owner alone.
+pub fn read_secret(file: &Path) -> io::Result<Vec<u8>> {
+    check_closed(file)?;
     fs::read(file)
+}
+
+/// As [`read_secret`], for a password or a token: one line.
+pub fn read_secret_line(file: &Path) -> io::Result<Zeroizing<String>> {
+    let bytes = Zeroizing::new(read_secret(file)?);
+    match std::str::from_utf8(&bytes).map(|text| text.trim_end_matches(['\r', '\n'])) {
+        Ok(line) if !line.is_empty() && !line.contains(char::is_control) => Ok(line.to_owned().into()),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "it must hold one line")),
+    }
+}
+
+/// Returns the major and minor number of a block device, or of the one that a file is on.
+pub fn device_of(path: &Path) -> io::Result<(u32, u32)> {
+    let found = fs::metadata(path)?;
+    let device = if found.file_type().is_block_device() { found.rdev() } else { found.dev() };
+    Ok((rustix::fs::major(device), rustix::fs::minor(device)))
 }
 
 /// Opens a file to read it piece by piece.
@@ -82,6 +106,32 @@ pub fn write_public(file: &Path, content: &[u8]) -> io::Result<()> {
 /// Writes a file that only its owner may read, durably, replacing what was there.
 pub fn write_secret(file: &Path, content: &[u8]) -> io::Result<()> {
     write(file, content, 0o600)
+}
+
+/// As [`write_secret`], but leaves a file that is there. Of several processes that write at once, one wins.
+pub fn write_secret_once(file: &Path, content: &[u8]) -> io::Result<()> {
+    let draft = file.with_extension(format!("{:016x}.draft", u64::from_le_bytes(plinth_iam::secret::draw())));
+    let mut handle = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
+    let linked = handle.write_all(content).and_then(|()| handle.sync_all()).and_then(|()| fs::hard_link(&draft, file));
+    fs::remove_file(&draft)?;
+    match linked {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => sync_folder(folder_of(file)),
+    }
+}
+
+/// Overwrites a file, which other links to it see too, and removes it durably. Succeeds if there is none.
+pub fn erase(file: &Path) -> io::Result<()> {
+    match fs::OpenOptions::new().write(true).open(file) {
+        Ok(mut handle) => {
+            io::copy(&mut io::Read::take(io::repeat(0), handle.metadata()?.len()), &mut handle)?;
+            handle.sync_all()?;
+            fs::remove_file(file)?;
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(error),
+    }
+    sync_folder(folder_of(file))
 }
 
 /// Writes a file that anyone may read piece by piece, durably, replacing what was there once it is whole.

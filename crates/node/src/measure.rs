@@ -291,14 +291,30 @@ impl SelfReport for PartMeasures {
             Some(meta) => meta.own_map(known),
             None => seen().map(|map| map.as_ref().clone()),
         };
-        let (node, reasons) = (self.node, self.own_reasons_and_clock());
+        let (node, mut reasons) = (self.node, self.own_reasons_and_clock());
+        // No reason not to be ready: the node's groups work.
+        reasons.extend(self.service.parts.kms_health.failures().into_iter().map(|failure| NodeReason {
+            code: "K701".into(),
+            text: format!("requests fail once gateways' keys have expired: {failure}"),
+            next: "bring the KMS back, or correct [kms] of this node".into(),
+        }));
+        let kms = self.service.parts.keys.get().map(|keys| keys.provider.clone());
         let (voters, refused_by) = (vec![], vec![]);
-        let none =
-            NodeReport { node, map: None, raft: None, voters, refused_by, reasons: vec![], repaired: None, pace: None };
+        let none = NodeReport {
+            node,
+            map: None,
+            raft: None,
+            voters,
+            refused_by,
+            reasons: vec![],
+            repaired: None,
+            pace: None,
+            kms: None,
+        };
         let report = meta.map_or(none, |meta| self.voter_report(meta));
         let leads = overview::leads(&lock(&self.meta));
         let pace = lock(&self.overview).pace.get().filter(|_| leads);
-        NodeReport { map: map.map(ClusterMap::abridged), reasons, pace, repaired: self.repaired(), ..report }
+        NodeReport { map: map.map(ClusterMap::abridged), reasons, pace, kms, repaired: self.repaired(), ..report }
     }
 }
 
@@ -419,6 +435,7 @@ impl PartMeasures {
             reasons: vec![],
             repaired: None,
             pace: None,
+            kms: None,
         }
     }
 

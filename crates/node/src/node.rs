@@ -10,6 +10,7 @@ use crate::error::{Error, ErrorCode, file_error};
 use crate::founding;
 use crate::https;
 use crate::identity::{Secrets, check_validity};
+use crate::inheritance::Inheritance;
 use crate::issuers::PinnedIssuers;
 use crate::keyring::ClusterKeys;
 use crate::measure::Measures;
@@ -114,7 +115,8 @@ pub async fn run_until_signal(config: Config, env: Env) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks what a node needs beside its secrets: disk folders, founding record, certificate of S3. Changes nothing.
+/// Checks what a node needs beside its secrets: disk folders, founding record, files of the KMS, certificate of S3.
+/// Changes nothing.
 pub fn check(config: &Config) -> Result<(), Error> {
     if config.has_role(RoleName::Storage) {
         for disk in &config.storage.disks {
@@ -128,6 +130,12 @@ pub fn check(config: &Config) -> Result<(), Error> {
     }
     if let Some(founding) = &config.cluster.founding {
         founding::read(founding)?;
+    }
+    if config.has_role(RoleName::Meta) {
+        crate::kms::open(ClusterId(0), &config.kms, None, &Arc::default())?;
+        for path in config.kms.clone().paths() {
+            crate::files::real_path(path).map_err(|error| file_error(path, error))?;
+        }
     }
     if config.has_role(RoleName::Gateway) {
         https::open(config)?;
@@ -240,9 +248,10 @@ impl Node {
             return Ok(());
         }
         let config = meta_config(&self.config, &self.identity, &self.voters, self.env.clone())?;
-        let wrapping_key =
-            secrets.wrapping_key.as_ref().ok_or_else(|| failed("role meta needs security.wrapping_key"))?;
-        let _ = self.service.parts.keys.set(crate::kms::open(self.identity.cluster, wrapping_key).map_err(failed)?);
+        let parts = &self.service.parts;
+        let wrapping_key = secrets.wrapping_key.as_ref().map(|key| key.as_slice());
+        let keys = crate::kms::open(self.identity.cluster, &self.config.kms, wrapping_key, &parts.kms_health)?;
+        let _ = parts.keys.set(keys);
         let meta = MetaNode::start(config, self.link.clone()).await.map_err(failed)?;
         let _ = self.service.parts.meta.set(meta);
         Ok(())
@@ -282,6 +291,7 @@ impl Node {
         // Nodes of a demo are reached without sockets.
         let address = self.config.advertised().filter(|_| matches!(self.network, Network::Tls));
         let (peers, security) = (self.peers.clone(), self.config.security.clone());
+        let inheritance = Inheritance::of(&self.config);
         let Secrets { certificate, authority, wrapping_key, .. } = secrets;
         // A demo's nodes reach each other without certificates.
         if let Some(tls) = self.tls.clone() {
@@ -294,7 +304,8 @@ impl Node {
             measures.set_client(client.clone());
             peers.set_client(client.clone());
             if let Some(authority) = authority {
-                let admission = Admission::new(authority, client.clone(), wrapping_key, &security);
+                let admission =
+                    Admission::new(authority, client.clone(), wrapping_key, &security).passing_on(inheritance);
                 let _ = service.parts.admission.set(admission);
             }
             let announcing = announce(client.clone(), node, address, service.parts.clone(), stop.clone());

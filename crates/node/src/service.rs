@@ -11,6 +11,7 @@ pub mod trespass;
 
 use crate::admission::Admission;
 use crate::keks::KeyService;
+use crate::kms::KmsHealth;
 use crate::peers::PeerCheck;
 use bytes::Bytes;
 use disk_reports::DiskReports;
@@ -43,6 +44,8 @@ pub struct Parts {
     pub meta: OnceLock<MetaNode>,
     /// The KMS of the meta role.
     pub keys: OnceLock<KeyService>,
+    /// How its calls have ended.
+    pub kms_health: Arc<KmsHealth>,
     /// The storage role.
     pub storage: OnceLock<StorageNode>,
     /// Admission of nodes that join, renewal of certificates.

@@ -139,10 +139,7 @@ fn check_protocol(section: &TargetSection, uri: &Uri) -> Result<(), SinkError> {
 }
 
 fn secret(file: &std::path::Path) -> Result<Zeroizing<String>, SinkError> {
-    let bytes = Zeroizing::new(files::read_secret(file).map_err(|error| format!("{}: {error}", file.display()))?);
-    let text = std::str::from_utf8(&bytes)?.trim_end_matches(['\r', '\n']);
-    demand(!text.is_empty() && !text.contains(char::is_control), "secret_file must hold one line")?;
-    Ok(text.to_owned().into())
+    Ok(files::read_secret_line(file).map_err(|error| format!("{}: {error}", file.display()))?)
 }
 
 #[cfg(test)]

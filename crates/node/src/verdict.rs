@@ -30,6 +30,7 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("D206", &["WARN"]),
     ("G501", &["CRITICAL"]),
     ("J601", &["WARN"]),
+    ("K701", &["WARN"]),
     ("L401", &["CRITICAL"]),
     ("M101", &["CRITICAL"]),
     ("M102", &["WARN", "CRITICAL"]),

@@ -1,5 +1,6 @@
 //! What operators are shown: pure functions from the map and the counters to views.
 
+use crate::kms::settings::Provider;
 use crate::redundancy::Redundancy;
 pub use crate::verdict::Reason;
 use crate::verdict::{self, Collected, StopAnswer};
@@ -82,6 +83,10 @@ pub struct StatusView {
     pub expiry_held_ms: u64,
     /// What scrubs have found, where nodes were asked for it.
     pub scrub: Option<crate::scrub::ScrubView>,
+    /// The KMS providers with which the metadata nodes that answer wrap new KEKs.
+    pub kms: BTreeSet<String>,
+    /// Whether one of them keeps its keys in files.
+    pub kms_for_trials: bool,
     /// The program's version.
     pub version: &'static str,
 }
@@ -98,6 +103,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
     let sum = |values: &mut dyn Iterator<Item = u64>| values.fold(0, u64::saturating_add);
     // What nobody could be asked is not known, which is not 0.
     let total = |of: fn(&ShardStat) -> u64| Some(collected.shards?.iter().map(of).fold(0, u64::saturating_add));
+    let kms: BTreeSet<String> = collected.answers.values().flatten().filter_map(|report| report.kms.clone()).collect();
     StatusView {
         cluster: map.name.clone(),
         id: map.cluster.to_string(),
@@ -132,6 +138,8 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         deferred_deletes: total(|shard| shard.deferred_deletes),
         expiry_held_ms: shards.iter().filter_map(|shard| shard.expiry_held_ms).max().unwrap_or(0),
         scrub: None,
+        kms_for_trials: kms.iter().any(|name| Provider::is_for_trials(name)),
+        kms,
         version: env!("CARGO_PKG_VERSION"),
         reasons: verdict.reasons,
     }
@@ -238,6 +246,11 @@ impl StatusView {
         ));
         text.push_str(&format!("DELETED    {} deletes wait for the safe point\n", known(self.deferred_deletes)));
         text.extend(self.scrub.iter().map(crate::scrub::ScrubView::line));
+        if !self.kms.is_empty() {
+            let note =
+                if self.kms_for_trials { "   for trials: its keys are on the metadata nodes' disks" } else { "" };
+            text.push_str(&format!("KMS        {}{note}\n", Vec::from_iter(self.kms.iter().cloned()).join(", ")));
+        }
         text.push_str(&format!("VERSION    {}\n", self.version));
         text
     }

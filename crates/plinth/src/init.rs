@@ -1,10 +1,12 @@
 //! Laying out a new cluster: certificates, configuration, founding record, first access key.
 
+mod keys;
 pub mod shards;
 
 use crate::operator::Report;
 use crate::profile::{PROFILE_FILE, Profile};
 use clap::{Args, Subcommand};
+use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::{self, draw};
 use plinth_journal::Host;
 use plinth_meta::state::placement;
@@ -12,6 +14,7 @@ use plinth_node::config::*;
 use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
 use plinth_node::founding;
+use plinth_node::inheritance::Inheritance;
 use plinth_protocol::map::*;
 use plinth_protocol::meta::{AccessKeyRow, Founding};
 use plinth_protocol::stripe::Code;
@@ -82,6 +85,8 @@ pub struct SingleArgs {
     /// How long nodes' certificates are valid, such as 90d, 24h, 5m: nodes renew them at two thirds of it.
     #[arg(long, default_value = "90d", value_parser = parse_lifetime)]
     certificate_lifetime: Duration,
+    #[command(flatten)]
+    keys: keys::KeyArgs,
 }
 
 /// Options of `init cluster`.
@@ -129,6 +134,8 @@ pub struct ClusterArgs {
     /// How long nodes' certificates are valid, such as 90d, 24h, 5m: nodes renew them at two thirds of it.
     #[arg(long, default_value = "90d", value_parser = parse_lifetime)]
     certificate_lifetime: Duration,
+    #[command(flatten)]
+    keys: keys::KeyArgs,
 }
 
 /// Reads a certificate's lifetime: a number with s, m, h or d behind it, 10 seconds to 400 days.
@@ -215,6 +222,8 @@ pub struct Plan {
     pub deferred_delete_seconds: u64,
     /// How long nodes' certificates are valid.
     pub certificate_life: Duration,
+    /// The security profile and the KMS.
+    pub keys: Inheritance,
 }
 
 /// A cluster that has been laid out.
@@ -277,6 +286,7 @@ fn plan_single(args: SingleArgs) -> Result<Plan, Error> {
         capacity_bytes: 0,
         deferred_delete_seconds: GatewaySection::default().deferred_delete_seconds,
         certificate_life: args.certificate_lifetime,
+        keys: args.keys.settings()?,
     })
 }
 
@@ -327,6 +337,7 @@ fn plan_cluster(args: ClusterArgs) -> Result<Plan, Error> {
         capacity_bytes: args.capacity_mib << 20,
         deferred_delete_seconds: GatewaySection::default().deferred_delete_seconds,
         certificate_life: args.certificate_lifetime,
+        keys: args.keys.settings()?,
     })
 }
 
@@ -352,10 +363,13 @@ pub fn lay(plan: &Plan) -> Result<Laid, Error> {
         description: Some("made by plinth init".into()),
     };
     let founding = Founding { map, keys: vec![key] };
-    let mut nodes = Vec::new();
+    let (mut nodes, root_key) = (Vec::new(), SecretKey::draw());
     for (index, node) in plan.nodes.iter().enumerate() {
         let id = NodeId(index as u64 + 1);
         let file = write_node(plan, &authority, cluster, id, node, &wrapping_key, &founding)?;
+        if let Some(folder) = file.parent().filter(|_| node.roles.contains(&RoleName::Meta)) {
+            keys::write(&plan.keys.kms, folder, &root_key)?;
+        }
         nodes.push((node.clone(), file));
     }
     let profile = write_profile(plan, &authority, cluster, &wrapping_key)?;
@@ -508,9 +522,11 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
             ca_private_key: is_meta.then(|| "ca.key".into()),
             wrapping_key: wraps.then(|| "wrapping.key".into()),
             certificate_lifetime_seconds: plan.certificate_life.as_secs(),
+            profile: plan.keys.profile,
         },
         cluster: ClusterSection { meta, founding: is_meta.then(|| "founding".into()) },
         meta: MetaSection { cache_bytes: plan.cache_bytes, retention_seconds: plan.deferred_delete_seconds },
+        kms: if is_meta { plan.keys.kms.clone() } else { Default::default() },
         storage: StorageSection {
             disks: node.disks.iter().map(|disk| disk.strip_prefix(folder).unwrap_or(disk).to_path_buf()).collect(),
             segment_bytes: plan.segment_bytes,

@@ -12,6 +12,7 @@ use plinth_node::config::*;
 use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
 use plinth_node::identity::{self, authority_pem};
+use plinth_node::inheritance::Inheritance;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;
@@ -97,17 +98,21 @@ pub async fn run(args: JoinArgs) -> Result<Report, Error> {
     let admitted =
         JoinReply::decode(&reply.header).map_err(|error| Error::new(ErrorCode::UnexpectedAnswer, error.to_string()))?;
     check_reply(&token, &key, &admitted).map_err(|text| Error::new(ErrorCode::Untrusted, text))?;
-    let file = write_node(&args, &folder, &key, &admitted)?;
+    let mut inherited = Inheritance::unpack(admitted.settings.as_deref().unwrap_or(""), &admitted.key_files, &folder)?;
+    let file = write_node(&args, &folder, &key, &admitted, &inherited)?;
+    let lacking: Vec<_> =
+        inherited.kms.paths().map(|path| folder.join(path)).filter(|path| !files::exists(path)).collect();
+    let notes: String = lacking.iter().map(|path| format!("Its KMS needs {} first\n", path.display())).collect();
     let s3 = args.s3.map(|address| format!("S3 endpoint  http://{address}\n")).unwrap_or_default();
     let text = format!(
-        "Joined {} as {} ({}). Start it:\n  plinth server --config {}\n{s3}",
+        "Joined {} as {} ({}). Start it:\n  plinth server --config {}\n{s3}{notes}",
         admitted.map.name,
         admitted.node.name,
         admitted.node.node,
         file.display()
     );
     let value = json!({"cluster": admitted.map.name, "node": admitted.node.name, "id": admitted.node.node.0,
-        "config": file, "s3": args.s3.map(|address| format!("http://{address}"))});
+        "config": file, "lacking": lacking, "s3": args.s3.map(|address| format!("http://{address}"))});
     Ok(Report::done("Joined", value, text))
 }
 
@@ -207,7 +212,13 @@ fn check_reply(token: &JoinToken, key: &NodeKey, admitted: &JoinReply) -> Result
     Ok(())
 }
 
-fn write_node(args: &JoinArgs, folder: &Path, key: &NodeKey, admitted: &JoinReply) -> Result<PathBuf, Error> {
+fn write_node(
+    args: &JoinArgs,
+    folder: &Path,
+    key: &NodeKey,
+    admitted: &JoinReply,
+    inherited: &Inheritance,
+) -> Result<PathBuf, Error> {
     files::make_folder(folder).map_err(|error| file_error(folder, error))?;
     let secret = |name: &str, content: &[u8]| {
         let file = folder.join(name);
@@ -247,12 +258,14 @@ fn write_node(args: &JoinArgs, folder: &Path, key: &NodeKey, admitted: &JoinRepl
             certificate_lifetime_seconds: admitted
                 .certificate_lifetime_s
                 .unwrap_or(SecuritySection::CERTIFICATE_LIFETIME_SECONDS),
+            profile: inherited.profile,
         },
         cluster: ClusterSection {
             meta: meta.map(|node| format!("{}@{}", node.node.0, node.address)).collect(),
             founding: None,
         },
         meta: MetaSection::default(),
+        kms: inherited.kms.clone(),
         storage: StorageSection { disks, segment_bytes: args.segment_mib << 20, capacity_bytes: 0 },
         gateway: GatewaySection {
             listen: args.s3.map_or_else(|| GatewaySection::default().listen, |address| address.to_string()),
@@ -316,6 +329,8 @@ mod tests {
             wrapping_key: None,
             ca_private_key: Some(Bytes::copy_from_slice(authority.key_pem().as_bytes()).into()),
             certificate_lifetime_s: None,
+            settings: None,
+            key_files: Vec::new(),
         }
     }
 

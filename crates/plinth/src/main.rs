@@ -19,7 +19,7 @@ use crate::operator::{CensusCommand, OutputFormat, Report};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use plinth_node::config::{Config, RoleName};
 use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::{clock, config, identity, logging, node, registry};
+use plinth_node::{clock, config, identity, logging, node, registry, swap};
 use serde_json::json;
 use std::io::Write;
 use std::path::PathBuf;
@@ -175,6 +175,7 @@ fn dispatch(cli: Cli) -> Result<Option<Report>, Error> {
             process::keep_files_private();
             process::allow_open_files();
             logging::start_node(&config).map_err(usage)?;
+            swap::keep_out(&config, process::lock_memory).map_err(|text| Error::new(ErrorCode::Start, text))?;
             let env = env::system(&config);
             runtime(workers_of(&config))?.block_on(node::run_until_signal(config, env)).map(|()| None)
         }

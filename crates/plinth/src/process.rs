@@ -13,6 +13,26 @@ pub fn forbid_core_dumps() -> io::Result<()> {
     if limited == 0 && undumpable == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Keeps every page that the process touches from now on out of swap. Pages that are only reserved take no memory.
+///
+/// Fails unless the process may lock any amount: at a limit, a later allocation would fail and end it.
+pub fn lock_memory() -> io::Result<()> {
+    let mut allowed = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the calls take live rlimits, and change properties of this process alone.
+    unsafe {
+        if libc::getrlimit(libc::RLIMIT_MEMLOCK, &mut allowed) != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        // With a limit of 0 the kernel lets only a process lock that no limit binds.
+        let rlim_cur = if allowed.rlim_max == libc::RLIM_INFINITY { libc::RLIM_INFINITY } else { 0 };
+        let is_locked = libc::setrlimit(libc::RLIMIT_MEMLOCK, &libc::rlimit { rlim_cur, ..allowed }) == 0
+            && libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) == 0;
+        let locked = if is_locked { Ok(()) } else { Err(io::Error::last_os_error()) };
+        libc::setrlimit(libc::RLIMIT_MEMLOCK, &libc::rlimit { rlim_cur: allowed.rlim_max, ..allowed });
+        locked
+    }
+}
+
 /// Has every file and folder that the process makes be its user's alone, those of libraries too: a database holds small
 /// objects, and the folder that it is in may have been made by an operator, for all to read.
 pub fn keep_files_private() {

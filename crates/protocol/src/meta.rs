@@ -831,6 +831,8 @@ record! {
         7 -> repaired: Option<Repaired>,
         /// On the leader of the system group, while a repair makes progress.
         36 -> pace: Option<RepairPace>,
+        /// The KMS provider that wraps new KEKs, on metadata nodes.
+        110 -> kms: Option<String>,
     }
 }
 
@@ -922,6 +924,10 @@ record! {
         6 -> ca_private_key: Option<Hidden<Bytes>>,
         /// How long the certificates are valid that the node is to sign, for metadata nodes only.
         16 -> certificate_lifetime_s: Option<u64>,
+        /// The security profile and, for metadata nodes, the KMS: TOML.
+        110 -> settings: Option<String>,
+        /// The keys of a KMS in files, by name, for metadata nodes only.
+        111 -> key_files: Vec<(String, Hidden<Bytes>)>,
     }
 }
 

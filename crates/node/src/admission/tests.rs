@@ -21,6 +21,7 @@ fn security() -> SecuritySection {
         ca_private_key: None,
         wrapping_key: None,
         certificate_lifetime_seconds: LIFETIME_S,
+        profile: Default::default(),
     }
 }
 

@@ -61,7 +61,17 @@ fn answer(node: u64, bytes: u64, busy_ms: u64) -> (NodeId, Result<NodeReport, St
     let repaired = Some(Repaired { bytes, busy_ms });
     (
         NodeId(node),
-        Ok(NodeReport { node: NodeId(node), map: None, raft: None, voters, refused_by, reasons, repaired, pace: None }),
+        Ok(NodeReport {
+            node: NodeId(node),
+            map: None,
+            raft: None,
+            voters,
+            refused_by,
+            reasons,
+            repaired,
+            pace: None,
+            kms: None,
+        }),
     )
 }
 

@@ -125,7 +125,17 @@ fn report(id: NodeId) -> NodeReport {
     let raft = is_meta.then(|| RaftStatus { groups: vec![group(GROUP_SYSTEM), group(SHARD)] });
     let sight = |node: u64| VoterSight { node: NodeId(node), heard_ms: Some(100), refused: None };
     let voters = if id == NodeId(1) { vec![sight(2), sight(3)] } else { vec![] };
-    NodeReport { node: id, map: None, raft, voters, refused_by: vec![], reasons: vec![], repaired: None, pace: None }
+    NodeReport {
+        node: id,
+        map: None,
+        raft,
+        voters,
+        refused_by: vec![],
+        reasons: vec![],
+        repaired: None,
+        pace: None,
+        kms: None,
+    }
 }
 
 impl Scene {

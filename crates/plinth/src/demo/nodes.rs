@@ -3,6 +3,8 @@
 use crate::init::{self, Laid, Plan, PlannedNode};
 use plinth_node::config::{Config, MetaSection, RoleName};
 use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::inheritance::Inheritance;
+use plinth_node::kms::settings::KmsSection;
 use plinth_node::node::{Network, Node};
 use plinth_node::service::ProcessControl;
 use plinth_protocol::meta::{AdminReply, AdminRequest};
@@ -84,6 +86,8 @@ pub async fn plan(folder: &Path, shards: u64) -> Result<Plan, Error> {
         capacity_bytes: 0,
         deferred_delete_seconds: DEFERRED_DELETE_SECONDS,
         certificate_life: CERTIFICATE_LIFE,
+        // Beside the nodes' folders, wherever a kept demo is moved.
+        keys: Inheritance { kms: KmsSection::of_shared_folder("../kms".into()), ..Inheritance::default() },
     })
 }
 

@@ -165,7 +165,17 @@ impl Operator {
             Err(failure) => return Err(plainly(&failure.text, peer)),
         };
         let (voters, refused_by, reasons) = (vec![], vec![], vec![]);
-        Ok(NodeReport { node: peer.node, map: None, raft, voters, refused_by, reasons, repaired: None, pace: None })
+        Ok(NodeReport {
+            node: peer.node,
+            map: None,
+            raft,
+            voters,
+            refused_by,
+            reasons,
+            repaired: None,
+            pace: None,
+            kms: None,
+        })
     }
 
     async fn ask_peer(&self, peer: &Peer, request: &AdminRequest, time: Duration) -> Result<AdminReply, Failure> {
@@ -286,6 +296,7 @@ mod tests {
             reasons,
             repaired: None,
             pace: None,
+            kms: None,
         };
         let gone = "connection: Connection refused (os error 111)";
         let first = nobody(&[peer(3), peer(4)], &Answers::from([(NodeId(3), Ok(report)), refused(4, gone)]));

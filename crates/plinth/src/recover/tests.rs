@@ -78,6 +78,7 @@ async fn only_a_metadata_node_that_has_started_can_be_recovered_from() {
         capacity_bytes: 0,
         deferred_delete_seconds: 60,
         certificate_life: Duration::from_secs(3600),
+        keys: Default::default(),
     };
     let laid = lay(&plan).unwrap();
     for ((_, file), expected) in laid.nodes.iter().zip(["holds no voter", "does not have the role meta"]) {

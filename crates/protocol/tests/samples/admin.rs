@@ -72,6 +72,8 @@ fn join_reply() -> JoinReply {
         wrapping_key: Some(Bytes::from_static(&[0x5a; 32]).into()),
         ca_private_key: Some(Bytes::from_static(b"-----BEGIN PRIVATE KEY-----").into()),
         certificate_lifetime_s: Some(7_776_000),
+        settings: None,
+        key_files: vec![],
     }
 }
 
@@ -119,6 +121,7 @@ fn report() -> NodeReport {
         reasons: vec![reason()],
         repaired: Some(repaired()),
         pace: None,
+        kms: None,
     }
 }
 
@@ -201,7 +204,13 @@ pub fn samples(samples: &mut Samples) {
     samples.record([corrupt_order()]);
     samples.record([reason()]);
     samples.record([repaired()]);
-    samples.record([report(), lone_report(), NodeReport { pace: Some(super::states::PACE), ..lone_report() }]);
+    let with_kms = NodeReport { kms: Some("vault".into()), ..lone_report() };
+    samples.record([
+        report(),
+        lone_report(),
+        NodeReport { pace: Some(super::states::PACE), ..lone_report() },
+        with_kms,
+    ]);
     samples.record([layout_order(), LayoutOrder { code: None, ..layout_order() }]);
     samples.record([layout_outcome()]);
     samples.record([drain_order(), DrainOrder { names: vec![], dry_run: false }]);
@@ -214,5 +223,7 @@ pub fn samples(samples: &mut Samples) {
     let certificate = Some("-----BEGIN CERTIFICATE-----".to_string());
     samples.record([CertifyReply { certificate }, CertifyReply { certificate: None }]);
     samples.record([join_request(), JoinRequest { roles: vec![], domain: None, ..join_request() }]);
-    samples.record([join_reply(), bare_join_reply()]);
+    let (settings, key) = (Some("profile = \"none\"".into()), Bytes::from_static(&[0xa5; 32]).into());
+    let with_kms = JoinReply { settings, key_files: vec![("root".into(), key)], ..bare_join_reply() };
+    samples.record([join_reply(), bare_join_reply(), with_kms]);
 }

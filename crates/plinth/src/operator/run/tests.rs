@@ -73,6 +73,7 @@ impl Voter {
                 reasons,
                 repaired: None,
                 pace: None,
+                kms: None,
             };
             return Ok(AdminReply::Report(Box::new(report)).to_bytes());
         }

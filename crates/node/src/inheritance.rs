@@ -1,0 +1,75 @@
+//! What a node that joins takes over from the one that admits it: the security profile and, on a metadata node, the KMS.
+//!
+//! Key files of which each metadata node has a copy go along. PINs and tokens never do.
+
+use crate::config::Config;
+use crate::error::{Error, ErrorCode, file_error};
+use crate::files;
+use crate::kms::settings::{KmsSection, is_key_name};
+use crate::security_profile::SecurityProfile;
+use bytes::Bytes;
+use plinth_protocol::Hidden;
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use zeroize::Zeroizing;
+
+/// Keys by their names.
+pub type KeyFiles = Vec<(String, Hidden<Bytes>)>;
+
+/// The settings.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Inheritance {
+    /// `security.profile`.
+    pub profile: SecurityProfile,
+    /// `[kms]`.
+    pub kms: KmsSection,
+}
+
+fn failed(error: impl ToString) -> Error {
+    Error::new(ErrorCode::NotLaidOut, error.to_string())
+}
+
+impl Inheritance {
+    /// Returns what a node has to pass on.
+    pub fn of(config: &Config) -> Self {
+        Inheritance { profile: config.security.profile, kms: config.kms.clone() }
+    }
+
+    /// Returns the settings as TOML, and the keys, for a new node.
+    pub fn pack(&self, is_meta: bool) -> Result<(String, KeyFiles), Error> {
+        let (mut kms, mut keys) = (if is_meta { self.kms.clone() } else { KmsSection::default() }, Vec::new());
+        match &mut kms.file {
+            // The way to it may lead through this node's folder.
+            Some(file) if file.shared => {
+                file.folder = files::real_path(&file.folder).map_err(|error| file_error(&file.folder, error))?;
+            }
+            Some(file) => {
+                for path in files::list(&file.folder).map_err(|error| file_error(&file.folder, error))? {
+                    let Some(name) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".key")) else {
+                        continue;
+                    };
+                    let key = files::read_secret(&path).map_err(|error| file_error(&path, error))?;
+                    keys.push((name.to_owned(), Bytes::from_owner(Zeroizing::new(key)).into()));
+                }
+                file.folder = "kms".into();
+            }
+            None => {}
+        }
+        Ok((toml::to_string(&Inheritance { profile: self.profile, kms }).map_err(failed)?, keys))
+    }
+
+    /// Reads the settings, and writes the keys below the new node's folder.
+    pub fn unpack(text: &str, keys: &KeyFiles, folder: &Path) -> Result<Self, Error> {
+        let inherited: Inheritance = toml::from_str(text).map_err(failed)?;
+        let mut own = inherited.kms.clone();
+        own.start_paths_at(folder);
+        if let Some(copy) = own.file.filter(|file| !file.shared) {
+            files::make_folder(&copy.folder).map_err(|error| file_error(&copy.folder, error))?;
+            for (name, key) in keys.iter().filter(|(name, _)| is_key_name(name)) {
+                files::write_secret(&copy.file_of(name), key).map_err(|error| file_error(&copy.folder, error))?;
+            }
+        }
+        Ok(inherited)
+    }
+}

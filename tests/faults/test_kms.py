@@ -1,0 +1,258 @@
+"""Clusters whose keys are in files, in SoftHSM and in Vault; and what their processes let out of their memory."""
+
+import contextlib
+import os
+import pathlib
+import resource
+import shutil
+import signal
+import subprocess
+import time
+
+import pytest
+
+import wire
+from cluster import ClusterError, free_ports
+from polling import until
+
+LOAN_SECONDS = 6
+MARK = b"marked-for-the-kms-test"
+# One inline, one in stripes.
+BODIES = {"small": MARK * 10, "large": MARK * 10_000}
+
+
+def connect(cluster, attempts=wire.ATTEMPTS_MAX):
+    return wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key, attempts=attempts)
+
+
+def status_of(s3, method, path, body=b""):
+    try:
+        return s3.request(method, path, body=body)[0]
+    except wire.Refused as refused:
+        return refused.status
+    except wire.Unknown as unknown:
+        return int(str(unknown).split(": ")[1].split()[0])
+
+
+def fill(cluster, bucket):
+    s3 = connect(cluster)
+    s3.make_bucket(bucket)
+    for key, body in BODIES.items():
+        s3.put(bucket, key, body)
+
+
+def assert_reads(cluster, bucket, attempts=wire.ATTEMPTS_MAX):
+    for key, body in BODIES.items():
+        assert connect(cluster, attempts).request("GET", f"/{bucket}/{key}")[2] == body
+
+
+def restart(cluster, nodes):
+    for node in nodes:
+        node.stop()
+    cluster.start(nodes)
+
+
+def files_with(folder, *marks):
+    done = subprocess.run(["grep", "-rlaF", *(b"-e" + mark for mark in marks), folder], capture_output=True, text=True)
+    return done.stdout.split()
+
+
+def write_secret(file, text):
+    file.write_text(text + "\n")
+    file.chmod(0o600)
+
+
+def codes(cluster):
+    return {reason["code"] for reason in cluster.command("status")["reasons"]}
+
+
+def small_cluster(new_cluster, **shape):
+    return new_cluster(storage=1, options=["--segment-mib", 16], **shape)
+
+
+class SoftHsm:
+    """A token, which an outage takes away from under the module."""
+
+    name, profile, secret = "pkcs11", "vn-l5", "pin-of-the-test"
+
+    def __init__(self, folder, monkeypatch):
+        self.tokens = folder / "tokens"
+        self.tokens.mkdir()
+        (folder / "softhsm2.conf").write_text(f"directories.tokendir = {self.tokens}\n")
+        monkeypatch.setenv("SOFTHSM2_CONF", str(folder / "softhsm2.conf"))
+        words = ["--init-token", "--free", "--label", "plinth", "--so-pin", "87654321", "--pin", self.secret]
+        subprocess.run(["softhsm2-util", *words], check=True, capture_output=True)
+        write_secret(folder / "pin", self.secret)
+        self.table = 'module = "/usr/lib/softhsm/libsofthsm2.so"\ntoken = "plinth"\npin_file = "pin"'
+
+    def go_down(self):
+        self.tokens.rename(self.tokens.with_name("away"))
+
+    def come_back(self):
+        self.tokens.with_name("away").rename(self.tokens)
+
+    def close(self):
+        pass
+
+
+class Vault:
+    """A server with TLS, and a token with the policy of docs/operations/kms.md. In an outage it hangs."""
+
+    name, profile = "vault", "vn-l3"
+
+    def __init__(self, folder, monkeypatch):
+        if not shutil.which("vault"):
+            pytest.skip("the program vault is not in the PATH")
+        address = f"127.0.0.1:{free_ports()}"
+        for name, value in {"ADDR": f"https://{address}", "CACERT": folder / "vault-ca.pem", "TOKEN": "sesame"}.items():
+            monkeypatch.setenv(f"VAULT_{name}", str(value))
+        options = ["-dev-tls", f"-dev-tls-cert-dir={folder}", "-dev-no-store-token", "-dev-root-token-id=sesame"]
+        self.server = subprocess.Popen(
+            ["vault", "server", *options, f"-dev-listen-address={address}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        )
+        until(lambda: self.run("secrets", "enable", "transit").returncode == 0, "Vault starts")
+        page = (pathlib.Path(__file__).parents[2] / "docs/operations/kms.md").read_text()
+        self.run("policy", "write", "plinth", "-", input=page.split("```hcl")[1].split("```")[0], check=True)
+        self.secret = self.run("token", "create", "-policy=plinth", "-field=token", check=True).stdout.strip()
+        write_secret(folder / "token", self.secret)
+        self.table = f'url = "https://{address}/v1/transit"\ntoken_file = "token"\nca_certificate = "vault-ca.pem"'
+
+    def run(self, *words, **options):
+        return subprocess.run(["vault", *words], capture_output=True, text=True, **options)
+
+    def go_down(self):
+        self.server.send_signal(signal.SIGSTOP)
+
+    def come_back(self):
+        self.server.send_signal(signal.SIGCONT)
+
+    def close(self):
+        self.server.kill()
+        self.server.wait()
+
+
+@pytest.fixture(params=[SoftHsm, Vault])
+def kms(request, tmp_path, monkeypatch):
+    with contextlib.closing(request.param(tmp_path, monkeypatch)) as kms:
+        kms.file = tmp_path / "kms.toml"
+        kms.file.write_text(f'[kms]\nprovider = "{kms.name}"\ncache_seconds = {LOAN_SECONDS}\n[kms.{kms.name}]\n{kms.table}\n')
+        yield kms
+
+
+class TestKms:
+    client = "a KMS"
+
+    def test_an_outage_stops_requests_when_the_loan_ends_and_leaves_nothing_in_clear(self, new_cluster, kms):
+        cluster = small_cluster(new_cluster, kms=["--kms", kms.file, "--security-profile", kms.profile])
+        cluster.start(cluster.nodes)
+        status = cluster.command("status")
+        assert (status["kms"], status["kms_for_trials"]) == ([kms.name], False)
+        once = connect(cluster, attempts=1)
+        once.make_bucket("unused")
+        fill(cluster, "kept")
+
+        kms.go_down()
+        went = time.monotonic()
+        assert_reads(cluster, "kept", attempts=1)
+        once.put("kept", "meanwhile", MARK)
+        assert status_of(once, "PUT", "/unused/first", MARK) == 503, "it has no key yet"
+        until(lambda: status_of(once, "GET", "/kept/small") == 503, "the loan ends", seconds=LOAN_SECONDS + 10)
+        assert time.monotonic() - went > LOAN_SECONDS / 3
+        assert status_of(once, "PUT", "/kept/late", BODIES["large"]) == 503
+        assert "K701" in codes(cluster)
+        restart(cluster, cluster.of_role("meta"))
+
+        kms.come_back()
+        until(lambda: status_of(once, "GET", "/kept/meanwhile") == 200, "reads go on")
+        assert_reads(cluster, "kept")
+        assert status_of(connect(cluster), "GET", "/kept/late") == 404
+        fill(cluster, "unused")
+        assert "K701" not in codes(cluster)
+        cluster.stop_all()
+        assert files_with(cluster.folder, b"meanwhile"), "names are in clear: the search sees rows"
+        assert not files_with(cluster.folder, MARK, kms.secret.encode())
+
+    def test_only_metadata_nodes_get_the_root_key_also_by_joining(self, new_cluster):
+        cluster = small_cluster(new_cluster, meta=1, kms=[])
+        cluster.start(cluster.nodes)
+        fill(cluster, "kept")
+        assert cluster.command("status")["kms_for_trials"]
+        cluster.admit("s2", "storage")
+        cluster.join("m2", "meta")
+        assert sorted(file.parent.parent.name for file in cluster.folder.rglob("root.key")) == ["m1", "m2"]
+        cluster.command("raft", "add", "m2")
+        cluster.command("raft", "remove", "m1")
+        cluster.node("m1").kill()
+        shutil.rmtree(cluster.node("m1").folder)
+        restart(cluster, cluster.of_role("gateway"))
+        assert_reads(cluster, "kept")
+
+    def test_a_security_profile_refuses_keys_in_files(self, new_cluster):
+        with pytest.raises(ClusterError, match="exit 2.*vn-l3 forbids keys in files"):
+            new_cluster(single=True, kms=["--security-profile", "vn-l3"])
+        cluster = small_cluster(new_cluster, meta=1)
+        cluster.node("m1").settings = {"PLINTH__SECURITY__PROFILE": "vn-l4"}
+        with pytest.raises(ClusterError, match="(?s)ended with 2.*vn-l4 forbids keys in files"):
+            cluster.start([cluster.node("m1")])
+
+
+def locked_bytes(node):
+    rows = pathlib.Path(f"/proc/{node.pid}/status").read_text().splitlines()
+    return next(int(row.split()[1]) << 10 for row in rows if row.startswith("VmLck"))
+
+
+def seeing_swap(folder, *unshare):
+    """A launcher whose process finds a swap area in clear. The machine's own swap is left alone."""
+    (folder / "swaps").write_text("Filename Type Size Used Priority\n/dev/clear partition 1 0 -2\n")
+    script = f'mount --bind {folder}/swaps /proc/swaps && mount -t tmpfs none /sys/fs/cgroup && exec "$@"'
+    launcher = ["unshare", "--mount", *unshare, "sh", "-c", script, "sh"]
+    if subprocess.run([*launcher, "true"], capture_output=True).returncode != 0:
+        pytest.skip(f"this user may not: unshare --mount {' '.join(unshare)}")
+    return launcher
+
+
+class TestMemory:
+    client = "keys in memory"
+
+    def test_an_aborted_gateway_leaves_no_core(self, new_cluster, tmp_path):
+        def dumps(process):
+            os.kill(process.pid, signal.SIGABRT)
+            return os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT).si_code == os.CLD_DUMPED
+
+        if resource.getrlimit(resource.RLIMIT_CORE)[1] == 0:
+            pytest.skip("no process may dump core here")
+        launcher = ["sh", "-c", f'ulimit -c "$(ulimit -Hc)" && cd {tmp_path} && exec "$@"', "sh"]
+        with subprocess.Popen([*launcher, "sh", "-c", "echo; read -r _"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
+            other.stdout.readline()
+            if not dumps(other):
+                pytest.skip("this machine writes no cores")
+        cluster = small_cluster(new_cluster, meta=1)
+        cluster.node("g1").launcher = launcher
+        cluster.start(cluster.nodes)
+        fill(cluster, "kept")
+        assert not dumps(cluster.node("g1").process)
+        assert not files_with(tmp_path, MARK)
+
+    def test_memory_is_locked_where_there_is_swap_in_clear(self, new_cluster, tmp_path):
+        launcher, cluster = seeing_swap(tmp_path), small_cluster(new_cluster, meta=1)
+        for node in cluster.nodes:
+            node.launcher = launcher
+        cluster.start(cluster.nodes)
+        if "swap_in_clear" in cluster.node("g1").log.read_text():
+            pytest.skip("this user may not lock memory")
+        # Far more than the usual limit of locked memory.
+        s3, body = connect(cluster), os.urandom(48 << 20)
+        s3.make_bucket("kept")
+        s3.put("kept", "large", body)
+        assert s3.request("GET", "/kept/large")[2] == body
+        assert [locked_bytes(cluster.node(name)) > 16 << 20 for name in ("g1", "m1", "s1")] == [True, True, False]
+
+    def test_swap_in_clear_is_a_warning_or_a_refusal_where_memory_cannot_be_locked(self, new_cluster, tmp_path):
+        launcher, cluster = seeing_swap(tmp_path, "--map-root-user"), small_cluster(new_cluster, meta=1)
+        gateway = cluster.node("g1")
+        gateway.launcher = ["prlimit", "--memlock=65536", *launcher]
+        cluster.start(cluster.nodes)
+        assert "swap_in_clear" in gateway.log.read_text() and locked_bytes(gateway) == 0
+        gateway.settings = {"PLINTH__SECURITY__PROFILE": "vn-l3"}
+        with pytest.raises(ClusterError, match="(?s)ended with 1.*vn-l3 forbids swap in clear"):
+            restart(cluster, [gateway])
