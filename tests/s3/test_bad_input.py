@@ -33,7 +33,7 @@ OBJECT_CASES = [
     ("the signature is cut", "PUT", "", {}, b"hello", {"authorization": "AWS4-HMAC-SHA256 Credential=x"}, ["AuthorizationHeaderMalformed", "InvalidAccessKeyId"]),
     ("no signature at all", "PUT", "", {}, b"hello", {"authorization": ""}, ["AccessDenied", "AuthorizationHeaderMalformed", "InvalidArgument", "InvalidRequest"]),
     ("the request is a day old", "PUT", "", {"x-amz-date": "20200101T000000Z"}, b"hello", {}, ["RequestTimeTooSkewed", "AccessDenied"]),
-    ("an encryption that is not there", "PUT", "", {"x-amz-server-side-encryption": "aws:kms"}, b"hello", {}, ["NotImplemented"]),
+    ("an encryption that is not there", "PUT", "", {"x-amz-server-side-encryption": "aws:kms:dsse"}, b"hello", {}, ["InvalidArgument"]),
     ("a lock that is not there", "PUT", "", {"x-amz-object-lock-mode": "COMPLIANCE", "x-amz-object-lock-retain-until-date": "2999-01-01T00:00:00Z"}, b"hello", {}, ["NotImplemented", "InvalidRequest"]),
     ("a chunk size is no number", "PUT", "", chunked(), b"zz\r\nhello\r\n0\r\n\r\n", {}, ["IncompleteBody", "InvalidRequest", "InvalidChunkSizeError"]),
     ("a chunk is longer than told", "PUT", "", chunked(), f"3\r\nhello\r\n0\r\nx-amz-checksum-crc32:{CRC_OF_HELLO}\r\n\r\n".encode(), {}, ["IncompleteBody", "InvalidRequest", "InvalidChunkSizeError"]),

@@ -7,6 +7,7 @@ use plinth_iam::policy::{Action, ConditionKey, Context, Values};
 use plinth_iam::principal::Principal;
 use plinth_iam::{ObjectAcl, Resource, authorise};
 use plinth_protocol::iam::Subject;
+use plinth_protocol::inventory::InventoryEncryption;
 use plinth_protocol::meta::{Command, ObjectCommand, Outcome, PutObject};
 use plinth_protocol::object::{
     BucketRow, Checksum, ChecksumAlgorithm, ChecksumKind, Etag, ObjectBody, StoredHeaders, check_key,
@@ -31,6 +32,8 @@ pub struct Delivery<'a> {
     pub bucket: &'a str,
     /// The name or id of the account that must own the bucket. Absent: `from`.
     pub owner: Option<&'a str>,
+    /// Absent: the bucket's default.
+    pub encryption: Option<&'a InventoryEncryption>,
 }
 
 impl Delivery<'_> {
@@ -86,14 +89,16 @@ impl Client {
         content_type: &str,
         content: &[u8],
     ) -> Result<[u8; 16], Failure> {
-        let bucket = self.check_delivery(delivery, key).await?.bucket;
+        let row = self.check_delivery(delivery, key).await?;
+        let bucket = row.bucket;
         // A commit would be refused before it is proposed, and nothing would delete the stripes.
         if self.is_growth_refused() {
             return Err(Failure::new(FailureKind::Full, "the metadata has no room for growth"));
         }
         let (version, size_bytes) = (self.draw_version(), content.len() as u64);
         let owner = Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version };
-        let mut writer = self.write(owner, Some(size_bytes), self.default_key(bucket).await?.into());
+        let mut writer =
+            self.write(owner, Some(size_bytes), self.delivery_key(&row, delivery.encryption).await?.into());
         let (mut md5, mut crc) = (Md5::new(), crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme));
         for piece in content.chunks(PIECE_BYTES) {
             md5.update(piece);

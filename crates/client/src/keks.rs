@@ -152,7 +152,7 @@ impl Client {
     /// Draws the DEK of an object for which nobody has chosen anything: SSE-S3. None while nodes of an older version are in
     /// the cluster, or if the client is configured to write in clear.
     pub async fn default_key(&self, bucket: BucketId) -> Result<Option<DataKey>, Failure> {
-        if self.inner.config.writes_in_clear || !self.can_encrypt() {
+        if !self.encrypts_by_default() {
             return Ok(None);
         }
         self.new_key(bucket, &Protection::Bucket).await.map(Some)

@@ -13,6 +13,7 @@
 
 mod bucket;
 mod bucket_cache;
+mod bucket_encryption;
 mod census;
 mod chance;
 mod client;
@@ -57,6 +58,7 @@ mod write;
 mod writer_id;
 mod writer_lease;
 
+pub use bucket_encryption::BucketEncryption;
 pub use client::Client;
 pub use config::{
     CHUNK_BYTES_MAX, ClientConfig, Clock, META_CALLS_MAX, POOL_BYTES_MAX, READ_AHEAD_BYTES_MAX, READ_BYTES_MAX,

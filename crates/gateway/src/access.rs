@@ -11,6 +11,7 @@ use plinth_iam::directory::{Directory, account_id};
 use plinth_iam::policy::Action;
 use plinth_iam::principal::Principal;
 use plinth_iam::{Denial, Grant, ObjectAcl, Resource, authorise};
+use plinth_protocol::encryption::Envelope;
 use plinth_protocol::iam::{Acl, BucketAccess, DirectoryEpoch, Subject};
 use plinth_protocol::meta::{Expectation, ObjectView};
 use plinth_protocol::object::{BucketRow, ObjectRow, Tags};
@@ -23,7 +24,7 @@ use crate::error::{Code, S3Error, S3Result};
 use crate::head::is_bucket_name;
 use crate::s3_context::{Item, Later, S3Context, Stated};
 use crate::signature::{Credential, Verified, refusal};
-use crate::store::{Found, GRANTED_BUCKET, Store, read_row, settings_of};
+use crate::store::{Found, GRANTED_BUCKET, Store, read_row, read_upload_envelope, settings_of};
 use crate::support::{Authentication, Needs, Operation, OperationRow, ResourceKind};
 use crate::version_id;
 
@@ -62,6 +63,8 @@ enum Open {
     NeedsRow,
     /// What the body sets decides.
     NeedsBody,
+    /// It is denied unless the encryption of its upload allows it.
+    NeedsUpload,
     Denied(Denial),
 }
 
@@ -76,6 +79,8 @@ impl From<Open> for S3Error {
 enum Object<'a> {
     Unread,
     Read(Option<&'a ObjectRow>),
+    /// It will be made of an upload with this envelope.
+    Upload(Option<&'a Envelope>),
 }
 
 /// An action on a key.
@@ -177,6 +182,7 @@ impl<'a> Access<'a> {
             {
                 Box::pin(self.as_initiator(question)).await?
             }
+            Err(Open::NeedsUpload) => Box::pin(self.by_upload(question)).await?,
             decided => decided?,
         };
         let head = self.context.request.head;
@@ -186,6 +192,13 @@ impl<'a> Access<'a> {
             Box::pin(self.check_may_compare(question)).await?;
         }
         Ok(Authorised { grant: Some(grant), ..Authorised::default() })
+    }
+
+    /// Decides a part or a Complete by the encryption of its upload: clients name that only when they create it.
+    async fn by_upload(&self, question: Question<'_>) -> S3Result<Grant> {
+        let upload = self.context.request.head.upload_id().ok_or(Code::AccessDenied)?;
+        let envelope = read_upload_envelope(self.client, question.bucket, question.key, upload).await?;
+        Ok(self.decide_key(question, Object::Upload(envelope.as_deref()))?)
     }
 
     /// Lets a writer from another account list and abort the uploads that it has begun, for as long as it may write.
@@ -299,7 +312,7 @@ impl<'a> Access<'a> {
     pub async fn delivery(&self, bucket: &str, owner: Option<&str>, prefix: &str) -> S3Result<Option<bool>> {
         let source = self.bucket.as_ref().ok_or(Code::NoSuchBucket)?;
         let found = find_bucket(self.client, bucket, true).await?;
-        let delivery = Delivery { from: &source.owner, bucket, owner };
+        let delivery = Delivery { from: &source.owner, bucket, owner, encryption: None };
         let is_owned = found.as_ref().map(|found| delivery.is_owned(found));
         // Nobody can tell what a user may do in another account's future bucket.
         if found.is_none() && !self.is_root() && !delivery.is_owned(source) {
@@ -428,10 +441,11 @@ impl<'a> Access<'a> {
             self.decide_key(Question { action: Action::GetObject, ..question }, object)?;
         }
         let (acl, row) = match object {
-            Object::Unread => (ObjectAcl::Unknown, None),
+            Object::Unread | Object::Upload(_) => (ObjectAcl::Unknown, None),
             Object::Read(row) => (ObjectAcl::Known(row.and_then(|row| row.acl.as_deref())), row),
         };
-        let later = Later { row, stated: self.stated.as_deref(), ..Later::default() };
+        let upload = if let Object::Upload(envelope) = object { envelope } else { None };
+        let later = Later { row, upload, stated: self.stated.as_deref(), ..Later::default() };
         let context = S3Context { item, later: Some(&later), ..self.context };
         let resource = Resource::Object { bucket, key, acl };
         let decide = |action| authorise(&self.directory, &self.principal, action, resource, &context);
@@ -444,7 +458,19 @@ impl<'a> Access<'a> {
             context.operation,
             Some(Operation::PutObjectTagging | Operation::PutObjectRetention | Operation::PutObjectLegalHold)
         );
+        let adds_to_upload = matches!(
+            context.operation,
+            Some(Operation::UploadPart | Operation::UploadPartCopy | Operation::CompleteMultipartUpload)
+        );
         match decided {
+            Err(_)
+                if adds_to_upload
+                    && matches!(object, Object::Unread)
+                    && action == Action::PutObject
+                    && later.asked_encryption.into_inner() =>
+            {
+                Err(Open::NeedsUpload)
+            }
             _ if in_body && later.asked_stated.into_inner() => Err(Open::NeedsBody),
             _ if matches!(object, Object::Unread) && sees_tags(action) && later.asked_row.into_inner() => {
                 Err(Open::NeedsRow)

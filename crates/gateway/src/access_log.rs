@@ -162,7 +162,7 @@ impl AccessLog {
     async fn deliver(self: Arc<Self>, source: Source, batch: Batch) {
         let now = Seconds::from_millis(self.client.now().millis());
         let key = object_key(&source, &self.region, now, self.client.draw() as u64);
-        let delivery = Delivery { from: &source.owner, bucket: &source.logging.bucket, owner: None };
+        let delivery = Delivery { from: &source.owner, bucket: &source.logging.bucket, owner: None, encryption: None };
         let delivered = self.client.deliver(delivery, &key, "text/plain", batch.text.as_bytes()).await;
         self.lock().release(&source, &batch);
         match delivered {

@@ -78,6 +78,8 @@ codes! {
     IllegalVersioningConfigurationException 400 "The Versioning element must be specified.";
     MissingRequestBodyError 400 "Request Body is empty";
     InvalidWriteOffset 400 "The write offset value that you specified does not match the current object size.";
+    EncryptionTypeMismatch 400 "The object has another encryption than the request names.";
+    InvalidEncryptionAlgorithmError 400 "The encryption algorithm is not valid. The only valid one is AES256.";
     TooManyParts 400 "You have attempted to add more parts than the maximum of 10000 that are allowed for this object.";
     TooManyConfigurations 400 "You are attempting to create a new configuration but have already reached the limit.";
     IdMismatch 400 "The id in the document is not the one in the request's query.";
@@ -111,6 +113,7 @@ codes! {
     NoSuchPublicAccessBlockConfiguration 404 "The public access block configuration was not found.";
     NoSuchLifecycleConfiguration 404 "The lifecycle configuration does not exist.";
     OwnershipControlsNotFoundError 404 "The bucket ownership controls were not found.";
+    ServerSideEncryptionConfigurationNotFoundError 404 "New objects of this bucket are not encrypted by default.";
     NoSuchConfiguration 404 "The specified configuration does not exist.";
 
     MethodNotAllowed 405 "The specified method is not allowed against this resource.";
@@ -200,8 +203,9 @@ impl S3Error {
         error
     }
 
-    /// Makes an `InvalidArgument` that names the argument and its value.
+    /// Makes an `InvalidArgument` that names the argument and its value, unless that is a key.
     pub fn argument(name: &str, value: &str, message: impl Into<Cow<'static, str>>) -> Self {
+        let value = if holds_a_key(name) { "" } else { value };
         S3Error::new(Code::InvalidArgument, message).element("ArgumentName", name).element("ArgumentValue", value)
     }
 
@@ -308,6 +312,11 @@ impl fmt::Display for Code {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
+}
+
+/// Returns whether a header, a parameter or a field holds a key of SSE-C, which no error repeats.
+pub(crate) fn holds_a_key(name: &str) -> bool {
+    name.to_ascii_lowercase().ends_with("-encryption-customer-key")
 }
 
 fn retry_after(milliseconds: Option<u64>) -> HeaderValue {

@@ -451,6 +451,7 @@ fn name_target(head: &Head, error: &S3Error) -> Vec<(&'static str, String)> {
         | Code::NoSuchPublicAccessBlockConfiguration
         | Code::OwnershipControlsNotFoundError
         | Code::NoSuchTagSet
+        | Code::ServerSideEncryptionConfigurationNotFoundError
         | Code::ObjectLockConfigurationNotFoundError
         | Code::InvalidBucketName
         | Code::BucketNotEmpty

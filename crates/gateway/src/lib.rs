@@ -24,6 +24,7 @@ mod context;
 mod copy_source;
 mod cors;
 mod dates;
+mod encryption;
 mod error;
 mod fairness;
 mod form;

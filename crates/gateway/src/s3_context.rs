@@ -1,6 +1,7 @@
 //! The condition keys of S3. Each has the value that the operation uses, so no other spelling gets past a policy.
 
 use plinth_iam::policy::{ConditionKey, Context, Values};
+use plinth_protocol::encryption::Envelope;
 use plinth_protocol::lock::{DAY_MS, ObjectLock};
 use plinth_protocol::meta::{Expectation, ExpectationKind};
 use plinth_protocol::object::{ObjectRow, Tags};
@@ -11,7 +12,7 @@ use crate::copy_source::parse_source;
 use crate::dates::Seconds;
 use crate::head::Entry;
 use crate::support::Operation::{self, *};
-use crate::{lock, tags};
+use crate::{encryption, lock, tags};
 
 /// What a decision within a request is about.
 #[derive(Clone, Copy)]
@@ -45,6 +46,9 @@ pub(crate) struct Later<'a> {
     /// Whether a policy has asked for the tags of the row, or for what is stated.
     pub asked_row: AtomicBool,
     pub asked_stated: AtomicBool,
+    /// The envelope of the request's upload, once it has been read, and whether a policy has asked for its encryption.
+    pub upload: Option<&'a Envelope>,
+    pub asked_encryption: AtomicBool,
 }
 
 /// The facts of an S3 request.
@@ -90,6 +94,16 @@ impl<'a> S3Context<'a> {
         })
     }
 
+    /// Returns the method of encryption or the key id: the upload's if that has been read, else the header's.
+    fn of_encryption(&self, key: &ConditionKey<'_>) -> Option<Values<'_>> {
+        self.later.inspect(|later| later.asked_encryption.store(true, Ordering::Relaxed));
+        match (self.later.and_then(|later| later.upload), key) {
+            (Some(envelope), ConditionKey::ServerSideEncryption) => encryption::method(envelope).map(Values::from),
+            (Some(envelope), _) => Some(envelope.kms.as_ref()?.key_id.as_str().into()),
+            (None, _) => self.request.header(key.to_string().strip_prefix("s3:")?),
+        }
+    }
+
     /// Returns what headers and parameters say of the target. The support table refuses them where they mean nothing.
     fn of_target(&self, key: &ConditionKey<'_>) -> Option<Values<'_>> {
         let (request, head) = (&self.request, self.request.head);
@@ -126,11 +140,9 @@ impl<'a> S3Context<'a> {
             ConditionKey::ObjectOwnership => request.header("x-amz-object-ownership"),
             ConditionKey::WebsiteRedirectLocation => request.header("x-amz-website-redirect-location"),
             ConditionKey::StorageClass => request.header("x-amz-storage-class"),
-            // Requests with these are refused. One that a policy allows learns that, instead of being denied.
-            ConditionKey::ServerSideEncryption
-            | ConditionKey::ServerSideEncryptionKmsKeyId
-            | ConditionKey::ServerSideEncryptionCustomerAlgorithm => {
-                request.header(key.to_string().strip_prefix("s3:")?)
+            ConditionKey::ServerSideEncryption | ConditionKey::ServerSideEncryptionKmsKeyId => self.of_encryption(key),
+            ConditionKey::ServerSideEncryptionCustomerAlgorithm => {
+                request.header("x-amz-server-side-encryption-customer-algorithm")
             }
             _ => request.get(key),
         }

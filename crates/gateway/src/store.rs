@@ -2,12 +2,12 @@
 //!
 //! A call also checks that the grant is for an action that allows it, so a permission to list can't delete.
 
-use plinth_client::{Client, DataKey, ObjectReader, ObjectWriter, Storing};
+use plinth_client::{BucketEncryption, Client, DataKey, ObjectReader, ObjectWriter, Protection, Storing};
 use plinth_iam::Grant;
 use plinth_iam::directory::Directory;
 use plinth_iam::policy::Action;
 use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind, DocumentName, DocumentsPage, DocumentsQuery};
-use plinth_protocol::encryption::Envelope;
+use plinth_protocol::encryption::{Envelope, KekScope, KmsChoice};
 use plinth_protocol::events::{QueueChange, QueueName};
 use plinth_protocol::iam::{BucketAccess, Edit, Entity, EntityKind};
 use plinth_protocol::lifecycle::Lifecycle;
@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+use crate::encryption::Customer;
 use crate::error::{Code, S3Error, S3Result};
 
 /// How long a commit may take before the answer is 503.
@@ -240,16 +241,65 @@ impl Store {
         }
     }
 
-    /// Draws the DEK of a new object at the granted key.
-    pub async fn new_key(&self, grant: &Grant) -> S3Result<Option<DataKey>> {
-        self.client.default_key(bucket_of(grant, &[Action::PutObject])?.bucket).await.map_err(key_failure)
+    /// Returns whether every node can read what is encrypted.
+    pub fn can_encrypt(&self) -> bool {
+        self.client.can_encrypt()
+    }
+
+    /// Refuses a request for encryption while they can't.
+    pub fn check_can_encrypt(&self) -> S3Result<()> {
+        let text = "Encryption is not available until every node of the cluster has been upgraded.";
+        if self.can_encrypt() { Ok(()) } else { Code::NotImplemented.fail(text) }
+    }
+
+    /// Returns whether an object is encrypted for which nobody has chosen anything.
+    pub fn encrypts_by_default(&self) -> bool {
+        self.client.encrypts_by_default()
+    }
+
+    /// Returns what the granted bucket has configured about encryption, as new as its row.
+    pub async fn encryption(&self, grant: &Grant) -> S3Result<Option<Arc<BucketEncryption>>> {
+        Ok(self.client.cached_document(bucket_of(grant, &[Action::PutObject])?, DocumentKind::Encryption).await?)
+    }
+
+    /// The same for those who configure it, whose grants have a row that was read for this request.
+    pub async fn encryption_now(&self, grant: &Grant) -> S3Result<Option<BucketEncryption>> {
+        let bucket = bucket_of(grant, &[Action::GetEncryptionConfiguration, Action::PutEncryptionConfiguration])?;
+        Ok(self.client.cached_document(bucket, DocumentKind::Encryption).await?.map(Arc::unwrap_or_clone))
+    }
+
+    /// Draws the DEK of a new object at the granted key. There is always one if a protection is named.
+    pub async fn new_key(&self, grant: &Grant, protection: Option<&Protection>) -> S3Result<Option<DataKey>> {
+        let bucket = bucket_of(grant, &[Action::PutObject])?.bucket;
+        let Some(protection) = protection else { return self.client.default_key(bucket).await.map_err(key_failure) };
+        self.check_can_encrypt()?;
+        self.client.new_key(bucket, protection).await.map(Some).map_err(key_failure)
     }
 
     /// Opens the envelope of the granted object, or of an upload to its key.
-    pub async fn open_key(&self, grant: &Grant, envelope: Option<&Envelope>) -> S3Result<Option<DataKey>> {
+    pub async fn open_key(
+        &self,
+        grant: &Grant,
+        envelope: Option<&Envelope>,
+        customer: Option<&Customer>,
+    ) -> S3Result<Option<DataKey>> {
         let Some(envelope) = envelope else { return Ok(None) };
-        let bucket = grant.bucket().ok_or_else(|| misused(grant))?.bucket;
-        self.client.open_key(bucket, envelope, None).await.map(Some).map_err(key_failure)
+        let (bucket, customer) = (grant.bucket().ok_or_else(|| misused(grant))?.bucket, customer.map(|it| &it.key));
+        self.client.open_key(bucket, envelope, customer).await.map(Some).map_err(key_failure)
+    }
+
+    /// Returns an envelope of SSE-KMS with the DEK of the granted object.
+    pub async fn rewrap(&self, grant: &Grant, envelope: &Envelope, kms: KmsChoice) -> S3Result<Envelope> {
+        let scope = KekScope::Bucket(bucket_of(grant, &[Action::UpdateObjectEncryption])?.bucket);
+        // The commit moves it on to a newer version of the KEK if a rotation demands that.
+        let kek = self.client.kek(scope, Some(envelope.kek)).await.map_err(key_failure)?;
+        Ok(kek.rewrap(&kek, envelope, Some(Box::new(kms)))?)
+    }
+
+    /// Reads the object that an upload to the granted key has become, if it is still there.
+    pub async fn completed(&self, grant: &Grant, upload: UploadId) -> S3Result<Option<ObjectView>> {
+        let (_, key) = object_of(grant, &[Action::PutObject])?;
+        read_completed(&self.client, bucket_of(grant, &[Action::PutObject])?, key, upload).await
     }
 
     /// Starts to write the bytes of the granted key, or of a part of an upload to it.
@@ -470,6 +520,39 @@ pub(crate) async fn read_row(
     }
 }
 
+async fn read_completed(
+    client: &Client,
+    bucket: &BucketRow,
+    key: &str,
+    upload: UploadId,
+) -> S3Result<Option<ObjectView>> {
+    let own = bucket.rules().versioning.map(|_| Some(VersionId(upload.0)));
+    for version in own.into_iter().chain([None]) {
+        let view = read_row(client, bucket.bucket, key, version, true).await?.into_object();
+        if view.as_ref().is_some_and(|view| view.row.upload == Some(upload)) {
+            return Ok(view);
+        }
+    }
+    Ok(None)
+}
+
+/// Reads the envelope of an upload, open or completed. It is an input of authorisation, as a row is.
+pub(crate) async fn read_upload_envelope(
+    client: &Client,
+    bucket: &BucketRow,
+    key: &str,
+    upload: UploadId,
+) -> S3Result<Option<Box<Envelope>>> {
+    let query = Query::Upload(UploadQuery { bucket: bucket.bucket, key: key.to_owned(), upload });
+    match ask(client, bucket.bucket, key, query).await? {
+        Reply::Upload(row) => Ok(row.envelope),
+        Reply::Absent(RefusalKind::NoSuchUpload) => {
+            Ok(read_completed(client, bucket, key, upload).await?.and_then(|view| view.body?.envelope))
+        }
+        other => Err(instead_of("Upload", &other)),
+    }
+}
+
 /// Leaves the name `null` out while voters may not know versions: until then it is the current object's.
 fn for_cluster(client: &Client, version: Option<VersionId>) -> Option<VersionId> {
     version.filter(|id| *id != VersionId::NULL || client.map().feature_level >= FEATURE_LEVEL_SIX)
@@ -484,7 +567,7 @@ fn changers(change: &ObjectChange) -> &'static [Action] {
         }
         ObjectChange::Retention(_) => &[PutObjectRetention],
         ObjectChange::LegalHold(_) => &[PutObjectLegalHold],
-        ObjectChange::Envelope(_) => &[],
+        ObjectChange::Envelope(_) => &[UpdateObjectEncryption],
     }
 }
 

@@ -49,6 +49,8 @@ impl FieldHash {
 /// A token as sent, before the request's parameters are known.
 pub struct TokenScope {
     scope: u128,
+    /// Another hash of the token, which is never stored.
+    secret: u128,
     retention_ms: u64,
     strict: bool,
 }
@@ -75,14 +77,19 @@ impl TokenScope {
                 return Err(S3Error::argument(TOKEN_HEADER, &token, text));
             }
             let scope = scope(head, verified, operation, "client", &token);
-            return Ok(Some(TokenScope { scope, retention_ms: TOKEN_RETENTION_MS, strict: true }));
+            return Ok(Some(TokenScope {
+                scope,
+                secret: secret(&token),
+                retention_ms: TOKEN_RETENTION_MS,
+                strict: true,
+            }));
         }
         // Only a condition makes a repetition differ from the first try.
         let trusted = head.encrypted || verified.is_signed(INVOCATION_HEADER);
         match head.header(INVOCATION_HEADER)? {
             Some(id) if expectation.is_some() && trusted && !id.is_empty() => {
                 let scope = scope(head, verified, operation, "implied", &id);
-                Ok(Some(TokenScope { scope, retention_ms: REQUEST_RETENTION_MS, strict: false }))
+                Ok(Some(TokenScope { scope, secret: secret(&id), retention_ms: REQUEST_RETENTION_MS, strict: false }))
             }
             _ => Ok(None),
         }
@@ -100,6 +107,11 @@ impl TokenScope {
         }
     }
 
+    /// Keys a hash of parameters. Whoever reads it on a disk can test a guess at them only with the token's text.
+    pub fn add_secret(&self, hash: &mut FieldHash) {
+        hash.field(&self.secret.to_le_bytes());
+    }
+
     /// Returns the upload id that this token always gives: a repeated CreateMultipartUpload names the
     /// same upload.
     pub fn upload_id(&self) -> UploadId {
@@ -107,6 +119,12 @@ impl TokenScope {
         hash.field(&self.scope.to_le_bytes());
         UploadId(hash.finish())
     }
+}
+
+fn secret(token: &str) -> u128 {
+    let mut hash = FieldHash::new("secret");
+    hash.field(token.as_bytes());
+    hash.finish()
 }
 
 fn scope(head: &Head, verified: &Verified, operation: Operation, kind: &str, token: &str) -> u128 {

@@ -168,7 +168,12 @@ struct Report<'a> {
 impl Report<'_> {
     fn delivery(&self) -> Delivery<'_> {
         let destination = &self.inventory.destination;
-        Delivery { from: &self.bucket.owner, bucket: &destination.bucket, owner: destination.account.as_deref() }
+        Delivery {
+            from: &self.bucket.owner,
+            bucket: &destination.bucket,
+            owner: destination.account.as_deref(),
+            encryption: destination.encryption.as_ref(),
+        }
     }
 
     fn data_prefix(&self, place: &ReportPlace) -> String {

@@ -214,6 +214,8 @@ pub struct GatewaySection {
     pub body_bytes_max: u64,
     /// Percent of its throughput that a busy account keeps while it slows down light ones. With 100 none is held back.
     pub busy_keeps_percent: u8,
+    /// Stores objects in clear unless their request or their bucket asks for encryption.
+    pub unencrypted: bool,
     /// How old deleted data must be before this gateway destroys it, in seconds of the cluster's own time. It can only
     /// lengthen `meta.retention_seconds` of the metadata nodes.
     pub deferred_delete_seconds: u64,
@@ -276,6 +278,7 @@ impl Default for GatewaySection {
             tls_private_key: None,
             body_bytes_max: plinth_gateway::BODY_BYTES_IN_FLIGHT,
             busy_keeps_percent: 1,
+            unencrypted: false,
             deferred_delete_seconds: plinth_client::RETENTION.as_secs(),
             lockout_failures: LockoutRules::default().failures,
             lockout_known_source_failures: LockoutRules::default().known_source_failures,

@@ -31,6 +31,16 @@ record! {
         2 => account: Option<String>,
         3 => prefix: Option<String>,
         4 => format: InventoryFormat,
+        /// Absent: the default of that bucket.
+        100 => encryption: Option<InventoryEncryption>,
+    }
+}
+
+record! {
+    /// How the files of a report are encrypted.
+    pub struct InventoryEncryption {
+        /// Of SSE-KMS. Absent: SSE-S3.
+        1 => kms_key_id: Option<String>,
     }
 }
 

@@ -1,18 +1,22 @@
 //! PutObject with `x-amz-write-offset-bytes`: the body becomes one more part of the object.
 
 use http::{HeaderValue, Response, StatusCode};
+use plinth_client::DataKey;
 use plinth_protocol::UploadId;
 use plinth_protocol::meta::{AppendObject, Expectation, ExpectationKind, ObjectCommand, ObjectView, Outcome};
-use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, PART_NUMBER_MAX, PartRow};
+use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, Content, ObjectRow, PART_NUMBER_MAX, PartRow};
 
 use super::answer::{decided, put_checksum, put_etag, put_replayed, unexpected};
 use super::copy::{Source, transfer};
 use super::multipart::part_row;
+use super::object_view::envelope_of;
 use super::properties::Properties;
 use super::put::receive;
+use super::sealed;
 use crate::call::Call;
-use crate::checksum::BodySums;
+use crate::checksum::{BodyDigest, BodySums};
 use crate::conditions;
+use crate::encryption::{self, Named};
 use crate::error::{Code, S3Error, S3Result};
 use crate::payload::{Claims, content_length};
 use crate::reply::{self, Body};
@@ -39,8 +43,16 @@ pub(super) async fn append(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     // The offset is a condition: a repetition without a token would fail by it.
     let condition = Expectation { kind: ExpectationKind::Present, etag: None };
     let token = TokenScope::read(call.head, call.verified, call.operation, Some(&condition))?;
-    let mut object =
-        call.access.readable(call.head.key()).await?.map(|(grant, view)| Source { grant, view, named: None });
+    let named = Named::read(call.head)?;
+    let source = |(grant, view)| Source { grant, view, named: None, customer: named.customer.clone() };
+    let mut object = call.access.readable(call.head.key()).await?.map(source);
+    let data_key = match &object {
+        Some(object) => sealed::next_key(call, &named, envelope_of(&object.view)).await?,
+        None => sealed::new_key(call, call.grant()?, &named).await?,
+    };
+    // Parts in clear may stay before the new one.
+    let stays_clear =
+        object.as_ref().is_some_and(|it| it.view.row.upload.is_some() && it.view.row.encryption.is_none());
     let base = object.as_ref().map(|object| (object.view.row.request, object.view.row.modified));
     if object.as_ref().map_or(0, |object| object.view.row.size_bytes) != offset {
         // Only the shard knows whether this is the repetition of the append that has made it longer.
@@ -53,16 +65,16 @@ pub(super) async fn append(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let (upload, number) = next_part(call, object.as_ref().map(|object| &object.view))?;
     let home = row.filter(|row| row.upload.is_some()).map(|row| row.home_key(call.head.key()));
     let piece = Piece::Appended { home, upload, number };
-    let key = call.store.new_key(call.grant()?).await?;
-    let (digest, content) = receive(call, piece, &claims, algorithm, key).await?;
+    let (digest, content) = receive(call, piece, &claims, algorithm, data_key.clone()).await?;
     let head = match object.as_ref().filter(|object| object.view.row.upload.is_none() && offset > 0) {
-        Some(plain) => Some(first_part(call, plain, upload, algorithm).await?),
+        Some(plain) => Some(first_part(call, plain, &named, upload, algorithm).await?),
         None => None,
     };
-    let part = part_row(digest, content, None);
+    let part = own_part(&digest, content, data_key.as_ref());
     let token = token.map(|token| {
         token.complete(|hash| {
-            hash.field(OFFSET_HEADER.as_bytes()).field(&offset.to_le_bytes()).field(&part.md5);
+            sealed::add_to(hash, &token, data_key.as_ref(), named.customer.as_ref());
+            hash.field(OFFSET_HEADER.as_bytes()).field(&offset.to_le_bytes()).field(&digest.md5);
             add_record(hash, &expectation);
         })
     });
@@ -72,6 +84,13 @@ pub(super) async fn append(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let outcome = call.store.commit(call.grant()?, ObjectCommand::AppendObject(Box::new(command)), token).await?;
     call.trace.end(Stage::Commit);
     let (Outcome::Object(row), replayed) = decided(outcome)? else { return Err(unexpected("Object")) };
+    let mut response = answer(&row, replayed);
+    let envelope = data_key.as_ref().map(DataKey::envelope).filter(|_| !stays_clear);
+    encryption::put_headers(response.headers_mut(), envelope, named.customer.as_ref());
+    Ok(response)
+}
+
+fn answer(row: &ObjectRow, replayed: bool) -> Response<Body> {
     let mut response = reply::empty(StatusCode::OK);
     put_etag(response.headers_mut(), &row.etag);
     if let Some(checksum) = &row.checksum {
@@ -79,7 +98,14 @@ pub(super) async fn append(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     }
     response.headers_mut().insert("x-amz-object-size", HeaderValue::from(row.size_bytes));
     put_replayed(&mut response, replayed);
-    Ok(response)
+    response
+}
+
+/// Returns the row of a part with a DEK of its own. A shard can't extend a sealed checksum, so it has none of those.
+fn own_part(digest: &BodyDigest, content: Content, key: Option<&DataKey>) -> PartRow {
+    let mut kept = sealed::kept(digest, key);
+    kept.checksum.take_if(|_| sealed::hides(key));
+    part_row(kept, content, None)
 }
 
 fn offset(call: &Call<'_>) -> S3Result<u64> {
@@ -107,13 +133,15 @@ fn next_part(call: &Call<'_>, object: Option<&ObjectView>) -> S3Result<(UploadId
 async fn first_part(
     call: &Call<'_>,
     plain: &Source,
+    named: &Named,
     upload: UploadId,
     algorithm: ChecksumAlgorithm,
 ) -> S3Result<PartRow> {
     let size_bytes = plain.view.row.size_bytes;
     let sums = BodySums::new(call.inner.hasher.body(size_bytes), Some(algorithm), None);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(size_bytes));
-    let piece = (Piece::Appended { home: None, upload, number: 1 }, call.store.new_key(call.grant()?).await?);
+    let key = sealed::next_key(call, named, envelope_of(&plain.view)).await?;
+    let piece = (Piece::Appended { home: None, upload, number: 1 }, key.clone());
     let (digest, content) = transfer(&call.store, plain, 0..size_bytes, call.grant()?, piece, sums, meter).await?;
-    Ok(part_row(digest, content, None))
+    Ok(own_part(&digest, content, key.as_ref()))
 }

@@ -1,13 +1,16 @@
 //! GetObjectAttributes.
 
 use http::{Response, header};
+use plinth_client::DataKey;
 use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, ObjectRow, PartSpan};
 
 use super::answer::put_read_version;
-use super::object_view::object_view;
+use super::object_view::{envelope_of, object_view};
+use super::sealed;
 use crate::call::Call;
 use crate::checksum;
 use crate::dates::Seconds;
+use crate::encryption::Customer;
 use crate::error::{Code, S3Error, S3Result};
 use crate::reply::{self, Body};
 use crate::xml::Writer;
@@ -36,10 +39,14 @@ pub(super) async fn attributes(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         after: number(call, "x-amz-part-number-marker")?.unwrap_or(0),
         limit: number(call, "x-amz-max-parts")?.unwrap_or(PARTS_MAX).min(PARTS_MAX),
     };
+    let customer = Customer::of_target(call.head)?;
     let view = object_view(call, true).await?;
+    sealed::check_read(call, envelope_of(&view), customer.as_ref())?;
     super::get::judge(call, &view)?;
     let row = &view.row;
     let has = |name: &str| wanted.iter().any(|wanted| wanted == name);
+    let envelope = envelope_of(&view).filter(|_| has("Checksum") || has("ObjectParts"));
+    let key = sealed::checksum_key(call, envelope, customer.as_ref()).await?;
     let mut xml = Writer::document(600);
     xml.root("GetObjectAttributesResponse");
     if has("ETag") {
@@ -49,12 +56,13 @@ pub(super) async fn attributes(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     if let Some(checksum) = row.checksum.as_ref().filter(|_| has("Checksum")) {
         xml.open("Checksum");
         // Without the number of parts, unlike everywhere else.
-        xml.text(checksum::element_name(checksum.algorithm), &checksum::show_value(&checksum.value));
+        let value = sealed::opened_value(&checksum.value, key.as_ref())?;
+        xml.text(checksum::element_name(checksum.algorithm), &checksum::show_value(&value));
         xml.plain("ChecksumType", checksum::kind_name(checksum.kind).as_bytes());
         xml.close("Checksum");
     }
     if let Some(Place::Parts(spans)) = view.body.as_ref().map(|body| &body.body).filter(|_| has("ObjectParts")) {
-        write_parts(&mut xml, row, spans, &page);
+        write_parts(&mut xml, row, spans, &page, key.as_ref())?;
     }
     if has("StorageClass") {
         xml.plain("StorageClass", b"STANDARD");
@@ -78,7 +86,13 @@ fn number(call: &Call<'_>, name: &str) -> S3Result<Option<usize>> {
 }
 
 /// Lists parts only when they carry checksums; the count is shown always.
-fn write_parts(xml: &mut Writer, row: &ObjectRow, spans: &[PartSpan], page: &PartsPage) {
+fn write_parts(
+    xml: &mut Writer,
+    row: &ObjectRow,
+    spans: &[PartSpan],
+    page: &PartsPage,
+    key: Option<&DataKey>,
+) -> S3Result<()> {
     xml.open("ObjectParts");
     xml.number("PartsCount", spans.len() as u64);
     let algorithm: Option<ChecksumAlgorithm> = row.checksum.as_ref().map(|checksum| checksum.algorithm);
@@ -93,7 +107,7 @@ fn write_parts(xml: &mut Writer, row: &ObjectRow, spans: &[PartSpan], page: &Par
         for (number, span) in shown {
             xml.open("Part");
             if let Some(value) = &span.checksum {
-                xml.text(checksum::element_name(algorithm), &checksum::show_value(value));
+                xml.text(checksum::element_name(algorithm), &checksum::show_value(&sealed::opened_value(value, key)?));
             }
             xml.number("PartNumber", number as u64);
             xml.number("Size", span.size_bytes);
@@ -101,4 +115,5 @@ fn write_parts(xml: &mut Writer, row: &ObjectRow, spans: &[PartSpan], page: &Par
         }
     }
     xml.close("ObjectParts");
+    Ok(())
 }

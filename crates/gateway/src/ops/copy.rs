@@ -5,6 +5,7 @@ use http::{HeaderName, HeaderValue, Response};
 use plinth_client::DataKey;
 use plinth_iam::Grant;
 use plinth_iam::policy::Action;
+use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::meta::{ObjectCommand, ObjectView, Outcome, PutObject, PutPart, WriteKind};
 use plinth_protocol::object::{
     Checksum, ChecksumAlgorithm, Content, Etag, KEY_BYTES_MAX, ObjectBody, ObjectRow, StoredHeaders,
@@ -15,14 +16,16 @@ use std::ops::Range;
 use super::answer::{decided, put_future_version, read_version, unexpected};
 use super::keep_alive::{Done, answer_when_done};
 use super::lifecycle::Outlook;
-use super::multipart::{open_upload, part_algorithm, part_key, part_number, part_row, upload_id, version_of};
+use super::multipart::{open_upload, part_algorithm, part_number, part_row, upload_id, version_of};
 use super::object_view::envelope_of;
 use super::properties::Properties;
+use super::sealed;
 use crate::call::Call;
 use crate::checksum::{self, BodyDigest, BodySums};
 use crate::conditions::{self, Verdict};
 use crate::copy_source::parse_source;
 use crate::dates::Seconds;
+use crate::encryption::{self, Customer, Named};
 use crate::error::{Code, S3Error, S3Result};
 use crate::fairness::Meter;
 use crate::head::Head;
@@ -46,6 +49,8 @@ pub(super) struct Source {
     pub view: ObjectView,
     /// Its version, if the request names one.
     pub named: Option<String>,
+    /// Its key of SSE-C, which has been checked.
+    pub customer: Option<Customer>,
 }
 
 impl Source {
@@ -71,7 +76,9 @@ async fn source(call: &mut Call<'_>) -> S3Result<Source> {
     if named.key.len() > KEY_BYTES_MAX {
         return Err(Code::KeyTooLongError.into());
     }
+    let customer = Customer::of_source(call.head)?;
     let (grant, view) = call.access.source(&named).await?;
+    sealed::check_read(call, envelope_of(&view), customer.as_ref())?;
     match conditions::judge_read(call.head, "x-amz-copy-source-", &view.row, call.access.now_ms())? {
         Verdict::Proceed => {}
         // A copy is no read: what would be "not modified" there is a failed condition here.
@@ -80,7 +87,7 @@ async fn source(call: &mut Call<'_>) -> S3Result<Source> {
         }
     }
     call.trace.end(Stage::Row);
-    Ok(Source { grant, view, named: named.version })
+    Ok(Source { grant, view, named: named.version, customer })
 }
 
 /// Reads a range of an object and writes it for another key, or for a part.
@@ -99,7 +106,7 @@ pub(super) async fn transfer(
         store.check_quotas(target, piece, length).await?;
     }
     let mut writer = store.write(target, piece, length, key).await?;
-    let source_key = store.open_key(&source.grant, envelope_of(&source.view)).await?;
+    let source_key = store.open_key(&source.grant, envelope_of(&source.view), source.customer.as_ref()).await?;
     let mut reader = store.open(&source.grant, &source.view, bytes, source_key)?;
     while let Some(piece) = reader.next().await {
         let piece = piece.map_err(super::get::read_failure)?;
@@ -122,6 +129,7 @@ pub(super) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let replaces = directive.as_deref() == Some("REPLACE");
     let given = stored::read(call.head)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
+    let named = Named::read(call.head)?;
     let (source, outlook) = (source(call).await?, Outlook::of(call).await?);
     let properties = properties(call, &source).await?;
     let row = &source.view.row;
@@ -133,8 +141,11 @@ pub(super) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let grant = call.grant()?.clone();
     let id = |grant: &Grant| grant.bucket().map(|row| row.bucket);
     let is_self = id(&source.grant) == id(&grant) && source.grant.key() == grant.key();
+    // A bucket's default counts as named, and so does the end of SSE-C.
+    let has_default = call.bucket()?.documents.contains(&DocumentKind::Encryption);
+    let encrypts_anew = named.kind.is_some() || has_default || source.customer.is_some();
     // Copying a version onto its key is how it is made current again.
-    if is_self && source.named.is_none() && !replaces && !names_a_change(call.head) {
+    if is_self && source.named.is_none() && !replaces && !encrypts_anew && !names_a_change(call.head) {
         return Code::InvalidRequest.fail("This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata, storage class, website redirect location or encryption attributes.");
     }
     let headers = match (replaces, &source.view.body) {
@@ -145,13 +156,16 @@ pub(super) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let sums = BodySums::new(call.inner.hasher.body(row.size_bytes), Some(algorithm), None);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(row.size_bytes));
     let (version, copied) = (call.store.draw_version(), source.version_header());
-    let copy = Copy { outlook, grant, version, properties, headers, expectation, sums, meter };
+    let (key, customer) = (sealed::new_key(call, &grant, &named).await?, named.customer.clone());
+    let copy =
+        Copy { outlook, grant, version, properties, headers, expectation, sums, meter, key: key.clone(), customer };
     // A repetition answers with the version of the first try.
     let expected = version.filter(|_| token.is_none());
     let store = call.store.clone();
     let work = async move { copy.run(&store, source, token).await };
     let mut response = answer_when_done(call, expected, Box::pin(work)).await?;
     response.headers_mut().extend(copied);
+    encryption::put_new_headers(response.headers_mut(), key.as_ref().map(DataKey::envelope), named.customer.as_ref());
     Ok(response)
 }
 
@@ -203,16 +217,19 @@ struct Copy {
     expectation: Option<plinth_protocol::meta::Expectation>,
     sums: BodySums,
     meter: Option<Meter>,
+    key: Option<DataKey>,
+    customer: Option<Customer>,
 }
 
 impl Copy {
     async fn run(self, store: &Store, source: Source, token: Option<TokenScope>) -> S3Result<Done> {
         let size_bytes = source.view.row.size_bytes;
-        let piece = (Piece::Object(self.version), store.new_key(&self.grant).await?);
+        let piece = (Piece::Object(self.version), self.key.clone());
         let (digest, content) =
             transfer(store, &source, 0..size_bytes, &self.grant, piece, self.sums, self.meter).await?;
         let token = token.map(|token| {
             token.complete(|hash| {
+                sealed::add_to(hash, &token, self.key.as_ref(), self.customer.as_ref());
                 source.add_to(hash);
                 hash.field(&digest.md5);
                 add_record(hash, &self.headers);
@@ -222,13 +239,14 @@ impl Copy {
                 }
             })
         });
+        let kept = sealed::kept(&digest, self.key.as_ref());
         let put = PutObject {
             bucket: GRANTED_BUCKET,
             key: GRANTED_KEY,
             size_bytes,
             // A copy is one plain object, also of a multipart source (E2).
-            etag: Etag { md5: digest.md5, parts: None },
-            checksum: digest.checksum,
+            etag: Etag { md5: kept.md5, parts: None },
+            checksum: kept.checksum,
             body: ObjectBody::new(self.headers, content),
             expectation: self.expectation,
             acl: self.properties.acl,
@@ -241,7 +259,8 @@ impl Copy {
         let outcome = store.commit(&self.grant, command, token).await?;
         let (Outcome::Object(row), replayed) = decided(outcome)? else { return Err(unexpected("Object")) };
         let mut xml = Writer::document(400);
-        write_result(&mut xml, "CopyObjectResult", &row.etag, row.modified, row.checksum.as_ref());
+        let checksum = if sealed::hides(self.key.as_ref()) { &digest.checksum } else { &row.checksum };
+        write_result(&mut xml, "CopyObjectResult", &row.etag, row.modified, checksum.as_ref());
         Ok(Done::of_object(xml, replayed, &row, &self.outlook))
     }
 }
@@ -261,8 +280,10 @@ fn write_result(xml: &mut Writer, root: &str, etag: &Etag, modified: HybridTime,
 pub(super) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let (upload, number) = (upload_id(call.head)?, part_number(call.head)?);
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
+    let named = Named::read(call.head)?;
     let source = source(call).await?;
     let open = open_upload(call, upload).await?;
+    let (key, envelope) = (sealed::part_key(call, &open, &named).await?, open.envelope.clone());
     let (algorithm, shows_checksum) = (part_algorithm(&open), open.algorithm.is_some());
     let size = source.view.row.size_bytes;
     let bytes = match call.head.header("x-amz-copy-source-range")? {
@@ -278,9 +299,9 @@ pub(super) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(bytes.end - bytes.start));
     let copied = source.version_header();
     let work = async move {
-        let piece = (Piece::Part(upload, number), part_key(&store, &grant, &open).await?);
+        let piece = (Piece::Part(upload, number), key.clone());
         let (digest, content) = transfer(&store, &source, bytes, &grant, piece, sums, meter).await?;
-        let part = part_row(digest, content, Some(&open));
+        let part = part_row(sealed::kept(&digest, key.as_ref()), content, Some(&open));
         let token = token.map(|token| {
             token.complete(|hash| {
                 hash.field(&upload.0.to_le_bytes()).field(&number.to_le_bytes()).field(&part.md5);
@@ -293,11 +314,18 @@ pub(super) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
         let (Outcome::Part(row), replayed) = decided(outcome)? else { return Err(unexpected("Part")) };
         let mut xml = Writer::document(400);
         let etag = Etag { md5: row.md5, parts: None };
-        write_result(&mut xml, "CopyPartResult", &etag, row.modified, row.checksum.as_ref().filter(|_| shows_checksum));
+        write_result(
+            &mut xml,
+            "CopyPartResult",
+            &etag,
+            row.modified,
+            digest.checksum.as_ref().filter(|_| shows_checksum),
+        );
         Ok(Done::new(xml, replayed, None))
     };
     let mut response = answer_when_done(call, None, Box::pin(work)).await?;
     response.headers_mut().extend(copied);
+    encryption::put_headers(response.headers_mut(), envelope.as_deref(), named.customer.as_ref());
     put_future_version(response.headers_mut(), call.bucket()?, version_of(upload));
     Ok(response)
 }

@@ -11,10 +11,11 @@ use std::ops::Range;
 use super::answer::{etag_value, put_checksum, put_etag, put_read_version};
 use super::lifecycle::Outlook;
 use super::object_view::{envelope_of, object_view};
-use super::properties;
+use super::{properties, sealed};
 use crate::call::Call;
 use crate::conditions::{self, Verdict};
 use crate::dates::Seconds;
+use crate::encryption::{self, Customer};
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::Head;
 use crate::range::ByteRange;
@@ -65,6 +66,7 @@ pub(super) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     if part.is_some() && range_header.is_some() {
         return Code::InvalidRequest.fail("Cannot specify both Range header and partNumber query parameter");
     }
+    let customer = Customer::of_target(call.head)?;
     let outlook = Outlook::of(call).await?;
     let mut failed: Option<(ObjectRow, Failure)> = None;
     loop {
@@ -72,6 +74,8 @@ pub(super) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         if let Some((_, failure)) = failed.take_if(|(row, _)| *row == view.row) {
             return Err(read_failure(failure));
         }
+        let (envelope, customer) = (envelope_of(&view), customer.as_ref());
+        sealed::check_read(call, envelope, customer)?;
         judge(call, &view)?;
         let slice = match part {
             Some(number) => part_slice(&view, number)?,
@@ -82,11 +86,19 @@ pub(super) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         put_read_version(response.headers_mut(), call.bucket()?, &view.row);
         properties::write_headers(call, &view.row, response.headers_mut())?;
         outlook.put_expiration(response.headers_mut(), &view.row);
-        if call.operation == Operation::HeadObject {
+        encryption::put_headers(response.headers_mut(), envelope, customer);
+        let checksum = call.head.has("x-amz-checksum-mode").then(|| checksum_of(&view.row, &slice)).flatten();
+        let is_head = call.operation == Operation::HeadObject;
+        // A HEAD needs no KEK, unless it shows a sealed checksum.
+        let needed = envelope.filter(|envelope| !is_head || envelope.hides_digests && checksum.is_some());
+        let key = call.store.open_key(call.grant()?, needed, customer).await?;
+        if let Some(kept) = &checksum {
+            put_checksum(response.headers_mut(), &sealed::opened(kept, key.as_ref())?);
+        }
+        if is_head {
             return Ok(response);
         }
         let row = view.row.clone();
-        let key = call.store.open_key(call.grant()?, envelope_of(&view)).await?;
         match open(call, view, slice.bytes, key).await {
             Ok(body) => {
                 *response.body_mut() = body;
@@ -176,9 +188,6 @@ fn write_headers(head: &Head, view: &ObjectView, slice: &Slice, out: &mut Header
     if let Some(count) = slice.part.as_ref().and_then(|part| part.count) {
         out.insert("x-amz-mp-parts-count", HeaderValue::from(count));
     }
-    if head.has("x-amz-checksum-mode") {
-        write_checksum(row, slice, out);
-    }
     for (name, target) in &OVERRIDES {
         let Some(value) = head.query.get(name) else { continue };
         let parsed = HeaderValue::from_bytes(value.as_bytes());
@@ -187,22 +196,14 @@ fn write_headers(head: &Head, view: &ObjectView, slice: &Slice, out: &mut Header
     Ok(())
 }
 
-/// Shows the checksum of what is sent: the object's, or a part's; never one of a range (K4).
-fn write_checksum(row: &ObjectRow, slice: &Slice, out: &mut HeaderMap) {
-    let Some(whole) = &row.checksum else { return };
-    match &slice.part {
-        None if slice.is_partial => {}
-        None => put_checksum(out, whole),
-        Some(part) => match (&part.checksum, part.count) {
-            (Some(value), _) => {
-                let checksum =
-                    Checksum { algorithm: whole.algorithm, kind: whole.kind, value: value.clone(), parts: None };
-                put_checksum(out, &checksum);
-            }
-            // A single-part object's part is the whole.
-            (None, None) if whole.kind == ChecksumKind::FullObject => put_checksum(out, whole),
-            (None, _) => {}
-        },
+/// Returns the checksum of what is sent, as it is kept: the object's, or a part's; never one of a range (K4).
+fn checksum_of(row: &ObjectRow, slice: &Slice) -> Option<Checksum> {
+    let whole = row.checksum.as_ref()?;
+    match slice.part.as_ref().map(|part| (&part.checksum, part.count)) {
+        None => (!slice.is_partial).then(|| whole.clone()),
+        Some((Some(value), _)) => Some(Checksum { value: value.clone(), parts: None, ..*whole }),
+        // A single-part object's part is the whole.
+        Some((None, count)) => (count.is_none() && whole.kind == ChecksumKind::FullObject).then(|| whole.clone()),
     }
 }
 

@@ -3,13 +3,14 @@
 use http::{Response, StatusCode};
 use plinth_protocol::bucket::{DOCUMENT_ID_BYTES_MAX, DocumentKind};
 use plinth_protocol::inventory::{
-    DELIVERY_PREFIX_BYTES_MAX, Inventory, InventoryDestination, InventoryField, InventoryFormat,
+    DELIVERY_PREFIX_BYTES_MAX, Inventory, InventoryDestination, InventoryEncryption, InventoryField, InventoryFormat,
 };
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_protocol::wire::Wire;
 
 use super::configuration::{configure, delete_document, put_document};
 use crate::call::Call;
+use crate::encryption::key_id;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::{Head, is_bucket_name};
 use crate::reply::{self, Body};
@@ -37,6 +38,9 @@ pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let inventory = read(&call.small_document().await?, id)?;
     let folder = inventory.folder(&call.bucket()?.name, id);
     let destination = &inventory.destination;
+    if destination.encryption.is_some() {
+        call.store.check_can_encrypt()?;
+    }
     let is_owned = call.access.delivery(&destination.bucket, destination.account.as_deref(), &folder).await?;
     if is_owned == Some(false) {
         return Code::InvalidS3DestinationBucket
@@ -144,7 +148,17 @@ fn read_destination(element: &Element) -> S3Result<InventoryDestination> {
         account: account.map(str::to_owned),
         prefix: prefix.map(str::to_owned),
         format: if is_parquet { InventoryFormat::Parquet } else { InventoryFormat::Csv },
+        encryption: element.child("Encryption")?.map(read_encryption).transpose()?,
     })
+}
+
+fn read_encryption(element: &Element) -> S3Result<InventoryEncryption> {
+    let kms_key_id = match (element.child("SSE-S3")?, element.child("SSE-KMS")?) {
+        (Some(_), None) => None,
+        (None, Some(kms)) => Some(key_id("KeyId", required(kms, "KeyId")?.text.trim())?),
+        _ => return Err(Code::MalformedXML.into()),
+    };
+    Ok(InventoryEncryption { kms_key_id })
 }
 
 fn required<'a>(parent: &'a Element, name: &str) -> S3Result<&'a Element> {
@@ -168,6 +182,14 @@ fn write(xml: &mut Writer, id: &str, inventory: &Inventory) {
     destination.account.iter().for_each(|account| xml.text("AccountId", account));
     xml.text("Bucket", &format!("{ARN_PREFIX}{}", destination.bucket));
     destination.prefix.iter().for_each(|prefix| xml.text("Prefix", prefix));
+    if let Some(InventoryEncryption { kms_key_id }) = &destination.encryption {
+        let kind = if kms_key_id.is_some() { "SSE-KMS" } else { "SSE-S3" };
+        xml.open("Encryption");
+        xml.open(kind);
+        kms_key_id.iter().for_each(|id| xml.text("KeyId", id));
+        xml.close(kind);
+        xml.close("Encryption");
+    }
     xml.close("S3BucketDestination");
     xml.close("Destination");
     xml.open("Schedule");
@@ -192,11 +214,13 @@ mod tests {
     use super::*;
     use crate::xml::samples::mutated;
     use plinth_protocol::bucket::{DOCUMENT_BYTES_MAX, NAMED_DOCUMENT_BYTES_MAX};
+    use plinth_protocol::encryption::KMS_KEY_ID_BYTES_MAX;
     use proptest::prelude::*;
 
     const DOCUMENT: &str = "<InventoryConfiguration><Id>a</Id><IsEnabled>true</IsEnabled><Destination>\
         <S3BucketDestination><Format>CSV</Format><AccountId>x</AccountId><Bucket>arn:aws:s3:::reports</Bucket>\
-        <Prefix>p</Prefix></S3BucketDestination></Destination><Schedule><Frequency>Daily</Frequency></Schedule>\
+        <Prefix>p</Prefix><Encryption><SSE-KMS><KeyId>i</KeyId></SSE-KMS></Encryption>\
+        </S3BucketDestination></Destination><Schedule><Frequency>Daily</Frequency></Schedule>\
         <Filter><Prefix>k</Prefix></Filter><IncludedObjectVersions>All</IncludedObjectVersions><OptionalFields>\
         <Field>Size</Field><Field>ETag</Field></OptionalFields></InventoryConfiguration>";
 
@@ -205,6 +229,7 @@ mod tests {
         let with = |account, prefix, filter| {
             let document = DOCUMENT.replace(">x<", &format!(">{}<", "x".repeat(account)));
             let document = document.replace(">p<", &format!(">{}<", "p".repeat(prefix)));
+            let document = document.replace(">i<", &format!(">{}<", "i".repeat(KMS_KEY_ID_BYTES_MAX)));
             read(document.replace(">k<", &format!(">{}<", "k".repeat(filter))).as_bytes(), "a")
         };
         let largest = with(128, 768, 1024).unwrap();

@@ -8,6 +8,7 @@ mod bucket_access;
 mod configuration;
 mod copy;
 mod delete;
+mod encryption;
 mod get;
 mod inventory;
 mod keep_alive;
@@ -22,6 +23,8 @@ mod object_view;
 mod payment;
 mod properties;
 mod put;
+mod sealed;
+mod sealed_parts;
 mod tagging;
 mod transaction;
 mod uploads;
@@ -42,7 +45,7 @@ pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::PutObject => put::put_object(call).await,
         Operation::UploadPart => multipart::upload_part(call).await,
         Operation::DeleteObjects => Box::pin(delete::delete_objects(call)).await,
-        Operation::CompleteMultipartUpload => multipart::complete(call).await,
+        Operation::CompleteMultipartUpload => Box::pin(multipart::complete(call)).await,
         Operation::Commit => Box::pin(transaction::commit(call)).await,
         Operation::CreateBucket => Box::pin(bucket::create(call)).await,
         Operation::PutBucketCors | Operation::PutBucketWebsite => Box::pin(web::put(call)).await,
@@ -62,6 +65,8 @@ pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::PutObjectLockConfiguration => Box::pin(object_lock::put_configuration(call)).await,
         Operation::PutObjectRetention => Box::pin(object_lock::put_retention(call)).await,
         Operation::PutObjectLegalHold => Box::pin(object_lock::put_legal_hold(call)).await,
+        Operation::PutBucketEncryption => Box::pin(encryption::put(call)).await,
+        Operation::UpdateObjectEncryption => Box::pin(encryption::update_object(call)).await,
         _ => {
             // The others have no use for a body.
             call.no_body().await?;
@@ -112,6 +117,8 @@ async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::GetObjectLockConfiguration => Box::pin(object_lock::get_configuration(call)).await,
         Operation::GetObjectRetention => Box::pin(object_lock::get_retention(call)).await,
         Operation::GetObjectLegalHold => Box::pin(object_lock::get_legal_hold(call)).await,
+        Operation::GetBucketEncryption => Box::pin(encryption::get(call)).await,
+        Operation::DeleteBucketEncryption => Box::pin(encryption::delete(call)).await,
         Operation::GetObjectAttributes => attributes::attributes(call).await,
         Operation::CreateMultipartUpload => multipart::create(call).await,
         Operation::AbortMultipartUpload => multipart::abort(call).await,

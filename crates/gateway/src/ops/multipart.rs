@@ -1,9 +1,8 @@
 //! Multipart uploads: create, add parts, complete, abort.
 
 use bytes::Bytes;
-use http::{HeaderValue, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use plinth_client::DataKey;
-use plinth_iam::Grant;
 use plinth_protocol::meta::{AbortUpload, CompletePart, CompleteUpload, CreateUpload, ObjectCommand, Outcome, PutPart};
 use plinth_protocol::object::{
     Checksum, ChecksumAlgorithm, ChecksumKind, Content, Etag, ObjectRow, PART_NUMBER_MAX, PartRow, UploadRow,
@@ -13,17 +12,20 @@ use plinth_protocol::{HybridTime, RequestId, UploadId, VersionId};
 use super::answer::{decided, put_checksum, put_etag, put_future_version, put_replayed, unexpected};
 use super::keep_alive::{Done, answer_when_done};
 use super::lifecycle::Outlook;
+use super::object_view::envelope_of;
 use super::properties::Properties;
 use super::put::receive;
+use super::{sealed, sealed_parts};
 use crate::call::Call;
 use crate::checksum::{self, ALGORITHMS, BodyDigest};
 use crate::conditions;
+use crate::encryption::{self, Named};
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::Head;
 use crate::payload::Claims;
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
-use crate::store::{GRANTED_BUCKET, GRANTED_KEY, Piece, Store};
+use crate::store::{GRANTED_BUCKET, GRANTED_KEY, Piece};
 use crate::stored;
 use crate::support::{COMPLETE, check_document};
 use crate::token::{TokenScope, add_record};
@@ -83,6 +85,8 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
     let outlook = Outlook::of(call).await?;
     let upload = token.as_ref().map_or_else(|| call.store.draw_upload(), TokenScope::upload_id);
+    let named = Named::read(call.head)?;
+    let (key, customer) = (sealed::new_key(call, call.grant()?, &named).await?, named.customer.as_ref());
     let create = CreateUpload {
         bucket: GRANTED_BUCKET,
         key: GRANTED_KEY,
@@ -94,13 +98,19 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         initiator,
         tags,
         lock,
-        envelope: call.store.new_key(call.grant()?).await?.map(|key| Box::new(key.envelope().clone())),
+        envelope: key.as_ref().map(|key| Box::new(key.envelope().clone())),
     };
     let bucket = call.bucket()?.bucket;
-    let named = || CreateUpload { bucket, key: call.head.key().to_owned(), envelope: None, ..create.clone() };
-    let token = token.map(|token| token.complete(|hash| add_record(hash, &named())));
-    let command = ObjectCommand::CreateUpload(create);
-    let outcome = call.store.commit(call.grant()?, command, token).await?;
+    let token = token.map(|token| {
+        token.complete(|hash| {
+            sealed::add_to(hash, &token, key.as_ref(), customer);
+            add_record(
+                hash,
+                &CreateUpload { bucket, key: call.head.key().to_owned(), envelope: None, ..create.clone() },
+            );
+        })
+    });
+    let outcome = call.store.commit(call.grant()?, ObjectCommand::CreateUpload(create), token).await?;
     call.trace.end(Stage::Commit);
     let (_, replayed) = decided(outcome)?;
     let mut xml = Writer::document(400);
@@ -111,6 +121,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     xml.close("InitiateMultipartUploadResult");
     let mut response = reply::xml(xml);
     put_future_version(response.headers_mut(), call.bucket()?, version_of(upload));
+    encryption::put_new_headers(response.headers_mut(), key.as_ref().map(DataKey::envelope), customer);
     outlook.put_abort(response.headers_mut(), HybridTime::from_millis(call.access.now_ms()));
     if let (Some(algorithm), Some(kind)) = (algorithm, kind) {
         let out = response.headers_mut();
@@ -119,14 +130,6 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     }
     put_replayed(&mut response, replayed);
     Ok(response)
-}
-
-/// Returns the DEK of a part: its upload's. The parts of an upload from before there was encryption get their own.
-pub(super) async fn part_key(store: &Store, grant: &Grant, upload: &UploadRow) -> S3Result<Option<DataKey>> {
-    match upload.envelope.as_deref() {
-        None => store.new_key(grant).await,
-        shared => store.open_key(grant, shared).await,
-    }
 }
 
 /// Returns the row of a part whose bytes are stored; the shard stamps it.
@@ -148,6 +151,7 @@ pub(super) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let (upload, number) = (upload_id(call.head)?, part_number(call.head)?);
     let claims = Claims::read(call.head, call.verified.presigned)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
+    let named = Named::read(call.head)?;
     let open = open_upload(call, upload).await?;
     let algorithm = part_algorithm(&open);
     if open.algorithm.is_some() && claims.algorithm().is_some_and(|claimed| claimed != algorithm) {
@@ -156,9 +160,9 @@ pub(super) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>>
             checksum::value_name(algorithm)
         ));
     }
-    let key = part_key(&call.store, call.grant()?, &open).await?;
-    let (digest, content) = receive(call, Piece::Part(upload, number), &claims, algorithm, key).await?;
-    let part = part_row(digest, content, Some(&open));
+    let key = sealed::part_key(call, &open, &named).await?;
+    let (digest, content) = receive(call, Piece::Part(upload, number), &claims, algorithm, key.clone()).await?;
+    let part = part_row(sealed::kept(&digest, key.as_ref()), content, Some(&open));
     let token = token.map(|token| {
         token.complete(|hash| {
             hash.field(&upload.0.to_le_bytes()).field(&number.to_le_bytes()).field(&part.md5);
@@ -172,7 +176,10 @@ pub(super) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let mut response = reply::empty(StatusCode::OK);
     put_etag(response.headers_mut(), &Etag { md5: row.md5, parts: None });
     put_future_version(response.headers_mut(), call.bucket()?, version_of(upload));
-    if let Some(checksum) = &row.checksum {
+    encryption::put_headers(response.headers_mut(), open.envelope.as_deref(), named.customer.as_ref());
+    // Clients list what they are told. One that has asked for no checksum may complete without its key.
+    let is_shown = named.customer.is_none() || open.algorithm.or(claims.algorithm()) == Some(algorithm);
+    if let Some(checksum) = digest.checksum.as_ref().filter(|_| is_shown) {
         put_checksum(response.headers_mut(), checksum);
         // Types belong to objects, not to parts.
         response.headers_mut().remove("x-amz-checksum-type");
@@ -273,6 +280,7 @@ pub(super) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let stated = stated_checksum(call.head)?;
     let asked = call.head.header("x-amz-checksum-type")?.map(|text| checksum::parse_kind(&text)).transpose()?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
+    let named = Named::read(call.head)?;
     // The checksum headers speak of the object, not of this document.
     let claims = Claims::read_md5(call.head)?;
     let body = call.document(&claims, XmlLimits::LARGE).await?;
@@ -284,7 +292,7 @@ pub(super) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Err(error) => return Err(error),
     };
     let checksum = agree(open.as_ref(), &listed, stated, asked)?;
-    let complete = CompleteUpload {
+    let mut complete = CompleteUpload {
         bucket: GRANTED_BUCKET,
         key: GRANTED_KEY,
         upload,
@@ -294,8 +302,19 @@ pub(super) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         checksum,
     };
     let bucket = call.bucket()?.bucket;
-    let named = || CompleteUpload { bucket, key: call.head.key().to_owned(), ..complete.clone() };
-    let token = token.map(|token| token.complete(|hash| add_record(hash, &named())));
+    let token = token.map(|token| {
+        token.complete(|hash| {
+            // A repetition can't tell whether the upload has hidden its checksums.
+            if call.store.can_encrypt() && sealed_parts::has_checksums(&complete) {
+                token.add_secret(hash);
+            }
+            add_record(hash, &CompleteUpload { bucket, key: call.head.key().to_owned(), ..complete.clone() });
+        })
+    });
+    let (sum, headers) = match &open {
+        Some(open) => of_open(call, open, &named, &mut complete).await?,
+        None => of_completed(call, &named, &mut complete).await?,
+    };
     let (location, outlook) = (location(call.head), Outlook::of(call).await?);
     let (name, key) = (call.head.bucket().to_owned(), call.head.key().to_owned());
     let (store, grant) = (call.store.clone(), call.grant()?.clone());
@@ -303,11 +322,44 @@ pub(super) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         let command = ObjectCommand::CompleteUpload(complete);
         let outcome = store.commit(&grant, command, token).await?;
         let (Outcome::Object(row), replayed) = decided(outcome)? else { return Err(unexpected("Object")) };
-        Ok(Done::of_object(write_result(&location, &name, &key, &row), replayed, &row, &outlook))
+        let is_plain = |kept: &&Checksum| kept.value.len() == plinth_protocol::checksum::value_bytes(kept.algorithm);
+        let checksum = row.checksum.as_ref().filter(is_plain).or(sum.as_ref());
+        Ok(Done::of_object(write_result(&location, &name, &key, &row, checksum), replayed, &row, &outlook))
     };
     let answer = answer_when_done(call, version_of(upload), Box::pin(work)).await;
     call.trace.end(Stage::Commit);
-    answer
+    let mut response = answer?;
+    response.headers_mut().extend(headers);
+    Ok(response)
+}
+
+/// What the answer to a Complete tells of encryption: the object's checksum if its row has it sealed, and headers.
+type Told = (Option<Checksum>, HeaderMap);
+
+/// Prepares the Complete of an open upload for its shard.
+async fn of_open(call: &Call<'_>, open: &UploadRow, named: &Named, complete: &mut CompleteUpload) -> S3Result<Told> {
+    sealed::check_upload(open, named, false)?;
+    let (customer, mut headers) = (named.customer.as_ref(), HeaderMap::new());
+    encryption::put_headers(&mut headers, open.envelope.as_deref(), customer);
+    Ok((sealed_parts::seal(&call.store, call.grant()?, open, customer, complete).await?, headers))
+}
+
+/// Prepares one that may be a repetition. Its checksums reach the shard only if they are known not to be hidden.
+async fn of_completed(call: &Call<'_>, named: &Named, complete: &mut CompleteUpload) -> S3Result<Told> {
+    let mut headers = HeaderMap::new();
+    if !call.store.can_encrypt() {
+        return Ok((None, headers));
+    }
+    let view = call.store.completed(call.grant()?, complete.upload).await?;
+    let (envelope, customer) = (view.as_ref().and_then(envelope_of), named.customer.as_ref());
+    if view.is_none() || envelope.is_some() {
+        sealed_parts::strip(complete);
+    }
+    let may_read = encryption::check_reader(envelope, customer).is_ok();
+    let Some(view) = view.as_ref().filter(|_| may_read) else { return Ok((None, headers)) };
+    encryption::put_headers(&mut headers, envelope, customer);
+    let key = sealed::checksum_key(call, envelope, customer).await?;
+    Ok((view.row.checksum.as_ref().map(|kept| sealed::opened(kept, key.as_ref())).transpose()?, headers))
 }
 
 /// Judges the checksums of a Complete against its upload (K3), and returns the object's as stated.
@@ -345,14 +397,14 @@ fn location(head: &Head) -> String {
     format!("{}://{}{}", head.scheme(), head.host(), head.raw_path)
 }
 
-fn write_result(location: &str, bucket: &str, key: &str, row: &ObjectRow) -> Writer {
+fn write_result(location: &str, bucket: &str, key: &str, row: &ObjectRow, checksum: Option<&Checksum>) -> Writer {
     let mut xml = Writer::document(600);
     xml.root("CompleteMultipartUploadResult");
     xml.text("Location", location);
     xml.text("Bucket", bucket);
     xml.text("Key", key);
     xml.etag("ETag", &row.etag);
-    if let Some(checksum) = &row.checksum {
+    if let Some(checksum) = checksum {
         xml.text(checksum::element_name(checksum.algorithm), &checksum::show(checksum));
         xml.plain("ChecksumType", checksum::kind_name(checksum.kind).as_bytes());
     }

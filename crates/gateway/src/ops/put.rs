@@ -11,9 +11,11 @@ use std::time::Duration;
 use super::answer::{decided, put_checksum, put_etag, put_replayed, put_version, unexpected};
 use super::lifecycle::Outlook;
 use super::properties::Properties;
+use super::sealed;
 use crate::call::Call;
 use crate::checksum::{BodyDigest, BodySums};
 use crate::conditions;
+use crate::encryption::{self, Named};
 use crate::error::S3Result;
 use crate::fairness::Meter;
 use crate::head::Entry;
@@ -115,17 +117,19 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let algorithm = claims.algorithm().unwrap_or(ChecksumAlgorithm::Crc64Nvme);
     let version = call.store.draw_version();
-    let key = call.store.new_key(call.grant()?).await?;
-    let (digest, content) = receive(call, Piece::Object(version), &claims, algorithm, key).await?;
+    let named = Named::read(call.head)?;
+    let key = sealed::new_key(call, call.grant()?, &named).await?;
+    let (digest, content) = receive(call, Piece::Object(version), &claims, algorithm, key.clone()).await?;
     if call.access.directory().epoch() != epoch {
         properties = Properties::read(call)?;
     }
 
-    let etag = Etag { md5: digest.md5, parts: None };
+    let (kept, customer) = (sealed::kept(&digest, key.as_ref()), named.customer.as_ref());
     // Where the bytes went differs from try to try; what they are does not.
     let token = token.map(|token| {
         token.complete(|hash| {
-            add_record(hash, &etag);
+            sealed::add_to(hash, &token, key.as_ref(), customer);
+            add_record(hash, &Etag { md5: digest.md5, parts: None });
             add_record(hash, &digest.size_bytes);
             add_record(hash, &headers);
             if let Some(checksum) = &digest.checksum {
@@ -142,8 +146,8 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         bucket: GRANTED_BUCKET,
         key: GRANTED_KEY,
         size_bytes: digest.size_bytes,
-        etag,
-        checksum: digest.checksum,
+        etag: Etag { md5: kept.md5, parts: None },
+        checksum: kept.checksum,
         body: ObjectBody::new(headers, content),
         expectation,
         acl,
@@ -152,8 +156,7 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         lock,
         via: (call.head.entry == Entry::Form).then_some(WriteKind::Post),
     };
-    let command = ObjectCommand::PutObject(put);
-    let outcome = call.store.commit(call.grant()?, command, token).await?;
+    let outcome = call.store.commit(call.grant()?, ObjectCommand::PutObject(put), token).await?;
     call.trace.end(Stage::Commit);
     let (outcome, replayed) = decided(outcome)?;
     let Outcome::Object(row) = outcome else { return Err(unexpected("Object")) };
@@ -161,9 +164,9 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     put_etag(response.headers_mut(), &row.etag);
     put_version(response.headers_mut(), row.version);
     outlook.put_expiration(response.headers_mut(), &row);
-    if let Some(checksum) = &row.checksum {
-        put_checksum(response.headers_mut(), checksum);
-    }
+    // The row's may be sealed, and by an earlier try. That one has had the same.
+    digest.checksum.iter().for_each(|checksum| put_checksum(response.headers_mut(), checksum));
+    encryption::put_new_headers(response.headers_mut(), key.as_ref().map(DataKey::envelope), customer);
     put_replayed(&mut response, replayed);
     Ok(response)
 }

@@ -4,6 +4,7 @@
 //! those objects. The conditions of destinations are decided by the commit.
 
 use http::{Response, StatusCode};
+use plinth_client::DataKey;
 use plinth_iam::Grant;
 use plinth_iam::policy::Action;
 use plinth_protocol::meta::{
@@ -18,11 +19,12 @@ use super::answer::{decided, put_replayed, unexpected};
 use super::copy::{COPY_BYTES_MAX, Source, transfer};
 use super::keep_alive::{Done, answer_when_done};
 use super::multipart::read_parts;
-use super::object_acl;
-use super::object_view::TRIES_MAX;
+use super::object_view::{TRIES_MAX, envelope_of};
+use super::{object_acl, sealed, sealed_parts};
 use crate::call::Call;
 use crate::checksum::BodySums;
 use crate::conditions::{self, Verdict};
+use crate::encryption;
 use crate::error::{Code, S3Error, S3Result};
 use crate::fairness::Meter;
 use crate::hashing::Hasher;
@@ -64,8 +66,8 @@ struct Named {
 #[derive(Default)]
 struct Plan {
     steps: Vec<GrantedStep>,
-    /// The sources whose bytes are still to be copied, with the positions of their steps.
-    copies: Vec<(usize, Source)>,
+    /// The sources whose bytes are still to be copied, with the positions of their steps and their new DEKs.
+    copies: Vec<(usize, Source, Option<DataKey>)>,
     /// Why the last step fails. It is sent all the same: an earlier one may fail first, and a repetition gets its first
     /// answer from the shard.
     failure: Option<S3Error>,
@@ -113,13 +115,22 @@ pub(super) async fn commit(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
     let body = call.document(&Claims::read(call.head, call.verified.presigned)?, XmlLimits::LARGE).await?;
     let entries = read_document(&body)?;
-    let token = token.map(|token| token.complete(|hash| _ = hash.field(&body)));
+    let lists_checksums = |entry: &Entry| matches!(&entry.kind, Kind::Put(put) if sealed_parts::has_checksums(put));
+    let token = token.map(|token| {
+        token.complete(|hash| {
+            // Their uploads may hide them.
+            if call.store.can_encrypt() && entries.iter().any(lists_checksums) {
+                token.add_secret(hash);
+            }
+            hash.field(&body);
+        })
+    });
     if let Some(meter) = &mut call.trace.meter {
         meter.batch(entries.len(), ENTRIES_AT_ONCE).await;
     }
     let mut plan = plan(call, &entries).await?;
     let meters =
-        plan.copies.iter().map(|(_, source)| Some(call.trace.meter.as_ref()?.for_copy(source.view.row.size_bytes)));
+        plan.copies.iter().map(|(_, source, _)| Some(call.trace.meter.as_ref()?.for_copy(source.view.row.size_bytes)));
     let (store, hasher, meters) = (call.store.clone(), call.inner.hasher.clone(), meters.collect());
     let work = async move {
         plan.copy(&store, &hasher, meters).await?;
@@ -162,7 +173,8 @@ async fn plan(call: &Call<'_>, entries: &[Entry]) -> S3Result<Plan> {
             break;
         }
     }
-    if plan.copies.iter().map(|(_, source)| source.view.row.size_bytes).fold(0, u64::saturating_add) > COPY_BYTES_MAX {
+    if plan.copies.iter().map(|(_, source, _)| source.view.row.size_bytes).fold(0, u64::saturating_add) > COPY_BYTES_MAX
+    {
         return Code::InvalidRequest.fail("The sources of a commit's copies can have 5 GiB together.");
     }
     Ok(plan)
@@ -190,7 +202,11 @@ impl Plan {
     async fn add(&mut self, call: &Call<'_>, entry: &Entry, grant: Grant) -> S3Result<()> {
         let (key, expectation) = (entry.key.clone(), entry.expectation.clone());
         let (step, source) = match &entry.kind {
-            Kind::Put(complete) => (Step::Complete(CompleteUpload { key, expectation, ..complete.clone() }), None),
+            Kind::Put(complete) => {
+                let mut complete = CompleteUpload { key, expectation, ..complete.clone() };
+                seal_checksums(&call.store, &grant, &mut complete).await?;
+                (Step::Complete(complete), None)
+            }
             Kind::Delete => (
                 Step::Delete(DeleteObject { bucket: GRANTED_BUCKET, key, expectation, version: None, bypass: false }),
                 None,
@@ -217,7 +233,11 @@ impl Plan {
                     envelope: None,
                 };
                 let read = found.as_ref().map(|found| found.grant.clone());
-                self.copies.extend(found.map(|found| (self.steps.len(), found)));
+                if let Some(found) = found {
+                    sealed::check_read(call, envelope_of(&found.view), None)?;
+                    let data_key = sealed::new_key(call, &grant, &encryption::Named::default()).await?;
+                    self.copies.push((self.steps.len(), found, data_key));
+                }
                 (Step::Copy(copy), read)
             }
         };
@@ -248,20 +268,21 @@ impl Plan {
             return Ok((source, None));
         }
         (source.request, source.modified) = (row.request, row.modified);
-        Ok((source, Some(Source { grant, view, named: None })))
+        Ok((source, Some(Source { grant, view, named: None, customer: None })))
     }
 
     /// Writes the bytes of the copies, one after the other.
     async fn copy(&mut self, store: &Store, hasher: &Hasher, meters: Vec<Option<Meter>>) -> S3Result<()> {
-        for ((at, source), meter) in self.copies.iter().zip(meters) {
+        for ((at, source, key), meter) in self.copies.iter().zip(meters) {
             let GrantedStep { step: Step::Copy(copy), grant, .. } = &mut self.steps[*at] else { continue };
             let size_bytes = source.view.row.size_bytes;
             let algorithm = copy.checksum.as_ref().map_or(ChecksumAlgorithm::Crc64Nvme, |checksum| checksum.algorithm);
             let sums = BodySums::new(hasher.body(size_bytes), Some(algorithm), None);
-            let piece = (Piece::Object(Some(copy.version)), store.new_key(grant).await?);
+            let piece = (Piece::Object(Some(copy.version)), key.clone());
             let (digest, content) = transfer(store, source, 0..size_bytes, grant, piece, sums, meter).await?;
             (copy.body, copy.envelope, copy.compression) = (Some(content.body), content.envelope, content.compression);
-            (copy.etag, copy.checksum) = (Etag { md5: digest.md5, parts: None }, digest.checksum);
+            let kept = sealed::kept(&digest, key.as_ref());
+            (copy.etag, copy.checksum) = (Etag { md5: kept.md5, parts: None }, kept.checksum);
         }
         Ok(())
     }
@@ -277,6 +298,19 @@ impl Plan {
             }
             _ => return Err(unexpected("Committed")),
         })
+    }
+}
+
+/// Keeps the checksums of a step from its shard if its upload hides them, or may have.
+async fn seal_checksums(store: &Store, grant: &Grant, complete: &mut CompleteUpload) -> S3Result<()> {
+    match store.upload(grant, complete.upload).await {
+        Ok(open) => sealed_parts::seal(store, grant, &open, None, complete).await.map(drop),
+        // The shard refuses the step, or knows the commit by its token.
+        Err(error) if error.code() == Code::NoSuchUpload => {
+            sealed_parts::strip(complete);
+            Ok(())
+        }
+        Err(error) => Err(error),
     }
 }
 

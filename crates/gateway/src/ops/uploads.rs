@@ -8,10 +8,12 @@ use plinth_protocol::object::{Etag, UploadRow};
 use super::lifecycle::Outlook;
 use super::list::{common_prefix, encoding, page_size, term};
 use super::multipart::{open_upload, upload_id};
+use super::sealed;
 use crate::acl::Owners;
 use crate::call::Call;
 use crate::checksum;
 use crate::dates::Seconds;
+use crate::encryption::Named;
 use crate::error::{S3Error, S3Result};
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
@@ -24,7 +26,11 @@ pub(super) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     let limit = page_size(&call.head.query, "max-parts")?;
     let marker = call.head.query.number("part-number-marker", 0, i32::MAX as u64)?.unwrap_or(0);
     let encoding = encoding(&call.head.query)?;
+    let named = Named::read(call.head)?;
     let open = open_upload(call, upload).await?;
+    sealed::check_upload(&open, &named, open.algorithm.is_some())?;
+    let envelope = open.envelope.as_deref().filter(|_| open.algorithm.is_some());
+    let data_key = sealed::checksum_key(call, envelope, named.customer.as_ref()).await?;
     let key = call.head.key().to_owned();
     // Markers above the last number show nothing; `from` is inclusive.
     let from = u16::try_from(marker + 1).unwrap_or(u16::MAX);
@@ -55,7 +61,8 @@ pub(super) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         xml.etag("ETag", &Etag { md5: part.md5, parts: None });
         xml.number("Size", part.size_bytes);
         if let Some(checksum) = part.checksum.as_ref().filter(|_| open.algorithm.is_some()) {
-            xml.text(checksum::element_name(checksum.algorithm), &checksum::show(checksum));
+            let checksum = sealed::opened(checksum, data_key.as_ref())?;
+            xml.text(checksum::element_name(checksum.algorithm), &checksum::show(&checksum));
         }
         xml.close("Part");
     }

@@ -9,7 +9,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::fields::Fields;
 use crate::dates::Seconds;
-use crate::error::{Code, S3Error, S3Result};
+use crate::error::{Code, S3Error, S3Result, holds_a_key};
 
 /// A policy whose signature has been verified.
 #[derive(Debug)]
@@ -111,6 +111,7 @@ impl Policy {
             };
             let Some(name) = name.filter(holds) else {
                 let operator = if *is_prefix { "starts-with" } else { "eq" };
+                let value = if holds_a_key(subject) { "" } else { value };
                 return Err(denied(&format!("Policy Condition failed: [\"{operator}\", \"{subject}\", \"{value}\"]")));
             };
             covered.push(name);

@@ -470,7 +470,20 @@ fn check_signature(head: &Head, claim: &Claim<'_>, scope: &Scope<'_>, payload: &
         .element("AWSAccessKeyId", scope.access_key)
         .element("StringToSign", to_sign)
         .element("SignatureProvided", claim.signature)
-        .element("CanonicalRequest", String::from_utf8_lossy(&request)))
+        .element("CanonicalRequest", without_keys(&String::from_utf8_lossy(&request))))
+}
+
+/// Returns a canonical request without the keys of SSE-C in its query and its headers. Clients log errors.
+fn without_keys(request: &str) -> String {
+    let hide = |text: &str, joint: char| match text.split_once(joint) {
+        Some((name, _)) if crate::error::holds_a_key(name) => format!("{name}{joint}XXXX"),
+        _ => text.to_owned(),
+    };
+    let shown = |(at, line): (usize, &str)| match at {
+        2 => line.split('&').map(|pair| hide(pair, '=')).collect::<Vec<_>>().join("&"),
+        _ => hide(line, ':'),
+    };
+    request.split('\n').enumerate().map(shown).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the forms of path and query that a signature may cover: the canonical one; and, where it differs, the path

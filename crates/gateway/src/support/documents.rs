@@ -220,7 +220,10 @@ pub const INVENTORY: Document = Document {
         known("Destination/S3BucketDestination/Bucket"),
         known("Destination/S3BucketDestination/Format"),
         known("Destination/S3BucketDestination/Prefix"),
-        unknown("Destination/S3BucketDestination/Encryption", NotImplemented),
+        known("Destination/S3BucketDestination/Encryption"),
+        known("Destination/S3BucketDestination/Encryption/SSE-S3"),
+        known("Destination/S3BucketDestination/Encryption/SSE-KMS"),
+        known("Destination/S3BucketDestination/Encryption/SSE-KMS/KeyId"),
         known("Filter"),
         known("Filter/Prefix"),
         known("IncludedObjectVersions"),
@@ -327,6 +330,31 @@ pub const RETENTION: Document = Document {
 /// The body of PutObjectLegalHold.
 pub const LEGAL_HOLD: Document = Document { root: "LegalHold", elements: &[known("Status")] };
 
+/// The body of PutBucketEncryption.
+pub const BUCKET_ENCRYPTION: Document = Document {
+    root: "ServerSideEncryptionConfiguration",
+    elements: &[
+        known("Rule"),
+        known("Rule/ApplyServerSideEncryptionByDefault"),
+        known("Rule/ApplyServerSideEncryptionByDefault/SSEAlgorithm"),
+        known("Rule/ApplyServerSideEncryptionByDefault/KMSMasterKeyID"),
+        known("Rule/BucketKeyEnabled"),
+        known("Rule/BlockedEncryptionTypes"),
+        known("Rule/BlockedEncryptionTypes/EncryptionType"),
+    ],
+};
+
+/// The body of UpdateObjectEncryption.
+pub const OBJECT_ENCRYPTION: Document = Document {
+    root: "ObjectEncryption",
+    elements: &[
+        known("SSE-KMS"),
+        known("SSE-KMS/KMSKeyArn"),
+        known("SSE-KMS/BucketKeyEnabled"),
+        unknown("SSE-S3", Code::InvalidRequest),
+    ],
+};
+
 /// All request documents.
 pub const ELEMENTS: &[&Document] = &[
     &COMPLETE,
@@ -348,4 +376,6 @@ pub const ELEMENTS: &[&Document] = &[
     &OBJECT_LOCK,
     &RETENTION,
     &LEGAL_HOLD,
+    &BUCKET_ENCRYPTION,
+    &OBJECT_ENCRYPTION,
 ];

@@ -10,7 +10,7 @@ const END: &str = "<!-- support matrix: end -->";
 
 /// Why words are refused: the later work that they belong to, or why there is none. Each has parts of the words' names.
 const REASONS: &[(&str, &[&str])] = &[
-    ("later work: encryption at rest", &["encryption"]),
+    ("as at AWS: an object can only be changed to SSE-KMS", &["objectencryption/"]),
     ("later work: replication between clusters", &["replication"]),
     ("later work: storage tiers and transition", &["transition", "restoreobject", "storageclass"]),
     ("later work: the Iceberg catalog and metadata tables", &["bucketmetadata"]),
@@ -138,6 +138,7 @@ fn headers(out: &mut String) {
         let elsewhere = match (row.operations, row.harmless_because) {
             ([], _) => String::new(),
             (_, Some(because)) => format!("harmless: {because}"),
+            (_, None) if row.elsewhere != Code::NotImplemented => answer(row.elsewhere),
             (_, None) => "refused".to_owned(),
         };
         let _ = writeln!(out, "| `{}` | {} | {values} | {elsewhere} |", row.name, known_to(row.operations));

@@ -163,7 +163,12 @@ fn check_header(head: &Head, name: &str, operation: Operation) -> S3Result<()> {
         Support::Refused(code) => Err(code.with(format!("{} ({name})", code.text())).element("Header", name)),
         Support::Harmless => Ok(()),
         Support::Implemented if !row.is_known_to(operation) && row.harmless_because.is_none() => {
-            Err(not_here("header", name, operation))
+            Err(match row.elsewhere {
+                Code::NotImplemented => not_here("header", name, operation),
+                code => code
+                    .with(format!("The header {name} is not valid for {}.", operation.name()))
+                    .element("Header", name),
+            })
         }
         Support::Implemented => match row.values {
             Values::Any => Ok(()),

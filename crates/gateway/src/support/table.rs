@@ -208,11 +208,14 @@ pub const OPERATIONS: &[OperationRow] = &[
         signed(A::PutIntelligentTieringConfiguration, Bucket)),
     refused("DeleteBucketIntelligentTieringConfiguration", "DELETE", B, "intelligent-tiering",
         signed(A::PutIntelligentTieringConfiguration, Bucket)),
-    // Later.
-    refused("GetBucketEncryption", "GET", B, "encryption", signed(A::GetEncryptionConfiguration, Bucket)),
-    refused("PutBucketEncryption", "PUT", B, "encryption", signed(A::PutEncryptionConfiguration, Bucket)),
-    refused("DeleteBucketEncryption", "DELETE", B, "encryption", signed(A::PutEncryptionConfiguration, Bucket)),
-    refused("UpdateObjectEncryption", "PUT", O, "encryption", signed(A::UpdateObjectEncryption, Object)),
+    done(GetBucketEncryption, "GetBucketEncryption", "GET", B, Some("encryption"),
+        signed(A::GetEncryptionConfiguration, Bucket)),
+    done(PutBucketEncryption, "PutBucketEncryption", "PUT", B, Some("encryption"),
+        signed(A::PutEncryptionConfiguration, Bucket)),
+    done(DeleteBucketEncryption, "DeleteBucketEncryption", "DELETE", B, Some("encryption"),
+        signed(A::PutEncryptionConfiguration, Bucket)),
+    done(UpdateObjectEncryption, "UpdateObjectEncryption", "PUT", O, Some("encryption"),
+        signed(A::UpdateObjectEncryption, Object)),
     done(GetBucketCors, "GetBucketCors", "GET", B, Some("cors"), signed(A::GetBucketCORS, Bucket)),
     done(PutBucketCors, "PutBucketCors", "PUT", B, Some("cors"), signed(A::PutBucketCORS, Bucket)),
     done(DeleteBucketCors, "DeleteBucketCors", "DELETE", B, Some("cors"), signed(A::PutBucketCORS, Bucket)),
@@ -346,6 +349,8 @@ pub struct HeaderRow {
     /// Why accepting it promises nothing: everywhere for a harmless header, on the operations that are not listed for
     /// an implemented one. Without a reason, an implemented header is refused elsewhere.
     pub harmless_because: Option<&'static str>,
+    /// The code of that refusal.
+    pub elsewhere: Code,
 }
 
 impl HeaderRow {
@@ -356,7 +361,14 @@ impl HeaderRow {
 }
 
 const fn header(name: &'static str, operations: &'static [Operation]) -> HeaderRow {
-    HeaderRow { name, operations, support: Implemented, values: Values::Any, harmless_because: None }
+    HeaderRow {
+        name,
+        operations,
+        support: Implemented,
+        values: Values::Any,
+        harmless_because: None,
+        elsewhere: NotImplemented,
+    }
 }
 
 const fn one_of(
@@ -365,15 +377,15 @@ const fn one_of(
     values: &'static [&'static str],
     code: Code,
 ) -> HeaderRow {
-    HeaderRow { name, operations, support: Implemented, values: Values::OneOf(values, code), harmless_because: None }
+    HeaderRow { values: Values::OneOf(values, code), ..header(name, operations) }
 }
 
 const fn harmless(name: &'static str, because: &'static str) -> HeaderRow {
-    HeaderRow { name, operations: &[], support: Harmless, values: Values::Any, harmless_because: Some(because) }
+    HeaderRow { support: Harmless, harmless_because: Some(because), ..header(name, ALL) }
 }
 
 const fn refuses(name: &'static str, code: Code) -> HeaderRow {
-    HeaderRow { name, operations: &[], support: Refused(code), values: Values::Any, harmless_because: None }
+    HeaderRow { support: Refused(code), ..header(name, ALL) }
 }
 
 /// A header that clients also send where it has no meaning.
@@ -381,10 +393,30 @@ const fn elsewhere_harmless(row: HeaderRow, because: &'static str) -> HeaderRow 
     HeaderRow { harmless_because: Some(because), ..row }
 }
 
+/// A header that S3 itself refuses where it has no meaning.
+const fn elsewhere_invalid(row: HeaderRow) -> HeaderRow {
+    HeaderRow { elsewhere: InvalidArgument, ..row }
+}
+
 const ALL: &[Operation] = &[];
 const CREATES: &[Operation] = &[PutObject, CopyObject, CreateMultipartUpload];
 const COPIES: &[Operation] = &[CopyObject, UploadPartCopy];
 const READS: &[Operation] = &[GetObject, HeadObject];
+/// Those that name the encryption of new bytes. What a part or a Complete names must be true of its upload.
+const WRITES: &[Operation] =
+    &[PutObject, CopyObject, CreateMultipartUpload, UploadPart, UploadPartCopy, CompleteMultipartUpload];
+const WITH_CUSTOMER_KEY: &[Operation] = &[
+    PutObject,
+    CopyObject,
+    GetObject,
+    HeadObject,
+    GetObjectAttributes,
+    CreateMultipartUpload,
+    UploadPart,
+    UploadPartCopy,
+    CompleteMultipartUpload,
+    ListParts,
+];
 const BODIES: &[Operation] = &[
     PutObject,
     UploadPart,
@@ -410,6 +442,8 @@ const BODIES: &[Operation] = &[
     PutObjectLockConfiguration,
     PutObjectRetention,
     PutObjectLegalHold,
+    PutBucketEncryption,
+    UpdateObjectEncryption,
 ];
 const WITH_ACL: &[Operation] =
     &[PutObject, CopyObject, CreateMultipartUpload, CreateBucket, PutBucketAcl, PutObjectAcl];
@@ -531,7 +565,27 @@ pub const HEADERS: &[HeaderRow] = &[
     ),
     // No object has annotations: copying them and leaving them out come to the same.
     one_of("x-amz-object-annotation-directive", &[CopyObject], &["COPY", "EXCLUDE"], InvalidArgument),
-    refuses("x-amz-copy-source-server-side-encryption-*", NotImplemented),
+    // Encryption.
+    elsewhere_invalid(one_of("x-amz-server-side-encryption", WRITES, &["AES256", "aws:kms"], InvalidArgument)),
+    elsewhere_invalid(header("x-amz-server-side-encryption-aws-kms-key-id", WRITES)),
+    elsewhere_invalid(header("x-amz-server-side-encryption-context", WRITES)),
+    elsewhere_invalid(one_of("x-amz-server-side-encryption-bucket-key-enabled", WRITES, BOOLEANS, InvalidArgument)),
+    one_of(
+        "x-amz-server-side-encryption-customer-algorithm",
+        WITH_CUSTOMER_KEY,
+        &["AES256"],
+        Code::InvalidEncryptionAlgorithmError,
+    ),
+    header("x-amz-server-side-encryption-customer-key", WITH_CUSTOMER_KEY),
+    header("x-amz-server-side-encryption-customer-key-md5", WITH_CUSTOMER_KEY),
+    one_of(
+        "x-amz-copy-source-server-side-encryption-customer-algorithm",
+        COPIES,
+        &["AES256"],
+        Code::InvalidEncryptionAlgorithmError,
+    ),
+    header("x-amz-copy-source-server-side-encryption-customer-key", COPIES),
+    header("x-amz-copy-source-server-side-encryption-customer-key-md5", COPIES),
     // Appends, renames and commits.
     header("x-amz-write-offset-bytes", &[PutObject]),
     header("x-amz-rename-source", &[RenameObject]),
@@ -570,7 +624,6 @@ pub const HEADERS: &[HeaderRow] = &[
     harmless("x-amz-bucket-object-lock-token", "AWS once asked for it to enable object lock on an existing bucket"),
     harmless("x-amz-optional-object-attributes", "asks for particulars of restored objects, of which there are none"),
     // Not built yet.
-    refuses("x-amz-server-side-encryption*", NotImplemented),
     refuses("x-amz-object-lock-event-hold*", NotImplemented),
     refuses("x-amz-mfa", NotImplemented),
     refuses("x-amz-if-match-*", NotImplemented),
@@ -636,6 +689,7 @@ pub const PARAMETERS: &[ParameterRow] = &[
             PutObjectRetention,
             GetObjectLegalHold,
             PutObjectLegalHold,
+            UpdateObjectEncryption,
         ],
     ),
     parameter("response-content-type", READS),

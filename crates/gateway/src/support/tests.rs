@@ -69,7 +69,7 @@ fn every_header_does_what_its_row_says_for_every_operation() {
                     assert!(result.is_ok(), "{name} on {}", operation.name);
                 }
                 Support::Implemented => {
-                    assert_eq!(result.expect_err(&name).code(), Code::NotImplemented, "{name} on {}", operation.name);
+                    assert_eq!(result.expect_err(&name).code(), header.elsewhere, "{name} on {}", operation.name);
                 }
                 Support::Refused(code) => assert_eq!(result.expect_err(&name).code(), code, "{name}"),
             }

@@ -150,4 +150,8 @@ pub enum Operation {
     DeleteBucketOwnershipControls,
     PutBucketAcl,
     PutObjectAcl,
+    GetBucketEncryption,
+    PutBucketEncryption,
+    DeleteBucketEncryption,
+    UpdateObjectEncryption,
 }

@@ -1,6 +1,7 @@
 //! The columns of a report: their names in both formats, and their values for a version.
 
 use plinth_protocol::VersionId;
+use plinth_protocol::encryption::Encryption;
 use plinth_protocol::inventory::{Inventory, InventoryField};
 use plinth_protocol::lifecycle::Lifecycle;
 use plinth_protocol::lock::{LegalHold, RetentionMode};
@@ -129,7 +130,14 @@ fn optional<'a>(field: InventoryField, source: &'a Source, entry: &'a VersionEnt
         Field::StorageClass => text("STANDARD"),
         Field::IsMultipartUploaded => Value::Flag(row.upload.is_some()),
         Field::ReplicationStatus | Field::IntelligentTieringAccessTier => return None,
-        Field::EncryptionStatus => text("NOT-SSE"),
+        Field::EncryptionStatus => text(match row.encryption {
+            None => "NOT-SSE",
+            Some(Encryption::S3) => "SSE-S3",
+            Some(Encryption::Kms) => "SSE-KMS",
+            Some(Encryption::Customer) => "SSE-C",
+        }),
+        // Whatever its request has said, such an object is under a key of its bucket.
+        Field::BucketKeyStatus if row.encryption == Some(Encryption::Kms) => text("ENABLED"),
         Field::BucketKeyStatus => text("DISABLED"),
         Field::ObjectLockRetainUntilDate => Value::Number(lock.retention?.until_ms),
         Field::ObjectLockMode => text(match lock.retention?.mode {

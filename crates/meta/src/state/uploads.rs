@@ -165,7 +165,7 @@ impl<V: View> Apply<'_, V> {
         let Some(upload) = self.open_upload(complete.bucket, &complete.key, complete.upload)? else {
             // M5: the same list gets the same answer, another one none.
             let first = self.remembered(keys::OutcomeKind::Upload, complete.upload.0)?;
-            // A gateway leaves the checksums out if they are sealed, but can't tell that of a finished upload.
+            // The list of an encrypted upload is remembered without its checksums.
             let is_bare = |first: &rows::Remembered| {
                 matches!(&first.outcome, Outcome::Object(row) if row.encryption.is_some())
                     && first.parameters == Some(multipart::list_hash(&without_checksums(complete)))
@@ -201,6 +201,8 @@ impl<V: View> Apply<'_, V> {
         decided!(self.identify(complete.bucket, &complete.key, &mut row, Some(VersionId(complete.upload.0))));
         decided!(self.announce(complete.bucket, &complete.key, EventKind::Complete, Subject::Object(&row)));
         decided!(self.charge_end(complete.bucket, &upload, succession.change(size_bytes)));
+        // A gateway can't tell whether a finished upload has hidden its checksums, so a repetition comes without them.
+        let list = if upload.envelope.is_some() { multipart::list_hash(&without_checksums(complete)) } else { list };
         let body = ObjectBody {
             headers: upload.headers,
             body: Body::Parts(spans(&listed)),

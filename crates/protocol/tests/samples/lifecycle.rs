@@ -68,6 +68,7 @@ fn inventories(samples: &mut Samples) {
         account: Some("sales".into()),
         prefix: Some("p".into()),
         format: InventoryFormat::Parquet,
+        encryption: None,
     };
     samples.record([Inventory {
         enabled: true,
@@ -77,7 +78,9 @@ fn inventories(samples: &mut Samples) {
         fields: vec![InventoryField::Size],
         weekly: true,
     }]);
-    samples.record([destination]);
+    let encryption = InventoryEncryption { kms_key_id: Some("i".into()) };
+    samples.record([destination.clone(), InventoryDestination { encryption: Some(encryption.clone()), ..destination }]);
+    samples.record([encryption]);
     samples.numbered(InventoryFormat::ALL);
     samples.numbered(InventoryField::ALL);
     let report = ReportPlace {

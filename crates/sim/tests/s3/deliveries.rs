@@ -65,7 +65,7 @@ async fn inventory_configurations_are_stored_listed_in_pages_and_deleted() {
         (400, "MalformedXML", "Weekly", "Hourly"),
         (400, "MalformedXML", "Size", "Colour"),
         (501, "NotImplemented", "CSV", "ORC"),
-        (501, "NotImplemented", "<Format>", "<Encryption><SSE-S3/></Encryption><Format>"),
+        (400, "MalformedXML", "<Format>", "<Encryption/><Format>"),
     ] {
         server.send(put_inventory("a", good.replace(from, to))).await.expect_error(status, code);
     }
@@ -129,6 +129,34 @@ async fn a_report_has_every_version_once_though_steps_are_repeated() {
     assert_eq!(lines[1], format!(r#""{bucket}","a+%22%0A","","false","false","1","{}""#, md5(b"v")));
     assert_eq!((lines.len(), std::collections::BTreeSet::from_iter(&lines).len()), (1002, 1002));
     assert_eq!(lines.iter().filter(|line| line.contains(r#""true","false""#)).count(), 1);
+}
+
+#[tokio::test]
+async fn a_report_tells_the_encryption_of_objects_and_has_that_of_its_configuration_or_its_bucket() {
+    let named = "<Encryption><SSE-KMS><KeyId>named</KeyId></SSE-KMS></Encryption>";
+    let plain = "<Encryption><SSE-S3></SSE-S3></Encryption>";
+    for (element, key_id) in [("", Some("default")), (named, Some("named")), (plain, None)] {
+        let server = Server::with_bucket().await;
+        server.send(request("PUT", "/out")).await.expect_status(200);
+        let default = crate::encryption::configuration(&crate::encryption::default("aws:kms", "default"));
+        server.send(Request { target: "/out?encryption".into(), ..default }).await.expect_status(200);
+        put(&server, "a", "v").await;
+        let kms = request("PUT", "/bucket/b").header("x-amz-server-side-encryption", "aws:kms");
+        server.send(kms).await.expect_status(200);
+        let document = inventory(&server, "a", "out").replace("<Format>", &format!("{element}<Format>"));
+        let document = document.replace(">ETag<", ">EncryptionStatus<").replace(">Size<", ">BucketKeyStatus<");
+        server.send(put_inventory("a", document)).await.expect_status(204);
+        assert!(server.send(request("GET", "/bucket?inventory&id=a")).await.text().contains(element));
+        assert_eq!(write_reports(&server, false).await, "1 reports written");
+        let mut text = String::new();
+        for key in delivered(&server).await.iter().filter(|key| key.ends_with(".gz")) {
+            let file = read(&server, key).await;
+            assert_eq!(file.header("x-amz-server-side-encryption-aws-kms-key-id"), key_id);
+            assert!(file.header("etag").unwrap().contains(&md5(&file.body)));
+            flate2::read::GzDecoder::new(&file.body[..]).read_to_string(&mut text).unwrap();
+        }
+        assert!(text.contains(r#""SSE-S3","DISABLED""#) && text.contains(r#""SSE-KMS","ENABLED""#), "{text}");
+    }
 }
 
 #[tokio::test]

@@ -21,15 +21,15 @@ async fn get(server: &Server, key: &str) -> Vec<u8> {
     server.send(request("GET", &format!("/bucket/{key}"))).await.expect_status(200).body
 }
 
-fn append(key: &str, offset: usize, body: &[u8]) -> Request {
+pub fn append(key: &str, offset: usize, body: &[u8]) -> Request {
     request("PUT", &format!("/bucket/{key}")).header("x-amz-write-offset-bytes", &offset.to_string()).body(body)
 }
 
-fn rename(from: &str, to: &str) -> Request {
+pub fn rename(from: &str, to: &str) -> Request {
     request("PUT", &format!("/bucket/{to}?renameObject")).header("x-amz-rename-source", from)
 }
 
-fn commit(token: &str, entries: &str) -> Request {
+pub fn commit(token: &str, entries: &str) -> Request {
     let ask = with_md5(request("POST", "/bucket?plinth-commit").body(format!("<Commit>{entries}</Commit>")));
     ask.header("x-plinth-commit-version", "1").header("x-amz-client-token", token)
 }

@@ -221,7 +221,7 @@ async fn f4_fields_mean_what_the_headers_of_a_put_mean_and_others_are_refused() 
         ("key", "", 400, "InvalidArgument"),
         ("KEY", "twice", 400, "InvalidArgument"),
         ("key", &"k".repeat(1025), 400, "KeyTooLongError"),
-        ("x-amz-server-side-encryption", "aws:kms", 501, "NotImplemented"),
+        ("x-amz-server-side-encryption", "aws:kms:dsse", 400, "InvalidArgument"),
         ("x-amz-copy-source", "/bucket/k", 501, "NotImplemented"),
         ("If-None-Match", "*", 501, "NotImplemented"),
     ] {

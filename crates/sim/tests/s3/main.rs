@@ -14,6 +14,7 @@ mod conformance;
 mod copies;
 mod cors;
 mod deliveries;
+mod encryption;
 mod events;
 mod extensions;
 mod forms;

@@ -26,6 +26,9 @@ const ACTIONS: &[(&str, &str)] = &[
     ("GetBucketInventoryConfiguration", "GetInventoryConfiguration"),
     ("PutBucketInventoryConfiguration", "PutInventoryConfiguration"),
     ("DeleteBucketInventoryConfiguration", "PutInventoryConfiguration"),
+    ("GetBucketEncryption", "GetEncryptionConfiguration"),
+    ("PutBucketEncryption", "PutEncryptionConfiguration"),
+    ("DeleteBucketEncryption", "PutEncryptionConfiguration"),
     ("ListMultipartUploads", "ListBucketMultipartUploads"),
     ("DeleteObjects", "DeleteObject"),
     ("CopyObject", "PutObject"),
@@ -131,6 +134,8 @@ fn request_of(server: &Server, row: &OperationRow, key: &str, upload: &str) -> R
         Some(PutBucketCors) => with_md5(ask.body(crate::cors::ANY_PAGE)),
         Some(PutBucketWebsite) => with_md5(ask.body(crate::websites::website(""))),
         Some(PutBucketRequestPayment) => with_md5(ask.body(payer("BucketOwner"))),
+        Some(PutBucketEncryption) => crate::encryption::configuration(&crate::encryption::default("AES256", "")),
+        Some(UpdateObjectEncryption) => with_md5(ask.body(crate::encryption::object_encryption("a"))),
         Some(RenameObject) => ask.header("x-amz-rename-source", "source"),
         Some(Commit) => with_md5(
             ask.body(format!("<Commit><Put><Key>{key}</Key><UploadId>{upload}</UploadId>{part}</Put></Commit>")),

@@ -218,7 +218,7 @@ async fn refused_words_leave_the_body_unread_and_no_object() {
     let server = Server::with_bucket().await;
     for (name, value, status, code) in [
         ("x-amz-mfa", "a=b", 501, "NotImplemented"),
-        ("x-amz-server-side-encryption", "AES256", 501, "NotImplemented"),
+        ("x-amz-server-side-encryption", "aws:kms:dsse", 400, "InvalidArgument"),
         ("x-amz-storage-class", "GLACIER", 400, "InvalidStorageClass"),
         ("x-amz-acl", "public-read", 400, "AccessControlListNotSupported"),
         ("x-amz-grant-read", "id=1", 400, "AccessControlListNotSupported"),
@@ -239,7 +239,7 @@ async fn refused_words_leave_the_body_unread_and_no_object() {
     ] {
         server.send(request("PUT", "/bucket/k").header(name, value).body("v")).await.expect_status(200);
     }
-    server.send(request("PUT", "/bucket/k?encryption").body("<Tagging/>")).await.expect_error(501, "NotImplemented");
+    server.send(request("PUT", "/bucket/k?encryption").body("<Tagging/>")).await.expect_error(400, "InvalidRequest");
     server.send(request("GET", "/bucket?replication")).await.expect_error(501, "NotImplemented");
     server.send(request("GET", "/bucket?acl&policy")).await.expect_error(400, "InvalidArgument");
 }
