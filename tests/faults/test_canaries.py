@@ -27,7 +27,7 @@ import urllib.request
 import pytest
 
 import wire
-from cluster import Cluster
+from cluster import Cluster, ClusterError
 
 BODIES = 1000
 KINDS = ["plain", "parts", "copy", "append", "form", "compressed"]
@@ -245,7 +245,7 @@ def found(plinth):
     cluster, found = Cluster(plinth, gateway=2), {}
     metas, storages, gateways = (cluster.of_role(role) for role in ["meta", "storage", "gateway"])
     for node in gateways:
-        node.settings = {"PLINTH__GATEWAY__TRUSTED_PROXIES": '["127.0.0.1"]', "PLINTH__LOG__KEYS": "plain", "PLINTH__LOG__LEVEL": "debug"}
+        node.settings = {"PLINTH__GATEWAY__TRUSTED_PROXIES": '["127.0.0.1"]', "PLINTH__LOG__KEYS": "full", "PLINTH__LOG__LEVEL": "debug"}
     gateways[1].settings["PLINTH__GATEWAY__UNENCRYPTED"] = "true"
     try:
         capture = Capture({"links": [port_of(node) for node in cluster.nodes], "S3": [int(gateways[1].endpoint.rsplit(":", 1)[1])]})
@@ -299,3 +299,10 @@ class TestCanaries:
             pytest.skip(found[place])
         assert sorted(what for what in found[place] if what.startswith("secret")) == []
         assert found[place] and found[place] >= {f"control: {what}" for what in PLACES[place]}
+
+    def test_a_security_profile_refuses_the_gateway_of_the_control(self, new_cluster):
+        cluster = new_cluster()
+        gateway = cluster.of_role("gateway")[0]
+        gateway.settings = {"PLINTH__GATEWAY__UNENCRYPTED": "true", "PLINTH__SECURITY__PROFILE": "vn-l3"}
+        with pytest.raises(ClusterError, match="vn-l3 forbids gateway.unencrypted"):
+            cluster.start([gateway])

@@ -48,6 +48,7 @@ impl Client {
             owner: Owner { ordinal: 0, offset: 0, ..owner },
             size_hint,
             staged: Vec::new(),
+            inline_bytes_max: INLINE_BYTES_MAX,
             open: None,
             short_stripes: 0,
             done: Vec::new(),
@@ -71,6 +72,8 @@ pub struct ObjectWriter {
     /// Bytes that have come since the last stripe, while they are too few to open one for: all of them may yet go into
     /// the row, or their sender may be slow.
     staged: Vec<u8>,
+    /// Most bytes that go into the row.
+    inline_bytes_max: usize,
     /// The stripe that is being filled, and its memory.
     open: Option<(Filling, Share)>,
     /// Stripes that were closed early.
@@ -91,6 +94,11 @@ impl ObjectWriter {
             }
         }
         self.store(bytes).await
+    }
+
+    /// Has even a few bytes go into a stripe: the command that commits them has no room.
+    pub fn keep_out_of_row(&mut self) {
+        self.inline_bytes_max = 0;
     }
 
     /// Stores the chunk that waits to be compressed, if there is one.
@@ -256,7 +264,7 @@ impl ObjectWriter {
 
     async fn finish_body(&mut self) -> Result<Body, Failure> {
         let staged = std::mem::take(&mut self.staged);
-        if self.open.is_none() && self.owner.ordinal == 0 && staged.len() <= INLINE_BYTES_MAX {
+        if self.open.is_none() && self.owner.ordinal == 0 && staged.len() <= self.inline_bytes_max {
             return Ok(match &self.key {
                 Some((key, _)) if !staged.is_empty() => Body::Sealed(key.seal_row(self.owner.part, staged)),
                 _ => Body::Inline(Bytes::from(staged)),

@@ -78,6 +78,8 @@ fn actions_of(kind: DocumentKind) -> (Action, &'static [Action]) {
 pub(crate) enum Piece<'a> {
     /// An object, with the id that it has if its bucket needs one.
     Object(Option<VersionId>),
+    /// An object whose bytes go into a stripe however few they are.
+    Striped(VersionId),
     /// A part of an upload.
     Part(UploadId, u16),
     /// A part that is appended to an object. The parts of a renamed one stand under the key that it was written to.
@@ -87,7 +89,7 @@ pub(crate) enum Piece<'a> {
 impl Piece<'_> {
     fn part(self) -> Option<(UploadId, u16)> {
         match self {
-            Piece::Object(_) => None,
+            Piece::Object(_) | Piece::Striped(_) => None,
             Piece::Part(upload, number) | Piece::Appended { upload, number, .. } => Some((upload, number)),
         }
     }
@@ -317,12 +319,17 @@ impl Store {
         let (bucket, key) = object_of(grant, &[Action::PutObject])?;
         let (upload, part) = piece.part().unzip();
         let key = if let Piece::Appended { home: Some(home), .. } = piece { home } else { key };
-        let version = if let Piece::Object(version) = piece { version } else { None };
-        Ok(self.client.write(
-            Owner { bucket, key: key.to_owned(), upload, part, ordinal: 0, offset: 0, version },
-            Some(size_bytes),
-            Storing { key: data_key, compresses },
-        ))
+        let version = match piece {
+            Piece::Object(version) => version,
+            Piece::Striped(version) => Some(version),
+            Piece::Part(..) | Piece::Appended { .. } => None,
+        };
+        let owner = Owner { bucket, key: key.to_owned(), upload, part, ordinal: 0, offset: 0, version };
+        let mut writer = self.client.write(owner, Some(size_bytes), Storing { key: data_key, compresses });
+        if matches!(piece, Piece::Striped(_)) {
+            writer.keep_out_of_row();
+        }
+        Ok(writer)
     }
 
     /// Starts to read the granted object.

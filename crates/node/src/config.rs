@@ -589,6 +589,9 @@ impl Config {
             }
             profile.check_kms(&self.kms)?;
         }
+        if self.gateway.unencrypted {
+            profile.forbid("gateway.unencrypted")?;
+        }
         Ok(())
     }
 

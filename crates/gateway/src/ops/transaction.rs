@@ -11,7 +11,7 @@ use plinth_protocol::meta::{
     Abort, ClientToken, CompleteUpload, CopyStep, DeleteObject, Expectation, ExpectationKind, Outcome, RefusalKind,
     RenameStep, STEPS_MAX, Step, StepResult, StepSource,
 };
-use plinth_protocol::object::{ChecksumAlgorithm, Etag, KEY_BYTES_MAX, ObjectRow};
+use plinth_protocol::object::{ChecksumAlgorithm, Etag, INLINE_BYTES_MAX, KEY_BYTES_MAX, ObjectRow};
 use plinth_protocol::{HybridTime, RequestId, UploadId, VersionId};
 use std::collections::BTreeSet;
 
@@ -40,6 +40,8 @@ use crate::xml::{Element, Writer, XmlLimits, parse};
 const SOURCE_HEADER: &str = "x-amz-rename-source";
 /// How many entries count as one request against an account's rates.
 const ENTRIES_AT_ONCE: usize = 64;
+/// Bytes of small copies that a commit carries in its command. Further ones go into stripes.
+const INLINE_COPIES_BYTES_MAX: u64 = 256 << 10;
 
 /// One change as the client has asked for it.
 struct Entry {
@@ -273,12 +275,16 @@ impl Plan {
 
     /// Writes the bytes of the copies, one after the other.
     async fn copy(&mut self, store: &Store, hasher: &Hasher, meters: Vec<Option<Meter>>) -> S3Result<()> {
+        let mut inline_bytes = 0;
         for ((at, source, key), meter) in self.copies.iter().zip(meters) {
             let GrantedStep { step: Step::Copy(copy), grant, .. } = &mut self.steps[*at] else { continue };
             let size_bytes = source.view.row.size_bytes;
             let algorithm = copy.checksum.as_ref().map_or(ChecksumAlgorithm::Crc64Nvme, |checksum| checksum.algorithm);
             let sums = BodySums::new(hasher.body(size_bytes), Some(algorithm), None);
-            let piece = (Piece::Object(Some(copy.version)), key.clone());
+            inline_bytes += if size_bytes <= INLINE_BYTES_MAX as u64 { size_bytes } else { 0 };
+            let has_room = inline_bytes <= INLINE_COPIES_BYTES_MAX;
+            let piece = if has_room { Piece::Object(Some(copy.version)) } else { Piece::Striped(copy.version) };
+            let piece = (piece, key.clone());
             let (digest, content) = transfer(store, source, 0..size_bytes, grant, piece, sums, meter).await?;
             (copy.body, copy.envelope, copy.compression) = (Some(content.body), content.envelope, content.compression);
             let kept = sealed::kept(&digest, key.as_ref());

@@ -150,6 +150,7 @@ async fn z3_a_commit_has_a_thousand_entries_at_most() {
         server.send(commit("wrong", &entries)).await.expect_error(400, code);
     }
     assert_eq!(server.send(commit("t", &copies(1000))).await.expect_status(200).elements("ETag").len(), 1000);
+    assert!(get(&server, "0").await == [1; 4_096] && get(&server, "999").await == [1; 4_096]);
 }
 
 #[tokio::test]
