@@ -4,7 +4,7 @@ use aws_lc_rs::digest;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use plinth_protocol::object::{Checksum, ChecksumAlgorithm, ChecksumKind};
+use plinth_protocol::object::{Checksum, ChecksumAlgorithm, ChecksumKind, UploadRow};
 
 use crate::error::{Code, S3Error, S3Result};
 use crate::hashing;
@@ -102,6 +102,11 @@ pub fn multipart_kind(algorithm: ChecksumAlgorithm, asked: Option<ChecksumKind>)
         )),
         _ => Ok(kind),
     }
+}
+
+/// Returns the algorithm that parts of an upload store: its own, or CRC64NVME where it names none.
+pub fn part_algorithm(upload: &UploadRow) -> ChecksumAlgorithm {
+    upload.algorithm.unwrap_or(ChecksumAlgorithm::Crc64Nvme)
 }
 
 /// Reads a checksum's base64 value. A composite one may carry `-N`, which is cut off and returned.

@@ -17,7 +17,7 @@ use super::properties::Properties;
 use super::put::receive;
 use super::{sealed, sealed_parts};
 use crate::call::Call;
-use crate::checksum::{self, ALGORITHMS, BodyDigest};
+use crate::checksum::{self, ALGORITHMS, BodyDigest, part_algorithm};
 use crate::conditions;
 use crate::encryption::{self, Named};
 use crate::error::{Code, S3Error, S3Result};
@@ -60,11 +60,6 @@ pub(super) async fn open_upload(call: &mut Call<'_>, upload: UploadId) -> S3Resu
 /// Returns the version that an upload becomes in a bucket with versioning.
 pub(super) fn version_of(upload: UploadId) -> Option<VersionId> {
     Some(VersionId(upload.0))
-}
-
-/// The algorithm that parts of an upload store: its own, or CRC64NVME where it names none.
-pub(super) fn part_algorithm(upload: &UploadRow) -> ChecksumAlgorithm {
-    upload.algorithm.unwrap_or(ChecksumAlgorithm::Crc64Nvme)
 }
 
 /// CreateMultipartUpload: metadata and checksum algorithm are fixed here (M7).

@@ -7,8 +7,8 @@ use plinth_protocol::checksum::of_parts;
 use plinth_protocol::meta::{CompletePart, CompleteUpload, LIST_ENTRIES_MAX};
 use plinth_protocol::object::{Checksum, ChecksumKind, Etag, PartRow, UploadRow};
 
-use super::multipart::part_algorithm;
 use super::sealed::{check_not_blocked, is_of_customer, opened_value};
+use crate::checksum::part_algorithm;
 use crate::encryption::Customer;
 use crate::error::{Code, S3Result};
 use crate::store::Store;
