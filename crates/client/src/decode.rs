@@ -1,16 +1,25 @@
 //! The bytes of a stripe from whole fragments that are at hand, without a cluster.
 
 use crate::filling::{codec_of, coded_bytes};
+use crate::sealing::{DataKey, FramePlace};
 use bytes::Bytes;
-use plinth_protocol::frame::{FRAME_PAYLOAD_BYTES, fragment_bytes, verify_frames};
+use plinth_protocol::frame::{
+    FRAME_PAYLOAD_BYTES, SEAL_BYTES, TRAILER_BYTES, fragment_bytes, frame_bytes, verify_frames,
+};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{Failure, FailureKind};
 use std::collections::BTreeMap;
 
-/// Returns the payload of a stripe from the frames of some of its fragments, by their index.
+/// Returns the payload of a stripe from the frames of some of its fragments, by their index. A sealed stripe needs
+/// its key, and the part and the offset that its owner names.
 ///
-/// Fails with `Corrupt` where a fragment is not what the stripe says, or where they are too few.
-pub fn decode_stripe(stripe: &StripeRef, fragments: &BTreeMap<u8, Bytes>) -> Result<Vec<u8>, Failure> {
+/// Fails with `Corrupt` where a fragment is not what the stripe says, where they are too few, or where a seal does not open.
+pub fn decode_stripe(
+    stripe: &StripeRef,
+    fragments: &BTreeMap<u8, Bytes>,
+    key: Option<&DataKey>,
+    (part, mut offset): (Option<u16>, u64),
+) -> Result<Vec<u8>, Failure> {
     stripe.check()?;
     let corrupt = |why: String| Failure::new(FailureKind::Corrupt, format!("stripe {}: {why}", stripe.stripe));
     for (&index, frames) in fragments {
@@ -27,12 +36,23 @@ pub fn decode_stripe(stripe: &StripeRef, fragments: &BTreeMap<u8, Bytes>) -> Res
     let mut payload = vec![0; stripe.payload_bytes as usize];
     for (index, share) in (0..).zip(payload.chunks_mut(stripe.fragment_payload_bytes as usize)) {
         for (row, out) in share.chunks_mut(FRAME_PAYLOAD_BYTES).enumerate() {
-            if absent.contains(&index) {
+            let mut rebuilt = vec![0; frame_bytes(out.len()) - TRAILER_BYTES];
+            let coded = if absent.contains(&index) {
                 let cells: Vec<&[u8]> = plan.inputs().iter().map(|input| cell(*input, row)).collect();
-                plan.rebuild(index, &cells, out);
+                plan.rebuild(index, &cells, &mut rebuilt);
+                &rebuilt
             } else {
-                out.copy_from_slice(&cell(index, row)[..out.len()]);
+                cell(index, row)
+            };
+            let (stored, seal) = (&coded[..out.len()], &coded[coded.len() - SEAL_BYTES..]);
+            match (stripe.sealing, key) {
+                (None, _) => out.copy_from_slice(stored),
+                (Some(sealing), Some(key)) => {
+                    key.open_frame(FramePlace { sealing, part, offset }, stored, seal, out)?
+                }
+                (Some(_), None) => return Err(corrupt("it is sealed".into())),
             }
+            offset = offset.saturating_add(out.len() as u64);
         }
     }
     Ok(payload)

@@ -100,6 +100,7 @@ impl Client {
                     made: self.made(),
                     envelope: None,
                     is_compressed: false,
+                    kek: None,
                 };
                 let worker =
                     worker.filter(|worker| worker.node == location.peer.node && !worker.is_bypassed.load(Relaxed));

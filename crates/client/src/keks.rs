@@ -118,7 +118,8 @@ impl Client {
         let lent = reply.and_then(|reply| match reply {
             Reply::Kek(loan) if version.is_none_or(|version| version == loan.version) => {
                 let key = SecretKey::new(&*loan.key).map_err(|error| unexpected(&error.to_string()))?;
-                Ok((Kek { version: loan.version, key }, Duration::from_millis(loan.keep_ms).min(KEK_KEEP_MAX)))
+                let kek = Kek { version: loan.version, key, stored: loan.stored.map(Arc::new) };
+                Ok((kek, Duration::from_millis(loan.keep_ms).min(KEK_KEEP_MAX)))
             }
             Reply::Absent(RefusalKind::NoSuchKek) => Err(Failure::new(FailureKind::Denied, KEK_DESTROYED)),
             Reply::Absent(RefusalKind::NoSuchBucket) => Err(Failure::new(FailureKind::NotFound, "the bucket has gone")),

@@ -45,6 +45,7 @@ mod read;
 mod readers;
 mod repack;
 mod repair;
+mod reseal;
 mod route;
 #[doc(hidden)]
 pub mod saga;
@@ -72,6 +73,7 @@ pub use directory::DIRECTORY_AGE_MAX;
 pub use fill_in::{Unfilled, Worker};
 pub use keks::{KEK_DESTROYED, KEK_KEEP_MAX};
 pub use read::ObjectReader;
+pub use reseal::Resealing;
 pub use sealing::{CustomerKey, DataKey, Kek, Protection};
 pub use share::Tenant;
 pub use write::{ObjectWriter, Storing};

@@ -1,7 +1,7 @@
 //! Opening the frames that a read has fetched.
 //!
 //! A checksum shows accidents. Whoever changes a frame on purpose writes a new checksum too, and only its seal shows that. Such
-//! frames are rebuilt from the other fragments, as damaged ones are.
+//! frames are rebuilt from the other fragments for the read. They are not repaired: their disk is not to be trusted.
 
 use crate::client::Client;
 use crate::fetch::Rows;
@@ -52,9 +52,7 @@ impl Client {
         let (id, index) = (rows.stripe.stripe, rows.index);
         tracing::error!(event = "seal_broken", stripe = %id, index, "frames with a right checksum do not open");
         let rebuilt = Box::pin(self.rebuild(&self.view(), rows, IoClass::DegradedRead)).await;
-        let opened = self.open_frames(key, first, rows, &rebuilt.map_err(|_| failure.clone())?)?;
-        self.note_damage(rows.stripe, index, &failure);
-        Ok(opened)
+        self.open_frames(key, first, rows, &rebuilt.map_err(|_| failure)?)
     }
 
     fn open_frames(

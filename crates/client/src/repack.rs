@@ -8,6 +8,7 @@ use crate::fetch::Rows;
 use crate::layout::pieces;
 use crate::opening::blocks;
 use crate::read::check_stripe;
+use crate::send::Label;
 use crate::write::{ObjectWriter, Storing};
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES};
 use plinth_protocol::meta::{JobCommand, ObjectView, Outcome, Repack, StripesRow};
@@ -42,6 +43,7 @@ impl Client {
         let size_bytes = row.stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
         let owner = row.owner();
         let mut writer = self.write(owner.clone(), Some(size_bytes), Storing::default());
+        writer.label = self.label_of(&row.stripes).await;
         match row.stripes.first().and_then(|stripe| stripe.sealing) {
             Some(sealing) => self.move_blocks(&row.stripes, sealing, &mut writer, pace).await?,
             None => {
@@ -64,6 +66,19 @@ impl Client {
             Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Conflict, refusal.text)),
             _ => Err(unexpected("Repack")),
         }
+    }
+
+    /// Returns the label that some fragment of the first stripe has. One that was rebuilt may have none.
+    async fn label_of(&self, stripes: &[StripeRef]) -> Option<Label> {
+        let (view, stripe) = (self.view(), stripes.first()?);
+        for index in stripe.indexes().filter(|index| !stripe.is_missing(*index)) {
+            let Some(place) = view.fragment_location(stripe, index).filter(|place| place.readable) else { continue };
+            let Ok(Some(header)) = self.fragment_header(place, stripe.fragment(index)).await else { continue };
+            if header.envelope.is_some() || header.is_compressed {
+                return Some(Label { envelope: header.envelope, kek: header.kek, is_compressed: header.is_compressed });
+            }
+        }
+        None
     }
 
     async fn move_blocks<F: Future<Output = ()>>(

@@ -27,7 +27,7 @@ use aws_lc_rs::{constant_time, hmac};
 use bytes::Bytes;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::draw;
-use plinth_protocol::encryption::{ALGORITHM_AES_256_GCM, Envelope, KEY_BYTES, KmsChoice};
+use plinth_protocol::encryption::{ALGORITHM_AES_256_GCM, Envelope, KEY_BYTES, KekVersion, KmsChoice};
 use plinth_protocol::frame::SEAL_BYTES;
 use plinth_protocol::object::SealedBytes;
 use plinth_protocol::stripe::Sealing;
@@ -92,6 +92,8 @@ pub struct Kek {
     pub version: u32,
     /// The key itself.
     pub key: SecretKey,
+    /// As the KMS has wrapped it. Fragments repeat that, so that the disks and the KMS are enough for a rescue.
+    pub stored: Option<Arc<KekVersion>>,
 }
 
 impl Kek {
@@ -130,7 +132,7 @@ impl Kek {
             kms,
             customer: customer.map(|customer| customer.check(&draw::<SALT_BYTES>())),
         };
-        DataKey::new(envelope, dek, customer)
+        DataKey::new(self, envelope, dek, customer)
     }
 
     /// Opens an envelope of this version. Fails with `Invalid` if it needs a customer's key and this is not it.
@@ -139,7 +141,7 @@ impl Kek {
         if envelope.customer.is_some() && !customer.is_some_and(|customer| customer.fits(envelope)) {
             return Err(Failure::new(FailureKind::Invalid, "the object is encrypted with a key of its customer"));
         }
-        Ok(DataKey::new(envelope.clone(), self.unwrap_dek(envelope)?, customer))
+        Ok(DataKey::new(self, envelope.clone(), self.unwrap_dek(envelope)?, customer))
     }
 }
 
@@ -165,6 +167,7 @@ pub struct DataKey(Arc<Keys>);
 
 struct Keys {
     envelope: Envelope,
+    kek: Option<Arc<KekVersion>>,
     blocks: SecretKey,
     /// For parts that have envelopes of their own.
     customer: Option<CustomerKey>,
@@ -177,18 +180,23 @@ fn not_authentic() -> Failure {
 }
 
 impl DataKey {
-    fn new(envelope: Envelope, dek: SecretKey, customer: Option<&CustomerKey>) -> Self {
+    fn new(kek: &Kek, envelope: Envelope, dek: SecretKey, customer: Option<&CustomerKey>) -> Self {
         let blocks = match customer {
             Some(customer) => derive(&*customer.0, "blocks", &[dek.expose()]),
             None => dek,
         };
         let (customer, sealing, opening) = (customer.cloned(), OnceLock::new(), OnceLock::new());
-        DataKey(Arc::new(Keys { envelope, blocks, customer, sealing, opening }))
+        DataKey(Arc::new(Keys { envelope, kek: kek.stored.clone(), blocks, customer, sealing, opening }))
     }
 
     /// Returns what a row keeps of it.
     pub fn envelope(&self) -> &Envelope {
         &self.0.envelope
+    }
+
+    /// Returns its KEK as the KMS has wrapped it.
+    pub(crate) fn kek(&self) -> Option<&KekVersion> {
+        self.0.kek.as_deref()
     }
 
     /// Returns the customer's key that it was made or opened with.

@@ -3,11 +3,14 @@
 use crate::client::Client;
 use crate::cluster_view::Location;
 use crate::filling::ClosedStripe;
+use crate::sealing::DataKey;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use plinth_env::{InjectedFault, RarePath, injected, reached};
+use plinth_protocol::encryption::{Envelope, KekVersion};
 use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
+use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, Failure, FailureKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,18 +44,37 @@ fn about_the_cluster(failure: Failure) -> Failure {
     }
 }
 
-/// What the fragments of a stripe tell a scan of the disks.
-#[derive(Clone)]
+/// Most bytes of keys in the header of a fragment. Only a long context of SSE-KMS makes more.
+const LABEL_BYTES_MAX: usize = 1400;
+
+/// What a scan of the disks needs to know beside the owner of a stripe.
+#[derive(Clone, Default)]
 pub(crate) struct Label {
-    pub(crate) owner: Owner,
-    pub(crate) envelope: Option<Box<plinth_protocol::encryption::Envelope>>,
+    pub(crate) envelope: Option<Box<Envelope>>,
+    pub(crate) kek: Option<Box<KekVersion>>,
     pub(crate) is_compressed: bool,
+}
+
+impl Label {
+    /// Returns the label of a write; without its keys if they don't fit.
+    pub(crate) fn new(key: Option<&DataKey>, is_compressed: bool) -> Label {
+        let keys = key.and_then(|key| Some((Box::new(key.envelope().clone()), Box::new(key.kek()?.clone()))));
+        let fits = |(envelope, kek): &(Box<Envelope>, Box<KekVersion>)| {
+            envelope.to_wire().len() + kek.to_wire().len() <= LABEL_BYTES_MAX
+        };
+        let (envelope, kek) = keys.filter(fits).unzip();
+        Label { envelope, kek, is_compressed }
+    }
 }
 
 impl Client {
     /// Makes a stripe durable; returns how a row refers to it. Fails with `Full`, `Busy` or
     /// `Unavailable`: what else a disk may answer says nothing about the object.
-    pub(crate) async fn send_stripe(&self, mut closed: ClosedStripe, label: Label) -> Result<StripeRef, Failure> {
+    pub(crate) async fn send_stripe(
+        &self,
+        mut closed: ClosedStripe,
+        label: (Owner, Label),
+    ) -> Result<StripeRef, Failure> {
         let mut shunned: Vec<DiskId> = Vec::new();
         let mut tries = 0;
         loop {
@@ -79,7 +101,7 @@ impl Client {
     async fn try_stripe(
         &self,
         closed: &ClosedStripe,
-        label: &Label,
+        (owner, label): &(Owner, Label),
         shunned: &mut Vec<DiskId>,
     ) -> Result<StripeRef, Failure> {
         let view = self.view();
@@ -114,7 +136,8 @@ impl Client {
                 let header = FragmentHeader {
                     fragment: reference.fragment(*index),
                     stripe: reference.clone(),
-                    owner: Some(label.owner.clone()),
+                    owner: Some(owner.clone()),
+                    kek: label.kek.clone(),
                     made,
                     envelope: label.envelope.clone(),
                     is_compressed: label.is_compressed,

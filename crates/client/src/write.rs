@@ -14,12 +14,8 @@ use plinth_memory::classes::Pool;
 use plinth_protocol::frame::SEAL_BYTES;
 use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Content, INLINE_BYTES_MAX};
 use plinth_protocol::stripe::{Owner, Sealing, StripeRef};
-use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
 use std::collections::VecDeque;
-
-/// Largest envelope in the header of a fragment, in bytes. Only a long context of SSE-KMS makes a larger one.
-const LABEL_ENVELOPE_BYTES_MAX: usize = 1024;
 
 /// What happens to an object's bytes before they are erasure-coded.
 #[derive(Clone, Default)]
@@ -44,6 +40,7 @@ impl Client {
         ObjectWriter {
             compressing: (storing.compresses && !is_tiny).then(|| (Box::default(), size_hint)),
             key: storing.key.map(|key| (key, self.draw())),
+            label: None,
             client: self.clone(),
             owner: Owner { ordinal: 0, offset: 0, ..owner },
             size_hint,
@@ -69,6 +66,8 @@ pub struct ObjectWriter {
     compressing: Option<(Box<Compressing>, Option<u64>)>,
     /// With the id of this write.
     key: Option<(DataKey, u128)>,
+    /// Made for the first stripe, unless it is given.
+    pub(crate) label: Option<Label>,
     /// Bytes that have come since the last stripe, while they are too few to open one for: all of them may yet go into
     /// the row, or their sender may be slow.
     staged: Vec<u8>,
@@ -241,11 +240,10 @@ impl ObjectWriter {
         Ok(())
     }
 
-    /// Returns the label of the stripe that is closed now, and moves on after it.
-    fn next_label(&mut self, payload: usize) -> Label {
-        let envelope = self.key.as_ref().map(|(key, _)| Box::new(key.envelope().clone()));
-        let envelope = envelope.filter(|it| it.kms.is_none() || it.to_wire().len() <= LABEL_ENVELOPE_BYTES_MAX);
-        let label = Label { owner: self.owner.clone(), envelope, is_compressed: self.compressing.is_some() };
+    /// Returns owner and label of the stripe that is closed now, and moves on after it.
+    fn next_label(&mut self, payload: usize) -> (Owner, Label) {
+        let new = || Label::new(self.key.as_ref().map(|(key, _)| key), self.compressing.is_some());
+        let label = (self.owner.clone(), self.label.get_or_insert_with(new).clone());
         self.owner.ordinal += 1;
         self.owner.offset += payload as u64;
         label

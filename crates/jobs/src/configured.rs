@@ -9,17 +9,19 @@ use plinth_protocol::object::{BucketRow, BucketState};
 /// Buckets that are asked for at a time.
 const BUCKETS_AT_A_TIME: u32 = 100;
 
-/// Returns the first active bucket after a name that has a document of this kind.
+/// Returns the first active bucket after a name that has a document of this kind, if one is named.
 pub(crate) async fn next(
     client: &Client,
-    kind: DocumentKind,
+    kind: Option<DocumentKind>,
     only: Option<&str>,
     after: Option<String>,
 ) -> Result<Option<BucketRow>, Failure> {
     let prefix = only.unwrap_or_default().to_owned();
     let mut query = BucketsQuery { prefix, after, limit: BUCKETS_AT_A_TIME, account: None };
     let is_wanted = |row: &BucketRow| {
-        row.state == BucketState::Active && row.documents.contains(&kind) && only.is_none_or(|name| name == row.name)
+        row.state == BucketState::Active
+            && kind.is_none_or(|kind| row.documents.contains(&kind))
+            && only.is_none_or(|name| name == row.name)
     };
     loop {
         let page = client.buckets(query.clone()).await?;

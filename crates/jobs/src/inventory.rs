@@ -72,7 +72,7 @@ impl Worker for InventoryWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let mut cursor = cursor.map_or(Ok(InventoryCursor::default()), |bytes| InventoryCursor::decode(&bytes))?;
-            let Some(stop) = tour::bucket(client, DocumentKind::Inventory, &mut cursor.tour).await? else {
+            let Some(stop) = tour::bucket(client, Some(DocumentKind::Inventory), &mut cursor.tour).await? else {
                 progress.tell(cursor.tour.done, Some(cursor.tour.done), "objects");
                 return Ok(Step { bytes: 0, next: Next::Done(result(&cursor)) });
             };

@@ -20,6 +20,7 @@
 pub mod census;
 mod configured;
 mod emptied;
+mod encrypt;
 pub mod events;
 mod garbage;
 mod inventory;
@@ -32,6 +33,7 @@ mod runner;
 mod schedule;
 mod tour;
 
+pub use encrypt::EncryptWorker;
 pub use inventory::{INVENTORY_FILE_ROWS, InventoryWorker};
 pub use lifecycle::LifecycleWorker;
 pub use maintenance::Maintenance;
@@ -44,6 +46,7 @@ pub fn workers(day_ms: u64) -> Vec<Box<dyn Worker>> {
     vec![
         Box::new(census::CensusWorker),
         Box::new(RepackWorker),
+        Box::new(EncryptWorker),
         Box::new(LifecycleWorker { day_ms }),
         Box::new(InventoryWorker { day_ms, file_rows: INVENTORY_FILE_ROWS }),
     ]

@@ -68,7 +68,7 @@ impl Worker for LifecycleWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let mut cursor = cursor.map_or(Ok(LifecycleCursor::default()), |bytes| LifecycleCursor::decode(&bytes))?;
-            let page = match tour::bucket(client, DocumentKind::Lifecycle, &mut cursor.tour).await? {
+            let page = match tour::bucket(client, Some(DocumentKind::Lifecycle), &mut cursor.tour).await? {
                 Some(Stop::At(bucket)) => match self.page(client, &bucket, &mut cursor, progress).await {
                     Err(failure) if failure.kind == FailureKind::NotFound => Page::Last,
                     page => page?,

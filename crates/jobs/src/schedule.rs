@@ -89,7 +89,9 @@ pub(crate) async fn run_daily(client: &Client, kind: JobKind, needs: DocumentKin
             return Ok(());
         };
         let now = client.group_time(GROUP_SYSTEM).unwrap_or(HybridTime(0));
-        if is_due_today(&list.jobs, kind, now, day_ms) && configured::next(client, needs, None, None).await?.is_some() {
+        if is_due_today(&list.jobs, kind, now, day_ms)
+            && configured::next(client, Some(needs), None, None).await?.is_some()
+        {
             return order(client, kind, DAILY_REASON, pause_ms).await;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The way of a job through all buckets that have some kind of configuration, and its progress by the shards' counters.
+//! The way of a job through all buckets, or those that have some kind of configuration, and its progress by the shards' counters.
 
 use crate::configured::next;
 use crate::runner::Progress;
@@ -19,7 +19,7 @@ pub(crate) const META_TIMEOUT: Duration = Duration::from_secs(30);
 /// Returns the bucket to work on as it is now: the one that the tour is inside, else the next; nothing at the end.
 pub(crate) async fn bucket(
     client: &Client,
-    kind: DocumentKind,
+    kind: Option<DocumentKind>,
     tour: &mut BucketTour,
 ) -> Result<Option<Stop>, Failure> {
     if let Some(name) = tour.bucket.as_deref().filter(|_| tour.is_inside) {

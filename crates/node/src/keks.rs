@@ -45,8 +45,9 @@ impl KeyService {
     /// Answers [`Query::Kek`].
     pub async fn lend(&self, meta: &MetaNode, query: KekQuery, deadline: Instant) -> Result<Reply, Failure> {
         match self.find(meta, &query, deadline).await {
-            Ok((version, key)) => {
-                Ok(Reply::Kek(KekLoan { version, key: (*key.expose()).into(), keep_ms: self.keep.as_millis() as u64 }))
+            Ok((stored, key)) => {
+                let (version, key, keep_ms) = (stored.number, (*key.expose()).into(), self.keep.as_millis() as u64);
+                Ok(Reply::Kek(KekLoan { version, key, keep_ms, stored: Some(stored) }))
             }
             Err(KekError::Refused(kind)) => Ok(Reply::Absent(kind)),
             Err(KekError::Failed(failure)) => Err(failure),
@@ -57,15 +58,25 @@ impl KeyService {
         }
     }
 
-    async fn find(&self, meta: &MetaNode, query: &KekQuery, deadline: Instant) -> Result<(u32, SecretKey), KekError> {
+    async fn find(
+        &self,
+        meta: &MetaNode,
+        query: &KekQuery,
+        deadline: Instant,
+    ) -> Result<(KekVersion, SecretKey), KekError> {
         let mut ring = ring(meta, query.scope, deadline).await?;
         if ring.versions.is_empty() && query.version.is_none() {
             self.add_version(meta, &ring, deadline).await?;
             ring = self::ring(meta, query.scope, deadline).await?;
         }
         let found = ring.versions.iter().rfind(|version| query.version.is_none_or(|wanted| wanted == version.number));
-        let KekVersion { number, kms_key, wrapped, .. } = found.ok_or(KekError::Refused(RefusalKind::NoSuchKek))?;
-        Ok((*number, self.kms(&kms_key.provider)?.unwrap_key(&kms_key.name, wrapped).await?))
+        let found = found.ok_or(KekError::Refused(RefusalKind::NoSuchKek))?;
+        Ok((found.clone(), self.unwrap_kek(found).await?))
+    }
+
+    /// Has the KMS unwrap a version of a KEK.
+    pub async fn unwrap_kek(&self, version: &KekVersion) -> Result<SecretKey, KmsError> {
+        self.kms(&version.kms_key.provider)?.unwrap_key(&version.kms_key.name, &version.wrapped).await
     }
 
     /// Returns a provider.

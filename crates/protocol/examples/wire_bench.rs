@@ -139,6 +139,7 @@ pub fn storage_request() -> StorageRequest {
         made: time(0).0,
         envelope: None,
         is_compressed: false,
+        kek: None,
     };
     StorageRequest {
         disk: DiskId(0x5c1f_8f0b_3e5d_6a7b_8c9d_019a_c9d3_0d2e),

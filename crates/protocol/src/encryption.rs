@@ -167,6 +167,8 @@ record! {
         2 => key: Hidden<[u8; KEY_BYTES]>,
         /// For how long after it has asked the borrower may keep it, in milliseconds.
         3 => keep_ms: u64,
+        /// As the system group keeps it.
+        4 -> stored: Option<KekVersion>,
     }
 }
 
@@ -205,5 +207,39 @@ choice! {
         1 => Object(VersionId),
         /// A part of an upload, open or finished.
         2 => Part((UploadId, u16)),
+    }
+}
+
+record! {
+    /// The cursor of a job that encrypts.
+    #[derive(Default)]
+    pub struct EncryptCursor {
+        1 => tour: crate::lifecycle::BucketTour,
+        /// Only keys that begin with this.
+        2 => prefix: String,
+        /// What is encrypted already gets new DEKs too.
+        3 => is_for_all: bool,
+        4 => place: EncryptPlace,
+        /// Objects that have been sealed anew, those of SSE-C that could not be, and objects and uploads that have failed.
+        5 => sealed: u64,
+        6 => of_customers: u64,
+        7 => failed: u64,
+    }
+}
+
+record! {
+    /// How far that job is within a bucket.
+    #[derive(Default)]
+    pub struct EncryptPlace {
+        /// The open uploads are done.
+        1 => is_at_versions: bool,
+        /// The last upload or version that is done.
+        2 => key: Option<String>,
+        3 => upload: Option<UploadId>,
+        4 => modified: Option<HybridTime>,
+        /// How often the next upload has changed while it was tried.
+        5 => tries: u32,
+        /// The last page had something to do, so a short one will do next.
+        6 => is_dense: bool,
     }
 }

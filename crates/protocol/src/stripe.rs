@@ -12,6 +12,7 @@
 //! |                  | 4   | hybrid time when the stripe was closed                            |
 //! |                  | 5   | `Envelope` (see [`crate::encryption`]), where known               |
 //! |                  | 6   | whether the object or part is compressed, where known             |
+//! |                  | 7   | `KekVersion` of the envelope, where known                         |
 //! | `StripeRef`      | 1   | stripe id, 16 bytes                                               |
 //! |                  | 2   | placement group                                                   |
 //! |                  | 3   | generation of the placement group                                 |
@@ -290,6 +291,8 @@ record! {
         5 -> envelope: Option<Box<crate::encryption::Envelope>>,
         /// The bytes of the object or part are a run of zstd frames.
         6 -> is_compressed: bool,
+        /// The envelope's KEK as the KMS has wrapped it, likewise.
+        7 -> kek: Option<Box<crate::encryption::KekVersion>>,
     }
 }
 

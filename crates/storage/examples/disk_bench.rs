@@ -41,6 +41,7 @@ fn header(stripe: u64, payload: usize) -> FragmentHeader {
         made: 1,
         envelope: None,
         is_compressed: false,
+        kek: None,
     }
 }
 

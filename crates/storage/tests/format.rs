@@ -64,6 +64,7 @@ fn header() -> FragmentHeader {
         made: 0x1234_5678,
         envelope: None,
         is_compressed: false,
+        kek: None,
     }
 }
 

@@ -85,6 +85,20 @@ impl FakeDisk {
         self.fragments.lock().unwrap().get(&fragment).map(|(header, _)| header.clone())
     }
 
+    pub fn frames_of(&self, fragment: FragmentId) -> Bytes {
+        self.fragments.lock().unwrap()[&fragment].1.clone()
+    }
+
+    /// Changes the frames of a fragment, and gives them right checksums.
+    pub fn forge_frames(&self, fragment: FragmentId, change: impl FnOnce(&mut [u8])) {
+        let mut frames = self.frames_of(fragment).to_vec();
+        change(&mut frames);
+        for (number, frame) in (0..).zip(frames.chunks_mut(FRAME_BYTES)) {
+            plinth_protocol::frame::write_trailer(frame, fragment, number);
+        }
+        self.fragments.lock().unwrap().get_mut(&fragment).unwrap().1 = frames.into();
+    }
+
     pub fn stored_bytes(&self) -> usize {
         self.fragments.lock().unwrap().values().map(|(_, frames)| frames.len()).sum()
     }

@@ -134,6 +134,7 @@ fn header(number: u64) -> FragmentHeader {
         made: 1,
         envelope: None,
         is_compressed: false,
+        kek: None,
     }
 }
 

@@ -66,6 +66,7 @@ fn actions() -> Vec<(StorageAction, bool)> {
                 made: 1,
                 envelope: None,
                 is_compressed: false,
+                kek: None,
             }),
             true,
         ),

@@ -2,7 +2,7 @@
 
 use crate::operator::client::{Operator, deadline, unexpected};
 use crate::operator::command::OutputFormat;
-use crate::operator::jobs::command::{CondemnedCommand, DailyJob, GcCommand, JobCommand, JobName, Restored};
+use crate::operator::jobs::command::{CondemnedCommand, GcCommand, JobCommand, JobName, Restored, StartedJob};
 use crate::operator::look::Look;
 use crate::operator::report::{Report, harmless, table};
 use plinth_jobs::census::CensusReport;
@@ -10,6 +10,7 @@ use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::garbage::Garbage;
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
+use plinth_protocol::encryption::EncryptCursor;
 use plinth_protocol::inventory::InventoryCursor;
 use plinth_protocol::lifecycle::{BucketTour, LifecycleCursor};
 use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE};
@@ -17,7 +18,7 @@ use plinth_protocol::meta::{
     BucketsQuery, Command as Change, ControlJob, CreateJob, JobChange, JobCommand as JobChanges, JobKind, JobOrder,
     JobRow, JobState, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply, ShardStat,
 };
-use plinth_protocol::object::BucketState;
+use plinth_protocol::object::{BucketState, KEY_BYTES_MAX};
 use plinth_protocol::wire::Wire;
 use serde_json::{Value, json};
 use std::io::{IsTerminal, Write};
@@ -41,7 +42,11 @@ const USER_CHARACTERS_MAX: usize = 64;
 pub(crate) async fn run(operator: &Operator, command: &JobCommand) -> Result<Report, Error> {
     let (job, order, reason) = match command {
         JobCommand::List => return list(operator).await,
-        JobCommand::Start { job, bucket, reason } => return start(operator, *job, bucket.clone(), reason).await,
+        JobCommand::Start { job, bucket, prefix, new_keys, reason } => {
+            let (prefix, is_for_all) = (prefix.clone().unwrap_or_default(), *new_keys);
+            let options = EncryptCursor { prefix, is_for_all, ..Default::default() };
+            return start(operator, *job, bucket.clone(), options, reason).await;
+        }
         JobCommand::Show { job } => return show(operator, *job).await,
         JobCommand::Watch { job } => {
             let output = if std::io::stdout().is_terminal() { operator.output } else { OutputFormat::Json };
@@ -55,8 +60,20 @@ pub(crate) async fn run(operator: &Operator, command: &JobCommand) -> Result<Rep
     steer(operator, *job, order, reason).await
 }
 
-/// Orders a daily job now.
-async fn start(operator: &Operator, job: DailyJob, only: Option<String>, reason: &str) -> Result<Report, Error> {
+/// Orders a job that goes through buckets.
+async fn start(
+    operator: &Operator,
+    job: StartedJob,
+    only: Option<String>,
+    options: EncryptCursor,
+    reason: &str,
+) -> Result<Report, Error> {
+    if job != StartedJob::Encrypt && options != EncryptCursor::default() {
+        return Err(Error::new(ErrorCode::Invalid, "--prefix and --new-keys are for: plinth job start encrypt"));
+    }
+    if options.prefix.len() > KEY_BYTES_MAX {
+        return Err(Error::new(ErrorCode::Invalid, "--prefix is longer than any key"));
+    }
     look(operator).await?;
     if let Some(name) = &only {
         let query = BucketsQuery { prefix: name.clone(), after: None, limit: 1, account: None };
@@ -66,8 +83,9 @@ async fn start(operator: &Operator, job: DailyJob, only: Option<String>, reason:
     }
     let tour = BucketTour { only, ..BucketTour::default() };
     let (kind, cursor) = match job {
-        DailyJob::Lifecycle => (JobKind::Lifecycle, LifecycleCursor { tour, ..Default::default() }.to_bytes()),
-        DailyJob::Inventory => (JobKind::Inventory, InventoryCursor { tour, ..Default::default() }.to_bytes()),
+        StartedJob::Lifecycle => (JobKind::Lifecycle, LifecycleCursor { tour, ..Default::default() }.to_bytes()),
+        StartedJob::Encrypt => (JobKind::Encrypt, EncryptCursor { tour, ..options }.to_bytes()),
+        StartedJob::Inventory => (JobKind::Inventory, InventoryCursor { tour, ..Default::default() }.to_bytes()),
     };
     let create =
         CreateJob { kind, by: who(operator).await?, reason: reason.into(), idle_ms: None, cursor: Some(cursor) };

@@ -74,7 +74,7 @@ impl Disks {
                 fragments.extend(self.0[disk].frames(found.stripe.fragment(index)).map(|frames| (index, frames)));
             }
         }
-        decode_stripe(&found.stripe, &fragments).map_err(|failure| failure.text)
+        decode_stripe(&found.stripe, &fragments, None, (None, 0)).map_err(|failure| failure.text)
     }
 }
 

@@ -58,6 +58,7 @@ pub fn header() -> FragmentHeader {
         made: 0x0197_0000_1234_0007,
         envelope: None,
         is_compressed: false,
+        kek: None,
     }
 }
 
@@ -92,5 +93,7 @@ pub fn samples() -> Samples {
     samples.record([owner(), bare_owner()]);
     samples.record([header(), FragmentHeader { stripe: bare_stripe(), owner: None, ..header() }]);
     samples.grown("level 6", Owner { version: Some(plinth_protocol::VersionId(7)), ..bare_owner() });
+    let (envelope, kek) = (super::encryption::envelope(), Some(Box::new(super::encryption::kek_version())));
+    samples.grown("level 7", FragmentHeader { envelope, is_compressed: true, kek, ..header() });
     samples
 }

@@ -3,6 +3,7 @@
 
 pub mod admin;
 pub mod commands;
+pub mod encryption;
 pub mod events;
 pub mod fragment;
 pub mod garbage;

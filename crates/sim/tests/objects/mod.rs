@@ -6,7 +6,7 @@ use bytes::Bytes;
 use plinth_client::Client;
 use plinth_protocol::BucketId;
 use plinth_protocol::meta::{Command, ObjectCommand, ObjectQuery, Outcome, PutObject, Query, Reply};
-use plinth_protocol::object::{Body, Etag, ObjectBody, StoredHeaders};
+use plinth_protocol::object::{Content, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::stripe::Owner;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -39,27 +39,21 @@ pub async fn bucket(client: &Client) -> BucketId {
 
 pub async fn put(client: &Client, bucket: BucketId, key: &str, bytes: &[u8]) {
     let owner = Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
-    let mut writer = client.write(owner, Some(bytes.len() as u64), Default::default());
+    let mut writer = client.write(owner, Some(bytes.len() as u64), client.default_key(bucket).await.unwrap().into());
     for piece in bytes.chunks(100_000) {
         writer.write(piece).await.unwrap();
     }
-    let body = writer.finish().await.unwrap().body;
-    commit(client, bucket, key, bytes.len() as u64, body).await;
+    commit(client, bucket, key, bytes.len() as u64, writer.finish().await.unwrap()).await;
 }
 
-pub async fn commit(client: &Client, bucket: BucketId, key: &str, size_bytes: u64, body: Body) {
+pub async fn commit(client: &Client, bucket: BucketId, key: &str, size_bytes: u64, stored: impl Into<Content>) {
     let command = Command::Object(ObjectCommand::PutObject(PutObject {
         bucket,
         key: key.into(),
         size_bytes,
         etag: Etag { md5: [7; 16], parts: None },
         checksum: None,
-        body: ObjectBody {
-            headers: StoredHeaders { standard: vec![], user: vec![] },
-            body,
-            compression: None,
-            envelope: None,
-        },
+        body: ObjectBody::new(StoredHeaders { standard: vec![], user: vec![] }, stored.into()),
         expectation: None,
         acl: None,
         lock: None,
@@ -80,7 +74,8 @@ pub async fn get(client: &Client, bucket: BucketId, key: &str) -> Option<Vec<u8>
         Reply::Absent(_) => return None,
         other => panic!("{other:?}"),
     };
-    let mut reader = client.open(bucket, key, &view, 0..view.row.size_bytes, None);
+    let data_key = client.key_of(bucket, &view, None).await.unwrap();
+    let mut reader = client.open(bucket, key, &view, 0..view.row.size_bytes, data_key);
     let mut bytes = Vec::new();
     while let Some(piece) = reader.next().await {
         let piece: Bytes = piece.unwrap();

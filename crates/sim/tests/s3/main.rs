@@ -27,6 +27,7 @@ mod multipart;
 mod objects;
 mod policies;
 mod proxies;
+mod resealing;
 mod routes;
 mod tags;
 mod versions;

@@ -301,6 +301,7 @@ impl Content {
             made: 1,
             envelope: None,
             is_compressed: false,
+            kek: None,
         }
     }
 

@@ -12,15 +12,21 @@ use std::str::FromStr;
 pub enum JobCommand {
     /// Lists standing work and one-off jobs with state, progress and who changed them last.
     List,
-    /// Applies lifecycle rules or writes inventory reports now. Gateways do both by themselves after each midnight UTC.
+    /// Applies lifecycle rules or writes inventory reports now, as gateways do after each midnight UTC; or encrypts objects.
     ///
     /// Example: plinth job start inventory --bucket sales
     Start {
         /// What to do.
-        job: DailyJob,
+        job: StartedJob,
         /// Only for this bucket. Its weekly reports are then written whether or not they are due.
         #[arg(long)]
         bucket: Option<String>,
+        /// With encrypt and --bucket: only keys that begin with this.
+        #[arg(long, requires = "bucket")]
+        prefix: Option<String>,
+        /// With encrypt: what is encrypted already is written again too, under new keys. For keys that have leaked.
+        #[arg(long)]
+        new_keys: bool,
         /// Why: `job list` shows it.
         #[arg(long, default_value = "")]
         reason: String,
@@ -81,11 +87,13 @@ pub enum JobCommand {
 
 /// The jobs that `job start` orders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum DailyJob {
+pub enum StartedJob {
     /// Expires versions and aborts uploads by the rules of their buckets.
     Lifecycle,
     /// Writes inventory reports.
     Inventory,
+    /// Encrypts the objects and uploads that are stored in clear.
+    Encrypt,
 }
 
 /// Garbage collection commands. Pause and resume are short for `job … garbage`.

@@ -1,0 +1,188 @@
+//! The job that encrypts what is stored in clear, or gives objects new DEKs. Gateways do it: they have the keys and the data.
+//!
+//! In each bucket it takes the open uploads first and the versions then, so an upload that is completed meanwhile is met.
+
+use crate::orders::time_of;
+use crate::runner::{Next, Progress, Step, Worker};
+use crate::tour::{self, Stop};
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, try_join_all};
+use plinth_client::{Client, Resealing};
+use plinth_protocol::encryption::{EncryptCursor, EncryptPlace, Encryption};
+use plinth_protocol::meta::{JobKind, LIST_ENTRIES_MAX, UploadsQuery};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::versions::{VersionEntry, VersionsQuery};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{Failure, FailureKind};
+use std::sync::{Mutex, PoisonError};
+use tokio::time::Instant;
+
+/// Most objects of one step. They are written at the same time.
+const OBJECTS_AT_A_TIME: usize = 32;
+/// A step takes no further object once it has so many bytes.
+const STEP_BYTES: u64 = 16 << 20;
+/// How often an object is tried that changes meanwhile.
+const TRIES_MAX: u32 = 3;
+
+/// Seals objects under new DEKs.
+pub struct EncryptWorker;
+
+impl Worker for EncryptWorker {
+    fn kind(&self) -> JobKind {
+        JobKind::Encrypt
+    }
+
+    fn step<'a>(
+        &'a self,
+        client: &'a Client,
+        cursor: Option<Bytes>,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Step, Failure>> {
+        Box::pin(async move {
+            let mut cursor = cursor.map_or(Ok(EncryptCursor::default()), |bytes| EncryptCursor::decode(&bytes))?;
+            let has_more = match tour::bucket(client, None, &mut cursor.tour).await? {
+                Some(Stop::At(bucket)) => {
+                    let pass = Pass { client, bucket: &bucket, progress, due: Mutex::new(Instant::now()) };
+                    let page = match cursor.place.is_at_versions {
+                        true => pass.versions(&mut cursor).await,
+                        false => pass.upload(&mut cursor).await.map(|()| true),
+                    };
+                    page.or_else(
+                        |failure| if failure.kind == FailureKind::NotFound { Ok(false) } else { Err(failure) },
+                    )?
+                }
+                Some(Stop::Gone) => false,
+                None if cursor.failed > 0 => return Err(Failure::new(FailureKind::Invalid, result(&cursor))),
+                None => {
+                    progress.tell(cursor.tour.done, Some(cursor.tour.done), "objects");
+                    return Ok(Step { bytes: 0, next: Next::Done(result(&cursor)) });
+                }
+            };
+            if !has_more {
+                cursor.place = EncryptPlace::default();
+                tour::leave(&mut cursor.tour, progress);
+            }
+            // The pass has kept the rate by itself.
+            Ok(Step { bytes: 0, next: Next::GoOn(cursor.to_bytes()) })
+        })
+    }
+}
+
+fn result(cursor: &EncryptCursor) -> String {
+    let mut text = format!("{} objects encrypted under new keys", cursor.sealed);
+    if cursor.of_customers > 0 {
+        text += &format!("; {} of SSE-C were left: only their owners can copy them", cursor.of_customers);
+    }
+    if cursor.failed > 0 {
+        text += &format!(
+            "; {} objects or uploads were not: see encrypt_failed in the log, and start it again",
+            cursor.failed
+        );
+    }
+    text
+}
+
+/// One step in one bucket.
+struct Pass<'a> {
+    client: &'a Client,
+    bucket: &'a BucketRow,
+    progress: &'a Progress,
+    /// When the bytes so far are paid for, at the job's rate.
+    due: Mutex<Instant>,
+}
+
+impl<'a> Pass<'a> {
+    fn resealing(&self, is_for_all: bool) -> Resealing<'a, impl Fn(u64) -> tokio::time::Sleep + '_> {
+        let pace = |bytes| {
+            let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+            *due += self.progress.rate().map(|rate| time_of(bytes, rate)).unwrap_or_default();
+            tokio::time::sleep_until(*due)
+        };
+        Resealing { client: self.client, bucket: self.bucket.bucket, is_for_all, pace }
+    }
+
+    /// Does the next open upload.
+    async fn upload(&self, cursor: &mut EncryptCursor) -> Result<(), Failure> {
+        let (bucket, prefix, place) = (self.bucket.bucket, cursor.prefix.clone(), &mut cursor.place);
+        let (after_key, after_upload) = (place.key.clone(), place.upload);
+        let query = UploadsQuery { bucket, prefix, delimiter: None, after_key, after_upload, limit: 1 };
+        let Some(open) = self.client.uploads(query).await?.uploads.pop() else {
+            *place = EncryptPlace { is_at_versions: true, ..EncryptPlace::default() };
+            return Ok(());
+        };
+        match self.resealing(cursor.is_for_all).upload(&open).await {
+            // It has become an object, or a part has been sent again.
+            Err(failure) if failure.kind == FailureKind::Conflict && place.tries + 1 < TRIES_MAX => place.tries += 1,
+            done => {
+                cursor.failed += u64::from(self.judge(&open.key, done)?.is_none());
+                *place = EncryptPlace { key: Some(open.key), upload: Some(open.upload), ..EncryptPlace::default() };
+            }
+        }
+        Ok(())
+    }
+
+    /// Does the next versions; returns whether the bucket has more.
+    async fn versions(&self, cursor: &mut EncryptCursor) -> Result<bool, Failure> {
+        let is_for_all = cursor.is_for_all;
+        let query = VersionsQuery {
+            bucket: self.bucket.bucket,
+            prefix: cursor.prefix.clone(),
+            delimiter: None,
+            after: cursor.place.key.clone(),
+            after_version: None,
+            after_modified: cursor.place.modified,
+            limit: if cursor.place.is_dense { 2 * OBJECTS_AT_A_TIME as u32 } else { LIST_ENTRIES_MAX },
+        };
+        let page = self.client.versions(query).await?;
+        let (mut chosen, mut bytes, mut passed) = (Vec::new(), 0u64, 0);
+        for entry in &page.entries {
+            if chosen.len() == OBJECTS_AT_A_TIME || bytes >= STEP_BYTES {
+                break;
+            }
+            passed += 1;
+            match entry.row.encryption {
+                _ if entry.row.marker => {}
+                Some(_) if !is_for_all => {}
+                Some(Encryption::Customer) => cursor.of_customers += 1,
+                _ => {
+                    bytes = bytes.saturating_add(entry.row.size_bytes);
+                    chosen.push(self.version(entry, is_for_all));
+                }
+            }
+        }
+        cursor.place.is_dense = !chosen.is_empty();
+        for done in try_join_all(chosen).await? {
+            cursor.sealed += u64::from(done == Some(true));
+            cursor.failed += u64::from(done.is_none());
+        }
+        let passed = &page.entries[..passed];
+        tour::advance(&mut cursor.tour, passed.iter().filter(|entry| !entry.row.marker).count() as u64, self.progress);
+        if let Some(last) = passed.last() {
+            (cursor.place.key, cursor.place.modified) = (Some(last.key.clone()), Some(last.row.modified));
+        }
+        Ok(page.more || passed.len() < page.entries.len())
+    }
+
+    /// Returns whether a version has been sealed anew; nothing if it should have been.
+    async fn version(&self, entry: &VersionEntry, is_for_all: bool) -> Result<Option<bool>, Failure> {
+        let (resealing, mut tries) = (self.resealing(is_for_all), 1);
+        loop {
+            match resealing.object(&entry.key, entry.row.version_id()).await {
+                Err(failure) if failure.kind == FailureKind::Conflict && tries < TRIES_MAX => tries += 1,
+                done => return self.judge(&entry.key, done),
+            }
+        }
+    }
+
+    /// Returns nothing for a failure of this object alone: it must not hold up the others.
+    fn judge<T>(&self, key: &str, done: Result<T, Failure>) -> Result<Option<T>, Failure> {
+        use FailureKind::{Conflict, Corrupt, Denied, Invalid, NotFound};
+        match done {
+            Err(failure) if matches!(failure.kind, Conflict | Corrupt | Denied | Invalid | NotFound) => {
+                tracing::warn!(event = "encrypt_failed", bucket = self.bucket.name, key, %failure, "not encrypted");
+                Ok(None)
+            }
+            done => done.map(Some),
+        }
+    }
+}
