@@ -10,6 +10,7 @@ import wire
 from faults import FaultTest
 from load import MIB
 from polling import until
+from test_lifecycle import connect
 
 SIZES = [4097, 65_492, 200_000, 600_000, MIB]
 
@@ -110,16 +111,22 @@ class TestAllMetadataLost(FaultTest):
         s3.put_parts("old", "parts", parts)
         objects["parts"] = b"".join(parts)
         s3.put_parts("old", "inline-end", [parts[0], b"only in the metadata"])
+        boto = connect(cluster)
+        boto.put_bucket_tagging(Bucket="old", Tagging={"TagSet": [{"Key": "plinth:compression", "Value": "zstd"}]})
+        objects["compressed"] = os.urandom(300_000).hex().encode()
+        boto.put_object(Bucket="old", Key="compressed", Body=objects["compressed"])
         until(lambda: cluster.command("status")["owed_stripes"] == 0, "nothing is owed")
         rescue, disks = cluster.folder / "rescue", cluster.disk_folders()[2:]
         assert "in use" in cluster.offline("recover", "scan", "--to", rescue, *disks)[1]["message"]
         cluster.kill_all()
+        kms = ["--kms", shutil.copy(cluster.of_role("meta")[0].folder / "plinth.toml", cluster.folder / "kept.toml")]
         for node in cluster.of_role("meta"):
             shutil.rmtree(node.folder)
 
         before = {file: file.stat().st_mtime_ns for disk in disks for file in disk.iterdir()}
         assert cluster.offline("recover", "scan", "--to", disks[0] / "here", *disks)[0] == 6
-        code, report = cluster.offline("recover", "scan", "--to", rescue, *disks)
+        assert "--kms" in cluster.offline("recover", "scan", "--to", rescue, *disks)[1]["message"]
+        code, report = cluster.offline("recover", "scan", "--to", rescue, *kms, *disks)
         assert (code, report["objects"], report["renamed"]) == (9, len(objects), len(hostile)), report
         assert cluster.offline("recover", "scan", "--to", rescue, *disks)[0] == 6, "nothing is overwritten"
         assert before == {file: file.stat().st_mtime_ns for disk in disks for file in disk.iterdir()}
@@ -141,6 +148,12 @@ class TestAllMetadataLost(FaultTest):
         assert [key for key, content in objects.items() if s3.get("new", key) != content] == []
 
         # With too few disks there are fewer objects, and never wrong bytes.
-        code, report = cluster.offline("recover", "scan", "--to", cluster.folder / "few", *disks[:2])
+        code, report = cluster.offline("recover", "scan", "--to", cluster.folder / "few", *kms, *disks[:2])
         assert code == 9 and report["unreadable"] > 0, report
         assert not list((cluster.folder / "few").glob("objects/*/parts"))
+
+        # Disks without the KMS are of no use.
+        for key in (cluster.folder / "kms").iterdir():
+            key.unlink()
+        report = cluster.offline("recover", "scan", "--to", cluster.folder / "stolen", *kms, *disks)[1]
+        assert report["bytes"] == 0 and report["without_key"] == report["unreadable"] > 0, report

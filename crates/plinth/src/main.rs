@@ -184,9 +184,10 @@ fn dispatch(cli: Cli) -> Result<Option<Report>, Error> {
             process::allow_open_files();
             fsck::run(&args).map(Some)
         }
-        Action::Recover(scan::RecoverCommand::Scan { to, disks }) => {
+        Action::Recover(scan::RecoverCommand::Scan { to, kms, disks }) => {
             process::allow_open_files();
-            scan::run(&disks, &to).map(Some)
+            let unlocker = kms.map(|file| scan::Unlocker::open(&load(&file)?, runtime(1)?)).transpose()?;
+            scan::run(&disks, &to, unlocker).map(Some)
         }
         Action::Operate(operator::Command::Census(CensusCommand::Compare { stripes, fragments, key_file })) => {
             process::allow_open_files();

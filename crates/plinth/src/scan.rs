@@ -4,6 +4,7 @@
 //! docs/operations/lost-metadata.md is the procedure, and says what can't be known.
 
 mod disks;
+mod keys;
 mod versions;
 
 use crate::operator::Report;
@@ -21,6 +22,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use versions::{Piece, Version, versions};
 
+pub use keys::Unlocker;
+
 /// The list of everything that was found. It is there once the scan has ended.
 const MANIFEST: &str = "manifest.jsonl";
 /// The folder of files that are named by a number, not by their key.
@@ -34,11 +37,14 @@ pub enum RecoverCommand {
     /// Objects of up to 4 KiB, names of buckets and headers of objects are not on the disks. Objects that were deleted
     /// lately come back. Exits 9 where something is doubtful or can't be read.
     ///
-    /// Example: plinth recover scan --to /rescue /mnt/s*/d*
+    /// Example: plinth recover scan --to /rescue --kms m1/plinth.toml /mnt/s*/d*
     Scan {
         /// The folder to write to; must be empty or absent.
         #[arg(long, value_name = "DIR")]
         to: PathBuf,
+        /// The configuration of a metadata node, or a copy of it. Its KMS opens what is encrypted.
+        #[arg(long, value_name = "FILE")]
+        kms: Option<PathBuf>,
         /// The folders of all disks that are left.
         #[arg(required = true)]
         disks: Vec<PathBuf>,
@@ -52,6 +58,7 @@ struct Counts {
     older: u64,
     renamed: u64,
     unreadable: u64,
+    without_key: u64,
     disk_problems: u64,
     bytes: u64,
 }
@@ -65,7 +72,7 @@ struct Export<'a> {
 }
 
 /// Scans disks and writes what they hold.
-pub fn run(paths: &[PathBuf], to: &Path) -> Result<Report, Error> {
+pub fn run(paths: &[PathBuf], to: &Path, mut unlocker: Option<Unlocker>) -> Result<Report, Error> {
     let failed = |error| file_error(to, error);
     let manifest = to.join(MANIFEST);
     let occupied = |why: &str| Err(Error::new(ErrorCode::Occupied, format!("{} {why}", to.display())));
@@ -79,8 +86,9 @@ pub fn run(paths: &[PathBuf], to: &Path) -> Result<Report, Error> {
     if !files::is_blank(&files::list(to).map_err(failed)?) {
         return occupied("is not empty");
     }
-    let (disks, keys) = Disks::scan(paths)?;
-    let counts = Counts { disk_problems: disks.problems(), ..Counts::default() };
+    let (disks, keys) = Disks::scan(paths, unlocker.as_mut())?;
+    let without_key = keys.values().flatten().filter(|found| found.lacks_key()).count() as u64;
+    let counts = Counts { disk_problems: disks.problems(), without_key, ..Counts::default() };
     let mut export = Export { to, disks, counts, files: 0 };
     let written = files::write_secret_by(&manifest, |out| {
         files::make_folder(&to.join(NUMBERED))?;
@@ -88,7 +96,7 @@ pub fn run(paths: &[PathBuf], to: &Path) -> Result<Report, Error> {
         files::sync_file_system(to)
     });
     written.map_err(failed)?;
-    Ok(report(&export.counts, &manifest))
+    Ok(report(&export.counts, &manifest, unlocker.and_then(|unlocker| unlocker.first_failure)))
 }
 
 impl Export<'_> {
@@ -109,7 +117,7 @@ impl Export<'_> {
             self.files += 1;
             let mut file = format!("{NUMBERED}/{}", self.files);
             let path = self.to.join(&file);
-            let Some(sha256) = self.write_version(&path, &version, found)? else {
+            let Some((sha256, bytes)) = self.write_version(&path, &version, found)? else {
                 self.counts.unreadable += 1;
                 files::remove(&path)?;
                 writeln!(out, "{}", line("unreadable"))?;
@@ -126,7 +134,7 @@ impl Export<'_> {
                 (false, false) => ("doubtful", &mut self.counts.doubtful),
             };
             *count += 1;
-            self.counts.bytes += version.bytes;
+            self.counts.bytes += bytes;
             if !has_object {
                 let named = format!("{class}/{bucket}/{key}");
                 // The file system may refuse a name, too: it is too long, or another key is a file on its way.
@@ -137,26 +145,59 @@ impl Export<'_> {
             }
             has_object |= version.doubts.is_empty();
             let mut line = line(class);
+            line["bytes"] = json!(bytes);
             (line["file"], line["sha256"], line["doubts"]) = (json!(file), json!(sha256), json!(version.doubts));
             writeln!(out, "{line}")?;
         }
         Ok(())
     }
 
-    /// Writes a file and returns its SHA-256; none where a disk no longer gives what it gave to the scan.
-    fn write_version(&mut self, file: &Path, version: &Version, found: &[Found]) -> io::Result<Option<String>> {
-        let mut sha256 = None;
+    /// Writes a file and returns its SHA-256 and size; none where a disk no longer gives what it gave to the scan, or where
+    /// that does not open or decompress.
+    fn write_version(&mut self, file: &Path, version: &Version, found: &[Found]) -> io::Result<Option<(String, u64)>> {
+        let mut written = None;
         files::write_secret_by(file, |out| {
-            let mut hash = digest::Context::new(&digest::SHA256);
-            for at in &version.pieces {
-                let Ok(bytes) = self.disks.read(&found[*at]) else { return Ok(()) };
-                hash.update(&bytes);
-                out.write_all(&bytes)?;
+            let mut out = Hashed { out, hash: digest::Context::new(&digest::SHA256), bytes: 0, has_failed: false };
+            let is_compressed = |at: &usize| found[*at].piece().is_compressed;
+            for run in version.pieces.chunk_by(|one, next| is_compressed(one) == is_compressed(next)) {
+                let mut copy = |to: &mut dyn Write| {
+                    run.iter().try_for_each(|at| to.write_all(&self.disks.read(&found[*at]).map_err(io::Error::other)?))
+                };
+                let copied = if is_compressed(&run[0]) {
+                    let mut frames = zstd::stream::zio::Writer::new(&mut out, zstd::stream::raw::Decoder::new()?);
+                    copy(&mut frames).and_then(|()| frames.finish())
+                } else {
+                    copy(&mut out)
+                };
+                if let Err(error) = copied {
+                    return if out.has_failed { Err(error) } else { Ok(()) };
+                }
             }
-            sha256 = Some(hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect());
+            written = Some((out.hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect(), out.bytes));
             Ok(())
         })?;
-        Ok(sha256)
+        Ok(written)
+    }
+}
+
+/// A file, and what has been written to it.
+struct Hashed<'a> {
+    out: &'a mut dyn Write,
+    hash: digest::Context,
+    bytes: u64,
+    has_failed: bool,
+}
+
+impl Write for Hashed<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.out.write_all(bytes).inspect_err(|_| self.has_failed = true)?;
+        self.hash.update(bytes);
+        self.bytes += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -165,13 +206,14 @@ fn is_plain_path(key: &str) -> bool {
     !key.contains(char::is_control) && key.split('/').all(|name| !matches!(name, "" | "." | ".."))
 }
 
-fn report(counts: &Counts, manifest: &Path) -> Report {
+fn report(counts: &Counts, manifest: &Path, kms_failure: Option<String>) -> Report {
     let lines = [
         ("objects", counts.objects, "the newest write of a key that seems complete"),
         ("doubtful", counts.doubtful, "newer or only writes that may be incomplete or mixed"),
         ("  renamed", counts.renamed, "of both kinds are in numbered/: their key can't be the file's name"),
         ("older", counts.older, "earlier writes, in numbered/"),
-        ("unreadable", counts.unreadable, "stripes with too few fragments: lost, or left by failed uploads"),
+        ("unreadable", counts.unreadable, "stripes that are lost, or were left by failed uploads"),
+        ("  without key", counts.without_key, kms_failure.as_deref().unwrap_or("of them are sealed, and don't open")),
         ("disk problems", counts.disk_problems, "plinth fsck names them"),
     ];
     let lines = lines.map(|(label, count, meaning)| format!("{label:<14}{count:>12}  {meaning}\n")).concat();

@@ -1,5 +1,6 @@
 //! What the disks of a stopped cluster hold, by the owners that the fragments name.
 
+use super::keys::{Unlocked, Unlocker};
 use super::versions::Piece;
 use plinth_client::decode_stripe;
 use plinth_journal::Disk;
@@ -17,18 +18,24 @@ pub struct Found {
     stripe: StripeRef,
     /// The index of each fragment, and the position of its disk.
     copies: Vec<(u8, usize)>,
+    unlocked: Option<Unlocked>,
 }
 
 /// The stripes of each key, in the order of their ids.
 pub type Keys = BTreeMap<(BucketId, String), Vec<Found>>;
 
 impl Found {
+    /// Returns whether the stripe is sealed, and none of its fragments has a key that opens.
+    pub fn lacks_key(&self) -> bool {
+        self.stripe.sealing.is_some() && self.unlocked.is_none()
+    }
+
     /// Returns what is known of the stripe.
     pub fn piece(&self) -> Piece {
         let indexes: BTreeSet<u8> = self.copies.iter().map(|(index, _)| *index).collect();
         let stripe = &self.stripe;
         // This version writes no other stripes, and could not open them.
-        let is_plain = stripe.plain_bytes.is_none() && stripe.sealing.is_none() && stripe.pack_offset.is_none();
+        let is_plain = stripe.plain_bytes.is_none() && stripe.pack_offset.is_none() && !self.lacks_key();
         Piece { is_readable: is_plain && indexes.len() >= usize::from(stripe.data_count()), ..self.piece }
     }
 }
@@ -38,7 +45,7 @@ pub struct Disks(Vec<ScannedDisk<Box<dyn Disk>>>);
 
 impl Disks {
     /// Reads and verifies all disks.
-    pub fn scan(paths: &[PathBuf]) -> Result<(Disks, Keys), Error> {
+    pub fn scan(paths: &[PathBuf], mut unlocker: Option<&mut Unlocker>) -> Result<(Disks, Keys), Error> {
         let refused = |path: &PathBuf, why: String| {
             Error::new(ErrorCode::NotChecked, format!("{}: {why}; leave it out", path.display()))
         };
@@ -54,8 +61,12 @@ impl Disks {
         }
         let (mut disks, mut keys) = (Vec::new(), Keys::new());
         for (at, (disk, path)) in opened.into_iter().zip(paths).enumerate() {
-            let scanned = scan_disk(disk, &mut |header| note(&mut keys, at, header));
+            let scanned = scan_disk(disk, &mut |header| note(&mut keys, at, header, unlocker.as_deref_mut()));
             disks.push(scanned.map_err(|error| refused(path, error.to_string()))?);
+            if unlocker.is_none() && keys.values().flatten().any(Found::lacks_key) {
+                let text = "the disks hold encrypted objects: name the configuration of a metadata node with --kms";
+                return Err(Error::new(ErrorCode::Invalid, text));
+            }
         }
         Ok((Disks(disks), keys))
     }
@@ -74,12 +85,15 @@ impl Disks {
                 fragments.extend(self.0[disk].frames(found.stripe.fragment(index)).map(|frames| (index, frames)));
             }
         }
-        decode_stripe(&found.stripe, &fragments, None, (None, 0)).map_err(|failure| failure.text)
+        let (key, Piece { part, offset, .. }) = (found.unlocked.as_ref().and_then(Unlocked::key), found.piece);
+        decode_stripe(&found.stripe, &fragments, key.as_ref(), (part.map(|(_, number)| number), offset))
+            .map_err(|failure| failure.text)
     }
 }
 
-fn note(keys: &mut Keys, disk: usize, header: FragmentHeader) {
-    let FragmentHeader { fragment, stripe, owner: Some(owner), made, .. } = header else { return };
+fn note(keys: &mut Keys, disk: usize, header: FragmentHeader, unlocker: Option<&mut Unlocker>) {
+    let unlocked = unlocker.and_then(|unlocker| unlocker.unlock(&header));
+    let FragmentHeader { fragment, stripe, owner: Some(owner), made, is_compressed, .. } = header else { return };
     let piece = Piece {
         stripe: stripe.stripe,
         part: owner.upload.zip(owner.part),
@@ -87,6 +101,7 @@ fn note(keys: &mut Keys, disk: usize, header: FragmentHeader) {
         bytes: stripe.payload_bytes,
         is_full: is_full(&stripe),
         is_readable: false,
+        is_compressed,
         made,
     };
     // Fragments that disagree about their stripe are never decoded together.
@@ -97,11 +112,13 @@ fn note(keys: &mut Keys, disk: usize, header: FragmentHeader) {
     let known = keys.entry((owner.bucket, owner.key)).or_insert_with(|| Vec::with_capacity(1));
     let at = known.binary_search_by_key(&order(&piece, &stripe), |found| order(&found.piece, &found.stripe));
     let at = at.unwrap_or_else(|at| {
-        known.insert(at, Found { piece, stripe, copies: Vec::new() });
+        known.insert(at, Found { piece, stripe, copies: Vec::new(), unlocked: None });
         at
     });
     known[at].copies.push((fragment.index, disk));
-    // A fragment that was rebuilt has the time of its repair.
+    // A fragment that was rebuilt has the time of its repair, and may know nothing of keys and compression.
+    known[at].unlocked = known[at].unlocked.take().or(unlocked);
+    known[at].piece.is_compressed |= is_compressed;
     known[at].piece.made = known[at].piece.made.min(made);
 }
 

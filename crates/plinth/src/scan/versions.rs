@@ -25,6 +25,8 @@ pub struct Piece {
     pub is_full: bool,
     /// Whether enough of its fragments are whole.
     pub is_readable: bool,
+    /// Whether its object or part is. Offset and bytes are those that are stored.
+    pub is_compressed: bool,
     /// When its oldest fragment was written.
     pub made: u64,
 }
@@ -71,7 +73,7 @@ pub fn versions(pieces: &[Piece]) -> Vec<Version> {
         }
     }
     for parts in uploads.into_values() {
-        join_parts(parts, &mut all);
+        join_parts(pieces, parts, &mut all);
     }
     all.sort_by_key(|version| std::cmp::Reverse(version.made));
     all
@@ -118,7 +120,7 @@ fn join_stripes(pieces: &[Piece], mut members: Vec<usize>) -> Vec<Version> {
 }
 
 /// Joins the best write of each part of an upload. The other writes stay by themselves.
-fn join_parts(parts: Vec<(u16, Vec<Version>)>, all: &mut Vec<Version>) {
+fn join_parts(pieces: &[Piece], parts: Vec<(u16, Vec<Version>)>, all: &mut Vec<Version>) {
     let (mut object, mut sizes) = (Version::default(), Vec::new());
     for (expected, (number, mut writes)) in (1u32..).zip(parts) {
         writes.sort_by_key(|write| (write.doubts.is_empty(), write.made));
@@ -141,7 +143,8 @@ fn join_parts(parts: Vec<(u16, Vec<Version>)>, all: &mut Vec<Version>) {
     let Some((&last, inner)) = sizes.split_last() else { return };
     // Clients cut an object into equal parts and a shorter one.
     let is_shorter = inner.len() > 1 && inner.iter().all(|size| *size == inner[0] && last < *size);
-    if last >= INNER_PART_BYTES_MIN && !is_shorter {
+    let is_compressed = object.pieces.last().is_some_and(|at| pieces[*at].is_compressed);
+    if last >= INNER_PART_BYTES_MIN && !is_shorter || is_compressed {
         object.doubts.insert(Doubt::MayBeCutShort);
     }
     all.push(object);
@@ -159,7 +162,16 @@ mod tests {
     fn written(stripes: &[(u64, u64, u64)]) -> Vec<Piece> {
         let piece = |(made, &(writer, offset, bytes))| {
             let (stripe, offset) = (StripeId::new(WriterId(writer), made, 0), offset * FULL);
-            Piece { stripe, part: None, offset, bytes, is_full: bytes == FULL, is_readable: true, made }
+            Piece {
+                stripe,
+                part: None,
+                offset,
+                bytes,
+                is_full: bytes == FULL,
+                is_readable: true,
+                is_compressed: false,
+                made,
+            }
         };
         (0..).zip(stripes).map(piece).collect()
     }
