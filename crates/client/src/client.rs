@@ -7,7 +7,7 @@ use crate::config::{ClientConfig, META_CALLS_MAX, REBUILD_BYTES_MAX};
 use crate::counters::{CounterSnapshot, Counters};
 use crate::directory_copy::DirectoryCopy;
 use crate::health::{ExtraShare, Percentile95, Uptime};
-use crate::keks::Keks;
+use crate::kek_cache::Keks;
 use crate::readers::Readers;
 use crate::share::{Shared, Tenant};
 use crate::times::GroupTimes;

@@ -1,76 +1,26 @@
-//! The KEKs that a client has borrowed from the system group's leader, and the DEKs that it makes and opens with them.
+//! Borrowing KEKs from the system group's leader, and making and opening DEKs with them.
 //!
 //! A KEK is kept for as long as its lender has said, and is asked for again in the background after half of that. So while
 //! the KMS is down, reads and writes go on until that time is over; then both fail with `Unavailable`.
 
 use crate::client::{Client, unexpected};
+use crate::kek_cache::{Entry, Loan, Name};
 use crate::sealing::{CustomerKey, DataKey, Kek, Protection};
 use plinth_iam::kms::SecretKey;
 use plinth_protocol::encryption::{Envelope, KekQuery, KekScope};
 use plinth_protocol::map::FEATURE_LEVEL_SEVEN;
 use plinth_protocol::meta::{Command, ObjectView, Query, RefusalKind, Reply};
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM};
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-/// Most KEKs that are remembered; beyond them the memory starts anew.
-const KEKS_MAX: usize = 100_000;
 /// How long the question for a KEK may take.
 const KEK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a failure is the answer to the same question, and the pause between two tries to renew a KEK.
 const FAILURE_FOR: Duration = Duration::from_secs(1);
 /// Longest time that a KEK is kept, whatever its lender says.
 pub const KEK_KEEP_MAX: Duration = Duration::from_secs(3600);
-
-/// A scope, and a version or the one for new keys.
-type Name = (KekScope, Option<u32>);
-
-/// An answer, and until when it counts.
-#[derive(Clone)]
-struct Loan {
-    kek: Result<Arc<Kek>, Failure>,
-    until: Instant,
-    renew: Instant,
-}
-
-enum Entry {
-    /// All who want it wait for one question.
-    Asking(Arc<OnceCell<Loan>>),
-    Known(Loan),
-}
-
-/// The borrowed KEKs.
-#[derive(Default)]
-pub(crate) struct Keks(Mutex<BTreeMap<Name, Entry>>);
-
-impl Keks {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Wipes what has been kept for long enough.
-    pub(crate) fn forget_old(&self) {
-        let now = Instant::now();
-        self.lock().retain(|_, entry| match entry {
-            Entry::Asking(asking) => Arc::strong_count(asking) > 1,
-            Entry::Known(loan) => loan.until > now,
-        });
-    }
-
-    fn keep(&self, (scope, version): Name, loan: &Loan) {
-        let mut known = self.lock();
-        if known.len() >= KEKS_MAX {
-            known.clear();
-        }
-        if let Ok(kek) = &loan.kek {
-            known.insert((scope, Some(kek.version)), Entry::Known(loan.clone()));
-        }
-        known.insert((scope, version), Entry::Known(loan.clone()));
-    }
-}
 
 impl Client {
     /// Returns a version of a KEK, or without one that for new keys.

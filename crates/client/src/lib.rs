@@ -35,6 +35,7 @@ mod filling;
 mod health;
 mod hints;
 mod holds;
+mod kek_cache;
 mod keks;
 mod layout;
 mod list;

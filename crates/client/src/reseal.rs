@@ -5,9 +5,10 @@
 use crate::client::{Client, unexpected};
 use crate::sealing::{DataKey, Protection};
 use crate::write::Storing;
-use plinth_protocol::encryption::{Envelope, Reseal, ResealTarget};
+use plinth_protocol::encryption::Envelope;
 use plinth_protocol::meta::{JobCommand, ObjectQuery, ObjectView, Outcome, PartsQuery, Query, Reply, UploadEntry};
 use plinth_protocol::object::{Body, Checksum, Content, Etag, ObjectBody, ObjectRow, PartRow, PartSpan, StoredHeaders};
+use plinth_protocol::reseal::{Reseal, ResealTarget};
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::{BucketId, Failure, FailureKind, UploadId, VersionId};
 use std::time::Duration;

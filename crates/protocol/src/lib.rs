@@ -34,6 +34,7 @@ pub mod meta;
 pub mod object;
 pub mod quota;
 pub mod repair;
+pub mod reseal;
 mod rights;
 pub mod rpc;
 pub mod scrub;

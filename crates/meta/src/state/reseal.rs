@@ -6,9 +6,10 @@ use super::objects::Stored;
 use super::store::{Family, View};
 use super::{StateError, history};
 use plinth_protocol::VersionId;
-use plinth_protocol::encryption::{Envelope, Reseal, ResealTarget};
+use plinth_protocol::encryption::Envelope;
 use plinth_protocol::meta::{Outcome, RefusalKind};
 use plinth_protocol::object::{Body, Content, ObjectBody, ObjectRow, PartRow};
+use plinth_protocol::reseal::{Reseal, ResealTarget};
 
 fn is_named(envelope: &Option<Box<Envelope>>, key: Option<u64>) -> bool {
     envelope.as_ref().map(|envelope| envelope.key) == key

@@ -10,7 +10,6 @@ use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::garbage::Garbage;
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
-use plinth_protocol::encryption::EncryptCursor;
 use plinth_protocol::inventory::InventoryCursor;
 use plinth_protocol::lifecycle::{BucketTour, LifecycleCursor};
 use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE};
@@ -19,6 +18,7 @@ use plinth_protocol::meta::{
     JobRow, JobState, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply, ShardStat,
 };
 use plinth_protocol::object::{BucketState, KEY_BYTES_MAX};
+use plinth_protocol::reseal::EncryptCursor;
 use plinth_protocol::wire::Wire;
 use serde_json::{Value, json};
 use std::io::{IsTerminal, Write};

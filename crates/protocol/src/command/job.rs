@@ -66,7 +66,7 @@ choice! {
         260 => Expire(crate::versions::Expire),
         /// Delivers, tests, replays or drops the events of a queue.
         270 => ChangeQueue(crate::events::ChangeQueue),
-        300 => Reseal(Box<crate::encryption::Reseal>),
+        300 => Reseal(Box<crate::reseal::Reseal>),
     }
 }
 

@@ -9,6 +9,7 @@ use plinth_protocol::encryption::*;
 use plinth_protocol::lifecycle::BucketTour;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::*;
+use plinth_protocol::reseal::*;
 
 const LEVEL: &str = "level 7";
 const SCOPE: KekScope = KekScope::Bucket(BUCKET);
