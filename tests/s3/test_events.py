@@ -126,15 +126,18 @@ class TestWebhooks:
             assert cluster.command("event", "test", "good")["delivered"]
             assert "500" in cluster.command("event", "test", "dead", wanted=8)["error"]
             assert "certificate" in cluster.command("event", "test", "forged", wanted=8)["error"]
+            assert all(row["account"] for row in cluster.command("event", "list")["items"]), "tests leave no row"
             until(lambda: backlog(cluster, "dead")["error"], "a gateway has tried")
             taken = next(n for n in range(99) if s3.once("PUT", "/dead/k", "", b"x" * (n + 1), {})[0] == 503)
             assert len(s3.get("dead", "k")) == taken and backlog(cluster, "dead")["used_ratio"] >= 1
+            assert "E701" in json.dumps(cluster.command("status"))
             s3.put("good", "k", b"x")
             drain(cluster, "good")
             assert_whole_and_in_order(good.received, {"k": 1})
             assert {message["Bucket"] for message in good.received if message.get("Event") == "s3:TestEvent"} == {"good", ""}
             for options in (["--dry-run"], []):
                 assert cluster.command("event", "drop", "dead", *options)["events"] == taken + 1
+            assert "E701" not in json.dumps(cluster.command("status"))
             dead.status = 200
             s3.put("dead", "later", b"x")
             drain(cluster, "dead")

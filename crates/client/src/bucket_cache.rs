@@ -1,11 +1,12 @@
 //! Buckets by name as group 0 had them a moment ago, so that not every request asks it.
 
+use crate::share::Tenant;
 use plinth_protocol::BucketId;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::object::BucketRow;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,6 +21,8 @@ const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 /// What a document counts with beside its bytes.
 const DOCUMENT_ENTRY_BYTES: usize = 128;
 
+/// Is told for whom a document was fetched, and its bytes.
+type DocumentMeter = Box<dyn Fn(&Tenant, u64) + Send + Sync>;
 type DocumentKey = (BucketId, DocumentKind);
 
 /// A decoded document.
@@ -51,6 +54,7 @@ impl Documents {
 pub(crate) struct BucketCache {
     entries: Mutex<HashMap<String, (Arc<BucketRow>, Instant)>>,
     documents: Mutex<Documents>,
+    pub(crate) meter: OnceLock<DocumentMeter>,
 }
 
 impl BucketCache {

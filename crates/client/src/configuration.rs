@@ -2,6 +2,7 @@
 
 use crate::client::{Client, unexpected};
 use crate::saga;
+use crate::share::Tenant;
 use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, DocumentsPage, DocumentsQuery};
 use plinth_protocol::meta::{Outcome, Query, Reply};
 use plinth_protocol::object::BucketRow;
@@ -32,6 +33,11 @@ impl Client {
         }
     }
 
+    /// Has `meter` told the tenant and the bytes whenever [`Client::cached_document`] must fetch. The first meter stays.
+    pub fn meter_documents(&self, meter: impl Fn(&Tenant, u64) + Send + Sync + 'static) {
+        self.inner.buckets.meter.get_or_init(|| Box::new(meter));
+    }
+
     /// Returns a bucket's only document of a kind, at least as new as the row. The system group is asked once for each
     /// revision, and never about a kind that the row does not list.
     pub async fn cached_document<T: Wire + Send + Sync + 'static>(
@@ -51,6 +57,9 @@ impl Client {
             page => page?,
         };
         let Some(document) = page.documents.first() else { return Ok(None) };
+        if let Some(meter) = self.inner.buckets.meter.get() {
+            meter(&self.tenant, document.content.len() as u64);
+        }
         let unreadable = |error| Failure::new(FailureKind::Corrupt, format!("{kind:?} of {}: {error}", bucket.bucket));
         let content = Arc::new(T::decode(&document.content).map_err(unreadable)?);
         self.inner.buckets.put_document((bucket.bucket, kind), page.revision, content.clone(), document.content.len());

@@ -97,6 +97,8 @@ impl Gateway {
             HeaderValue::try_from(hex(&client.draw().to_be_bytes())).expect("digits are a valid header value");
         let admission = Admission::new(config.in_flight_bytes_max);
         let fairness = Fairness::new(config.busy_keeps_percent, metrics.throttled_s.clone());
+        let shares = Arc::clone(&fairness);
+        client.meter_documents(move |tenant, bytes| shares.handle_fetch(tenant, bytes));
         let access_log = AccessLog::new(client.clone(), metrics.clone(), config.region.clone());
         let hasher = Arc::new(Hasher::start());
         let forms = Default::default();

@@ -44,10 +44,13 @@ pub async fn queues(client: &Client, deadline: Instant) -> Result<Vec<(GroupId, 
     Ok(queues)
 }
 
-/// Asks all shards, and sums their queues up.
+/// Asks all shards, and sums their queues up. Operators' tests count only while they wait: their target may not exist.
 pub async fn ask(client: &Client, deadline: Instant) -> Result<Vec<Backlog>, Failure> {
     let mut sums = BTreeMap::<QueueName, Backlog>::new();
     for (group, row) in queues(client, deadline).await? {
+        if row.name.account.is_empty() && row.backlog() == 0 {
+            continue;
+        }
         let QueueName { target, account } = row.name.clone();
         let sum = sums.entry(row.name.clone()).or_insert(Backlog { target, account, ..Backlog::default() });
         let times = client.group_time(group).zip(row.next.at);
@@ -61,6 +64,17 @@ pub async fn ask(client: &Client, deadline: Instant) -> Result<Vec<Backlog>, Fai
         sum.error = sum.error.take().or(row.error.map(|error| error.reason));
     }
     Ok(sums.into_values().collect())
+}
+
+/// Says what it means that some queues are full, if any is.
+pub(crate) fn describe_full(backlogs: &[Backlog]) -> Option<String> {
+    let mut full = backlogs.iter().filter(|backlog| backlog.used_ratio >= 1.0);
+    let Backlog { target, account, .. } = full.next()?;
+    let others = match full.count() {
+        0 => String::new(),
+        count => format!(" (and {count} more)"),
+    };
+    Some(format!("the events of {account} for {target} fill their queue{others}: changes that would add one are refused"))
 }
 
 /// Exports the backlogs.

@@ -298,7 +298,7 @@ mod tests {
             confirmed: true,
             answers: &answers,
             shards: None,
-            jobs: &[],
+            jobs: &[], backlogs: &[],
             demo: false,
             stripes: None,
         };

@@ -412,7 +412,7 @@ impl PartMeasures {
             confirmed: true,
             answers: &answers,
             shards: None,
-            jobs: &[],
+            jobs: &[], backlogs: &[],
             demo: false,
             stripes: None,
         })

@@ -139,7 +139,7 @@ impl Overview {
             answers,
             shards,
             stripes: self.stripes.as_ref(),
-            jobs: &self.jobs,
+            jobs: &self.jobs, backlogs: &self.backlogs,
             demo: false,
         }
     }

@@ -28,6 +28,7 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("D204", &["CRITICAL"]),
     ("D205", &["WARN"]),
     ("D206", &["WARN"]),
+    ("E701", &["CRITICAL"]),
     ("G501", &["CRITICAL"]),
     ("J601", &["WARN"]),
     ("K701", &["WARN"]),
@@ -80,6 +81,8 @@ pub struct Collected<'a> {
     pub stripes: Option<&'a crate::redundancy::Redundancy>,
     /// Unfinished jobs, where they were asked for.
     pub jobs: &'a [JobRow],
+    /// Events that wait for their targets, where they were asked for.
+    pub backlogs: &'a [crate::backlog::Backlog],
     /// Whether the commands to run are a demo's.
     pub demo: bool,
 }
@@ -183,6 +186,9 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     }
     node_reasons(collected, &mut found);
     collected.state_reasons(&mut found);
+    if let Some(text) = crate::backlog::describe_full(collected.backlogs) {
+        found.critical("E701", text, collected.command("event list"), Stops::Nothing);
+    }
     for (text, resume) in jobs::paused(collected.jobs) {
         found.warn("J601", text, collected.command(&resume));
     }

@@ -89,6 +89,11 @@ impl Fairness {
         Ok(meter)
     }
 
+    /// Counts a bucket's document that was fetched for a request, as a download of its size. The next request waits for it.
+    pub fn handle_fetch(&self, tenant: &Tenant, bytes: u64) {
+        self.lock().handle_work(Instant::now(), &tenant.account, Cost { requests: 1, bytes });
+    }
+
     async fn wait(self: Arc<Self>, account: Arc<str>, [of_source, of_size, of_account]: [Queue; 3], cost: Cost) {
         let came = Instant::now();
         let _first = (of_source.lock().await, of_size.lock().await, of_account.lock().await);

@@ -4,6 +4,7 @@
 
 use super::endpoint::{BROKER_MESSAGES_MAX, Endpoint, demand};
 use crate::issuers::Stream;
+use Field::{Fixed, List, Text};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
@@ -27,16 +28,44 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Longest answer of a broker in bytes.
 const ANSWER_BYTES_MAX: u32 = 4 << 20;
+/// Longest name of a broker in bytes, as in the DNS. Each partition holds a copy.
+const HOST_BYTES_MAX: usize = 253;
 /// How long a leader waits for its replicas, in milliseconds.
 const REPLICAS_WAIT_MS: i32 = 8_000;
 const ALL_REPLICAS: i16 = -1;
 
-/// A request and its version.
-type Api = (ApiKey, i16);
-const HANDSHAKE: Api = (ApiKey::SaslHandshake, 1);
-const AUTHENTICATE: Api = (ApiKey::SaslAuthenticate, 0);
-const METADATA: Api = (ApiKey::Metadata, 4);
-const PRODUCE: Api = (ApiKey::Produce, 7);
+/// A field of an answer, as far as it matters for finding the next one.
+enum Field {
+    Fixed(usize),
+    Text,
+    List(&'static [Field]),
+}
+
+/// A request, its version, and the fields of its answer up to the last list.
+type Api = (ApiKey, i16, &'static [Field]);
+const HANDSHAKE: Api = (ApiKey::SaslHandshake, 1, &[Fixed(2), List(&[Text])]);
+const AUTHENTICATE: Api = (ApiKey::SaslAuthenticate, 0, &[]);
+const METADATA: Api = (ApiKey::Metadata, 4, &[Fixed(4), BROKERS, Text, Fixed(4), TOPICS]);
+const PRODUCE: Api = (ApiKey::Produce, 7, &[List(&[Text, List(&[Fixed(30)])])]);
+const BROKERS: Field = List(&[Fixed(4), Text, Fixed(4), Text]);
+const TOPICS: Field = List(&[Fixed(2), Text, Fixed(1), List(&[Fixed(10), REPLICAS, REPLICAS])]);
+const REPLICAS: Field = List(&[Fixed(4)]);
+
+/// Returns what follows the fields, if they are all there. The library allocates for as many entries as a list claims
+/// before it reads one, so it gets only answers that pass this.
+fn skip<'a>(bytes: &'a [u8], fields: &[Field]) -> Option<&'a [u8]> {
+    fields.iter().try_fold(bytes, |bytes, field| match field {
+        Fixed(length) => bytes.get(*length..),
+        Text => {
+            let (length, rest) = bytes.split_first_chunk()?;
+            rest.get(i16::from_be_bytes(*length).max(0) as usize..)
+        }
+        List(entry) => {
+            let (count, rest) = bytes.split_first_chunk()?;
+            (0..i32::from_be_bytes(*count)).try_fold(rest, |rest, _| skip(rest, entry))
+        }
+    })
+}
 
 /// Host and port of a broker.
 type Address = (String, u16);
@@ -115,9 +144,11 @@ impl Kafka {
         let topic = answer.topics.first().ok_or("the broker does not know the topic")?;
         check(topic.error_code)?;
         demand(!topic.partitions.is_empty(), "the topic has no partitions")?;
+        let brokers: BTreeMap<_, _> = answer.brokers.iter().map(|broker| (broker.node_id, broker)).collect();
+        let leaders: BTreeMap<_, _> =
+            topic.partitions.iter().map(|partition| (partition.partition_index as usize, partition.leader_id)).collect();
         let leader = |index: usize| {
-            let partition = topic.partitions.iter().find(|partition| partition.partition_index as usize == index)?;
-            let broker = answer.brokers.iter().find(|broker| broker.node_id == partition.leader_id)?;
+            let broker = brokers.get(leaders.get(&index)?).filter(|broker| broker.host.len() <= HOST_BYTES_MAX)?;
             Some((broker.host.to_string(), u16::try_from(broker.port).ok()?))
         };
         Ok((0..topic.partitions.len()).map(leader).collect())
@@ -165,7 +196,7 @@ fn batch(messages: &[&Message]) -> Result<Bytes, SinkError> {
 }
 
 impl Connection {
-    async fn ask<R: Decodable>(&mut self, (key, version): Api, request: impl Encodable) -> Result<R, SinkError> {
+    async fn ask<R: Decodable>(&mut self, (key, version, fields): Api, request: impl Encodable) -> Result<R, SinkError> {
         self.requests = self.requests.wrapping_add(1);
         let header = RequestHeader::default()
             .with_request_api_key(key as i16)
@@ -184,6 +215,55 @@ impl Connection {
         let mut answer = Bytes::from(answer);
         let header = ResponseHeader::decode(&mut answer, key.response_header_version(version))?;
         demand(header.correlation_id == self.requests, "the broker has answered another request")?;
+        demand(skip(&answer, fields).is_some(), "the broker's answer is shorter than it claims")?;
         Ok(R::decode(&mut answer, version)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kafka_protocol::messages::metadata_response::{
+        MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+    };
+    use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+
+    async fn receive<R: Decodable>(api: Api, answer: &[u8]) -> Result<R, SinkError> {
+        let (near, mut broker) = tokio::io::duplex(4096);
+        let frame = [&(answer.len() as u32 + 4).to_be_bytes(), &1_i32.to_be_bytes(), answer].concat();
+        broker.write_all(&frame).await.unwrap();
+        // The broker reads nothing, so any request will do that has this version.
+        let mut connection = Connection { stream: Box::new(near), requests: 0 };
+        match api.0 {
+            ApiKey::SaslHandshake => connection.ask(api, SaslHandshakeRequest::default()).await,
+            _ => connection.ask(api, MetadataRequest::default()).await,
+        }
+    }
+
+    /// Writes the largest count over each place of a true answer. Returns how many of these are refused for it.
+    async fn forge<R: Decodable + Encodable + PartialEq>(api: Api, answer: R) -> usize {
+        let (mut bytes, mut refused) = (BytesMut::new(), 0);
+        answer.encode(&mut bytes, api.1).unwrap();
+        assert!(receive::<R>(api, &bytes).await.unwrap() == answer);
+        for at in 0..=bytes.len() - 4 {
+            let mut forged = bytes.to_vec();
+            forged[at..at + 4].copy_from_slice(&i32::MAX.to_be_bytes());
+            let error = receive::<R>(api, &forged).await.err();
+            refused += usize::from(error.is_some_and(|error| error.to_string().contains("shorter than it claims")));
+        }
+        refused
+    }
+
+    #[tokio::test]
+    async fn a_list_that_claims_more_entries_than_it_has_is_refused_before_they_are_allocated() {
+        let partition = MetadataResponsePartition::default().with_replica_nodes(vec![1.into(), 2.into()]);
+        let topic = MetadataResponseTopic::default().with_partitions(vec![partition; 2]);
+        let broker = MetadataResponseBroker::default().with_host(StrBytes::from_static_str("broker"));
+        let metadata = MetadataResponse::default().with_brokers(vec![broker; 2]).with_topics(vec![topic]);
+        assert!(forge(METADATA, metadata).await >= 7);
+        let topic = TopicProduceResponse::default().with_partition_responses(vec![PartitionProduceResponse::default()]);
+        assert!(forge(PRODUCE, ProduceResponse::default().with_responses(vec![topic; 2])).await >= 3);
+        let handshake = SaslHandshakeResponse::default().with_mechanisms(vec![StrBytes::from_static_str("PLAIN")]);
+        assert!(forge(HANDSHAKE, handshake).await >= 1);
     }
 }

@@ -142,7 +142,7 @@ impl Scene {
     fn collected(&self) -> Collected<'_> {
         let shards = self.confirmed.then_some(&self.shards[..]);
         let Scene { map, confirmed, answers, .. } = self;
-        Collected { map, confirmed: *confirmed, answers, shards, jobs: &[], demo: false, stripes: None }
+        Collected { map, confirmed: *confirmed, answers, shards, jobs: &[], backlogs: &[], demo: false, stripes: None }
     }
 
     fn verdict(&self) -> Verdict {
@@ -650,6 +650,21 @@ fn full_disks_are_told_before_and_when_they_take_no_more() {
     scene.map.disks[0].used_bytes = Some(u64::MAX / 16);
     scene.map.disks[0].size_bytes = u64::MAX / 16;
     assert_eq!(codes(&scene.verdict()), ["D204"]);
+}
+
+#[test]
+fn a_full_queue_of_events_is_critical_and_stops_only_its_own_writes() {
+    let scene = scene(6, 3, 2);
+    let backlog = |used_ratio| crate::backlog::Backlog {
+        target: "index".into(),
+        account: "sales".into(),
+        used_ratio,
+        ..Default::default()
+    };
+    assert!(judge(&Collected { backlogs: &[backlog(0.99)], ..scene.collected() }).reasons.is_empty());
+    let verdict = judge(&Collected { backlogs: &[0.5, 1.0, 1.2].map(backlog), ..scene.collected() });
+    assert_eq!((verdict.health(), codes(&verdict), verdict.writes()), ("CRITICAL", vec!["E701"], true));
+    assert!(verdict.reasons[0].text.starts_with("the events of sales for index fill their queue (and 1 more)"));
 }
 
 #[test]

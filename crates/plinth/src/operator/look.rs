@@ -4,6 +4,7 @@
 //! nodes are silent. Without a majority the newest map that any node has seen is shown, and called unconfirmed.
 
 use crate::operator::client::Operator;
+use plinth_node::backlog::{self, Backlog};
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::verdict::{Answers, Collected};
 use plinth_protocol::map::{ClusterMap, NodeRecord};
@@ -33,6 +34,8 @@ pub struct Look {
     pub answers: Answers,
     /// Unfinished jobs, where they were asked for.
     pub jobs: Vec<JobRow>,
+    /// Events that wait for their targets, where they were asked for.
+    pub backlogs: Vec<Backlog>,
     /// Stripes by what they lack, where they were counted.
     pub stripes: Option<plinth_node::redundancy::Redundancy>,
     demo: bool,
@@ -41,8 +44,8 @@ pub struct Look {
 impl Look {
     /// Returns what is known, for the verdict.
     pub fn collected<'a>(&'a self, shards: Option<&'a [ShardStat]>) -> Collected<'a> {
-        let Look { map, confirmed, answers, jobs, stripes, demo } = self;
-        Collected { map, confirmed: *confirmed, answers, shards, jobs, stripes: stripes.as_ref(), demo: *demo }
+        let Look { map, confirmed, answers, jobs, backlogs, stripes, demo } = self;
+        Collected { map, confirmed: *confirmed, answers, shards, jobs, backlogs, stripes: stripes.as_ref(), demo: *demo }
     }
 
     /// Returns the reports of metadata nodes, in the order of the map.
@@ -83,11 +86,11 @@ impl Operator {
             if let Some(map) = confirmed {
                 let mut answers = seen.answers;
                 self.ask_missing(&map, &mut answers).await;
-                return Ok(Look { map, confirmed: true, answers, jobs: vec![], stripes: None, demo: self.demo });
+                return Ok(Look { map, confirmed: true, answers, jobs: vec![], backlogs: vec![], stripes: None, demo: self.demo });
             }
             let Some(map) = seen.map else { return Err(nobody(&self.bootstrap, &seen.answers)) };
             let look =
-                Look { map, confirmed: false, answers: seen.answers, jobs: vec![], stripes: None, demo: self.demo };
+                Look { map, confirmed: false, answers: seen.answers, jobs: vec![], backlogs: vec![], stripes: None, demo: self.demo };
             // A majority that answers will have a leader in a moment.
             if !majority_answers(&look) || Instant::now() >= until {
                 return Ok(look);
@@ -114,6 +117,14 @@ impl Operator {
             _ => None,
         });
         stats.collect()
+    }
+
+    /// Asks the object shards for the events that wait; there are none if a shard does not answer.
+    pub async fn backlogs(&self, look: &Look) -> Vec<Backlog> {
+        if !look.confirmed {
+            return Vec::new();
+        }
+        backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
     }
 
     async fn confirmed_map(&self) -> Option<ClusterMap> {

@@ -293,3 +293,20 @@ async fn no_lifecycle_rule_removes_a_locked_version() {
     }
     assert_eq!(versions(&server).await.len(), 7 + 4, "each key that has a version has one marker");
 }
+
+#[tokio::test]
+async fn rules_that_must_be_fetched_count_against_the_callers_bandwidth() {
+    use plinth_protocol::iam::{AccountLimits, AccountRow, Edit, Entity};
+    let server = Server::with_bucket().await;
+    put(&server, "k", "").await;
+    let rules: String = (0..100).map(|number| rule(&format!("{number:0250}"), "", LATE)).collect();
+    put_rules(&server, &rules).await.expect_status(200);
+    let limits = AccountLimits { bytes_per_s: Some(10_000), ..AccountRow::new(0).limits };
+    server.edit("account-1", vec![Edit::Put(Entity::Account(AccountRow { limits, ..AccountRow::new(0) }))]).await;
+    let (other, start) = (server.second_gateway().await, tokio::time::Instant::now());
+    for _ in 0..2 {
+        other.send(request("HEAD", "/bucket/k")).await.expect_status(200);
+    }
+    // The rules are worth 2.5 s, of which one is free.
+    assert!(start.elapsed() >= Duration::from_millis(1_500));
+}
