@@ -32,7 +32,7 @@ pub(crate) enum StatedAcl {
     /// Grants in headers, with the name of the first header.
     Headers(&'static str, Grants),
     /// A document, with the owner that it names.
-    Document(Option<String>, Grants),
+    Document(String, Grants),
 }
 
 impl StatedAcl {
@@ -62,8 +62,8 @@ impl StatedAcl {
     }
 
     /// Reads the ACL of PutBucketAcl or PutObjectAcl, which stands either in headers or in the body.
-    pub fn from_request(head: &Head, body: &[u8]) -> S3Result<Self> {
-        match (StatedAcl::from_headers(head)?, body.is_empty()) {
+    pub fn from_request(head: &Head, body: &[u8], directory: &Directory) -> S3Result<Self> {
+        let stated = match (StatedAcl::from_headers(head)?, body.is_empty()) {
             (Some(stated), true) => Ok(stated),
             (Some(_), false) => Err(Code::UnexpectedContent.into()),
             (None, true) => Err(S3Error::from(Code::MissingSecurityHeader).element("MissingHeaderName", CANNED)),
@@ -71,6 +71,10 @@ impl StatedAcl {
                 Code::MalformedXML => Code::MalformedACLError.into(),
                 _ => error,
             }),
+        }?;
+        match &stated {
+            StatedAcl::Document(owner, _) if directory.account(owner).is_none() => Err(invalid_id(owner)),
+            _ => Ok(stated),
         }
     }
 
@@ -84,7 +88,7 @@ impl StatedAcl {
         let grants = match self {
             StatedAcl::Canned(name) => [private(owner).grants, canned(name, owner, bucket_owner)?].concat(),
             // An ACL can't give away what it protects.
-            StatedAcl::Document(Some(named), _) if named != owner => return Err(Code::AccessDenied.into()),
+            StatedAcl::Document(named, _) if named != owner => return Err(Code::AccessDenied.into()),
             StatedAcl::Headers(_, grants) | StatedAcl::Document(_, grants) => grants.clone(),
         };
         if grants.len() > ACL_GRANTS_MAX {
@@ -146,18 +150,22 @@ fn read_document(body: &[u8]) -> S3Result<StatedAcl> {
     let root = parse(body, XmlLimits::SMALL)?;
     check_document(&root, &ACCESS_CONTROL_POLICY)?;
     let owner = root.child("Owner")?.map(|owner| owner.child_text("ID")).transpose()?.flatten();
+    let owner = owner.ok_or(Code::MalformedXML)?.trim().to_owned();
     let list = root.child("AccessControlList")?.filter(|list| list.text.trim().is_empty()).ok_or(Code::MalformedXML)?;
     let grants = list.children.iter().map(read_grant).collect::<S3Result<_>>()?;
-    Ok(StatedAcl::Document(owner.map(|owner| owner.trim().to_owned()), grants))
+    Ok(StatedAcl::Document(owner, grants))
 }
 
 fn read_grant(grant: &Element) -> S3Result<(Grantee, Permission)> {
     let permission = grant.child_text("Permission")?.unwrap_or_default().trim();
     let (permission, ..) = PERMISSIONS.iter().find(|(_, name, _)| *name == permission).ok_or(Code::MalformedXML)?;
-    let names = &grant.child("Grantee")?.ok_or(Code::MalformedXML)?.children;
-    let mut names = names.iter().filter(|child| child.name != "DisplayName");
+    let element = grant.child("Grantee")?.ok_or(Code::MalformedXML)?;
+    let mut names = element.children.iter().filter(|child| child.name != "DisplayName");
+    let fits = |name: &str| {
+        element.kind.as_deref().is_none_or(|kind| matches!((kind, name), ("CanonicalUser", "ID") | ("Group", "URI")))
+    };
     match (names.next(), names.next()) {
-        (Some(only), None) => Ok((grantee(&only.name, only.text.trim())?, *permission)),
+        (Some(only), None) if fits(&only.name) => Ok((grantee(&only.name, only.text.trim())?, *permission)),
         _ => Err(Code::MalformedXML.into()),
     }
 }
@@ -165,6 +173,12 @@ fn read_grant(grant: &Element) -> S3Result<(Grantee, Permission)> {
 /// Returns the ACL of something whose owner has granted nothing.
 pub(crate) fn private(owner: &str) -> Acl {
     Acl { owner: owner.to_owned(), grants: vec![(Grantee::Account(owner.to_owned()), Permission::FullControl)] }
+}
+
+/// Returns whether a bucket's ACL lets everybody write.
+pub(crate) fn is_open_to_all(settings: &BucketAccess) -> bool {
+    let mut grants = settings.acl.iter().flat_map(|acl| &acl.grants);
+    grants.any(|grant| matches!(grant, (Grantee::AllUsers, Permission::Write | Permission::FullControl)))
 }
 
 /// Returns what is stored of an ACL: nothing if it is the default.
@@ -197,11 +211,13 @@ pub(crate) fn check_new(acl: &Acl, settings: &BucketAccess, directory: &Director
     }
     let exists = |name: &str| directory.account(name).is_some_and(|account| account.row.state != AccountState::Closed);
     acl.grants.iter().try_for_each(|(grantee, _)| match grantee {
-        Grantee::Account(name) if *name != acl.owner && !exists(name) => {
-            Err(S3Error::argument("CanonicalUser/ID", name, "Invalid id"))
-        }
+        Grantee::Account(name) if *name != acl.owner && !exists(name) => Err(invalid_id(name)),
         _ => Ok(()),
     })
+}
+
+fn invalid_id(name: &str) -> S3Error {
+    S3Error::argument("CanonicalUser/ID", name, "Invalid id")
 }
 
 /// Tells who owns the objects of a bucket.

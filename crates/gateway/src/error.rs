@@ -2,7 +2,8 @@
 //!
 //! An [`S3Error`] carries what clients parse: the code, a sentence, and the extra elements that
 //! belong to it (`BucketName`, `Key`, `CanonicalRequest` …). Failures of the cluster and decided
-//! refusals of the namespace become codes here.
+//! refusals of the namespace become codes here. The sentences are spelled as AWS sends them, with its uneven punctuation,
+//! because some clients compare them.
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use plinth_protocol::meta::{Refusal, RefusalKind};
@@ -52,18 +53,18 @@ codes! {
     InvalidPolicyDocument 400 "The policy of the form is not valid.";
     InvalidRedirectLocation 400 "The website redirect location must begin with 'http://', 'https://' or '/', and have at most 2 KiB.";
     InvalidURI 400 "Couldn't parse the specified URI.";
-    MalformedXML 400 "The XML you provided was not well-formed or did not validate against our published schema.";
+    MalformedXML 400 "The XML you provided was not well-formed or did not validate against our published schema";
     InvalidBucketName 400 "The specified bucket is not valid.";
-    KeyTooLongError 400 "Your key is too long.";
-    MetadataTooLarge 400 "Your metadata headers exceed the maximum allowed metadata size.";
+    KeyTooLongError 400 "Your key is too long";
+    MetadataTooLarge 400 "Your metadata headers exceed the maximum allowed metadata size";
     RequestHeaderSectionTooLarge 400 "Your request header section exceeds the maximum allowed size.";
     MaxMessageLengthExceeded 400 "Your request was too large.";
-    EntityTooLarge 400 "Your proposed upload exceeds the maximum allowed size.";
-    InvalidPart 400 "One or more of the specified parts could not be found. The part may not have been uploaded, or the specified entity tag may not match the part's entity tag.";
-    InvalidPartOrder 400 "The list of parts was not in ascending order. The parts list must be specified in order by part number.";
-    EntityTooSmall 400 "Your proposed upload is smaller than the minimum allowed object size.";
+    EntityTooLarge 400 "Your proposed upload exceeds the maximum allowed size";
+    InvalidPart 400 "One or more of the specified parts could not be found.  The part may not have been uploaded, or the specified entity tag may not match the part's entity tag.";
+    InvalidPartOrder 400 "The list of parts was not in ascending order. Parts must be ordered by part number.";
+    EntityTooSmall 400 "Your proposed upload is smaller than the minimum allowed size";
     BadDigest 400 "The checksum or Content-MD5 you specified did not match what we received.";
-    InvalidDigest 400 "The Content-MD5 you specified is not valid.";
+    InvalidDigest 400 "The Content-MD5 you specified was invalid.";
     XAmzContentSHA256Mismatch 400 "The provided 'x-amz-content-sha256' header does not match what was computed.";
     IncompleteBody 400 "You did not provide the number of bytes specified by the length headers.";
     MalformedTrailerError 400 "The request contained trailing data that was not well-formed or did not conform to our published schema.";
@@ -72,10 +73,10 @@ codes! {
     InvalidToken 400 "The provided token is malformed or otherwise not valid.";
     ExpiredToken 400 "The provided token has expired.";
     RequestTimeout 400 "Your socket connection to the server was not read from or written to within the timeout period.";
-    InvalidStorageClass 400 "The storage class you specified is not valid.";
-    AccessControlListNotSupported 400 "The bucket does not allow ACLs.";
+    InvalidStorageClass 400 "The storage class you specified is not valid";
+    AccessControlListNotSupported 400 "The bucket does not allow ACLs";
     InvalidTag 400 "The tag provided was not a valid tag.";
-    IllegalVersioningConfigurationException 400 "The Versioning element must be specified.";
+    IllegalVersioningConfigurationException 400 "The Versioning element must be specified";
     MissingRequestBodyError 400 "Request Body is empty";
     InvalidWriteOffset 400 "The write offset value that you specified does not match the current object size.";
     EncryptionTypeMismatch 400 "The object has another encryption than the request names.";
@@ -86,33 +87,33 @@ codes! {
     InvalidS3DestinationBucket 400 "The destination must be the ARN of a bucket.";
     InvalidTargetBucketForLogging 400 "The target bucket for logging does not exist, or has another owner than the logged bucket.";
     MalformedPolicy 400 "Policies must be valid JSON in UTF-8.";
-    MalformedACLError 400 "The ACL you provided was not well-formed or did not validate against our published schema.";
-    MissingSecurityHeader 400 "Your request was missing a required header.";
-    UnexpectedContent 400 "This request does not support content.";
-    InvalidBucketAclWithObjectOwnership 400 "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting.";
-    InvalidBucketAclWithBlockPublicAccessError 400 "Bucket cannot have public ACLs set with BlockPublicAccess enabled.";
+    MalformedACLError 400 "The XML you provided was not well-formed or did not validate against our published schema";
+    MissingSecurityHeader 400 "Your request was missing a required header";
+    UnexpectedContent 400 "This request does not support content";
+    InvalidBucketAclWithObjectOwnership 400 "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting";
+    InvalidBucketAclWithBlockPublicAccessError 400 "Bucket cannot have public ACLs set with BlockPublicAccess enabled";
     IdempotencyParameterMismatch 400 "The request uses a client token of an earlier request with other parameters.";
 
     AccessDenied 403 "Access Denied";
     AccessForbidden 403 "CORSResponse: This CORS request is not allowed. No rule of the bucket has its origin, method and headers.";
     InvalidAccessKeyId 403 "The AWS Access Key Id you provided does not exist in our records.";
     SignatureDoesNotMatch 403 "The request signature we calculated does not match the signature you provided. Check your key and signing method.";
-    RequestTimeTooSkewed 403 "The difference between the request time and the server's time is too large.";
+    RequestTimeTooSkewed 403 "The difference between the request time and the current time is too large.";
     InvalidChunkSizeError 403 "A chunk of the body is larger than allowed.";
 
-    NoSuchBucket 404 "The specified bucket does not exist.";
+    NoSuchBucket 404 "The specified bucket does not exist";
     NoSuchKey 404 "The specified key does not exist.";
     NoSuchVersion 404 "The specified version does not exist.";
-    NoSuchTagSet 404 "The TagSet does not exist.";
-    ObjectLockConfigurationNotFoundError 404 "Object Lock configuration does not exist for this bucket.";
-    NoSuchObjectLockConfiguration 404 "The specified object does not have an ObjectLock configuration.";
-    NoSuchUpload 404 "The specified multipart upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.";
+    NoSuchTagSet 404 "The TagSet does not exist";
+    ObjectLockConfigurationNotFoundError 404 "Object Lock configuration does not exist for this bucket";
+    NoSuchObjectLockConfiguration 404 "The specified object does not have a ObjectLock configuration";
+    NoSuchUpload 404 "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.";
     NoSuchCORSConfiguration 404 "The CORS configuration does not exist";
     NoSuchWebsiteConfiguration 404 "The specified bucket does not have a website configuration";
-    NoSuchBucketPolicy 404 "The bucket policy does not exist.";
-    NoSuchPublicAccessBlockConfiguration 404 "The public access block configuration was not found.";
-    NoSuchLifecycleConfiguration 404 "The lifecycle configuration does not exist.";
-    OwnershipControlsNotFoundError 404 "The bucket ownership controls were not found.";
+    NoSuchBucketPolicy 404 "The bucket policy does not exist";
+    NoSuchPublicAccessBlockConfiguration 404 "The public access block configuration was not found";
+    NoSuchLifecycleConfiguration 404 "The lifecycle configuration does not exist";
+    OwnershipControlsNotFoundError 404 "The bucket ownership controls were not found";
     ServerSideEncryptionConfigurationNotFoundError 404 "New objects of this bucket are not encrypted by default.";
     NoSuchConfiguration 404 "The specified configuration does not exist.";
 
@@ -121,16 +122,16 @@ codes! {
     BucketAlreadyExists 409 "The requested bucket name is not available. Select a different name and try again.";
     BucketAlreadyOwnedByYou 409 "Your previous request to create the named bucket succeeded and you already own it.";
     TooManyBuckets 400 "You have attempted to create more buckets than allowed.";
-    BucketNotEmpty 409 "The bucket you tried to delete is not empty.";
+    BucketNotEmpty 409 "The bucket you tried to delete is not empty";
     InvalidBucketState 409 "The request is not valid with the current state of the bucket.";
     OperationAborted 409 "A conflicting operation is in progress against this resource. Try again.";
     ConditionalRequestConflict 409 "A conflicting operation occurred during this request. Nothing was changed; try again.";
 
     MissingContentLength 411 "You must provide the Content-Length HTTP header.";
-    PreconditionFailed 412 "At least one of the preconditions you specified did not hold.";
+    PreconditionFailed 412 "At least one of the pre-conditions you specified did not hold";
     QuotaExceeded 403 "The request would exceed a quota.";
-    InvalidRange 416 "The requested range is not satisfiable.";
-    InvalidPartNumber 416 "The requested partnumber is not satisfiable.";
+    InvalidRange 416 "The requested range is not satisfiable";
+    InvalidPartNumber 416 "The requested partnumber is not satisfiable";
 
     InternalError 500 "An internal error occurred. Try again.";
     NotImplemented 501 "A header or operation you provided implies functionality that is not implemented.";
@@ -423,9 +424,12 @@ impl From<Refusal> for S3Error {
             }
         };
         // The namespace's sentence says which part or size; S3's own is the fallback.
-        let precise =
-            matches!(code, Code::InvalidPart | Code::InvalidRequest | Code::EntityTooSmall | Code::InvalidBucketState);
-        if precise && !refusal.text.is_empty() { S3Error::new(code, refusal.text) } else { code.into() }
+        match code {
+            _ if refusal.text.is_empty() => code.into(),
+            Code::InvalidPart | Code::EntityTooSmall => S3Error::from(code).element("Details", refusal.text),
+            Code::InvalidRequest | Code::InvalidBucketState => S3Error::new(code, refusal.text),
+            _ => code.into(),
+        }
     }
 }
 

@@ -35,6 +35,9 @@ pub(crate) fn check(key: &str, value: &str) -> S3Result<()> {
 
 /// Checks a set of at most `most` tags, and orders it by key.
 fn checked(mut tags: Tags, most: usize) -> S3Result<Tags> {
+    if let Some((key, _)) = tags.iter().find(|(key, _)| most == BUCKET_TAGS_MAX && key.starts_with("aws:")) {
+        return Err(Code::InvalidTag.with("System tags cannot be added/updated by requester").element("TagKey", key));
+    }
     tags.iter().try_for_each(|(key, value)| check(key, value))?;
     if tags.len() > most {
         let counted = if most == BUCKET_TAGS_MAX { "Bucket tag count" } else { "Object tags" };

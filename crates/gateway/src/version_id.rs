@@ -17,7 +17,16 @@ pub(crate) const MARKER_HEADER: HeaderName = HeaderName::from_static("x-amz-dele
 /// `InvalidArgument`.
 pub(crate) fn parse(argument: &str, text: &str) -> S3Result<VersionId> {
     let id = u128::from_str_radix(text, 16).map_or(VersionId::NULL, VersionId);
-    if show(id) == text { Ok(id) } else { Err(S3Error::argument(argument, text, "Invalid version id specified")) }
+    if show(id) == text { Ok(id) } else { Err(invalid(argument, text)) }
+}
+
+/// Returns the answer to an id that no version can have.
+pub(crate) fn invalid(argument: &str, text: &str) -> S3Error {
+    S3Error::argument(
+        argument,
+        text,
+        if text.is_empty() { "Version id cannot be the empty string" } else { "Invalid version id specified" },
+    )
 }
 
 /// Reads the parameter `versionId`.

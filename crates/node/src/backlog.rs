@@ -74,7 +74,9 @@ pub(crate) fn describe_full(backlogs: &[Backlog]) -> Option<String> {
         0 => String::new(),
         count => format!(" (and {count} more)"),
     };
-    Some(format!("the events of {account} for {target} fill their queue{others}: changes that would add one are refused"))
+    Some(format!(
+        "the events of {account} for {target} fill their queue{others}: changes that would add one are refused"
+    ))
 }
 
 /// Exports the backlogs.

@@ -298,7 +298,8 @@ mod tests {
             confirmed: true,
             answers: &answers,
             shards: None,
-            jobs: &[], backlogs: &[],
+            jobs: &[],
+            backlogs: &[],
             demo: false,
             stripes: None,
         };

@@ -412,7 +412,8 @@ impl PartMeasures {
             confirmed: true,
             answers: &answers,
             shards: None,
-            jobs: &[], backlogs: &[],
+            jobs: &[],
+            backlogs: &[],
             demo: false,
             stripes: None,
         })

@@ -139,7 +139,8 @@ impl Overview {
             answers,
             shards,
             stripes: self.stripes.as_ref(),
-            jobs: &self.jobs, backlogs: &self.backlogs,
+            jobs: &self.jobs,
+            backlogs: &self.backlogs,
             demo: false,
         }
     }

@@ -108,6 +108,7 @@ pub(super) fn head(call: &Call<'_>) -> S3Result<Response<Body>> {
     let mut response = reply::empty(StatusCode::OK);
     call.put_region(response.headers_mut())?;
     response.headers_mut().insert("x-amz-access-point-alias", HeaderValue::from_static("false"));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/xml"));
     put_arn(&mut response, &bucket.name);
     if bucket.rules().atomic {
         response.headers_mut().insert(SCOPE_HEADER, HeaderValue::from_static("atomic"));

@@ -131,7 +131,8 @@ pub(super) async fn put_ownership(call: &mut Call<'_>) -> S3Result<Response<Body
 
 /// PutBucketAcl.
 pub(super) async fn put_acl(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let stated = StatedAcl::from_request(call.head, &call.small_document().await?)?;
+    let body = call.small_document().await?;
+    let stated = StatedAcl::from_request(call.head, &body, call.access.directory())?;
     let owner = &call.bucket()?.owner;
     let new = stated.resolve(owner, owner)?;
     change(call, StatusCode::OK, |directory, settings| {
@@ -153,7 +154,9 @@ pub(super) fn of_new_bucket(call: &Call<'_>, owner: &str, location: Option<&str>
     settings.ownership = Some(config.default_object_ownership);
     if let Some(name) = call.head.header("x-amz-object-ownership")? {
         call.access.new_bucket(Action::PutBucketOwnershipControls, location)?;
-        let unknown = || S3Error::argument("x-amz-object-ownership", &name, "There is no such object ownership.");
+        let unknown = || {
+            S3Error::argument("x-amz-object-ownership", &name, format!("Invalid x-amz-object-ownership header: {name}"))
+        };
         settings.ownership = Some(parse_ownership(&name).ok_or_else(unknown)?);
     }
     let stated = StatedAcl::from_headers(call.head)?.map(|stated| stated.resolve(owner, owner)).transpose()?;

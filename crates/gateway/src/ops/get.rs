@@ -155,17 +155,21 @@ fn part_slice(view: &ObjectView, number: u64) -> S3Result<Slice> {
         Some(Place::Parts(spans)) => Some(spans),
         _ => None,
     };
+    let beyond = || {
+        let error = S3Error::from(Code::InvalidPartNumber).element("PartNumberRequested", number.to_string());
+        error.element("ActualPartCount", spans.map_or(1, <[_]>::len).to_string())
+    };
     let Some(spans) = spans else {
         // An object that was not multipart is its own part 1.
         if number != 1 {
-            return Err(Code::InvalidPartNumber.into());
+            return Err(beyond());
         }
         let part = Some(PartSlice { checksum: None, count: None });
         return Ok(Slice { bytes: 0..row.size_bytes, is_partial: row.size_bytes > 0, part });
     };
     // Parts are counted as the object has them: gaps in the upload's numbers are gone.
     let at = usize::try_from(number - 1).unwrap_or(usize::MAX);
-    let span = spans.get(at).ok_or(Code::InvalidPartNumber)?;
+    let span = spans.get(at).ok_or_else(beyond)?;
     let start = spans[..at].iter().fold(0u64, |sum, span| sum.saturating_add(span.size_bytes));
     let part = PartSlice { checksum: span.checksum.clone(), count: Some(spans.len()) };
     Ok(Slice { bytes: start..start.saturating_add(span.size_bytes), is_partial: span.size_bytes > 0, part: Some(part) })
@@ -201,7 +205,7 @@ fn checksum_of(row: &ObjectRow, slice: &Slice) -> Option<Checksum> {
     let whole = row.checksum.as_ref()?;
     match slice.part.as_ref().map(|part| (&part.checksum, part.count)) {
         None => (!slice.is_partial).then(|| whole.clone()),
-        Some((Some(value), _)) => Some(Checksum { value: value.clone(), parts: None, ..*whole }),
+        Some((Some(value), _)) => (whole.kind == ChecksumKind::Composite).then(|| Checksum { value: value.clone(), parts: None, ..*whole }),
         // A single-part object's part is the whole.
         Some((None, count)) => (count.is_none() && whole.kind == ChecksumKind::FullObject).then(|| whole.clone()),
     }

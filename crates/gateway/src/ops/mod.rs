@@ -40,6 +40,9 @@ use crate::support::Operation;
 
 /// Answers a request that has been routed, proved, authorised and checked.
 pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    if call.head.query.has("versionId") {
+        Box::pin(versions::check_named(call)).await?;
+    }
     match call.operation {
         Operation::PutObject if call.head.has(append::OFFSET_HEADER) => Box::pin(append::append(call)).await,
         Operation::PutObject => put::put_object(call).await,

@@ -240,7 +240,7 @@ fn read_part(element: &Element) -> S3Result<Listed> {
             S3Error::argument(checksum::element_name(algorithm), "", "The checksum of a part cannot be read.")
         })?;
         if found.replace((algorithm, value)).is_some() {
-            return Code::InvalidRequest.fail("A part carries several checksums.");
+            return Err(S3Error::argument(checksum::element_name(algorithm), "", "A part carries several checksums."));
         }
     }
     let (algorithm, checksum) = found.unzip();
@@ -369,7 +369,7 @@ fn agree(
     if let Some(algorithm) = algorithm
         && listed.iter().filter_map(|listed| listed.algorithm).any(|other| other != algorithm)
     {
-        return Code::InvalidRequest.fail("The checksum of a part is of another algorithm than the upload's.");
+        return Code::BadDigest.fail("The checksum of a part is of another algorithm than the upload's.");
     }
     if let (Some(asked), Some(kind)) = (asked, kind)
         && asked != kind

@@ -2,7 +2,7 @@
 
 use http::{Response, StatusCode};
 use plinth_iam::Grant;
-use plinth_protocol::iam::{Acl, Ownership};
+use plinth_protocol::iam::{Acl, Grantee, Ownership, Permission};
 use plinth_protocol::meta::{ObjectCommand, SetObjectAcl};
 
 use super::answer::{decided, put_read_version};
@@ -37,7 +37,12 @@ pub(super) fn of_written(call: &Call<'_>, grant: &Grant) -> S3Result<Option<Box<
         Some(stated) => stated.resolve(writer, &bucket.owner)?,
     };
     if acl::names_others(&new, &bucket.owner) {
-        call.access.check_may_share(grant, &acl::private(writer))?;
+        let mut before = acl::private(writer);
+        // On AWS an anonymous writer owns its object, and so may share it where an ACL has let it in.
+        if call.access.account().is_none() && acl::is_open_to_all(settings) {
+            before.grants.push((Grantee::AllUsers, Permission::WriteAcp));
+        }
+        call.access.check_may_share(grant, &before)?;
     }
     acl::check_new(&new, settings, call.access.directory())?;
     Ok(acl::stored(new, &bucket.owner).map(Box::new))
@@ -53,7 +58,8 @@ pub(super) async fn get(call: &mut Call<'_>) -> S3Result<Response<Body>> {
 
 /// PutObjectAcl: the commit names the object and the ACL by which the caller was authorised.
 pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let stated = StatedAcl::from_request(call.head, &call.small_document().await?)?;
+    let body = call.small_document().await?;
+    let stated = StatedAcl::from_request(call.head, &body, call.access.directory())?;
     for _ in 0..TRIES_MAX {
         let row = object_view(call, false).await?.row;
         let (bucket, owners) = (call.bucket()?, call.owners()?);

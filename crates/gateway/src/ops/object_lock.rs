@@ -29,7 +29,11 @@ pub(super) async fn put_configuration(call: &mut Call<'_>) -> S3Result<Response<
         return Err(Code::MissingRequestBodyError.into());
     }
     let rule = lock::read_rule(&call.xml(&OBJECT_LOCK).await?)?;
-    configure(call, StatusCode::OK, BucketChange::Lock(rule)).await
+    configure(call, StatusCode::OK, BucketChange::Lock(rule)).await.map_err(|error| match error.code() {
+        Code::InvalidBucketState => Code::InvalidBucketState
+            .with("Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration"),
+        _ => error,
+    })
 }
 
 /// GetObjectRetention.

@@ -1,6 +1,7 @@
 //! The versioning state of a bucket, and ListObjectVersions.
 
 use http::{Response, StatusCode};
+use plinth_protocol::VersionId;
 use plinth_protocol::bucket::{BucketChange, Versioning};
 use plinth_protocol::versions::{VersionEntry, VersionsPage, VersionsQuery};
 
@@ -22,6 +23,16 @@ fn status_name(versioning: Versioning) -> &'static str {
         Versioning::Enabled => "Enabled",
         Versioning::Suspended => "Suspended",
     }
+}
+
+/// Refuses a `versionId` other than `null` in a bucket that has never had versioning.
+pub(super) async fn check_named(call: &Call<'_>) -> S3Result<()> {
+    let Some(id) = version_id::named(call.head)?.filter(|id| *id != VersionId::NULL) else { return Ok(()) };
+    // The remembered row may be from before the first version.
+    if call.bucket()?.rules().versioning.is_none() && call.store.rules(call.grant()?).await?.versioning.is_none() {
+        return Err(version_id::invalid("versionId", &version_id::show(id)));
+    }
+    Ok(())
 }
 
 /// GetBucketVersioning: empty until it has been enabled or suspended.

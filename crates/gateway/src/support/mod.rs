@@ -178,7 +178,12 @@ fn check_header(head: &Head, name: &str, operation: Operation) -> S3Result<()> {
                     return Ok(());
                 }
                 let text = format!("The value '{value}' of {name} is not one of: {}.", values.join(", "));
-                Err(code.with(text).element("Header", name).element("ArgumentValue", value.into_owned()))
+                Err(match code {
+                    Code::InvalidArgument => S3Error::argument(name, &value, text),
+                    Code::InvalidStorageClass => S3Error::from(code).element("StorageClassRequested", value),
+                    _ => code.with(text).element("ArgumentValue", value),
+                }
+                .element("Header", name))
             }
         },
     }

@@ -38,6 +38,8 @@ pub struct Element {
     pub text: String,
     /// The child elements in order.
     pub children: Vec<Element>,
+    /// The attribute `xsi:type`.
+    pub kind: Option<Box<str>>,
 }
 
 fn malformed() -> S3Error {
@@ -110,6 +112,7 @@ fn entity(name: &str) -> S3Result<char> {
 }
 
 fn element(start: &BytesStart<'_>) -> S3Result<Element> {
+    let mut kind = None;
     for (at, attribute) in start.attributes().enumerate() {
         let attribute = attribute.map_err(|_| malformed())?;
         if at >= XML_ATTRIBUTES_MAX {
@@ -119,10 +122,13 @@ fn element(start: &BytesStart<'_>) -> S3Result<Element> {
         if name != "xmlns" && !name.starts_with("xmlns:") && !name.starts_with("xsi:") {
             return Err(malformed());
         }
+        if name == "xsi:type" {
+            kind = Some(Box::from(&*attribute.value));
+        }
     }
     let name = start.local_name();
     let name: &str = name.as_ref();
-    Ok(Element { name: name.to_owned(), ..Element::default() })
+    Ok(Element { name: name.to_owned(), kind, ..Element::default() })
 }
 
 fn attach(stack: &mut [Element], root: &mut Option<Element>, mut done: Element) -> S3Result<()> {

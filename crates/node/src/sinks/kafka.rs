@@ -145,8 +145,11 @@ impl Kafka {
         check(topic.error_code)?;
         demand(!topic.partitions.is_empty(), "the topic has no partitions")?;
         let brokers: BTreeMap<_, _> = answer.brokers.iter().map(|broker| (broker.node_id, broker)).collect();
-        let leaders: BTreeMap<_, _> =
-            topic.partitions.iter().map(|partition| (partition.partition_index as usize, partition.leader_id)).collect();
+        let leaders: BTreeMap<_, _> = topic
+            .partitions
+            .iter()
+            .map(|partition| (partition.partition_index as usize, partition.leader_id))
+            .collect();
         let leader = |index: usize| {
             let broker = brokers.get(leaders.get(&index)?).filter(|broker| broker.host.len() <= HOST_BYTES_MAX)?;
             Some((broker.host.to_string(), u16::try_from(broker.port).ok()?))
@@ -196,7 +199,11 @@ fn batch(messages: &[&Message]) -> Result<Bytes, SinkError> {
 }
 
 impl Connection {
-    async fn ask<R: Decodable>(&mut self, (key, version, fields): Api, request: impl Encodable) -> Result<R, SinkError> {
+    async fn ask<R: Decodable>(
+        &mut self,
+        (key, version, fields): Api,
+        request: impl Encodable,
+    ) -> Result<R, SinkError> {
         self.requests = self.requests.wrapping_add(1);
         let header = RequestHeader::default()
             .with_request_api_key(key as i16)

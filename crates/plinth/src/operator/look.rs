@@ -45,7 +45,16 @@ impl Look {
     /// Returns what is known, for the verdict.
     pub fn collected<'a>(&'a self, shards: Option<&'a [ShardStat]>) -> Collected<'a> {
         let Look { map, confirmed, answers, jobs, backlogs, stripes, demo } = self;
-        Collected { map, confirmed: *confirmed, answers, shards, jobs, backlogs, stripes: stripes.as_ref(), demo: *demo }
+        Collected {
+            map,
+            confirmed: *confirmed,
+            answers,
+            shards,
+            jobs,
+            backlogs,
+            stripes: stripes.as_ref(),
+            demo: *demo,
+        }
     }
 
     /// Returns the reports of metadata nodes, in the order of the map.
@@ -86,11 +95,26 @@ impl Operator {
             if let Some(map) = confirmed {
                 let mut answers = seen.answers;
                 self.ask_missing(&map, &mut answers).await;
-                return Ok(Look { map, confirmed: true, answers, jobs: vec![], backlogs: vec![], stripes: None, demo: self.demo });
+                return Ok(Look {
+                    map,
+                    confirmed: true,
+                    answers,
+                    jobs: vec![],
+                    backlogs: vec![],
+                    stripes: None,
+                    demo: self.demo,
+                });
             }
             let Some(map) = seen.map else { return Err(nobody(&self.bootstrap, &seen.answers)) };
-            let look =
-                Look { map, confirmed: false, answers: seen.answers, jobs: vec![], backlogs: vec![], stripes: None, demo: self.demo };
+            let look = Look {
+                map,
+                confirmed: false,
+                answers: seen.answers,
+                jobs: vec![],
+                backlogs: vec![],
+                stripes: None,
+                demo: self.demo,
+            };
             // A majority that answers will have a leader in a moment.
             if !majority_answers(&look) || Instant::now() >= until {
                 return Ok(look);

@@ -73,8 +73,12 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
 
 async fn status(operator: &Operator, args: &StatusArgs) -> Result<Report, Error> {
     let mut look = operator.look().await?;
-    let (scrub, shards, jobs, backlogs) =
-        tokio::join!(super::scrub::view(operator, &look), operator.shard_stats(&look), jobs::known(operator, &look), operator.backlogs(&look));
+    let (scrub, shards, jobs, backlogs) = tokio::join!(
+        super::scrub::view(operator, &look),
+        operator.shard_stats(&look),
+        jobs::known(operator, &look),
+        operator.backlogs(&look)
+    );
     (look.jobs, look.backlogs) = (jobs, backlogs);
     look.stripes = stripes::count(operator, &look, &shards).await;
     let status = view::status(&look.collected(look.confirmed.then_some(&shards[..])));

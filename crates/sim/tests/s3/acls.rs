@@ -102,14 +102,15 @@ async fn o3_an_acl_is_stated_once_and_names_accounts_that_exist() {
     let server = with_acls("private").await;
     let read = |grantees: &str| request("PUT", "/bucket?acl").header("x-amz-grant-read", grantees);
     let other = format!("id={}", server.own("account-2"));
-    let gift = "<AccessControlPolicy><Owner><ID>other</ID></Owner><AccessControlList/></AccessControlPolicy>";
+    let gift = format!("<Owner><ID>{}</ID></Owner><AccessControlList/>", server.own("account-2"));
+    let gift = format!("<AccessControlPolicy>{gift}</AccessControlPolicy>");
     for (ask, status, code) in [
         (read("id=nobody"), 400, "InvalidArgument"),
         (read("uri=nowhere"), 400, "InvalidArgument"),
         (read("emailAddress=a@example.com"), 405, "MethodNotAllowed"),
         (read(&[other.as_str(); 101].join(",")), 400, "MalformedACLError"),
         (read(&other).header("x-amz-acl", "private"), 400, "InvalidRequest"),
-        (read(&other).body(gift), 400, "UnexpectedContent"),
+        (read(&other).body(gift.clone()), 400, "UnexpectedContent"),
         (request("PUT", "/bucket?acl").body(gift), 403, "AccessDenied"),
     ] {
         server.send(ask).await.expect_error(status, code);
@@ -175,4 +176,44 @@ async fn o5_a_read_that_moves_on_to_a_later_object_is_judged_by_its_acl() {
     };
     let (answer, ()) = tokio::join!(server.send_as(ANONYMOUS, request("GET", "/bucket/k")), replace);
     answer.expect_error(403, "AccessDenied");
+}
+
+#[tokio::test]
+async fn o3_a_document_names_an_owner_that_exists_and_the_right_type_of_each_grantee() {
+    let server = with_acls("private").await;
+    let id = format!("<ID>{}</ID>", server.own("account-1"));
+    let send = |owner: &str, kind: &str| {
+        let grant = format!("<Grant><Grantee xsi:type='{kind}'>{id}</Grantee><Permission>READ</Permission></Grant>");
+        let body =
+            format!("<AccessControlPolicy>{owner}<AccessControlList>{grant}</AccessControlList></AccessControlPolicy>");
+        server.send(request("PUT", "/bucket?acl").body(body))
+    };
+    let owner = format!("<Owner>{id}</Owner>");
+    for (owner, kind) in [("", "CanonicalUser"), ("<Owner/>", "CanonicalUser"), (&owner, "Group"), (&owner, "Robot")] {
+        send(owner, kind).await.expect_error(400, "MalformedACLError");
+    }
+    send("<Owner><ID>nobody</ID></Owner>", "CanonicalUser").await.expect_error(400, "InvalidArgument");
+    send(&owner, "CanonicalUser").await.expect_status(200);
+}
+
+#[tokio::test]
+async fn o2_anonymous_writers_share_their_own_objects_only_where_an_acl_lets_them_in() {
+    let server = with_acls("public-read-write").await;
+    server.send_as(ANONYMOUS, put("/bucket/k", "public-read")).await.expect_status(200);
+    server.send_as(ANONYMOUS, request("GET", "/bucket/k")).await.expect_status(200);
+    server.send_as(ANONYMOUS, put("/bucket/k?acl", "private")).await.expect_status(403);
+
+    server.send(request("PUT", "/bucket/secret").body("v")).await.expect_status(200);
+    server
+        .send_as(ANONYMOUS, put("/bucket/secret", "public-read").header("x-amz-write-offset-bytes", "1").body("w"))
+        .await;
+    server.send_as(ANONYMOUS, request("GET", "/bucket/secret")).await.expect_status(403);
+
+    let all = |effect, action| json!([{"Effect": effect, "Principal": "*", "Action": action, "Resource": server.s3_arn("bucket/*")}]);
+    server.set_policy(all("Deny", "s3:PutObjectAcl")).await;
+    server.send_as(ANONYMOUS, put("/bucket/k", "public-read")).await.expect_status(403);
+    server.set_policy(all("Allow", "s3:PutObject")).await;
+    server.send(put("/bucket?acl", "private")).await.expect_status(200);
+    server.send_as(ANONYMOUS, request("PUT", "/bucket/k")).await.expect_status(200);
+    server.send_as(ANONYMOUS, put("/bucket/k", "public-read")).await.expect_status(403);
 }

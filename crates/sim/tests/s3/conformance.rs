@@ -241,3 +241,69 @@ async fn listings_name_their_region_and_a_refused_range_is_repeated() {
     let answer = server.send(request("GET", "/bucket/k").header("range", "bytes=20-30")).await;
     assert_eq!(answer.expect_error(416, "InvalidRange").elements("RangeRequested"), ["bytes=20-30"]);
 }
+
+#[tokio::test]
+async fn sentences_that_clients_compare_are_spelled_as_by_aws() {
+    let server = with_object().await;
+    let system_tag = "<Tagging><TagSet><Tag><Key>aws:a</Key><Value/></Tag></TagSet></Tagging>";
+    for (ask, sentence) in [
+        (request("DELETE", "/nothing"), "The specified bucket does not exist"),
+        (request("GET", "/bucket?tagging"), "The TagSet does not exist"),
+        (
+            request("GET", "/bucket/k").header("if-match", "a"),
+            "At least one of the pre-conditions you specified did not hold",
+        ),
+        (
+            with_md5(request("PUT", "/bucket?tagging").body(system_tag)),
+            "System tags cannot be added/updated by requester",
+        ),
+    ] {
+        assert_eq!(server.send(ask).await.element("Message").as_deref(), Some(sentence));
+    }
+}
+
+#[tokio::test]
+async fn refusals_name_what_was_asked_for() {
+    let server = with_object().await;
+    for (ask, element, text) in [
+        (request("GET", "/bucket/k?partNumber=3"), "PartNumberRequested", "3"),
+        (request("GET", "/bucket/k?partNumber=3"), "ActualPartCount", "1"),
+        (request("PUT", "/bucket/k").header("x-amz-acl", "open"), "ArgumentName", "x-amz-acl"),
+        (request("PUT", "/bucket/k").header("x-amz-storage-class", "COLD"), "StorageClassRequested", "COLD"),
+    ] {
+        assert_eq!(server.send(ask).await.element(element).as_deref(), Some(text));
+    }
+    assert_eq!(server.send(request("HEAD", "/bucket")).await.header("content-type"), Some("application/xml"));
+}
+
+#[tokio::test]
+async fn a_bucket_that_never_had_versioning_knows_only_the_null_version() {
+    let server = with_object().await;
+    let (other, target) = (server.second_gateway().await, format!("/bucket/k?versionId={}", "1".repeat(32)));
+    for method in ["GET", "DELETE"] {
+        other.send(request(method, &target)).await.expect_error(400, "InvalidArgument");
+    }
+    other.send(request("GET", "/bucket/k?versionId=null")).await.expect_status(200);
+    crate::lifecycle::enable_versions(&server).await;
+    other.send(request("GET", &target)).await.expect_error(404, "NoSuchVersion");
+}
+
+#[tokio::test]
+async fn k4_a_part_has_no_checksum_if_that_is_of_the_full_object() {
+    let server = Server::with_bucket().await;
+    let crc32 = format!("<ChecksumCRC32>{}</ChecksumCRC32>", crc32_base64(b"v"));
+    let crc32c = "<ChecksumCRC32C>AAAAAA==</ChecksumCRC32C>";
+    for (kind, is_shown) in [("FULL_OBJECT", false), ("COMPOSITE", true)] {
+        let create = |create: Request| create.header("x-amz-checksum-algorithm", "CRC32");
+        let upload = start(&server, |ask| create(ask).header("x-amz-checksum-type", kind)).await;
+        let part = server.send(request("PUT", &format!("{upload}&partNumber=1")).body("v")).await;
+        server.send(complete(&upload, etag(&part), crc32c)).await.expect_error(400, "BadDigest");
+        server
+            .send(complete(&upload, etag(&part), &(crc32.clone() + crc32c)))
+            .await
+            .expect_error(400, "InvalidArgument");
+        server.send(complete(&upload, etag(&part), &crc32)).await.expect_status(200);
+        let read = server.send(request("GET", "/bucket/m?partNumber=1").header("x-amz-checksum-mode", "ENABLED")).await;
+        assert_eq!(read.expect_status(206).header("x-amz-checksum-crc32").is_some(), is_shown);
+    }
+}

@@ -214,8 +214,9 @@ async fn p9_public_policies_are_blocked_until_the_block_is_lifted() {
 async fn p8_a_document_that_is_cut_or_damaged_anywhere_is_refused_and_nothing_is_stored() {
     let server = with_object().await;
     let grant = format!("<Grantee><ID>{}</ID></Grantee><Permission>READ</Permission>", server.own("account-2"));
+    let owner = format!("<Owner><ID>{}</ID></Owner>", server.own("account-1"));
     let acl = format!(
-        "<AccessControlPolicy><AccessControlList><Grant>{grant}</Grant></AccessControlList></AccessControlPolicy>"
+        "<AccessControlPolicy>{owner}<AccessControlList><Grant>{grant}</Grant></AccessControlList></AccessControlPolicy>"
     );
     for (target, good) in [
         ("/bucket?ownershipControls", ownership("ObjectWriter")),
