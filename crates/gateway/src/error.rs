@@ -423,13 +423,17 @@ impl From<Refusal> for S3Error {
                 return S3Error::from(Code::InternalError).because(format!("{:?}: {}", refusal.kind, refusal.text));
             }
         };
-        // The namespace's sentence says which part or size; S3's own is the fallback.
-        match code {
-            _ if refusal.text.is_empty() => code.into(),
-            Code::InvalidPart | Code::EntityTooSmall => S3Error::from(code).element("Details", refusal.text),
-            Code::InvalidRequest | Code::InvalidBucketState => S3Error::new(code, refusal.text),
-            _ => code.into(),
-        }
+        explained(code, refusal.text)
+    }
+}
+
+/// Adds the namespace's sentence where that says which part or size is wrong.
+fn explained(code: Code, text: String) -> S3Error {
+    match code {
+        _ if text.is_empty() => code.into(),
+        Code::InvalidPart | Code::EntityTooSmall => S3Error::from(code).element("Details", text),
+        Code::InvalidRequest | Code::InvalidBucketState => S3Error::new(code, text),
+        _ => code.into(),
     }
 }
 
