@@ -168,9 +168,9 @@ fn every_element_of_every_document_is_in_the_table() {
             let names: Vec<&str> = row.path.split('/').collect();
             let mut element = Element { name: (*names.last().expect("a name")).to_owned(), ..Element::default() };
             for name in names.iter().rev().skip(1) {
-                element = Element { name: (*name).to_owned(), text: String::new(), children: vec![element] };
+                element = Element { name: (*name).to_owned(), children: vec![element], ..Element::default() };
             }
-            let root = Element { name: document.root.to_owned(), text: String::new(), children: vec![element] };
+            let root = Element { name: document.root.to_owned(), children: vec![element], ..Element::default() };
             match row.support {
                 Support::Implemented | Support::Harmless => check_document(&root, document).expect(row.path),
                 Support::Refused(code) => {
@@ -179,7 +179,7 @@ fn every_element_of_every_document_is_in_the_table() {
             }
         }
         let unknown = Element { name: "Unknown".into(), ..Element::default() };
-        let root = Element { name: document.root.to_owned(), text: String::new(), children: vec![unknown] };
+        let root = Element { name: document.root.to_owned(), children: vec![unknown], ..Element::default() };
         assert_eq!(check_document(&root, document).expect_err("unknown element").code(), Code::NotImplemented);
     }
 }

@@ -230,10 +230,6 @@ impl Connection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kafka_protocol::messages::metadata_response::{
-        MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
-    };
-    use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 
     async fn receive<R: Decodable>(api: Api, answer: &[u8]) -> Result<R, SinkError> {
         let (near, mut broker) = tokio::io::duplex(4096);
@@ -247,13 +243,16 @@ mod tests {
         }
     }
 
+    fn list(entry: &[&[u8]]) -> Vec<u8> {
+        [&2_i32.to_be_bytes()[..], &entry.concat().repeat(2)].concat()
+    }
+
     /// Writes the largest count over each place of a true answer. Returns how many of these are refused for it.
-    async fn forge<R: Decodable + Encodable + PartialEq>(api: Api, answer: R) -> usize {
-        let (mut bytes, mut refused) = (BytesMut::new(), 0);
-        answer.encode(&mut bytes, api.1).unwrap();
-        assert!(receive::<R>(api, &bytes).await.unwrap() == answer);
-        for at in 0..=bytes.len() - 4 {
-            let mut forged = bytes.to_vec();
+    async fn forge<R: Decodable>(api: Api, answer: &[&[u8]]) -> usize {
+        let (answer, mut refused) = (answer.concat(), 0);
+        receive::<R>(api, &answer).await.unwrap();
+        for at in 0..=answer.len() - 4 {
+            let mut forged = answer.clone();
             forged[at..at + 4].copy_from_slice(&i32::MAX.to_be_bytes());
             let error = receive::<R>(api, &forged).await.err();
             refused += usize::from(error.is_some_and(|error| error.to_string().contains("shorter than it claims")));
@@ -263,14 +262,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_list_that_claims_more_entries_than_it_has_is_refused_before_they_are_allocated() {
-        let partition = MetadataResponsePartition::default().with_replica_nodes(vec![1.into(), 2.into()]);
-        let topic = MetadataResponseTopic::default().with_partitions(vec![partition; 2]);
-        let broker = MetadataResponseBroker::default().with_host(StrBytes::from_static_str("broker"));
-        let metadata = MetadataResponse::default().with_brokers(vec![broker; 2]).with_topics(vec![topic]);
-        assert!(forge(METADATA, metadata).await >= 7);
-        let topic = TopicProduceResponse::default().with_partition_responses(vec![PartitionProduceResponse::default()]);
-        assert!(forge(PRODUCE, ProduceResponse::default().with_responses(vec![topic; 2])).await >= 3);
-        let handshake = SaslHandshakeResponse::default().with_mechanisms(vec![StrBytes::from_static_str("PLAIN")]);
-        assert!(forge(HANDSHAKE, handshake).await >= 1);
+        let (number, name, null): (&[u8], &[u8], &[u8]) = (&[0, 0, 0, 1], b"\0\x02ab", &[0xff; 2]);
+        let (brokers, replicas) = (list(&[number, name, number, null]), list(&[number]));
+        let topics = list(&[&[0; 2], name, &[0], &list(&[&[0; 10], &replicas, &replicas])]);
+        assert!(forge::<MetadataResponse>(METADATA, &[number, &brokers, null, number, &topics]).await >= 12);
+        assert!(forge::<ProduceResponse>(PRODUCE, &[&list(&[name, &list(&[&[0; 30]])]), number]).await >= 3);
+        assert!(forge::<SaslHandshakeResponse>(HANDSHAKE, &[&[0; 2], &list(&[name])]).await >= 1);
     }
 }
