@@ -205,7 +205,9 @@ fn checksum_of(row: &ObjectRow, slice: &Slice) -> Option<Checksum> {
     let whole = row.checksum.as_ref()?;
     match slice.part.as_ref().map(|part| (&part.checksum, part.count)) {
         None => (!slice.is_partial).then(|| whole.clone()),
-        Some((Some(value), _)) => (whole.kind == ChecksumKind::Composite).then(|| Checksum { value: value.clone(), parts: None, ..*whole }),
+        Some((Some(value), _)) => {
+            (whole.kind == ChecksumKind::Composite).then(|| Checksum { value: value.clone(), parts: None, ..*whole })
+        }
         // A single-part object's part is the whole.
         Some((None, count)) => (count.is_none() && whole.kind == ChecksumKind::FullObject).then(|| whole.clone()),
     }
