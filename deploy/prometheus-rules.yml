@@ -58,6 +58,11 @@ groups:
         expr: sum(increase(plinth_fragments_corrupt_total[1h])) > 0
         labels: { severity: warning }
         annotations: { summary: "Damaged fragments were read and served from parity: see plinth disk list" }
+      - alert: PlinthKmsDown
+        expr: plinth_kms_up == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations: { summary: "{{ $labels.instance }} does not reach its KMS: requests fail once gateways' keys have expired" }
       - alert: PlinthScrubFoundDamage
         expr: increase(plinth_scrub_corruptions_total{result="found"}[1h]) > 0
         labels: { severity: warning }

@@ -20,7 +20,7 @@ const KEK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a failure is the answer to the same question, and the pause between two tries to renew a KEK.
 const FAILURE_FOR: Duration = Duration::from_secs(1);
 /// Longest time that a KEK is kept, whatever its lender says.
-pub const KEK_KEEP_MAX: Duration = Duration::from_secs(3600);
+pub const KEK_KEEP_MAX: Duration = Duration::from_millis(plinth_protocol::destruction::LOAN_MS_MAX);
 
 impl Client {
     /// Returns a version of a KEK, or without one that for new keys.

@@ -108,6 +108,11 @@ impl Client {
         Ok(VersionsPage::default())
     }
 
+    /// Returns the shards that have a part of a bucket, in key order.
+    pub fn shards_of(&self, bucket: BucketId) -> Vec<GroupId> {
+        self.groups_of(bucket, "", None)
+    }
+
     /// Returns the groups whose ranges meet the keys with a prefix from `after` on, in key order.
     fn groups_of(&self, bucket: BucketId, prefix: &str, after: Option<&str>) -> Vec<GroupId> {
         let map = self.map();

@@ -352,6 +352,12 @@ impl From<RefusalKind> for S3Error {
     }
 }
 
+const LOCKED: &str = "Access Denied because object protected by object lock.";
+const SHREDDED: &str = "The encryption key of this bucket has been destroyed.";
+const FROZEN: &str = "The bucket is frozen while an operator's shred checks it.";
+const NO_LOCK: &str = "Bucket is missing Object Lock Configuration";
+const RETENTION_OVER: &str = "The retain until date must be in the future!";
+
 impl From<Refusal> for S3Error {
     /// Spells a decided refusal of the namespace.
     fn from(refusal: Refusal) -> Self {
@@ -362,19 +368,12 @@ impl From<Refusal> for S3Error {
             RefusalKind::NoSuchUpload => Code::NoSuchUpload,
             RefusalKind::NoSuchVersion => Code::NoSuchVersion,
             RefusalKind::DeleteMarker => Code::MethodNotAllowed,
-            RefusalKind::ObjectLocked => {
-                return Code::AccessDenied.with("Access Denied because object protected by object lock.");
-            }
-            RefusalKind::NoSuchKek | RefusalKind::KekTooOld => {
-                return Code::AccessDenied.with("The encryption key of this bucket has been destroyed.");
-            }
+            RefusalKind::ObjectLocked => return Code::AccessDenied.with(LOCKED),
+            RefusalKind::NoSuchKek | RefusalKind::KekTooOld => return Code::AccessDenied.with(SHREDDED),
             RefusalKind::KmsUnavailable => Code::ServiceUnavailable,
-            RefusalKind::LockNotEnabled => {
-                return Code::InvalidRequest.with("Bucket is missing Object Lock Configuration");
-            }
-            RefusalKind::RetentionOver => {
-                return Code::InvalidArgument.with("The retain until date must be in the future!");
-            }
+            RefusalKind::BucketFrozen => return Code::ServiceUnavailable.with(FROZEN),
+            RefusalKind::LockNotEnabled => return Code::InvalidRequest.with(NO_LOCK),
+            RefusalKind::RetentionOver => return Code::InvalidArgument.with(RETENTION_OVER),
             RefusalKind::WrongBucketState => Code::InvalidBucketState,
             RefusalKind::NoSuchDocument => Code::NoSuchConfiguration,
             RefusalKind::TooManyDocuments => Code::TooManyConfigurations,
@@ -417,6 +416,9 @@ impl From<Refusal> for S3Error {
             | RefusalKind::NoSuchCertificate
             | RefusalKind::NoSuchJob
             | RefusalKind::NoSuchQueue
+            | RefusalKind::NoSuchVeto
+            | RefusalKind::NotShreddable
+            | RefusalKind::NotDue
             | RefusalKind::JobConflict
             | RefusalKind::OutdatedDisk
             | RefusalKind::ForeignDisk => {

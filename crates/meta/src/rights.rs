@@ -42,7 +42,9 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Queues(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Events(_) => &[Role::Gateway],
         Query::Kek(_) => &[Role::Gateway, Role::Meta],
-        Query::KekRing(_) => &[Role::Meta, Role::Admin],
+        Query::KekRing(_) | Query::KekRings(_) | Query::Destructions | Query::Shreds(_) => &[Role::Meta, Role::Admin],
+        Query::Envelopes(_) => &[Role::Meta],
+        Query::Survey(_) => &[Role::Meta, Role::Admin],
         Query::Garbage => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Map(_) | Query::MapChanges(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
     }

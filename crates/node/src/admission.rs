@@ -71,6 +71,11 @@ impl Admission {
         Admission { inheritance, ..self }
     }
 
+    /// Returns the certificate of a shred that is done.
+    pub async fn certify_shred(&self, job: JobId) -> Result<destruction::SignedDocument, Failure> {
+        crate::key_orders::certify(&self.client, &self.authority, job).await
+    }
+
     /// Checks the token, registers the node, signs its certificate. A refusal comes late, and its request is counted
     /// meanwhile: guessing is slow whatever the number of connections, and keeps no node from its turn.
     pub async fn admit(&self, header: &[u8], deadline: Instant) -> Result<JoinReply, Failure> {

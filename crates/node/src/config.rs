@@ -4,6 +4,10 @@
 //! the environment; later layers win key by key. A key that is not known is an error with file,
 //! line and the nearest known key: a misspelt setting must never be silently without effect.
 
+mod faults;
+
+pub use faults::TestSection;
+
 use crate::issuers::IssuerSection;
 use crate::kms::settings::{KmsSection, Provider};
 use crate::security_profile::SecurityProfile;
@@ -405,32 +409,6 @@ impl Default for LogSection {
     }
 }
 
-/// Deliberate faults, for tests. Accepted only where every address in the configuration is one of the loopback: no
-/// cluster of several machines can be given them, and a node that has one says so at every start.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct TestSection {
-    /// Milliseconds by which the process's wall clock is ahead of the machine's, behind it where negative.
-    pub clock_offset_ms: i64,
-    /// The length of a day for this gateway's lifecycle and inventory jobs, in seconds; 0 = real days. Rules delete that
-    /// much sooner.
-    pub lifecycle_day_seconds: u32,
-}
-
-impl TestSection {
-    /// Returns the length of a day for lifecycle rules in milliseconds, and warns if it is not the real one.
-    pub(crate) fn lifecycle_day_ms(&self) -> u64 {
-        std::num::NonZeroU32::new(self.lifecycle_day_seconds).map_or(plinth_protocol::lock::DAY_MS, |seconds| {
-            tracing::warn!(seconds, "test.lifecycle_day_seconds is set: lifecycle rules delete early on purpose");
-            u64::from(seconds.get()) * 1000
-        })
-    }
-
-    fn is_default(&self) -> bool {
-        *self == TestSection::default()
-    }
-}
-
 /// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -725,7 +703,7 @@ pub fn default_text() -> String {
     let text = toml::to_string_pretty(&config).expect("the configuration's types all have a TOML form");
     // Left out of the files that `plinth init` writes.
     let s3 = toml::to_string_pretty(&config.s3).expect("the section has a TOML form");
-    format!("{text}\n[s3]\n{s3}\n[test]\nclock_offset_ms = 0\nlifecycle_day_seconds = 0\n")
+    format!("{text}\n[s3]\n{s3}\n[test]\nclock_offset_ms = 0\nlifecycle_day_seconds = 0\nkey_day_seconds = 0\n")
 }
 
 fn toml_files(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {

@@ -394,6 +394,12 @@ pub fn client_families(client: &Client) -> Vec<MetricFamily> {
             one(now.quorums_hedged + now.quorums_short),
         ),
         counter("plinth_fragments_corrupt_total", "Fragments whose frames did not verify.", one(now.fragments_corrupt)),
+        counter("plinth_seals_broken_total", "Reads whose sealed blocks did not open.", one(now.seals_broken)),
+        counter(
+            "plinth_keks_borrowed_total",
+            "Questions for a KEK; each is a call to the KMS.",
+            one(now.keks_borrowed),
+        ),
         gauge(
             "plinth_client_write_bytes_held",
             "Bytes of stripe buffers held by writers.",

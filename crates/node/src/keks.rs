@@ -70,6 +70,7 @@ impl KeyService {
             ring = self::ring(meta, query.scope, deadline).await?;
         }
         let found = ring.versions.iter().rfind(|version| query.version.is_none_or(|wanted| wanted == version.number));
+        let found = found.filter(|version| Some(version.number) >= ring.condemned);
         let found = found.ok_or(KekError::Refused(RefusalKind::NoSuchKek))?;
         Ok((found.clone(), self.unwrap_kek(found).await?))
     }
@@ -87,6 +88,9 @@ impl KeyService {
 
     /// Gives a KEK the version after those of `ring`, unless somebody else has meanwhile.
     pub async fn add_version(&self, meta: &MetaNode, ring: &KekRing, deadline: Instant) -> Result<(), KekError> {
+        if let Some((kind, _)) = plinth_meta::state::why_not_to_grow(ring) {
+            return Err(KekError::Refused(kind));
+        }
         let (scope, number) = (ring.scope, ring.versions.last().map_or(1, |last| last.number.saturating_add(1)));
         let own_name = || match scope {
             KekScope::Bucket(bucket) => format!("plinth-{:032x}-{:016x}-{number}", self.cluster.0, bucket.0),
@@ -102,10 +106,15 @@ impl KeyService {
         if kms.unwrap_key(&name, &wrapped).await?.expose() != key.expose() {
             return Err(KmsError::Unavailable("it unwraps another key than it has wrapped".into()).into());
         }
-        let kms_key = KmsKey { provider: self.provider.clone(), name, is_own: self.root_key.is_none() };
+        let kms_key = KmsKey { provider: self.provider.clone(), name: name.clone(), is_own: self.root_key.is_none() };
         let version = KekVersion { number, kms_key, wrapped, created: HybridTime(0) };
         match meta.command(GROUP_SYSTEM, KeyCommand::AddKek(AddKek { scope, version }).into(), deadline).await? {
             Outcome::Refused(refusal) if refusal.kind != RefusalKind::AlreadyExists => {
+                // The ring has ended meanwhile, so no version will ever need the key.
+                if self.root_key.is_none() && matches!(refusal.kind, RefusalKind::NoSuchBucket | RefusalKind::NoSuchKek)
+                {
+                    kms.destroy(&name).await?;
+                }
                 Err(KekError::Refused(refusal.kind))
             }
             _ => Ok(()),

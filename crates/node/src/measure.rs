@@ -597,6 +597,12 @@ impl PartMeasures {
             let at_risk = map.as_ref().map_or(0, |map| self.verdict(map).metadata.at_risk);
             families.extend(meta_families(&stats, at_risk));
             families.push(lags.family(self.node));
+            let is_up = lock(&self.service.parts.kms_up).map(|is_up| (vec![], f64::from(u8::from(is_up))));
+            families.push(gauge(
+                "plinth_kms_up",
+                "Whether the KMS has answered its last probe.",
+                Vec::from_iter(is_up),
+            ));
             if let Some(map) = map.filter(|_| overview::leads(&stats)) {
                 families.extend(lock(&self.overview).families(&map, self.own_answers()));
                 families.extend(lock(&self.overview).healing_families(&map, self.own_answers()));

@@ -12,6 +12,7 @@ use crate::https;
 use crate::identity::{Secrets, check_validity};
 use crate::inheritance::Inheritance;
 use crate::issuers::PinnedIssuers;
+use crate::keeper::Keeper;
 use crate::keyring::ClusterKeys;
 use crate::measure::Measures;
 use crate::observe::{self, Observed};
@@ -293,6 +294,7 @@ impl Node {
         let (peers, security) = (self.peers.clone(), self.config.security.clone());
         let inheritance = Inheritance::of(&self.config);
         let Secrets { certificate, authority, wrapping_key, .. } = secrets;
+        let key_speed = self.config.test.key_speed();
         // A demo's nodes reach each other without certificates.
         if let Some(tls) = self.tls.clone() {
             let serving = self.server.as_ref().map(Server::credentials_setter);
@@ -311,7 +313,8 @@ impl Node {
             let announcing = announce(client.clone(), node, address, service.parts.clone(), stop.clone());
             let keeping = voters.keep(client.clone(), stop.clone());
             let denying = peers.keep(client.clone(), stop.clone());
-            let remembering = async { tokio::join!(keeping, denying, announcing) };
+            let rotating = keep_keys(client.clone(), service.parts.clone(), key_speed, stop.clone());
+            let remembering = async { tokio::join!(keeping, denying, announcing, rotating) };
             match service.parts.storage.get().cloned() {
                 Some(storage) => {
                     let reporter = Reporter { client, storage, memory, node, name };
@@ -493,6 +496,16 @@ async fn announce(
 ) {
     if let Some(address) = address {
         Announcer { client, node, address, parts }.run(stop).await;
+    }
+}
+
+/// Has a metadata node probe its KMS, and rotate and destroy keys while it leads.
+async fn keep_keys(client: Client, parts: Arc<Parts>, speed: u64, mut stop: watch::Receiver<bool>) {
+    let Some((meta, keys)) = parts.meta.get().zip(parts.keys.get()) else { return };
+    tokio::select! {
+        () = Keeper { meta: meta.clone(), keys: keys.clone(), client, speed }.run() => {}
+        () = crate::key_orders::watch(keys, meta.node(), &parts.kms_up) => {}
+        _ = stop.wait_for(|stop| *stop) => {}
     }
 }
 

@@ -11,6 +11,7 @@ pub mod trespass;
 
 use crate::admission::Admission;
 use crate::keks::KeyService;
+use crate::key_orders;
 use crate::kms::KmsHealth;
 use crate::peers::PeerCheck;
 use bytes::Bytes;
@@ -46,6 +47,8 @@ pub struct Parts {
     pub keys: OnceLock<KeyService>,
     /// How its calls have ended.
     pub kms_health: Arc<KmsHealth>,
+    /// Whether it has answered its last probe.
+    pub kms_up: Mutex<Option<bool>>,
     /// The storage role.
     pub storage: OnceLock<StorageNode>,
     /// Admission of nodes that join, renewal of certificates.
@@ -166,6 +169,17 @@ impl Parts {
             AdminRequest::CertifyOperator(order) => {
                 let admission = started(&self.admission, "admission")?;
                 AdminReply::Certificate(admission.certify_operator(&order, deadline).await?)
+            }
+            AdminRequest::ProbeKms => {
+                let node = started(&self.meta, "metadata")?.node();
+                AdminReply::Kms(key_orders::probe(started(&self.keys, "KMS")?, node).await)
+            }
+            AdminRequest::AddKekVersion(scope) => {
+                let (keys, meta) = (started(&self.keys, "KMS")?, started(&self.meta, "metadata")?);
+                AdminReply::KekVersion(Box::pin(key_orders::add_version(keys, meta, scope, deadline)).await?)
+            }
+            AdminRequest::CertifyShred(job) => {
+                AdminReply::Signed(Box::pin(started(&self.admission, "admission")?.certify_shred(job)).await?)
             }
             AdminRequest::Scrub => AdminReply::Scrub(self.scrubs().into_values().collect()),
             AdminRequest::ScrubOfDemo

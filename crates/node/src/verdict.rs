@@ -32,6 +32,7 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("G501", &["CRITICAL"]),
     ("J601", &["WARN"]),
     ("K701", &["WARN"]),
+    ("K702", &["WARN"]),
     ("L401", &["CRITICAL"]),
     ("M101", &["CRITICAL"]),
     ("M102", &["WARN", "CRITICAL"]),
@@ -189,8 +190,8 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     if let Some(text) = crate::backlog::describe_full(collected.backlogs) {
         found.critical("E701", text, collected.command("event list"), Stops::Nothing);
     }
-    for (text, resume) in jobs::paused(collected.jobs) {
-        found.warn("J601", text, collected.command(&resume));
+    for (code, (text, next)) in jobs::warnings(collected.jobs) {
+        found.warn(code, text, collected.command(&next));
     }
     if (FEATURE_LEVEL_FIVE..FEATURE_LEVEL).contains(&collected.map.feature_level) {
         let text =

@@ -15,6 +15,7 @@ pub mod durability;
 pub mod events;
 pub mod identities;
 pub mod jobs;
+pub mod keks;
 pub mod layout;
 pub mod leader;
 pub mod look;

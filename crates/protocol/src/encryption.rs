@@ -6,7 +6,7 @@
 //! ```
 
 use crate::hidden::Hidden;
-use crate::ids::{BucketId, HybridTime};
+use crate::ids::{BucketId, HybridTime, JobId};
 use crate::wire::WireError;
 use crate::{choice, numbered, record};
 use bytes::Bytes;
@@ -27,6 +27,8 @@ pub const KMS_NAME_BYTES_MAX: usize = 128;
 pub const WRAPPED_KEK_BYTES_MAX: usize = 512;
 /// Most versions of one KEK that are not destroyed.
 pub const KEK_VERSIONS_MAX: usize = 64;
+/// The bound below which all versions of a KEK are.
+pub const ALL_VERSIONS: u32 = u32::MAX;
 
 numbered! {
     /// The kinds of server-side encryption of S3.
@@ -129,6 +131,60 @@ record! {
         3 => bucket: String,
         /// Oldest first. The last one wraps new keys.
         4 => versions: Vec<KekVersion>,
+        /// Versions that wait for their destruction.
+        5 => retired: Vec<Retirement>,
+        /// Versions below this one are lent no more: they are being destroyed, or have been.
+        6 => condemned: Option<u32>,
+        /// The shred that has been ordered for it, until that has ended.
+        7 => shred: Option<JobId>,
+        /// Some version has been under a shared key of a KMS, which still opens copies of the metadata from then.
+        8 => was_shared: bool,
+        /// Its bucket has been deleted.
+        9 => is_deleted: bool,
+    }
+}
+
+record! {
+    /// Versions of a KEK that nothing needs any more, but for copies of the metadata from before.
+    #[derive(Copy)]
+    pub struct Retirement {
+        1 => below: u32,
+        /// By the [`KeyClock`](crate::destruction::KeyClock).
+        2 => due_ms: u64,
+    }
+}
+
+impl KekRing {
+    /// Returns a KEK that has no version yet.
+    pub fn new(scope: KekScope, account: String, bucket: String) -> Self {
+        let (versions, retired, condemned, shred) = (Vec::new(), Vec::new(), None, None);
+        KekRing { scope, account, bucket, versions, retired, condemned, shred, was_shared: false, is_deleted: false }
+    }
+
+    /// Returns whether all versions are condemned: there will never be another one.
+    pub fn is_destroyed(&self) -> bool {
+        self.condemned == Some(ALL_VERSIONS)
+    }
+
+    /// Returns whether some version is condemned and not destroyed yet.
+    pub fn has_condemned(&self) -> bool {
+        self.versions.first().is_some_and(|first| Some(first.number) < self.condemned)
+    }
+
+    /// Returns the age of its newest version in milliseconds, if it is a bucket's that can be rotated.
+    pub fn age_ms(&self, now_ms: u64) -> Option<u64> {
+        let is_live = self.scope != KekScope::Secrets && !self.is_deleted && !self.is_destroyed();
+        self.versions.last().filter(|_| is_live).map(|last| now_ms.saturating_sub(last.created.millis()))
+    }
+
+    /// Returns whether any version is or was under a shared key.
+    pub fn is_shared(&self) -> bool {
+        self.was_shared || self.versions.iter().any(|version| !version.kms_key.is_own)
+    }
+
+    /// Returns the lowest version that rows may still need.
+    pub fn floor(&self) -> u32 {
+        self.retired.iter().map(|retired| retired.below).chain(self.condemned).fold(1, u32::max)
     }
 }
 

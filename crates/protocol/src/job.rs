@@ -42,6 +42,10 @@ numbered! {
         Inventory = 18,
         /// Encrypts what is stored in clear, or gives objects new DEKs.
         Encrypt = 19,
+        /// Gives KEKs of buckets a new version, and wraps their DEKs under it. The leader of the system group does it.
+        Rekey = 20,
+        /// Shows where a shred stands; there may be several. The leader of the system group does it.
+        Shred = 21,
         /// Rewrites stored data with the code of new objects.
         Repack = 28,
         /// Moves slots, round after round, until each disk has its share. The leader of the system group does it.
@@ -76,6 +80,8 @@ impl JobKind {
             JobKind::Lifecycle => "lifecycle",
             JobKind::Inventory => "inventory",
             JobKind::Encrypt => "encrypt",
+            JobKind::Rekey => "rekey",
+            JobKind::Shred => "shred",
             JobKind::Repack => "repack",
             JobKind::Rebalance => "rebalance",
         }
@@ -216,7 +222,8 @@ impl JobRow {
     /// left. A node takes over from itself at once: its earlier run is gone.
     pub fn is_free(&self, node: NodeId, now: HybridTime) -> bool {
         let is_held = self.lease.as_ref().is_some_and(|lease| lease.until > now && lease.node != node);
-        !self.kind.is_standing() && matches!(self.state, JobState::Queued | JobState::Running) && !is_held
+        let is_for_gateways = !self.kind.is_standing() && !matches!(self.kind, JobKind::Rekey | JobKind::Shred);
+        is_for_gateways && matches!(self.state, JobState::Queued | JobState::Running) && !is_held
     }
 }
 
@@ -242,7 +249,7 @@ impl JobsQuery {
             JobKind::Repair | JobKind::Garbage | JobKind::Relocation | JobKind::Census => true,
             JobKind::Buckets | JobKind::Repack | JobKind::Rebalance => self.level >= Some(FEATURE_LEVEL_FOUR),
             JobKind::Lifecycle | JobKind::Inventory => self.level >= Some(FEATURE_LEVEL_SIX),
-            JobKind::Encrypt => self.level >= Some(FEATURE_LEVEL_SEVEN),
+            JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => self.level >= Some(FEATURE_LEVEL_SEVEN),
         }
     }
 }

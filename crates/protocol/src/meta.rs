@@ -220,6 +220,13 @@ numbered! {
         NoSuchKek = 101,
         /// The KMS does not answer, or refuses.
         KmsUnavailable = 102,
+        /// A shred has frozen the bucket while it looks through it; nothing was changed.
+        BucketFrozen = 103,
+        /// Destroying the bucket's keys would not make it unreadable, or is under way.
+        NotShreddable = 104,
+        /// A waiting time has not ended, or a veto stands.
+        NotDue = 105,
+        NoSuchVeto = 106,
     }
 }
 
@@ -315,6 +322,15 @@ choice! {
         300 => KekRing(crate::encryption::KekScope),
         /// The leader of the system group answers it, with the help of the KMS.
         301 => Kek(crate::encryption::KekQuery),
+        312 => KekRings(crate::rotation::RingsQuery),
+        /// The key clock and the vetoes.
+        313 => Destructions,
+        /// The shreds from this one on.
+        314 => Shreds(JobId),
+        /// Of an object shard.
+        315 => Envelopes(crate::rotation::EnvelopesQuery),
+        /// Of an object shard.
+        316 => Survey(crate::destruction::SurveyQuery),
     }
 }
 
@@ -448,6 +464,11 @@ choice! {
         271 => Events(crate::events::EventsPage),
         300 => KekRing(crate::encryption::KekRing),
         301 => Kek(crate::encryption::KekLoan),
+        312 => KekRings(crate::rotation::RingsPage),
+        313 => Destructions(crate::destruction::Destructions),
+        314 => Shreds(crate::destruction::ShredsPage),
+        315 => Envelopes(crate::rotation::EnvelopesPage),
+        316 => Survey(crate::destruction::SurveyPage),
     }
 }
 
@@ -721,6 +742,12 @@ choice! {
         181 => ScrubOfDemo,
         /// Demo only: damages stored bytes.
         182 => Corrupt(crate::scrub::CorruptOrder),
+        /// Has a metadata node call the provider that wraps new versions.
+        312 => ProbeKms,
+        /// Gives a KEK a new version, under the provider that is configured now. The leader of the system group answers.
+        313 => AddKekVersion(crate::encryption::KekScope),
+        /// The certificate of a shred that is done. Any metadata node with the CA's key answers.
+        314 => CertifyShred(JobId),
     }
 }
 
@@ -737,6 +764,10 @@ choice! {
         150 => Plan(Box<PlanAnswer>),
         171 => Place(DiskPlace),
         180 => Scrub(Vec<crate::scrub::ScrubReport>),
+        312 => Kms(crate::rotation::ProviderState),
+        /// The number of the version that wraps from now on.
+        313 => KekVersion(u32),
+        314 => Signed(crate::destruction::SignedDocument),
     }
 }
 

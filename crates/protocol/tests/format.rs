@@ -33,6 +33,7 @@ fn messages() -> Samples {
     samples::events::samples(&mut samples);
     samples::versions::samples(&mut samples);
     samples::encryption::samples(&mut samples);
+    samples::destruction::samples(&mut samples);
     samples
 }
 

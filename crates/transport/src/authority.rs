@@ -95,6 +95,15 @@ impl Authority {
         Fingerprint::of(&self.certificate)
     }
 
+    /// Signs a JSON object by ECDSA with SHA-256; the signature is DER. No certificate begins with a brace, so none can be
+    /// made this way.
+    pub fn sign_document(&self, json: &str) -> Result<Vec<u8>, TransportError> {
+        if !json.starts_with('{') {
+            return Err(refuse("only JSON objects are signed"));
+        }
+        rcgen::SigningKey::sign(self.issuer.key(), json.as_bytes()).map_err(refuse_rcgen)
+    }
+
     /// Draws a fresh key for a node and signs a certificate for it, valid for `validity` from `now`.
     pub fn issue(
         &self,

@@ -50,6 +50,9 @@ pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<
         | AdminRequest::Report(_)
         | AdminRequest::DescribeDisk(_)
         | AdminRequest::WipeDisk(_)
+        | AdminRequest::ProbeKms
+        | AdminRequest::AddKekVersion(_)
+        | AdminRequest::CertifyShred(_)
         | AdminRequest::CertifyOperator(_) => {
             Err(Failure::new(FailureKind::Invalid, "a voter does not serve this request"))
         }

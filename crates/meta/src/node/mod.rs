@@ -116,6 +116,16 @@ impl MetaNode {
         }
     }
 
+    /// Returns whether this node leads a group, as far as it knows.
+    pub fn leads(&self, group: GroupId) -> bool {
+        self.inner.group(group).is_ok_and(|open| open.raft.is_leader())
+    }
+
+    /// Returns the node's id.
+    pub fn node(&self) -> NodeId {
+        self.inner.config.node
+    }
+
     /// Decides a command of this node's own, in a group that it leads.
     pub async fn command(
         &self,

@@ -7,19 +7,22 @@ use super::discards::TAKE_APART_ROWS_MAX;
 use plinth_protocol::bucket::{
     BucketChange, DOCUMENT_BYTES_MAX, DOCUMENT_ID_BYTES_MAX, DOCUMENTS_MAX, DocumentKind, NAMED_DOCUMENT_BYTES_MAX,
 };
+use plinth_protocol::destruction::SHRED_BUCKETS_MAX;
 use plinth_protocol::iam::{ACTOR_BYTES_MAX, Acl, ENTITY_BYTES_MAX, ENTITY_NAME_BYTES_MAX};
 use plinth_protocol::map::{ClusterMap, DiskRecord, GROUP_MOVES_MAX, PlacementGroup};
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, BucketCommand, CONDEMNED_AT_A_TIME_MAX, ChangePlacement, ClusterCommand, Command,
-    CompleteUpload, Condemn, CopyStep, CreateBucket, FINISHED_DELETES_MAX, FilledIn, Founding, IamCommand, JobCommand,
-    KeyCommand, LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand,
-    REASON_BYTES_MAX, RegisterNode, RenameStep, STEPS_MAX, SetDiskState, Step,
+    CompleteUpload, Condemn, CopyStep, CreateBucket, FINISHED_DELETES_MAX, FilledIn, Founding, IamCommand,
+    JOB_CURSOR_BYTES_MAX, JobCommand, KeyCommand, LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation,
+    OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand, REASON_BYTES_MAX, RegisterNode, RenameStep, STEPS_MAX,
+    SetDiskState, Step,
 };
 use plinth_protocol::object::{
     ACL_BYTES_MAX, ACL_GRANTS_MAX, Body, Compression, INITIATOR_BYTES_MAX, OBJECT_TAGS_MAX, PART_NUMBER_MAX, PartRow,
     TAG_BYTES_MAX, Tags, check_key,
 };
 use plinth_protocol::quota::QUOTA_BUCKETS_MAX;
+use plinth_protocol::rotation::ENVELOPES_MAX;
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
 use plinth_protocol::versions::EXPIRIES_MAX;
 use plinth_protocol::wire::{Wire, WireError};
@@ -84,6 +87,10 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
         Command::Iam(IamCommand::ReportKeys(report)) => EACH + EACH * report.uses.len(),
         Command::Job(JobCommand::LearnQuotas(learn)) => EACH + 4 * (learn.counted.len() + learn.released.len()),
+        Command::Key(KeyCommand::Rewrap(rewrap)) => EACH + 2 * rewrap.rows.len(),
+        Command::Key(KeyCommand::OrderShred(_) | KeyCommand::CancelShred(_) | KeyCommand::StepShred(_)) => {
+            EACH + 6 * SHRED_BUCKETS_MAX
+        }
         _ => EACH,
     }
 }
@@ -115,8 +122,7 @@ fn check_command(command: &Command) -> Checked {
     command.each_envelope(|_, envelope| envelopes = envelope.check().and(envelopes.clone()));
     envelopes?;
     match command {
-        Command::Key(KeyCommand::AddKek(add)) => add.check(),
-        Command::Key(KeyCommand::RaiseKekFloor(_)) => Ok(()),
+        Command::Key(command) => check_keks(command),
         Command::Object(command) => check_object(command),
         Command::Job(command) => check_job(command),
         Command::Iam(command) => check_iam(command),
@@ -157,6 +163,25 @@ fn check_command(command: &Command) -> Checked {
         | Command::Cluster(ClusterCommand::RevokeCertificate(_))
         | Command::Cluster(ClusterCommand::DenyNode(_))
         | Command::Cluster(ClusterCommand::RaiseFeatureLevel(_)) => Ok(()),
+    }
+}
+
+fn check_keks(command: &KeyCommand) -> Checked {
+    match command {
+        KeyCommand::AddKek(add) => add.check(),
+        KeyCommand::Rewrap(rewrap) => check_that(rewrap.rows.len() <= ENVELOPES_MAX, "rows"),
+        KeyCommand::ReportRekey(report) => check_that(report.cursor.len() <= JOB_CURSOR_BYTES_MAX, "cursor"),
+        KeyCommand::PlaceVeto(veto) => veto.check(),
+        KeyCommand::OrderShred(order) => order.check(),
+        KeyCommand::CancelShred(cancel) => cancel.check(),
+        KeyCommand::RaiseKekFloor(_)
+        | KeyCommand::TickKeys(_)
+        | KeyCommand::RetireKeks(_)
+        | KeyCommand::CondemnKeks(_)
+        | KeyCommand::ForgetKeks(_)
+        | KeyCommand::LiftVeto(_)
+        | KeyCommand::StepShred(_)
+        | KeyCommand::SetGate(_) => Ok(()),
     }
 }
 

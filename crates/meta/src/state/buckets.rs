@@ -30,6 +30,7 @@ impl<V: View> Apply<'_, V> {
             Ok(_) => {}
             Err(_) => {
                 let (attempt, opened) = ((attempt > 0).then_some(attempt), self.opening_time(bucket)?);
+                let keys = self.bucket_keys(bucket)?;
                 let row = OpenBucketRow {
                     opened,
                     objects: 0,
@@ -38,7 +39,8 @@ impl<V: View> Apply<'_, V> {
                     quota: None,
                     markers: None,
                     has_rules: false,
-                    kek_floor: None,
+                    kek_floor: keys.floor,
+                    gate: keys.gate,
                 };
                 self.set_bucket(bucket, Some(row))?;
                 self.batch.delete(Family::State, keys::closed_bucket(bucket));

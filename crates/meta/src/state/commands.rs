@@ -8,6 +8,7 @@ use super::StateError;
 use super::apply::Apply;
 use super::store::View;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind};
+use plinth_protocol::encryption::KekScope;
 use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::map::State;
 use plinth_protocol::meta::*;
@@ -189,6 +190,19 @@ commands! { apply, request:
     Key(KeyCommand) {
         AddKek(add) => System, NOBODY, 7, apply.add_kek(add);
         RaiseKekFloor(floor) => Shards, METADATA, 7, apply.raise_kek_floor(floor);
+        Rewrap(rewrap) => Shards, METADATA, 7, apply.rewrap(rewrap);
+        ReportRekey(report) => System, NOBODY, 7, apply.report_rekey(report);
+        TickKeys(tick) => System, NOBODY, 7, apply.tick_keys(tick);
+        // The operator who has wrapped the secrets anew knows that the old versions are not needed.
+        RetireKeks(old) => System, if old.scope == KekScope::Secrets { OPERATORS } else { NOBODY }, 7, apply.retire_keks(old);
+        CondemnKeks(old) => System, NOBODY, 7, apply.condemn_keks(old);
+        ForgetKeks(old) => System, NOBODY, 7, apply.forget_keks(old);
+        PlaceVeto(veto) => System, OPERATORS, 7, apply.place_veto(veto);
+        LiftVeto(lift) => System, OPERATORS, 7, apply.lift_veto(lift);
+        OrderShred(order) => System, OPERATORS, 7, apply.order_shred(order);
+        CancelShred(cancel) => System, OPERATORS, 7, apply.cancel_shred(cancel);
+        StepShred(step) => System, NOBODY, 7, apply.step_shred(step);
+        SetGate(set) => Shards, METADATA, 7, apply.set_gate(set);
     }
 }
 
@@ -197,6 +211,8 @@ fn creators(create: &CreateJob) -> &'static [Role] {
     match create.kind {
         // Only a layout plan makes these.
         JobKind::Repack | JobKind::Rebalance => NOBODY,
+        JobKind::Shred => NOBODY,
+        JobKind::Rekey => OPERATORS,
         _ if create.idle_ms.is_some() => GATEWAYS,
         _ => OPERATORS,
     }
@@ -233,7 +249,7 @@ fn change_level(change: &BucketChange) -> u32 {
 
 fn job_level(kind: JobKind) -> u32 {
     match kind {
-        JobKind::Encrypt => 7,
+        JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => 7,
         _ if kind.is_daily() => 6,
         _ => 3,
     }

@@ -10,6 +10,7 @@ use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::rows::{BucketName, BucketsByAccount, Kept, NodeRow};
 use super::store::{Family, KeyRange, View};
 use super::{StateError, keys, rows};
+use plinth_protocol::encryption::KekScope;
 use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{
     AdmitNode, BucketAttempt, ConsumeJoinToken, CreateBucket, JoinTokenRow, Outcome, RefusalKind, UsedToken,
@@ -36,7 +37,9 @@ impl<V: View> Apply<'_, V> {
                 (false, _) => refuse(RefusalKind::BucketExists, "the name is taken"),
             });
         }
-        if self.get(Family::Registry, &keys::bucket_id(create.bucket))?.is_some() {
+        // The KEK of a deleted bucket is going to be destroyed.
+        let has_kek = self.get(Family::Registry, &keys::kek_ring(KekScope::Bucket(create.bucket)))?.is_some();
+        if has_kek || self.get(Family::Registry, &keys::bucket_id(create.bucket))?.is_some() {
             return Ok(refuse(RefusalKind::AlreadyExists, "the bucket id is taken"));
         }
         let rules = decided!(Ok::<_, StateError>(super::configuration::first_rules(&create.changes)));
@@ -102,7 +105,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns the number of a change that begins: above all before it, of any bucket. Log indexes never come twice, but
     /// for a recovery, which skips what may have been.
-    fn next_attempt(&mut self) -> u64 {
+    pub(super) fn next_attempt(&mut self) -> u64 {
         self.attempts = self.attempts.saturating_add(1);
         let index = self.index.saturating_add(self.shard.record.indexes_skipped.unwrap_or(0));
         index.saturating_mul(ATTEMPTS_PER_ENTRY).saturating_add(self.attempts)
@@ -195,6 +198,7 @@ impl<V: View> Apply<'_, V> {
     fn drop_bucket(&mut self, row: &BucketRow) -> Result<Outcome, StateError> {
         self.drop_bucket_access(row)?;
         self.drop_documents(row)?;
+        self.retire_bucket(row.bucket)?;
         self.batch.delete(Family::Registry, keys::bucket_name(&row.name));
         self.batch.delete(Family::Registry, keys::bucket_of_account(&row.owner, &row.name));
         self.batch.delete(Family::Registry, keys::bucket_id(row.bucket));

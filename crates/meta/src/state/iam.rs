@@ -255,7 +255,11 @@ impl<V: View> Apply<'_, V> {
         if is_closed.unwrap_or(create.access.is_some()) {
             return Ok(Err(refusal(RefusalKind::NoSuchAccount, format!("there is no account {}", create.owner))));
         }
-        if let Some(max) = account.and_then(|account| account.limits.buckets)
+        let buckets_max = account.and_then(|account| account.limits.buckets);
+        if let Err(refusal) = self.check_deleted_keks(&create.owner, buckets_max.map(u64::from))? {
+            return Ok(Err(refusal));
+        }
+        if let Some(max) = buckets_max
             && self.has_buckets(&create.owner, max)?
         {
             return Ok(Err(refusal(RefusalKind::TooManyBuckets, format!("the account may have {max} buckets"))));

@@ -20,19 +20,19 @@ use super::{StateError, keys};
 use plinth_protocol::map::FEATURE_LEVEL_FOUR;
 use plinth_protocol::meta::{
     ANY_ORPHANS, ControlJob, CreateJob, FINISHED_JOBS_MAX, JOB_ID_FIRST, JobChange, JobEnd, JobKind, JobLease, JobList,
-    JobOrder, JobRate, JobRow, JobState, JobsQuery, LeaseJob, Outcome, RefusalKind, ReportJob,
+    JobOrder, JobRate, JobRow, JobState, JobsQuery, LeaseJob, Outcome, RefusalKind, ReportJob, ReportRekey,
 };
 use plinth_protocol::{JobId, NodeId};
 
 impl<V: View> Apply<'_, V> {
-    fn job(&self, id: JobId) -> Decided<Kept<JobRow>> {
+    pub(super) fn job(&self, id: JobId) -> Decided<Kept<JobRow>> {
         let row = self.read_kept(Family::Registry, &keys::job(id))?;
         let is_known = Some(id) != JobKind::Buckets.standing_id() || self.has_level(FEATURE_LEVEL_FOUR)?;
         let row = row.or_else(|| JobRow::standing(id).filter(|_| is_known).map(Kept::new));
         Ok(row.ok_or_else(|| refusal(RefusalKind::NoSuchJob, format!("there is no job {id}"))))
     }
 
-    fn keep_job(&mut self, row: Kept<JobRow>) -> Outcome {
+    pub(super) fn keep_job(&mut self, row: Kept<JobRow>) -> Outcome {
         self.rewrite(keys::job(row.record.id), &row);
         Outcome::Job(Box::new(row.record))
     }
@@ -49,7 +49,8 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::Invalid, format!("{} is standing work: it always exists", create.kind)));
         }
         let rows: Vec<JobRow> = self.registered(keys::registry::JOB)?;
-        if let Some(row) = rows.iter().find(|row| row.kind == create.kind && !row.state.is_finished()) {
+        let is_in_the_way = |row: &&JobRow| row.kind == create.kind && !row.state.is_finished();
+        if let Some(row) = rows.iter().find(is_in_the_way).filter(|row| row.kind != JobKind::Shred) {
             let text = format!("{} {} is not finished: it is {}", row.kind, row.id, row.state);
             return Ok(refuse(RefusalKind::JobConflict, text));
         }
@@ -103,6 +104,9 @@ impl<V: View> Apply<'_, V> {
         if job.state.is_finished() {
             return Ok(refuse(RefusalKind::JobConflict, format!("{} is {}", job.id, job.state)));
         }
+        if job.kind == JobKind::Rekey {
+            return Ok(refuse(RefusalKind::JobConflict, "the leader of the system group does this job"));
+        }
         let Some(lease) = job.lease.as_mut().filter(|lease| lease.fence == report.fence) else {
             return Ok(refuse(RefusalKind::JobConflict, format!("another worker has taken {} over", job.id)));
         };
@@ -126,11 +130,37 @@ impl<V: View> Apply<'_, V> {
         Ok(self.keep_job(row))
     }
 
+    /// Records a step of a rotation. Only the leader can send it, so its lease only tells who that is.
+    pub(super) fn report_rekey(&mut self, report: &ReportRekey) -> Result<Outcome, StateError> {
+        let mut row = decided!(self.job(report.job));
+        let job = &mut row.record;
+        if job.kind != JobKind::Rekey || job.state.is_finished() {
+            return Ok(refuse(RefusalKind::JobConflict, format!("{} {} is {}", job.kind, job.id, job.state)));
+        }
+        let (state, result) = match &report.end {
+            Some(JobEnd::Done(result)) => (JobState::Done, Some(result.clone())),
+            Some(JobEnd::Failed(reason)) => (JobState::Failed, Some(reason.clone())),
+            None if job.state == JobState::Paused => (JobState::Paused, None),
+            None => (JobState::Running, None),
+        };
+        if state != job.state {
+            (job.state, job.changed) = (state, self.change_by(report.node)?);
+        }
+        job.lease = Some(JobLease { node: report.node, fence: 0, until: self.now });
+        job.cursor = Some(report.cursor.clone()).filter(|_| result.is_none());
+        (job.progress, job.result) = (Some(report.progress.clone()), result);
+        Ok(self.keep_job(row))
+    }
+
     pub(super) fn control_job(&mut self, control: &ControlJob) -> Result<Outcome, StateError> {
         let mut row = decided!(self.job(control.job));
         let job = &mut row.record;
         if job.state.is_finished() {
             return Ok(refuse(RefusalKind::JobConflict, format!("{} is {}", job.id, job.state)));
+        }
+        if job.kind == JobKind::Shred {
+            let text = format!("a shred is not steered as a job: plinth shred cancel {}", job.id);
+            return Ok(refuse(RefusalKind::Invalid, text));
         }
         let change = JobChange { by: control.by.clone(), at: self.now, reason: control.reason.clone() };
         let state = match control.order {

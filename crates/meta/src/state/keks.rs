@@ -1,12 +1,12 @@
 //! KEKs: their versions in the system group, and their floors in the shards (decision 108).
 
-use super::apply::{Apply, Decided, decided, refusal, refuse};
+use super::apply::{Apply, Decided, refusal, refuse};
 use super::history::Rows;
 use super::rows::BucketName;
 use super::store::{Family, View};
 use super::{StateError, keys};
 use plinth_env::{InjectedFault, injected};
-use plinth_protocol::encryption::{AddKek, KEK_VERSIONS_MAX, KekFloor, KekRing, KekScope, KekVersion};
+use plinth_protocol::encryption::{AddKek, KEK_VERSIONS_MAX, KekRing, KekScope, KekVersion};
 use plinth_protocol::meta::{Command, Outcome, RefusalKind};
 use plinth_protocol::object::BucketRow;
 
@@ -24,7 +24,18 @@ pub(super) fn ring(rows: &impl Rows, scope: KekScope) -> Result<Option<KekRing>,
             (row.owner, row.name)
         }
     };
-    Ok(Some(KekRing { scope, account, bucket, versions: Vec::new() }))
+    Ok(Some(KekRing::new(scope, account, bucket)))
+}
+
+/// Returns why a KEK can't get another version.
+pub fn why_not_to_grow(ring: &KekRing) -> Option<(RefusalKind, &'static str)> {
+    match ring.versions.len() {
+        _ if ring.is_deleted => Some((RefusalKind::NoSuchBucket, "the bucket has been deleted")),
+        _ if ring.is_destroyed() => Some((RefusalKind::NoSuchKek, "the bucket was shredded")),
+        1.. if ring.shred.is_some() => Some((RefusalKind::JobConflict, "the bucket is to be shredded")),
+        KEK_VERSIONS_MAX.. => Some((RefusalKind::LimitExceeded, "too many versions wait for their destruction")),
+        _ => None,
+    }
 }
 
 impl<V: View> Apply<'_, V> {
@@ -35,17 +46,11 @@ impl<V: View> Apply<'_, V> {
         if ring.versions.last().map_or(0, |last| last.number).checked_add(1) != Some(add.version.number) {
             return Ok(refuse(RefusalKind::AlreadyExists, "the version does not follow the last one"));
         }
-        if ring.versions.len() >= KEK_VERSIONS_MAX {
-            return Ok(refuse(RefusalKind::LimitExceeded, "the KEK has too many versions that are not destroyed"));
+        if let Some((kind, why)) = why_not_to_grow(&ring) {
+            return Ok(refuse(kind, why));
         }
         ring.versions.push(KekVersion { created: self.now, ..add.version.clone() });
         self.put(Family::Registry, keys::kek_ring(add.scope), &ring);
-        Ok(Outcome::Done)
-    }
-
-    pub(super) fn raise_kek_floor(&mut self, floor: &KekFloor) -> Result<Outcome, StateError> {
-        let row = &mut decided!(self.bucket(floor.bucket)).record;
-        row.kek_floor = row.kek_floor.max(Some(floor.version));
         Ok(Outcome::Done)
     }
 

@@ -67,6 +67,9 @@ fn of_system(query: &Query) -> bool {
         | Query::Documents(_)
         | Query::KekRing(_)
         | Query::Kek(_)
+        | Query::KekRings(_)
+        | Query::Destructions
+        | Query::Shreds(_)
         | Query::AccessKey(_)
         | Query::AccessKeys
         | Query::Directory(_)
@@ -98,6 +101,8 @@ fn of_system(query: &Query) -> bool {
         | Query::Exposed(_)
         | Query::Repairs(_)
         | Query::Stripes(_)
+        | Query::Envelopes(_)
+        | Query::Survey(_)
         | Query::ShardStat => false,
     }
 }
@@ -118,6 +123,11 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         }
         // A node that has a KMS answers it before it gets here.
         Query::Kek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
+        Query::KekRings(query) => super::destruction::rings(view, query).map(Reply::KekRings),
+        Query::Destructions => super::destruction::destructions(view).map(Reply::Destructions),
+        Query::Shreds(from) => super::shreds::page(view, *from).map(Reply::Shreds),
+        Query::Envelopes(query) => super::envelopes::below(view, query).map(Reply::Envelopes),
+        Query::Survey(query) => super::envelopes::survey(view, query).map(Reply::Survey),
         Query::Parts(query) => parts(view, query),
         Query::Upload(query) => upload(view, query),
         Query::List(query) => listing::list(view, query).map(Reply::List),
@@ -132,19 +142,13 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Garbage => safe_point::stat(view).map(Reply::Garbage),
         Query::FillIns(query) => fill_ins(view, query, |_| true),
         Query::Repairs(query) => repairs::page(view, query).map(Reply::Repairs),
-        Query::Ticket(worker) => {
-            let row = read(view, Family::Registry, &keys::ticket(*worker))?;
-            Ok(row.map_or(Reply::Absent(RefusalKind::NoSuchJob), Reply::Ticket))
-        }
+        Query::Ticket(worker) => one(view, &keys::ticket(*worker), RefusalKind::NoSuchJob, Reply::Ticket),
         Query::Exposed(query) => exposed(view, query),
         Query::Stripes(query) => holders::stripes(view, query).map(Reply::Stripes),
         Query::ShardStat => shard_stat(view),
         Query::Map(known) => map(view, *known).map(|reply| reply.unwrap_or(Reply::MapUnchanged)),
         Query::MapChanges(cursor) => map_changes(view, cursor),
-        Query::Bucket(name) => {
-            let row = read(view, Family::Registry, &keys::bucket_name(name))?;
-            Ok(row.map_or(Reply::Absent(RefusalKind::NoSuchBucket), Reply::Bucket))
-        }
+        Query::Bucket(name) => one(view, &keys::bucket_name(name), RefusalKind::NoSuchBucket, Reply::Bucket),
         Query::Buckets(query) => buckets(view, query),
         Query::AccessKey(id) => iam::access_key(view, id),
         Query::Directory(after) => iam::changes(view, *after).map(Reply::Directory),
@@ -160,10 +164,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
             let voters = registered(view, keys::registry::VOTER)?;
             Ok(Reply::Voters(VoterList { voters }))
         }
-        Query::JoinToken(hash) => {
-            let row = read(view, Family::Registry, &keys::join_token(hash))?;
-            Ok(row.map_or(Reply::Absent(RefusalKind::InvalidToken), Reply::JoinToken))
-        }
+        Query::JoinToken(hash) => one(view, &keys::join_token(hash), RefusalKind::InvalidToken, Reply::JoinToken),
         Query::JoinTokens => {
             let tokens = registered(view, keys::registry::JOIN_TOKEN)?;
             Ok(Reply::JoinTokens(JoinTokenList { tokens }))
@@ -175,6 +176,11 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
             Ok(Reply::Disk(row.unwrap_or(DiskHistory { boot: None, since: None, restarted: None })))
         }
     }
+}
+
+/// Answers with one row of the registry.
+fn one<V: View, T: Wire>(view: &V, key: &[u8], absent: RefusalKind, reply: fn(T) -> Reply) -> Answered {
+    Ok(read(view, Family::Registry, key)?.map_or(Reply::Absent(absent), reply))
 }
 
 /// Returns the bucket that must be open for a query.

@@ -16,8 +16,8 @@
 //! | fill-ins     | [`OwedFragments`]                                              |
 //! | tokens       | [`Remembered`]                                                 |
 //! | token-expiry | [`Expiring`] of a request with an issue time, else zero bytes   |
-//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`], 60 [`AccountQuotaRow`], 70 `bucket::BucketRules` |
-//! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 `meta::JobRow`, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan`, 200 `bucket::BucketDocument` |
+//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`], 60 [`AccountQuotaRow`], 70 `bucket::BucketRules`, 100 [`BucketKeysRow`] |
+//! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 `meta::JobRow`, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan`, 200 `bucket::BucketDocument`, 210 `encryption::KekRing`, 211 `destruction::Destructions`, 212 `destruction::ShredRow`, 213 [`DeletedKeks`] |
 //! | registry     | changes of the map: 140 [`MapRevision`], 141 and 142 [`MapStamp`] |
 //! | registry     | the IAM directory: 190 [`DirectoryHeader`], 191 `iam::DirectoryRow`, 192 to 194 [`DirectoryStamp`], 195 [`KeyOwner`] |
 //!
@@ -270,6 +270,26 @@ record! {
         71 => has_rules: bool,
         /// The lowest version of its KEK that a new envelope may have.
         100 => kek_floor: Option<u32>,
+        /// Present while a shred checks it, and afterwards.
+        101 => gate: Option<plinth_protocol::destruction::Gate>,
+    }
+}
+
+record! {
+    /// The floor and the gate of a bucket, which hold whether it is open or not.
+    #[derive(Default, Copy)]
+    pub struct BucketKeysRow {
+        1 => floor: Option<u32>,
+        2 => gate: Option<plinth_protocol::destruction::Gate>,
+        /// The step of a shred that has set the gate.
+        3 => step: u64,
+    }
+}
+
+record! {
+    /// How many deleted buckets of an account still have a KEK.
+    pub struct DeletedKeks {
+        1 => count: u64,
     }
 }
 

@@ -94,8 +94,12 @@ pub(crate) fn refused(refusal: &Refusal) -> Error {
         | RefusalKind::NoSuchAccount
         | RefusalKind::NoSuchJob
         | RefusalKind::NoSuchQueue
+        | RefusalKind::NoSuchVeto
         | RefusalKind::InvalidToken => ErrorCode::NotFound,
-        RefusalKind::AlreadyExists | RefusalKind::StaleEpoch | RefusalKind::JobConflict => ErrorCode::Conflict,
+        RefusalKind::AlreadyExists
+        | RefusalKind::NotShreddable
+        | RefusalKind::StaleEpoch
+        | RefusalKind::JobConflict => ErrorCode::Conflict,
         _ => ErrorCode::Refused,
     };
     Error::new(code, refusal.text.clone())

@@ -74,6 +74,9 @@ pub enum Command {
     /// Certificates of nodes and operators: list, revoke, make.
     #[command(subcommand)]
     Cert(CertCommand),
+    /// The keys that data is encrypted under.
+    #[command(flatten)]
+    Kek(crate::operator::keks::command::KekCommand),
     /// The keys that sign session tokens: list, rotate, revoke.
     #[command(subcommand)]
     SessionKey(SessionKeyCommand),

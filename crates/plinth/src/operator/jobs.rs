@@ -164,6 +164,8 @@ impl Left {
             | JobKind::Lifecycle
             | JobKind::Inventory
             | JobKind::Encrypt
+            | JobKind::Rekey
+            | JobKind::Shred
             | JobKind::Repack
             | JobKind::Rebalance => None,
         }

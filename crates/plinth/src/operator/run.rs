@@ -53,6 +53,7 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
             certificates::token_revoke(operator, id).await
         }
         Command::Cert(command) => certificates::run(operator, command).await,
+        Command::Kek(command) => super::keks::run(operator, command).await,
         Command::SessionKey(command) => super::credentials::session_key(operator, command).await,
         Command::Lockout(command) => super::credentials::lockout(operator, command).await,
         Command::Raft(RaftCommand::Status) => raft_status(operator).await,

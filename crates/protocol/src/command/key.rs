@@ -1,16 +1,46 @@
 //! Commands for the keys that wrap DEKs.
 
-use super::{Command, JobCommand, ObjectChange, ObjectCommand, Step};
-use crate::choice;
+use super::{Command, JobCommand, JobEnd, ObjectChange, ObjectCommand, Step};
+use crate::destruction::{CancelShred, KeyTick, LiftVeto, OldKeks, OrderShred, SetGate, StepShred, Veto};
 use crate::encryption::{AddKek, Envelope, KekFloor};
-use crate::ids::BucketId;
+use crate::ids::{BucketId, JobId, NodeId};
+use crate::job::JobProgress;
+use crate::rotation::Rewrap;
+use crate::{choice, record};
+use bytes::Bytes;
 
 choice! {
-    /// A change of a KEK. Only metadata nodes send these: they alone reach the KMS.
+    /// A change of a KEK. No gateway sends these: metadata nodes alone reach the KMS.
     pub enum KeyCommand {
         310 => AddKek(AddKek),
         /// From this commit on, a shard refuses envelopes of older versions as `KekTooOld`.
         311 => RaiseKekFloor(KekFloor),
+        312 => Rewrap(Rewrap),
+        313 => ReportRekey(ReportRekey),
+        314 => TickKeys(KeyTick),
+        /// Begins the waiting time of versions that no row needs, or begins it anew.
+        315 => RetireKeks(OldKeks),
+        /// Has retired versions lent no more. Refused as `NotDue` before their time, and under a veto.
+        316 => CondemnKeks(OldKeks),
+        /// Removes condemned versions whose keys the KMS has destroyed.
+        317 => ForgetKeks(OldKeks),
+        318 => PlaceVeto(Veto),
+        319 => LiftVeto(LiftVeto),
+        320 => OrderShred(OrderShred),
+        321 => CancelShred(CancelShred),
+        322 => StepShred(StepShred),
+        323 => SetGate(SetGate),
+    }
+}
+
+record! {
+    /// What the leader of the system group has done of a rotation. The outcome is the job.
+    pub struct ReportRekey {
+        1 => job: JobId,
+        2 => node: NodeId,
+        3 => progress: JobProgress,
+        4 => cursor: Bytes,
+        5 => end: Option<JobEnd>,
     }
 }
 

@@ -86,8 +86,7 @@ fn rows(samples: &mut Samples) {
 }
 
 fn keks(samples: &mut Samples) {
-    let ring =
-        KekRing { scope: SCOPE, account: "sales".into(), bucket: "orders".into(), versions: vec![kek_version()] };
+    let ring = KekRing { versions: vec![kek_version()], ..KekRing::new(SCOPE, "sales".into(), "orders".into()) };
     let (add, floor) = (AddKek { scope: SCOPE, version: kek_version() }, KekFloor { bucket: BUCKET, version: 2 });
     let query = KekQuery { scope: SCOPE, version: Some(2) };
     let loan = KekLoan { version: 2, key: [9; KEY_BYTES].into(), keep_ms: 300_000, stored: Some(kek_version()) };

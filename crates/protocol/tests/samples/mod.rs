@@ -3,6 +3,7 @@
 
 pub mod admin;
 pub mod commands;
+pub mod destruction;
 pub mod encryption;
 pub mod events;
 pub mod fragment;

@@ -194,6 +194,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         has_rules: false,
         markers: None,
         kek_floor: None,
+        gate: None,
     };
     let timed = ShardRow { forgotten: Some(HybridTime(20)), expiry_held_ms: Some(21), ..shard.clone() };
     let moved =
@@ -776,6 +777,7 @@ fn rows_of_versions_keep_their_bytes() {
         markers: Some(3),
         has_rules: true,
         kek_floor: None,
+        gate: None,
     };
     assert_golden(
         "meta_version_rows.hex",

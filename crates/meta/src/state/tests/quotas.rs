@@ -219,6 +219,7 @@ fn rows_of_quotas_keep_their_bytes() {
         has_rules: false,
         markers: None,
         kek_floor: None,
+        gate: None,
     };
     let account = AccountQuotaRow { quota, buckets: 1, used, elsewhere: used.plus(used), as_of: Some(HybridTime(7)) };
     let rows = [

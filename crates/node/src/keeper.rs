@@ -1,0 +1,42 @@
+//! The work on keys that the leader of the system group does: rotations, destructions and shreds (decisions 110 and 111).
+//!
+//! Every metadata node runs a [`Keeper`], which rests unless that node leads. It remembers nothing that the next leader
+//! needs, and each step may be done twice, also by a former leader that does not know yet that it is one.
+
+mod clock;
+mod rekey;
+mod retired;
+mod shred;
+mod steps;
+
+use crate::keks::KeyService;
+use plinth_client::Client;
+use plinth_meta::MetaNode;
+use plinth_transport::BoxFuture;
+use steps::Steps;
+
+pub use retired::KEK_AGE_MS_MAX;
+
+/// Rotates and destroys KEKs.
+pub struct Keeper {
+    /// The node's voter.
+    pub meta: MetaNode,
+    /// Its KMS.
+    pub keys: KeyService,
+    /// Its client, by which it reaches the leaders of the shards.
+    pub client: Client,
+    /// How many times as fast waiting times pass: 1, but in tests.
+    pub speed: u64,
+}
+
+impl Keeper {
+    /// Works until it is dropped.
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        let Keeper { meta, keys, client, speed } = self;
+        let steps = Steps { meta, keys, client, speed: speed.max(1) };
+        // Side by side: a pass through a large bucket delays no other kind of work.
+        Box::pin(async move {
+            tokio::join!(clock::run(&steps), rekey::run(&steps), retired::run(&steps), shred::run(&steps));
+        })
+    }
+}

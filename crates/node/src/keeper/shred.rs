@@ -1,0 +1,76 @@
+//! The steps of shreds. `plinth_meta::state` decides whether each may be taken.
+
+use super::steps::{Steps, tell};
+use crate::keks::KekError;
+use crate::key_queries;
+use plinth_protocol::JobId;
+use plinth_protocol::destruction::{Gate, SetGate, ShredRow, ShredState, ShredStep, StepShred};
+use plinth_protocol::encryption::KekScope;
+use plinth_protocol::meta::{JobKind, KeyCommand};
+
+pub(super) async fn run(steps: &Steps) {
+    loop {
+        if steps.pause().await {
+            for job in steps.jobs(JobKind::Shred).await.unwrap_or_default() {
+                tell("shred", carry_on(steps, job.id).await);
+            }
+        }
+    }
+}
+
+/// Takes steps until the shred has to wait.
+async fn carry_on(steps: &Steps, job: JobId) -> Result<(), KekError> {
+    loop {
+        let shred = key_queries::shred(&steps.client, job).await?;
+        let Some(step) = next(steps, &shred).await? else { return Ok(()) };
+        steps.decide(KeyCommand::StepShred(StepShred { job, seen: shred.step, step: step.clone() })).await?;
+        match step {
+            ShredStep::Refuse(why) => tracing::error!(event = "shred_refused", %job, why, "nothing was destroyed"),
+            ShredStep::Finish => tracing::info!(event = "shred_done", %job, "the shred has its certificate"),
+            _ => {}
+        }
+    }
+}
+
+/// Does the work of a shred's state, and returns the step that records it.
+async fn next(steps: &Steps, shred: &ShredRow) -> Result<Option<ShredStep>, KekError> {
+    let state = key_queries::destructions(&steps.client).await?;
+    let is_due = shred.due_ms <= state.clock.run_ms;
+    Ok(Some(match shred.state {
+        ShredState::Waiting | ShredState::Cancelled | ShredState::Refused if shred.is_frozen => {
+            set_gates(steps, shred, None).await?;
+            ShredStep::Thawed
+        }
+        ShredState::Waiting if is_due && shred.obstacle(&state).is_none() => ShredStep::Freeze,
+        ShredState::Checking => check(steps, shred).await?,
+        ShredState::Destroying => {
+            set_gates(steps, shred, Some(Gate::Shredded)).await?;
+            for of in &shred.buckets {
+                steps.destroy(&steps.ring(KekScope::Bucket(of.bucket)).await?).await?;
+            }
+            ShredStep::Destroyed(steps.keys.keep.as_millis() as u64)
+        }
+        ShredState::Evicting if is_due => ShredStep::Finish,
+        _ => return Ok(None),
+    }))
+}
+
+async fn check(steps: &Steps, shred: &ShredRow) -> Result<ShredStep, KekError> {
+    set_gates(steps, shred, Some(Gate::Frozen)).await?;
+    let mut counts = Vec::new();
+    for of in &shred.buckets {
+        let survey = key_queries::survey(&steps.client, of.bucket).await?;
+        if let Some(why) = survey.why_not_to_shred(&of.name) {
+            return Ok(ShredStep::Refuse(why));
+        }
+        counts.push((survey.objects, survey.bytes));
+    }
+    Ok(ShredStep::Destroy(counts))
+}
+
+async fn set_gates(steps: &Steps, shred: &ShredRow, gate: Option<Gate>) -> Result<(), KekError> {
+    for bucket in shred.buckets.iter().map(|of| of.bucket) {
+        steps.tell_shards(bucket, KeyCommand::SetGate(SetGate { bucket, gate, step: shred.step })).await?;
+    }
+    Ok(())
+}

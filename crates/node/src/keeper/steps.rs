@@ -1,0 +1,94 @@
+//! What all kinds of the keeper's work do: wait for leadership, decide in the system group, tell shards, destroy keys.
+
+use crate::keks::{KekError, KeyService};
+use crate::key_queries::{deadline, unexpected};
+use plinth_client::Client;
+use plinth_meta::MetaNode;
+use plinth_protocol::destruction::OldKeks;
+use plinth_protocol::encryption::{KekRing, KekScope};
+use plinth_protocol::lock::DAY_MS;
+use plinth_protocol::map::FEATURE_LEVEL_SEVEN;
+use plinth_protocol::meta::{JobKind, JobRow, JobsQuery, KeyCommand, Outcome, Query, Reply};
+use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM};
+use std::time::Duration;
+
+/// Pause between two looks for work.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The shortest pause, however fast the key clock runs.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+
+/// What a keeper works with.
+pub(super) struct Steps {
+    pub(super) meta: MetaNode,
+    pub(super) keys: KeyService,
+    pub(super) client: Client,
+    pub(super) speed: u64,
+}
+
+/// Tells the log why some work is tried again.
+pub(super) fn tell(work: &str, done: Result<(), KekError>) {
+    match done {
+        Ok(()) => {}
+        Err(KekError::Kms(error)) => tracing::error!(event = "kms_failed", work, %error, "work on keys waits"),
+        Err(error) => tracing::info!(work, %error, "work on keys is tried again"),
+    }
+}
+
+impl Steps {
+    /// Returns how long a time of the key clock really takes.
+    pub(super) fn real(&self, time: Duration) -> Duration {
+        Duration::from_millis(time.as_millis() as u64 / self.speed).max(PAUSE_MIN)
+    }
+
+    /// Pauses, and returns whether this node leads the system group then, as far as it knows.
+    pub(super) async fn pause(&self) -> bool {
+        tokio::time::sleep(LOOK_EVERY.min(self.real(Duration::from_millis(DAY_MS / 4)))).await;
+        self.meta.leads(GROUP_SYSTEM) && self.client.map().feature_level >= FEATURE_LEVEL_SEVEN
+    }
+
+    /// Returns the unfinished jobs of a kind.
+    pub(super) async fn jobs(&self, kind: JobKind) -> Result<Vec<JobRow>, Failure> {
+        match self.client.query(GROUP_SYSTEM, Query::Jobs(JobsQuery::new(false)), deadline()).await? {
+            Reply::Jobs(list) => Ok(list.jobs.into_iter().filter(|job| job.kind == kind).collect()),
+            _ => Err(unexpected("Jobs")),
+        }
+    }
+
+    pub(super) async fn ring(&self, scope: KekScope) -> Result<KekRing, KekError> {
+        crate::keks::ring(&self.meta, scope, deadline()).await
+    }
+
+    /// Has the system group decide a command. Fails unless this node leads it.
+    pub(super) async fn decide(&self, command: KeyCommand) -> Result<Outcome, KekError> {
+        match self.meta.command(GROUP_SYSTEM, command.into(), deadline()).await? {
+            Outcome::Refused(refusal) => Err(KekError::Refused(refusal.kind)),
+            outcome => Ok(outcome),
+        }
+    }
+
+    /// Has each shard of a bucket decide a command.
+    pub(super) async fn tell_shards(&self, bucket: BucketId, command: KeyCommand) -> Result<(), Failure> {
+        for shard in self.client.shards_of(bucket) {
+            if let Outcome::Refused(refusal) =
+                self.client.mutate(shard, command.clone().into(), None, deadline()).await?
+            {
+                return Err(Failure::new(FailureKind::Conflict, refusal.text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Has the KMS destroy the keys of a ring's condemned versions, and then the system group forget these.
+    pub(super) async fn destroy(&self, ring: &KekRing) -> Result<(), KekError> {
+        let old = OldKeks { scope: ring.scope, below: ring.condemned.unwrap_or(0) };
+        if !ring.has_condemned() {
+            return Ok(());
+        }
+        for version in ring.versions.iter().filter(|version| version.number < old.below && version.kms_key.is_own) {
+            let (key, version) = (&version.kms_key, version.number);
+            self.keys.kms(&key.provider)?.destroy(&key.name).await?;
+            tracing::info!(event = "kek_destroyed", bucket = ring.bucket, version, name = key.name, "key destroyed");
+        }
+        self.decide(KeyCommand::ForgetKeks(old)).await.map(drop)
+    }
+}

@@ -1,0 +1,102 @@
+//! What a metadata node answers operators about keys: whether its KMS is up, a new version, the certificate of a shred.
+
+use crate::keks::{self, KekError, KeyService};
+use crate::key_queries;
+use crate::wording::time_text;
+use plinth_client::Client;
+use plinth_iam::kms::{KmsError, SecretKey};
+use plinth_meta::MetaNode;
+use plinth_protocol::destruction::{ShredBucket, ShredRow, ShredState, SignedDocument};
+use plinth_protocol::encryption::{KekScope, KmsKey};
+use plinth_protocol::rotation::ProviderState;
+use plinth_protocol::{Failure, FailureKind, JobId, NodeId};
+use plinth_transport::authority::Authority;
+use serde_json::{Value, json};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Pause between two probes of the KMS.
+const PROBE_EVERY: Duration = Duration::from_secs(15);
+
+/// What a certificate says of itself.
+const STATEMENT: &str = "The KMS has confirmed the destruction of the keys that are listed. They wrapped every remaining \
+    version of the KEKs of these buckets, and every loan of those versions has ended since. No version of an object was \
+    locked or unencrypted then. Not covered: names, sizes, tags and user metadata; data that was stored unencrypted at an \
+    earlier time; copies of the keys that were made outside the cluster.";
+
+/// Has the provider that wraps new versions wrap a key. Without a root key, the node keeps one of its own there for that.
+pub async fn probe(keys: &KeyService, node: NodeId) -> ProviderState {
+    let call = async {
+        let own = || format!("plinth-{:032x}-probe-{}", keys.cluster.0, node.0);
+        let (kms, name) = (keys.kms(&keys.provider)?, keys.root_key.clone().unwrap_or_else(own));
+        match kms.wrap(&name, &SecretKey::draw()).await {
+            Err(KmsError::NoSuchKey(_)) if keys.root_key.is_none() => kms.create(&name).await,
+            wrapped => wrapped.map(drop),
+        }
+    };
+    let error = call.await.err().map(|error| error.to_string());
+    ProviderState { name: keys.provider.clone(), has_own_keys: keys.root_key.is_none(), error }
+}
+
+/// Probes the KMS again and again, and notes whether it is up.
+pub async fn watch(keys: &KeyService, node: NodeId, is_up: &Mutex<Option<bool>>) {
+    loop {
+        let error = probe(keys, node).await.error;
+        let was_up = is_up.lock().unwrap_or_else(PoisonError::into_inner).replace(error.is_none());
+        if let Some(error) = error.filter(|_| was_up != Some(false)) {
+            tracing::error!(event = "kms_failed", error, "the KMS does not answer its probe");
+        }
+        tokio::time::sleep(PROBE_EVERY).await;
+    }
+}
+
+/// Gives a KEK a new version, and returns the number of its newest one.
+pub async fn add_version(
+    keys: &KeyService,
+    meta: &MetaNode,
+    scope: KekScope,
+    deadline: Instant,
+) -> Result<u32, Failure> {
+    let added = async {
+        keys.add_version(meta, &keks::ring(meta, scope, deadline).await?, deadline).await?;
+        Ok(keks::ring(meta, scope, deadline).await?.versions.last().map_or(0, |last| last.number))
+    };
+    added.await.map_err(|error: KekError| match error {
+        KekError::Failed(failure) => failure,
+        // Not `Unavailable`: that would be tried again at the next leader.
+        error => Failure::new(FailureKind::Conflict, format!("no version was added: {error}")),
+    })
+}
+
+/// Returns a shred as operators and auditors read it.
+pub fn describe(shred: &ShredRow) -> Value {
+    let key = |key: &KmsKey| json!({"provider": key.provider, "name": key.name});
+    let bucket = |of: &ShredBucket| {
+        json!({"name": of.name, "id": of.bucket.to_string(), "objects": of.objects, "bytes": of.bytes,
+            "keys": of.keys.iter().map(key).collect::<Vec<_>>()})
+    };
+    let [ordered, ended] = [Some(&shred.ordered), shred.ended.as_ref()]
+        .map(|change| change.map(|it| json!({"by": it.by, "at": time_text(it.at.millis()), "reason": it.reason})));
+    json!({"id": shred.job.to_string(), "state": shred.state.name(), "account": shred.account,
+        "of": if shred.is_account { "account" } else { "bucket" }, "erasure_request": shred.is_erasure,
+        "ordered": ordered, "destroyed": shred.destroyed.map(|at| time_text(at.millis())), "ended": ended,
+        "buckets": shred.buckets.iter().map(bucket).collect::<Vec<_>>()})
+}
+
+/// Returns the certificate of a shred. Fails with `Conflict` unless that is done.
+pub async fn certify(client: &Client, authority: &Authority, job: JobId) -> Result<SignedDocument, Failure> {
+    let shred = key_queries::shred(client, job).await?;
+    if shred.state != ShredState::Done {
+        let text = format!("shred {job} has no certificate: it is {}", shred.state.name());
+        return Err(Failure::new(FailureKind::Conflict, text));
+    }
+    let cluster = json!({"id": authority.cluster().to_string(), "name": client.map().name,
+        "ca_sha256": authority.fingerprint().to_string()});
+    let document = json!({"apiVersion": "plinth/v1", "kind": "ShredCertificate", "cluster": cluster,
+        "statement": STATEMENT, "shred": describe(&shred)});
+    let text = format!("{document}\n");
+    let signature =
+        authority.sign_document(&text).map_err(|error| Failure::new(FailureKind::Internal, error.to_string()));
+    Ok(SignedDocument { signature: signature?.into(), text })
+}

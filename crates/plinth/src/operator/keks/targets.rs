@@ -1,0 +1,53 @@
+//! From the names that an operator types to the KEKs that are meant.
+
+use super::command::Target;
+use crate::operator::client::Operator;
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::key_queries;
+use plinth_node::wording::time_text;
+use plinth_protocol::destruction::Destructions;
+use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::rotation::KeyTarget;
+
+/// Returns when the key clock shows a time, at the earliest.
+pub(super) fn date_of(state: &Destructions, due_ms: u64) -> String {
+    state.clock.date_of(due_ms).map_or_else(|| "its waiting time".into(), time_text)
+}
+
+pub(super) async fn bucket(operator: &Operator, name: &str) -> Result<BucketRow, Error> {
+    let query = BucketsQuery { prefix: name.into(), after: None, limit: 1, account: None };
+    let found = operator.client.buckets(query).await?.buckets.into_iter().find(|row| row.name == name);
+    found.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no bucket {name}; see plinth bucket list")))
+}
+
+pub(super) async fn buckets_of(operator: &Operator, account: &str) -> Result<Vec<BucketRow>, Error> {
+    let mut query =
+        BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: Some(account.into()) };
+    let mut rows = Vec::new();
+    loop {
+        let page = operator.client.buckets(query.clone()).await?;
+        query.after = page.buckets.last().filter(|_| page.more).map(|row| row.name.clone());
+        rows.extend(page.buckets.into_iter().filter(|row| row.owner == account));
+        if query.after.is_none() {
+            return Ok(rows);
+        }
+    }
+}
+
+/// Fails for an account without buckets and KEKs: its name may be mistyped.
+pub(super) async fn find(operator: &Operator, target: &Target) -> Result<KeyTarget, Error> {
+    match (&target.bucket, &target.account) {
+        (Some(name), _) => Ok(KeyTarget::Bucket(bucket(operator, name).await?.bucket)),
+        (None, Some(account)) => {
+            let target = KeyTarget::Account(account.clone());
+            let has_none = buckets_of(operator, account).await?.is_empty()
+                && key_queries::rings(&operator.client, &target).await?.is_empty();
+            match has_none {
+                true => Err(Error::new(ErrorCode::NotFound, format!("no bucket belongs to an account {account}"))),
+                false => Ok(target),
+            }
+        }
+        (None, None) => Ok(KeyTarget::All),
+    }
+}
