@@ -1,16 +1,24 @@
 """A cluster of an earlier version is upgraded node by node under load, and then heals. PLINTH_OLD is that version's program."""
 
+import json
 import os
+import subprocess
 
 import pytest
 
 import wire
 from cluster import Cluster
 from load import Load
+from polling import until
 from test_heal import HEALED_SECONDS_MAX, TOLD_SECONDS_MAX, HealTest, codes, is_whole
 from test_versions import ENABLED, put_version, send_document, versions
 
 OLD = os.environ.get("PLINTH_OLD")
+SSE = "x-amz-server-side-encryption"
+
+
+def level_of(program):
+    return json.loads(subprocess.run([program, "--output", "json", "version"], capture_output=True).stdout)["feature_level"]
 
 
 @pytest.mark.skipif(not OLD, reason="needs an earlier version: make faults PLINTH_OLD=PROGRAM")
@@ -38,9 +46,12 @@ class TestUpgrade(HealTest):
                 if node.name == "s6":
                     # Its connection was to the old gateway.
                     tenant.close()
-                    # s6 would store fragments without their version ids.
-                    with pytest.raises(wire.Refused, match="OperationAborted"):
-                        send_document(tenant, "PUT", "/tenants", "versioning", ENABLED)
+                    # s6 would store fragments without their keys, or their version ids.
+                    with pytest.raises(wire.Refused, match="NotImplemented"):
+                        tenant.request("PUT", "/tenants/early", body=b"secret", headers={SSE: "AES256"})
+                    if level_of(OLD) < 6:
+                        with pytest.raises(wire.Refused, match="OperationAborted"):
+                            send_document(tenant, "PUT", "/tenants", "versioning", ENABLED)
                 node.kill()
                 node.plinth = plinth
                 self.cluster.start([node])
@@ -48,6 +59,7 @@ class TestUpgrade(HealTest):
             self.wait_for(lambda status: "M113" not in codes(status), HEALED_SECONDS_MAX, "the level is raised")
             self.check_accounts(tenant)
             self.check_versions(tenant)
+            self.check_encryption(tenant)
             self.lose_disk("s1")
             self.wait_for(lambda status: "D201" in codes(status), TOLD_SECONDS_MAX, "the loss is told")
             self.cluster.command("disk", "replace", "s1/d0")
@@ -74,4 +86,17 @@ class TestUpgrade(HealTest):
         send_document(tenant, "PUT", "/tenants", "versioning", ENABLED)
         new = put_version(tenant, "tenants", "key", b"new")
         assert versions(tenant, "tenants") == [("key", new), ("key", "null")]
+        assert tenant.request("GET", "/tenants/key", {"versionId": "null"})[2] == b"theirs"
+
+    def check_encryption(self, tenant):
+        """New objects are encrypted at once, and old ones by a job."""
+
+        def encryption(**query):
+            return tenant.request("HEAD", "/tenants/key", query)[1].get(SSE)
+
+        assert (encryption(), encryption(versionId="null")) == ("AES256", None)
+        job = self.cluster.command("job", "start", "encrypt")["id"]
+        until(lambda: self.cluster.command("job", "show", job)["result"], "the job ends", HEALED_SECONDS_MAX)
+        assert self.cluster.command("job", "show", job)["state"] == "done"
+        assert encryption(versionId="null") == "AES256"
         assert tenant.request("GET", "/tenants/key", {"versionId": "null"})[2] == b"theirs"

@@ -6,14 +6,14 @@ mod fakes;
 
 use bytes::Bytes;
 use fakes::{BUCKET, Cluster, Shape, no_headers, noise, owner};
-use plinth_client::{Client, CustomerKey, DataKey, Kek, Protection, Storing};
+use plinth_client::{Client, CustomerKey, DataKey, Kek, Protection, Storing, decode_stripe};
 use plinth_iam::kms::SecretKey;
 use plinth_protocol::encryption::{Envelope, KmsChoice};
-use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES};
+use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, write_trailer};
 use plinth_protocol::meta::ObjectView;
 use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Etag, ObjectBody, ObjectRow, SealedBytes};
-use plinth_protocol::stripe::{Code, StripeRef};
-use plinth_protocol::{Failure, FailureKind, HybridTime, RequestId};
+use plinth_protocol::stripe::{Code, Sealing, StripeRef};
+use plinth_protocol::{Failure, FailureKind, HybridTime, PgId, RequestId, StripeId};
 use std::ops::Range;
 
 fn kek() -> Kek {
@@ -223,4 +223,43 @@ fn an_envelope_opens_only_with_its_kek_context_and_customer() {
     // Whoever has the KEK and takes the check out of the row still lacks a key.
     assert!(next.open(&Envelope { customer: None, ..moved }, None).unwrap().open_checksum(&sealed).is_err());
     assert!(key.etag([1; 16]) != [1; 16] && key.etag([1; 16]) == key.etag([1; 16]));
+}
+
+#[test]
+fn the_blocks_of_the_golden_file_open() {
+    let golden = |name: &str| -> Vec<u8> {
+        let mut lines = include_str!("../../../tests/format/sealed_blocks.hex").lines();
+        let digits = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).unwrap();
+        (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect()
+    };
+    let counted = |from: u8| Vec::from_iter(from..from + 32);
+    let kek = Kek { key: SecretKey::new(&counted(0)).unwrap(), ..kek() };
+    let wrapped = |name| golden(name).try_into().unwrap();
+    let plain = Envelope { kek: 1, wrapped: wrapped("dek"), key: 77, kms: None, customer: None, hides_digests: false };
+    let kms = Some(Box::new(KmsChoice { key_id: "id".into(), context: "{}".into(), bucket_key: false }));
+    let key = kek.open(&Envelope { wrapped: wrapped("dek-of-kms"), kms, ..plain }, None).unwrap();
+    assert_eq!(key.open_row(Some(3), &SealedBytes { key: 77, block: golden("row").into() }).unwrap(), "a row");
+
+    let stripe = StripeRef {
+        stripe: StripeId(1),
+        pg: PgId(0),
+        generation: 1,
+        code: Code::new(1, 0),
+        payload_bytes: 7,
+        fragment_payload_bytes: 7,
+        missing: None,
+        plain_bytes: None,
+        sealing: Some(Sealing { algorithm: 1, key: 77, id: 1000 }),
+        pack_offset: None,
+        away: None,
+    };
+    let mut frame = [&golden("frame")[..7], &[0; 4045], &golden("frame")[7..], &[0; 16]].concat();
+    write_trailer(&mut frame, stripe.fragment(0), 0);
+    let opened = decode_stripe(&stripe, &[(0, frame.into())].into(), Some(&key), (Some(3), 65_492));
+    assert_eq!(opened.unwrap(), b"a frame");
+
+    let envelope = Envelope { customer: golden("customer-check").try_into().ok(), hides_digests: true, ..plain };
+    let key = kek.open(&envelope, CustomerKey::new(&counted(64)).as_ref()).unwrap();
+    assert_eq!(key.open_checksum(&golden("checksum-of-customer").into()).unwrap(), "1234");
+    assert_eq!(key.etag([1; 16])[..], golden("etag-of-customer"));
 }
