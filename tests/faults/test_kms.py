@@ -196,6 +196,25 @@ class TestKms:
             cluster.start([cluster.node("m1")])
 
 
+class TestSecrets:
+    client = "secrets under a KEK"
+
+    def test_a_key_that_is_cached_goes_on_when_the_kms_fails_and_the_directory_changes(self, new_cluster):
+        cluster = small_cluster(new_cluster, meta=1)
+        cluster.node("m1").settings = {"PLINTH__KMS__CACHE_SECONDS": str(LOAN_SECONDS)}
+        cluster.start(cluster.nodes)
+        assert [file.parent.name for file in cluster.folder.rglob("wrapping.key")] == ["m1"]
+        used, other = (cluster.command("key", "create", "--account", "root") for _ in range(2))
+        s3, began = wire.S3(cluster.endpoint, used["access_key"], used["secret_key"], attempts=1), time.monotonic()
+        until(lambda: s3.request("GET", "/") and time.monotonic() - began > LOAN_SECONDS + 1, "the first loan has ended")
+        (cluster.folder / "kms").rename(cluster.folder / "away")
+        cluster.command("key", "revoke", other["access_key"])
+        # The gateway has the change once it refuses that key.
+        revoked = wire.S3(cluster.endpoint, other["access_key"], other["secret_key"], attempts=1)
+        until(lambda: status_of(revoked, "GET", "/") == 403, "the key is revoked")
+        assert status_of(s3, "GET", "/") == 200
+
+
 def locked_bytes(node):
     rows = pathlib.Path(f"/proc/{node.pid}/status").read_text().splitlines()
     return next(int(row.split()[1]) << 10 for row in rows if row.startswith("VmLck"))

@@ -51,6 +51,7 @@ mod route;
 #[doc(hidden)]
 pub mod saga;
 mod sealing;
+mod secrets;
 mod send;
 mod share;
 mod streak;

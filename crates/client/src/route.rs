@@ -71,7 +71,7 @@ impl Client {
             mutation.issued = self.inner.times.now(group);
             (outcome, _) = self.ask_outcome(&mutation, deadline).await?;
         }
-        while is_under_old_kek(&outcome) && Box::pin(self.renew_envelopes(&mut mutation.command)).await? {
+        while is_under_old_kek(&outcome) && Box::pin(self.renew_keys(&mut mutation.command)).await? {
             mutation.request = fresh_request((self.inner.config.clock)(), self.inner.chance.u128());
             mutation.issued = self.inner.times.now(group);
             (outcome, alone) = self.ask_outcome(&mutation, deadline).await?;
@@ -131,6 +131,14 @@ impl Client {
             self.query(group, query, deadline).await?;
         }
         Ok(())
+    }
+
+    /// Wraps what a command carries under the newest KEK. Returns whether anything has changed.
+    async fn renew_keys(&self, command: &mut Command) -> Result<bool, Failure> {
+        match command {
+            Command::Iam(command) => self.renew_secrets(command).await,
+            command => self.renew_envelopes(command).await,
+        }
     }
 
     /// Sends a mutation, and returns its outcome and whether the answer is to the only try that may have had an effect.

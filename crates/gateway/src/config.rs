@@ -52,8 +52,8 @@ pub struct GatewayConfig {
     pub drain: Duration,
     /// Where access keys come from.
     pub keys: Arc<dyn KeyRing>,
-    /// The key that wraps the secrets of access keys and session keys.
-    pub wrapping_key: WrappingKey,
+    /// Version 0 of the KEK of the secrets, if the gateway has it in a file. It borrows all others.
+    pub wrapping_key: Option<WrappingKey>,
     /// The OpenID Connect issuers whose tokens accounts may trust.
     pub issuers: Option<Arc<dyn Issuers>>,
     /// The targets of events by name, each with the accounts that may use it; `*` stands for all.
@@ -62,7 +62,7 @@ pub struct GatewayConfig {
 
 impl GatewayConfig {
     /// Makes the default configuration over a key ring.
-    pub fn new(keys: Arc<dyn KeyRing>, wrapping_key: WrappingKey) -> Self {
+    pub fn new(keys: Arc<dyn KeyRing>, wrapping_key: Option<WrappingKey>) -> Self {
         GatewayConfig {
             region: "us-east-1".into(),
             region_is_strict: false,

@@ -234,7 +234,12 @@ async fn perform_iam(
 ) -> ApiResult<Value> {
     let principal = &*verified.principal;
     let account = principal.account().ok_or_else(ApiError::unsigned)?;
-    let (random, wrapping_key) = (secret::draw(), &inner.config.wrapping_key);
+    // Everything else works without the KMS: above all, keys can be revoked.
+    let wrapping_key = match params.action() {
+        "CreateAccessKey" => Some(client.wrapping_key(None, inner.config.wrapping_key.as_ref()).await?),
+        _ => None,
+    };
+    let (random, wrapping_key) = (secret::draw(), wrapping_key.as_ref());
     let decide = |directory: &Directory| {
         let inputs = Inputs { now_ms: client.now().millis(), random, wrapping_key, region: context.region };
         verified.check(directory, inputs.now_ms)?;

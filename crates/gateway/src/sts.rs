@@ -3,11 +3,13 @@
 use plinth_client::Client;
 use plinth_iam::api::{ApiError, ApiResult, Params, Value};
 use plinth_iam::policy::Context;
+use plinth_iam::secret::WrappingKey;
 use plinth_iam::session::{draw_session_key, signing_key};
 use plinth_iam::sts::{self, SessionRequest};
 use plinth_iam::{Directory, oidc};
 use plinth_protocol::Failure;
 use plinth_protocol::iam::{ACCOUNT_NONE, Edit, Entity, SessionKeyRow};
+use plinth_protocol::secrets::split_version;
 
 use crate::call::Inner;
 use crate::signature::Verified;
@@ -48,15 +50,17 @@ pub(crate) async fn perform(
             None => request.get_session_token(caller, verified.access_key())?,
         }
     };
-    let wrapping_key = &inner.config.wrapping_key;
-    match signing_key(&directory) {
-        Some(key) => session.sign(key, wrapping_key),
-        None => session.sign(&first_key(client, wrapping_key, now.millis()).await?, wrapping_key),
-    }
+    let own = inner.config.wrapping_key.as_ref();
+    let key = match signing_key(&directory) {
+        Some(key) => key.clone(),
+        None => first_key(client, &client.wrapping_key(None, own).await?, now.millis()).await?,
+    };
+    let wrapping_key = client.wrapping_key(Some(split_version(&key.wrapped_seed).0), own).await?;
+    session.sign(&key, wrapping_key.expose())
 }
 
 /// Creates the cluster's signing key, unless another request has done so meanwhile.
-async fn first_key(client: &Client, wrapping_key: &[u8], now_ms: u64) -> ApiResult<SessionKeyRow> {
+async fn first_key(client: &Client, wrapping_key: &WrappingKey, now_ms: u64) -> ApiResult<SessionKeyRow> {
     let new = draw_session_key(wrapping_key, now_ms).map_err(Failure::from)?;
     let decide = |directory: &Directory| match signing_key(directory) {
         Some(key) => Ok((Vec::new(), key.clone())),

@@ -341,7 +341,7 @@ impl DerivedKeys {
 }
 
 fn derive(secret: &str, date: &str, region: &str, service: Service) -> hmac::Key {
-    let start = Zeroizing::new(format!("AWS4{secret}"));
+    let start = Zeroizing::new(["AWS4", secret].concat());
     let step = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
     let day = step(start.as_bytes(), date);
     let place = step(day.as_ref(), region);

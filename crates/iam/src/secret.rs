@@ -5,15 +5,44 @@ use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use plinth_protocol::secrets::{join_version, split_version};
 use plinth_protocol::{Failure, FailureKind, Hidden};
+use zeroize::Zeroizing;
 
 /// Bytes of the key that wraps secrets (AES-256-KWP, RFC 5649).
 pub const WRAPPING_KEY_BYTES: usize = 32;
 /// Longest secret that is unwrapped, in bytes.
 const SECRET_BYTES_MAX: usize = 256;
 
-/// The key that wraps secrets, as a gateway holds it.
-pub type WrappingKey = std::sync::Arc<zeroize::Zeroizing<Vec<u8>>>;
+/// A version of the KEK of the secrets. It is wiped when dropped, and has no way to be printed.
+#[derive(Clone)]
+pub struct WrappingKey {
+    /// 0 is `security.wrapping_key`.
+    pub version: u32,
+    key: Zeroizing<Vec<u8>>,
+}
+
+impl WrappingKey {
+    /// Copies a key.
+    pub fn new(version: u32, key: &[u8]) -> Self {
+        WrappingKey { version, key: key.to_vec().into() }
+    }
+
+    /// Returns its bytes.
+    pub fn expose(&self) -> &[u8] {
+        &self.key
+    }
+
+    /// Wraps a secret for storage in group 0.
+    pub fn wrap(&self, secret: &str) -> Result<Bytes, SecretError> {
+        Ok(join_version(self.version, wrap(&self.key, secret)?))
+    }
+
+    /// Wraps a secret that another version has wrapped.
+    pub fn rewrap(&self, old: &WrappingKey, wrapped: &[u8]) -> Result<Bytes, SecretError> {
+        self.wrap(&Zeroizing::new(unwrap(&old.key, wrapped)?))
+    }
+}
 
 /// A fresh access key, as shown to its owner once.
 pub struct FreshKey {
@@ -55,7 +84,7 @@ pub fn draw<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// Wraps a secret for storage in group 0.
+/// Wraps a secret under version 0.
 pub fn wrap(wrapping_key: &[u8], secret: &str) -> Result<Bytes, SecretError> {
     let kek = AesKek::new(&AES_256, wrapping_key).map_err(|_| SecretError::KeyLength)?;
     let mut out = vec![0; secret.len() + 16];
@@ -63,15 +92,15 @@ pub fn wrap(wrapping_key: &[u8], secret: &str) -> Result<Bytes, SecretError> {
     Ok(Bytes::copy_from_slice(wrapped))
 }
 
-/// Unwraps a secret from group 0.
+/// Unwraps a secret from group 0, with the version that it names. The result is the only copy: the caller wipes it.
 pub fn unwrap(wrapping_key: &[u8], wrapped: &[u8]) -> Result<String, SecretError> {
     if wrapped.len() > SECRET_BYTES_MAX {
         return Err(SecretError::Unwrap);
     }
     let kek = AesKek::new(&AES_256, wrapping_key).map_err(|_| SecretError::KeyLength)?;
-    let mut out = vec![0; wrapped.len() + 8];
-    let secret = kek.unwrap_with_padding(wrapped, &mut out).map_err(|_| SecretError::Unwrap)?;
-    String::from_utf8(secret.to_vec()).map_err(|_| SecretError::Unwrap)
+    let mut out = Zeroizing::new(vec![0; wrapped.len() + 8]);
+    let secret = kek.unwrap_with_padding(split_version(wrapped).1, &mut out).map_err(|_| SecretError::Unwrap)?;
+    std::str::from_utf8(secret).map(str::to_owned).map_err(|_| SecretError::Unwrap)
 }
 
 /// A join token as an operator carries it: `plj1.<secret>.<CA fingerprint>`.

@@ -8,7 +8,7 @@ use crate::directory::{Account, Directory};
 use crate::keys::{Attempt, Credential, KeyError, Revocations, SessionBasis, key_ends_ms};
 use crate::policy::{Policy, PolicyKind};
 use crate::principal::{Claims, Identity, Session};
-use crate::secret::{self, SecretError};
+use crate::secret::{self, SecretError, WrappingKey};
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use base64::Engine;
@@ -36,10 +36,10 @@ const ISSUER: &str = "plinth-sts";
 const AUDIENCE: &str = "plinth";
 
 /// Draws a signing key.
-pub fn draw_session_key(wrapping_key: &[u8], now_ms: u64) -> Result<SessionKeyRow, SecretError> {
+pub fn draw_session_key(wrapping_key: &WrappingKey, now_ms: u64) -> Result<SessionKeyRow, SecretError> {
     let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("the random generator never fails");
     let private = pair.to_pkcs8v1().expect("a new key has a PKCS #8 form");
-    let wrap = |bytes: &[u8]| secret::wrap(wrapping_key, &Zeroizing::new(STANDARD.encode(bytes))).map(Hidden);
+    let wrap = |bytes: &[u8]| wrapping_key.wrap(&Zeroizing::new(STANDARD.encode(bytes))).map(Hidden);
     Ok(SessionKeyRow {
         id: format!("{:016x}", u64::from_be_bytes(secret::draw())),
         created_ms: now_ms,
@@ -197,6 +197,11 @@ impl SessionToken {
     /// Returns the token as it was sent.
     pub fn text(&self) -> &str {
         &self.text
+    }
+
+    /// Returns the id of the key that has signed it.
+    pub fn signer(&self) -> &str {
+        &self.kid
     }
 
     /// Returns the session's credential if it is the one that a request names, and works now.

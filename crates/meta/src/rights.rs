@@ -6,6 +6,7 @@
 //! the metadata nodes themselves and never over the wire.
 
 use crate::state::commands::{claims_state, rule, speaks_of};
+use plinth_protocol::encryption::{KekQuery, KekScope};
 use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{Command, IamCommand, MetaRequest, Query};
 use plinth_protocol::{Failure, FailureKind, NodeId, Role};
@@ -41,6 +42,10 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Quotas(_) => &[Role::Meta, Role::Admin],
         Query::Queues(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Events(_) => &[Role::Gateway],
+        // Operators make access keys. Version 0 may be a root key.
+        Query::Kek(KekQuery { scope: KekScope::Secrets, version: None | Some(1..) }) => {
+            &[Role::Gateway, Role::Meta, Role::Admin]
+        }
         Query::Kek(_) => &[Role::Gateway, Role::Meta],
         Query::KekRing(_) | Query::KekRings(_) | Query::Destructions | Query::Shreds(_) => &[Role::Meta, Role::Admin],
         Query::Envelopes(_) => &[Role::Meta],
@@ -192,6 +197,15 @@ mod tests {
                 assert!(is_denied(&request, role), "{role:?} {request:?}");
             }
         }
+    }
+
+    #[test]
+    fn operators_borrow_only_the_kek_of_the_secrets_and_never_the_wrapping_key() {
+        let may = |role, scope, version| askers(&Query::Kek(KekQuery { scope, version })).contains(&role);
+        assert!(may(Role::Admin, KekScope::Secrets, None) && may(Role::Admin, KekScope::Secrets, Some(1)));
+        assert!(!may(Role::Admin, KekScope::Secrets, Some(0)) && may(Role::Gateway, KekScope::Secrets, Some(0)));
+        assert!(!may(Role::Admin, KekScope::Bucket(plinth_protocol::BucketId(1)), None));
+        assert!(!may(Role::Storage, KekScope::Secrets, None));
     }
 
     #[test]

@@ -42,7 +42,7 @@ const CSR_BYTES_MAX: usize = 8 << 10;
 pub struct Admission {
     authority: Authority,
     client: Client,
-    /// Handed to joining gateways and metadata nodes.
+    /// Handed to joining metadata nodes, and to gateways that can't borrow it yet.
     wrapping_key: Option<Zeroizing<Vec<u8>>>,
     inheritance: Inheritance,
     /// How long nodes' certificates are valid.
@@ -129,7 +129,8 @@ impl Admission {
     }
 
     fn reply(&self, node: NodeRecord, certificate: String, map: ClusterMap) -> JoinReply {
-        let wraps = node.roles.iter().any(|role| matches!(role, Role::Gateway | Role::Meta));
+        let is_lent = map.feature_level >= plinth_protocol::map::FEATURE_LEVEL_SEVEN;
+        let wraps = node.roles.contains(&Role::Meta) || (node.roles.contains(&Role::Gateway) && !is_lent);
         let wrapping_key = self.wrapping_key.as_ref().filter(|_| wraps).map(|key| Bytes::copy_from_slice(key).into());
         let admits = node.roles.contains(&Role::Meta);
         let ca_private_key = admits.then(|| Bytes::copy_from_slice(self.authority.key_pem().as_bytes()).into());

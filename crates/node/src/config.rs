@@ -121,7 +121,8 @@ pub struct SecuritySection {
     pub private_key: PathBuf,
     /// The cluster's CA key, PEM: on metadata nodes, which admit joining nodes.
     pub ca_private_key: Option<PathBuf>,
-    /// The key that wraps access keys' secrets: on gateways and metadata nodes.
+    /// The key that has wrapped the first secrets of access keys: on metadata nodes, and on gateways until all nodes are at
+    /// feature level 7.
     pub wrapping_key: Option<PathBuf>,
     /// How long the certificates are valid that a metadata node signs, in seconds: 10 seconds to 400 days. Nodes
     /// renew theirs at two thirds of it.
@@ -539,9 +540,6 @@ impl Config {
         {
             return fail("storage.segment_bytes must be whole MiB between 16 MiB and 256 MiB");
         }
-        if self.has_role(RoleName::Gateway) && self.security.wrapping_key.is_none() {
-            return fail("role gateway needs security.wrapping_key");
-        }
         if self.gateway.body_bytes_max < plinth_gateway::BODY_BYTES_IN_FLIGHT_MIN {
             return fail("gateway.body_bytes_max must be at least 32 MiB: one body of any kind has to fit");
         }
@@ -566,6 +564,8 @@ impl Config {
                 return Err("role meta needs kms.provider or security.wrapping_key".into());
             }
             profile.check_kms(&self.kms)?;
+        } else if wrapping_key.is_some() {
+            profile.forbid("security.wrapping_key on other nodes than metadata nodes")?;
         }
         if self.gateway.unencrypted {
             profile.forbid("gateway.unencrypted")?;

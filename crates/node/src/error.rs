@@ -86,8 +86,6 @@ error_codes! {
     UnexpectedAnswer: E1010, Unsupported;
     /// The cluster refused a change for another reason.
     Refused: E1011, Failed;
-    /// The profile holds no key to wrap secrets with.
-    NoWrappingKey: E1012, Denied;
     /// A secret can't be wrapped.
     NotWrapped: E1012, Failed;
     /// The command writes files, which the caller of this function does itself.

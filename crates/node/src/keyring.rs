@@ -12,9 +12,10 @@ use plinth_iam::{Credential, KeyRing};
 use plinth_protocol::iam::DirectoryEpoch;
 use plinth_protocol::key_activity::LockoutRules;
 use plinth_protocol::meta::{IamCommand, Outcome, Query, Reply, is_access_key_id};
+use plinth_protocol::secrets::split_version;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
 use plinth_transport::BoxFuture;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,13 +31,16 @@ const ENTRY_BYTES: usize = 2048;
 const BYTES_PER_TOKEN_BYTE: usize = 8;
 /// Pause between two reports: it bounds the commits that a flood of wrong signatures causes.
 const REPORT_EVERY: Duration = Duration::from_millis(500);
+/// Pause between two looks at the loans: well below half of the shortest one.
+const BORROW_EVERY: Duration = Duration::from_millis(500);
 
 type Found = Result<Arc<Credential>, KeyError>;
 
 /// The credentials of the cluster's accounts.
 pub struct ClusterKeys {
     client: Client,
-    wrapping_key: WrappingKey,
+    /// Version 0 of the KEK of the secrets, if it is in a file here.
+    wrapping_key: Option<WrappingKey>,
     state: Mutex<State>,
 }
 
@@ -44,6 +48,8 @@ struct State {
     cache: BTreeMap<String, Cached>,
     cache_bytes: usize,
     activity: Activity,
+    /// The versions of the KEK of the secrets that have been borrowed.
+    versions: BTreeSet<u32>,
 }
 
 struct Cached {
@@ -71,11 +77,17 @@ impl Cached {
 }
 
 impl ClusterKeys {
-    /// Makes a key ring, and starts the task that reports its use for as long as it exists.
-    pub fn start(client: Client, wrapping_key: WrappingKey, lockout: LockoutRules) -> Arc<Self> {
-        let state = Mutex::new(State { cache: BTreeMap::new(), cache_bytes: 0, activity: Activity::new(lockout) });
+    /// Makes a key ring, and starts the tasks that report its use and renew its loans for as long as it exists.
+    pub fn start(client: Client, wrapping_key: Option<WrappingKey>, lockout: LockoutRules) -> Arc<Self> {
+        let state = Mutex::new(State {
+            cache: BTreeMap::new(),
+            cache_bytes: 0,
+            activity: Activity::new(lockout),
+            versions: BTreeSet::new(),
+        });
         let keys = Arc::new(ClusterKeys { client, wrapping_key, state });
         tokio::spawn(keep_reporting(Arc::downgrade(&keys)));
+        tokio::spawn(keep_borrowing(Arc::downgrade(&keys)));
         keys
     }
 
@@ -111,9 +123,21 @@ impl ClusterKeys {
         Some(found.and_then(|credential| self.unless_locked(&state, credential, attempt)))
     }
 
-    fn read(&self, directory: &Directory, attempt: &Attempt<'_>) -> Found {
+    /// Returns the key that opens a secret.
+    async fn key_for(&self, wrapped: &[u8]) -> Result<WrappingKey, Failure> {
+        let key = self.client.wrapping_key(Some(split_version(wrapped).0), self.wrapping_key.as_ref()).await?;
+        if key.version > 0 || self.wrapping_key.is_none() {
+            self.state().versions.insert(key.version);
+        }
+        Ok(key)
+    }
+
+    async fn read(&self, directory: &Directory, attempt: &Attempt<'_>) -> Found {
         let (credential, token) = match attempt.token {
-            None => (Credential::of_key(directory, attempt, &self.wrapping_key)?, None),
+            None => {
+                let (_, row) = directory.key(attempt.access_key).ok_or(KeyError::UnknownKey)?;
+                (Credential::of_key(directory, attempt, self.key_for(&row.wrapped_secret).await?.expose())?, None)
+            }
             Some(text) => {
                 // A change of the directory does not change whether the token's signature is right.
                 let known = self.state().cache.get(attempt.access_key).and_then(|entry| entry.token.clone());
@@ -121,7 +145,9 @@ impl ClusterKeys {
                     Some(token) => token,
                     None => Arc::new(SessionToken::verify(directory, text)?),
                 };
-                (token.credential(directory, attempt, &self.wrapping_key)?, Some(token))
+                let signer = directory.session_keys().get(token.signer()).ok_or(KeyError::RevokedToken)?;
+                let key = self.key_for(&signer.row.wrapped_seed).await?;
+                (token.credential(directory, attempt, key.expose())?, Some(token))
             }
         };
         let credential = Some(Arc::new(credential));
@@ -129,19 +155,21 @@ impl ClusterKeys {
     }
 
     async fn look_up(&self, directory: &Directory, attempt: &Attempt<'_>) -> Found {
-        match self.read(directory, attempt) {
+        match self.read(directory, attempt).await {
             // The key or the session may be newer than this gateway's copy.
             Err(KeyError::UnknownKey | KeyError::RevokedToken) => {}
+            // Or a rotation has retired the version that the copy names.
+            Err(KeyError::Failed(failure)) if failure.kind == FailureKind::Denied => {}
             found => return found,
         }
         let directory = self.client.directory_now().await?;
         if directory.is_adopted() || attempt.token.is_some() || directory.key(attempt.access_key).is_some() {
-            return self.read(&directory, attempt);
+            return self.read(&directory, attempt).await;
         }
         let (asked, query) = (Instant::now(), Query::AccessKey(attempt.access_key.to_owned()));
         let credential = match self.client.query(GROUP_SYSTEM, query, asked + ANSWER_TIME_MAX).await? {
             Reply::AccessKey(row) => {
-                let secret = secret::unwrap(&self.wrapping_key, &row.wrapped_secret)?;
+                let secret = secret::unwrap(self.key_for(&row.wrapped_secret).await?.expose(), &row.wrapped_secret)?;
                 Some(Arc::new(Credential::new(row.id, secret, row.account)))
             }
             Reply::Absent(_) => None,
@@ -172,6 +200,21 @@ impl KeyRing for ClusterKeys {
             _ if !credential.is_tracked() => {}
             true => self.state().activity.handle_success(credential, attempt),
             false => self.state().activity.handle_failure(credential, attempt, self.group_ms()),
+        }
+    }
+}
+
+/// Cached credentials don't use their KEK, so its loan would end unnoticed. The next change of the directory empties the
+/// cache, and an outage of the KMS would then stop all requests at once.
+async fn keep_borrowing(keys: Weak<ClusterKeys>) {
+    loop {
+        tokio::time::sleep(BORROW_EVERY).await;
+        let Some(keys) = keys.upgrade() else { return };
+        let versions = keys.state().versions.clone();
+        for version in versions {
+            if keys.client.wrapping_key(Some(version), None).await.is_err_and(|why| why.kind == FailureKind::Denied) {
+                keys.state().versions.remove(&version);
+            }
         }
     }
 }

@@ -46,6 +46,7 @@ pub mod redundancy;
 pub mod registry;
 pub mod renewal;
 pub mod scrub;
+pub mod secrets;
 pub mod security_profile;
 pub mod service;
 pub mod sinks;

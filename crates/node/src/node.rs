@@ -22,7 +22,7 @@ use crate::service::{NodeService, Parts, ProcessControl};
 use crate::voters::Voters;
 use plinth_client::{Client, ClientConfig};
 use plinth_gateway::{Gateway, GatewayConfig};
-use plinth_iam::secret::draw;
+use plinth_iam::secret::{WrappingKey, draw};
 use plinth_jobs::{Maintenance, Runner};
 use plinth_meta::{Env, MetaConfig, MetaLimits, MetaNode};
 use plinth_protocol::map::State;
@@ -253,6 +253,9 @@ impl Node {
         let wrapping_key = secrets.wrapping_key.as_ref().map(|key| key.as_slice());
         let keys = crate::kms::open(self.identity.cluster, &self.config.kms, wrapping_key, &parts.kms_health)?;
         let _ = parts.keys.set(keys);
+        if let Some(key) = wrapping_key {
+            let _ = parts.wrapping_key.set(WrappingKey::new(0, key));
+        }
         let meta = MetaNode::start(config, self.link.clone()).await.map_err(failed)?;
         let _ = self.service.parts.meta.set(meta);
         Ok(())
@@ -332,10 +335,8 @@ impl Node {
                 return Ok(());
             }
             let listener = bind(&self.config.gateway.listen, "gateway.listen").await?;
-            let wrapping_key = match &self.config.security.wrapping_key {
-                Some(file) => crate::identity::load_wrapping_key(file).map_err(failed)?,
-                None => return Err(failed("role gateway needs security.wrapping_key")),
-            };
+            let wrapping_key = self.config.security.wrapping_key.as_deref().map(crate::identity::load_wrapping_key);
+            let wrapping_key = wrapping_key.transpose().map_err(failed)?.map(|key| WrappingKey::new(0, &key));
             let deferred = Some(self.config.gateway.deferred_delete_seconds);
             let meta = self.voters.bootstrap(&self.config.cluster.meta);
             let mut config = client_config(self.identity.node, &meta, deferred);
@@ -350,7 +351,7 @@ impl Node {
             self.measures.set_gateway_client(client.clone());
             self.maintenance = Some(Maintenance::start(&client));
             self.runner = Some(Runner::start(&client, plinth_jobs::workers(self.config.test.lifecycle_day_ms())));
-            let (section, wrapping_key) = (&self.config.gateway, Arc::new(wrapping_key));
+            let section = &self.config.gateway;
             let keys = ClusterKeys::start(client.clone(), wrapping_key.clone(), section.lockout());
             let mut settings = GatewayConfig::new(keys, wrapping_key);
             settings.issuers = Some(Arc::new(PinnedIssuers::open(&section.oidc_issuers)?));

@@ -4,6 +4,7 @@ mod disk_reports;
 #[cfg(test)]
 pub mod fake;
 mod floors;
+mod loans;
 mod repair;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use crate::kms::KmsHealth;
 use crate::peers::PeerCheck;
 use bytes::Bytes;
 use disk_reports::DiskReports;
+use plinth_iam::secret::WrappingKey;
 use plinth_meta::MetaNode;
 use plinth_protocol::frame::FRAME_BYTES;
 use plinth_protocol::map::FEATURE_LEVEL;
@@ -45,7 +47,9 @@ pub struct Parts {
     pub meta: OnceLock<MetaNode>,
     /// The KMS of the meta role.
     pub keys: OnceLock<KeyService>,
-    /// How its calls have ended.
+    /// Version 0 of the KEK of the secrets, on a metadata node that has it.
+    pub wrapping_key: OnceLock<WrappingKey>,
+    /// How the calls to the KMS have ended.
     pub kms_health: Arc<KmsHealth>,
     /// Whether it has answered its last probe.
     pub kms_up: Mutex<Option<bool>>,
@@ -121,8 +125,7 @@ impl Parts {
                 plinth_meta::check_caller(&asked, request.caller.node, &request.caller.roles)?;
                 plinth_meta::record_actor(&mut asked, request.caller.node, &request.caller.roles, request.source);
                 if let MetaRequest::Query(GroupQuery { query: Query::Kek(query), .. }) = asked {
-                    let lent = started(&self.keys, "KMS")?.lend(meta, query, request.deadline);
-                    return Ok(header_only(&Box::pin(lent).await?));
+                    return Ok(header_only(&Box::pin(self.lend(query, request.deadline)).await?));
                 }
                 let _turn = self.disk_reports.check(meta, &asked, request.caller.node, request.deadline).await?;
                 let header = meta.handle_meta_encoded(asked, request.deadline).await?;
@@ -181,6 +184,7 @@ impl Parts {
             AdminRequest::CertifyShred(job) => {
                 AdminReply::Signed(Box::pin(started(&self.admission, "admission")?.certify_shred(job)).await?)
             }
+            AdminRequest::RewrapSecrets => AdminReply::Rewrapped(Box::pin(self.secret_keys()?.rewrap(deadline)).await?),
             AdminRequest::Scrub => AdminReply::Scrub(self.scrubs().into_values().collect()),
             AdminRequest::ScrubOfDemo
             | AdminRequest::Corrupt(_)

@@ -81,7 +81,7 @@ mod tests {
         let write = |file: &str, text: &str| {
             let file = root.path().join(file);
             files::make_folder(file.parent().unwrap()).unwrap();
-            std::fs::write(file, text).unwrap();
+            files::write_public(&file, text.as_bytes()).unwrap();
         };
         let areas = ["disk", "luks", "lvm-on-luks", "half-luks", "integrity", "zram", "zram-to-disk"];
         let device_of = |area: &str| Some((8, areas.iter().position(|known| *known == area)? as u32));

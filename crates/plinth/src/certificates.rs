@@ -36,8 +36,10 @@ pub async fn operator(
         return Err(Error::new(ErrorCode::Occupied, format!("{} is not empty", folder.display())));
     }
     let wrapping_key = match (with_wrapping_key, &operator.wrapping_key) {
-        (true, None) => return Err(usage("your own profile has no wrapping key to copy".into())),
-        (true, Some(key)) => Some(key),
+        (true, None) => {
+            return Err(usage("your own profile has no wrapping key to copy; an upgraded cluster needs none".into()));
+        }
+        (true, Some(key)) => Some(key.expose()),
         (false, _) => None,
     };
     let key = NodeKey::generate().map_err(failed)?;

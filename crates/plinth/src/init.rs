@@ -372,7 +372,7 @@ pub fn lay(plan: &Plan) -> Result<Laid, Error> {
         }
         nodes.push((node.clone(), file));
     }
-    let profile = write_profile(plan, &authority, cluster, &wrapping_key)?;
+    let profile = write_profile(plan, &authority, cluster)?;
     Ok(Laid { nodes, profile, access_key: fresh.id, secret_key: fresh.secret.into() })
 }
 
@@ -499,8 +499,6 @@ fn write_node(
     if is_meta {
         write_secret(&folder.join("ca.key"), authority.key_pem().as_bytes())?;
         write_secret(&folder.join("founding"), &founding::encode(founding))?;
-    }
-    if is_meta || node.roles.contains(&RoleName::Gateway) {
         write_secret(&folder.join("wrapping.key"), wrapping_key)?;
     }
     let config = node_config(plan, node, &folder, meta_peers(plan));
@@ -512,7 +510,6 @@ fn write_node(
 
 fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>) -> Config {
     let is_meta = node.roles.contains(&RoleName::Meta);
-    let wraps = is_meta || node.roles.contains(&RoleName::Gateway);
     Config {
         node: NodeSection { name: node.name.clone(), roles: node.roles.clone(), data: "data".into(), incarnation: 1 },
         transport: TransportSection { listen: node.listen.to_string(), advertise: None },
@@ -520,7 +517,7 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
             certificate: "node.crt".into(),
             private_key: "node.key".into(),
             ca_private_key: is_meta.then(|| "ca.key".into()),
-            wrapping_key: wraps.then(|| "wrapping.key".into()),
+            wrapping_key: is_meta.then(|| "wrapping.key".into()),
             certificate_lifetime_seconds: plan.certificate_life.as_secs(),
             profile: plan.keys.profile,
         },
@@ -550,24 +547,18 @@ fn meta_peers(plan: &Plan) -> Vec<String> {
     voters.map(|(index, node)| format!("{}@{}", index + 1, node.listen)).collect()
 }
 
-fn write_profile(
-    plan: &Plan,
-    authority: &Authority,
-    cluster: ClusterId,
-    wrapping_key: &[u8],
-) -> Result<PathBuf, Error> {
+fn write_profile(plan: &Plan, authority: &Authority, cluster: ClusterId) -> Result<PathBuf, Error> {
     let folder = plan.folder.join("admin");
     files::make_folder(&folder).map_err(|error| file_error(&folder, error))?;
     let identity =
         Identity { cluster, node: NodeId(u64::MAX >> 1), roles: vec![Role::Admin], incarnation: Incarnation(1) };
     write_certificate(authority, &identity, OPERATOR_CERTIFICATE_LIFE, &folder, "admin")?;
-    write_secret(&folder.join("wrapping.key"), wrapping_key)?;
     let profile = Profile {
         cluster: plan.name.clone(),
         meta: meta_peers(plan),
         certificate: "admin.crt".into(),
         private_key: "admin.key".into(),
-        wrapping_key: Some("wrapping.key".into()),
+        wrapping_key: None,
     };
     let file = folder.join(PROFILE_FILE);
     let text = toml::to_string_pretty(&profile).map_err(failed)?;

@@ -6,6 +6,7 @@ use crate::operator::command::CertCommand;
 use crate::operator::{Command, OutputFormat, Report};
 use crate::profile::Profile;
 use plinth_client::Client;
+use plinth_iam::secret::WrappingKey;
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::identity::{self, SecretsError};
 use plinth_node::voters::Voters;
@@ -35,7 +36,7 @@ pub async fn run(file: &Path, demo: bool, output: OutputFormat, command: &Comman
         identity::authority_pem(&certificate).ok_or_else(|| usage("the operator's certificate lacks its CA".into()))?;
     let ca_fingerprint = identity::fingerprint(&ca_pem).map_err(usage)?;
     let wrapping_key = match &profile.wrapping_key {
-        Some(path) => Some(identity::load_wrapping_key(path).map_err(secrets)?.to_vec()),
+        Some(path) => Some(WrappingKey::new(0, &identity::load_wrapping_key(path).map_err(secrets)?)),
         None => None,
     };
     let credentials = Credentials::new(&certificate, &ca_pem, identity.incarnation)

@@ -24,6 +24,7 @@ pub mod quota;
 pub mod report;
 pub mod run;
 mod scrub;
+mod secrets;
 pub mod stripes;
 
 pub use command::{Command, OutputFormat};

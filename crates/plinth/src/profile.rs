@@ -18,7 +18,7 @@ pub struct Profile {
     pub certificate: PathBuf,
     /// The operator's private key, PEM.
     pub private_key: PathBuf,
-    /// The key that wraps access keys' secrets: needed by `key create` alone.
+    /// The key that wraps access keys' secrets below feature level 7.
     pub wrapping_key: Option<PathBuf>,
 }
 

@@ -293,7 +293,7 @@ choice! {
 }
 
 record! {
-    /// An access key. The secret is wrapped under the cluster's key-wrapping key.
+    /// An access key. The secret is wrapped as [`secrets`](crate::secrets) describes.
     pub struct KeyRow {
         1 => id: String,
         2 => wrapped_secret: Hidden<Bytes>,
@@ -340,7 +340,7 @@ record! {
         1 => id: String,
         2 => created_ms: u64,
         3 => public_key: Bytes,
-        /// The private key, wrapped under the cluster's key-wrapping key.
+        /// The private key, wrapped as [`secrets`](crate::secrets) describes.
         4 => wrapped_private_key: Hidden<Bytes>,
         /// What the secret keys of sessions are derived from, wrapped likewise.
         5 => wrapped_seed: Hidden<Bytes>,

@@ -40,6 +40,7 @@ mod rights;
 pub mod rotation;
 pub mod rpc;
 pub mod scrub;
+pub mod secrets;
 pub mod storage;
 pub mod stripe;
 pub mod versions;

@@ -748,6 +748,8 @@ choice! {
         313 => AddKekVersion(crate::encryption::KekScope),
         /// The certificate of a shred that is done. Any metadata node with the CA's key answers.
         314 => CertifyShred(JobId),
+        /// Wraps all secrets under the newest version of their KEK. The leader of the system group answers.
+        330 => RewrapSecrets,
     }
 }
 
@@ -768,6 +770,8 @@ choice! {
         /// The number of the version that wraps from now on.
         313 => KekVersion(u32),
         314 => Signed(crate::destruction::SignedDocument),
+        /// Of how many keys the secrets were wrapped anew.
+        330 => Rewrapped(u64),
     }
 }
 
@@ -949,7 +953,7 @@ record! {
         3 => ca: String,
         /// Without disks and placement groups.
         4 => map: ClusterMap,
-        /// The key that wraps access keys, for gateways and metadata nodes only.
+        /// The key that wraps access keys, for metadata nodes and, below feature level 7, gateways.
         5 => wrapping_key: Option<Hidden<Bytes>>,
         /// The private key of the cluster's CA, PEM, for metadata nodes only: each of them can admit nodes.
         6 -> ca_private_key: Option<Hidden<Bytes>>,

@@ -10,7 +10,7 @@ use super::error::{ApiError, ApiResult};
 use super::named::Named;
 use super::value::Value;
 use crate::keys::{KeyState, key_state};
-use crate::secret;
+use crate::secret::SecretError;
 
 /// Most keys of a user or a service account, in whichever state: the one in use, and its successor.
 pub const KEYS_PER_IDENTITY_MAX: usize = 2;
@@ -77,7 +77,7 @@ pub(super) fn create(call: &Call<'_>) -> Made {
     let lifetime = (days > 0 && subject != Subject::Root).then(|| u64::from(days) * DAY_SECONDS);
     let seconds = call.params.number("DurationSeconds", 1..=lifetime.unwrap_or(DURATION_SECONDS_MAX))?.or(lifetime);
     let secret = STANDARD.encode(inputs.secret());
-    let wrapped = secret::wrap(inputs.wrapping_key, &secret);
+    let wrapped = inputs.wrapping_key.ok_or(SecretError::KeyLength).and_then(|key| key.wrap(&secret));
     let key = KeyRow {
         id: inputs.id("PLK"),
         wrapped_secret: Hidden(wrapped.map_err(|error| Failure::new(FailureKind::Internal, error.to_string()))?),

@@ -14,6 +14,7 @@ use crate::directory::{Account, Directory};
 use crate::managed::{BUILT_IN_ACCOUNT, managed_policy};
 use crate::policy::{Action, ConditionKey, Context, Values};
 use crate::principal::Principal;
+use crate::secret::WrappingKey;
 
 /// Items of a page unless `MaxItems` says otherwise.
 const PAGE_ITEMS: u64 = 100;
@@ -49,8 +50,8 @@ pub struct Inputs<'a> {
     pub now_ms: u64,
     /// Bytes from a cryptographic generator, drawn for this call. They become its unique id and its secret.
     pub random: [u8; 64],
-    /// The key that wraps secrets.
-    pub wrapping_key: &'a [u8],
+    /// The key that wraps new secrets. Only CreateAccessKey needs it.
+    pub wrapping_key: Option<&'a WrappingKey>,
     /// The region that answers name.
     pub region: &'a str,
 }

@@ -16,7 +16,7 @@ fn role(id: &str, revoke_before_ms: Option<u64>) -> Edit {
 }
 
 fn draw(now_ms: u64) -> SessionKeyRow {
-    draw_session_key(WRAPPING_KEY, now_ms).unwrap()
+    draw_session_key(&WrappingKey::new(3, WRAPPING_KEY), now_ms).unwrap()
 }
 
 fn session() -> (Directory, SessionKeyRow, SessionClaims) {

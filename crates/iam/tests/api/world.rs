@@ -94,7 +94,8 @@ impl World {
     fn handle(&self, caller: Caller<'_>, params: &Params) -> ApiResult<(Vec<Edit>, Value)> {
         let hash = |half: u8| secret::sha256(format!("{half} {}", self.directory.epoch().number).as_bytes());
         let random = [hash(0), hash(1)].concat().try_into().expect("two halves");
-        let inputs = Inputs { now_ms: self.now_ms, random, wrapping_key: &WRAPPING_KEY, region: "here" };
+        let key = secret::WrappingKey::new(3, &WRAPPING_KEY);
+        let inputs = Inputs { now_ms: self.now_ms, random, wrapping_key: Some(&key), region: "here" };
         api::handle(&self.directory, caller, params, &inputs)
     }
 

@@ -42,6 +42,7 @@ pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<
         AdminRequest::AddDisk(_)
         | AdminRequest::LocateDisk(_)
         | AdminRequest::AddDiskFolder(_)
+        | AdminRequest::RewrapSecrets
         | AdminRequest::Scrub
         | AdminRequest::ScrubOfDemo
         | AdminRequest::Corrupt(_)

@@ -23,6 +23,7 @@ use plinth_protocol::object::{
 };
 use plinth_protocol::quota::QUOTA_BUCKETS_MAX;
 use plinth_protocol::rotation::ENVELOPES_MAX;
+use plinth_protocol::secrets::NEW_SECRETS_MAX;
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
 use plinth_protocol::versions::EXPIRIES_MAX;
 use plinth_protocol::wire::{Wire, WireError};
@@ -85,6 +86,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => EACH + 6 * (change.add.len() + change.close.len()),
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
         Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
+        Command::Iam(IamCommand::RewrapSecrets(changes)) => EACH + 2 * EACH * changes.len(),
         Command::Iam(IamCommand::ReportKeys(report)) => EACH + EACH * report.uses.len(),
         Command::Job(JobCommand::LearnQuotas(learn)) => EACH + 4 * (learn.counted.len() + learn.released.len()),
         Command::Key(KeyCommand::Rewrap(rewrap)) => EACH + 2 * rewrap.rows.len(),
@@ -236,6 +238,7 @@ fn check_iam(command: &IamCommand) -> Checked {
         }
         IamCommand::RevokeAccessKey(_) | IamCommand::ClearLockout(_) => Ok(()),
         IamCommand::ReportKeys(report) => report.check(),
+        IamCommand::RewrapSecrets(changes) => check_that(changes.len() <= NEW_SECRETS_MAX, "secrets"),
         IamCommand::ChangeDirectory(change) => change.check(),
     }
 }

@@ -160,6 +160,7 @@ commands! { apply, request:
         ChangeDirectory(change) => System, if change.needs_operator() { OPERATORS } else { GATEWAYS_AND_OPERATORS }, 5, apply.change_directory(change);
         ReportKeys(report) => System, GATEWAYS, 5, apply.report_keys(report);
         ClearLockout(clear) => System, OPERATORS, 5, apply.clear_lockout(clear);
+        RewrapSecrets(changes) => System, NOBODY, 7, apply.rewrap_secrets(changes);
     }
     Job(JobCommand) {
         FillIn(filled) => Shards, GATEWAYS, 1, apply.fill_in(filled);

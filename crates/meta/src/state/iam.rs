@@ -121,7 +121,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// As [`Apply::write_entity`], and makes every change of the account stale that was decided before.
-    fn edit_entity(&mut self, key: EntityKey, entity: Option<Entity>) -> Result<(), StateError> {
+    pub(super) fn edit_entity(&mut self, key: EntityKey, entity: Option<Entity>) -> Result<(), StateError> {
         if key.kind == EntityKind::Key {
             self.index_key(&key, entity.is_some())?;
         }
@@ -211,7 +211,8 @@ impl<V: View> Apply<'_, V> {
             Some(Entity::Account(row)) if row.state == AccountState::Closed && self.has_buckets(account, 1)? => {
                 Err(refusal(RefusalKind::BucketNotEmpty, format!("the account {account} still has buckets")))
             }
-            _ => Ok(()),
+            Some(entity) => self.check_secrets_of(account, entity)?,
+            None => Ok(()),
         })
     }
 
@@ -321,6 +322,7 @@ impl<V: View> Apply<'_, V> {
         if self.account(&key.account)?.is_some_and(|row| row.state == AccountState::Closed) {
             return Ok(closed(&key.account));
         }
+        decided!(self.check_new_secrets(std::slice::from_ref(&key.wrapped_secret)));
         let key = AccessKeyRow { created: self.now, ..key.clone() };
         if self.has_level(FEATURE_LEVEL_FIVE)? {
             self.adopt_key(&key)?;

@@ -72,6 +72,7 @@ mod reseal;
 mod row_check;
 mod safe_point;
 mod shreds;
+mod secrets;
 mod states;
 mod transaction;
 mod uploads;

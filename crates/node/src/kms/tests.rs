@@ -1,5 +1,6 @@
 //! One contract for all providers, and what each has of its own.
 
+#![allow(clippy::disallowed_methods)]
 use super::settings::{FileSection, Pkcs11Section, VaultSection};
 use super::*;
 use crate::files;

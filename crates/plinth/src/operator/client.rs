@@ -26,8 +26,8 @@ pub struct Operator {
     pub bootstrap: Vec<Peer>,
     /// Whether the cluster is a demo: its nodes are stopped and started by command.
     pub demo: bool,
-    /// The key that wraps new secrets; without it no key can be created.
-    pub wrapping_key: Option<Vec<u8>>,
+    /// The key that wraps new secrets below feature level 7.
+    pub wrapping_key: Option<plinth_iam::secret::WrappingKey>,
     /// SHA-256 of the cluster's CA certificate.
     pub ca_fingerprint: [u8; 32],
     /// Serial number of the operator's own certificate.

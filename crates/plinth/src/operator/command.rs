@@ -267,7 +267,7 @@ pub enum CertCommand {
         /// Days until the certificate ends: 1 to 400.
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=400))]
         days: u64,
-        /// Copies the key that wraps access keys' secrets too: the operator may create access keys.
+        /// Copies the file wrapping.key too, which `key create` needs while nodes of a version before encryption run.
         #[arg(long)]
         with_wrapping_key: bool,
     },

@@ -4,6 +4,7 @@ use crate::operator::client::{Operator, refused};
 use crate::operator::command::{LockoutCommand, SessionKeyCommand};
 use crate::operator::report::{Report, table};
 use plinth_iam::directory::Directory;
+use plinth_iam::secret::WrappingKey;
 use plinth_iam::session::{draw_session_key, rotate, signing_key};
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::wording::time_text;
@@ -32,7 +33,12 @@ impl From<Refusal> for ChangeError {
 /// Carries out a command about the keys that sign sessions.
 pub async fn session_key(operator: &Operator, command: &SessionKeyCommand) -> Result<Report, Error> {
     operator.look_confirmed().await?;
-    let decide = |directory: &Directory| decide(operator, directory, command).map_err(ChangeError);
+    let wrapping_key = match command {
+        SessionKeyCommand::Rotate => Some(super::secrets::wrapping_key(operator).await?),
+        _ => None,
+    };
+    let decide =
+        |directory: &Directory| decide(operator, directory, command, wrapping_key.as_ref()).map_err(ChangeError);
     operator.client.change_directory(ACCOUNT_NONE, decide).await.map_err(|error| error.0)
 }
 
@@ -40,6 +46,7 @@ fn decide(
     operator: &Operator,
     directory: &Directory,
     command: &SessionKeyCommand,
+    wrapping_key: Option<&WrappingKey>,
 ) -> Result<(Vec<Edit>, Report), Error> {
     let done = |id: &str, text: &str| Report::done("SessionKeyChange", json!({"id": id}), format!("{id} {text}"));
     match command {
@@ -53,8 +60,8 @@ fn decide(
             Ok((Vec::new(), Report::done("SessionKeyList", json!(items), table(&["ID", "STATE", "CREATED"], &rows))))
         }
         SessionKeyCommand::Rotate => {
-            let key = operator.wrapping_key.as_ref().and_then(|key| draw_session_key(key, operator.cluster_ms()).ok());
-            let key = key.ok_or_else(|| Error::new(ErrorCode::NoWrappingKey, "this profile holds no wrapping key"))?;
+            let key = wrapping_key.and_then(|key| draw_session_key(key, operator.cluster_ms()).ok());
+            let key = key.ok_or_else(|| Error::new(ErrorCode::NotWrapped, "the new key can't be wrapped"))?;
             let report = done(&key.id, "signs new sessions; existing sessions go on working");
             let full = || Error::new(ErrorCode::Refused, "there are too many session keys; revoke one, or wait a day");
             Ok((rotate(directory, key).ok_or_else(full)?, report))

@@ -13,6 +13,8 @@ choice! {
         190 => ChangeDirectory(crate::iam::DirectoryChange),
         220 => ReportKeys(crate::key_activity::KeyReport),
         221 => ClearLockout(crate::key_activity::ClearLockout),
+        /// Replaces secrets by compare-and-set.
+        330 => RewrapSecrets(Vec<crate::secrets::NewSecrets>),
     }
 }
 
@@ -27,7 +29,7 @@ pub fn is_access_key_id(id: &str) -> bool {
 }
 
 record! {
-    /// An access key; the secret is wrapped under the cluster's key-wrapping key.
+    /// An access key; the secret is wrapped as [`secrets`](crate::secrets) describes.
     pub struct AccessKeyRow {
         1 => id: String,
         2 => wrapped_secret: Hidden<Bytes>,

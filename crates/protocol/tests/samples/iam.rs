@@ -139,4 +139,9 @@ pub fn samples(samples: &mut Samples) {
     samples.choice([Reply::Directory(page)]);
     let actor = Actor { principal: Some("arn".into()), source: Some("10.0.0.1".into()), node: Some(NodeId(3)) };
     samples.record([actor]);
+    let key = EntityKey { account: "a".into(), kind: EntityKind::Key, name: "ID".into() };
+    let new = shown(samples, plinth_protocol::secrets::NewSecrets { key, old: vec![secret()], new: vec![secret()] });
+    samples.families([Command::Iam(IamCommand::RewrapSecrets(vec![new]))]);
+    samples.choice([plinth_protocol::meta::AdminRequest::RewrapSecrets]);
+    samples.choice([plinth_protocol::meta::AdminReply::Rewrapped(300)]);
 }

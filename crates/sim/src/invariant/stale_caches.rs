@@ -14,7 +14,6 @@ use plinth_protocol::{BucketId, GROUP_SYSTEM, Hidden, HybridTime};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -152,7 +151,8 @@ impl Caches {
 
     async fn use_keys(&self, client: &Client, lasts: Duration, clock: &WorldClock) {
         let end = Instant::now() + lasts;
-        let ring = ClusterKeys::start(client.clone(), Arc::new(WRAPPING_KEY.to_vec().into()), Default::default());
+        let ring =
+            ClusterKeys::start(client.clone(), Some(secret::WrappingKey::new(0, &WRAPPING_KEY)), Default::default());
         while Instant::now() < end {
             tokio::time::sleep(client.jitter(Duration::from_millis(300))).await;
             let (id, began) = (self.0.borrow().newest_key.clone(), clock());

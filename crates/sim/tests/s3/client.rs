@@ -106,9 +106,8 @@ impl Server {
             Credential::new(OTHER_KEY, SECRET, format!("{prefix}account-2")),
         ]);
         let (client, wire) = Wire::connect().await;
-        let wrapping_key: secret::WrappingKey = Arc::new(WRAPPING_KEY.to_vec().into());
-        let keys = TestKeys(keys, ClusterKeys::start(client.clone(), wrapping_key.clone(), Default::default()));
-        let mut config = GatewayConfig::new(Arc::new(keys), wrapping_key);
+        let keys = TestKeys(keys, ClusterKeys::start(client.clone(), None, Default::default()));
+        let mut config = GatewayConfig::new(Arc::new(keys), None);
         config.base_domains = vec!["s3.test".into()];
         config.website_domains = vec!["web.s3.test".into()];
         change(&mut config);
@@ -126,7 +125,16 @@ impl Server {
     }
 
     /// Changes an account of this test as an operator. The gateway knows of it on return.
-    pub async fn edit(&self, account: &str, edits: Vec<Edit>) {
+    pub async fn edit(&self, account: &str, mut edits: Vec<Edit>) {
+        for edit in &mut edits {
+            // Those of `key_row`.
+            if let Edit::Put(Entity::Key(key)) = edit
+                && let Ok(secret) = secret::unwrap(&WRAPPING_KEY, &key.wrapped_secret)
+            {
+                let wrapping_key = self.client.wrapping_key(None, None).await.expect("the KMS is up");
+                key.wrapped_secret = wrapping_key.wrap(&secret).expect("256 bits").into();
+            }
+        }
         let (account, seen) = (self.own(account), self.client.directory_now().await.expect("an answer").epoch());
         let change = IamCommand::ChangeDirectory(DirectoryChange { account, seen, edits, has_priority: false });
         let outcome = self.operator.mutate(GROUP_SYSTEM, change.into(), None, tokio::time::Instant::now() + WAIT).await;

@@ -238,3 +238,52 @@ proptest! {
         prop_assert_eq!(users(&catch_up(&system, &mut follower)), model);
     }
 }
+
+#[test]
+fn a_secret_under_an_old_version_can_stay_but_not_come_or_come_back() {
+    use plinth_protocol::encryption::{AddKek, KekScope, KekVersion, KmsKey};
+    use plinth_protocol::secrets::{NewSecrets, join_version};
+    let mut system = system();
+    let secret = |version| Hidden(join_version(version, Bytes::from_static(&[9; 48])));
+    let root_key = |id: &str, version| {
+        let (id, account, created) = (id.into(), "root".into(), HybridTime(0));
+        IamCommand::CreateAccessKey(AccessKeyRow {
+            id,
+            wrapped_secret: secret(version),
+            account,
+            created,
+            description: None,
+        })
+    };
+    let row = |system: &System| load(system).key("OLD").unwrap().1.clone();
+    let put = |row: KeyRow| vec![Edit::Put(Entity::Key(row))];
+    run(&mut system, root_key("OLD", 0)).unwrap();
+    for number in [1, 2] {
+        let kms_key = KmsKey { provider: "file".into(), name: "root".into(), is_own: false };
+        let version = KekVersion { number, kms_key, wrapped: Bytes::from_static(b"w"), created: HybridTime(0) };
+        run(&mut system, KeyCommand::AddKek(AddKek { scope: KekScope::Secrets, version })).unwrap();
+    }
+    let old = row(&system);
+    for version in [0, 1, 3] {
+        assert_eq!(run(&mut system, root_key("LATE", version)), Err(RefusalKind::KekTooOld));
+        let late = KeyRow { id: "LATE".into(), wrapped_secret: secret(version), ..old.clone() };
+        assert_eq!(change(&mut system, "root", put(late)), Err(RefusalKind::KekTooOld));
+    }
+    let (wrapped_private_key, wrapped_seed, public_key) = (secret(2), secret(1), Bytes::new());
+    let signer = SessionKeyRow { id: "S".into(), created_ms: 0, public_key, wrapped_private_key, wrapped_seed };
+    assert_eq!(change(&mut system, ACCOUNT_NONE, [Edit::Put(Entity::SessionKey(signer))]), Err(RefusalKind::KekTooOld));
+    run(&mut system, root_key("NEW", 2)).unwrap();
+    change(&mut system, "root", put(KeyRow { inactive: true, ..old.clone() })).unwrap();
+
+    let (seen, key) = (page(&system, u64::MAX).epoch, Entity::Key(old.clone()).key("root"));
+    let rewrap = |old, new| {
+        IamCommand::RewrapSecrets(vec![NewSecrets { key: key.clone(), old: vec![secret(old)], new: vec![secret(new)] }])
+    };
+    assert_eq!(run(&mut system, rewrap(0, 1)), Err(RefusalKind::KekTooOld));
+    run(&mut system, rewrap(1, 2)).unwrap();
+    assert_eq!(row(&system).wrapped_secret, secret(0), "it has another secret than was compared");
+    run(&mut system, rewrap(0, 2)).unwrap();
+    assert_eq!(row(&system), KeyRow { inactive: true, wrapped_secret: secret(2), ..old.clone() });
+    assert_eq!(change_at(&mut system, seen, "root", put(old.clone())), Err(RefusalKind::StaleEpoch));
+    assert_eq!(change(&mut system, "root", put(old)), Err(RefusalKind::KekTooOld));
+}

@@ -4,6 +4,7 @@ use crate::operator::client::Operator;
 use crate::operator::credentials::ChangeError;
 use plinth_iam::api::{self, ApiError, Caller, Inputs, Params, Value};
 use plinth_iam::directory::{Account, Directory};
+use plinth_iam::secret::WrappingKey;
 use plinth_node::error::{Error, ErrorCode};
 use plinth_protocol::iam::{AccountState, Edit};
 use std::collections::BTreeMap;
@@ -45,9 +46,9 @@ pub(super) fn decide(
     directory: &Directory,
     account: &str,
     calls: &[Params],
+    wrapping_key: Option<&WrappingKey>,
 ) -> Result<(Vec<Edit>, Value), Error> {
     let (mut directory, mut all, mut answer) = (directory.clone(), BTreeMap::new(), Value::Absent);
-    let wrapping_key = operator.wrapping_key.as_deref().unwrap_or_default();
     for params in calls {
         let inputs =
             Inputs { now_ms: operator.cluster_ms(), random: plinth_iam::secret::draw(), wrapping_key, region: "" };
@@ -70,7 +71,7 @@ pub(super) async fn perform(
     plan: impl Fn(&Account) -> Result<Vec<Params>, Error>,
 ) -> Result<Value, Error> {
     change(operator, account, |directory| {
-        decide(operator, directory, account, &plan(find_account(directory, account)?)?)
+        decide(operator, directory, account, &plan(find_account(directory, account)?)?, None)
     })
     .await
 }

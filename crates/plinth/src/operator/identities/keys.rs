@@ -6,10 +6,11 @@ use super::command::{KeyCommand, KeyId, NewKey};
 use super::fields::{self, Fields};
 use crate::operator::client::{Operator, deadline, unexpected};
 use crate::operator::report::Report;
+use crate::operator::secrets::wrapping_key;
 use plinth_iam::api::{Params, Value};
 use plinth_iam::directory::{Account, Directory};
 use plinth_iam::keys::key_state;
-use plinth_iam::secret::{draw_access_key, wrap};
+use plinth_iam::secret::draw_access_key;
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::wording::time_text;
 use plinth_protocol::iam::{AccountRow, Edit, Entity, KeyRow, Subject};
@@ -36,11 +37,6 @@ pub(super) async fn run(operator: &Operator, command: &KeyCommand) -> Result<Rep
     }
 }
 
-fn wrapping_key(operator: &Operator) -> Result<&[u8], Error> {
-    let text = "this profile holds no wrapping key; run the command where `plinth init` wrote it";
-    operator.wrapping_key.as_deref().ok_or_else(|| Error::new(ErrorCode::NoWrappingKey, text))
-}
-
 fn created(account: &str, id: &str, secret: &str, expires: Option<String>) -> Report {
     let mut text = format!("Access key  {id}\nSecret key  {secret}   (shown once)\n");
     text.extend(expires.as_ref().map(|time| format!("Expires     {time}\n")));
@@ -65,7 +61,7 @@ async fn create_root_key(operator: &Operator, new: &NewKey) -> Result<Report, Er
         all_keys(operator).await?.account(&new.account).ok_or(error)?;
     }
     let fresh = draw_access_key();
-    let wrapped = wrap(wrapping_key(operator)?, &fresh.secret);
+    let wrapped = wrapping_key(operator).await?.wrap(&fresh.secret);
     let row = AccessKeyRow {
         id: fresh.id.clone(),
         wrapped_secret: wrapped.map_err(|error| Error::new(ErrorCode::NotWrapped, error.to_string()))?.into(),
@@ -78,13 +74,18 @@ async fn create_root_key(operator: &Operator, new: &NewKey) -> Result<Report, Er
 }
 
 async fn create(operator: &Operator, new: &NewKey) -> Result<Report, Error> {
-    wrapping_key(operator)?;
+    let wrapping_key = wrapping_key(operator).await?;
     let params = Params::new("CreateAccessKey")
         .with_some("UserName", new.user.as_ref())
         .with_some("ServiceAccountName", new.service_account.as_ref())
         .with_some("Description", new.description.as_ref())
         .with_some("DurationSeconds", new.expires_in.map(|time| time.as_secs().to_string()));
-    Ok(created_by_api(&new.account, &perform(operator, &new.account, |_| Ok(vec![params.clone()])).await?))
+    let (account, calls) = (&new.account, [params]);
+    let answer = change(operator, account, |directory| {
+        find_account(directory, account)?;
+        decide(operator, directory, account, &calls, Some(&wrapping_key))
+    });
+    Ok(created_by_api(account, &answer.await?))
 }
 
 fn find<'a>(directory: &'a Directory, id: &str) -> Result<(&'a Account, &'a KeyRow), Error> {
@@ -111,7 +112,7 @@ fn for_holder(action: &str, account: &Account, key: &KeyRow) -> Params {
 }
 
 async fn rotate(operator: &Operator, id: &str, grace: Option<Duration>) -> Result<Report, Error> {
-    wrapping_key(operator)?;
+    let wrapping_key = wrapping_key(operator).await?;
     let name = find(&*read(operator).await?, id)?.0.name.clone();
     let answer = change(operator, &name, |directory| {
         let ((account, old), now_ms) = (find(directory, id)?, operator.cluster_ms());
@@ -125,7 +126,7 @@ async fn rotate(operator: &Operator, id: &str, grace: Option<Duration>) -> Resul
             old.expires_ms.filter(|_| old.subject == Subject::Root).map(|at| at.saturating_sub(old.created_ms));
         let create = call("CreateAccessKey").with_some("Description", old.description.as_ref());
         calls.push(create.with_some("DurationSeconds", lifetime_ms.map(|ms| ms.div_ceil(1000).to_string())));
-        let (mut edits, answer) = decide(operator, directory, &name, &calls)?;
+        let (mut edits, answer) = decide(operator, directory, &name, &calls, Some(&wrapping_key))?;
         if let Some(grace) = grace {
             let end_ms = now_ms.saturating_add(grace.as_secs().saturating_mul(1000));
             let expires_ms = Some(old.expires_ms.map_or(end_ms, |at| at.min(end_ms)));

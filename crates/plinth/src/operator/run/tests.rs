@@ -85,6 +85,10 @@ impl Voter {
             MetaRequest::Query(GroupQuery { query: Query::Map(_) | Query::MapChanges(_), seen, .. }) => {
                 (Reply::Map(map()), seen.is_some())
             }
+            MetaRequest::Query(GroupQuery { query: Query::Kek(_), .. }) => {
+                let key = plinth_iam::secret::draw().into();
+                (Reply::Kek(plinth_protocol::encryption::KekLoan { version: 1, key, keep_ms: 1000 }), false)
+            }
             MetaRequest::Query(GroupQuery { query, .. }) => panic!("nobody asks {query:?} here"),
         };
         if !is_timed {
@@ -119,7 +123,7 @@ async fn operator(now_ms: u64) -> (Operator, Arc<Mutex<Vec<Change>>>) {
         link,
         bootstrap: vec![peer],
         demo: false,
-        wrapping_key: Some(vec![5; plinth_iam::secret::WRAPPING_KEY_BYTES]),
+        wrapping_key: None,
         ca_fingerprint: [1; 32],
         serial: 1,
         now_ms,

@@ -1,0 +1,36 @@
+//! Answers the question for a KEK before its asker gives this node up, however slow the KMS is.
+
+use super::{Parts, started};
+use crate::secrets::SecretKeys;
+use plinth_protocol::encryption::{KekQuery, KekScope};
+use plinth_protocol::meta::{RefusalKind, Reply};
+use plinth_protocol::{Failure, FailureKind};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long an answer is waited for. A client takes a leader that is silent for 1.5 s for lost, with all its other requests.
+const ANSWER_TIME_MAX: Duration = Duration::from_millis(1200);
+/// How long the work goes on without its asker: a version is still made, and a failure noted.
+const WORK_TIME_MAX: Duration = Duration::from_secs(15);
+
+impl Parts {
+    pub(super) fn secret_keys(&self) -> Result<SecretKeys<'_>, Failure> {
+        let (keys, meta) = (started(&self.keys, "KMS")?, started(&self.meta, "metadata")?);
+        Ok(SecretKeys { keys, meta, first: self.wrapping_key.get() })
+    }
+
+    pub(super) async fn lend(&self, query: KekQuery, deadline: Instant) -> Result<Reply, Failure> {
+        let own = self.secret_keys()?;
+        if (query.scope, query.version) == (KekScope::Secrets, Some(0)) {
+            return own.lend_first(deadline).await;
+        }
+        let (keys, meta) = (own.keys.clone(), own.meta.clone());
+        let work = tokio::spawn(async move { keys.lend(&meta, query, Instant::now() + WORK_TIME_MAX).await });
+        match tokio::time::timeout(ANSWER_TIME_MAX, work).await {
+            Ok(done) => done.unwrap_or_else(|_| Err(Failure::new(FailureKind::Unavailable, "the node is stopping"))),
+            Err(_) if !self.kms_health.failures().is_empty() => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
+            // The asker comes again.
+            Err(_) => Err(Failure::new(FailureKind::Busy, "the KEK is not ready yet")),
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The secrets of access keys and session keys, as the directory keeps them (decision 113).
+//!
+//! | bytes | what |
+//! | --- | --- |
+//! | 4 | the version of the KEK of the secrets, big-endian. Absent for version 0, which is `security.wrapping_key` |
+//! | a multiple of 8 | the secret, wrapped by AES-256-KWP |
+
+use crate::hidden::Hidden;
+use crate::iam::{Entity, EntityKey};
+use crate::record;
+use bytes::Bytes;
+
+/// Most entities whose secrets one command replaces.
+pub const NEW_SECRETS_MAX: usize = 200;
+
+/// Returns the version that has wrapped a secret, and the rest of it.
+pub fn split_version(wrapped: &[u8]) -> (u32, &[u8]) {
+    match wrapped.split_first_chunk() {
+        Some((version, rest)) if rest.len().is_multiple_of(8) => (u32::from_be_bytes(*version), rest),
+        _ => (0, wrapped),
+    }
+}
+
+/// Puts the version before what it has wrapped.
+pub fn join_version(version: u32, wrapped: Bytes) -> Bytes {
+    if version == 0 { wrapped } else { [&version.to_be_bytes(), &wrapped[..]].concat().into() }
+}
+
+impl Entity {
+    /// Returns its wrapped secrets.
+    pub fn secrets(&self) -> Vec<Hidden<Bytes>> {
+        match self {
+            Entity::Key(key) => vec![key.wrapped_secret.clone()],
+            Entity::SessionKey(key) => vec![key.wrapped_private_key.clone(), key.wrapped_seed.clone()],
+            _ => Vec::new(),
+        }
+    }
+
+    /// The same, to change them.
+    pub fn secrets_mut(&mut self) -> Vec<&mut Hidden<Bytes>> {
+        match self {
+            Entity::Key(key) => vec![&mut key.wrapped_secret],
+            Entity::SessionKey(key) => vec![&mut key.wrapped_private_key, &mut key.wrapped_seed],
+            _ => Vec::new(),
+        }
+    }
+}
+
+record! {
+    /// The secrets of an entity under the newest version of their KEK.
+    pub struct NewSecrets {
+        1 => key: EntityKey,
+        /// Nothing happens unless the entity has these.
+        2 => old: Vec<Hidden<Bytes>>,
+        3 => new: Vec<Hidden<Bytes>>,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_without_a_version_is_of_version_0() {
+        let wrapped = Bytes::from_static(&[9; 48]);
+        assert_eq!(join_version(0, wrapped.clone()), wrapped);
+        assert_eq!(join_version(258, wrapped.clone())[..5], [0, 0, 1, 2, 9]);
+        for version in [0, 1, u32::MAX] {
+            assert_eq!(split_version(&join_version(version, wrapped.clone())), (version, &wrapped[..]));
+        }
+    }
+}
