@@ -1,5 +1,6 @@
 """Clusters whose keys are in files, in SoftHSM and in Vault; and what their processes let out of their memory."""
 
+import concurrent.futures
 import contextlib
 import os
 import pathlib
@@ -7,12 +8,14 @@ import resource
 import shutil
 import signal
 import subprocess
+import threading
 import time
 
+import boto3
 import pytest
 
 import wire
-from cluster import ClusterError, free_ports
+from cluster import Cluster, ClusterError, free_ports
 from polling import until
 
 LOAN_SECONDS = 6
@@ -167,6 +170,8 @@ class TestKms:
         assert_reads(cluster, "kept")
         assert status_of(connect(cluster), "GET", "/kept/late") == 404
         fill(cluster, "unused")
+        # It has every metadata node call the KMS.
+        cluster.command("kms", "show")
         assert "K701" not in codes(cluster)
         cluster.stop_all()
         assert files_with(cluster.folder, b"meanwhile"), "names are in clear: the search sees rows"
@@ -196,8 +201,96 @@ class TestKms:
             cluster.start([cluster.node("m1")])
 
 
+def client_of(cluster, service, key):
+    return boto3.client(
+        service, endpoint_url=cluster.endpoint, region_name="us-east-1", aws_access_key_id=key["AccessKeyId"],
+        aws_secret_access_key=key["SecretAccessKey"], aws_session_token=key.get("SessionToken"),
+    )
+
+
+def some_credentials(cluster, name):
+    """The first key, one that the gateway makes for a new user, one that an operator makes, and a session."""
+    first = {"AccessKeyId": cluster.access_key, "SecretAccessKey": cluster.secret_key}
+    iam = client_of(cluster, "iam", first)
+    iam.create_user(UserName=name)
+    of_user, made = iam.create_access_key(UserName=name)["AccessKey"], cluster.command("key", "create", "--account", name)
+    session = client_of(cluster, "sts", of_user).get_session_token()["Credentials"]
+    return [first, of_user, {"AccessKeyId": made["access_key"], "SecretAccessKey": made["secret_key"]}, session]
+
+
+def assert_all_work(cluster, credentials):
+    for key in credentials:
+        client_of(cluster, "sts", key).get_caller_identity()
+
+
+def drop_wrapping_key(file):
+    file = pathlib.Path(file)
+    file.write_text(file.read_text().replace('wrapping_key = "wrapping.key"\n', ""))
+    file.with_name("wrapping.key").unlink()
+
+
 class TestSecrets:
     client = "secrets under a KEK"
+
+    def test_a_rotation_fails_no_request_and_leaves_nothing_under_older_keys(self, new_cluster):
+        cluster = small_cluster(new_cluster, meta=1)
+        cluster.start(cluster.nodes)
+        credentials, done = some_credentials(cluster, "before"), threading.Event()
+
+        def ask(key):
+            once = wire.S3(cluster.endpoint, key["AccessKeyId"], key["SecretAccessKey"], attempts=1)
+            while not done.is_set():
+                once.request("GET", "/")
+
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            asking = [pool.submit(ask, credentials[at]) for at in (0, 2)]
+            try:
+                rotations = [cluster.command("kms", "rekey-secrets") for _ in range(2)]
+            finally:
+                done.set()
+            for task in asking:
+                task.result()
+        assert [(rotation["version"], rotation["keys"]) for rotation in rotations] == [(2, 4), (3, 4)]
+        # The gateway still takes version 1 for the newest.
+        credentials += some_credentials(cluster, "after")
+
+        old = list((cluster.folder / "kms").glob("*-secrets-[12].key"))
+        assert len(old) == 2
+        for file in old:
+            file.unlink()
+        drop_wrapping_key(cluster.node("m1").config)
+        restart(cluster, cluster.of_role("gateway") + cluster.of_role("meta"))
+        assert_all_work(cluster, credentials)
+
+    @pytest.mark.skipif(not os.environ.get("PLINTH_OLD"), reason="needs an earlier version: make faults PLINTH_OLD=PROGRAM")
+    def test_an_upgraded_cluster_moves_from_its_wrapping_key_to_a_kms(self, plinth):
+        with Cluster(os.environ["PLINTH_OLD"], meta=1, storage=1, kms=[]) as cluster:
+            credentials, (gateway, meta, storage) = some_credentials(cluster, "old"), cluster.nodes
+            cluster.plinth = plinth
+            for node in (gateway, meta, storage):
+                node.plinth = plinth
+                restart(cluster, [node])
+                credentials += some_credentials(cluster, node.name)
+            until(lambda: "M113" not in codes(cluster), "the level is raised")
+            for file in (gateway.config, cluster.profile):
+                drop_wrapping_key(file)
+            restart(cluster, [gateway])
+            credentials += some_credentials(cluster, "upgraded")
+            assert_all_work(cluster, credentials)
+            fill(cluster, "kept")
+            assert cluster.command("status")["kms"] == ["wrapping-key"]
+
+            (meta.folder / "kms").mkdir(0o700)
+            with open(meta.config, "a") as config:
+                config.write('[kms]\nprovider = "file"\n[kms.file]\nfolder = "kms"\nshared = true\n')
+            restart(cluster, [gateway, meta])
+            assert_reads(cluster, "kept")
+            cluster.command("kms", "rekey-secrets")
+            subprocess.run([plinth, "--profile", cluster.profile, "rekey", "--all", "--wait"], check=True, capture_output=True)
+            drop_wrapping_key(meta.config)
+            restart(cluster, [gateway, meta])
+            assert_all_work(cluster, credentials)
+            assert_reads(cluster, "kept")
 
     def test_a_key_that_is_cached_goes_on_when_the_kms_fails_and_the_directory_changes(self, new_cluster):
         cluster = small_cluster(new_cluster, meta=1)

@@ -35,10 +35,13 @@ impl SecretKeys<'_> {
             other => conflict(other.to_string()),
         })?;
         Ok(match self.first.and_then(|key| <[u8; 32]>::try_from(key.expose()).ok()) {
-            _ if ring.versions.first().is_some_and(|first| first.number > 1) => Reply::Absent(RefusalKind::NoSuchKek),
-            Some(key) => {
-                Reply::Kek(KekLoan { version: 0, key: key.into(), keep_ms: self.keys.keep.as_millis() as u64 })
-            }
+            _ if ring.floor() > 1 => Reply::Absent(RefusalKind::NoSuchKek),
+            Some(key) => Reply::Kek(KekLoan {
+                version: 0,
+                key: key.into(),
+                stored: None,
+                keep_ms: self.keys.keep.as_millis() as u64,
+            }),
             None => {
                 tracing::error!(event = "kms_failed", "secrets need security.wrapping_key, which this node lacks");
                 Reply::Absent(RefusalKind::KmsUnavailable)

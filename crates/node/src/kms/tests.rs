@@ -1,6 +1,7 @@
 //! One contract for all providers, and what each has of its own.
-
+// The tests damage and move the files of providers.
 #![allow(clippy::disallowed_methods)]
+
 use super::settings::{FileSection, Pkcs11Section, VaultSection};
 use super::*;
 use crate::files;

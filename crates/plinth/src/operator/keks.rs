@@ -45,6 +45,7 @@ pub async fn run(operator: &Operator, command: &KekCommand) -> Result<Report, Er
             veto(operator, name, target, *lasts, secret_file, reason).await
         }
         KekCommand::Kms(KmsCommand::Lift { name, secret_file }) => lift(operator, name, secret_file).await,
+        KekCommand::Kms(KmsCommand::RekeySecrets) => super::secrets::rekey(operator).await,
         KekCommand::Rekey(args) => rekey(operator, args).await,
         KekCommand::Shred(command) => shreds::run(operator, &map, command).await,
     }

@@ -1,12 +1,36 @@
-//! The KEK of the secrets of access keys and session keys.
+//! The KEK of the secrets of access keys and session keys: borrowing it, and `plinth kms rekey-secrets`.
 
 use crate::operator::client::Operator;
+use crate::operator::leader::unexpected_answer;
+use crate::operator::report::Report;
 use plinth_iam::secret::WrappingKey;
 use plinth_node::error::Error;
+use plinth_protocol::destruction::OldKeks;
+use plinth_protocol::encryption::KekScope;
+use plinth_protocol::meta::{AdminReply, AdminRequest, KeyCommand};
+use serde_json::json;
 
 /// Returns the key that wraps new secrets.
 pub async fn wrapping_key(operator: &Operator) -> Result<WrappingKey, Error> {
     // It says more than that nobody answers.
     operator.look_confirmed().await?;
     Ok(operator.client.wrapping_key(None, operator.wrapping_key.as_ref()).await?)
+}
+
+/// Adds a version, has all secrets wrapped under it, and retires the others. If it is interrupted, all keys go on working.
+pub async fn rekey(operator: &Operator) -> Result<Report, Error> {
+    let (scope, mut version) = (KekScope::Secrets, 0);
+    // Version 0 is not in the ring: it is retired with version 1.
+    while version < 2 {
+        let AdminReply::KekVersion(added) = operator.ask_leader(AdminRequest::AddKekVersion(scope)).await? else {
+            return Err(unexpected_answer());
+        };
+        version = added;
+    }
+    let AdminReply::Rewrapped(keys) = operator.ask_leader(AdminRequest::RewrapSecrets).await? else {
+        return Err(unexpected_answer());
+    };
+    operator.change(KeyCommand::RetireKeks(OldKeks { scope, below: version }).into()).await?;
+    let text = format!("The secrets of {keys} keys are under version {version} now. Older versions are retired.");
+    Ok(Report::done("SecretsRekey", json!({"version": version, "keys": keys}), text))
 }

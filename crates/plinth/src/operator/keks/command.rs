@@ -68,6 +68,10 @@ pub enum KmsCommand {
         #[arg(long, value_name = "NAME")]
         account: Option<String>,
     },
+    /// Gives the KEK of the secrets of access keys a new version, and wraps them all under it. The keys stay the same.
+    ///
+    /// Example: plinth kms rekey-secrets
+    RekeySecrets,
     /// Keeps keys from being destroyed, by a shred or after a rotation, until the veto is lifted with its secret.
     ///
     /// Example: plinth kms veto weekly-backup --all --for 30d --secret-file veto.secret --reason "restore test"

@@ -87,7 +87,10 @@ impl Voter {
             }
             MetaRequest::Query(GroupQuery { query: Query::Kek(_), .. }) => {
                 let key = plinth_iam::secret::draw().into();
-                (Reply::Kek(plinth_protocol::encryption::KekLoan { version: 1, key, keep_ms: 1000 }), false)
+                (
+                    Reply::Kek(plinth_protocol::encryption::KekLoan { version: 1, key, keep_ms: 1000, stored: None }),
+                    false,
+                )
             }
             MetaRequest::Query(GroupQuery { query, .. }) => panic!("nobody asks {query:?} here"),
         };
