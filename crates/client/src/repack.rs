@@ -43,6 +43,7 @@ impl Client {
         let size_bytes = row.stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
         let owner = row.owner();
         let mut writer = self.write(owner.clone(), Some(size_bytes), Storing::default());
+        writer.keep_out_of_row();
         writer.label = self.label_of(&row.stripes).await;
         match row.stripes.first().and_then(|stripe| stripe.sealing) {
             Some(sealing) => self.move_blocks(&row.stripes, sealing, &mut writer, pace).await?,

@@ -56,8 +56,10 @@ pub(crate) struct Label {
 }
 
 impl Label {
-    /// Returns the label of a write; without its keys if they don't fit.
+    /// Returns the label of a write; without its keys if they don't fit. A scan can't open SSE-C, and its envelope would let
+    /// the thief of a disk try passwords.
     pub(crate) fn new(key: Option<&DataKey>, is_compressed: bool) -> Label {
+        let key = key.filter(|key| key.envelope().customer.is_none());
         let keys = key.and_then(|key| Some((Box::new(key.envelope().clone()), Box::new(key.kek()?.clone()))));
         let fits = |(envelope, kek): &(Box<Envelope>, Box<KekVersion>)| {
             envelope.to_wire().len() + kek.to_wire().len() <= LABEL_BYTES_MAX

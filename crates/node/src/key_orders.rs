@@ -22,8 +22,8 @@ const PROBE_EVERY: Duration = Duration::from_secs(15);
 /// What a certificate says of itself.
 const STATEMENT: &str = "The KMS has confirmed the destruction of the keys that are listed. They wrapped every remaining \
     version of the KEKs of these buckets, and every loan of those versions has ended since. No version of an object was \
-    locked or unencrypted then. Not covered: names, sizes, tags and user metadata; data that was stored unencrypted at an \
-    earlier time; copies of the keys that were made outside the cluster.";
+    locked or unencrypted then. Not covered: names, sizes, tags and user metadata; the MD5s and checksums of objects of \
+    SSE-S3; data that was stored unencrypted at an earlier time; copies of the keys that were made outside the cluster.";
 
 /// Has the provider that wraps new versions wrap a key. Without a root key, the node keeps one of its own there for that.
 pub async fn probe(keys: &KeyService, node: NodeId) -> ProviderState {

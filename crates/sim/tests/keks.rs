@@ -414,3 +414,62 @@ async fn a_loan_spares_the_kms_and_ends_while_that_is_down() {
     until("the KMS is back", async || client.key_of(bucket, &view, None).await.ok()).await;
     test.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forged_envelope_keeps_no_other_under_the_old_version() {
+    let test = Test::start(SPEED).await;
+    let bucket = test.bucket("bucket", Vec::new()).await;
+    let mut forged = Command::from(test.begin(bucket, "a", Protection::Bucket).await);
+    forged.each_envelope_mut(|_, envelope| envelope.wrapped[0] ^= 1);
+    test.commit(bucket, "a", forged).await;
+    test.put(bucket, "b").await;
+    let job = test.ended(test.rekey(KeyTarget::All).await).await;
+    assert!(job.state == JobState::Failed && job.result.unwrap().contains("the envelope of a does not open"));
+    assert_eq!(test.view(bucket, "b", None).await.body.unwrap().envelope.unwrap().kek, 2);
+    test.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_kms_that_lacks_the_key_certifies_nothing() {
+    let test = Test::start(SPEED).await;
+    let bucket = test.bucket("bucket", Vec::new()).await;
+    test.put(bucket, "a").await;
+    let name = test.ring(bucket).await.unwrap().versions.remove(0).kms_key.name;
+    plinth_iam::kms::Kms::destroy(&*test.cluster.kms, &name).await.unwrap();
+    test.reaches(test.shred(vec![bucket]).await, ShredState::Refused).await;
+    test.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_append_does_not_undo_a_change_of_encryption() {
+    let test = Test::start(SPEED).await;
+    let bucket = test.bucket("bucket", Vec::new()).await;
+    let kms = Protection::Kms(KmsChoice { key_id: "hr".into(), context: String::new(), bucket_key: false });
+    let Outcome::Object(row) = test.commit(bucket, "a", test.begin(bucket, "a", kms).await).await else { panic!() };
+    let (upload, key) = (UploadId(7), String::from("a"));
+    let part = async |number| {
+        let (upload, part) = (Some(upload), Some(number));
+        let owner = Owner { bucket, key: "a".into(), upload, part, ordinal: 0, offset: 0, version: None };
+        let dek = test.gateway.new_key(bucket, &Protection::Bucket).await.unwrap();
+        let (Content { body, envelope, compression }, size_bytes) = test.store(owner, dek).await;
+        let (md5, modified, request) = ([7; 16], HybridTime(0), RequestId(0));
+        PartRow { size_bytes, md5, modified, checksum: None, body, request, envelope, compression }
+    };
+    let append = AppendObject {
+        bucket,
+        key,
+        offset: row.size_bytes,
+        base: Some((row.request, row.modified)),
+        upload,
+        head: Some(part(1).await),
+        number: 2,
+        part: part(2).await,
+        expectation: None,
+        headers: HEADERS,
+        acl: None,
+        tags: Vec::new(),
+    };
+    let outcome = test.commit(bucket, "a", ObjectCommand::AppendObject(Box::new(append))).await;
+    assert!(matches!(outcome, Outcome::Refused(it) if it.kind == RefusalKind::SourceChanged));
+    test.stop().await;
+}

@@ -118,6 +118,11 @@ impl<V: View> Apply<'_, V> {
         if let Some(old) = &current {
             (row.acl, row.tags) = (old.acl.clone(), old.tags.clone());
             let body: Option<ObjectBody> = self.read(Family::Bodies, &Holder::of_object(bucket, key, old).row())?;
+            let kind = |envelope: &Option<Box<Envelope>>| envelope.as_ref().map(|it| it.kms.clone());
+            // Neither the request nor the time of an object tells that it has been encrypted otherwise.
+            if body.as_ref().is_some_and(|body| body.envelope.is_some() && kind(&body.envelope) != kind(&envelope)) {
+                return Ok(refuse(RefusalKind::SourceChanged, "the object's encryption has changed"));
+            }
             headers = body.map_or(headers, |body| body.headers);
         }
         decided!(self.identify(bucket, key, &mut row, Some(VersionId(upload.0))));

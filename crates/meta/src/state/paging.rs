@@ -33,7 +33,7 @@ pub(super) fn each_row<V: View>(
     let (mut lines, mut bytes) = (0, 0);
     let mut cursor = view.cursor(family, range)?;
     while let Some((place, row)) = cursor.item() {
-        if lines == limit.min(LIST_ENTRIES_MAX) || bytes >= PAGE_BYTES_MAX {
+        if lines == limit.min(LIST_ENTRIES_MAX) || bytes > 0 && bytes + row.len() > PAGE_BYTES_MAX {
             return Ok(true);
         }
         match take(place, row)? {

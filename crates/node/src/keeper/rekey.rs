@@ -155,6 +155,9 @@ impl Rotation<'_> {
     async fn rotate(&mut self, ring: &KekRing, turn: RekeyTurn) -> Result<Option<RekeyTurn>, Stop> {
         let (RekeyTurn { bucket, version, .. }, client) = (turn.clone(), &self.steps.client);
         let shards = client.shards_of(bucket);
+        if let Some(error) = ring.versions.iter().find_map(|it| self.steps.keys.kms(&it.kms_key.provider).err()) {
+            return Err(Stop::Failed(error.to_string()));
+        }
         let Some(shard) = turn.shard else {
             if ring.versions.last().is_some_and(|last| last.number < version) {
                 if let Some((_, why)) = plinth_meta::state::why_not_to_grow(ring) {
@@ -165,13 +168,15 @@ impl Rotation<'_> {
             }
             // A floor that no version reaches would refuse every write.
             self.unwrap_version(ring, version).await?;
+            self.steps.await_voters().await?;
             self.steps.tell_shards(bucket, KeyCommand::RaiseKekFloor(KekFloor { bucket, version })).await?;
             return Ok(Some(RekeyTurn { shard: shards.first().copied(), ..turn }));
         };
         let query = EnvelopesQuery { bucket, below: version, after: turn.after.clone() };
         let page = key_queries::envelopes(client, shard, query).await?;
-        if turn.verifies && !page.rows.is_empty() {
-            return Err(Stop::Failed("a bug: an envelope below the floor has come in".into()));
+        if let Some((place, _)) = page.rows.first().filter(|_| turn.verifies) {
+            let key = plinth_meta::state::keys::parse(&place.row).map(|row| row.key).unwrap_or_default();
+            return Err(Stop::Failed(format!("the envelope of {key} does not open: delete that object or upload")));
         }
         if !turn.verifies {
             self.rewrap(ring, &turn, shard, page.rows).await?;
@@ -214,13 +219,14 @@ impl Rotation<'_> {
         let mut rows = Vec::new();
         for (place, old) in found {
             self.unwrap_version(ring, version).await?;
+            if ring.versions.iter().all(|known| known.number != old.kek) {
+                continue;
+            }
             self.unwrap_version(ring, old.kek).await?;
-            let new = self.keks[&version].rewrap(&self.keks[&old.kek], &old, old.kms.clone());
-            let unopened = |_| {
-                let key = plinth_meta::state::keys::parse(&place.row).map(|row| row.key).unwrap_or_default();
-                Stop::Failed(format!("the envelope of {key} does not open: delete that object or upload"))
-            };
-            rows.push(Rewrapped { wrapped: new.map_err(unopened)?.wrapped, place, old });
+            // One forged envelope must not keep the others under the old version. The second pass reports it.
+            if let Ok(new) = self.keks[&version].rewrap(&self.keks[&old.kek], &old, old.kms.clone()) {
+                rows.push(Rewrapped { wrapped: new.wrapped, place, old });
+            }
         }
         if rows.is_empty() {
             return Ok(());

@@ -3,6 +3,7 @@
 use super::steps::{Steps, tell};
 use crate::keks::KekError;
 use crate::key_queries;
+use plinth_iam::kms::KmsError;
 use plinth_protocol::JobId;
 use plinth_protocol::destruction::{Gate, SetGate, ShredRow, ShredState, ShredStep, StepShred};
 use plinth_protocol::encryption::KekScope;
@@ -62,6 +63,13 @@ async fn check(steps: &Steps, shred: &ShredRow) -> Result<ShredStep, KekError> {
         let survey = key_queries::survey(&steps.client, of.bucket).await?;
         if let Some(why) = survey.why_not_to_shred(&of.name) {
             return Ok(ShredStep::Refuse(why));
+        }
+        // A KMS says of a key that it never had that it is destroyed, so this must be the right one.
+        let ring = steps.ring(KekScope::Bucket(of.bucket)).await?;
+        for version in ring.versions.iter().filter(|version| Some(version.number) >= ring.condemned) {
+            if let Err(error @ (KmsError::NoSuchKey(_) | KmsError::BadKey(_))) = steps.keys.unwrap_kek(version).await {
+                return Ok(ShredStep::Refuse(format!("the KEK of {} is not in this KMS: {error}", of.name)));
+            }
         }
         counts.push((survey.objects, survey.bytes));
     }

@@ -7,9 +7,9 @@ use plinth_meta::MetaNode;
 use plinth_protocol::destruction::OldKeks;
 use plinth_protocol::encryption::{KekRing, KekScope};
 use plinth_protocol::lock::DAY_MS;
-use plinth_protocol::map::FEATURE_LEVEL_SEVEN;
-use plinth_protocol::meta::{JobKind, JobRow, JobsQuery, KeyCommand, Outcome, Query, Reply};
-use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM};
+use plinth_protocol::map::{FEATURE_LEVEL_SEVEN, State};
+use plinth_protocol::meta::{JobKind, JobRow, JobsQuery, KeyCommand, Outcome, Query, RaftGroupStatus, Reply};
+use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, NodeId};
 use std::time::Duration;
 
 /// Pause between two looks for work.
@@ -63,6 +63,28 @@ impl Steps {
         match self.meta.command(GROUP_SYSTEM, command.into(), deadline()).await? {
             Outcome::Refused(refusal) => Err(KekError::Refused(refusal.kind)),
             outcome => Ok(outcome),
+        }
+    }
+
+    /// Waits until each voter that is up has what the system group has decided so far. If the cluster goes on from one
+    /// voter alone, that must have the KEK which its shards' envelopes are under.
+    pub(super) async fn await_voters(&self) -> Result<(), Failure> {
+        let system = || self.meta.report().raft.groups.into_iter().find(|group| group.group == GROUP_SYSTEM);
+        let (decided, end) = (system().map_or(u64::MAX, |group| group.applied), deadline());
+        loop {
+            let (map, own) = (self.client.map(), self.client.config().node);
+            let is_up = |node: &&NodeId| **node != own && map.node(**node).is_some_and(|it| it.state == State::Up);
+            let have_it = |group: RaftGroupStatus| {
+                let has_it = |node: &NodeId| group.matched.iter().any(|(peer, at)| peer == node && *at >= decided);
+                group.voters.iter().filter(is_up).all(has_it)
+            };
+            if system().is_some_and(have_it) {
+                return Ok(());
+            }
+            if tokio::time::Instant::now() >= end {
+                return Err(Failure::new(FailureKind::Unavailable, "a voter of the system group lags"));
+            }
+            tokio::time::sleep(PAUSE_MIN).await;
         }
     }
 
