@@ -3,9 +3,10 @@
 use crate::keks::{self, KekError, KeyService};
 use plinth_iam::secret::WrappingKey;
 use plinth_meta::MetaNode;
+use plinth_protocol::destruction::OldKeks;
 use plinth_protocol::encryption::{KekLoan, KekQuery, KekScope};
 use plinth_protocol::iam::{DirectoryPage, DirectoryRow};
-use plinth_protocol::meta::{GroupQuery, IamCommand, MetaRequest, Outcome, Query, RefusalKind, Reply};
+use plinth_protocol::meta::{GroupQuery, IamCommand, KeyCommand, MetaRequest, Outcome, Query, RefusalKind, Reply};
 use plinth_protocol::secrets::{NEW_SECRETS_MAX, NewSecrets, split_version};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
 use std::collections::btree_map::Entry;
@@ -69,7 +70,8 @@ impl SecretKeys<'_> {
         }
     }
 
-    /// Wraps all secrets under the newest version, and returns of how many entities. On success, none is under an older one.
+    /// Wraps all secrets under the newest version, and returns of how many entities. On success, none is under an older one,
+    /// and those are retired.
     ///
     /// An entity that changes moves to the end of the directory, so one pass that reaches the end has seen each as it is. And
     /// no secret is accepted under an older version meanwhile.
@@ -109,7 +111,13 @@ impl SecretKeys<'_> {
             }
         }
         match closed.first() {
-            None => Ok(count),
+            None => {
+                let old = OldKeks { scope: KekScope::Secrets, below: newest.version };
+                match self.meta.command(GROUP_SYSTEM, KeyCommand::RetireKeks(old).into(), deadline).await? {
+                    Outcome::Refused(refusal) => Err(conflict(refusal.text)),
+                    _ => Ok(count),
+                }
+            }
             Some(first) => Err(conflict(format!(
                 "the secrets of {} keys do not open, such as that of {first}: check security.wrapping_key of the metadata \
                  nodes, or revoke them",

@@ -70,6 +70,7 @@ pub struct Parts {
     disk_reports: DiskReports,
     repair: RepairService,
     floors: floors::Floors,
+    loans: loans::Loans,
 }
 
 /// Says what a node knows of itself and of the cluster.
@@ -125,6 +126,10 @@ impl Parts {
                 plinth_meta::check_caller(&asked, request.caller.node, &request.caller.roles)?;
                 plinth_meta::record_actor(&mut asked, request.caller.node, &request.caller.roles, request.source);
                 if let MetaRequest::Query(GroupQuery { query: Query::Kek(query), .. }) = asked {
+                    if request.caller.roles.contains(&plinth_protocol::Role::Admin) {
+                        let (operator, version) = (request.caller.node, query.version);
+                        tracing::info!(event = "kek_lent", %operator, version, "an operator asks for the KEK of the secrets");
+                    }
                     return Ok(header_only(&Box::pin(self.lend(query, request.deadline)).await?));
                 }
                 let _turn = self.disk_reports.check(meta, &asked, request.caller.node, request.deadline).await?;

@@ -8,7 +8,6 @@ use super::StateError;
 use super::apply::Apply;
 use super::store::View;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind};
-use plinth_protocol::encryption::KekScope;
 use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::map::State;
 use plinth_protocol::meta::*;
@@ -195,7 +194,7 @@ commands! { apply, request:
         ReportRekey(report) => System, NOBODY, 7, apply.report_rekey(report);
         TickKeys(tick) => System, NOBODY, 7, apply.tick_keys(tick);
         // The operator who has wrapped the secrets anew knows that the old versions are not needed.
-        RetireKeks(old) => System, if old.scope == KekScope::Secrets { OPERATORS } else { NOBODY }, 7, apply.retire_keks(old);
+        RetireKeks(old) => System, NOBODY, 7, apply.retire_keks(old);
         CondemnKeks(old) => System, NOBODY, 7, apply.condemn_keks(old);
         ForgetKeks(old) => System, NOBODY, 7, apply.forget_keks(old);
         PlaceVeto(veto) => System, OPERATORS, 7, apply.place_veto(veto);

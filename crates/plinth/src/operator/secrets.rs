@@ -5,9 +5,8 @@ use crate::operator::leader::unexpected_answer;
 use crate::operator::report::Report;
 use plinth_iam::secret::WrappingKey;
 use plinth_node::error::Error;
-use plinth_protocol::destruction::OldKeks;
 use plinth_protocol::encryption::KekScope;
-use plinth_protocol::meta::{AdminReply, AdminRequest, KeyCommand};
+use plinth_protocol::meta::{AdminReply, AdminRequest};
 use serde_json::json;
 
 /// Returns the key that wraps new secrets.
@@ -30,7 +29,6 @@ pub async fn rekey(operator: &Operator) -> Result<Report, Error> {
     let AdminReply::Rewrapped(keys) = operator.ask_leader(AdminRequest::RewrapSecrets).await? else {
         return Err(unexpected_answer());
     };
-    operator.change(KeyCommand::RetireKeks(OldKeks { scope, below: version }).into()).await?;
     let text = format!("The secrets of {keys} keys are under version {version} now. Older versions are retired.");
     Ok(Report::done("SecretsRekey", json!({"version": version, "keys": keys}), text))
 }

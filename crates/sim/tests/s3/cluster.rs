@@ -68,14 +68,14 @@ pub enum Asked {
 }
 
 impl Asked {
-    /// Reads a call; nothing where the gateway asks on its own behalf: for the map, the time or a writer id.
+    /// Reads a call; nothing where the gateway asks on its own behalf: for the map, the time, a writer id or a KEK.
     fn read(call: &Call) -> Option<Asked> {
         if call.method == Method::Storage {
             return Some(Asked::Disk(StorageRequest::decode(&call.header).expect("a request").action));
         }
         match MetaRequest::decode(&call.header).expect("a request") {
             MetaRequest::Query(GroupQuery {
-                query: Query::Map(_) | Query::MapChanges(_) | Query::ShardStat | Query::Directory(_),
+                query: Query::Map(_) | Query::MapChanges(_) | Query::ShardStat | Query::Directory(_) | Query::Kek(_),
                 ..
             }) => None,
             MetaRequest::Query(asked) => Some(Asked::Query(asked.query)),
