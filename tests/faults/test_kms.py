@@ -172,7 +172,7 @@ class TestKms:
         fill(cluster, "unused")
         # It has every metadata node call the KMS.
         cluster.command("kms", "show")
-        assert "K701" not in codes(cluster)
+        until(lambda: "K701" not in codes(cluster), "each node has probed its KMS again", seconds=30)
         cluster.stop_all()
         assert files_with(cluster.folder, b"meanwhile"), "names are in clear: the search sees rows"
         assert not files_with(cluster.folder, MARK, kms.secret.encode())

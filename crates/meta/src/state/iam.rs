@@ -257,7 +257,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(Err(refusal(RefusalKind::NoSuchAccount, format!("there is no account {}", create.owner))));
         }
         let buckets_max = account.and_then(|account| account.limits.buckets);
-        if let Err(refusal) = self.check_deleted_keks(&create.owner, buckets_max.map(u64::from))? {
+        if let Err(refusal) = self.check_deleted_keks(&create.owner, buckets_max)? {
             return Ok(Err(refusal));
         }
         if let Some(max) = buckets_max
