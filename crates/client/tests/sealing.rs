@@ -178,9 +178,10 @@ async fn a_row_opens_only_with_its_own_stripes_in_their_order() {
     let (client, kek) = (cluster.client().await, kek());
     let (key, other) = (kek.new_key(1, &Protection::Bucket), kek.new_key(1, &Protection::Bucket));
     let foreign = Object::write(&client, &other, noise(2, 2_000_000), false, true).await.stripes().to_vec();
-    let changes: [&dyn Fn(&mut Vec<StripeRef>); 4] = [
+    type Change<'a> = &'a dyn Fn(&mut Vec<StripeRef>);
+    let changes: [Change<'_>; 4] = [
         &|stripes| stripes.swap(0, 1),
-        &|stripes| drop(stripes.pop()),
+        &|stripes| stripes.truncate(2),
         &|stripes| stripes[1] = foreign[1].clone(),
         &|stripes| stripes[0].sealing = None,
     ];

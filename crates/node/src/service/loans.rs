@@ -21,11 +21,12 @@ const WORK_TIME_MAX: Duration = Duration::from_secs(15);
 /// request, waits for no more than these.
 const LOANS_AT_A_TIME_MAX: usize = 16;
 
+type Name = (KekScope, Option<u32>);
 type Loan = Shared<BoxFuture<'static, Result<Reply, Failure>>>;
 
 /// The loans that are under way. Whoever asks again, or for the same, waits for the same work.
 #[derive(Clone, Default)]
-pub(super) struct Loans(Arc<Mutex<BTreeMap<(KekScope, Option<u32>), Loan>>>);
+pub(super) struct Loans(Arc<Mutex<BTreeMap<Name, Loan>>>);
 
 impl Loans {
     /// Returns the work for a query, and begins it unless it is under way; nothing if too much is.
