@@ -34,6 +34,7 @@ pub mod key_orders;
 pub mod key_queries;
 pub mod keyring;
 pub mod kms;
+mod loans_under_way;
 pub mod logging;
 pub mod measure;
 pub mod node;

@@ -70,7 +70,7 @@ pub struct Parts {
     disk_reports: DiskReports,
     repair: RepairService,
     floors: floors::Floors,
-    loans: loans::Loans,
+    loans: crate::loans_under_way::Loans,
 }
 
 /// Says what a node knows of itself and of the cluster.

@@ -127,7 +127,7 @@ async fn view(client: &Client, bucket: BucketId, key: &str) -> ObjectView {
 /// Opens a reader. It fetches nothing before it is asked for bytes.
 async fn open(client: &Client, bucket: BucketId, key: &str) -> ObjectReader {
     let view = view(client, bucket, key).await;
-    client.open(bucket, key, &view, 0..view.row.size_bytes, None)
+    client.open(bucket, key, &view, 0..view.row.size_bytes, client.key_of(bucket, &view, None).await.unwrap())
 }
 
 async fn read(mut reader: ObjectReader) -> Result<Vec<u8>, Failure> {

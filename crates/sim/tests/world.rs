@@ -131,7 +131,7 @@ fn a_repack_passes_a_lost_object_over_and_names_it() {
             put(&client, bucket, &format!("o{number}"), &content(number, 5_000)).await;
         }
         let mut nowhere = stripes_of_objects(&client).await.remove(0);
-        nowhere.stripe.0 ^= 1;
+        (nowhere.stripe.0, nowhere.sealing) = (nowhere.stripe.0 ^ 1, None);
         commit(&client, bucket, "a lost one", 5_000, Body::Stripes(vec![nowhere])).await;
     });
     assert!(world.run(Duration::from_secs(60)), "the client is done");

@@ -68,14 +68,14 @@ pub enum Asked {
 }
 
 impl Asked {
-    /// Reads a call; nothing where the gateway asks on its own behalf: for the map, the time, a writer id or a KEK.
+    /// Reads a call; nothing where the gateway asks on its own behalf: for the map, the time or a writer id.
     fn read(call: &Call) -> Option<Asked> {
         if call.method == Method::Storage {
             return Some(Asked::Disk(StorageRequest::decode(&call.header).expect("a request").action));
         }
         match MetaRequest::decode(&call.header).expect("a request") {
             MetaRequest::Query(GroupQuery {
-                query: Query::Map(_) | Query::MapChanges(_) | Query::ShardStat | Query::Directory(_) | Query::Kek(_),
+                query: Query::Map(_) | Query::MapChanges(_) | Query::ShardStat | Query::Directory(_),
                 ..
             }) => None,
             MetaRequest::Query(asked) => Some(Asked::Query(asked.query)),
@@ -146,7 +146,10 @@ impl Wire {
 
     /// Returns all that has been asked.
     pub fn asked(&self) -> Vec<Asked> {
-        self.asked.lock().expect("not poisoned").clone()
+        let mut asked = self.asked.lock().expect("not poisoned").clone();
+        // Which request has to borrow a KEK depends on those before it.
+        asked.retain(|asked| !matches!(asked, Asked::Query(Query::Kek(_))));
+        asked
     }
 
     /// Fails some calls, as a node would, after `passes` more of them have got through.
