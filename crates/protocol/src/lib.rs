@@ -10,6 +10,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod admission;
+pub mod archive;
 pub mod bucket;
 pub mod checksum;
 mod command;

@@ -217,11 +217,13 @@ record! {
 /// | 3 | 0.1.0 of December 2026 (0d47c52) | slots of placement groups that move to other disks, disks that are being emptied, jobs |
 /// | 4 | 0.1.0 of December 2026 (7590b5a) | job tickets, layout plans, repacking, the safe point and reader holds, slow disks, changes of the map |
 /// | 5 | 0.1.0 of December 2026 (0425011) | the IAM directory, ACLs of objects, quotas |
-/// | 6 | this version | configurations of buckets, versions, object lock, tags, events, appends, transactions |
+/// | 6 | 0.1.0 of December 2026 (cea1ced) | configurations of buckets, versions, object lock, tags, events, appends, transactions |
+/// | 7 | 0.1.0 of December 2026 (ccd0506) | envelopes, KEKs with their rotation and destruction, compression |
+/// | 8 | this version | the archive for backups, restored versions, replication |
 ///
 /// A cluster is at the level that its map names. The leader of the system group raises it once every voter has told that
 /// it knows the next one; from level 6 on, every node. Until then nobody sends what an older voter could not read, or would apply otherwise.
-pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_SEVEN;
+pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_EIGHT;
 /// The second level.
 pub const FEATURE_LEVEL_TWO: u32 = 2;
 /// The third level.
@@ -234,6 +236,8 @@ pub const FEATURE_LEVEL_FIVE: u32 = 5;
 pub const FEATURE_LEVEL_SIX: u32 = 6;
 /// The seventh level.
 pub const FEATURE_LEVEL_SEVEN: u32 = 7;
+/// The eighth level.
+pub const FEATURE_LEVEL_EIGHT: u32 = 8;
 
 record! {
     /// The first place that a shard owns.

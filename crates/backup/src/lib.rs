@@ -1,0 +1,7 @@
+//! Backups: another trust domain pulls rows, their changes and stripes into a repository, and restores them to any second.
+//!
+//! [`contents`] says what a backup consists of.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+pub mod contents;
