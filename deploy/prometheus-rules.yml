@@ -32,6 +32,16 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations: { summary: "No census has ended for 15 days: run plinth job list" }
+      - alert: PlinthArchiveLag
+        expr: max(plinth_health_check{code=~"B801|B802|B803"}) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations: { summary: "Changes are not backed up, or backups fail: run plinth status" }
+      - alert: PlinthDrillOverdue
+        expr: max(plinth_health_check{code="B804"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "A drill has failed, or is overdue: run plinth status" }
       - alert: PlinthNoLeader
         expr: absent(plinth_cluster_health)
         for: 1m

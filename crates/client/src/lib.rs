@@ -11,6 +11,7 @@
 //! and made, `sealing` and `keks` for encryption, `send` for the quorum, `fetch` for degraded and hedged reads, `share` for what
 //! bounds it all.
 
+mod backup;
 mod bucket;
 mod bucket_cache;
 mod bucket_encryption;

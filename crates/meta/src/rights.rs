@@ -31,7 +31,8 @@ const fn askers(query: &Query) -> &'static [Role] {
         | Query::Bucket(_)
         | Query::AccessKey(_) => &[Role::Gateway],
         Query::Stripes(_) | Query::FillIns(_) => &[Role::Gateway, Role::Meta, Role::Admin],
-        Query::Buckets(_) | Query::ShardStat | Query::Jobs(_) => &[Role::Gateway, Role::Meta, Role::Admin],
+        Query::Buckets(_) | Query::Jobs(_) => &[Role::Gateway, Role::Meta, Role::Admin],
+        Query::ShardStat => &[Role::Gateway, Role::Meta, Role::Admin, Role::Backup],
         Query::Ticket(_) => &[Role::Storage],
         Query::State(_) => &[Role::Admin],
         Query::AccessKeys | Query::Voters | Query::JoinTokens | Query::Certificates => &[Role::Admin],
@@ -44,14 +45,20 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Events(_) => &[Role::Gateway],
         // Operators make access keys. Version 0 may be a root key.
         Query::Kek(KekQuery { scope: KekScope::Secrets, version: None | Some(1..) }) => {
-            &[Role::Gateway, Role::Meta, Role::Admin]
+            &[Role::Gateway, Role::Meta, Role::Admin, Role::Backup]
         }
+        // The question for no particular version makes the first one.
+        Query::Kek(KekQuery { version: Some(_), .. }) => &[Role::Gateway, Role::Meta, Role::Backup],
         Query::Kek(_) => &[Role::Gateway, Role::Meta],
-        Query::KekRing(_) | Query::KekRings(_) | Query::Destructions | Query::Shreds(_) => &[Role::Meta, Role::Admin],
+        Query::Grants => &[Role::Meta, Role::Admin, Role::Backup],
+        Query::Rows(_) | Query::Archive(_) => &[Role::Backup],
+        Query::KekRing(_) | Query::KekRings(_) | Query::Destructions | Query::Shreds(_) => {
+            &[Role::Meta, Role::Admin, Role::Backup]
+        }
         Query::Envelopes(_) => &[Role::Meta],
         Query::Survey(_) => &[Role::Meta, Role::Admin],
         Query::Garbage => &[Role::Gateway, Role::Meta, Role::Admin],
-        Query::Map(_) | Query::MapChanges(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
+        Query::Map(_) | Query::MapChanges(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin, Role::Backup],
     }
 }
 
@@ -62,7 +69,7 @@ pub fn check_caller(request: &MetaRequest, caller: NodeId, roles: &[Role]) -> Re
         MetaRequest::Mutate(mutation) => rule(&mutation.command).callers,
         MetaRequest::Query(query) => askers(&query.query),
     };
-    if !roles.iter().any(|role| callers.contains(role)) {
+    if !roles.iter().any(|role| role.is_among(callers)) {
         return denied(format!("{caller}'s roles may not ask the metadata for this"));
     }
     let MetaRequest::Mutate(mutation) = request else { return Ok(()) };
@@ -206,6 +213,21 @@ mod tests {
         assert!(!may(Role::Admin, KekScope::Secrets, Some(0)) && may(Role::Gateway, KekScope::Secrets, Some(0)));
         assert!(!may(Role::Admin, KekScope::Bucket(plinth_protocol::BucketId(1)), None));
         assert!(!may(Role::Storage, KekScope::Secrets, None));
+    }
+
+    #[test]
+    fn a_backup_domain_speaks_for_itself_and_changes_no_object() {
+        use plinth_protocol::archive::{ArchiveCommand, RowsQuery};
+        let follow = |domain| mutation(ArchiveCommand::FollowArchive(NodeId(domain)).into());
+        assert!(!is_denied(&follow(5), Role::Backup) && is_denied(&follow(6), Role::Backup));
+        assert!(is_denied(&mutation(ArchiveCommand::RevokeGrant(NodeId(6)).into()), Role::Backup));
+        let writer = mutation(ClusterCommand::RegisterWriter(NodeId(5)).into());
+        assert!(is_denied(&writer, Role::Backup) && !is_denied(&writer, Role::Restore));
+        let query = Query::Rows(RowsQuery { after: None });
+        let rows = MetaRequest::Query(GroupQuery { group: GROUP_SYSTEM, query, seen: None });
+        for &role in Role::ALL {
+            assert_eq!(is_denied(&rows, role), role != Role::Backup, "{role}");
+        }
     }
 
     #[test]

@@ -206,7 +206,7 @@ impl Admission {
         if key_of(&csr)? != certificate.public_key.0 {
             return Err(denied("a certificate is renewed for the key that it has"));
         }
-        let operator = caller.roles == [Role::Admin];
+        let operator = crate::peers::is_outside(&caller.roles);
         let (identity, lifetime) = match operator {
             true => (caller.clone(), life_of(certificate)),
             false => (self.identity_of(&self.registered(caller, deadline).await?), self.lifetime),
@@ -230,18 +230,19 @@ impl Admission {
         Ok(node.clone())
     }
 
-    /// Certifies an operator under a name.
+    /// Certifies an operator, or the holder of a grant, under a name.
     pub async fn certify_operator(&self, order: &CertifyOperator, deadline: Instant) -> Result<String, Failure> {
         key_of(&order.csr)?;
         let lifetime = Duration::from_secs(order.days.saturating_mul(24 * 3600)).min(NODE_VALIDITY_MAX);
-        let identity = Identity {
-            cluster: self.authority.cluster(),
-            node: operator_id(&order.name),
-            roles: vec![Role::Admin],
-            incarnation: Incarnation(1),
+        let (node, role) = match order.role {
+            None => (operator_id(&order.name), Role::Admin),
+            Some(role) if role.is_granted() => (grant_id(&order.name), role),
+            Some(role) => return Err(Failure::new(FailureKind::Invalid, format!("the role {role} is not granted"))),
         };
+        let identity =
+            Identity { cluster: self.authority.cluster(), node, roles: vec![role], incarnation: Incarnation(1) };
         let certificate = self.certify(&identity, Some(&order.name), &order.csr, lifetime, deadline).await?;
-        tracing::info!(event = "operator_certified", operator = order.name, "operator certified");
+        tracing::info!(event = "operator_certified", operator = order.name, %role, "operator certified");
         Ok(certificate)
     }
 
@@ -307,6 +308,11 @@ fn operator_id(name: &str) -> NodeId {
     let hash = plinth_iam::secret::sha256(name.as_bytes());
     let number = hash[..8].iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
     NodeId(OPERATOR_NODE_MIN | number >> 2)
+}
+
+/// Returns the node id of the grant of this name. No operator has it: their names have no slash.
+pub fn grant_id(name: &str) -> NodeId {
+    operator_id(&format!("grant/{name}"))
 }
 
 /// Returns for how long a certificate was made valid.

@@ -300,6 +300,7 @@ mod tests {
             shards: None,
             jobs: &[],
             backlogs: &[],
+            backups: &[],
             demo: false,
             stripes: None,
         };

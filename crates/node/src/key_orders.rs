@@ -23,7 +23,8 @@ const PROBE_EVERY: Duration = Duration::from_secs(15);
 const STATEMENT: &str = "The KMS has confirmed the destruction of the keys that are listed. They wrapped every remaining \
     version of the KEKs of these buckets, and every loan of those versions has ended since. No version of an object was \
     locked or unencrypted then. Not covered: names, sizes, tags and user metadata; the MD5s and checksums of objects of \
-    SSE-S3; data that was stored unencrypted at an earlier time; copies of the keys that were made outside the cluster.";
+    SSE-S3; data that was stored unencrypted at an earlier time; copies of the keys that were made outside the cluster. The \
+    backup domains that are listed could borrow these KEKs: each keeps its copies until it runs `plinth backup forget`.";
 
 /// Has the provider that wraps new versions wrap a key. Without a root key, the node keeps one of its own there for that.
 pub async fn probe(keys: &KeyService, node: NodeId) -> ProviderState {
@@ -81,6 +82,7 @@ pub fn describe(shred: &ShredRow) -> Value {
     json!({"id": shred.job.to_string(), "state": shred.state.name(), "account": shred.account,
         "of": if shred.is_account { "account" } else { "bucket" }, "erasure_request": shred.is_erasure,
         "ordered": ordered, "destroyed": shred.destroyed.map(|at| time_text(at.millis())), "ended": ended,
+        "backup_domains": shred.backups,
         "buckets": shred.buckets.iter().map(bucket).collect::<Vec<_>>()})
 }
 

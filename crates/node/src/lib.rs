@@ -9,6 +9,7 @@
 pub mod admission;
 pub mod announce;
 pub mod backlog;
+pub mod backups;
 pub mod clock;
 pub mod config;
 pub mod connect;

@@ -414,6 +414,7 @@ impl PartMeasures {
             shards: None,
             jobs: &[],
             backlogs: &[],
+            backups: &[],
             demo: false,
             stripes: None,
         })

@@ -85,6 +85,7 @@ pub struct Overview {
     garbage: crate::garbage::Garbage,
     quotas: crate::quotas::Counted,
     backlogs: Vec<crate::backlog::Backlog>,
+    backups: Vec<crate::backups::Domain>,
     jobs: Vec<JobRow>,
     stripes: Option<Redundancy>,
     /// The pace of repair, which each overview hands to the next.
@@ -109,6 +110,7 @@ impl Overview {
         }
         overview.quotas = crate::quotas::ask(client, deadline).await.unwrap_or_default();
         overview.backlogs = crate::backlog::ask(client, deadline).await.unwrap_or_default();
+        overview.backups = crate::backups::ask(client, deadline).await;
         overview.garbage = crate::garbage::Garbage::ask(client).await;
         overview
     }
@@ -141,6 +143,7 @@ impl Overview {
             stripes: self.stripes.as_ref(),
             jobs: &self.jobs,
             backlogs: &self.backlogs,
+            backups: &self.backups,
             demo: false,
         }
     }
@@ -209,6 +212,7 @@ impl Overview {
         ]
         .into_iter()
         .chain(crate::backlog::families(&self.backlogs))
+        .chain(crate::backups::families(&self.backups))
         .chain(self.garbage.families(&self.shards, &self.jobs))
         .collect()
     }

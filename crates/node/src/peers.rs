@@ -147,6 +147,11 @@ impl PeerCheck {
     }
 }
 
+/// Returns whether these are the roles of an operator or of a grant, which the registry does not have as a node.
+pub(crate) fn is_outside(roles: &[Role]) -> bool {
+    matches!(roles, [Role::Admin | Role::Backup | Role::Restore])
+}
+
 /// Says why a peer is not spoken with.
 fn judge(map: &ClusterMap, peer: &Identity, certificate: Option<&CertificateFacts>) -> Result<(), String> {
     // Without certificate it may ask for admission and nothing else.
@@ -154,8 +159,8 @@ fn judge(map: &ClusterMap, peer: &Identity, certificate: Option<&CertificateFact
     if map.revoked_certificates.contains(&certificate.serial) {
         return Err("its certificate is revoked".into());
     }
-    if peer.node >= NodeId(OPERATOR_NODE_MIN) || peer.roles == [Role::Admin] {
-        let is_operator = peer.node >= NodeId(OPERATOR_NODE_MIN) && peer.roles == [Role::Admin];
+    if peer.node >= NodeId(OPERATOR_NODE_MIN) || is_outside(&peer.roles) {
+        let is_operator = peer.node >= NodeId(OPERATOR_NODE_MIN) && is_outside(&peer.roles);
         return if is_operator { Ok(()) } else { Err("an operator is no node".into()) };
     }
     if map.denied_nodes.contains(&peer.node) {

@@ -14,50 +14,14 @@ use plinth_protocol::{DiskId, GROUP_SYSTEM, GroupId, NodeId, Role};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+mod codes;
 mod jobs;
 mod states;
 
+pub use codes::CODES;
+
 /// Share of a disk's bytes before its write stop, in percent, in which `status` warns of it.
 const WRITE_STOP_NEAR_PERCENT: u64 = 5;
-/// Every code that a verdict may hold, with the severities that it may have: what metrics export, so that each can be
-/// alerted on before it has ever been seen. Codes of nodes' own reasons are among them.
-pub const CODES: &[(&str, &[&str])] = &[
-    ("D201", &["WARN"]),
-    ("D202", &["CRITICAL"]),
-    ("D203", &["WARN"]),
-    ("D204", &["CRITICAL"]),
-    ("D205", &["WARN"]),
-    ("D206", &["WARN"]),
-    ("E701", &["CRITICAL"]),
-    ("G501", &["CRITICAL"]),
-    ("J601", &["WARN"]),
-    ("K701", &["WARN"]),
-    ("K702", &["WARN"]),
-    ("L401", &["CRITICAL"]),
-    ("M101", &["CRITICAL"]),
-    ("M102", &["WARN", "CRITICAL"]),
-    ("M103", &["CRITICAL"]),
-    ("M104", &["WARN"]),
-    ("M105", &["WARN", "CRITICAL"]),
-    ("M106", &["CRITICAL"]),
-    ("M107", &["WARN"]),
-    ("M108", &["WARN"]),
-    ("M109", &["WARN"]),
-    ("M110", &["WARN"]),
-    ("M111", &["WARN"]),
-    ("M112", &["WARN"]),
-    ("M113", &["WARN"]),
-    ("M114", &["WARN"]),
-    ("N201", &["WARN"]),
-    ("N202", &["WARN"]),
-    ("N203", &["WARN"]),
-    ("R301", &["WARN"]),
-    ("R302", &["CRITICAL"]),
-    ("R303", &["CRITICAL"]),
-    ("R304", &["WARN"]),
-    ("R305", &["WARN"]),
-    ("S203", &["CRITICAL"]),
-];
 /// A voter that its leader has not heard for longer, in milliseconds, does not take part. Heartbeats come several times a second.
 const HEARD_MS_MAX: u64 = 2_500;
 
@@ -84,6 +48,8 @@ pub struct Collected<'a> {
     pub jobs: &'a [JobRow],
     /// Events that wait for their targets, where they were asked for.
     pub backlogs: &'a [crate::backlog::Backlog],
+    /// Grants for backups and restores, where they were asked for.
+    pub backups: &'a [crate::backups::Domain],
     /// Whether the commands to run are a demo's.
     pub demo: bool,
 }
@@ -192,6 +158,9 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     }
     for (code, (text, next)) in jobs::warnings(collected.jobs) {
         found.warn(code, text, collected.command(&next));
+    }
+    for (code, text, next) in collected.backups.iter().flat_map(crate::backups::Domain::warnings) {
+        found.warn(code, text, next);
     }
     if (FEATURE_LEVEL_FIVE..FEATURE_LEVEL).contains(&collected.map.feature_level) {
         let text =

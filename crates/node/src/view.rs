@@ -83,6 +83,9 @@ pub struct StatusView {
     pub expiry_held_ms: u64,
     /// What scrubs have found, where nodes were asked for it.
     pub scrub: Option<crate::scrub::ScrubView>,
+    /// The grants for backups and restores.
+    #[serde(serialize_with = "crate::backups::serialize")]
+    pub backups: Vec<crate::backups::Domain>,
     /// The KMS providers with which the metadata nodes that answer wrap new KEKs.
     pub kms: BTreeSet<String>,
     /// Whether one of them keeps its keys in files.
@@ -138,6 +141,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         deferred_deletes: total(|shard| shard.deferred_deletes),
         expiry_held_ms: shards.iter().filter_map(|shard| shard.expiry_held_ms).max().unwrap_or(0),
         scrub: None,
+        backups: collected.backups.to_vec(),
         kms_for_trials: kms.iter().any(|name| Provider::is_for_trials(name)),
         kms,
         version: env!("CARGO_PKG_VERSION"),
@@ -246,6 +250,7 @@ impl StatusView {
         ));
         text.push_str(&format!("DELETED    {} deletes wait for the safe point\n", known(self.deferred_deletes)));
         text.extend(self.scrub.iter().map(crate::scrub::ScrubView::line));
+        text.extend(self.backups.iter().map(crate::backups::Domain::line));
         if !self.kms.is_empty() {
             let note =
                 if self.kms_for_trials { "   for trials: its keys are on the metadata nodes' disks" } else { "" };

@@ -8,8 +8,8 @@ use plinth_node::config::Config;
 use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
 use plinth_node::identity::{self, Secrets, authority_pem, load_certificate, moment_text};
-use plinth_protocol::Incarnation;
 use plinth_protocol::meta::CertifyOperator;
+use plinth_protocol::{Incarnation, Role};
 use plinth_transport::authority::{Authority, NodeCertificate, NodeKey};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -32,9 +32,7 @@ pub async fn operator(
     days: u64,
     with_wrapping_key: bool,
 ) -> Result<Report, Error> {
-    if files::list(folder).is_ok_and(|entries| !entries.is_empty()) {
-        return Err(Error::new(ErrorCode::Occupied, format!("{} is not empty", folder.display())));
-    }
+    check_empty(folder)?;
     let wrapping_key = match (with_wrapping_key, &operator.wrapping_key) {
         (true, None) => {
             return Err(usage("your own profile has no wrapping key to copy; an upgraded cluster needs none".into()));
@@ -42,8 +40,38 @@ pub async fn operator(
         (true, Some(key)) => Some(key.expose()),
         (false, _) => None,
     };
+    let (file, ends, serial) = issue(operator, own, name, Role::Admin, folder, days, wrapping_key).await?;
+    let text = format!(
+        "Operator {name}, until {ends}. Hand over {}:\n  plinth --profile {} status\n",
+        folder.display(),
+        file.display()
+    );
+    Ok(Report::done("Operator", json!({"operator": name, "profile": file, "ends": ends, "serial": serial}), text))
+}
+
+/// Fails if a folder that is to be new holds something.
+pub fn check_empty(folder: &Path) -> Result<(), Error> {
+    match files::list(folder).is_ok_and(|entries| !entries.is_empty()) {
+        true => Err(Error::new(ErrorCode::Occupied, format!("{} is not empty", folder.display()))),
+        false => Ok(()),
+    }
+}
+
+/// Writes key, certificate and profile of an operator or a grant. Returns the profile's file, when the certificate ends, and its
+/// serial number.
+pub async fn issue(
+    operator: &Operator,
+    own: &Profile,
+    name: &str,
+    role: Role,
+    folder: &Path,
+    days: u64,
+    wrapping_key: Option<&[u8]>,
+) -> Result<(PathBuf, String, String), Error> {
     let key = NodeKey::generate().map_err(failed)?;
-    let order = CertifyOperator { name: name.to_string(), csr: key.request_pem().map_err(failed)?, days };
+    let (key_file, chain_file) = (format!("{role}.key"), format!("{role}.crt"));
+    let role = Some(role).filter(|role| role.is_granted());
+    let order = CertifyOperator { name: name.to_string(), csr: key.request_pem().map_err(failed)?, days, role };
     let chain = crate::operator::certificates::certify_operator(operator, order).await?;
     let certificate = NodeCertificate::load(&chain, &key.key_pem()).map_err(failed)?;
     files::make_folder(folder).map_err(|error| file_error(folder, error))?;
@@ -52,27 +80,21 @@ pub async fn operator(
         let written = if secret { files::write_secret(&path, content) } else { files::write_public(&path, content) };
         written.map_err(|error| file_error(&path, error)).map(|()| path)
     };
-    write("admin.key", key.key_pem().as_bytes(), true)?;
-    write("admin.crt", chain.as_bytes(), false)?;
+    write(&key_file, key.key_pem().as_bytes(), true)?;
+    write(&chain_file, chain.as_bytes(), false)?;
     if let Some(wrapping_key) = wrapping_key {
         write("wrapping.key", wrapping_key, true)?;
     }
     let profile = Profile {
         cluster: own.cluster.clone(),
         meta: own.meta.clone(),
-        certificate: "admin.crt".into(),
-        private_key: "admin.key".into(),
+        certificate: chain_file.into(),
+        private_key: key_file.into(),
         wrapping_key: wrapping_key.map(|_| "wrapping.key".into()),
     };
     let text = toml::to_string_pretty(&profile).map_err(failed)?;
     let file = write(PROFILE_FILE, text.as_bytes(), false)?;
-    let (ends, serial) = (moment_text(certificate.valid_until()), format!("{:032x}", certificate.facts().serial));
-    let text = format!(
-        "Operator {name}, until {ends}. Hand over {}:\n  plinth --profile {} status\n",
-        folder.display(),
-        file.display()
-    );
-    Ok(Report::done("Operator", json!({"operator": name, "profile": file, "ends": ends, "serial": serial}), text))
+    Ok((file, moment_text(certificate.valid_until()), format!("{:032x}", certificate.facts().serial)))
 }
 
 /// What a certificate is made anew for.

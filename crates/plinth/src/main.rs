@@ -5,6 +5,8 @@ mod certificates;
 mod demo;
 mod env;
 mod fsck;
+#[allow(dead_code)]
+mod grants;
 mod init;
 mod join;
 mod operate;

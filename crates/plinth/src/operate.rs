@@ -19,60 +19,84 @@ use plinth_transport::{Credentials, Link};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Carries out an operator's command; `demo` says that the cluster is a demo. The profile follows the voters: where they
-/// are now is kept beside it, and those that it names are asked too.
+/// Carries out an operator's command; `demo` says that the cluster is a demo.
 pub async fn run(file: &Path, demo: bool, output: OutputFormat, command: &Command) -> Result<Report, Error> {
-    let profile = Profile::load(file)?;
-    let usage = |text: String| Error::new(ErrorCode::Secrets, text);
-    let secrets = |error: SecretsError| usage(error.to_string());
-    let (certificate, identity) =
-        identity::load_certificate(&profile.certificate, &profile.private_key, Incarnation(1)).map_err(secrets)?;
-    if plinth_node::clock::wall_clock() > certificate.valid_until() {
-        let ended = identity::moment_text(certificate.valid_until());
-        let text = "ask another operator for `plinth cert operator`, or on a metadata node run `plinth cert reissue`";
-        return Err(usage(format!("{}: it ended on {ended}; {text}", profile.certificate.display())));
-    }
-    let ca_pem =
-        identity::authority_pem(&certificate).ok_or_else(|| usage("the operator's certificate lacks its CA".into()))?;
-    let ca_fingerprint = identity::fingerprint(&ca_pem).map_err(usage)?;
-    let wrapping_key = match &profile.wrapping_key {
-        Some(path) => Some(WrappingKey::new(0, &identity::load_wrapping_key(path).map_err(secrets)?)),
-        None => None,
-    };
-    let credentials = Credentials::new(&certificate, &ca_pem, identity.incarnation)
-        .map_err(|error| Error::new(ErrorCode::NotLaidOut, error.to_string()))?;
-    let voters = Voters::of_profile(file);
-    let known = voters.bootstrap(&profile.meta);
-    let link: Arc<dyn Link> =
-        Arc::new(plinth_node::connect::wire_link(Arc::new(credentials), None, known.iter().chain(&profile.meta)));
-    let config = plinth_node::connect::client_config(identity.node, &known, None);
-    let bootstrap = config.peers.clone();
-    // The map is learned by the commands: they say more than that nobody answers.
-    let client = Client::unconnected(config, link.clone());
-    let now_ms = plinth_node::clock::wall_clock_ms();
-    let serial = certificate.facts().serial;
-    let operator = Operator {
-        client: client.clone(),
-        link: link.clone(),
-        bootstrap,
-        demo,
-        wrapping_key,
-        ca_fingerprint,
-        serial,
-        now_ms,
-        output,
-    };
+    let session = Session::open(file, demo, output)?;
+    let Session { operator, profile, .. } = &session;
     let done = match command {
         Command::Cert(CertCommand::Operator { name, dir, days, with_wrapping_key }) => {
-            certificates::operator(&operator, &profile, name, dir, *days, *with_wrapping_key).await
+            certificates::operator(operator, profile, name, dir, *days, *with_wrapping_key).await
         }
-        other => crate::operator::run(&operator, other).await,
+        other => crate::operator::run(operator, other).await,
     };
-    // Now that the map is known.
-    renew(&certificate, &profile, &client, &*link).await;
-    // Advice for the next command: a profile that can't be written to, on a medium that is read-only say, works as well.
-    let _ = voters.keep_once(&client.map());
+    session.close().await;
     done
+}
+
+/// The use of a profile for one command. The profile follows the voters: where they are now is kept beside it, and those that
+/// it names are asked too.
+pub struct Session {
+    /// Its client, which knows no map yet.
+    pub operator: Operator,
+    /// The profile.
+    pub profile: Profile,
+    certificate: NodeCertificate,
+    voters: Voters,
+}
+
+impl Session {
+    /// Reads a profile and its files.
+    pub fn open(file: &Path, demo: bool, output: OutputFormat) -> Result<Session, Error> {
+        let profile = Profile::load(file)?;
+        let usage = |text: String| Error::new(ErrorCode::Secrets, text);
+        let secrets = |error: SecretsError| usage(error.to_string());
+        let (certificate, identity) =
+            identity::load_certificate(&profile.certificate, &profile.private_key, Incarnation(1)).map_err(secrets)?;
+        if plinth_node::clock::wall_clock() > certificate.valid_until() {
+            let ended = identity::moment_text(certificate.valid_until());
+            let text =
+                "ask another operator for `plinth cert operator`, or on a metadata node run `plinth cert reissue`";
+            return Err(usage(format!("{}: it ended on {ended}; {text}", profile.certificate.display())));
+        }
+        let ca_pem = identity::authority_pem(&certificate)
+            .ok_or_else(|| usage("the operator's certificate lacks its CA".into()))?;
+        let ca_fingerprint = identity::fingerprint(&ca_pem).map_err(usage)?;
+        let wrapping_key = match &profile.wrapping_key {
+            Some(path) => Some(WrappingKey::new(0, &identity::load_wrapping_key(path).map_err(secrets)?)),
+            None => None,
+        };
+        let credentials = Credentials::new(&certificate, &ca_pem, identity.incarnation)
+            .map_err(|error| Error::new(ErrorCode::NotLaidOut, error.to_string()))?;
+        let voters = Voters::of_profile(file);
+        let known = voters.bootstrap(&profile.meta);
+        let link: Arc<dyn Link> =
+            Arc::new(plinth_node::connect::wire_link(Arc::new(credentials), None, known.iter().chain(&profile.meta)));
+        let config = plinth_node::connect::client_config(identity.node, &known, None);
+        let bootstrap = config.peers.clone();
+        // The map is learned by the commands: they say more than that nobody answers.
+        let client = Client::unconnected(config, link.clone());
+        let now_ms = plinth_node::clock::wall_clock_ms();
+        let serial = certificate.facts().serial;
+        let operator = Operator { client, link, bootstrap, demo, wrapping_key, ca_fingerprint, serial, now_ms, output };
+        Ok(Session { operator, profile, certificate, voters })
+    }
+
+    /// Returns the roles of its certificate.
+    pub fn roles(&self) -> &[plinth_protocol::Role] {
+        self.certificate.roles()
+    }
+
+    /// Keeps the profile up to date, now that the map is known.
+    pub async fn close(&self) {
+        self.close_with(&self.operator.client).await;
+    }
+
+    /// As [`Session::close`], by the map of another client.
+    pub async fn close_with(&self, client: &Client) {
+        renew(&self.certificate, &self.profile, client, &*self.operator.link).await;
+        // Advice for the next command: a profile that can't be written to, on a medium that is read-only say, works as well.
+        let _ = self.voters.keep_once(&client.map());
+    }
 }
 
 /// Renews the operator's own certificate past two thirds of its life. What fails is tried again with the next command.

@@ -133,5 +133,7 @@ record! {
         /// Certificate signing request, PEM.
         2 => csr: String,
         3 => days: u64,
+        /// The role of the [grant](crate::archive::Grant) of this name, if the certificate is for that.
+        120 => role: Option<Role>,
     }
 }

@@ -2,9 +2,16 @@
 //!
 //! Changes of rows are archived, not commands: every later version replays them alike.
 
-use crate::ids::HybridTime;
-use crate::record;
+use crate::ids::{HybridTime, NodeId};
+use crate::lock::DAY_MS;
+use crate::meta::{OPERATOR_NAME_BYTES_MAX, OPERATOR_NODE_MIN, REASON_BYTES_MAX};
+use crate::rpc::Role;
+use crate::wire::WireError;
+use crate::{choice, record};
 use bytes::Bytes;
+
+/// Most grants of a cluster.
+pub const GRANTS_MAX: usize = 16;
 
 record! {
     /// A row as it is stored, or its removal.
@@ -18,12 +25,244 @@ record! {
 }
 
 record! {
-    /// The changes that one log entry has made to the rows that are backed up.
+    /// The changes that one log entry has made to the rows that are backed up. Large ones take several of these, which
+    /// have the same time.
     pub struct ArchivedEntry {
         /// Counts the group's archived entries without a gap.
         1 => number: u64,
         /// The entry's time. It never goes back within a group.
         2 => time: HybridTime,
         3 => changes: Vec<RowChange>,
+    }
+}
+
+record! {
+    /// What a backup domain may cost a group, and when the cluster warns of it.
+    #[derive(Copy)]
+    pub struct GrantLimits {
+        /// The group drops a domain whose copy watermark is older.
+        1 => hold_ms: u64,
+        /// A shard drops a domain that holds its safe point back once so many bytes have been deleted since.
+        2 => hold_bytes: u64,
+        /// The group drops a domain that has not confirmed so many bytes of the archive.
+        3 => archive_bytes: u64,
+        /// The cluster warns when the archive lag is longer.
+        4 => lag_ms: u64,
+        /// The cluster warns when the last drill that has passed is older.
+        5 => drill_ms: u64,
+    }
+}
+
+impl Default for GrantLimits {
+    fn default() -> Self {
+        GrantLimits {
+            hold_ms: 3 * DAY_MS,
+            hold_bytes: 1 << 40,
+            archive_bytes: 8 << 30,
+            lag_ms: DAY_MS + DAY_MS / 12,
+            drill_ms: 31 * DAY_MS,
+        }
+    }
+}
+
+record! {
+    /// An operator's permission to back the cluster up, or to restore into it. Every group is told.
+    pub struct Grant {
+        /// The node id in its certificates.
+        1 => domain: NodeId,
+        2 => name: String,
+        /// [`Role::Backup`] or [`Role::Restore`].
+        3 => role: Role,
+        4 => limits: GrantLimits,
+    }
+}
+
+record! {
+    /// What a group has counted while backup domains followed it.
+    #[derive(Copy, Default)]
+    pub struct ArchiveTotals {
+        1 => archived_bytes: u64,
+        /// Of stripes that were queued for deletion, without parity.
+        2 => deleted_bytes: u64,
+    }
+}
+
+record! {
+    /// The extent of a group's archive.
+    #[derive(Copy, Default)]
+    pub struct ArchiveState {
+        /// The oldest entry that has not been removed.
+        1 => first_entry: u64,
+        2 => next_entry: u64,
+        3 => totals: ArchiveTotals,
+        /// The oldest entry that some domain needs. Absent: none follows, and nothing is archived.
+        4 => needed: Option<u64>,
+        /// The earliest copy watermark of those that follow. The safe point does not pass it.
+        5 => copied: Option<HybridTime>,
+    }
+}
+
+record! {
+    /// How far a backup domain has followed a group.
+    #[derive(Copy)]
+    pub struct Following {
+        /// No change since this time was left out of the archive.
+        1 => since: HybridTime,
+        /// The first entry that it has not confirmed.
+        2 => next_entry: u64,
+        /// The group's totals before that entry.
+        3 => totals: ArchiveTotals,
+        /// The copy watermark: it has every stripe that it needs of those that were deleted before.
+        4 => copied: HybridTime,
+    }
+}
+
+record! {
+    /// When something went wrong, and what.
+    pub struct Setback {
+        1 => at: HybridTime,
+        2 => reason: String,
+    }
+}
+
+record! {
+    /// How a domain's backups, or its drills, have ended.
+    #[derive(Default)]
+    pub struct Attempts {
+        1 => succeeded: Option<HybridTime>,
+        /// The last failure, unless a success has followed.
+        2 => failed: Option<Setback>,
+    }
+}
+
+record! {
+    /// A grant as one group knows it.
+    pub struct GrantRow {
+        1 => grant: Grant,
+        2 => granted: HybridTime,
+        3 => following: Option<Following>,
+        /// The time of its last mark. A backup that reaches further is of a history that the group has lost.
+        4 => marked: Option<HybridTime>,
+        /// Why the group has dropped it, until it confirms a backup again.
+        5 => dropped: Option<Setback>,
+        /// What it has reported. Only the system group knows that.
+        6 => backups: Attempts,
+        7 => drills: Attempts,
+    }
+}
+
+record! {
+    /// All grants, and the archive of one group.
+    pub struct Grants {
+        1 => rows: Vec<GrantRow>,
+        2 => archive: ArchiveState,
+    }
+}
+
+record! {
+    /// A place in a group's archive.
+    #[derive(Copy)]
+    pub struct ArchiveMark {
+        1 => next_entry: u64,
+        /// All entries that are earlier than this time come before `next_entry`.
+        2 => time: HybridTime,
+    }
+}
+
+record! {
+    /// Says that a domain has stored all that is before a mark, with the stripes.
+    pub struct ConfirmCopy {
+        1 => domain: NodeId,
+        2 => mark: ArchiveMark,
+    }
+}
+
+record! {
+    /// Says how a backup or a drill has ended. The cluster can't check it.
+    pub struct BackupReport {
+        1 => domain: NodeId,
+        /// It is of a restore whose result was compared with the backup.
+        2 => is_drill: bool,
+        /// At most [`REASON_BYTES_MAX`](crate::meta::REASON_BYTES_MAX) bytes.
+        3 => failure: Option<String>,
+    }
+}
+
+choice! {
+    /// A change of who may back a group up, or of how far that has come.
+    ///
+    /// A domain without a grant is refused as `NoSuchNode`, one that has to begin anew as `StaleAttempt`.
+    pub enum ArchiveCommand {
+        /// Makes a grant, or changes its limits.
+        340 => Grant(Grant),
+        341 => RevokeGrant(NodeId),
+        /// The domain follows from here on, and needs nothing earlier. The outcome is a mark.
+        342 => FollowArchive(NodeId),
+        /// The outcome is the end of the archive. It is a commit, so that its time advances in an idle group too.
+        343 => MarkArchive(NodeId),
+        344 => ConfirmCopy(ConfirmCopy),
+        345 => ReportBackup(BackupReport),
+        /// Drops the domains that are beyond their limits, and removes some entries that nobody needs.
+        346 => TrimArchive,
+    }
+}
+
+impl ArchiveCommand {
+    /// Returns the domain that alone may send the command.
+    pub const fn sender(&self) -> Option<NodeId> {
+        match self {
+            ArchiveCommand::FollowArchive(domain) | ArchiveCommand::MarkArchive(domain) => Some(*domain),
+            ArchiveCommand::ConfirmCopy(confirm) => Some(confirm.domain),
+            ArchiveCommand::ReportBackup(report) => Some(report.domain),
+            ArchiveCommand::Grant(_) | ArchiveCommand::RevokeGrant(_) | ArchiveCommand::TrimArchive => None,
+        }
+    }
+
+    /// Checks what can be checked without any state.
+    pub fn check(&self) -> Result<(), WireError> {
+        let (is_sound, field) = match self {
+            ArchiveCommand::Grant(Grant { domain, name, role, .. }) => {
+                let is_named = (1..=OPERATOR_NAME_BYTES_MAX).contains(&name.len())
+                    && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_@".contains(&byte));
+                (is_named && role.is_granted() && domain.0 >= OPERATOR_NODE_MIN, "grant")
+            }
+            ArchiveCommand::ReportBackup(report) => {
+                (report.failure.as_ref().is_none_or(|text| text.len() <= REASON_BYTES_MAX), "failure")
+            }
+            _ => return Ok(()),
+        };
+        is_sound.then_some(()).ok_or(WireError::OutOfRange(field))
+    }
+}
+
+record! {
+    /// A page of the rows that are backed up, in the order of families and keys.
+    pub struct RowsQuery {
+        /// The family and the key of the last row of the page before.
+        1 => after: Option<(u8, Bytes)>,
+    }
+}
+
+record! {
+    /// Rows of one moment. There is at least one if more follow.
+    pub struct RowsPage {
+        1 => rows: Vec<RowChange>,
+        2 => more: bool,
+    }
+}
+
+record! {
+    /// A page of the archive.
+    pub struct ArchiveQuery {
+        1 => from: u64,
+        /// The first entry that is not wanted.
+        2 => to: u64,
+    }
+}
+
+record! {
+    /// Entries from the first one that was asked for, without a gap. There are none if that has been removed.
+    pub struct ArchivePage {
+        1 => entries: Vec<ArchivedEntry>,
     }
 }

@@ -21,6 +21,7 @@ pub use layout::*;
 pub use object::*;
 pub use state::*;
 
+use crate::archive::ArchiveCommand;
 use crate::wire::{Choice, Wire, WireError, decode_varint};
 
 /// Declares the enum of families. All share one space of numbers, so the bytes do not say which family a command is of.
@@ -66,6 +67,8 @@ families! {
     Cluster(ClusterCommand),
     /// Accounts, identities, policies, access keys.
     Iam(IamCommand),
+    /// Backup domains, and the archive that they follow.
+    Archive(ArchiveCommand),
     /// Reports of background work.
     Job(JobCommand),
     /// KEKs.

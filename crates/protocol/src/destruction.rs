@@ -315,6 +315,8 @@ record! {
         11 => destroyed: Option<HybridTime>,
         /// When it came to its last state, and why if that is not `Done`.
         12 => ended: Option<JobChange>,
+        /// The backup domains that could borrow its KEKs, from `Destroying` on. Only they can destroy their copies.
+        120 => backups: Vec<String>,
     }
 }
 

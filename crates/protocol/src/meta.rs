@@ -124,6 +124,7 @@ choice! {
         /// None has.
         242 => Aborted(Abort),
         270 => Queue(Box<crate::events::QueueRow>),
+        340 => Marked(crate::archive::ArchiveMark),
     }
 }
 
@@ -331,6 +332,10 @@ choice! {
         315 => Envelopes(crate::rotation::EnvelopesQuery),
         /// Of an object shard.
         316 => Survey(crate::destruction::SurveyQuery),
+        /// Of any group, as are the next two.
+        340 => Grants,
+        341 => Rows(crate::archive::RowsQuery),
+        342 => Archive(crate::archive::ArchiveQuery),
     }
 }
 
@@ -469,6 +474,9 @@ choice! {
         314 => Shreds(crate::destruction::ShredsPage),
         315 => Envelopes(crate::rotation::EnvelopesPage),
         316 => Survey(crate::destruction::SurveyPage),
+        340 => Grants(crate::archive::Grants),
+        341 => Rows(crate::archive::RowsPage),
+        342 => Archive(crate::archive::ArchivePage),
     }
 }
 

@@ -13,8 +13,8 @@ impl StorageAction {
     /// another's. Repair does not widen these rows: a worker reads by a [`JobTicket`](crate::repair::JobTicket).
     pub const fn callers(&self) -> &'static [Role] {
         match self {
+            StorageAction::Read(_) => &[Role::Gateway, Role::Backup],
             StorageAction::Put(_)
-            | StorageAction::Read(_)
             | StorageAction::Delete(_)
             | StorageAction::List(_)
             | StorageAction::Stat(_)
@@ -28,7 +28,7 @@ impl StorageRequest {
     /// Fails with `Denied` unless one of the caller's roles may order the action.
     pub fn check_caller(&self, caller: NodeId, roles: &[Role]) -> Result<(), Failure> {
         let callers = self.action.callers();
-        if roles.iter().any(|role| callers.contains(role)) {
+        if roles.iter().any(|role| role.is_among(callers)) {
             return Ok(());
         }
         Err(Failure::new(FailureKind::Denied, format!("{caller}'s roles may not order this of a disk")))

@@ -18,6 +18,22 @@ numbered! {
         Admin = 4,
         /// Holds only a join token: may ask for admission, nothing else.
         Joining = 5,
+        /// A backup domain: reads all rows, stripes and KEKs, and changes no object.
+        Backup = 6,
+        /// Writes a backup into the cluster: may do what a gateway may, and import.
+        Restore = 7,
+    }
+}
+
+impl Role {
+    /// Returns whether it comes with an operator's grant, for somebody outside the cluster.
+    pub const fn is_granted(self) -> bool {
+        matches!(self, Role::Backup | Role::Restore)
+    }
+
+    /// Returns whether it may do what these roles may.
+    pub fn is_among(self, roles: &[Role]) -> bool {
+        roles.contains(&self) || self == Role::Restore && roles.contains(&Role::Gateway)
     }
 }
 
@@ -29,6 +45,8 @@ impl fmt::Display for Role {
             Role::Storage => "storage",
             Role::Admin => "admin",
             Role::Joining => "joining",
+            Role::Backup => "backup",
+            Role::Restore => "restore",
         })
     }
 }
@@ -60,14 +78,16 @@ impl Method {
     pub const fn callers(self) -> &'static [Role] {
         match self {
             Method::Raft => &[Role::Meta],
-            Method::Meta => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
+            Method::Meta => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin, Role::Backup, Role::Restore],
             // What a role may order is a table of its own: `StorageAction::callers`.
-            Method::Storage => &[Role::Gateway],
+            Method::Storage => &[Role::Gateway, Role::Backup, Role::Restore],
             // The role admits a storage node to nothing: its ticket does.
             Method::Repair => &[Role::Gateway, Role::Storage],
             Method::Admin => &[Role::Admin],
             Method::Join => &[Role::Joining],
-            Method::Ping | Method::Certify => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
+            Method::Ping | Method::Certify => {
+                &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin, Role::Backup, Role::Restore]
+            }
         }
     }
 }

@@ -24,6 +24,7 @@ fn messages() -> Samples {
     samples::moves::samples(&mut samples);
     samples::states::samples(&mut samples);
     samples::garbage::samples(&mut samples);
+    samples::archive::samples(&mut samples);
     samples::iam::samples(&mut samples);
     samples::admin::samples(&mut samples);
     samples::layout::samples(&mut samples);

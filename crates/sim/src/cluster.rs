@@ -165,11 +165,35 @@ impl Cluster {
         self.connect(wire(self.link(Identity { cluster: CLUSTER, node, roles, incarnation: Incarnation(1) }))).await
     }
 
+    /// Grants [`Role::Backup`] or [`Role::Restore`] under a name, with the default limits, and connects a client with it.
+    pub async fn granted(&self, name: &str, role: Role) -> Client {
+        self.granted_over(name, role, archive::GrantLimits::default(), |link| link).await
+    }
+
+    /// As [`Cluster::granted`], with these limits and over what `wire` makes of its link.
+    pub async fn granted_over(
+        &self,
+        name: &str,
+        role: Role,
+        limits: archive::GrantLimits,
+        wire: impl FnOnce(Arc<dyn Link>) -> Arc<dyn Link>,
+    ) -> Client {
+        let node = plinth_node::admission::grant_id(name);
+        let grant = archive::ArchiveCommand::Grant(archive::Grant { domain: node, name: name.into(), role, limits });
+        self.operator_over(|link| link).await.tell_all_groups(grant).await.expect("the cluster takes the grant");
+        let identity = Identity { cluster: self.map.cluster, node, roles: vec![role], incarnation: Incarnation(1) };
+        self.connect_as(node, wire(self.link(identity))).await
+    }
+
     async fn connect(&self, link: Arc<dyn Link>) -> Client {
+        self.connect_as(CLIENT_NODE, link).await
+    }
+
+    async fn connect_as(&self, node: NodeId, link: Arc<dyn Link>) -> Client {
         static CLIENTS: AtomicU64 = AtomicU64::new(0);
         // Clients that connect within one millisecond must not draw the same ids.
         let seed = wall_clock_ms() << 16 ^ CLIENTS.fetch_add(1, Ordering::Relaxed);
-        let mut config = client_config(&self.map, CLIENT_NODE, &env(), seed);
+        let mut config = client_config(&self.map, node, &env(), seed);
         config.fill_in_after = Duration::ZERO;
         config.deferred_delete_after = Duration::ZERO;
         Client::connect(config, link).await.expect("the cluster answers")

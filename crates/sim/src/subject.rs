@@ -66,6 +66,7 @@ fn of_command(command: &Command) -> String {
             format!("FillIn {} {}", filled.owner.key, fragments.join(" "))
         }
         Command::Job(command) => variant(command),
+        Command::Archive(command) => variant(command),
         Command::Bucket(command) => variant(command),
         Command::Cluster(command) => variant(command),
         Command::Iam(command) => variant(command),

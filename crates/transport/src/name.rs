@@ -21,7 +21,7 @@ pub struct NodeName {
 
 const SCHEME: &str = "plinth://";
 /// The roles that a certificate can name.
-const NAMED_ROLES: [Role; 4] = [Role::Gateway, Role::Meta, Role::Storage, Role::Admin];
+const NAMED_ROLES: [Role; 6] = [Role::Gateway, Role::Meta, Role::Storage, Role::Admin, Role::Backup, Role::Restore];
 
 impl NodeName {
     /// Makes a name; fails where there is no role or one that no certificate carries.

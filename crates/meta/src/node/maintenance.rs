@@ -144,6 +144,7 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
         if open.raft.is_leader() && inner.level() >= FEATURE_LEVEL_THREE {
             fences.tend(&inner, &open).await;
         }
+        super::archive::tend(&inner, &open).await;
         safe_point.tend(&inner, &open).await;
         let raise = Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT));
         for _ in 0..COMMANDS_PER_ROUND_MAX {
@@ -236,6 +237,9 @@ async fn maintain(inner: &Arc<Inner>, leadership: &mut Leadership) {
         }
     }
     record_voters(inner, leadership).await;
+    if let Ok(open) = inner.group(GROUP_SYSTEM) {
+        super::archive::tend(inner, &open).await;
+    }
     let interval = Duration::from_millis(inner.config.limits.ping_ms);
     if leadership.pinged.is_none_or(|at| at.elapsed() >= interval) {
         leadership.pinged = Some(Instant::now());

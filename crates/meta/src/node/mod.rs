@@ -1,6 +1,7 @@
 //! A voter: its groups, their maintenance, and what it answers.
 
 mod admin;
+mod archive;
 mod conditions;
 mod damaged;
 mod failure_detector;

@@ -143,13 +143,14 @@ impl<'a, V: View> Apply<'a, V> {
 
     /// Puts the counters into the batch and hands it over.
     pub(super) fn finish(mut self) -> Batch {
-        for (bucket, row) in self.buckets {
+        for (bucket, row) in std::mem::take(&mut self.buckets) {
             match row.now {
                 now if now == row.before => {}
                 Some(now) => self.batch.put(Family::State, keys::open_bucket(bucket), now.encode()),
                 None => self.batch.delete(Family::State, keys::open_bucket(bucket)),
             }
         }
+        self.archive_changes();
         if self.shard.record != self.shard_before {
             self.batch.put(Family::State, keys::SHARD.to_vec(), self.shard.encode());
         }
@@ -363,4 +364,5 @@ const EMPTY_SHARD: ShardRow = ShardRow {
     indexes_skipped: None,
     condemned: None,
     jumped_ms: None,
+    archive: None,
 };

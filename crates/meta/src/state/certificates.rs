@@ -40,6 +40,10 @@ impl<V: View> Apply<'_, V> {
                 }
             }
         }
+        // So a grant that is revoked gets no new certificate while its old ones are being revoked.
+        if certificate.roles.iter().any(|role| role.is_granted()) {
+            decided!(self.grant_of(certificate.node, &certificate.roles));
+        }
         self.drop_ended_certificates()?;
         self.put(Family::Registry, keys::certificate(certificate.serial), certificate);
         Ok(Outcome::Done)

@@ -7,6 +7,7 @@
 use super::StateError;
 use super::apply::Apply;
 use super::store::View;
+use plinth_protocol::archive::ArchiveCommand;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind};
 use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::map::State;
@@ -53,6 +54,8 @@ const STORAGE: &[Role] = &[Role::Storage];
 const METADATA: &[Role] = &[Role::Meta];
 const OPERATORS: &[Role] = &[Role::Admin];
 const GATEWAYS_AND_OPERATORS: &[Role] = &[Role::Gateway, Role::Admin];
+const BACKUPS: &[Role] = &[Role::Backup];
+const OPERATORS_AND_BACKUPS: &[Role] = &[Role::Admin, Role::Backup];
 const NODES: &[Role] = &[Role::Gateway, Role::Meta, Role::Storage];
 /// Sent by voters to their own groups, never over the wire.
 const NOBODY: &[Role] = &[];
@@ -142,7 +145,7 @@ commands! { apply, request:
         ConsumeJoinToken(consume) => System, METADATA, 1, apply.consume_join_token(consume);
         AdmitNode(admit) => System, METADATA, 2, apply.admit_node(admit);
         RevokeJoinToken(hash) => System, OPERATORS, 2, apply.revoke_join_token(hash);
-        RecordCertificate(certificate) => System, METADATA, 2, apply.record_certificate(certificate);
+        RecordCertificate(certificate) => System, METADATA, if certificate.roles.iter().any(|role| role.is_granted()) { 8 } else { 2 }, apply.record_certificate(certificate);
         RevokeCertificate(serial) => System, OPERATORS, 2, apply.revoke_certificate(*serial);
         DenyNode(deny) => System, OPERATORS, 2, apply.deny_node(deny);
         // Who sends it has made sure that every voter can read it.
@@ -160,6 +163,15 @@ commands! { apply, request:
         ReportKeys(report) => System, GATEWAYS, 5, apply.report_keys(report);
         ClearLockout(clear) => System, OPERATORS, 5, apply.clear_lockout(clear);
         RewrapSecrets(changes) => System, NOBODY, 7, apply.rewrap_secrets(changes);
+    }
+    Archive(ArchiveCommand) {
+        Grant(grant) => All, OPERATORS, 8, apply.grant(grant);
+        RevokeGrant(domain) => All, OPERATORS, 8, apply.revoke_grant(*domain);
+        FollowArchive(domain) => All, BACKUPS, 8, apply.follow_archive(*domain);
+        MarkArchive(domain) => All, BACKUPS, 8, apply.mark_archive(*domain);
+        ConfirmCopy(confirm) => All, BACKUPS, 8, apply.confirm_copy(confirm);
+        ReportBackup(report) => System, &[Role::Backup, Role::Restore], 8, apply.report_backup(report);
+        TrimArchive => All, NOBODY, 8, apply.trim_archive();
     }
     Job(JobCommand) {
         FillIn(filled) => Shards, GATEWAYS, 1, apply.fill_in(filled);
@@ -197,8 +209,8 @@ commands! { apply, request:
         RetireKeks(old) => System, NOBODY, 7, apply.retire_keks(old);
         CondemnKeks(old) => System, NOBODY, 7, apply.condemn_keks(old);
         ForgetKeks(old) => System, NOBODY, 7, apply.forget_keks(old);
-        PlaceVeto(veto) => System, OPERATORS, 7, apply.place_veto(veto);
-        LiftVeto(lift) => System, OPERATORS, 7, apply.lift_veto(lift);
+        PlaceVeto(veto) => System, OPERATORS_AND_BACKUPS, 7, apply.place_veto(veto);
+        LiftVeto(lift) => System, OPERATORS_AND_BACKUPS, 7, apply.lift_veto(lift);
         OrderShred(order) => System, OPERATORS, 7, apply.order_shred(order);
         CancelShred(cancel) => System, OPERATORS, 7, apply.cancel_shred(cancel);
         StepShred(step) => System, NOBODY, 7, apply.step_shred(step);
@@ -323,6 +335,7 @@ pub(crate) const fn speaks_of(command: &Command) -> Option<NodeId> {
     let command = match command {
         Command::Job(JobCommand::HoldRead(hold) | JobCommand::ReleaseRead(hold)) => return Some(hold.node),
         Command::Cluster(command) => command,
+        Command::Archive(command) => return command.sender(),
         Command::Job(JobCommand::IssueTicket(scope)) => return Some(scope.gateway),
         Command::Job(JobCommand::LeaseJob(take)) => return Some(take.node),
         Command::Job(JobCommand::ChangeQueue(ChangeQueue { change: QueueChange::Lease(take), .. })) => {

@@ -85,6 +85,9 @@ impl<V: View> Apply<'_, V> {
     fn defer(&mut self, holder: Holder<'_>, stripes: Vec<StripeRef>, copies: Option<LeftCopies>) {
         let (at, bucket, key) = (self.now, holder.bucket, holder.key.to_owned());
         let (version, lock) = (self.displaced, self.displaced_lock);
+        if copies.is_none() {
+            self.count_deleted_stripes(&stripes);
+        }
         let row =
             DeferredDelete { at, bucket, key, stripes, upload: None, part: None, copies, version, id: None, lock };
         self.count_pending(&row, count_up);

@@ -29,7 +29,8 @@ type Answered = Result<Reply, StateError>;
 
 /// Answers a query from one view.
 pub(super) fn answer<V: View>(view: &V, group: GroupId, query: &Query) -> Result<Reply, Failure> {
-    if of_system(query) != (group == GROUP_SYSTEM) {
+    let of_any = matches!(query, Query::Grants | Query::Rows(_) | Query::Archive(_));
+    if !of_any && of_system(query) != (group == GROUP_SYSTEM) {
         return Err(Failure::new(FailureKind::Invalid, "the query is for another kind of group"));
     }
     if matches!(query, Query::Map(_) | Query::MapChanges(_)) && view.get(Family::Registry, &keys::header())?.is_none() {
@@ -95,6 +96,9 @@ fn of_system(query: &Query) -> bool {
         | Query::Fit(_)
         | Query::Quotas(_)
         | Query::Garbage
+        | Query::Grants
+        | Query::Rows(_)
+        | Query::Archive(_)
         | Query::Queues(_)
         | Query::Events(_)
         | Query::FillIns(_)
@@ -140,6 +144,9 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Queues(query) => super::outbox::queues(view, query).map(Reply::Queues),
         Query::Events(queue) => super::outbox::events(view, queue).map(Reply::Events),
         Query::Garbage => safe_point::stat(view).map(Reply::Garbage),
+        Query::Grants => super::grants::all(view).map(Reply::Grants),
+        Query::Rows(query) => super::archive::rows_page(view, query).map(Reply::Rows),
+        Query::Archive(query) => super::archive::page(view, query).map(Reply::Archive),
         Query::FillIns(query) => fill_ins(view, query, |_| true),
         Query::Repairs(query) => repairs::page(view, query).map(Reply::Repairs),
         Query::Ticket(worker) => one(view, &keys::ticket(*worker), RefusalKind::NoSuchJob, Reply::Ticket),

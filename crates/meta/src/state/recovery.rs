@@ -40,6 +40,7 @@ impl<V: View> Apply<'_, V> {
                  deleted is destroyed until `plinth clock confirm`"
             );
         }
+        self.drop_followers()?;
         self.shard.record.recovered = Some(recovery.clone());
         Ok(Outcome::Done)
     }

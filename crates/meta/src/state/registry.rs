@@ -123,7 +123,9 @@ impl<V: View> Apply<'_, V> {
 
     pub(super) fn register_writer(&mut self, node: NodeId) -> Result<Outcome, StateError> {
         let mut header = decided!(self.header());
-        if self.get(Family::Registry, &keys::node(node))?.is_none() {
+        if self.get(Family::Registry, &keys::node(node))?.is_none()
+            && self.grant_of(node, &[plinth_protocol::Role::Restore])?.is_err()
+        {
             return Ok(refuse(RefusalKind::NoSuchNode, format!("{node} is not registered")));
         }
         let writer = header.record.next_writer;

@@ -38,6 +38,7 @@ pub(crate) fn check_row(family: Family, key: &[u8], row: &[u8]) -> Result<(), Wi
             other => Err(WireError::UnknownVariant(other.into())),
         },
         Family::Outbox => match tag_of(key)? {
+            super::archive::ENTRY => read::<rows::ArchiveRow>(row),
             super::outbox::QUEUE => read::<plinth_protocol::events::QueueRow>(row),
             super::outbox::EVENT => read::<plinth_protocol::events::Event>(row),
             other => Err(WireError::UnknownVariant(other.into())),
@@ -72,6 +73,8 @@ fn check_state(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         keys::ACCOUNT_QUOTA => read::<rows::AccountQuotaRow>(row),
         keys::BUCKET_RULES => read::<plinth_protocol::bucket::BucketRules>(row),
         keys::BUCKET_KEYS => read::<rows::BucketKeysRow>(row),
+        super::grants::GRANT => read::<plinth_protocol::archive::GrantRow>(row),
+        super::grants::REVOKED => read::<rows::RevokedGrant>(row),
         keys::HOLD => read::<rows::HoldRow>(row),
         keys::KEPT_PART => read::<PartRow>(row),
         keys::KEPT_UPLOAD => read::<rows::KeptUpload>(row),

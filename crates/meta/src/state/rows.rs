@@ -231,6 +231,25 @@ record! {
         40 -> condemned: Option<u64>,
         /// Milliseconds of all jumps of time, confirmed or not, since the shard has had a bucket with object lock.
         70 => jumped_ms: Option<u64>,
+        /// Absent until a backup domain follows the group for the first time.
+        120 => archive: Option<plinth_protocol::archive::ArchiveState>,
+    }
+}
+
+record! {
+    /// An entry of the archive.
+    pub struct ArchiveRow {
+        1 => entry: plinth_protocol::archive::ArchivedEntry,
+        /// The group's totals before its log entry.
+        2 => before: plinth_protocol::archive::ArchiveTotals,
+    }
+}
+
+record! {
+    /// A former backup domain. It may still have KEKs.
+    pub struct RevokedGrant {
+        1 => name: String,
+        2 => at: HybridTime,
     }
 }
 

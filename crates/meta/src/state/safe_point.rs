@@ -28,14 +28,17 @@ const HOLDS_SHOWN_MAX: u32 = 20;
 pub(crate) const KEPT_ROWS_MAX: usize = 500;
 
 impl<V: View> Apply<'_, V> {
-    /// Moves the safe point on. It never goes back, and it stands still until a recovery is confirmed.
+    /// Moves the safe point on. It never goes back, it waits for the copy watermarks of backup domains, and it stands still
+    /// until a recovery is confirmed.
     pub(super) fn advance_safe_point(&mut self, periods: &GarbagePeriods) -> Result<Outcome, StateError> {
         let (at, counted_after) = (HybridTime(0), self.now);
         let first = SafePoint { at, periods: periods.clone(), holds: 0, pending_bytes: 0, counted_after };
         let mut point = self.shard.record.safe_point.take().unwrap_or(first);
         point.periods = periods.clone();
         if self.shard.record.recovered.is_none() {
-            point.at = point.at.max(self.expiry_now.before(periods.retention_ms));
+            let (kept, copied) =
+                (self.expiry_now.before(periods.retention_ms), self.shard.record.archive.and_then(|it| it.copied));
+            point.at = point.at.max(copied.map_or(kept, |copied| copied.min(kept)));
         }
         for (place, row) in self.scan(Family::State, &KeyRange::of_prefix(&[keys::HOLD]), HOLDS_MAX)? {
             if rows::decode::<HoldRow>(Family::State, &row)?.until < self.expiry_now {

@@ -96,6 +96,7 @@ impl<V: View> Apply<'_, V> {
             is_frozen: false,
             destroyed: None,
             ended: None,
+            backups: Vec::new(),
         })
     }
 
@@ -156,6 +157,9 @@ impl<V: View> Apply<'_, V> {
             return Ok(());
         }
         shred.state = ShredState::Destroying;
+        if let Some(made) = rings.iter().flat_map(|ring| &ring.versions).map(|version| version.created).min() {
+            shred.backups = self.borrowers_since(made)?;
+        }
         // Each bucket has a ring for as long as a shred names it.
         for ((bucket, ring), counts) in shred.buckets.iter_mut().zip(rings).zip(counts) {
             (bucket.objects, bucket.bytes) = *counts;

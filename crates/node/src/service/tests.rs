@@ -82,13 +82,15 @@ fn actions() -> Vec<(StorageAction, bool)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_storage_node_reads_lists_or_deletes_what_another_keeps() {
     let rig = Rig::new().await;
-    let every_role = [Role::Gateway, Role::Meta, Role::Storage, Role::Admin].map(|role| vec![role]);
+    let every_role =
+        [Role::Gateway, Role::Meta, Role::Storage, Role::Admin, Role::Backup, Role::Restore].map(|role| vec![role]);
     for roles in every_role.into_iter().chain([vec![Role::Meta, Role::Storage], vec![Role::Gateway, Role::Storage]]) {
         for (action, gateway_may) in actions() {
             let request = StorageRequest { disk: DiskId(1), incarnation: Incarnation(1), class: IoClass::Read, action };
             let kind = rig.ask(&roles, Method::Storage, request.to_bytes()).await;
             // What is let through finds that the disk's part has not started here.
-            let passes = gateway_may && roles.contains(&Role::Gateway);
+            let passes = gateway_may && (roles.contains(&Role::Gateway) || roles == [Role::Restore])
+                || roles == [Role::Backup] && matches!(request.action, StorageAction::Read(_));
             let wanted = if passes { FailureKind::Unavailable } else { FailureKind::Denied };
             assert_eq!(kind, wanted, "{:?} by {roles:?}", request.action);
         }

@@ -142,7 +142,17 @@ impl Scene {
     fn collected(&self) -> Collected<'_> {
         let shards = self.confirmed.then_some(&self.shards[..]);
         let Scene { map, confirmed, answers, .. } = self;
-        Collected { map, confirmed: *confirmed, answers, shards, jobs: &[], backlogs: &[], demo: false, stripes: None }
+        Collected {
+            map,
+            confirmed: *confirmed,
+            answers,
+            shards,
+            jobs: &[],
+            backlogs: &[],
+            backups: &[],
+            demo: false,
+            stripes: None,
+        }
     }
 
     fn verdict(&self) -> Verdict {

@@ -65,7 +65,8 @@ async fn record_own(operator: &Operator, map: &ClusterMap) {
     }
 }
 
-async fn listed(operator: &Operator) -> Result<CertificateList, Error> {
+/// Returns all certificates that have not ended.
+pub(crate) async fn listed(operator: &Operator) -> Result<CertificateList, Error> {
     match operator.client.query(GROUP_SYSTEM, Query::Certificates, deadline()).await? {
         Reply::Certificates(list) => Ok(list),
         other => Err(unexpected(&other)),
@@ -101,6 +102,7 @@ async fn list(operator: &Operator) -> Result<Report, Error> {
 
 fn owner_of(map: &ClusterMap, row: &CertificateRow) -> String {
     match (&row.operator, map.node(row.node)) {
+        (Some(name), _) if row.roles.iter().any(|role| role.is_granted()) => format!("grant {name}"),
         (Some(name), _) => format!("operator {name}"),
         (None, _) if row.node.0 >= OPERATOR_NODE_MIN => "operator (of plinth init)".into(),
         (None, Some(node)) => node.name.clone(),

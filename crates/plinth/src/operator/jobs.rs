@@ -119,9 +119,10 @@ pub(crate) async fn run_gc(operator: &Operator, command: &GcCommand) -> Result<R
 async fn gc_status(operator: &Operator) -> Result<Report, Error> {
     let look = look(operator).await?;
     let row = find(rows(operator, false, deadline()).await?, JobName::Kind(JobKind::Garbage))?;
-    let (shards, garbage) = tokio::join!(operator.shard_stats(&look), Garbage::ask(&operator.client));
+    let (shards, garbage, backups) =
+        tokio::join!(operator.shard_stats(&look), Garbage::ask(&operator.client), operator.backups(&look));
     let job = Shown::new(row, &look.map, &shards);
-    Ok(garbage::report(&look.map, &shards, &garbage, job.row.state, job.text(), job.value()))
+    Ok(garbage::report(&look.map, &shards, &garbage, &backups, job.row.state, job.text(), job.value()))
 }
 
 /// What standing work has left to do, as the object shards count it.

@@ -5,6 +5,7 @@
 
 use crate::operator::client::Operator;
 use plinth_node::backlog::{self, Backlog};
+use plinth_node::backups;
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::verdict::{Answers, Collected};
 use plinth_protocol::map::{ClusterMap, NodeRecord};
@@ -36,6 +37,8 @@ pub struct Look {
     pub jobs: Vec<JobRow>,
     /// Events that wait for their targets, where they were asked for.
     pub backlogs: Vec<Backlog>,
+    /// Grants for backups and restores, where they were asked for.
+    pub backups: Vec<backups::Domain>,
     /// Stripes by what they lack, where they were counted.
     pub stripes: Option<plinth_node::redundancy::Redundancy>,
     demo: bool,
@@ -44,7 +47,7 @@ pub struct Look {
 impl Look {
     /// Returns what is known, for the verdict.
     pub fn collected<'a>(&'a self, shards: Option<&'a [ShardStat]>) -> Collected<'a> {
-        let Look { map, confirmed, answers, jobs, backlogs, stripes, demo } = self;
+        let Look { map, confirmed, answers, jobs, backlogs, backups, stripes, demo } = self;
         Collected {
             map,
             confirmed: *confirmed,
@@ -52,6 +55,7 @@ impl Look {
             shards,
             jobs,
             backlogs,
+            backups,
             stripes: stripes.as_ref(),
             demo: *demo,
         }
@@ -101,6 +105,7 @@ impl Operator {
                     answers,
                     jobs: vec![],
                     backlogs: vec![],
+                    backups: vec![],
                     stripes: None,
                     demo: self.demo,
                 });
@@ -112,6 +117,7 @@ impl Operator {
                 answers: seen.answers,
                 jobs: vec![],
                 backlogs: vec![],
+                backups: vec![],
                 stripes: None,
                 demo: self.demo,
             };
@@ -149,6 +155,14 @@ impl Operator {
             return Vec::new();
         }
         backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
+    }
+
+    /// Asks all groups for the grants for backups and restores.
+    pub async fn backups(&self, look: &Look) -> Vec<backups::Domain> {
+        if !look.confirmed {
+            return Vec::new();
+        }
+        backups::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await
     }
 
     async fn confirmed_map(&self) -> Option<ClusterMap> {

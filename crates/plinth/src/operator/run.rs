@@ -74,13 +74,15 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
 
 async fn status(operator: &Operator, args: &StatusArgs) -> Result<Report, Error> {
     let mut look = operator.look().await?;
-    let (scrub, shards, jobs, backlogs) = tokio::join!(
+    let (scrub, shards, backups, jobs, backlogs) = tokio::join!(
         super::scrub::view(operator, &look),
         operator.shard_stats(&look),
+        operator.backups(&look),
         jobs::known(operator, &look),
         operator.backlogs(&look)
     );
     (look.jobs, look.backlogs) = (jobs, backlogs);
+    look.backups = backups;
     look.stripes = stripes::count(operator, &look, &shards).await;
     let status = view::status(&look.collected(look.confirmed.then_some(&shards[..])));
     let status = view::StatusView { scrub, ..status };

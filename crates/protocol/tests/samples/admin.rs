@@ -139,7 +139,7 @@ fn bare_join_reply() -> JoinReply {
 }
 
 fn certify_operator() -> CertifyOperator {
-    CertifyOperator { name: "mai".into(), csr: "-----BEGIN CERTIFICATE REQUEST-----".into(), days: 365 }
+    CertifyOperator { name: "mai".into(), csr: "-----BEGIN CERTIFICATE REQUEST-----".into(), days: 365, role: None }
 }
 
 fn disk_details() -> DiskDetails {

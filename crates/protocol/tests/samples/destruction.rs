@@ -128,6 +128,7 @@ fn shreds(samples: &mut Samples) {
         is_frozen: true,
         destroyed: Some(TIME),
         ended: Some(change()),
+        backups: Vec::new(),
     };
     let (shreds, step) = (
         ShredsPage { shreds: vec![row.clone()], more: true },
@@ -143,7 +144,8 @@ fn shreds(samples: &mut Samples) {
     samples.record([order.clone()]);
     samples.record([cancel.clone()]);
     samples.record([of]);
-    samples.record([row]);
+    samples.record([row.clone()]);
+    samples.grown("backed up", ShredRow { backups: vec!["vault".into()], ..row });
     samples.record([shreds.clone()]);
     samples.record([step.clone()]);
     samples.record([gate.clone()]);

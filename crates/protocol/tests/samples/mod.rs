@@ -2,6 +2,7 @@
 //! a golden file.
 
 pub mod admin;
+pub mod archive;
 pub mod commands;
 pub mod destruction;
 pub mod encryption;

@@ -231,6 +231,23 @@ fn shred_takes_its_steps_in_their_order_and_none_early() {
 }
 
 #[test]
+fn shred_names_the_backup_domains_that_could_borrow_its_keys() {
+    use plinth_protocol::archive::{ArchiveCommand, GrantLimits};
+    let (mut system, domain) = (system(), |number| NodeId(OPERATOR_NODE_MIN + number));
+    for (number, role) in [(1, Role::Backup), (2, Role::Backup), (3, Role::Backup), (4, Role::Restore)] {
+        super::archive::grant(&mut system, domain(number), role, GrantLimits::default());
+    }
+    run(&mut system, ArchiveCommand::RevokeGrant(domain(1))).unwrap();
+    tick(&mut system, 2 * MINUTE_MS, 0);
+    create(&mut system, BUCKET).and(add(&mut system, BUCKET, 1, true)).unwrap();
+    run(&mut system, ArchiveCommand::RevokeGrant(domain(2))).unwrap();
+    run(&mut system, KeyCommand::OrderShred(order(true))).unwrap();
+    wait(&mut system, 3 * 24 + 1);
+    step(&mut system, ShredStep::Freeze).and(step(&mut system, ShredStep::Destroy(vec![(0, 0)]))).unwrap();
+    assert_eq!(shred(&system).backups, ["d2", "d3"]);
+}
+
+#[test]
 fn veto_or_cancellation_during_the_check_stops_a_shred() {
     let mut system = rotated(true);
     run(&mut system, KeyCommand::OrderShred(order(true))).unwrap();

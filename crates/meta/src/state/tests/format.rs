@@ -183,6 +183,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         indexes_skipped: None,
         condemned: None,
         jumped_ms: None,
+        archive: None,
     };
     let ruled = ShardRow { rules: Some(RULES_STRICT), discards: Some(13), ..shard.clone() };
     let open = OpenBucketRow {

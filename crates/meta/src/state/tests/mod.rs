@@ -1,6 +1,7 @@
 //! Tests of the machine as a whole: commands in, outcomes, rows and replies out.
 
 mod admission;
+mod archive;
 mod bench;
 mod buckets;
 mod condemned;

@@ -74,7 +74,8 @@ fn count(text: &str) -> Result<Limit, String> {
     (text != "none").then(|| text.parse()).transpose().map(Limit).map_err(|_| "wanted none, or a number".into())
 }
 
-fn size(text: &str) -> Result<Limit, String> {
+/// Reads a number of bytes, or `none`.
+pub fn size(text: &str) -> Result<Limit, String> {
     let mut units = ["KiB", "MiB", "GiB", "TiB", "PiB"].into_iter().zip(1..);
     let limit = match units.find_map(|(unit, power)| Some((text.strip_suffix(unit)?, 1024u64.pow(power)))) {
         Some((digits, unit)) => digits.parse().ok().and_then(|number| unit.checked_mul(number)).map(Some).map(Limit),

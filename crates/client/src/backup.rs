@@ -1,0 +1,124 @@
+//! What backups ask of a cluster: grants, reports, and stripes as they are stored.
+
+use crate::client::{Client, unexpected};
+use crate::config::CHUNK_BYTES_MAX;
+use crate::fetch::Rows;
+use crate::layout::{pieces, run_bytes};
+use crate::opening::blocks;
+use crate::read::check_stripe;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt};
+use plinth_protocol::archive::{ArchiveCommand, BackupReport, Grants};
+use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, SEAL_BYTES};
+use plinth_protocol::meta::{Outcome, Query, REASON_BYTES_MAX, RefusalKind, Reply};
+use plinth_protocol::storage::IoClass;
+use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a command may take: longer than an election.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pieces of one stripe that are read at a time.
+const PIECES_AT_A_TIME: usize = 4;
+/// How long a read gives way to clients before it competes with them: a backup must end.
+const YIELD_TIME_MAX: Duration = Duration::from_secs(30);
+/// Pause after a disk was too busy.
+const YIELD_PAUSE: Duration = Duration::from_millis(250);
+
+impl Client {
+    /// Returns all groups, the system group first.
+    pub fn all_groups(&self) -> Vec<GroupId> {
+        let groups: BTreeSet<GroupId> = self.map().shards.iter().map(|shard| shard.group).collect();
+        std::iter::once(GROUP_SYSTEM).chain(groups).collect()
+    }
+
+    /// Returns what a group knows of backup domains.
+    pub async fn grants(&self, group: GroupId, deadline: Instant) -> Result<Grants, Failure> {
+        match self.query(group, Query::Grants, deadline).await? {
+            Reply::Grants(grants) => Ok(grants),
+            _ => Err(unexpected("Grants")),
+        }
+    }
+
+    /// Commits a command in one group. Fails with `Denied` if the grant is missing, and with `Conflict` on other refusals.
+    pub async fn change_archive(&self, group: GroupId, command: ArchiveCommand) -> Result<Outcome, Failure> {
+        match self.mutate(group, command.into(), None, Instant::now() + COMMAND_TIMEOUT).await? {
+            Outcome::Refused(refusal) if refusal.kind == RefusalKind::NoSuchNode => {
+                Err(Failure::new(FailureKind::Denied, refusal.text))
+            }
+            Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Conflict, refusal.text)),
+            outcome => Ok(outcome),
+        }
+    }
+
+    /// Commits a grant or its revocation in every group. After a failure it is to be repeated.
+    pub async fn tell_all_groups(&self, command: ArchiveCommand) -> Result<(), Failure> {
+        for group in self.all_groups() {
+            self.change_archive(group, command.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Tells the cluster that a backup of this client's domain has succeeded, or why not.
+    pub async fn report_backup(&self, failure: Option<&str>) -> Result<(), Failure> {
+        self.report_attempt(false, failure).await
+    }
+
+    /// Tells the cluster that a drill, or another restore that was verified, has passed, or why not.
+    pub async fn report_drill(&self, failure: Option<&str>) -> Result<(), Failure> {
+        self.report_attempt(true, failure).await
+    }
+
+    async fn report_attempt(&self, is_drill: bool, failure: Option<&str>) -> Result<(), Failure> {
+        let failure = failure.map(|text| text[..text.floor_char_boundary(REASON_BYTES_MAX)].to_owned());
+        let report = BackupReport { domain: self.config().node, is_drill, failure };
+        self.change_archive(GROUP_SYSTEM, ArchiveCommand::ReportBackup(report)).await.map(drop)
+    }
+
+    /// Returns the payload of a stripe without opening it: its blocks in order, each followed by its seal if it is sealed.
+    ///
+    /// Disks serve it in their background class. What a disk lacks is rebuilt from the others.
+    pub async fn read_stripe(&self, stripe: &StripeRef) -> Result<Bytes, Failure> {
+        check_stripe(stripe)?;
+        let seals = (stripe.payload_bytes as usize / FRAME_PAYLOAD_BYTES + usize::from(stripe.code.k)) * SEAL_BYTES;
+        let mut payload = Vec::with_capacity(stripe.payload_bytes as usize + seals);
+        let pieces = pieces(stripe, 0..stripe.payload_bytes, CHUNK_BYTES_MAX / FRAME_BYTES);
+        let fetch = |piece: crate::layout::Piece| async move {
+            let rows = Rows { stripe, index: piece.index, first: piece.first, count: piece.count };
+            self.fetch_in_background(rows).await.map(|frames| (rows, frames))
+        };
+        let fetches: Vec<_> = pieces.into_iter().map(fetch).collect();
+        let mut fetched = futures_util::stream::iter(fetches).buffered(PIECES_AT_A_TIME);
+        while let Some((rows, frames)) = fetched.try_next().await? {
+            for (block, seal) in blocks(rows, &frames) {
+                payload.extend_from_slice(block);
+                if stripe.sealing.is_some() {
+                    payload.extend_from_slice(&seal);
+                }
+            }
+        }
+        Ok(payload.into())
+    }
+
+    async fn fetch_in_background(&self, rows: Rows<'_>) -> Result<Bytes, Failure> {
+        let (Rows { stripe, index, first, count }, began) = (rows, Instant::now());
+        let (fragment, bytes) = (stripe.fragment(index), run_bytes(stripe.fragment_payload(index), first, count));
+        while !stripe.is_missing(index) && began.elapsed() < YIELD_TIME_MAX {
+            let view = self.view();
+            let Some(location) = view.fragment_location(stripe, index) else { break };
+            if !location.readable || location.ejected || !location.health.admits(self.inner.uptime.ms()) {
+                break;
+            }
+            let read = self.read_frames(location, IoClass::Background, fragment, first, count, bytes);
+            match self.inner.fetch_turns.in_turn(&self.tenant, count * FRAME_BYTES, read).await {
+                Ok(frames) => return Ok(frames),
+                Err(failure) if failure.kind == FailureKind::Busy => tokio::time::sleep(YIELD_PAUSE).await,
+                Err(_) => break,
+            }
+        }
+        // Boxed, so that the futures of plain reads stay small.
+        Box::pin(self.fetch_in_turn(rows)).await
+    }
+}

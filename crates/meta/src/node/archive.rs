@@ -1,0 +1,19 @@
+//! When a leader trims its group's archive. `state/grants.rs` says what that does.
+
+use super::voter::{Inner, OpenGroup};
+use plinth_protocol::archive::ArchiveCommand;
+use std::time::Duration;
+
+/// How long the command may take.
+const COMMAND_MAX: Duration = Duration::from_secs(5);
+
+/// Takes one step, if this node leads and there is something to do.
+pub(super) async fn tend(inner: &Inner, open: &OpenGroup) {
+    let has_work = || open.raft.shard().reader().has_archive_work(|| open.proposer.now(None)).unwrap_or(false);
+    if open.raft.is_leader()
+        && has_work()
+        && let Err(failure) = inner.command(open.raft.group, ArchiveCommand::TrimArchive.into(), COMMAND_MAX).await
+    {
+        tracing::debug!(group = %open.raft.group, %failure, "archive not trimmed yet; retrying");
+    }
+}

@@ -1,0 +1,176 @@
+//! The archive: how each entry has changed the rows that are backed up, while a backup domain follows the group (decision 114).
+//!
+//! | family | key                         | row            |
+//! |--------|-----------------------------|----------------|
+//! | outbox | 220, number 8, big-endian   | [`ArchiveRow`] |
+//!
+//! It is made from the finished batch of an entry, so no command knows of it, and what was rolled back is not in it. It stands
+//! in the outbox because that family is tuned for queues.
+
+use super::apply::{Apply, count_up};
+use super::keys::{self, registry};
+use super::rows::{self, ArchiveRow};
+use super::store::{Cursor, Family, KeyRange, View};
+use super::{StateError, grants};
+use bytes::Bytes;
+use plinth_protocol::archive::{ArchivePage, ArchiveQuery, ArchivedEntry, RowChange, RowsPage, RowsQuery};
+use plinth_protocol::stripe::StripeRef;
+
+/// What the keys of archived entries begin with.
+pub(super) const ENTRY: u8 = 220;
+/// Bytes of an archived entry or of a page, unless it has only one row. A reply has room for 1 MiB. Few in unit tests.
+const PAGE_BYTES_MAX: usize = if cfg!(test) { 2 << 10 } else { 512 << 10 };
+/// Most bytes that a change takes beside its key and its value.
+const CHANGE_BYTES_EXTRA: usize = 16;
+
+/// Tags in the state family that say where data is, or what work is under way. A restore makes its own.
+const STATE_LEFT_OUT: &[u8] = &[
+    keys::APPLIED[0],
+    keys::MEMBERSHIP[0],
+    keys::SHARD[0],
+    keys::CLOSED_BUCKET,
+    keys::MOVED_GROUP,
+    keys::MOVE_SEARCH[0],
+    keys::CONDEMNED,
+    keys::HOLD,
+    keys::KEPT_PART,
+    keys::KEPT_UPLOAD,
+    keys::PARKED_COUNT,
+    grants::GRANT,
+    grants::REVOKED,
+];
+/// The same in the registry.
+const REGISTRY_LEFT_OUT: &[u8] = &[
+    registry::HEADER,
+    registry::NODE,
+    registry::DISK,
+    registry::PG,
+    registry::SHARD,
+    registry::VOTER,
+    registry::WRITER,
+    registry::JOIN_TOKEN,
+    registry::CERTIFICATE,
+    registry::JOB,
+    registry::TICKET,
+    registry::DISK_HISTORY,
+    registry::MAP_REVISION,
+    registry::MAP_STAMP,
+    registry::MAP_CHANGE,
+    registry::PLAN,
+    registry::STATE_NOTE,
+    registry::DESTRUCTIONS,
+];
+
+/// Returns the first bytes of the keys that are not backed up; nothing if no row of the family is.
+///
+/// The lists name what is left out, so that nobody can forget to back a new kind of row up. The archive is replicated state:
+/// a change of them needs a feature level.
+fn left_out(family: Family) -> Option<&'static [u8]> {
+    match family {
+        Family::Objects | Family::Bodies | Family::Versions | Family::Uploads | Family::Parts => Some(&[]),
+        Family::State => Some(STATE_LEFT_OUT),
+        Family::Registry => Some(REGISTRY_LEFT_OUT),
+        Family::Deletes | Family::FillIns | Family::Outbox | Family::Tokens | Family::TokenExpiry => None,
+    }
+}
+
+/// Returns whether backups have the row under a key.
+pub fn is_backed_up(family: Family, key: &[u8]) -> bool {
+    left_out(family).is_some_and(|tags| key.first().is_none_or(|tag| !tags.contains(tag)))
+}
+
+pub(super) fn entry_key(number: u64) -> Vec<u8> {
+    [&[ENTRY][..], &number.to_be_bytes()].concat()
+}
+
+/// Rows that fit into one reply.
+#[derive(Default)]
+struct Page {
+    rows: Vec<RowChange>,
+    bytes: usize,
+}
+
+impl Page {
+    /// Adds a row, unless the page is full.
+    fn add(&mut self, family: Family, key: &[u8], value: Option<&[u8]>) -> bool {
+        let bytes = self.bytes + key.len() + value.map_or(0, <[u8]>::len) + CHANGE_BYTES_EXTRA;
+        let fits = self.rows.is_empty() || bytes <= PAGE_BYTES_MAX;
+        if fits {
+            let (key, value) = (Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice));
+            self.rows.push(RowChange { family: family as u8, key, value });
+            self.bytes = bytes;
+        }
+        fits
+    }
+}
+
+impl<V: View> Apply<'_, V> {
+    /// Adds the entry's changes to the archive, if some domain follows the group.
+    pub(super) fn archive_changes(&mut self) {
+        let Some(mut archive) = self.shard.record.archive.filter(|archive| archive.needed.is_some()) else { return };
+        let mut pages: Vec<Page> = Vec::new();
+        for (family, key, value) in self.batch.changes().filter(|(family, key, _)| is_backed_up(*family, key)) {
+            while !pages.last_mut().is_some_and(|page| page.add(family, key, value)) {
+                pages.push(Page::default());
+            }
+        }
+        let before = self.shard_before.archive.unwrap_or_default().totals;
+        for page in pages {
+            let entry = ArchivedEntry { number: archive.next_entry, time: self.now, changes: page.rows };
+            let row = rows::encode(&ArchiveRow { entry, before });
+            count_up(&mut archive.totals.archived_bytes, row.len() as u64);
+            self.batch.put(Family::Outbox, entry_key(archive.next_entry), row);
+            count_up(&mut archive.next_entry, 1);
+        }
+        self.shard.record.archive = Some(archive);
+    }
+
+    /// Counts stripes that are queued for deletion: a domain that holds the safe point back keeps them on the disks.
+    pub(super) fn count_deleted_stripes(&mut self, stripes: &[StripeRef]) {
+        if let Some(archive) = &mut self.shard.record.archive {
+            stripes.iter().for_each(|stripe| count_up(&mut archive.totals.deleted_bytes, stripe.payload_bytes));
+        }
+    }
+}
+
+/// Answers [`RowsQuery`].
+pub(super) fn rows_page<V: View>(view: &V, query: &RowsQuery) -> Result<RowsPage, StateError> {
+    let mut page = Page::default();
+    for family in Family::ALL.into_iter().filter(|family| left_out(*family).is_some()) {
+        let start = match &query.after {
+            Some((last, _)) if *last > family as u8 => continue,
+            Some((last, key)) if *last == family as u8 => [key, &[0][..]].concat(),
+            _ => Vec::new(),
+        };
+        let mut cursor = view.cursor(family, &KeyRange { start, end: None })?;
+        while let Some((key, value)) = cursor.item() {
+            if !is_backed_up(family, key) {
+                // No list has the last tag.
+                let next_tag = [key[0] + 1];
+                cursor.seek(&next_tag)?;
+            } else if page.add(family, key, Some(value)) {
+                cursor.step()?;
+            } else {
+                return Ok(RowsPage { rows: page.rows, more: true });
+            }
+        }
+    }
+    Ok(RowsPage { rows: page.rows, more: false })
+}
+
+/// Answers [`ArchiveQuery`].
+pub(super) fn page<V: View>(view: &V, query: &ArchiveQuery) -> Result<ArchivePage, StateError> {
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let range = KeyRange { start: entry_key(query.from), end: Some(entry_key(query.to.max(query.from))) };
+    let mut cursor = view.cursor(Family::Outbox, &range)?;
+    while let Some((_, row)) = cursor.item().filter(|(_, row)| bytes == 0 || bytes + row.len() <= PAGE_BYTES_MAX) {
+        let entry = rows::decode::<ArchiveRow>(Family::Outbox, row)?.entry;
+        if entry.number != query.from + entries.len() as u64 {
+            break;
+        }
+        bytes += row.len();
+        entries.push(entry);
+        cursor.step()?;
+    }
+    Ok(ArchivePage { entries })
+}

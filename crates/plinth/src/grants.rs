@@ -1,0 +1,172 @@
+//! `plinth backup grant` and `revoke`, and how the holder of a grant reaches the cluster (decision 114).
+
+use crate::operate::Session;
+use crate::operator::client::Operator;
+use crate::operator::durability::command::time_span;
+use crate::operator::quota::command::{Limit, size};
+use crate::operator::{OutputFormat, Report, certificates};
+use crate::profile::Profile;
+use clap::Args;
+use plinth_client::Client;
+use plinth_node::admission::grant_id;
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::wording::bytes_text;
+use plinth_protocol::archive::{ArchiveCommand, Grant, GrantLimits};
+use plinth_protocol::map::ClusterMap;
+use plinth_protocol::meta::ClusterCommand;
+use plinth_protocol::{GROUP_SYSTEM, Role};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// By default, a domain may keep deleted data in one part in so many of the disks.
+const HELD_PARTS: u64 = 10;
+
+/// What `plinth backup grant` is told.
+#[derive(Debug, Clone, Args)]
+pub struct GrantArgs {
+    /// A name for the backup domain: letters, digits, dots, dashes, underlines and @.
+    name: String,
+    /// A new folder for certificate, key and profile. Without it, only the limits of an existing grant change.
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// The grant is for a restore into this cluster: its holder can also write and delete everything.
+    #[arg(long)]
+    restore: bool,
+    /// How long the certificate is valid. It is renewed when it is used in the last third of that.
+    #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u64).range(1..=400))]
+    days: u64,
+    /// The domain must begin anew if it confirms no backup for so long. A first backup must fit into it [default: 72h].
+    #[arg(long, value_parser = time_span, conflicts_with = "restore")]
+    hold: Option<Duration>,
+    /// The same, if so much deleted data waits for it in one shard [default: a tenth of the disks, over all shards].
+    #[arg(long, value_parser = size, conflicts_with = "restore")]
+    hold_bytes: Option<Limit>,
+    /// The same, if so much of the archive waits for it in one group [default: 8GiB].
+    #[arg(long, value_parser = size, conflicts_with = "restore")]
+    archive_bytes: Option<Limit>,
+    /// `plinth status` warns when changes have not been backed up for so long [default: 26h].
+    #[arg(long, value_parser = time_span, conflicts_with = "restore")]
+    warn_lag: Option<Duration>,
+    /// `plinth status` warns when no drill has passed for so long [default: 31d].
+    #[arg(long, value_parser = time_span, conflicts_with = "restore")]
+    warn_drill: Option<Duration>,
+}
+
+/// What `plinth backup revoke` is told.
+#[derive(Debug, Clone, Args)]
+pub struct RevokeArgs {
+    /// The name of the grant.
+    name: String,
+}
+
+impl GrantArgs {
+    /// Returns the limits that were named, and the others as they are.
+    fn limits(&self, known: GrantLimits) -> GrantLimits {
+        let ms = |span: Option<Duration>| span.map(|span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX));
+        let bytes = |limit: Option<Limit>| limit.map(|limit| limit.0.unwrap_or(u64::MAX));
+        GrantLimits {
+            hold_ms: ms(self.hold).unwrap_or(known.hold_ms),
+            hold_bytes: bytes(self.hold_bytes).unwrap_or(known.hold_bytes),
+            archive_bytes: bytes(self.archive_bytes).unwrap_or(known.archive_bytes),
+            lag_ms: ms(self.warn_lag).unwrap_or(known.lag_ms),
+            drill_ms: ms(self.warn_drill).unwrap_or(known.drill_ms),
+        }
+    }
+}
+
+fn default_limits(map: &ClusterMap) -> GrantLimits {
+    let disks = map.disks.iter().map(|disk| disk.size_bytes).fold(0, u64::saturating_add);
+    let usable = disks / map.code.width() as u64 * u64::from(map.code.k);
+    GrantLimits { hold_bytes: usable / HELD_PARTS / map.shards.len().max(1) as u64, ..GrantLimits::default() }
+}
+
+/// Makes a grant under the operator's profile in `file`.
+pub async fn grant(file: &Path, demo: bool, output: OutputFormat, args: &GrantArgs) -> Result<Report, Error> {
+    let session = Session::open(file, demo, output)?;
+    let done = make(&session.operator, &session.profile, args).await;
+    session.close().await;
+    done
+}
+
+async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Report, Error> {
+    if operator.demo {
+        return Err(Error::new(ErrorCode::FixedInDemo, "a demo's storage nodes can't be reached from outside"));
+    }
+    let (map, name, domain) = (operator.map().await?, &args.name, grant_id(&args.name));
+    let grants = operator.client.grants(GROUP_SYSTEM, crate::operator::client::deadline()).await?;
+    let known = grants.rows.into_iter().map(|row| row.grant).find(|grant| grant.domain == domain);
+    match &args.dir {
+        Some(folder) => crate::certificates::check_empty(folder)?,
+        None if known.is_some() => {}
+        None => return Err(Error::new(ErrorCode::CommandLine, "a new grant needs --dir, a folder for its credential")),
+    }
+    let role = if args.restore { Role::Restore } else { Role::Backup };
+    let limits = args.limits(known.map_or_else(|| default_limits(&map), |grant| grant.limits));
+    let command = ArchiveCommand::Grant(Grant { domain, name: name.clone(), role, limits });
+    let misnamed = "a grant's name is 1 to 40 letters, digits, dots, dashes, underlines and @";
+    command.check().map_err(|_| Error::new(ErrorCode::CommandLine, misnamed))?;
+    operator.client.tell_all_groups(command).await?;
+    let mut text = match role {
+        Role::Restore => {
+            format!("{name} may READ, WRITE AND DELETE ALL DATA. After the restore: plinth backup revoke {name}\n")
+        }
+        _ => format!(
+            "{name} may READ ALL DATA, and the keys that open it.\nIt must begin anew after {} s without a backup, or when {} \
+             of deleted data or {} of the archive wait for it in one group.\n",
+            limits.hold_ms / 1000,
+            bytes_text(limits.hold_bytes),
+            bytes_text(limits.archive_bytes)
+        ),
+    };
+    let mut value = json!({"name": name, "role": role.to_string(), "hold_seconds": limits.hold_ms / 1000,
+        "hold_bytes": limits.hold_bytes, "archive_bytes": limits.archive_bytes});
+    if let Some(folder) = &args.dir {
+        let (file, ends, _) = crate::certificates::issue(operator, own, name, role, folder, args.days, None).await?;
+        text.push_str(&format!("Its certificate is valid until {ends}. Move {} to its machine.\n", folder.display()));
+        (value["profile"], value["ends"]) = (json!(file), json!(ends));
+    }
+    Ok(Report::done("BackupGrant", value, text))
+}
+
+/// Ends a grant, and revokes its certificates, under the operator's profile in `file`.
+pub async fn revoke(file: &Path, demo: bool, output: OutputFormat, args: &RevokeArgs) -> Result<Report, Error> {
+    let session = Session::open(file, demo, output)?;
+    let done = end(&session.operator, &args.name).await;
+    session.close().await;
+    done
+}
+
+async fn end(operator: &Operator, name: &str) -> Result<Report, Error> {
+    operator.look_confirmed().await?;
+    let (client, domain) = (&operator.client, grant_id(name));
+    let grants = client.grants(GROUP_SYSTEM, crate::operator::client::deadline()).await?;
+    // First, so that no certificate is renewed after the list below.
+    client.change_archive(GROUP_SYSTEM, ArchiveCommand::RevokeGrant(domain)).await?;
+    let mut list = certificates::listed(operator).await?;
+    list.certificates.retain(|row| row.node == domain);
+    for row in &list.certificates {
+        operator.change(ClusterCommand::RevokeCertificate(row.serial).into()).await?;
+    }
+    client.tell_all_groups(ArchiveCommand::RevokeGrant(domain)).await?;
+    if list.certificates.is_empty() && grants.rows.iter().all(|row| row.grant.domain != domain) {
+        return Err(Error::new(ErrorCode::NotFound, format!("there is no grant {name}; see plinth status")));
+    }
+    let text =
+        format!("{name} is revoked: nodes refuse it within seconds. What it has copied, keys included, stays with it.");
+    Ok(Report::done("BackupGrant", json!({"name": name, "revoked": true}), text))
+}
+
+/// Connects with the profile that `plinth backup grant` has made for this role, and renews its certificate when that is due.
+pub async fn connect(file: &Path, role: Role) -> Result<Client, Error> {
+    let session = Session::open(file, false, OutputFormat::Table)?;
+    if session.roles() != [role] {
+        let flag = if role == Role::Restore { " --restore" } else { "" };
+        let text = format!("{} is no {role} grant; make one: plinth backup grant NAME{flag} --dir DIR", file.display());
+        return Err(Error::new(ErrorCode::Secrets, text));
+    }
+    let Operator { client, link, .. } = &session.operator;
+    let client = Client::connect(client.config().clone(), link.clone()).await?;
+    session.close_with(&client).await;
+    Ok(client)
+}

@@ -1,0 +1,81 @@
+//! Grants, and the archive for backups.
+
+use super::Samples;
+use super::object::TIME;
+use bytes::Bytes;
+use plinth_protocol::archive::*;
+use plinth_protocol::meta::*;
+use plinth_protocol::{NodeId, Role};
+
+const DOMAIN: NodeId = NodeId(OPERATOR_NODE_MIN + 7);
+
+pub fn samples(samples: &mut Samples) {
+    pages(samples);
+    grants(samples);
+}
+
+fn pages(samples: &mut Samples) {
+    let change = RowChange { family: 1, key: Bytes::from_static(b"key"), value: Some(Bytes::from_static(b"row")) };
+    let entry = ArchivedEntry { number: 300, time: TIME, changes: vec![change.clone()] };
+    let rows_query = RowsQuery { after: Some((1, Bytes::from_static(b"key"))) };
+    let rows = RowsPage { rows: vec![change.clone()], more: true };
+    let (query, page) = (ArchiveQuery { from: 300, to: 301 }, ArchivePage { entries: vec![entry.clone()] });
+    samples.record([change.clone(), RowChange { value: None, ..change }]);
+    samples.record([entry]);
+    samples.record([rows_query.clone()]);
+    samples.record([rows.clone()]);
+    samples.record([query.clone()]);
+    samples.record([page.clone()]);
+    samples.choice([Query::Rows(rows_query), Query::Archive(query)]);
+    samples.choice([Reply::Rows(rows), Reply::Archive(page)]);
+}
+
+fn grants(samples: &mut Samples) {
+    let limits = GrantLimits { hold_ms: 1, hold_bytes: 2, archive_bytes: 3, lag_ms: 4, drill_ms: 5 };
+    let grant = Grant { domain: DOMAIN, name: "vault".into(), role: Role::Backup, limits };
+    let totals = ArchiveTotals { archived_bytes: 300, deleted_bytes: 7 };
+    let archive = ArchiveState { first_entry: 1, next_entry: 9, totals, needed: Some(2), copied: Some(TIME) };
+    let following = Following { since: TIME, next_entry: 2, totals, copied: TIME };
+    let setback = Setback { at: TIME, reason: "why".into() };
+    let attempts = Attempts { succeeded: Some(TIME), failed: Some(setback.clone()) };
+    let row = GrantRow {
+        grant: grant.clone(),
+        granted: TIME,
+        following: Some(following),
+        marked: Some(TIME),
+        dropped: Some(setback.clone()),
+        backups: attempts.clone(),
+        drills: Attempts::default(),
+    };
+    let (grants, mark) = (Grants { rows: vec![row.clone()], archive }, ArchiveMark { next_entry: 9, time: TIME });
+    let confirm = ConfirmCopy { domain: DOMAIN, mark };
+    let report = BackupReport { domain: DOMAIN, is_drill: true, failure: Some("why".into()) };
+    samples.record([limits]);
+    samples.record([grant.clone()]);
+    samples.record([totals]);
+    samples.record([archive]);
+    samples.record([following]);
+    samples.record([setback]);
+    samples.record([attempts]);
+    samples.record([row]);
+    samples.record([grants.clone()]);
+    samples.record([mark]);
+    samples.record([confirm.clone()]);
+    samples.record([report.clone()]);
+    let order = CertifyOperator { name: "vault".into(), csr: "csr".into(), days: 90, role: Some(Role::Backup) };
+    samples.grown("granted", order);
+    let commands = [
+        ArchiveCommand::Grant(grant),
+        ArchiveCommand::RevokeGrant(DOMAIN),
+        ArchiveCommand::FollowArchive(DOMAIN),
+        ArchiveCommand::MarkArchive(DOMAIN),
+        ArchiveCommand::ConfirmCopy(confirm),
+        ArchiveCommand::ReportBackup(report),
+        ArchiveCommand::TrimArchive,
+    ];
+    samples.family::<ArchiveCommand>();
+    samples.families(commands.map(Command::Archive));
+    samples.choice([Query::Grants]);
+    samples.choice([Reply::Grants(grants)]);
+    samples.choice([Outcome::Marked(mark)]);
+}
