@@ -38,6 +38,8 @@ pub struct TargetSection {
     pub accounts: Vec<String>,
     /// `http://` or `https://` for a webhook; `nats://`, `amqp://` or `kafka://` for a broker.
     pub url: String,
+    /// Where it stands; `location.allowed_places` must allow that.
+    pub place: Option<String>,
     /// NATS: the subject, which a JetStream stream must store. AMQP: the routing key. Kafka: the topic.
     pub topic: Option<String>,
     /// AMQP: the exchange, unless it is the default one.
@@ -59,6 +61,7 @@ impl TargetSection {
             name: "search-index".into(),
             accounts: vec!["sales".into()],
             url: "amqp://broker.example.com:5671".into(),
+            place: Some("VN/danang".into()),
             topic: Some("changes".into()),
             exchange: Some("s3".into()),
             user: Some("plinth".into()),

@@ -522,6 +522,7 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
             profile: plan.keys.profile,
         },
         cluster: ClusterSection { meta, founding: is_meta.then(|| "founding".into()) },
+        location: Default::default(),
         meta: MetaSection { cache_bytes: plan.cache_bytes, retention_seconds: plan.deferred_delete_seconds },
         kms: if is_meta { plan.keys.kms.clone() } else { Default::default() },
         storage: StorageSection {

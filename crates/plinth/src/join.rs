@@ -264,6 +264,7 @@ fn write_node(
             meta: meta.map(|node| format!("{}@{}", node.node.0, node.address)).collect(),
             founding: None,
         },
+        location: Default::default(),
         meta: MetaSection::default(),
         kms: inherited.kms.clone(),
         storage: StorageSection { disks, segment_bytes: args.segment_mib << 20, capacity_bytes: 0 },
