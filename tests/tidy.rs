@@ -6,7 +6,7 @@ use plinth_tests::tree::{File, Tree, manifest_keys};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The layers of the crates: an import points to a lower layer, never up or sideways.
-const LAYERS: [(&str, u8); 19] = [
+const LAYERS: [(&str, u8); 20] = [
     ("env", 1),
     ("memory", 1),
     ("protocol", 1),
@@ -17,6 +17,7 @@ const LAYERS: [(&str, u8); 19] = [
     ("transport", 2),
     ("journal", 2),
     ("iam", 2),
+    ("remote", 2),
     ("client", 3),
     ("meta", 3),
     ("storage", 3),

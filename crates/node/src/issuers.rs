@@ -9,17 +9,13 @@ use http::{Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use plinth_iam::oidc::{self, Algorithm, Issuers, KeySet, UNKNOWN_ISSUER, WebTokenError};
+use plinth_remote::connection::{self, Stream};
 use plinth_transport::{BoxFuture, tls_provider};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
@@ -139,10 +135,9 @@ impl Issuer {
     /// Returns the host and port of a URL that may be fetched for this issuer.
     fn address<'a>(&self, uri: &'a Uri) -> Result<(&'a str, u16), AnyError> {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
         match (uri.scheme_str(), &self.tls) {
             (Some("https"), Some(_)) => Ok((host, uri.port_u16().unwrap_or(443))),
-            (Some("http"), None) if is_loopback => Ok((host, uri.port_u16().unwrap_or(80))),
+            (Some("http"), None) if connection::is_loopback(host) => Ok((host, uri.port_u16().unwrap_or(80))),
             _ => Err("a URL must be https with ca_certificate, or http on loopback without it".into()),
         }
     }
@@ -150,34 +145,15 @@ impl Issuer {
     async fn get(&self, url: &str) -> Result<Value, AnyError> {
         let uri: Uri = url.parse()?;
         let (host, port) = self.address(&uri)?;
-        let stream = TcpStream::connect((host, port)).await?;
-        match &self.tls {
-            Some(tls) => {
-                exchange(Box::new(tls.connect(ServerName::try_from(host.to_owned())?, stream).await?), &uri).await
-            }
-            None => exchange(Box::new(stream), &uri).await,
-        }
+        exchange(connection::connect(host, port, self.tls.as_ref()).await?, &uri).await
     }
 }
 
 /// Returns what makes TLS connections that trust only the CAs in a file.
 pub(crate) fn connector(file: &Path) -> Result<TlsConnector, AnyError> {
     let pem = files::read_text(file).map_err(|error| format!("{}: {error}", file.display()))?;
-    let mut roots = rustls::RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-        roots.add(certificate?)?;
-    }
-    if roots.is_empty() {
-        return Err(format!("{} holds no certificate", file.display()).into());
-    }
-    let builder = rustls::ClientConfig::builder_with_provider(tls_provider());
-    let builder = builder.with_protocol_versions(&[&rustls::version::TLS13])?;
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
+    Ok(connection::connector(&pem, tls_provider()).map_err(|error| format!("{} {error}", file.display()))?)
 }
-
-/// A connection, with TLS or without.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 async fn exchange(stream: Box<dyn Stream>, uri: &Uri) -> Result<Value, AnyError> {
     let request = Request::get(uri.path_and_query().map_or("/", |target| target.as_str()))

@@ -2,7 +2,7 @@
 
 use super::settings::VaultSection;
 use crate::files;
-use crate::issuers::{Stream, connector};
+use crate::issuers::connector;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -11,12 +11,10 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use plinth_iam::keys::BoxFuture;
 use plinth_iam::kms::{BadKey, Kms, KmsError, SecretKey};
-use rustls::pki_types::ServerName;
+use plinth_remote::connection::{connect, is_loopback};
 use serde::Deserialize;
 use serde_json::json;
-use std::net::IpAddr;
 use std::path::PathBuf;
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 use zeroize::Zeroizing;
@@ -63,10 +61,9 @@ impl Transit {
     pub(super) fn open(settings: &VaultSection) -> Result<Transit, KmsError> {
         let engine: Uri = settings.url.parse().map_err(unavailable)?;
         let host = engine.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
         let (port, tls) = match (engine.scheme_str(), &settings.ca_certificate) {
             (Some("https"), Some(file)) => (443, Some(connector(file).map_err(unavailable)?)),
-            (Some("http"), None) if is_loopback => (80, None),
+            (Some("http"), None) if is_loopback(&host) => (80, None),
             _ => return Err(unavailable("the URL must be https with ca_certificate, or http on loopback without it")),
         };
         if !engine.path().starts_with("/v1/") || engine.query().is_some() || settings.url.contains('@') {
@@ -95,12 +92,7 @@ impl Transit {
             .header(header::CONTENT_TYPE, "application/json")
             .header("x-vault-token", self.token().await?)
             .body(Full::new(body))?;
-        let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
-        stream.set_nodelay(true)?;
-        let stream: Box<dyn Stream> = match &self.tls {
-            Some(tls) => Box::new(tls.connect(ServerName::try_from(self.host.clone())?, stream).await?),
-            None => Box::new(stream),
-        };
+        let stream = connect(&self.host, self.port, self.tls.as_ref()).await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         // Dropping the set closes the connection. Its errors reach the request.
         let mut driver = tokio::task::JoinSet::new();

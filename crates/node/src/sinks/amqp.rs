@@ -4,9 +4,9 @@
 //! its number 2. All numbers are big-endian.
 
 use super::endpoint::{BROKER_MESSAGES_MAX, Endpoint, demand};
-use crate::issuers::Stream;
 use futures_util::future::BoxFuture;
 use plinth_jobs::events::{Message, Sink, SinkError};
+use plinth_remote::connection::Stream;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufStream};

@@ -1,8 +1,8 @@
 //! What all sinks share: where their target is, and how a connection to it is made.
 
-use crate::issuers::Stream;
 use http::Uri;
 use plinth_jobs::events::SinkError;
+use plinth_remote::connection::Stream;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;

@@ -3,7 +3,6 @@
 //! `kafka-protocol` encodes the messages. The versions are those that Kafka 2.1 to 4 have in common.
 
 use super::endpoint::{BROKER_MESSAGES_MAX, Endpoint, demand};
-use crate::issuers::Stream;
 use Field::{Fixed, List, Text};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
@@ -21,6 +20,7 @@ use kafka_protocol::records::{
 };
 use plinth_iam::secret::sha256;
 use plinth_jobs::events::{Message, Sink, SinkError};
+use plinth_remote::connection::Stream;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;

@@ -3,10 +3,10 @@
 //! The verbs are those of "Client Protocol" in the reference of NATS.
 
 use super::endpoint::{BROKER_MESSAGES_MAX, Endpoint, demand, dial};
-use crate::issuers::Stream;
 use futures_util::future::BoxFuture;
 use plinth_iam::secret::draw;
 use plinth_jobs::events::{Message, Sink, SinkError};
+use plinth_remote::connection::Stream;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, BufStream};
