@@ -1,7 +1,8 @@
 //! Backups: another trust domain pulls rows, their changes and stripes into a repository, and restores them to any second.
 //!
-//! [`contents`] says what a backup consists of.
+//! [`contents`] says what a backup consists of, and [`repository`] keeps backups.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod contents;
+pub mod repository;

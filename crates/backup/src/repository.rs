@@ -1,0 +1,49 @@
+//! The repository: where backups are kept, sealed and signed, on a target that is not trusted (decision 115).
+//!
+//! | files | content | module |
+//! | --- | --- | --- |
+//! | `chain/NUMBER` | signed links, which say what backups there are | `chain` |
+//! | `manifests/NUMBER-RANDOM` | one for each backup: its Merkle root, its contents, and which blobs are its own | `manifest` |
+//! | `packs/RANDOM` | sealed blobs with their index | `pack` |
+//! | `keks/SCOPE-VERSION-RANDOM` | one sealed KEK version each | `keks` |
+//!
+//! No file is ever changed. Every change of the repository is the creation of the chain's next link, which only one process
+//! can win. [`Repository::writer`] makes a backup, [`Repository::reader`] reads one. DESIGN.md has the arguments.
+
+mod bucket;
+mod chain;
+mod copy;
+mod error;
+mod folder;
+mod handle;
+mod keks;
+mod keys;
+mod manifest;
+mod memory;
+mod pack;
+mod prune;
+mod reader;
+mod signed;
+mod table;
+mod target;
+mod verify;
+mod writer;
+
+pub use bucket::Bucket;
+pub use chain::{BackupId, State, Successor, Summary};
+pub use copy::Copied;
+pub use error::{Damage, Problem, RepositoryError};
+pub use folder::Folder;
+pub use handle::{Options, Repository};
+pub use keks::{Forgotten, KekOwner};
+pub use keys::PublicKey;
+pub use manifest::Manifest;
+pub use memory::Memory;
+pub use prune::{Keep, Pruned};
+pub use reader::Reader;
+pub use target::{Removal, Stored, Target};
+pub use verify::{Verified, verify_signatures};
+pub use writer::{Writer, Written};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,92 @@
+//! Copying backups to another repository. Each blob is opened, checked and sealed again, so damage is not copied.
+
+use super::chain::{BackupId, State};
+use super::error::{Damage, RepositoryError, Result};
+use super::handle::Repository;
+use super::manifest::Manifest;
+use super::pack::Pack;
+use super::target::gather;
+use super::writer::{Writer, Written};
+use plinth_iam::secret::sha256;
+
+/// Packs that are read at once.
+const PACKS_AT_ONCE: usize = 3;
+
+/// What a copy has done.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Copied {
+    /// The backup as the other repository has it: with the same id and the same root.
+    pub manifest: Manifest,
+    /// What that one lacked.
+    pub written: Written,
+}
+
+impl Repository {
+    /// Copies what another repository lacks of a backup, or has in quarantine. That one must have the same backup key.
+    ///
+    /// It also learns of the successor, and destroys the KEKs that this one has destroyed.
+    pub async fn copy(&self, id: BackupId, to: &Repository) -> Result<Copied> {
+        if self.public_key() != to.public_key() {
+            return Err(RepositoryError::Invalid("the repositories have different backup keys".into()));
+        }
+        let (manifest, reader, own) = (self.backup(id).await?, self.reader_of(id).await?, self.state().await?);
+        let adopt = |state: &mut State| {
+            state.check_cluster(manifest.contents.cluster)?;
+            state.cluster = Some(manifest.contents.cluster);
+            state.successor = state.successor.take().or_else(|| own.successor.clone());
+            Ok(())
+        };
+        to.change(adopt).await?;
+        if !own.forgotten.is_empty() {
+            to.forget(&own.forgotten).await?;
+        }
+        let writer = to.writer_for(&to.state().await?, manifest.parent).await?;
+        for name in &manifest.contents.keks {
+            if !writer.has_kek(*name) {
+                let kek = self.kek(&own.forgotten, *name).await?;
+                writer.put_kek(*name, &kek.owner, &kek.key).await?;
+            }
+        }
+        let table = reader.table();
+        let selection = table.selection();
+        let mut moves = Vec::new();
+        for pack in &table.packs {
+            let (writer, reader, selection) = (&writer, &reader, &selection);
+            moves.push(async move {
+                let lacking: Vec<usize> =
+                    selection.slots(pack).filter(|at| !writer.keep_key(&pack.slots[*at].key)).collect();
+                if lacking.len() * 4 > pack.slots.len() {
+                    match self.move_blobs(pack, &lacking, writer).await {
+                        // The reader finds where a prune has moved them.
+                        Err(error) if error.is_missing() => {}
+                        other => return other,
+                    }
+                }
+                for at in lacking {
+                    put_checked(writer, pack, at, &reader.get_key(&pack.slots[at].key).await?).await?;
+                }
+                Ok(())
+            });
+        }
+        gather(moves, PACKS_AT_ONCE).await?;
+        let manifest = writer.publish(manifest.contents.clone(), Some(&manifest)).await?;
+        Ok(Copied { manifest, written: writer.written() })
+    }
+
+    /// Reads a whole pack, and gives some of its blobs to a writer.
+    pub(super) async fn move_blobs(&self, pack: &Pack, slots: &[usize], writer: &Writer) -> Result<()> {
+        let file = self.target().read(&pack.file, 0..pack.file.bytes).await?;
+        for &at in slots {
+            writer.put(pack.slots[at].key, pack.slots[at].hash, &pack.open_checked(at, &file)?).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn put_checked(writer: &Writer, pack: &Pack, at: usize, blob: &[u8]) -> Result<()> {
+    let (key, hash) = (pack.slots[at].key, pack.slots[at].hash);
+    if sha256(blob) != hash {
+        return Err(Damage::Corrupt("a blob has another hash").of(&pack.file.name));
+    }
+    writer.put(key, hash, blob).await
+}

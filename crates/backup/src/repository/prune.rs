@@ -1,0 +1,272 @@
+//! Pruning: which backups go, and which files with them.
+//!
+//! A prune first copies the live blobs of wasteful packs. Then one link drops backups, points the kept ones at the copies and
+//! condemns packs. Only what the chain has condemned is removed, so a kill or a race at any step loses nothing.
+
+use super::chain::{self, BackupId, Chain, State, Step, Summary};
+use super::error::{RepositoryError, Result};
+use super::handle::{Repository, TRIES_MAX, contended};
+use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
+use super::pack::{self, PACKS, Pack, PackId};
+use super::table::{Selection, Table};
+use super::target::{DRAFTS, REQUESTS_MAX, Removal, Stored, gather};
+use plinth_protocol::lock::DAY_MS;
+use plinth_remote::date_text;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Small packs are merged once there are so many.
+const SMALL_PACKS_MAX: usize = 16;
+/// A pack is small if so many of its size fit into a full one.
+const SMALL_SHARE: u64 = 16;
+
+/// Which backups a prune keeps: those that any rule keeps, the newest one, and those that are locked.
+///
+/// Times are those of the backup domain's clock, in UTC. Periods without a backup don't count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Keep {
+    /// So many of the newest.
+    pub last: usize,
+    /// Those that are younger.
+    pub within: Duration,
+    /// The newest one of each of so many days.
+    pub daily: usize,
+    /// The same for weeks, which begin on Monday.
+    pub weekly: usize,
+    /// The same for months.
+    pub monthly: usize,
+    /// Packs that no backup has used yet are kept for so long: a writer may be at work, or resume.
+    pub unfinished: Duration,
+}
+
+impl Default for Keep {
+    fn default() -> Self {
+        let unfinished = Duration::from_millis(7 * DAY_MS);
+        Keep { last: 1, within: Duration::ZERO, daily: 0, weekly: 0, monthly: 0, unfinished }
+    }
+}
+
+impl Keep {
+    /// Returns why each backup is kept, if it is. They are given oldest first.
+    pub fn reasons(&self, backups: &[Summary], now_ms: u64) -> Vec<Option<&'static str>> {
+        let periods: [(&str, usize, fn(u64) -> String); 3] = [
+            ("daily", self.daily, |ms| (ms / DAY_MS).to_string()),
+            // 1970 began on a Thursday.
+            ("weekly", self.weekly, |ms| ((ms / DAY_MS + 3) / 7).to_string()),
+            ("monthly", self.monthly, |ms| date_text(ms)[..7].to_owned()),
+        ];
+        let mut seen: [BTreeSet<String>; 3] = Default::default();
+        let mut reasons = Vec::new();
+        for (newer, backup) in backups.iter().rev().enumerate() {
+            let age = Duration::from_millis(now_ms.saturating_sub(backup.created_ms));
+            let mut reason = (newer < self.last.max(1)).then_some("last").or((age < self.within).then_some("within"));
+            for ((name, count, period), seen) in periods.iter().zip(&mut seen) {
+                if seen.len() < *count && seen.insert(period(backup.created_ms)) {
+                    reason = reason.or(Some(name));
+                }
+            }
+            reasons.push(reason.or((backup.lock_ms > Some(now_ms)).then_some("locked")));
+        }
+        reasons.reverse();
+        reasons
+    }
+}
+
+/// What a prune has done, or would do.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Pruned {
+    /// Every backup that it found, with why it is kept.
+    pub backups: Vec<(Summary, Option<&'static str>)>,
+    /// Packs whose live blobs are copied.
+    pub repacked: usize,
+    /// Bytes of the files that are removed. A dry run counts the blobs that only the dropped backups have.
+    pub freed_bytes: u64,
+    /// Bytes of the files that nothing needs and that object lock keeps. A later prune removes them.
+    pub locked_bytes: u64,
+}
+
+/// The blobs that backups use.
+#[derive(Default)]
+struct Use {
+    kept: Selection,
+    dropped: Selection,
+}
+
+impl Repository {
+    /// Drops the backups that no rule keeps, and removes what no other one needs.
+    ///
+    /// It fails if the manifest of a kept backup is refused; if the options skip damage, that backup is dropped.
+    pub async fn prune(&self, keep: &Keep, dry_run: bool) -> Result<Pruned> {
+        let chain = self.chain().await?;
+        let reasons = keep.reasons(&chain.state.backups, self.now_ms());
+        let mut backups: Vec<_> = chain.state.backups.iter().cloned().zip(reasons).collect();
+        if self.0.options.skip_damaged {
+            let sound: BTreeSet<BackupId> = self.backups().await?.iter().map(|backup| backup.id).collect();
+            // The rules count only backups that can be restored.
+            let (counted, damaged): (Vec<_>, Vec<_>) =
+                chain.state.backups.iter().cloned().partition(|backup| sound.contains(&backup.id));
+            let reasons = keep.reasons(&counted, self.now_ms());
+            backups =
+                damaged.into_iter().map(|backup| (backup, None)).chain(counted.into_iter().zip(reasons)).collect();
+        }
+        let dropped = backups.iter().filter(|(_, reason)| reason.is_none()).map(|(backup, _)| backup.id).collect();
+        let used = self.used(&chain.state, &dropped).await?;
+        let packs = self.usable_packs(&chain.state).await?;
+        let wasteful = wasteful(&packs, &used.kept, self.0.options.pack_bytes as u64);
+        let mut pruned = Pruned { backups, repacked: wasteful.len(), ..Pruned::default() };
+        if dry_run {
+            let mut all = used.dropped;
+            all.unite(&used.kept);
+            pruned.freed_bytes = packs.iter().map(|pack| live_bytes(pack, &all) - live_bytes(pack, &used.kept)).sum();
+            return Ok(pruned);
+        }
+        self.repack(&chain.state, &wasteful, &used.kept).await?;
+        for _ in 0..TRIES_MAX {
+            let chain = self.chain().await?;
+            let state = match self.state_after(&chain, &dropped, &wasteful, keep.unfinished).await {
+                Err(error) if error.is_missing() && self.has_moved(&chain).await? => continue,
+                other => other?,
+            };
+            let is_same = state == chain.state && chain.problems.is_empty();
+            let after = if is_same { Some(chain) } else { self.append(&chain, Step::Whole(state)).await? };
+            if let Some(after) = after {
+                (pruned.freed_bytes, pruned.locked_bytes) = self.remove_unneeded(&after).await?;
+                return Ok(pruned);
+            }
+        }
+        Err(contended())
+    }
+
+    async fn used(&self, state: &State, dropped: &BTreeSet<BackupId>) -> Result<Use> {
+        let mut used = Use::default();
+        for summaries in state.backups.chunks(MANIFESTS_AT_ONCE) {
+            for (summary, read) in summaries.iter().zip(self.manifests(summaries).await?) {
+                match (dropped.contains(&summary.id), read) {
+                    (false, read) => used.kept.unite(&read?.selection),
+                    (true, Ok(manifest)) => used.dropped.unite(&manifest.selection),
+                    (true, Err(_)) => {}
+                }
+            }
+        }
+        Ok(used)
+    }
+
+    async fn repack(&self, state: &State, wasteful: &BTreeMap<PackId, Arc<Pack>>, live: &Selection) -> Result<()> {
+        if wasteful.is_empty() {
+            return Ok(());
+        }
+        let writer = self.writer_for(&without(state, wasteful), None).await?;
+        for pack in wasteful.values() {
+            let lacking: Vec<usize> = live.slots(pack).filter(|at| !writer.keep_key(&pack.slots[*at].key)).collect();
+            if !lacking.is_empty() {
+                self.move_blobs(pack, &lacking, &writer).await?;
+            }
+        }
+        writer.flush().await
+    }
+
+    /// Writes the manifests that change, and returns the state for the chain's next link.
+    async fn state_after(
+        &self,
+        chain: &Chain,
+        dropped: &BTreeSet<BackupId>,
+        wasteful: &BTreeMap<PackId, Arc<Pack>>,
+        unfinished: Duration,
+    ) -> Result<State> {
+        let mut state = chain.state.clone();
+        let listing = self.target().listing(PACKS).await?;
+        let others = Table::new(self.usable_packs(&without(&state, wasteful)).await?, None);
+        let (mut before, mut needed) = (BTreeSet::new(), BTreeSet::new());
+        let (mut copies, mut lock_ms) = (BTreeSet::new(), None);
+        state.backups.clear();
+        for summaries in chain.state.backups.chunks(MANIFESTS_AT_ONCE) {
+            for (summary, read) in summaries.iter().zip(self.manifests(summaries).await?) {
+                before.extend(read.iter().flat_map(|manifest| manifest.selection.0.keys().copied()));
+                if dropped.contains(&summary.id) {
+                    continue;
+                }
+                let (manifest, mut summary) = (read?, summary.clone());
+                let selection = moved(&manifest.selection, wasteful, &others);
+                needed.extend(selection.0.keys().copied());
+                if selection != manifest.selection {
+                    copies.extend(selection.0.keys().filter(|id| !manifest.selection.0.contains_key(*id)).copied());
+                    lock_ms = lock_ms.max(summary.lock_ms);
+                    summary = self.write_manifest(chain, &Manifest { selection, ..manifest }, summary.lock_ms).await?.0;
+                }
+                state.backups.push(summary);
+            }
+        }
+        let copies = others.packs.iter().filter(|pack| copies.contains(&pack.id)).map(|pack| pack.file.clone());
+        self.lock(copies.collect(), lock_ms.filter(|until_ms| *until_ms > self.now_ms())).await?;
+        let age = |pack: &Pack| Duration::from_millis(self.now_ms().saturating_sub(pack.created_ms));
+        let young = others.packs.iter().filter(|pack| age(pack) < unfinished && !before.contains(&pack.id));
+        needed.extend(young.map(|pack| pack.id));
+        state.condemned =
+            listing.keys().filter_map(|name| pack::id_of(name)).filter(|id| !needed.contains(id)).collect();
+        state.quarantined.retain(|id| needed.contains(id));
+        Ok(state)
+    }
+
+    /// Returns the bytes that it has removed, and those that are locked.
+    async fn remove_unneeded(&self, chain: &Chain) -> Result<(u64, u64)> {
+        let (target, state) = (self.target(), &chain.state);
+        let condemned: BTreeSet<String> = state.condemned.iter().map(pack::name_of).collect();
+        let named: BTreeSet<&String> = state.backups.iter().map(|backup| &backup.manifest).collect();
+        // A manifest for a later link may be a writer's that is about to commit.
+        let is_past = |file: &Stored| manifest::link_of(&file.name).is_some_and(|link| link <= chain.head().number);
+        let is_early = |file: &Stored| chain::number_of(&file.name).is_some_and(|link| link < chain.links[0].number);
+        let mut files = target.list(DRAFTS).await?;
+        files.extend(
+            target.list(MANIFESTS).await?.into_iter().filter(|file| is_past(file) && !named.contains(&file.name)),
+        );
+        files.extend(target.list(PACKS).await?.into_iter().filter(|file| condemned.contains(&file.name)));
+        files.extend(chain.listing.values().flatten().filter(|file| is_early(file)).cloned());
+        let mut removals = Vec::new();
+        for file in &files {
+            // One file that can't be removed does not keep the others.
+            removals.push(async move { Ok::<_, RepositoryError>(target.remove(file).await) });
+        }
+        let removals = gather(removals, REQUESTS_MAX).await?;
+        self.destroy_keks(&state.forgotten).await?;
+        let (mut freed_bytes, mut locked_bytes) = (0, 0);
+        for (file, removal) in files.iter().zip(removals) {
+            *(if removal? == Removal::Gone { &mut freed_bytes } else { &mut locked_bytes }) += file.bytes;
+        }
+        Ok((freed_bytes, locked_bytes))
+    }
+}
+
+/// Returns a state in which no writer uses these packs.
+fn without(state: &State, packs: &BTreeMap<PackId, Arc<Pack>>) -> State {
+    State { condemned: state.condemned.iter().chain(packs.keys()).copied().collect(), ..state.clone() }
+}
+
+fn live_bytes(pack: &Pack, live: &Selection) -> u64 {
+    live.slots(pack).map(|at| u64::from(pack.slots[at].stored_bytes)).sum()
+}
+
+/// Returns the packs that are used and less than half live, and the small ones if there are many.
+fn wasteful(packs: &[Arc<Pack>], live: &Selection, pack_bytes: u64) -> BTreeMap<PackId, Arc<Pack>> {
+    let used = || packs.iter().filter(|pack| live.0.contains_key(&pack.id));
+    let is_small = |pack: &Pack| pack.file.bytes * SMALL_SHARE < pack_bytes;
+    let merges = used().filter(|pack| is_small(pack)).count() >= SMALL_PACKS_MAX;
+    let is_sparse = |pack: &Pack| live_bytes(pack, live) * 2 < pack.slots.last().map_or(0, |last| last.range().end);
+    used().filter(|pack| is_sparse(pack) || merges && is_small(pack)).map(|pack| (pack.id, pack.clone())).collect()
+}
+
+/// Returns a selection of the same blobs that avoids some packs as far as others have the blobs too.
+fn moved(selection: &Selection, from: &BTreeMap<PackId, Arc<Pack>>, others: &Table) -> Selection {
+    let mut moved = selection.clone();
+    moved.0.retain(|id, _| !from.contains_key(id));
+    for pack in from.values() {
+        for at in selection.slots(pack) {
+            let slot = &pack.slots[at];
+            match others.find(&slot.key).filter(|(other, at)| other.slots[*at].hash == slot.hash) {
+                Some((other, at)) => moved.add(other.id, at),
+                None => moved.add(pack.id, at),
+            }
+        }
+    }
+    moved
+}

@@ -1,0 +1,175 @@
+//! Reading a backup. Large blobs are read by their range. Where small ones are asked for close together, whole windows of
+//! their pack are read, and the next window ahead.
+
+use super::chain::BackupId;
+use super::error::{RepositoryError, Result};
+use super::handle::{Repository, TRIES_MAX, contended, held};
+use super::manifest::Manifest;
+use super::pack::{BlobKey, PACKS, Pack, PackId, blob_text, key_of};
+use super::table::Table;
+use crate::contents::{BlobId, KekName};
+use bytes::Bytes;
+use plinth_iam::kms::SecretKey;
+use plinth_protocol::encryption::KekScope;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use tokio::sync::OnceCell;
+
+/// A window holds the small blobs that begin in so many bytes of a pack.
+const WINDOW_BYTES: u32 = 1 << 20;
+/// A blob of so many bytes is worth a request of its own.
+const LARGE_BYTES: u32 = 128 << 10;
+/// Windows that a reader keeps.
+const WINDOWS_MAX: usize = 64;
+/// A window is read if so many of the last `MISSES_MAX` single reads were in it: random reads stay single.
+const MISSES_CLOSE: usize = 3;
+const MISSES_MAX: usize = 24;
+
+type WindowId = (PackId, u32);
+
+struct Window {
+    id: WindowId,
+    range: Range<u64>,
+    bytes: OnceCell<Bytes>,
+}
+
+impl Window {
+    fn of(pack: &Pack, number: u32) -> Option<Window> {
+        let first = pack.slots.partition_point(|slot| slot.offset / WINDOW_BYTES < number);
+        let within = pack.slots[first..].iter().take_while(|slot| slot.offset / WINDOW_BYTES == number);
+        let small = within.filter(|slot| slot.stored_bytes < LARGE_BYTES).map(|slot| slot.range());
+        let range = small.reduce(|first, last| first.start..last.end)?;
+        Some(Window { id: (pack.id, number), range, bytes: OnceCell::new() })
+    }
+
+    async fn bytes(&self, repository: &Repository, pack: &Pack) -> Result<&Bytes> {
+        self.bytes.get_or_try_init(|| repository.target().read(&pack.file, self.range.clone())).await
+    }
+}
+
+#[derive(Default)]
+struct Windows {
+    /// The one that was used last is at the back.
+    kept: VecDeque<Arc<Window>>,
+    misses: VecDeque<WindowId>,
+}
+
+impl Windows {
+    fn add(&mut self, window: Arc<Window>) -> Arc<Window> {
+        if self.kept.len() == WINDOWS_MAX {
+            self.kept.pop_front();
+        }
+        self.kept.push_back(window.clone());
+        window
+    }
+
+    /// Returns the window that a small blob is to be read from, and one that is to be read ahead.
+    fn handle_read(&mut self, pack: &Pack, offset: u32) -> (Option<Arc<Window>>, Option<Arc<Window>>) {
+        let (id, number) = ((pack.id, offset / WINDOW_BYTES), offset / WINDOW_BYTES);
+        let kept = self.kept.iter().rposition(|window| window.id == id).and_then(|at| self.kept.remove(at));
+        if kept.is_none() && self.misses.iter().filter(|miss| **miss == id).count() < MISSES_CLOSE {
+            self.misses.truncate(MISSES_MAX - 1);
+            self.misses.push_front(id);
+            return (None, None);
+        }
+        let window = kept.or_else(|| Window::of(pack, number).map(Arc::new)).map(|window| self.add(window));
+        // Only a reader that came from the window before, or began here, is likely to go on.
+        let has = |number: u32| self.kept.iter().any(|window| window.id == (pack.id, number));
+        let goes_on = (number == 0 || has(number - 1)) && !has(number + 1);
+        let ahead = goes_on.then(|| Window::of(pack, number + 1)).flatten();
+        (window, ahead.map(|ahead| self.add(Arc::new(ahead))))
+    }
+}
+
+/// Reads one backup. Tasks may share it, and should: it keeps at most 72 MiB of windows.
+pub struct Reader {
+    repository: Repository,
+    id: BackupId,
+    forgotten: Vec<KekScope>,
+    table: Mutex<Arc<Table>>,
+    windows: Mutex<Windows>,
+}
+
+impl Repository {
+    /// Opens a backup. It fails unless all its packs are there, and their indexes give its Merkle root.
+    pub async fn reader(&self, manifest: &Manifest) -> Result<Reader> {
+        self.reader_of(manifest.id).await
+    }
+
+    pub(super) async fn reader_of(&self, id: BackupId) -> Result<Reader> {
+        for _ in 0..TRIES_MAX {
+            let chain = self.chain().await?;
+            let table = async {
+                let (manifest, _) = self.one_manifest(chain.state.backup(id)?).await?;
+                self.table(&self.target().listing(PACKS).await?, &manifest).await
+            };
+            let table = match table.await {
+                Err(error) if error.is_missing() && self.has_moved(&chain).await? => continue,
+                other => Mutex::new(Arc::new(other?)),
+            };
+            let (repository, forgotten) = (self.clone(), chain.state.forgotten);
+            return Ok(Reader { repository, id, forgotten, table, windows: Mutex::default() });
+        }
+        Err(contended())
+    }
+}
+
+impl Reader {
+    pub(super) fn table(&self) -> Arc<Table> {
+        held(&self.table).clone()
+    }
+
+    /// Returns whether the backup has a blob.
+    pub fn has(&self, id: BlobId) -> bool {
+        self.table().find(&key_of(id)).is_some()
+    }
+
+    /// Returns exactly the bytes of a blob, or an error.
+    pub async fn get(&self, id: BlobId) -> Result<Bytes> {
+        self.get_key(&key_of(id)).await
+    }
+
+    /// Returns a KEK version; `Forgotten` if the backup domain has destroyed it.
+    pub async fn kek(&self, name: KekName) -> Result<SecretKey> {
+        Ok(self.repository.kek(&self.forgotten, name).await?.key)
+    }
+
+    pub(super) async fn get_key(&self, key: &BlobKey) -> Result<Bytes> {
+        let table = self.table();
+        match self.read(&table, key).await {
+            Err(error) if error.is_missing() => {
+                // A prune may have moved the blob.
+                if Arc::ptr_eq(&table, &self.table()) {
+                    let moved = self.repository.reader_of(self.id).await?.table();
+                    *held(&self.table) = moved;
+                }
+                self.read(&self.table(), key).await
+            }
+            other => other,
+        }
+    }
+
+    async fn read(&self, table: &Table, key: &BlobKey) -> Result<Bytes> {
+        let absent = || RepositoryError::NotFound(format!("the backup {} has no {}", self.id, blob_text(key)));
+        let (pack, number) = table.find(key).ok_or_else(absent)?;
+        let slot = &pack.slots[number];
+        let (window, ahead) = match slot.stored_bytes < LARGE_BYTES {
+            true => held(&self.windows).handle_read(pack, slot.offset),
+            false => (None, None),
+        };
+        if let Some(ahead) = ahead {
+            let (repository, pack) = (self.repository.clone(), pack.clone());
+            // Whoever needs the window reads it again if this fails.
+            tokio::spawn(async move { ahead.bytes(&repository, &pack).await.map(drop) });
+        }
+        let stored = match window {
+            Some(window) => {
+                let start = (slot.range().start - window.range.start) as usize;
+                window.bytes(&self.repository, pack).await?[start..][..slot.stored_bytes as usize].to_vec()
+            }
+            None => self.repository.target().read(&pack.file, slot.range()).await?.into(),
+        };
+        pack.open(number, stored)
+    }
+}

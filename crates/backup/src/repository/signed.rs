@@ -1,0 +1,71 @@
+//! A signed file: a link, a manifest or a KEK file. Integers are little-endian.
+//!
+//! | bytes | content |
+//! | --- | --- |
+//! | 8 | `PLINTHBS` |
+//! | 2 | the format, 1 |
+//! | 32 | the public key |
+//! | 32 | SHA-256 of the file's name |
+//! | 4 | length of the record |
+//! | length | a record (`plinth_protocol::wire`) |
+//! | 64 | Ed25519 signature of all bytes before it |
+
+use super::error::{Damage, Result};
+use super::keys::{Keys, PublicKey};
+use plinth_iam::secret::sha256;
+use plinth_protocol::wire::Wire;
+
+const MAGIC: &[u8; 8] = b"PLINTHBS";
+const HEAD_BYTES: usize = 78;
+const SIGNATURE_BYTES: usize = 64;
+
+/// The format of all files of a repository.
+pub(super) const FORMAT: u16 = 1;
+
+pub(super) const OTHER_KEY: Damage = Damage::Foreign("it was written with another backup key");
+pub(super) const NO_RECORD: Damage = Damage::Corrupt("its record can't be read");
+pub(super) const SEAL_FAILS: Damage = Damage::Corrupt("a seal does not open");
+
+pub(super) fn check_format(bytes: [u8; 2]) -> Result<(), Damage> {
+    match u16::from_le_bytes(bytes) {
+        FORMAT => Ok(()),
+        older @ ..FORMAT => Err(Damage::OlderFormat(older)),
+        newer => Err(Damage::NewerFormat(newer)),
+    }
+}
+
+pub(super) fn sign(keys: &Keys, name: &str, record: &impl Wire) -> Vec<u8> {
+    let record = record.to_wire();
+    let length = (record.len() as u32).to_le_bytes();
+    let mut file =
+        [&MAGIC[..], &FORMAT.to_le_bytes(), &keys.public.0, &sha256(name.as_bytes()), &length, &record].concat();
+    file.extend(keys.sign(&file));
+    file
+}
+
+pub(super) fn open<T: Wire>(key: &PublicKey, name: &str, file: &[u8]) -> Result<T> {
+    check(key, name, file).and_then(|record| T::decode(record).map_err(|_| NO_RECORD)).map_err(|damage| damage.of(name))
+}
+
+fn check<'a>(key: &PublicKey, name: &str, file: &'a [u8]) -> Result<&'a [u8], Damage> {
+    if !file.starts_with(&MAGIC[..file.len().min(MAGIC.len())]) {
+        return Err(Damage::Corrupt("it does not begin like a signed file"));
+    }
+    let head: &[u8; HEAD_BYTES] = file.first_chunk().ok_or(Damage::Truncated)?;
+    check_format([head[8], head[9]])?;
+    let length = u32::from_le_bytes([head[74], head[75], head[76], head[77]]) as usize;
+    if file.len() != HEAD_BYTES + length + SIGNATURE_BYTES {
+        return Err(Damage::Truncated);
+    }
+    let (message, signature) = file.split_at(HEAD_BYTES + length);
+    if head[10..42] != key.0 {
+        return Err(OTHER_KEY);
+    }
+    if !key.verifies(message, signature) {
+        return Err(Damage::Corrupt("its signature is wrong"));
+    }
+    if head[42..74] != sha256(name.as_bytes()) {
+        return Err(Damage::Swapped);
+    }
+    Ok(&message[HEAD_BYTES..])
+}

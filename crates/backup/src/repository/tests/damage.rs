@@ -1,0 +1,186 @@
+//! What a failing or lying target can do to a repository.
+
+use super::*;
+
+/// Returns a repository with two backups, which are on links 2 and 3.
+async fn two_backups() -> World {
+    let world = World::new(None).await;
+    let repository = world.open().await;
+    back_up(&repository, 1, 0..12).await.unwrap();
+    back_up(&repository, 2, 6..18).await.unwrap();
+    world
+}
+
+/// Restores both backups, and verifies them. Returns the damage, on which the two must agree, and must change nothing.
+async fn refusal(world: &World) -> Damage {
+    let before = world.target.files("");
+    let restored = async {
+        let repository = world.try_open().await?;
+        let backups = repository.backups().await?;
+        restore(&repository, &backups[0], 0..12).await?;
+        restore(&repository, &backups[1], 6..18).await
+    };
+    let Err(RepositoryError::Damaged(problem)) = restored.await else { panic!("it is not refused as damaged") };
+    match async { world.try_open().await?.verify(None).await }.await {
+        Ok(verified) => {
+            assert!(verified.problems.contains(&problem) && verified.backups.iter().any(|(_, sound)| !sound))
+        }
+        Err(error) => assert_eq!(error, problem.clone().into()),
+    }
+    assert_eq!(world.target.files(""), before);
+    problem.damage
+}
+
+fn changed(world: &World, name: &str, change: impl FnOnce(&mut Vec<u8>)) -> World {
+    let (fork, mut bytes) = (world.fork(), world.target.files(name)[0].1.to_vec());
+    change(&mut bytes);
+    fork.target.damage(name, Some(bytes.into()));
+    fork
+}
+
+/// Returns the files that are needed: the first link is not.
+fn needed(world: &World) -> Vec<(String, Bytes)> {
+    world.target.files("").into_iter().filter(|(name, _)| *name != chain::name_of(0)).collect()
+}
+
+#[tokio::test]
+async fn a_flipped_bit_or_a_cut_anywhere_is_refused() {
+    let world = two_backups().await;
+    for (name, bytes) in needed(&world) {
+        let step = bytes.len() / 12;
+        for at in (0..bytes.len()).step_by(step).chain([9, 75, bytes.len() - 35, bytes.len() - 1]) {
+            refusal(&changed(&world, &name, |bytes| bytes[at] ^= 4)).await;
+        }
+        for length in [0, 5, bytes.len() / 2, bytes.len() - 1, bytes.len() + 1] {
+            assert_eq!(refusal(&changed(&world, &name, |bytes| bytes.resize(length, 0))).await, Damage::Truncated);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_missing_file_is_refused() {
+    let world = two_backups().await;
+    for (name, _) in needed(&world) {
+        // The machine keeps its note.
+        let fork = World { options: world.options.clone(), ..world.fork() };
+        fork.target.damage(&name, None);
+        let wanted = match chain::number_of(&name) {
+            Some(3) => Damage::Withheld,
+            Some(_) => Damage::Unchained,
+            None => Damage::Missing,
+        };
+        assert_eq!(refusal(&fork).await, wanted, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn swapped_files_and_reordered_blobs_are_refused() {
+    let world = two_backups().await;
+    for folder in ["chain/", "manifests/", "packs/"] {
+        let (fork, files) = (world.fork(), world.target.files(folder));
+        let [.., (one, first), (other, second)] = &files[..] else { panic!("{folder} has two files") };
+        fork.target.damage(one, Some(second.clone()));
+        fork.target.damage(other, Some(first.clone()));
+        assert_eq!(refusal(&fork).await, Damage::Swapped);
+    }
+    let (name, _) = world.target.files("packs/").into_iter().max_by_key(|(_, bytes)| bytes.len()).unwrap();
+    let reordered = changed(&world, &name, |bytes| bytes[..1833].rotate_left(916));
+    assert!(matches!(refusal(&reordered).await, Damage::Corrupt(_)));
+}
+
+#[tokio::test]
+async fn files_of_another_key_or_format_are_refused() {
+    let world = two_backups().await;
+    let foreign = Arc::new(Memory::default());
+    back_up(&Repository::create(foreign.clone(), &key(1)).await.unwrap(), 1, 0..3).await.unwrap();
+    for (name, bytes) in needed(&world) {
+        let (fork, folder) = (world.fork(), name.split_inclusive('/').next().unwrap());
+        fork.target.damage(&name, Some(foreign.files(folder)[0].1.clone()));
+        assert!(matches!(refusal(&fork).await, Damage::Foreign(_)), "{name}");
+        let at = if folder == "packs/" { bytes.len() - 10 } else { 8 };
+        assert_eq!(refusal(&changed(&world, &name, |bytes| bytes[at] = 0)).await, Damage::OlderFormat(0));
+        assert_eq!(refusal(&changed(&world, &name, |bytes| bytes[at] = 2)).await, Damage::NewerFormat(2));
+    }
+}
+
+#[tokio::test]
+async fn an_older_an_empty_a_forked_or_another_repository_is_refused_by_the_note() {
+    let world = World::new(None).await;
+    back_up(&world.open().await, 1, 0..12).await.unwrap();
+    let (older, forked) = (world.fork(), world.fork());
+    back_up(&world.open().await, 2, 6..18).await.unwrap();
+    for mark in [7, 8] {
+        back_up(&forked.open().await, mark, []).await.unwrap();
+    }
+    let shown = |target: Arc<Memory>| World { target, options: world.options.clone(), now_ms: world.now_ms.clone() };
+    for target in [older.target.clone(), Arc::default(), forked.target] {
+        assert_eq!(refusal(&shown(target)).await, Damage::Withheld);
+    }
+    assert!(matches!(refusal(&shown(two_backups().await.target)).await, Damage::Foreign(_)));
+
+    // An operator accepts the older state, and the next backup ends the refusals.
+    let older = shown(older.target);
+    back_up(&older.skipping().await, 3, 0..3).await.unwrap();
+    assert_sound(&older.open().await, 2).await;
+}
+
+#[tokio::test]
+async fn skipping_damage_finds_the_backups_of_lost_links() {
+    let world = two_backups().await;
+    for lost in 1..=3 {
+        let fork = changed(&world, &chain::name_of(lost), |bytes| bytes[90] ^= 1);
+        let repository = fork.skipping().await;
+        let backups = repository.backups().await.unwrap();
+        restore(&repository, &backups[1], 6..18).await.unwrap();
+        repository.prune(&Keep { last: 2, ..Keep::default() }, false).await.unwrap();
+        assert_sound(&fork.open().await, 2).await;
+    }
+}
+
+#[tokio::test]
+async fn locked_rubbish_under_new_names_stops_no_restore_and_no_later_backup() {
+    let world = two_backups().await;
+    let names =
+        [chain::name_of(4), chain::name_of(u64::MAX), pack::name_of(&[0; 16]), format!("{}0", keks::prefix_of(KEK))];
+    for name in names.into_iter().chain(["chain/x".into(), manifest::name_of(1, [0; 16])]) {
+        world.target.overwrite(&name, "pay".into(), u64::MAX);
+    }
+    assert!(world.try_open().await.is_err(), "it may be a newer link that is damaged");
+    let repository = world.skipping().await;
+    restore(&repository, &repository.latest().await.unwrap().unwrap(), 6..18).await.unwrap();
+    back_up(&repository, 3, 0..3).await.unwrap();
+    back_up(&world.open().await, 4, 0..3).await.unwrap();
+    world.open().await.prune(&Keep { last: 3, ..Keep::default() }, false).await.unwrap();
+    assert_sound(&world.open().await, 3).await;
+}
+
+#[tokio::test]
+async fn a_prune_removes_nothing_while_it_cannot_tell_what_a_kept_backup_needs() {
+    let world = two_backups().await;
+    let world = changed(&world, &world.target.files("manifests/")[1].0, |bytes| bytes[90] ^= 1);
+    let before = world.target.files("");
+    assert!(matches!(world.open().await.prune(&Keep::default(), false).await, Err(RepositoryError::Damaged(_))));
+    assert_eq!(world.target.files(""), before);
+    let repository = world.skipping().await;
+    repository.prune(&Keep::default(), false).await.unwrap();
+    restore(&repository, &world.open().await.latest().await.unwrap().unwrap(), 0..12).await.unwrap();
+}
+
+#[tokio::test]
+async fn damage_is_not_copied_or_inherited_and_a_copy_repairs_it() {
+    let (sound, spare) = (World::new(None).await, World::new(None).await.open().await);
+    let manifest = back_up(&sound.open().await, 1, 0..12).await.unwrap();
+    let world = changed(&sound, &sound.target.files("packs/")[0].0, |bytes| bytes[0] ^= 1);
+    let repository = world.open().await;
+    assert!(matches!(repository.copy(manifest.id, &spare).await, Err(RepositoryError::Damaged(_))));
+    assert_eq!(spare.backups().await.unwrap(), []);
+
+    assert_eq!(repository.quarantine(&repository.verify(None).await.unwrap().problems).await.unwrap(), 1);
+    assert!(!repository.writer(Some(&manifest)).await.unwrap().inherit().await.unwrap());
+    assert_eq!(repository.complete_backups().await.unwrap(), []);
+    sound.open().await.copy(manifest.id, &repository).await.unwrap();
+    assert_sound(&repository, 1).await;
+    repository.prune(&Keep::default(), false).await.unwrap();
+    assert!(repository.state().await.unwrap().quarantined.is_empty());
+    assert_eq!(repository.complete_backups().await.unwrap().len(), 1);
+}

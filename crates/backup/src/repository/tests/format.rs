@@ -1,0 +1,79 @@
+//! A whole repository as a golden file: a line for each file, with its name and its bytes.
+
+#[path = "../../../../../tests/format/golden.rs"]
+#[allow(dead_code)]
+mod golden;
+
+use super::chain::{Link, Step};
+use super::keys::Keys;
+use super::pack::{OpenPack, Pack, key_of};
+use super::table::Table;
+use super::*;
+use plinth_iam::secret::sha256;
+use plinth_sigv4::hex;
+
+const PACK: [u8; 16] = [3; 16];
+
+async fn written() -> Vec<(String, Vec<u8>)> {
+    let keys = Keys::new(&key(0));
+    let (mut open, hash) = (OpenPack::default(), sha256(&rows(1)));
+    let rows_id = BlobId::Content(keys.content_id(&hash));
+    open.add(key_of(rows_id), hash, &zstd::bulk::compress(&rows(1), 1).unwrap(), rows(1).len());
+    for (number, bytes) in [(2, b"two"), (1, b"one")] {
+        open.add(key_of(stripe_id(number)), sha256(bytes), bytes, 3);
+    }
+    let (target, name, bytes) = (Memory::default(), pack::name_of(&PACK), open.close(&keys, &PACK, START_MS));
+    target.overwrite(&name, bytes.clone().into(), 0);
+    let pack = Pack::load(&target, &keys, PACK, target.list("").await.unwrap().remove(0)).await.unwrap();
+    let table = Table::new(vec![Arc::new(pack)], None);
+    let (root, selection, contents) = (table.root(), table.selection(), contents(1, rows_id));
+    let (id, parent) = (manifest::id_of(&root, &contents), Some(BackupId([4; 8])));
+    let manifest = Manifest { id, parent, root, created_ms: START_MS, blobs: 3, bytes: 2206, contents, selection };
+    let (manifest_name, kek_name) =
+        (manifest::name_of(1, [5; 16]), format!("{}{}", keks::prefix_of(KEK), hex(&[6; 16])));
+    let manifest_file = manifest.encode(&keys, &manifest_name);
+    let link = |number, previous, step| {
+        let name = chain::name_of(number);
+        (name.clone(), signed::sign(&keys, &name, &Link { repository: [1; 16], previous, time_ms: START_MS, step }))
+    };
+    let first = link(0, [0; 32], Step::Whole(state()));
+    let second = link(1, sha256(&first.1), Step::Add(manifest.summary(manifest_name.clone(), &manifest_file, Some(9))));
+    let kek = keks::encode(&keys, &kek_name, &owner(), &key(100));
+    vec![first, (kek_name, kek), second, (manifest_name, manifest_file), (name, bytes)]
+}
+
+fn state() -> State {
+    State {
+        cluster: Some(ClusterId(1)),
+        backups: Vec::new(),
+        condemned: vec![[7; 16]],
+        quarantined: vec![[8; 16]],
+        forgotten: vec![KekScope::Bucket(BucketId(9))],
+        successor: Some(Successor { cluster: ClusterId(2), name: "next".into(), backup: BackupId([4; 8]), time_ms: 5 }),
+        dismissed: vec![77],
+    }
+}
+
+#[tokio::test]
+async fn the_golden_repository_is_restored() {
+    let found: String = written().await.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
+    let golden = golden::golden("backup_repository.hex", &found);
+    // The other files depend on the version of zstd.
+    assert!(found.lines().take(2).eq(golden.lines().take(2)), "the format has changed");
+    let target = Arc::new(Memory::default());
+    for (name, digits) in golden.lines().map(|line| line.split_once(' ').unwrap()) {
+        let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
+        target.overwrite(name, (0..digits.len()).step_by(2).map(byte).collect(), 0);
+    }
+    let repository = Repository::open(target, &key(0)).await.unwrap();
+    assert_sound(&repository, 1).await;
+    assert_eq!(State { backups: Vec::new(), ..repository.state().await.unwrap() }, state());
+    let manifest = repository.latest().await.unwrap().unwrap();
+    restore(&repository, &manifest, []).await.unwrap();
+    assert_eq!(repository.reader(&manifest).await.unwrap().get(stripe_id(2)).await.unwrap(), "two");
+
+    let leaf = |id, bytes: &[u8]| sha256(&[&[0][..], &key_of(id), &sha256(bytes)].concat());
+    let node = |left: [u8; 32], right: [u8; 32]| sha256(&[&[1][..], &left, &right].concat());
+    let left = node(leaf(manifest.contents.groups[0].rows[0], &rows(1)), leaf(stripe_id(1), b"one"));
+    assert_eq!(manifest.root, node(left, leaf(stripe_id(2), b"two")));
+}

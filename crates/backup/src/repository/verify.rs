@@ -1,0 +1,166 @@
+//! Verifying backups: every byte with the backup key, or the signatures with the public key alone.
+
+use super::chain::{BackupId, Chain, Summary};
+use super::error::{Damage, Problem, Result, judged};
+use super::handle::{Repository, TRIES_MAX, contended, held, read_unnoted_chain};
+use super::keys::PublicKey;
+use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
+use super::pack::{self, PACKS, Pack, PackId, key_of};
+use super::target::{KEKS, Listing, Target, gather};
+use crate::contents::KekName;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Packs that are in memory at once.
+const PACKS_AT_ONCE: usize = 4;
+
+/// What a verification has found.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Verified {
+    /// Each backup, and whether all that it needs is sound.
+    pub backups: Vec<(Summary, bool)>,
+    /// The files that are refused, each once.
+    pub problems: Vec<Problem>,
+    /// Bytes of the packs that were read.
+    pub bytes: u64,
+}
+
+impl Verified {
+    fn add(&mut self, summary: &Summary, problems: Vec<Problem>) {
+        self.backups.push((summary.clone(), problems.is_empty()));
+        for problem in problems {
+            if !self.problems.contains(&problem) {
+                self.problems.push(problem);
+            }
+        }
+    }
+}
+
+/// Verifies the chain and the manifests that it names. Packs can't be checked without the backup key.
+pub async fn verify_signatures(target: &dyn Target, key: &PublicKey) -> Result<Verified> {
+    let chain = read_unnoted_chain(target, key).await?;
+    let listing = target.listing(MANIFESTS).await?;
+    let mut verified = Verified { problems: chain.problems, ..Verified::default() };
+    for summary in &chain.state.backups {
+        let read = judged(manifest::read(target, key, &listing, summary).await)?;
+        verified.add(summary, read.err().into_iter().collect());
+    }
+    Ok(verified)
+}
+
+/// The files that one verification has read: backups share them.
+struct Checked {
+    pack_files: Listing,
+    kek_files: Listing,
+    packs: BTreeMap<PackId, Option<Problem>>,
+    keks: BTreeMap<KekName, Option<Problem>>,
+    bytes: u64,
+}
+
+impl Repository {
+    /// Reads all that one backup needs, or that all do: opens every seal, and recomputes every hash and the Merkle root.
+    pub async fn verify(&self, only: Option<BackupId>) -> Result<Verified> {
+        for _ in 0..TRIES_MAX {
+            let chain = self.chain().await?;
+            let verified = self.verify_once(&chain, only).await?;
+            let misses = verified.problems.iter().any(|problem| problem.damage == Damage::Missing);
+            // A prune may have taken what is missed. A new backup takes nothing.
+            let now = self.state().await?;
+            if !misses || verified.backups.iter().all(|(summary, _)| now.backups.contains(summary)) {
+                return Ok(verified);
+            }
+        }
+        Err(contended())
+    }
+
+    /// Returns the backups whose manifests are sound, and whose packs are listed and not in quarantine. It reads no pack.
+    pub async fn complete_backups(&self) -> Result<Vec<Summary>> {
+        let state = self.state().await?;
+        let listing = self.target().listing(PACKS).await?;
+        let is_there = |id: &PackId| listing.contains_key(&pack::name_of(id)) && !state.quarantined.contains(id);
+        let mut complete = Vec::new();
+        for summaries in state.backups.chunks(MANIFESTS_AT_ONCE) {
+            for (summary, read) in summaries.iter().zip(self.manifests(summaries).await?) {
+                if read.is_ok_and(|manifest| manifest.selection.0.keys().all(is_there)) {
+                    complete.push(summary.clone());
+                }
+            }
+        }
+        Ok(complete)
+    }
+
+    /// Bars the damaged packs among these problems from later backups and copies, which then store their blobs again.
+    pub async fn quarantine(&self, problems: &[Problem]) -> Result<usize> {
+        let packs: BTreeSet<PackId> = problems.iter().filter_map(|problem| pack::id_of(&problem.file)).collect();
+        if packs.is_empty() {
+            return Ok(0);
+        }
+        self.change(|state| {
+            state.quarantined =
+                state.quarantined.iter().chain(&packs).copied().collect::<BTreeSet<_>>().into_iter().collect();
+            Ok(())
+        })
+        .await?;
+        Ok(packs.len())
+    }
+
+    async fn verify_once(&self, chain: &Chain, only: Option<BackupId>) -> Result<Verified> {
+        held(&self.0.packs).clear();
+        let summaries = match only {
+            Some(id) => std::slice::from_ref(chain.state.backup(id)?),
+            None => &chain.state.backups,
+        };
+        let manifests = self.target().listing(MANIFESTS).await?;
+        let (pack_files, kek_files) = (self.target().listing(PACKS).await?, self.target().listing(KEKS).await?);
+        let mut checked = Checked { pack_files, kek_files, packs: BTreeMap::new(), keks: BTreeMap::new(), bytes: 0 };
+        let mut verified = Verified { problems: chain.problems.clone(), ..Verified::default() };
+        for summary in summaries {
+            let problems = match judged(self.manifest(&manifests, summary).await)? {
+                Ok((manifest, _)) => self.check_backup(chain, &manifest, &mut checked).await?,
+                Err(problem) => vec![problem],
+            };
+            verified.add(summary, problems);
+        }
+        Ok(Verified { bytes: checked.bytes, ..verified })
+    }
+
+    async fn check_backup(&self, chain: &Chain, manifest: &Manifest, checked: &mut Checked) -> Result<Vec<Problem>> {
+        let new: Vec<PackId> =
+            manifest.selection.0.keys().filter(|id| !checked.packs.contains_key(*id)).copied().collect();
+        let mut reads = Vec::new();
+        for pack in self.packs(&checked.pack_files, new.clone()).await? {
+            reads.push(async move { judged(self.check_pack(pack).await) });
+        }
+        for (id, read) in new.into_iter().zip(gather(reads, PACKS_AT_ONCE).await?) {
+            checked.bytes += read.as_ref().map_or(0, |bytes| *bytes);
+            checked.packs.insert(id, read.err());
+        }
+        let mut problems: Vec<Problem> =
+            manifest.selection.0.keys().filter_map(|id| checked.packs[id].clone()).collect();
+        match judged(self.table(&checked.pack_files, manifest).await)? {
+            Ok(table) => {
+                let mut named =
+                    manifest.contents.groups.iter().flat_map(|group| group.rows.iter().chain(&group.changes));
+                if !named.all(|id| table.find(&key_of(*id)).is_some()) {
+                    let damage = Damage::Corrupt("it lacks rows that it names");
+                    problems.push(Problem { file: format!("backup {}", manifest.id), damage });
+                }
+            }
+            Err(problem) => problems.push(problem),
+        }
+        for name in &manifest.contents.keks {
+            if !chain.state.forgotten.contains(&name.scope) && !checked.keks.contains_key(name) {
+                checked.keks.insert(*name, judged(self.kek_in(&checked.kek_files, *name).await)?.err());
+            }
+            problems.extend(checked.keks.get(name).cloned().flatten());
+        }
+        Ok(problems)
+    }
+
+    async fn check_pack(&self, pack: Result<Arc<Pack>, Problem>) -> Result<u64> {
+        let pack = pack?;
+        let file = self.target().read(&pack.file, 0..pack.file.bytes).await?;
+        (0..pack.slots.len()).try_for_each(|number| pack.open_checked(number, &file).map(drop))?;
+        Ok(pack.file.bytes)
+    }
+}

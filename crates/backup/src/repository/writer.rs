@@ -1,0 +1,358 @@
+//! Writing a backup: blobs go into packs, several of which are on their way at once; a commit publishes them.
+
+use super::chain::{BackupId, Chain, State, Step, Summary};
+use super::error::{RepositoryError, Result, judged};
+use super::handle::{Repository, TRIES_MAX, contended, held};
+use super::keks::{KekOwner, prefix_of};
+use super::keys::SEAL_BYTES;
+use super::manifest::{self, Manifest};
+use super::pack::{self, BLOB_BYTES_MAX, BlobKey, OpenPack, SLOTS_MAX, blob_text, is_content, key_of};
+use super::table::Table;
+use super::target::Stored;
+use crate::contents::{BlobId, Contents, KekName};
+use bytes::Bytes;
+use plinth_iam::kms::SecretKey;
+use plinth_iam::secret::{draw, sha256};
+use plinth_protocol::StripeId;
+use plinth_protocol::encryption::KekScope;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Arc, Mutex};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
+
+/// Bytes of the open pack and of those on their way. A blob counts with at most half of it.
+const BUDGET_BYTES: usize = 96 << 20;
+/// The largest size at which packs are closed. With the largest blob it must fit into the budget.
+const PACK_BYTES_MAX: usize = 32 << 20;
+
+/// What a writer has done.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Written {
+    /// Blobs that the repository did not have.
+    pub blobs: u64,
+    /// Their bytes, before compression.
+    pub bytes: u64,
+    /// Bytes of the packs that are durable, and of the manifest.
+    pub stored_bytes: u64,
+}
+
+#[derive(Default)]
+struct Work {
+    /// The blobs of the backup.
+    wanted: HashSet<BlobKey>,
+    keks: BTreeMap<KekName, SecretKey>,
+    open: OpenPack,
+    /// The budget that the open pack holds.
+    permit: Option<OwnedSemaphorePermit>,
+    uploads: JoinSet<Result<u64>>,
+    /// Once a pack is lost, nothing succeeds any more.
+    failure: Option<RepositoryError>,
+    written: Written,
+}
+
+impl Work {
+    fn handle_upload(&mut self, ended: Result<Result<u64>, tokio::task::JoinError>) {
+        match ended.unwrap_or_else(|error| Err(RepositoryError::Unavailable(error.to_string()))) {
+            Ok(bytes) => self.written.stored_bytes += bytes,
+            Err(error) => self.failure = self.failure.take().or(Some(error)),
+        }
+    }
+
+    fn check(&mut self) -> Result<()> {
+        while let Some(ended) = self.uploads.try_join_next() {
+            self.handle_upload(ended);
+        }
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+}
+
+/// Makes one backup. It holds exactly the blobs that are put, kept or inherited, and those that its contents name.
+///
+/// Tasks may share a writer. If it is dropped or its process is killed, the next writer has the packs that were complete.
+pub struct Writer {
+    repository: Repository,
+    parent: Option<BackupId>,
+    /// What the repository had at the start.
+    found: Table,
+    forgotten: Vec<KekScope>,
+    budget: Arc<Semaphore>,
+    work: Mutex<Work>,
+}
+
+impl Repository {
+    /// Begins a backup. The parent is only recorded, unless [`Writer::inherit`] is called.
+    pub async fn writer(&self, parent: Option<&Manifest>) -> Result<Writer> {
+        self.writer_for(&self.state().await?, parent.map(|parent| parent.id)).await
+    }
+
+    pub(super) async fn writer_for(&self, state: &State, parent: Option<BackupId>) -> Result<Writer> {
+        let found = Table::new(self.usable_packs(state).await?, None);
+        let keks = self.keks().await?.into_iter().map(|(name, kek)| (name, kek.key)).collect();
+        let (budget, work) = (Arc::new(Semaphore::new(BUDGET_BYTES)), Mutex::new(Work { keks, ..Work::default() }));
+        Ok(Writer { repository: self.clone(), parent, found, forgotten: state.forgotten.clone(), budget, work })
+    }
+
+    /// Writes a manifest for the chain's next link.
+    pub(super) async fn write_manifest(
+        &self,
+        chain: &Chain,
+        manifest: &Manifest,
+        lock_ms: Option<u64>,
+    ) -> Result<(Summary, u64)> {
+        let name = manifest::name_of(chain.next_number(), draw());
+        let file = manifest.encode(&self.0.keys, &name);
+        let written = (manifest.summary(name.clone(), &file, lock_ms), file.len() as u64);
+        self.target().create_small(&name, file, lock_ms.filter(|until_ms| *until_ms > self.now_ms())).await?;
+        Ok(written)
+    }
+}
+
+impl Writer {
+    /// Returns whether a blob need not be put. It belongs to the backup only once it is kept.
+    pub fn has(&self, id: BlobId) -> bool {
+        let key = key_of(id);
+        self.found.find(&key).is_some() || held(&self.work).wanted.contains(&key)
+    }
+
+    /// Makes a blob that is there already part of this backup too.
+    pub fn keep(&self, id: BlobId) -> Result<()> {
+        let key = key_of(id);
+        if self.keep_key(&key) {
+            Ok(())
+        } else {
+            Err(RepositoryError::NotFound(format!("there is no {}", blob_text(&key))))
+        }
+    }
+
+    pub(super) fn keep_key(&self, key: &BlobKey) -> bool {
+        let is_found = self.found.find(key).is_some();
+        let mut work = held(&self.work);
+        if is_found {
+            work.wanted.insert(*key);
+        }
+        is_found || work.wanted.contains(key)
+    }
+
+    /// Keeps all blobs of the parent. Returns false, and keeps none, if it is gone or lacks one: the backup must be a full one.
+    pub async fn inherit(&self) -> Result<bool> {
+        let Some(parent) = self.parent else { return Ok(false) };
+        let reader = match self.repository.reader_of(parent).await {
+            Err(RepositoryError::NotFound(_) | RepositoryError::Damaged(_)) => return Ok(false),
+            other => other?,
+        };
+        let table = reader.table();
+        let is_whole = table.slots().all(|slot| self.found.find(&slot.key).is_some());
+        if is_whole {
+            held(&self.work).wanted.extend(table.slots().map(|slot| slot.key));
+        }
+        Ok(is_whole)
+    }
+
+    /// Adds rows or changes, compressed. Bytes that the repository has are not written again.
+    pub async fn put_content(&self, bytes: Bytes) -> Result<BlobId> {
+        let hash = sha256(&bytes);
+        let id = BlobId::Content(self.repository.0.keys.content_id(&hash));
+        self.put(key_of(id), hash, &bytes).await.map(|()| id)
+    }
+
+    /// Adds a stripe. If the repository has it, that one is kept: a stripe never changes.
+    pub async fn put_stripe(&self, id: StripeId, bytes: Bytes) -> Result<()> {
+        self.put(key_of(BlobId::Stripe(id)), sha256(&bytes), &bytes).await
+    }
+
+    pub(super) async fn put(&self, key: BlobKey, hash: [u8; 32], plain: &[u8]) -> Result<()> {
+        if plain.len() > BLOB_BYTES_MAX {
+            return Err(RepositoryError::Invalid(format!("{} has more than {BLOB_BYTES_MAX} bytes", blob_text(&key))));
+        }
+        if self.keep_key(&key) {
+            return Ok(());
+        }
+        // Stripes are sealed or compressed already.
+        let frame = is_content(&key).then(|| zstd::bulk::compress(plain, 1).expect("the level exists"));
+        let stored = frame.as_deref().filter(|frame| frame.len() < plain.len()).unwrap_or(plain);
+        let share = (stored.len() + SEAL_BYTES).min(BUDGET_BYTES / 2) as u32;
+        let permit = self.budget.clone().acquire_many_owned(share).await.expect("the budget is never closed");
+        let pack_bytes = self.repository.0.options.pack_bytes.min(PACK_BYTES_MAX);
+        let mut work = held(&self.work);
+        work.check()?;
+        if !work.wanted.insert(key) {
+            return Ok(());
+        }
+        if work.open.bytes.len() + stored.len() > pack_bytes || work.open.slots.len() == SLOTS_MAX {
+            self.close_pack(&mut work);
+        }
+        if work.open.slots.is_empty() {
+            // With room for an index. Pages that are not touched cost nothing.
+            work.open.bytes.reserve(pack_bytes.max(stored.len()) + pack_bytes / 8);
+        }
+        work.open.add(key, hash, stored, plain.len());
+        match &mut work.permit {
+            Some(others) => others.merge(permit),
+            none => *none = Some(permit),
+        }
+        work.written.blobs += 1;
+        work.written.bytes += plain.len() as u64;
+        if work.open.bytes.len() >= pack_bytes {
+            self.close_pack(&mut work);
+        }
+        Ok(())
+    }
+
+    fn close_pack(&self, work: &mut Work) {
+        let Some(permit) = work.permit.take() else { return };
+        let (open, repository) = (std::mem::take(&mut work.open), self.repository.clone());
+        work.uploads.spawn(async move {
+            let id = draw();
+            let file = open.close(&repository.0.keys, &id, repository.now_ms());
+            let bytes = file.len() as u64;
+            // If the name is taken, an earlier try has succeeded. The commit reads the index back.
+            repository.target().create(&pack::name_of(&id), file.into(), repository.lock_ms()).await?;
+            drop(permit);
+            Ok(bytes)
+        });
+    }
+
+    /// Returns whether a KEK version need not be put: the repository has it, or has destroyed it.
+    pub fn has_kek(&self, name: KekName) -> bool {
+        self.forgotten.contains(&name.scope) || held(&self.work).keks.contains_key(&name)
+    }
+
+    /// Stores a KEK version, unless it is there or has been destroyed. Another key under a known name is refused.
+    pub async fn put_kek(&self, name: KekName, owner: &KekOwner, key: &SecretKey) -> Result<()> {
+        let is_same = held(&self.work).keks.get(&name).map(|known| known.expose() == key.expose());
+        match is_same {
+            _ if self.forgotten.contains(&name.scope) => Ok(()),
+            Some(true) => Ok(()),
+            Some(false) => Err(RepositoryError::Conflict(format!("{}* holds another key", prefix_of(name)))),
+            None => {
+                self.repository.write_kek(name, owner, key).await?;
+                held(&self.work).keks.insert(name, key.clone());
+                Ok(())
+            }
+        }
+    }
+
+    /// Returns what has been done so far.
+    pub fn written(&self) -> Written {
+        held(&self.work).written
+    }
+
+    /// Makes durable all that has been put. It is no backup yet.
+    pub async fn flush(&self) -> Result<()> {
+        self.close_pack(&mut held(&self.work));
+        while let Some(ended) = std::future::poll_fn(|context| held(&self.work).uploads.poll_join_next(context)).await {
+            held(&self.work).handle_upload(ended);
+        }
+        held(&self.work).check()
+    }
+
+    /// Publishes the backup, once all that it needs is durable and locked. Committing the same again adds nothing.
+    ///
+    /// It fails with `Conflict` if a prune has meanwhile removed a blob that no backup needed; the next writer puts it again.
+    pub async fn commit(&self, contents: Contents) -> Result<Manifest> {
+        self.publish(contents, None).await
+    }
+
+    /// As [`Writer::commit`]; a copy keeps the time of its original, and must have its root.
+    pub(super) async fn publish(&self, contents: Contents, original: Option<&Manifest>) -> Result<Manifest> {
+        for id in contents.groups.iter().flat_map(|group| group.rows.iter().chain(&group.changes)) {
+            self.keep(*id)?;
+        }
+        self.flush().await?;
+        let repository = &self.repository;
+        if original.is_none() {
+            repository.admit(contents.cluster).await?;
+        }
+        for _ in 0..TRIES_MAX {
+            let chain = repository.chain().await?;
+            if original.is_none() {
+                chain.state.check_source(contents.cluster)?;
+            }
+            let published = match self.try_publish(&chain, &contents, original).await {
+                Err(RepositoryError::Conflict(_) | RepositoryError::Damaged(_))
+                    if repository.has_moved(&chain).await? =>
+                {
+                    None
+                }
+                other => other?,
+            };
+            if let Some(manifest) = published {
+                // `forget` may have missed a file that was on its way.
+                let late: Vec<_> =
+                    chain.state.forgotten.iter().filter(|scope| !self.forgotten.contains(scope)).copied().collect();
+                repository.destroy_keks(&late).await?;
+                return Ok(manifest);
+            }
+        }
+        Err(contended())
+    }
+
+    /// Returns the manifest as it would be after this chain, and the files that it needs.
+    async fn assemble(&self, chain: &Chain, contents: &Contents) -> Result<(Manifest, Vec<Stored>)> {
+        let repository = &self.repository;
+        let mut table = Table::new(repository.usable_packs(&chain.state).await?, None);
+        {
+            let work = held(&self.work);
+            table.retain(|key| work.wanted.contains(key));
+            let lost = work.wanted.len() - table.slots().len();
+            if lost > 0 {
+                let text = format!("{lost} blobs of this backup were pruned or damaged meanwhile; run it again");
+                return Err(RepositoryError::Conflict(text));
+            }
+        }
+        let (root, selection) = (table.root(), table.selection());
+        let used = table.packs.iter().filter(|pack| selection.0.contains_key(&pack.id));
+        let mut files: Vec<Stored> = used.map(|pack| pack.file.clone()).collect();
+        files.extend(chain.links.iter().map(|link| link.file.clone()));
+        let keks = repository.keks().await?;
+        for name in contents.keks.iter().filter(|name| !chain.state.forgotten.contains(&name.scope)) {
+            let absent = || RepositoryError::NotFound(format!("there is no {}*", prefix_of(*name)));
+            files.push(keks.get(name).ok_or_else(absent)?.file.clone());
+        }
+        let after_ms = chain.state.backups.last().map_or(0, |newest| newest.created_ms + 1);
+        let manifest = Manifest {
+            id: manifest::id_of(&root, contents),
+            parent: self.parent,
+            root,
+            created_ms: repository.now_ms().max(after_ms),
+            blobs: table.slots().len() as u64,
+            bytes: table.slots().map(|slot| u64::from(slot.plain_bytes)).sum(),
+            contents: contents.clone(),
+            selection,
+        };
+        Ok((manifest, files))
+    }
+
+    async fn try_publish(
+        &self,
+        chain: &Chain,
+        contents: &Contents,
+        original: Option<&Manifest>,
+    ) -> Result<Option<Manifest>> {
+        let repository = &self.repository;
+        let (mut manifest, mut files) = self.assemble(chain, contents).await?;
+        if let Some(original) = original {
+            if original.root != manifest.root {
+                let text = format!("the copy of {} would have another Merkle root", original.id);
+                return Err(RepositoryError::Conflict(text));
+            }
+            manifest.created_ms = original.created_ms;
+        }
+        let mut lock_ms = repository.lock_ms();
+        if let Ok(known) = chain.state.backup(manifest.id) {
+            manifest.created_ms = known.created_ms;
+            if let Ok((same, _)) = judged(repository.one_manifest(known).await)? {
+                manifest.parent = same.parent;
+                if same == manifest && known.lock_ms >= lock_ms && chain.problems.is_empty() {
+                    return Ok(Some(manifest));
+                }
+            }
+            lock_ms = lock_ms.max(known.lock_ms.filter(|until_ms| *until_ms > repository.now_ms()));
+        }
+        let (summary, bytes) = repository.write_manifest(chain, &manifest, lock_ms).await?;
+        held(&self.work).written.stored_bytes += bytes;
+        files.push(repository.one_manifest(&summary).await?.1);
+        repository.lock(files, lock_ms).await?;
+        Ok(repository.append(chain, Step::Add(summary)).await?.map(|_| manifest))
+    }
+}
