@@ -160,6 +160,22 @@ error_codes! {
     NotRecovered: E2025, Conflict;
     /// Core dumps can't be forbidden.
     CoreDumps: E2031, Failed;
+    /// A backup repository does not answer, or fails.
+    RepositoryUnreachable: E2060, Unreachable;
+    /// A repository refuses the credentials.
+    RepositoryDenied: E2061, Denied;
+    /// There is no such repository, or no such backup in it.
+    NoBackup: E2062, NotFound;
+    /// A repository is not as the command expected.
+    RepositoryConflict: E2063, Conflict;
+    /// A target can't do what a repository needs.
+    RepositoryUnfit: E2064, Unsupported;
+    /// A file of a repository is corrupt, truncated, foreign, downgraded, reordered or withheld.
+    BackupRefused: E2065, Problem;
+    /// The backup domain has destroyed a KEK that is needed.
+    KekForgotten: E2066, NotFound;
+    /// The cluster has been restored as another one.
+    ClusterSucceeded: E2067, Conflict;
 }
 
 /// Why a command failed.

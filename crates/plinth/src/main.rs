@@ -1,5 +1,6 @@
 //! `plinth`: one binary for every role, for operators, and for a first try.
 
+mod backup;
 mod census_files;
 mod certificates;
 mod demo;
@@ -75,6 +76,8 @@ enum Action {
     /// The last resort after all metadata nodes are lost. If one is left, see `plinth raft recover`.
     #[command(subcommand)]
     Recover(scan::RecoverCommand),
+    /// Backups: make, check, copy and restore them.
+    Backup(backup::BackupArgs),
     /// Shows the version of this binary.
     Version,
     #[command(flatten)]
@@ -194,6 +197,11 @@ fn dispatch(cli: Cli) -> Result<Option<Report>, Error> {
         Action::Operate(operator::Command::Census(CensusCommand::Compare { stripes, fragments, key_file })) => {
             process::allow_open_files();
             census_files::compare(&stripes, &fragments, key_file.as_deref()).map(Some)
+        }
+        Action::Backup(args) => {
+            process::keep_files_private();
+            process::allow_open_files();
+            runtime(processors())?.block_on(backup::run(args, &environment())).map(Some)
         }
         Action::Version => Ok(Some(version())),
         Action::Operate(crate::operator::Command::Cert(CertCommand::Reissue { config, node, days })) => {

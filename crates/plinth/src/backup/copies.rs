@@ -1,0 +1,142 @@
+//! `plinth backup copy`, and the catalogue of copies.
+//!
+//! The catalogue is not stored: each repository is asked, so it can't claim a copy that is gone.
+
+use super::domain::{Domain, repository_error};
+use super::look::{chosen, merged, summary_value};
+use super::settings::{RepositorySection, invalid};
+use crate::operator::Report;
+use crate::operator::durability::command::time_span;
+use crate::operator::report::table;
+use clap::Args;
+use plinth_backup::repository::{BackupId, Summary};
+use plinth_node::clock;
+use plinth_node::error::{Error, Exit};
+use plinth_node::wording::{bytes_text, time_text};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// What `plinth backup copy` is told.
+#[derive(Debug, Args)]
+pub struct CopyArgs {
+    /// The backup [default: the newest].
+    id: Option<BackupId>,
+    /// All backups.
+    #[arg(long, conflicts_with = "id")]
+    all: bool,
+    /// The repository that gets the copy.
+    #[arg(long, value_name = "NAME")]
+    to: String,
+}
+
+/// What `plinth backup copies` is told.
+#[derive(Debug, Args)]
+pub struct CopiesArgs {
+    /// How old the newest backup that meets 3-2-1 may be.
+    #[arg(long, value_name = "TIME", value_parser = time_span, default_value = "26h")]
+    within: Duration,
+}
+
+pub(super) async fn copy(domain: &Domain, args: &CopyArgs) -> Result<Report, Error> {
+    let section = domain.settings.repository(Some(&args.to))?;
+    if *section == domain.section {
+        return Err(invalid(format!("{} is where the backups come from; name another with --repository", args.to)));
+    }
+    let (from, to) = (domain.repository().await?, domain.open(section).await?);
+    let state = from.state().await.map_err(repository_error)?;
+    let backups = if args.all { &state.backups } else { std::slice::from_ref(chosen(&state, args.id)?) };
+    let (mut rows, mut items) = (Vec::new(), Vec::new());
+    // The newest first: it matters most if the rest fails.
+    for backup in backups.iter().rev() {
+        let copied = from.copy(backup.id, &to).await.map_err(repository_error)?;
+        let (root, bytes) = (plinth_sigv4::hex(&copied.manifest.root), copied.written.stored_bytes);
+        items.push(json!({"id": copied.manifest.id.to_string(), "root": root, "moved_bytes": bytes}));
+        rows.push(vec![copied.manifest.id.to_string(), bytes_text(bytes), root]);
+    }
+    let value = json!({"from": domain.section.name, "to": args.to, "items": items});
+    Ok(Report::done("BackupCopy", value, table(&["BACKUP", "MOVED", "ROOT"], &rows)))
+}
+
+/// Returns what these repositories lack to make 3-2-1. The cluster is the first copy; its medium is not counted.
+fn lacks(holders: &[&RepositorySection]) -> Vec<&'static str> {
+    let media: BTreeSet<&str> = holders.iter().map(|section| section.medium.as_str()).collect();
+    let rules = [
+        (holders.len() + 1 >= 3, "a third copy"),
+        (media.len() >= 2, "a second medium"),
+        (holders.iter().any(|section| section.offsite), "an offsite copy"),
+    ];
+    rules.into_iter().filter(|(holds, _)| !holds).map(|(_, lack)| lack).collect()
+}
+
+async fn backups_of(domain: &Domain, section: &RepositorySection) -> Result<Vec<Summary>, Error> {
+    domain.open(section).await?.complete_backups().await.map_err(repository_error)
+}
+
+pub(super) async fn catalogue(domain: &Domain, args: &CopiesArgs) -> Result<Report, Error> {
+    let mut found: BTreeMap<_, (Summary, Vec<&RepositorySection>)> = BTreeMap::new();
+    let (mut rows, mut repositories, mut errors) = (Vec::new(), Vec::new(), String::new());
+    for section in &domain.settings.repositories {
+        let RepositorySection { name, medium, place, offsite, lock_days, .. } = section;
+        let backups = backups_of(domain, section).await;
+        let (count, error) = (backups.as_ref().ok().map(Vec::len), backups.as_ref().err().map(ToString::to_string));
+        for backup in backups.into_iter().flatten() {
+            found.entry((backup.id, backup.root)).or_insert((backup, Vec::new())).1.push(section);
+        }
+        let cells = [
+            Some(name.clone()),
+            Some(medium.clone()),
+            place.clone(),
+            Some(if *offsite { "yes" } else { "no" }.into()),
+            lock_days.map(|days| format!("{days} d")),
+            count.map(|count| count.to_string()),
+        ];
+        rows.push(cells.map(|cell| cell.unwrap_or_else(|| "-".into())).into());
+        errors.extend(error.iter().map(|error| format!("not counted: {error}\n")));
+        repositories.push(json!({"name": name, "location": section.location(), "medium": medium, "place": place,
+            "offsite": offsite, "lock_days": lock_days, "backups": count, "error": error}));
+    }
+    let mut found: Vec<_> = found.into_values().collect();
+    found.sort_by_key(|(backup, _)| backup.created_ms);
+    let (mut lines, mut items) = (Vec::new(), Vec::new());
+    for (backup, holders) in &found {
+        let (names, lacks) = (holders.iter().map(|section| section.name.as_str()).collect::<Vec<_>>(), lacks(holders));
+        let verdict = if lacks.is_empty() { "met".into() } else { format!("lacks {}", lacks.join(", ")) };
+        lines.push(vec![backup.id.to_string(), time_text(backup.created_ms), names.join(" "), verdict]);
+        items.push(merged(summary_value(backup), json!({"repositories": names, "lacks": lacks})));
+    }
+    let safe = found.iter().rev().find(|(_, holders)| lacks(holders).is_empty()).map(|(backup, _)| backup);
+    let age = |backup: &Summary| Duration::from_millis(clock::wall_clock_ms().saturating_sub(backup.created_ms));
+    let is_met = safe.is_some_and(|backup| age(backup) <= args.within);
+    let verdict = match safe {
+        Some(backup) if is_met => format!("3-2-1 is met by {} of {}.", backup.id, time_text(backup.created_ms)),
+        Some(backup) => format!("3-2-1 is NOT met since {}. See plinth backup copy.", time_text(backup.created_ms)),
+        None => "3-2-1 is NOT met by any backup. See plinth backup init and plinth backup copy.".into(),
+    };
+    let text = format!(
+        "{}{errors}\n{}\n{verdict}",
+        table(&["REPOSITORY", "MEDIUM", "PLACE", "OFFSITE", "LOCK", "BACKUPS"], &rows),
+        table(&["BACKUP", "CREATED", "COPIES IN", "3-2-1"], &lines)
+    );
+    let value = json!({"met": is_met, "met_by": safe.map(|backup| backup.id.to_string()), "repositories": repositories,
+        "items": items});
+    Ok(Report { kind: "BackupCatalogue", value, text, exit: if is_met { Exit::Done } else { Exit::Problem } })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn three_two_one_needs_two_repositories_on_two_media_and_one_offsite() {
+        let section = |medium: &str, offsite| {
+            let (name, medium) = (String::new(), medium.into());
+            RepositorySection { name, medium, place: None, offsite, lock_days: None, folder: None, s3: None }
+        };
+        let (disk, far_disk, tape) = (section("disk", false), section("disk", true), section("tape", false));
+        assert_eq!(lacks(&[&far_disk]), ["a third copy", "a second medium"]);
+        assert_eq!(lacks(&[&disk, &far_disk]), ["a second medium"]);
+        assert_eq!(lacks(&[&disk, &tape]), ["an offsite copy"]);
+        assert!(lacks(&[&far_disk, &tape]).is_empty());
+    }
+}

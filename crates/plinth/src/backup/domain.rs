@@ -1,0 +1,121 @@
+//! A backup domain as its commands meet it: the settings, the key, and the repository that the command line names.
+
+use super::settings::{RepositorySection, Settings, invalid, secret_error};
+use crate::profile::Profile;
+use clap::Args;
+use plinth_backup::repository::{Damage, Folder, Options, Problem, Repository, RepositoryError};
+use plinth_iam::kms::SecretKey;
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::{clock, files};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use zeroize::Zeroizing;
+
+/// What every command of the backup domain is told.
+#[derive(Debug, Clone, Args)]
+pub struct DomainArgs {
+    /// The backup domain's settings [default: backup.toml beside the default profile].
+    #[arg(long, global = true, env = "PLINTH_BACKUP", value_name = "FILE")]
+    pub settings: Option<PathBuf>,
+    /// A repository of the settings [default: the first].
+    #[arg(long, global = true, value_name = "NAME")]
+    pub repository: Option<String>,
+    /// Goes on with what is sound if links or manifests of the repository are refused. The newest backups may be missing.
+    #[arg(long, global = true)]
+    pub skip_damaged: bool,
+}
+
+impl DomainArgs {
+    /// Returns the settings file.
+    pub fn file(&self, environment: &[(String, String)]) -> PathBuf {
+        self.settings.clone().unwrap_or_else(|| Profile::default_file(environment).with_file_name("backup.toml"))
+    }
+
+    /// Reads the settings.
+    pub fn read(&self, environment: &[(String, String)]) -> Result<Settings, Error> {
+        let file = self.file(environment);
+        let text = files::read_text(&file).map_err(|error| {
+            let advice = "name the settings with --settings or PLINTH_BACKUP, or make them with plinth backup init";
+            invalid(format!("{}: {error}; {advice}", file.display()))
+        })?;
+        Settings::parse(&file, &text)
+    }
+}
+
+/// A backup domain.
+pub struct Domain {
+    /// Its settings.
+    pub settings: Settings,
+    /// The repository that the command line names.
+    pub section: RepositorySection,
+    pub(super) key: SecretKey,
+    pub(super) skip_damaged: bool,
+}
+
+/// Reads a backup key: 64 hexadecimal digits, so that it can be kept on paper.
+pub(super) fn read_key(file: &Path) -> Result<SecretKey, Error> {
+    let line = files::read_secret_line(file).map_err(|error| secret_error(file, error))?;
+    let byte = |at| line.get(at..at + 2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+    let bytes = (0..line.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>().map(Zeroizing::new);
+    let bytes = bytes.ok_or_else(|| secret_error(file, "a backup key has 64 hexadecimal digits"))?;
+    SecretKey::new(&bytes).map_err(|error| secret_error(file, error))
+}
+
+impl Domain {
+    /// Reads the settings and the key.
+    pub fn load(args: &DomainArgs, environment: &[(String, String)]) -> Result<Domain, Error> {
+        let settings = args.read(environment)?;
+        let section = settings.repository(args.repository.as_deref())?.clone();
+        Ok(Domain { key: read_key(&settings.key_file)?, settings, section, skip_damaged: args.skip_damaged })
+    }
+
+    /// Opens the repository that the command line names.
+    pub async fn repository(&self) -> Result<Repository, Error> {
+        self.open(&self.section).await
+    }
+
+    /// Opens a repository of the settings.
+    pub async fn open(&self, section: &RepositorySection) -> Result<Repository, Error> {
+        let opened = Repository::open_with(section.target()?, &self.key, self.options(section)).await;
+        opened.map_err(|error| self.opening_error(section, error))
+    }
+
+    pub(super) fn opening_error(&self, section: &RepositorySection, error: RepositoryError) -> Error {
+        let advice = match &error {
+            RepositoryError::Damaged(Problem { damage: Damage::Foreign(_), .. }) => {
+                format!(". Check {} and {}", self.settings.key_file.display(), section.location())
+            }
+            RepositoryError::Damaged(_) if !self.skip_damaged => {
+                ". Use another copy, or go on with what is sound by --skip-damaged".into()
+            }
+            _ => String::new(),
+        };
+        let error = repository_error(error);
+        Error::new(error.code, format!("{}: {}{advice}", section.name, error.text))
+    }
+
+    pub(super) fn options(&self, section: &RepositorySection) -> Options {
+        Options {
+            clock: Arc::new(clock::wall_clock_ms),
+            lock_days: section.lock_days,
+            note: Some(Arc::new(Folder::new(self.settings.state.join("repositories").join(&section.name)))),
+            skip_damaged: self.skip_damaged,
+            ..Options::default()
+        }
+    }
+}
+
+/// Returns a repository's error as operators meet it.
+pub fn repository_error(error: RepositoryError) -> Error {
+    let code = match error {
+        RepositoryError::Unavailable(_) => ErrorCode::RepositoryUnreachable,
+        RepositoryError::Denied(_) => ErrorCode::RepositoryDenied,
+        RepositoryError::NotFound(_) => ErrorCode::NoBackup,
+        RepositoryError::Conflict(_) => ErrorCode::RepositoryConflict,
+        RepositoryError::Invalid(_) => ErrorCode::RepositoryUnfit,
+        RepositoryError::Damaged(_) => ErrorCode::BackupRefused,
+        RepositoryError::Forgotten(_) => ErrorCode::KekForgotten,
+        RepositoryError::Succeeded { .. } => ErrorCode::ClusterSucceeded,
+    };
+    Error::new(code, error.to_string())
+}

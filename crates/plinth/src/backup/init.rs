@@ -1,0 +1,162 @@
+//! `plinth backup init`: the key, the settings and a repository.
+
+use super::domain::{Domain, DomainArgs, read_key};
+use super::settings::{RepositorySection, S3Section, Settings, invalid};
+use crate::operator::Report;
+use clap::Args;
+use plinth_backup::repository::{PublicKey, Repository, RepositoryError};
+use plinth_iam::kms::SecretKey;
+use plinth_node::error::{Error, file_error};
+use plinth_node::files;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use zeroize::Zeroizing;
+
+/// What `plinth backup init` is told.
+#[derive(Debug, Args)]
+pub struct InitArgs {
+    /// The repository is this folder.
+    #[arg(long, required_unless_present = "url", conflicts_with = "url")]
+    folder: Option<PathBuf>,
+    /// The repository is in a bucket of this S3 endpoint: https, or http on loopback.
+    #[arg(long, requires_all = ["bucket", "access_key", "secret_key_file"])]
+    url: Option<String>,
+    /// The bucket, which must exist.
+    #[arg(long, conflicts_with = "folder")]
+    bucket: Option<String>,
+    /// What the names of the repository's files begin with.
+    #[arg(long, conflicts_with = "folder")]
+    prefix: Option<String>,
+    /// The region that signatures name [default: us-east-1].
+    #[arg(long, conflicts_with = "folder")]
+    region: Option<String>,
+    /// The CAs that may sign the endpoint's certificate, PEM.
+    #[arg(long, conflicts_with = "folder", value_name = "FILE")]
+    ca_certificate: Option<PathBuf>,
+    /// The id of the access key.
+    #[arg(long, conflicts_with = "folder", value_name = "ID")]
+    access_key: Option<String>,
+    /// A file with its secret.
+    #[arg(long, conflicts_with = "folder", value_name = "FILE")]
+    secret_key_file: Option<PathBuf>,
+    /// Nobody can delete a backup for so many days. The bucket must have object lock.
+    #[arg(long, conflicts_with = "folder", value_name = "DAYS")]
+    lock_days: Option<u32>,
+    /// What the repository is stored on [default: disk for a folder, s3 for a bucket].
+    #[arg(long)]
+    medium: Option<String>,
+    /// Where it is, as residency rules name places.
+    #[arg(long)]
+    place: Option<String>,
+    /// It would survive the loss of the cluster's building.
+    #[arg(long)]
+    offsite: bool,
+    /// The profile that `plinth backup grant` has written. Only for new settings.
+    #[arg(long, value_name = "FILE")]
+    source: Option<PathBuf>,
+    /// The backup key; it is made if there is none [default: backup.key beside the settings]. Only for new settings.
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+}
+
+fn absolute(path: &Option<PathBuf>) -> Result<Option<PathBuf>, Error> {
+    path.as_ref().map(|path| std::path::absolute(path).map_err(|error| file_error(path, error))).transpose()
+}
+
+fn toml_text(value: &impl serde::Serialize) -> Result<String, Error> {
+    toml::to_string(value).map_err(|error| invalid(format!("the settings can't be written: {error}")))
+}
+
+impl InitArgs {
+    fn section(&self, name: Option<&str>) -> Result<RepositorySection, Error> {
+        let s3 = match &self.url {
+            Some(url) => Some(S3Section {
+                url: url.clone(),
+                bucket: self.bucket.clone().unwrap_or_default(),
+                prefix: self.prefix.clone(),
+                region: self.region.clone(),
+                ca_certificate: absolute(&self.ca_certificate)?,
+                access_key: self.access_key.clone().unwrap_or_default(),
+                secret_key_file: absolute(&self.secret_key_file)?.unwrap_or_default(),
+            }),
+            None => None,
+        };
+        let (usual_name, usual_medium) = if s3.is_some() { ("remote", "s3") } else { ("local", "disk") };
+        Ok(RepositorySection {
+            name: name.unwrap_or(usual_name).into(),
+            medium: self.medium.as_deref().unwrap_or(usual_medium).into(),
+            place: self.place.clone(),
+            offsite: self.offsite,
+            lock_days: self.lock_days,
+            folder: absolute(&self.folder)?,
+            s3,
+        })
+    }
+
+    /// Returns the text of the settings before the repository is added. What an operator has written stays as it is.
+    fn text_before(&self, file: &Path) -> Result<String, Error> {
+        if !files::exists(file) {
+            let key_file = absolute(&self.key_file)?.unwrap_or_else(|| "backup.key".into());
+            let source = absolute(&self.source)?;
+            return toml_text(&Settings { key_file, source, state: "backup-state".into(), repositories: Vec::new() });
+        }
+        if self.source.is_some() || self.key_file.is_some() {
+            return Err(invalid(format!("{} exists: set source and key_file there", file.display())));
+        }
+        files::read_text(file).map_err(|error| file_error(file, error))
+    }
+}
+
+fn write_key(file: &Path, key: &SecretKey) -> Result<(), Error> {
+    let digits = Zeroizing::new(plinth_sigv4::hex(key.expose()));
+    let line = Zeroizing::new([digits.as_bytes(), b"\n"].concat());
+    files::write_secret_once(file, &line).map_err(|error| file_error(file, error))
+}
+
+pub(super) async fn run(
+    named: &DomainArgs,
+    args: &InitArgs,
+    environment: &[(String, String)],
+) -> Result<Report, Error> {
+    let (file, section) = (named.file(environment), args.section(named.repository.as_deref())?);
+    let added = toml_text(&BTreeMap::from([("repository", [&section])]))?;
+    let text = format!("{}\n{added}", args.text_before(&file)?);
+    let settings = Settings::parse(&file, &text)?;
+    let key_file = settings.key_file.clone();
+    // Settings that have lost their key get no new one: their backups need the old one.
+    let is_key_new = !files::exists(&file) && !files::exists(&key_file);
+    let key = if is_key_new { SecretKey::draw() } else { read_key(&key_file)? };
+    let mut domain = Domain { settings, section: section.clone(), key, skip_damaged: named.skip_damaged };
+    let (target, options) = (section.target()?, domain.options(&section));
+    let is_new = match Repository::open_with(target.clone(), &domain.key, options.clone()).await {
+        Ok(_) => false,
+        Err(RepositoryError::NotFound(_)) => true,
+        Err(error) => return Err(domain.opening_error(&section, error)),
+    };
+    if let Some(folder) = file.parent() {
+        files::make_folder(folder).map_err(|error| file_error(folder, error))?;
+    }
+    if is_key_new {
+        // The key comes first: there must be no repository whose key nobody has.
+        write_key(&key_file, &domain.key)?;
+        domain.key = read_key(&key_file)?;
+    }
+    if is_new {
+        let made = Repository::create_with(target, &domain.key, options).await;
+        made.map_err(|error| domain.opening_error(&section, error))?;
+    }
+    files::write_secret(&file, text.as_bytes()).map_err(|error| file_error(&file, error))?;
+    let (public_key, location) = (PublicKey::of(&domain.key).to_string(), section.location());
+    let text = format!(
+        "repository  {} at {location} ({})\nsettings    {}\nbackup key  {}\npublic key  {public_key}\n\n\
+         Keep a copy of the backup key somewhere else, such as on paper in a safe. Without it no backup can be read.",
+        section.name,
+        if is_new { "new" } else { "it was there" },
+        file.display(),
+        key_file.display(),
+    );
+    let value = json!({"repository": section.name, "location": location, "created": is_new, "settings": file,
+        "key_file": key_file, "public_key": public_key});
+    Ok(Report::done("BackupInit", value, text))
+}

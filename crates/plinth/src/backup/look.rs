@@ -1,0 +1,159 @@
+//! `plinth backup list`, `show` and `verify`.
+
+use super::domain::{Domain, DomainArgs, repository_error};
+use crate::operator::Report;
+use crate::operator::report::table;
+use clap::Args;
+use plinth_backup::repository::{BackupId, Folder, PublicKey, State, Summary, Verified, verify_signatures};
+use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::wording::{bytes_text, time_text};
+use plinth_sigv4::hex;
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// What `plinth backup verify` is told.
+#[derive(Debug, Args)]
+pub struct VerifyArgs {
+    /// Only this backup [default: all].
+    #[arg(conflicts_with = "public_key")]
+    id: Option<BackupId>,
+    /// Checks only the signatures of links and manifests, which needs no backup key.
+    #[arg(long, value_name = "HEX", value_parser = public_key)]
+    public_key: Option<PublicKey>,
+    /// With --public-key: a repository's folder, so that no settings are needed either.
+    #[arg(long, requires = "public_key")]
+    folder: Option<PathBuf>,
+}
+
+fn public_key(text: &str) -> Result<PublicKey, &'static str> {
+    PublicKey::parse(text).ok_or("a public key has 64 hexadecimal digits")
+}
+
+/// Returns a backup as scripts read it.
+pub(super) fn summary_value(backup: &Summary) -> Value {
+    json!({"id": backup.id.to_string(), "root": hex(&backup.root), "created": time_text(backup.created_ms),
+        "earliest": time_text(backup.earliest.millis()), "latest": time_text(backup.latest.millis()),
+        "blobs": backup.blobs, "bytes": backup.bytes, "locked_until": backup.lock_ms.map(time_text)})
+}
+
+/// Returns the backup that is named, or the newest one.
+pub(super) fn chosen(state: &State, id: Option<BackupId>) -> Result<&Summary, Error> {
+    let none =
+        || Error::new(ErrorCode::NoBackup, "the repository has no backup yet; make one with plinth backup create");
+    id.map_or_else(|| state.backups.last().ok_or_else(none), |id| state.backup(id).map_err(repository_error))
+}
+
+pub(super) async fn list(domain: &Domain) -> Result<Report, Error> {
+    let repository = domain.repository().await?;
+    let state = repository.state().await.map_err(repository_error)?;
+    let row = |backup: &Summary| {
+        let times = [backup.created_ms, backup.earliest.millis(), backup.latest.millis()].map(time_text);
+        let lock = backup.lock_ms.map_or("-".into(), time_text);
+        [backup.id.to_string()].into_iter().chain(times).chain([bytes_text(backup.bytes), lock]).collect()
+    };
+    let rows: Vec<Vec<String>> = state.backups.iter().map(row).collect();
+    let mut text = table(&["BACKUP", "CREATED", "RESTORES FROM", "TO", "SIZE", "LOCKED UNTIL"], &rows);
+    if let Some(successor) = &state.successor {
+        let (name, at) = (&successor.name, time_text(successor.time_ms));
+        text.push_str(&format!("\nThe cluster was restored as {name} at {at}. It is backed up no more.\n"));
+    }
+    if !state.quarantined.is_empty() {
+        text.push_str(&format!(
+            "\nDamaged packs in quarantine: {}. See plinth backup verify.\n",
+            state.quarantined.len()
+        ));
+    }
+    let successor = state.successor.as_ref().map(|successor| {
+        json!({"cluster": successor.cluster.to_string(), "name": successor.name, "backup": successor.backup.to_string(),
+            "at": time_text(successor.time_ms)})
+    });
+    let value = json!({"repository": domain.section.name, "cluster": state.cluster.map(|cluster| cluster.to_string()),
+        "public_key": repository.public_key().to_string(), "successor": successor,
+        "quarantined_packs": state.quarantined.len(), "items": state.backups.iter().map(summary_value).collect::<Vec<_>>()});
+    Ok(Report::done("BackupList", value, text))
+}
+
+pub(super) async fn show(domain: &Domain, id: Option<BackupId>) -> Result<Report, Error> {
+    let repository = domain.repository().await?;
+    let state = repository.state().await.map_err(repository_error)?;
+    let summary = chosen(&state, id)?;
+    let manifest = repository.backup(summary.id).await.map_err(repository_error)?;
+    let contents = &manifest.contents;
+    let forgotten = contents.keks.iter().filter(|name| state.forgotten.contains(&name.scope)).count();
+    let (parent, signer) = (manifest.parent.map(|parent| parent.to_string()), repository.public_key().to_string());
+    let lines = [
+        ("backup", summary.id.to_string()),
+        ("cluster", format!("{} ({})", contents.cluster_name, contents.cluster)),
+        ("created", time_text(summary.created_ms)),
+        ("after", parent.clone().unwrap_or_else(|| "-".into())),
+        ("restores", format!("{} to {}", time_text(summary.earliest.millis()), time_text(summary.latest.millis()))),
+        ("size", format!("{} in {} blobs and {} packs", bytes_text(summary.bytes), summary.blobs, manifest.packs())),
+        ("keys", format!("{} KEK versions, {forgotten} of them forgotten", contents.keks.len())),
+        ("lacks", format!("{} stripes that the cluster could not read", contents.unreadable.len())),
+        ("locked", summary.lock_ms.map_or("no".into(), |until_ms| format!("until {}", time_text(until_ms)))),
+        ("root", hex(&summary.root)),
+        ("signed by", signer.clone()),
+    ];
+    let text: String = lines.iter().map(|(name, value)| format!("{name:<11}{value}\n")).collect();
+    let more = json!({"repository": domain.section.name, "cluster": contents.cluster.to_string(),
+        "cluster_name": contents.cluster_name, "parent": parent, "packs": manifest.packs(), "groups": contents.groups.len(),
+        "keks": contents.keks.len(), "forgotten_keks": forgotten, "public_key": signer,
+        "unreadable_stripes": contents.unreadable.iter().map(ToString::to_string).collect::<Vec<_>>()});
+    Ok(Report::done("Backup", merged(summary_value(summary), more), text))
+}
+
+/// Returns the fields of two objects.
+pub(super) fn merged(mut value: Value, more: Value) -> Value {
+    if let (Some(fields), Value::Object(more)) = (value.as_object_mut(), more) {
+        fields.extend(more);
+    }
+    value
+}
+
+pub(super) async fn verify(
+    named: &DomainArgs,
+    args: &VerifyArgs,
+    environment: &[(String, String)],
+) -> Result<Report, Error> {
+    if let Some(key) = &args.public_key {
+        let target = match &args.folder {
+            Some(folder) => Arc::new(Folder::new(folder)),
+            None => named.read(environment)?.repository(named.repository.as_deref())?.target()?,
+        };
+        let verified = verify_signatures(&*target, key).await.map_err(repository_error)?;
+        return Ok(verdict(
+            &verified,
+            "signatures",
+            "Only links and manifests were checked; packs need the backup key.",
+        ));
+    }
+    let repository = Domain::load(named, environment)?.repository().await?;
+    let verified = repository.verify(args.id).await.map_err(repository_error)?;
+    let remedy = "Repair them from a sound copy with plinth backup copy --all, or make a new backup.";
+    let end = match repository.quarantine(&verified.problems).await {
+        Ok(0) => format!("Read {}.", bytes_text(verified.bytes)),
+        Ok(packs) => format!("Packs in quarantine: {packs}. {remedy}"),
+        Err(error) => format!("The damaged packs are not in quarantine, so later backups may use them: {error}"),
+    };
+    Ok(verdict(&verified, "everything", &end))
+}
+
+fn verdict(verified: &Verified, checked: &str, end: &str) -> Report {
+    let row = |(backup, is_sound): &(Summary, bool)| {
+        let state = if *is_sound { "SOUND" } else { "DAMAGED" };
+        vec![backup.id.to_string(), time_text(backup.created_ms), state.into(), hex(&backup.root)]
+    };
+    let mut text =
+        table(&["BACKUP", "CREATED", "STATE", "ROOT"], &verified.backups.iter().map(row).collect::<Vec<_>>());
+    text.extend(verified.problems.iter().map(|problem| format!("refused: {problem}\n")));
+    text.push_str(end);
+    let items =
+        verified.backups.iter().map(|(backup, is_sound)| merged(summary_value(backup), json!({"sound": is_sound})));
+    let problems =
+        verified.problems.iter().map(|problem| json!({"file": problem.file, "reason": problem.damage.to_string()}));
+    let value = json!({"checked": checked, "ok": verified.problems.is_empty(), "read_bytes": verified.bytes,
+        "items": items.collect::<Vec<_>>(), "problems": problems.collect::<Vec<_>>()});
+    let exit = if verified.problems.is_empty() { Exit::Done } else { Exit::Problem };
+    Report { kind: "BackupVerification", value, text, exit }
+}

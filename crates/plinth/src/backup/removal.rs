@@ -1,0 +1,202 @@
+//! `plinth backup prune` and `forget`: the two commands that destroy something in a repository.
+
+use super::domain::{Domain, repository_error};
+use super::look::{merged, summary_value};
+use crate::operator::Report;
+use crate::operator::durability::command::time_span;
+use crate::operator::report::table;
+use clap::{ArgGroup, Args, Subcommand};
+use plinth_backup::repository::{Forgotten, Keep, KekOwner, Repository};
+use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::wording::{bytes_text, time_text};
+use plinth_protocol::BucketId;
+use plinth_protocol::encryption::KekScope;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// What `plinth backup prune` is told.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("rule").required(true).multiple(true), group = ArgGroup::new("mode").required(true))]
+pub struct PruneArgs {
+    /// Keeps so many of the newest backups.
+    #[arg(long, group = "rule", value_name = "COUNT")]
+    keep_last: Option<usize>,
+    /// Keeps the backups that are younger, such as 7d.
+    #[arg(long, group = "rule", value_name = "TIME", value_parser = time_span)]
+    keep_within: Option<Duration>,
+    /// Keeps the newest backup of each of so many days that have one.
+    #[arg(long, group = "rule", value_name = "COUNT")]
+    keep_daily: Option<usize>,
+    /// The same for weeks.
+    #[arg(long, group = "rule", value_name = "COUNT")]
+    keep_weekly: Option<usize>,
+    /// The same for months.
+    #[arg(long, group = "rule", value_name = "COUNT")]
+    keep_monthly: Option<usize>,
+    /// Keeps what a backup that runs, or was interrupted, has written in this time.
+    #[arg(long, value_name = "TIME", value_parser = time_span, default_value = "7d")]
+    keep_unfinished: Duration,
+    /// Says what would be dropped, and changes nothing.
+    #[arg(long, group = "mode")]
+    dry_run: bool,
+    /// The name of the repository, typed again.
+    #[arg(long, group = "mode", value_name = "NAME")]
+    confirm: Option<String>,
+}
+
+/// What `plinth backup forget` destroys.
+#[derive(Debug, Subcommand)]
+pub enum ForgetCommand {
+    /// The keys of a bucket, by its name or id. Without --confirm it only tells what would be lost.
+    ///
+    /// Exit 9: object lock keeps a key for now, or a repository can't be reached.
+    ///
+    /// Example: plinth backup forget bucket old-hr --confirm old-hr
+    Bucket(ForgetArgs),
+    /// The keys of all buckets that an account has or had. Without --confirm it only tells what would be lost.
+    Account(ForgetArgs),
+}
+
+/// What `plinth backup forget` is told.
+#[derive(Debug, Args)]
+pub struct ForgetArgs {
+    /// Its name.
+    name: String,
+    /// The name, typed again.
+    #[arg(long, value_name = "NAME")]
+    confirm: Option<String>,
+}
+
+fn check_confirmation(confirm: Option<&str>, name: &str) -> Result<(), Error> {
+    if confirm.is_some_and(|confirm| confirm != name) {
+        return Err(Error::new(ErrorCode::Invalid, format!("--confirm must repeat {name}. Nothing was changed")));
+    }
+    Ok(())
+}
+
+pub(super) async fn prune(domain: &Domain, args: &PruneArgs) -> Result<Report, Error> {
+    check_confirmation(args.confirm.as_deref(), &domain.section.name)?;
+    let keep = Keep {
+        last: args.keep_last.unwrap_or(0),
+        within: args.keep_within.unwrap_or_default(),
+        daily: args.keep_daily.unwrap_or(0),
+        weekly: args.keep_weekly.unwrap_or(0),
+        monthly: args.keep_monthly.unwrap_or(0),
+        unfinished: args.keep_unfinished,
+    };
+    let pruned = domain.repository().await?.prune(&keep, args.dry_run).await.map_err(repository_error)?;
+    let (mut rows, mut items) = (Vec::new(), Vec::new());
+    for (backup, reason) in &pruned.backups {
+        let fate = reason.map_or("DROPPED".into(), |reason| format!("kept: {reason}"));
+        rows.push(vec![backup.id.to_string(), time_text(backup.created_ms), fate]);
+        items.push(merged(summary_value(backup), json!({"kept": reason})));
+    }
+    let (freed, locked) = (bytes_text(pruned.freed_bytes), bytes_text(pruned.locked_bytes));
+    let end = match (args.dry_run, pruned.locked_bytes) {
+        (true, _) => format!("Nothing was changed. Only the dropped backups need {freed}."),
+        (false, 0) => format!("Removed {freed}."),
+        (false, _) => format!("Removed {freed}. Object lock keeps {locked} for a later prune."),
+    };
+    let value = json!({"repository": domain.section.name, "dry_run": args.dry_run, "items": items,
+        "repacked_packs": pruned.repacked, "freed_bytes": pruned.freed_bytes, "locked_bytes": pruned.locked_bytes});
+    Ok(Report::done("BackupPrune", value, format!("{}{end}", table(&["BACKUP", "CREATED", "FATE"], &rows))))
+}
+
+/// Returns the buckets that a command means.
+fn meant(
+    command: &ForgetCommand,
+    mut owners: BTreeMap<BucketId, KekOwner>,
+) -> Result<BTreeMap<BucketId, KekOwner>, Error> {
+    match command {
+        ForgetCommand::Account(args) => owners.retain(|_, owner| owner.account == args.name),
+        ForgetCommand::Bucket(args) => {
+            owners.retain(|id, owner| owner.bucket == args.name || id.to_string() == args.name);
+            if owners.len() > 1 {
+                let ids: Vec<String> =
+                    owners.iter().map(|(id, owner)| format!("{id} (of {})", owner.account)).collect();
+                let text = format!("several buckets have had this name; name one by its id: {}", ids.join(", "));
+                return Err(Error::new(ErrorCode::RepositoryConflict, text));
+            }
+        }
+    }
+    Ok(owners)
+}
+
+fn outcome_text(outcome: &Result<Forgotten, Error>) -> String {
+    match outcome {
+        Ok(Forgotten { destroyed, lock_ms: None, .. }) => format!("destroyed {destroyed} key files"),
+        Ok(Forgotten { locked, lock_ms: Some(until_ms), .. }) => format!(
+            "NOT DESTROYED: object lock keeps {locked} key files until {}; the first prune after that destroys them",
+            time_text(*until_ms)
+        ),
+        Err(error) => format!("NOT DESTROYED: {error}; run this command again"),
+    }
+}
+
+pub(super) async fn forget(domain: &Domain, command: &ForgetCommand) -> Result<Report, Error> {
+    let (ForgetCommand::Bucket(args) | ForgetCommand::Account(args)) = command;
+    check_confirmation(args.confirm.as_deref(), &args.name)?;
+    let mut owners = BTreeMap::new();
+    let mut opened: Vec<Result<Repository, Error>> = Vec::new();
+    for section in &domain.settings.repositories {
+        let open = async {
+            let repository = domain.open(section).await?;
+            owners.extend(repository.kek_owners().await.map_err(repository_error)?);
+            Ok(repository)
+        };
+        opened.push(open.await);
+    }
+    let buckets = meant(command, owners)?;
+    if buckets.is_empty() {
+        let none = Error::new(ErrorCode::NoBackup, format!("no repository has a key of {}", args.name));
+        return Err(opened.into_iter().find_map(Result::err).unwrap_or(none));
+    }
+    let row = |(id, owner): (&BucketId, &KekOwner)| vec![owner.bucket.clone(), owner.account.clone(), id.to_string()];
+    let mut text = table(&["BUCKET", "ACCOUNT", "ID"], &buckets.iter().map(row).collect::<Vec<_>>());
+    let named = buckets
+        .iter()
+        .map(|(id, owner)| json!({"id": id.to_string(), "bucket": owner.bucket, "account": owner.account}));
+    let mut value = json!({"buckets": named.collect::<Vec<_>>(), "dry_run": args.confirm.is_none()});
+    if args.confirm.is_none() {
+        text.push_str(
+            "\nNo backup, also no later one, would restore the objects of these buckets. Nothing was changed.\n",
+        );
+        text.push_str(&format!("To destroy their keys, add: --confirm {}", args.name));
+        return Ok(Report::done("BackupForget", value, text));
+    }
+    let scopes: Vec<KekScope> = buckets.into_keys().map(KekScope::Bucket).collect();
+    let (mut items, mut exit) = (Vec::new(), Exit::Done);
+    for (section, repository) in domain.settings.repositories.iter().zip(opened) {
+        let outcome = async { repository?.forget(&scopes).await.map_err(repository_error) }.await;
+        let done = outcome.as_ref().ok();
+        if done.is_none_or(|done| done.locked > 0) {
+            exit = Exit::Partial;
+        }
+        text.push_str(&format!("\n{}: {}", section.name, outcome_text(&outcome)));
+        items.push(json!({"name": section.name, "destroyed": done.map(|done| done.destroyed),
+            "locked": done.map(|done| done.locked), "locked_until": done.and_then(|done| done.lock_ms).map(time_text),
+            "error": outcome.as_ref().err().map(ToString::to_string)}));
+    }
+    value["repositories"] = items.into();
+    Ok(Report { kind: "BackupForget", value, text, exit })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_that_two_buckets_have_had_means_neither() {
+        let owner = |account: &str, bucket: &str| KekOwner { account: account.into(), bucket: bucket.into() };
+        let owners = [(1, owner("a", "hr")), (2, owner("b", "hr")), (3, owner("a", "sales"))];
+        let ids = |command| {
+            let owners = owners.iter().map(|(id, owner)| (BucketId(*id), owner.clone())).collect();
+            meant(&command, owners).map(|buckets| buckets.into_keys().map(|id| id.0).collect::<Vec<_>>())
+        };
+        let args = |name: &str| ForgetArgs { name: name.into(), confirm: None };
+        assert_eq!(ids(ForgetCommand::Bucket(args("hr"))).unwrap_err().exit(), Exit::Conflict);
+        assert_eq!(ids(ForgetCommand::Bucket(args("0000000000000002"))).unwrap(), [2]);
+        assert_eq!(ids(ForgetCommand::Account(args("a"))).unwrap(), [1, 3]);
+    }
+}

@@ -1,0 +1,193 @@
+//! The settings of a backup domain: one TOML file. Relative paths start at its folder. Secrets are in files of their own.
+
+use plinth_backup::repository::{Bucket, Folder, Target};
+use plinth_node::error::{Error, ErrorCode, file_error};
+use plinth_node::{clock, files};
+use plinth_remote::Remote;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The longest lock, in days. Nobody can shorten one, so a slip of the finger must not make it a century.
+const LOCK_DAYS_MAX: u32 = 3660;
+
+/// The settings.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Settings {
+    /// The backup key: 64 hexadecimal digits.
+    pub key_file: PathBuf,
+    /// The profile that `plinth backup grant` has written at the source.
+    pub source: Option<PathBuf>,
+    /// A folder for what this machine remembers of its repositories.
+    pub state: PathBuf,
+    /// The first one is used unless another is named.
+    #[serde(default, rename = "repository", skip_serializing_if = "Vec::is_empty")]
+    pub repositories: Vec<RepositorySection>,
+}
+
+/// A repository: a folder, or a bucket.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RepositorySection {
+    /// What commands call it.
+    pub name: String,
+    /// What it is stored on, in the operator's words. The catalogue counts the different ones.
+    pub medium: String,
+    /// Where it is, as residency rules name places.
+    pub place: Option<String>,
+    /// It would survive the loss of the cluster's building.
+    #[serde(default)]
+    pub offsite: bool,
+    /// For how many days object lock protects each backup. The bucket must have object lock.
+    pub lock_days: Option<u32>,
+    /// Its folder.
+    pub folder: Option<PathBuf>,
+    /// Its bucket.
+    pub s3: Option<S3Section>,
+}
+
+/// A bucket of another Plinth cluster or of any S3 endpoint.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct S3Section {
+    /// The endpoint: `https`, or `http` on loopback.
+    pub url: String,
+    /// The bucket, which must exist.
+    pub bucket: String,
+    /// What the names of all files begin with.
+    pub prefix: Option<String>,
+    /// The region that signatures name, instead of `us-east-1`.
+    pub region: Option<String>,
+    /// The certificates of the CAs that may sign the endpoint's, PEM. Required for `https`.
+    pub ca_certificate: Option<PathBuf>,
+    /// The id of the access key.
+    pub access_key: String,
+    /// Its secret, as one line.
+    pub secret_key_file: PathBuf,
+}
+
+/// Returns the error for settings that can't be used.
+pub fn invalid(text: impl Into<String>) -> Error {
+    Error::new(ErrorCode::Configuration, text)
+}
+
+impl Settings {
+    /// Reads the text of a settings file, and makes its paths start at that file's folder.
+    pub fn parse(file: &Path, text: &str) -> Result<Settings, Error> {
+        let mut settings: Settings = toml::from_str(text).map_err(|error| {
+            // The line itself is not shown: somebody may have put a secret there.
+            let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
+            invalid(format!("{}:{line}: {}", file.display(), error.message()))
+        })?;
+        let base = file.parent().unwrap_or(Path::new(""));
+        let mut paths = vec![&mut settings.key_file, &mut settings.state];
+        paths.extend(&mut settings.source);
+        for RepositorySection { folder, s3, .. } in &mut settings.repositories {
+            paths.extend(folder);
+            if let Some(S3Section { ca_certificate, secret_key_file, .. }) = s3 {
+                paths.extend(ca_certificate.iter_mut().chain([secret_key_file]));
+            }
+        }
+        paths.into_iter().for_each(|path| *path = base.join(&*path));
+        for (at, section) in settings.repositories.iter().enumerate() {
+            let refuse = |text| invalid(format!("{}: the repository {}: {text}", file.display(), section.name));
+            section.check(&settings.repositories[..at]).map_err(refuse)?;
+        }
+        Ok(settings)
+    }
+
+    /// Returns a repository by its name, or the first one.
+    pub fn repository(&self, name: Option<&str>) -> Result<&RepositorySection, Error> {
+        let found = self.repositories.iter().find(|section| name.is_none_or(|name| section.name == name));
+        found.ok_or_else(|| {
+            let names: Vec<&str> = self.repositories.iter().map(|section| section.name.as_str()).collect();
+            invalid(format!(
+                "the settings have no repository {}; they have [{}]",
+                name.unwrap_or("at all"),
+                names.join(", ")
+            ))
+        })
+    }
+}
+
+impl RepositorySection {
+    fn check(&self, others: &[RepositorySection]) -> Result<(), String> {
+        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+        let rules = [
+            (
+                !self.name.is_empty() && self.name.chars().all(is_plain),
+                "a name has letters, digits, dashes and underlines",
+            ),
+            (others.iter().all(|other| other.name != self.name), "another one has this name"),
+            (self.folder.is_some() != self.s3.is_some(), "it must have either folder or s3"),
+            (others.iter().all(|other| other.location() != self.location()), "another one is at the same location"),
+            (!self.medium.is_empty(), "medium is empty"),
+            (self.lock_days.is_none() || self.s3.is_some(), "a folder has no object lock"),
+            (self.lock_days.is_none_or(|days| (1..=LOCK_DAYS_MAX).contains(&days)), "lock_days must be 1 to 3660"),
+        ];
+        rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, text)| Err(text.into()))
+    }
+
+    /// Returns its folder or its URL.
+    pub fn location(&self) -> String {
+        match (&self.folder, &self.s3) {
+            (_, Some(S3Section { url, bucket, prefix, .. })) => {
+                let whole = format!("{}/{bucket}/{}", url.trim_end_matches('/'), prefix.as_deref().unwrap_or_default());
+                whole.trim_end_matches('/').into()
+            }
+            (folder, None) => folder.iter().flatten().collect::<PathBuf>().display().to_string(),
+        }
+    }
+
+    /// Reads its secrets, and returns where its files lie.
+    pub fn target(&self) -> Result<Arc<dyn Target>, Error> {
+        let Some(s3) = &self.s3 else { return Ok(Arc::new(Folder::new(self.folder.clone().unwrap_or_default()))) };
+        let secret =
+            files::read_secret_line(&s3.secret_key_file).map_err(|error| secret_error(&s3.secret_key_file, error))?;
+        let mut settings = plinth_remote::Settings::new(&s3.url, &s3.access_key, &secret);
+        if let Some(file) = &s3.ca_certificate {
+            settings.ca_pem = Some(files::read_text(file).map_err(|error| file_error(file, error))?);
+        }
+        settings.region = s3.region.clone().unwrap_or(settings.region);
+        let remote = Remote::open(&settings, Arc::new(clock::wall_clock_ms));
+        let remote = remote.map_err(|error| invalid(format!("the repository {}: {error}", self.name)))?;
+        Ok(Arc::new(Bucket::new(remote, &s3.bucket, s3.prefix.as_deref().unwrap_or_default())))
+    }
+}
+
+/// Returns the error for a file with a secret.
+pub fn secret_error(file: &Path, error: impl std::fmt::Display) -> Error {
+    Error::new(ErrorCode::Secrets, format!("{}: {error}", file.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEAD: &str = "key_file = 'backup.key'\nstate = 'state'\n[[repository]]\nname = 'a'\nmedium = 'disk'\n";
+
+    #[test]
+    fn paths_start_at_the_folder_of_the_settings() {
+        let settings = Settings::parse(Path::new("/etc/b/backup.toml"), &format!("{HEAD}folder = 'x/'")).unwrap();
+        assert_eq!(settings.key_file, Path::new("/etc/b/backup.key"));
+        assert_eq!(settings.repository(None).unwrap().location(), "/etc/b/x");
+        assert!(settings.repository(Some("b")).is_err());
+    }
+
+    #[test]
+    fn unknown_keys_and_impossible_repositories_are_refused() {
+        let second = "folder = 'x'\n[[repository]]\nmedium = 'tape'\n";
+        for (rest, reason) in [
+            ("folder = 'x'\nsecret_key = 'canary'".to_owned(), "backup.toml:7: unknown field `secret_key`"),
+            (String::new(), "either folder or s3"),
+            ("folder = 'x'\nlock_days = 3".into(), "no object lock"),
+            (format!("{second}name = 'a'\nfolder = 'y'"), "this name"),
+            (format!("{second}name = 'b'\nfolder = 'x/'"), "same location"),
+            (format!("{second}name = '../b'\nfolder = 'y'"), "letters"),
+        ] {
+            let text = Settings::parse(Path::new("backup.toml"), &format!("{HEAD}{rest}")).unwrap_err().text;
+            assert!(text.contains(reason) && !text.contains("canary"), "{text}");
+        }
+    }
+}
