@@ -160,6 +160,8 @@ error_codes! {
     NotRecovered: E2025, Conflict;
     /// Core dumps can't be forbidden.
     CoreDumps: E2031, Failed;
+    /// The cluster does not know of the last backup in the repository: it has gone back in time.
+    SourceWentBack: E2050, Conflict;
     /// A backup repository does not answer, or fails.
     RepositoryUnreachable: E2060, Unreachable;
     /// A repository refuses the credentials.

@@ -1,17 +1,21 @@
 //! `plinth backup`: the commands of the backup domain, a machine with its own key, settings and repositories.
 
 mod copies;
+mod create;
 pub mod domain;
 mod init;
 mod look;
 mod removal;
 pub mod settings;
 
-use crate::operator::Report;
+use crate::grants;
+use crate::operator::{OutputFormat, Report};
+use crate::profile::Profile;
 use clap::{Args, Subcommand};
 use domain::{Domain, DomainArgs};
 use plinth_backup::repository::BackupId;
-use plinth_node::error::Error;
+use plinth_node::error::{Error, ErrorCode};
+use std::path::PathBuf;
 
 /// The command line of `plinth backup`.
 #[derive(Debug, Args)]
@@ -24,10 +28,24 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
+    /// At the cluster, as its operator: makes the credential of a backup domain, which READS ALL DATA, or of a restore.
+    ///
+    /// Example: plinth backup grant vault --dir vault-grant
+    Grant(grants::GrantArgs),
+    /// At the cluster, as its operator: ends a grant, and revokes its certificates.
+    Revoke(grants::RevokeArgs),
     /// Makes the backup key, the settings and a repository. Run it again to add a repository, or to use one that exists.
     ///
     /// Example: plinth backup init --folder /backups --source grant/profile.toml
     Init(Box<init::InitArgs>),
+    /// Pulls one backup from the cluster: the changes since the last one, or all of it. Exit 9: the cluster has lost stripes.
+    ///
+    /// If it is interrupted, the next one keeps what it has stored.
+    Create(create::CreateArgs),
+    /// Pulls one backup after the other, until SIGTERM or Ctrl-C.
+    ///
+    /// Example: plinth backup schedule --every 60s --full-every 7d
+    Schedule(create::ScheduleArgs),
     /// Lists the backups of a repository, oldest first.
     List,
     /// Shows a backup: what times it restores, its Merkle root and its lock.
@@ -56,10 +74,28 @@ enum BackupCommand {
     Forget(removal::ForgetCommand),
 }
 
+/// The options that every command of `plinth` has.
+pub struct Global {
+    /// The operator's profile, if one is named.
+    pub profile: Option<PathBuf>,
+    /// The command is for the demo.
+    pub demo: bool,
+    /// How answers are printed.
+    pub output: OutputFormat,
+}
+
 /// Carries out a command.
-pub async fn run(args: BackupArgs, environment: &[(String, String)]) -> Result<Report, Error> {
+pub async fn run(args: BackupArgs, global: Global, environment: &[(String, String)]) -> Result<Report, Error> {
     let domain = || Domain::load(&args.domain, environment);
+    let profile = || match global.demo {
+        true => Err(Error::new(ErrorCode::FixedInDemo, "a demo's storage nodes can't be reached from outside")),
+        false => Ok(global.profile.clone().unwrap_or_else(|| Profile::default_file(environment))),
+    };
     match &args.command {
+        BackupCommand::Grant(grant) => grants::grant(&profile()?, grant).await,
+        BackupCommand::Revoke(revoke) => grants::revoke(&profile()?, revoke).await,
+        BackupCommand::Create(create) => create::create(&domain()?, create).await,
+        BackupCommand::Schedule(schedule) => create::schedule(&domain()?, schedule, global.output).await,
         BackupCommand::Init(init) => init::run(&args.domain, init, environment).await,
         BackupCommand::List => look::list(&domain()?).await,
         BackupCommand::Show { id } => look::show(&domain()?, *id).await,

@@ -123,7 +123,7 @@ async fn another_key(profile: &Path) -> Result<(String, Hidden<String>), Error> 
     Ok((text("access_key"), text("secret_key").into()))
 }
 
-async fn wait_for_signal() -> Result<(), Error> {
+pub(crate) async fn wait_for_signal() -> Result<(), Error> {
     let failed = |error: std::io::Error| Error::new(ErrorCode::Start, error.to_string());
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).map_err(failed)?;
     tokio::select! {

@@ -7,7 +7,7 @@ use crate::operator::quota::command::{Limit, size};
 use crate::operator::{OutputFormat, Report, certificates};
 use crate::profile::Profile;
 use clap::Args;
-use plinth_client::Client;
+use plinth_client::{Client, ClientConfig};
 use plinth_node::admission::grant_id;
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::wording::bytes_text;
@@ -21,6 +21,8 @@ use std::time::Duration;
 
 /// By default, a domain may keep deleted data in one part in so many of the disks.
 const HELD_PARTS: u64 = 10;
+/// How long the holder of a grant looks for the cluster: longer than an election.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// What `plinth backup grant` is told.
 #[derive(Debug, Clone, Args)]
@@ -82,17 +84,14 @@ fn default_limits(map: &ClusterMap) -> GrantLimits {
 }
 
 /// Makes a grant under the operator's profile in `file`.
-pub async fn grant(file: &Path, demo: bool, output: OutputFormat, args: &GrantArgs) -> Result<Report, Error> {
-    let session = Session::open(file, demo, output)?;
+pub async fn grant(file: &Path, args: &GrantArgs) -> Result<Report, Error> {
+    let session = Session::open(file, false, OutputFormat::Table)?;
     let done = make(&session.operator, &session.profile, args).await;
     session.close().await;
     done
 }
 
 async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Report, Error> {
-    if operator.demo {
-        return Err(Error::new(ErrorCode::FixedInDemo, "a demo's storage nodes can't be reached from outside"));
-    }
     let (map, name, domain) = (operator.map().await?, &args.name, grant_id(&args.name));
     let grants = operator.client.grants(GROUP_SYSTEM, crate::operator::client::deadline()).await?;
     let known = grants.rows.into_iter().map(|row| row.grant).find(|grant| grant.domain == domain);
@@ -130,8 +129,8 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
 }
 
 /// Ends a grant, and revokes its certificates, under the operator's profile in `file`.
-pub async fn revoke(file: &Path, demo: bool, output: OutputFormat, args: &RevokeArgs) -> Result<Report, Error> {
-    let session = Session::open(file, demo, output)?;
+pub async fn revoke(file: &Path, args: &RevokeArgs) -> Result<Report, Error> {
+    let session = Session::open(file, false, OutputFormat::Table)?;
     let done = end(&session.operator, &args.name).await;
     session.close().await;
     done
@@ -166,7 +165,8 @@ pub async fn connect(file: &Path, role: Role) -> Result<Client, Error> {
         return Err(Error::new(ErrorCode::Secrets, text));
     }
     let Operator { client, link, .. } = &session.operator;
-    let client = Client::connect(client.config().clone(), link.clone()).await?;
+    let config = ClientConfig { connect_timeout: CONNECT_TIME_MAX, ..client.config().clone() };
+    let client = Client::connect(config, link.clone()).await?;
     session.close_with(&client).await;
     Ok(client)
 }

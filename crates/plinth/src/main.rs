@@ -6,7 +6,6 @@ mod certificates;
 mod demo;
 mod env;
 mod fsck;
-#[allow(dead_code)]
 mod grants;
 mod init;
 mod join;
@@ -201,7 +200,8 @@ fn dispatch(cli: Cli) -> Result<Option<Report>, Error> {
         Action::Backup(args) => {
             process::keep_files_private();
             process::allow_open_files();
-            runtime(processors())?.block_on(backup::run(args, &environment())).map(Some)
+            let global = backup::Global { profile: cli.profile, demo: cli.demo, output: cli.output };
+            runtime(processors())?.block_on(backup::run(args, global, &environment())).map(Some)
         }
         Action::Version => Ok(Some(version())),
         Action::Operate(crate::operator::Command::Cert(CertCommand::Reissue { config, node, days })) => {

@@ -1,0 +1,349 @@
+//! The pull: a backup domain copies a cluster into a repository (decision 114).
+//!
+//! ```text
+//! full         mark ─▶ rows ─▶ mark (earliest) ─▶ mark (latest) ─▶ archive ─▶ manifest ─▶ confirm
+//! incremental                                     mark (latest) ─▶ archive ─▶ manifest ─▶ confirm
+//! ```
+//!
+//! The stripes and KEKs that a row names are copied as the row passes by. Until the confirmation the cluster keeps the archive and
+//! all that was deleted, so any step may be the last one. `start` decides between the two, `cuts` where rows are cut into blobs,
+//! and `copier` moves the bytes.
+
+mod copier;
+mod cuts;
+mod start;
+
+use crate::contents::{Changes, Contents, GroupContents};
+use crate::repository::{Manifest, Repository, RepositoryError};
+use copier::Copier;
+use cuts::{Cutter, row_bytes};
+use futures_util::future::try_join_all;
+use plinth_client::Client;
+use plinth_protocol::archive::{ArchiveCommand, ArchiveMark, ArchiveQuery, ConfirmCopy, RowsQuery};
+use plinth_protocol::meta::{Outcome, Query, Reply};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, NodeId};
+use start::{Standing, Start};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// How long a query may take: longer than an election.
+const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
+/// Bytes of rows after which a blob of changes ends.
+const CHANGES_BYTES_MAX: u64 = 1 << 20;
+/// Blobs of changes after which the next backup is a full one, unless the rows have more. A restore replays them all.
+const CHANGE_BLOBS_MAX: usize = 1_000;
+/// Pause before the groups are marked again, while the time of one is behind that of another.
+const MARK_PAUSE: Duration = Duration::from_millis(2);
+
+/// Why there is no new backup.
+#[derive(Debug, thiserror::Error)]
+pub enum PullError {
+    /// The cluster has failed or refused.
+    #[error("{}", .0.text)]
+    Cluster(#[from] Failure),
+    /// The repository has.
+    #[error(transparent)]
+    Repository(#[from] RepositoryError),
+    /// The cluster has gone back in time. Trying again does not help.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// How to back up.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PullOptions {
+    /// Read all rows, even if the changes would do.
+    pub is_full: bool,
+    /// Most bytes a second that are read from the cluster.
+    pub bytes_per_s: Option<u64>,
+}
+
+/// What a backup has done so far.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Rows and changes of rows that were read.
+    pub rows: u64,
+    /// Their bytes. The repository stores only those that it lacks.
+    pub row_bytes: u64,
+    /// Stripes that were copied.
+    pub stripes: u64,
+    /// Their bytes.
+    pub stripe_bytes: u64,
+    /// Bytes of the stripes that rows name and that the repository had already.
+    pub kept_bytes: u64,
+}
+
+/// A backup that is durable.
+#[derive(Debug, Clone)]
+pub struct Pulled {
+    /// Its manifest.
+    pub manifest: Manifest,
+    /// Why it is a full backup, if it is one.
+    pub why_full: Option<String>,
+    /// What it took.
+    pub progress: Progress,
+}
+
+/// Makes one backup, and tells the cluster how that has ended. `client` needs a grant of the role `backup`.
+///
+/// After a failure, the next call keeps what this one has stored.
+pub async fn pull(client: &Client, repository: &Repository, options: PullOptions) -> Result<Pulled, PullError> {
+    pull_with_progress(client, repository, options, &watch::Sender::default()).await
+}
+
+/// As [`pull`], and shows how far it has come.
+pub async fn pull_with_progress(
+    client: &Client,
+    repository: &Repository,
+    options: PullOptions,
+    progress: &watch::Sender<Progress>,
+) -> Result<Pulled, PullError> {
+    let pull = Pull { client, repository, options, progress, groups: client.all_groups() };
+    let pulled = Box::pin(pull.run()).await;
+    let failure = match &pulled {
+        Ok(pulled) => match pulled.manifest.contents.unreadable.len() {
+            0 => None,
+            count => Some(format!("it lacks {count} stripes that the cluster could not read")),
+        },
+        // The source is not to learn where the repository is.
+        Err(PullError::Repository(_)) => Some("its repository has failed, or has refused it".into()),
+        Err(error) => Some(error.to_string()),
+    };
+    if let Err(failure) = client.report_backup(failure.as_deref()).await {
+        tracing::warn!(%failure, "the cluster was not told how the backup has ended");
+    }
+    pulled
+}
+
+fn unexpected(what: &str) -> PullError {
+    Failure::new(FailureKind::Internal, format!("unexpected answer: {what}")).into()
+}
+
+/// One run.
+struct Pull<'a> {
+    client: &'a Client,
+    repository: &'a Repository,
+    options: PullOptions,
+    progress: &'a watch::Sender<Progress>,
+    groups: Vec<GroupId>,
+}
+
+/// A mark of each group.
+struct Marks(Vec<ArchiveMark>);
+
+impl Marks {
+    /// Returns the end of the last whole millisecond that no group has a later entry of. Within a millisecond, the times of two
+    /// groups have no order.
+    fn complete_to(&self) -> HybridTime {
+        let earliest = self.0.iter().map(|mark| mark.time.millis()).min().unwrap_or(0);
+        HybridTime(HybridTime::from_millis(earliest).0.saturating_sub(1))
+    }
+
+    /// Returns a time after all of them.
+    fn all_passed(&self) -> HybridTime {
+        HybridTime::from_millis(self.0.iter().map(|mark| mark.time.millis()).max().unwrap_or(0) + 1)
+    }
+}
+
+impl Pull<'_> {
+    fn domain(&self) -> NodeId {
+        self.client.config().node
+    }
+
+    async fn run(&self) -> Result<Pulled, PullError> {
+        let standings = try_join_all(self.groups.iter().map(|group| self.standing(*group))).await?;
+        self.repository.admit(self.client.map().cluster).await?;
+        let (manifest, why_full) = match self.repository.latest().await? {
+            None => (self.full(None).await?, Some("it is the first backup".into())),
+            Some(last) => match start::decide(&last.contents, &standings) {
+                Start::Refuse(why) => return Err(PullError::Refused(why)),
+                Start::Anew(why) => (self.full(None).await?, Some(why)),
+                Start::Continue => self.go_on(&last).await?,
+            },
+        };
+        self.confirm(&manifest.contents).await?;
+        Ok(Pulled { manifest, why_full, progress: *self.progress.borrow() })
+    }
+
+    /// Makes the backup after one that the archive continues, and says why if it is a full one.
+    async fn go_on(&self, last: &Manifest) -> Result<(Manifest, Option<String>), PullError> {
+        // The run that made it may have been killed before it could.
+        self.confirm(&last.contents).await?;
+        let why = match self.why_full(&last.contents) {
+            Some(why) => why,
+            None => match self.incremental(last, &self.marks_after(last.contents.latest).await?).await? {
+                Some(manifest) => return Ok((manifest, None)),
+                None => "the last backup is damaged",
+            },
+        };
+        Ok((self.full(Some(last)).await?, Some(why.into())))
+    }
+
+    fn why_full(&self, last: &Contents) -> Option<&'static str> {
+        let count = |of: fn(&GroupContents) -> usize| last.groups.iter().map(of).sum::<usize>();
+        match count(|group| group.changes.len()) >= count(|group| group.rows.len()).max(CHANGE_BLOBS_MAX) {
+            _ if self.options.is_full => Some("that was asked for"),
+            true => Some("the changes since the last full backup have become many"),
+            false => None,
+        }
+    }
+
+    async fn standing(&self, group: GroupId) -> Result<Standing, Failure> {
+        let grants = self.client.grants(group, Instant::now() + QUERY_TIME_MAX).await?;
+        let row = grants.rows.into_iter().find(|row| row.grant.domain == self.domain());
+        let absent =
+            || Failure::new(FailureKind::Denied, format!("{group} has no such grant: run plinth backup grant again"));
+        Ok((group, row.ok_or_else(absent)?))
+    }
+
+    async fn marks(&self, command: fn(NodeId) -> ArchiveCommand) -> Result<Marks, PullError> {
+        let mark = async |group| match self.client.change_archive(group, command(self.domain())).await? {
+            Outcome::Marked(mark) => Ok(mark),
+            _ => Err(unexpected("MarkArchive")),
+        };
+        Ok(Marks(try_join_all(self.groups.iter().copied().map(mark)).await?))
+    }
+
+    /// Returns marks up to which the archive is complete beyond this time.
+    async fn marks_after(&self, time: HybridTime) -> Result<Marks, PullError> {
+        let (deadline, mut pause) = (Instant::now() + QUERY_TIME_MAX, MARK_PAUSE);
+        loop {
+            let marks = self.marks(ArchiveCommand::MarkArchive).await?;
+            if marks.complete_to() > time {
+                return Ok(marks);
+            }
+            if Instant::now() >= deadline {
+                let text = "the times of the cluster's groups are far apart; see plinth status";
+                return Err(Failure::new(FailureKind::Unavailable, text).into());
+            }
+            tokio::time::sleep(pause).await;
+            pause *= 2;
+        }
+    }
+
+    async fn confirm(&self, contents: &Contents) -> Result<(), Failure> {
+        let confirm = |of: &GroupContents| {
+            let mark = ArchiveMark { next_entry: of.next_entry, time: contents.latest };
+            self.client
+                .change_archive(of.group, ArchiveCommand::ConfirmCopy(ConfirmCopy { domain: self.domain(), mark }))
+        };
+        try_join_all(contents.groups.iter().map(confirm)).await.map(drop)
+    }
+
+    /// Copies all rows. A backup that the archive continues is extended too, so that no second lies between the two.
+    async fn full(&self, continued: Option<&Manifest>) -> Result<Manifest, PullError> {
+        let begin = if continued.is_some() { ArchiveCommand::MarkArchive } else { ArchiveCommand::FollowArchive };
+        let begin = self.marks(begin).await?;
+        let mut copier = self.copier(None).await?;
+        let mut groups = Vec::new();
+        for (&group, mark) in self.groups.iter().zip(&begin.0) {
+            let mut of = GroupContents { group, rows: Vec::new(), changes: Vec::new(), next_entry: mark.next_entry };
+            self.copy_rows(&mut copier, &mut of).await?;
+            groups.push(of);
+        }
+        let earliest = self.marks(ArchiveCommand::MarkArchive).await?.all_passed();
+        let end = self.marks_after(earliest).await?;
+        let (map, latest) = (self.client.map(), end.complete_to());
+        let (cluster, cluster_name, keks, unreadable) = (map.cluster, map.name.clone(), Vec::new(), Vec::new());
+        let mut contents = Contents { cluster, cluster_name, earliest, latest, groups, keks, unreadable };
+        self.finish(&mut copier, &mut contents, &end).await?;
+        if let Some(last) = continued {
+            self.incremental(last, &end).await?;
+        }
+        copier.commit(contents).await
+    }
+
+    /// Returns nothing if the repository lacks some of the parent.
+    async fn incremental(&self, parent: &Manifest, end: &Marks) -> Result<Option<Manifest>, PullError> {
+        let mut copier = self.copier(Some(parent)).await?;
+        if !copier.writer.inherit().await? || !parent.contents.keks.iter().all(|name| copier.writer.has_kek(*name)) {
+            return Ok(None);
+        }
+        let mut contents = Contents { latest: end.complete_to(), ..parent.contents.clone() };
+        self.finish(&mut copier, &mut contents, end).await?;
+        copier.commit(contents).await.map(Some)
+    }
+
+    async fn copier(&self, parent: Option<&Manifest>) -> Result<Copier<'_>, PullError> {
+        let writer = self.repository.writer(parent).await?;
+        Ok(Copier::new(self.client, writer, parent, self.options.bytes_per_s, self.progress))
+    }
+
+    /// Copies the archive up to the marks, and makes all that was copied durable.
+    async fn finish(&self, copier: &mut Copier<'_>, contents: &mut Contents, end: &Marks) -> Result<(), PullError> {
+        for (of, mark) in contents.groups.iter_mut().zip(&end.0) {
+            self.copy_changes(copier, of, mark.next_entry).await?;
+        }
+        if copier.drain().await? {
+            // Fails if the domain was dropped meanwhile: then those stripes were not lost, but destroyed.
+            self.marks(ArchiveCommand::MarkArchive).await?;
+        }
+        Ok(copier.writer.flush().await?)
+    }
+
+    async fn query(&self, group: GroupId, query: Query) -> Result<Reply, Failure> {
+        self.client.query(group, query, Instant::now() + QUERY_TIME_MAX).await
+    }
+
+    async fn copy_rows(&self, copier: &mut Copier<'_>, of: &mut GroupContents) -> Result<(), PullError> {
+        let (mut cutter, mut after, mut more) = (Cutter::default(), None, true);
+        while more {
+            let Reply::Rows(page) = self.query(of.group, Query::Rows(RowsQuery { after: after.clone() })).await? else {
+                return Err(unexpected("Rows"));
+            };
+            more = page.more;
+            if more && page.rows.is_empty() {
+                return Err(unexpected("Rows, with an empty page"));
+            }
+            for row in page.rows {
+                let place = Some((row.family, row.key.clone()));
+                if place <= after {
+                    return Err(unexpected("Rows, out of order"));
+                }
+                after = place;
+                copier.copy_named(&row).await?;
+                if let Some(rows) = cutter.push(row) {
+                    of.rows.push(copier.writer.put_content(rows.to_bytes()).await?);
+                }
+            }
+        }
+        if let Some(rows) = cutter.finish() {
+            of.rows.push(copier.writer.put_content(rows.to_bytes()).await?);
+        }
+        Ok(())
+    }
+
+    async fn copy_changes(&self, copier: &mut Copier<'_>, of: &mut GroupContents, to: u64) -> Result<(), PullError> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        while of.next_entry < to {
+            let Reply::Archive(page) =
+                self.query(of.group, Query::Archive(ArchiveQuery { from: of.next_entry, to })).await?
+            else {
+                return Err(unexpected("Archive"));
+            };
+            if page.entries.is_empty() {
+                let text = format!("{} has removed its archive meanwhile: the next backup begins anew", of.group);
+                return Err(Failure::new(FailureKind::Conflict, text).into());
+            }
+            for entry in page.entries {
+                if entry.number != of.next_entry || entry.number >= to {
+                    return Err(unexpected("Archive, with a gap"));
+                }
+                for change in &entry.changes {
+                    copier.copy_named(change).await?;
+                    bytes += row_bytes(change);
+                }
+                entries.push(entry);
+                of.next_entry += 1;
+                if bytes >= CHANGES_BYTES_MAX || of.next_entry == to {
+                    let changes = Changes { entries: std::mem::take(&mut entries) };
+                    of.changes.push(copier.writer.put_content(changes.to_bytes()).await?);
+                    bytes = 0;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,90 @@
+//! Whether a backup can go on from the last one: a pure function of that, and of what the groups know of the domain.
+
+use crate::contents::{Contents, GroupContents};
+use plinth_protocol::GroupId;
+use plinth_protocol::archive::GrantRow;
+
+/// What a group knows of the domain.
+pub(super) type Standing = (GroupId, GrantRow);
+
+/// Where a backup starts.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    /// The archive has all changes since the last backup.
+    Continue,
+    /// It has not, for this reason.
+    Anew(String),
+    /// The cluster must not be backed up into this repository, for this reason.
+    Refuse(String),
+}
+
+/// Decides where a backup starts.
+pub(super) fn decide(last: &Contents, groups: &[Standing]) -> Start {
+    // A backup ends before the marks that it has made. Such a cluster would also use ids of stripes a second time.
+    if let Some((group, _)) = groups.iter().find(|(_, row)| row.marked.is_some_and(|marked| marked <= last.latest)) {
+        return Start::Refuse(format!(
+            "{group} does not know of the last backup: the cluster has gone back in time, or another grant has made that \
+             backup. Restore from this repository what is missing, and back up into a new one"
+        ));
+    }
+    if !last.groups.iter().map(|of| of.group).eq(groups.iter().map(|(group, _)| *group)) {
+        return Start::Anew("the cluster has other groups now".into());
+    }
+    let gap = |(of, (group, row)): (&GroupContents, &Standing)| match (row.following, &row.dropped) {
+        (Some(it), _) if it.since <= last.latest && it.next_entry <= of.next_entry => None,
+        (_, Some(dropped)) => Some(format!("{group} has dropped this domain: {}", dropped.reason)),
+        _ => Some(format!("{group} has not kept its archive since the last backup")),
+    };
+    last.groups.iter().zip(groups).find_map(gap).map_or(Start::Continue, Start::Anew)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use plinth_protocol::archive::{ArchiveTotals, Attempts, Following, Grant, GrantLimits};
+    use plinth_protocol::{ClusterId, HybridTime, NodeId, Role};
+
+    /// Decides after a backup up to time 100 and entry 10.
+    fn start(marked: Option<u64>, following: Option<(u64, u64)>) -> Start {
+        let group = GroupContents { group: GroupId(0), rows: vec![], changes: vec![], next_entry: 10 };
+        let last = Contents {
+            cluster: ClusterId(1),
+            cluster_name: "c".into(),
+            earliest: HybridTime(60),
+            latest: HybridTime(100),
+            groups: vec![group],
+            keks: vec![],
+            unreadable: vec![],
+        };
+        let follow = |(since, next_entry)| {
+            let (since, totals) = (HybridTime(since), ArchiveTotals::default());
+            Following { since, next_entry, totals, copied: since }
+        };
+        let row = GrantRow {
+            grant: Grant { domain: NodeId(1), name: "d".into(), role: Role::Backup, limits: GrantLimits::default() },
+            granted: HybridTime(1),
+            following: following.map(follow),
+            marked: marked.map(HybridTime),
+            dropped: None,
+            backups: Attempts::default(),
+            drills: Attempts::default(),
+        };
+        decide(&last, &[(GroupId(0), row)])
+    }
+
+    #[test]
+    fn a_backup_continues_only_an_archive_without_a_gap() {
+        assert_eq!(start(Some(101), Some((50, 10))), Start::Continue);
+        assert_eq!(start(Some(101), Some((50, 3))), Start::Continue, "the last one was not confirmed");
+        for (marked, following) in
+            [(Some(200), Some((50, 11))), (Some(200), Some((150, 10))), (Some(101), None), (None, None)]
+        {
+            assert!(matches!(start(marked, following), Start::Anew(_)), "{following:?}");
+        }
+    }
+
+    #[test]
+    fn an_old_image_of_the_cluster_is_refused() {
+        assert!(matches!(start(Some(90), Some((50, 3))), Start::Refuse(why) if why.contains("back in time")));
+    }
+}

@@ -1,0 +1,174 @@
+//! `plinth backup create` and `schedule`: one backup of the source, or one after the other.
+
+use super::domain::{Domain, repository_error};
+use super::settings::invalid;
+use crate::operator::durability::command::{bytes_a_second, time_span};
+use crate::operator::{OutputFormat, Report};
+use clap::Args;
+use plinth_backup::pull::{Progress, PullError, PullOptions, Pulled, pull_with_progress};
+use plinth_backup::repository::Repository;
+use plinth_client::Client;
+use plinth_node::clock::wall_clock_ms;
+use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::wording::{bytes_text, time_text};
+use plinth_protocol::Role;
+use serde_json::json;
+use std::io::Write;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior};
+
+/// Pause between two lines of progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+/// Longest pause of a schedule after a backup that has failed.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// What `plinth backup create` is told.
+#[derive(Debug, Args)]
+pub struct CreateArgs {
+    /// Read all rows again, instead of the changes since the last backup.
+    #[arg(long)]
+    full: bool,
+    /// Most bytes a second to read from the cluster, such as 100MiB.
+    #[arg(long, value_name = "SIZE", value_parser = bytes_a_second)]
+    rate: Option<u64>,
+}
+
+/// What `plinth backup schedule` is told.
+#[derive(Debug, Args)]
+pub struct ScheduleArgs {
+    /// How often a backup begins.
+    #[arg(long, value_name = "TIME", value_parser = period, default_value = "5m")]
+    every: Duration,
+    /// How often it is a full one.
+    #[arg(long, value_name = "TIME", value_parser = period, default_value = "7d")]
+    full_every: Duration,
+    /// Most bytes a second to read from the cluster, such as 100MiB.
+    #[arg(long, value_name = "SIZE", value_parser = bytes_a_second)]
+    rate: Option<u64>,
+}
+
+fn period(text: &str) -> Result<Duration, &'static str> {
+    let year = Duration::from_secs(366 * 24 * 3600);
+    Some(time_span(text)?).filter(|span| !span.is_zero() && *span <= year).ok_or("wanted a time from 1s to 366d")
+}
+
+fn pull_error(error: PullError) -> Error {
+    match error {
+        PullError::Cluster(failure) => failure.into(),
+        PullError::Repository(error) => repository_error(error),
+        PullError::Refused(why) => Error::new(ErrorCode::SourceWentBack, why),
+    }
+}
+
+async fn connect(domain: &Domain) -> Result<Client, Error> {
+    let absent = || invalid("the settings name no source: set it to the profile that plinth backup grant has written");
+    crate::grants::connect(domain.settings.source.as_ref().ok_or_else(absent)?, Role::Backup).await
+}
+
+/// Opens the repository, or tells the source that there will be no backup.
+async fn open(domain: &Domain, client: &Client) -> Result<Repository, Error> {
+    let opened = domain.repository().await;
+    if let Err(error) = &opened {
+        // The error below says more than this one could.
+        let _ = client.report_backup(Some(&format!("its repository does not open ({})", error.code.text()))).await;
+    }
+    opened
+}
+
+/// Makes one backup.
+pub async fn create(domain: &Domain, args: &CreateArgs) -> Result<Report, Error> {
+    let client = connect(domain).await?;
+    back_up(&client, &open(domain, &client).await?, PullOptions { is_full: args.full, bytes_per_s: args.rate }).await
+}
+
+fn progress_text(done: &Progress) -> String {
+    let [rows, copied, kept] = [done.row_bytes, done.stripe_bytes, done.kept_bytes].map(bytes_text);
+    format!("{} rows ({rows}) read, {} stripes ({copied}) copied, {kept} were there already", done.rows, done.stripes)
+}
+
+async fn back_up(client: &Client, repository: &Repository, options: PullOptions) -> Result<Report, Error> {
+    let (progress, began) = (watch::Sender::default(), Instant::now());
+    let mut pull = std::pin::pin!(pull_with_progress(client, repository, options, &progress));
+    loop {
+        match tokio::time::timeout(PROGRESS_EVERY, &mut pull).await {
+            Ok(pulled) => return Ok(report(&pulled.map_err(pull_error)?, began.elapsed())),
+            Err(_) => eprintln!("backup: {}", progress_text(&progress.borrow())),
+        }
+    }
+}
+
+fn report(pulled: &Pulled, took: Duration) -> Report {
+    let Pulled { manifest, why_full, progress: done } = pulled;
+    let (contents, seconds) = (&manifest.contents, took.as_secs_f64());
+    let (earliest, latest) = (contents.earliest.millis(), contents.latest.millis());
+    let kind = why_full.as_ref().map_or_else(|| "incremental".into(), |why| format!("full: {why}"));
+    let mut text = format!(
+        "Backup {} ({kind}) restores {} to {}.\n{} in {seconds:.1} s.\n",
+        manifest.id,
+        time_text(earliest),
+        time_text(latest),
+        progress_text(done)
+    );
+    let lost = contents.unreadable.len();
+    if lost > 0 {
+        text.push_str(&format!("It LACKS {lost} stripes that the cluster has lost: plinth repair queue --below 0\n"));
+    }
+    let value = json!({"id": manifest.id.to_string(), "root": plinth_sigv4::hex(&manifest.root), "full": why_full.is_some(),
+        "why_full": why_full, "earliest_ms": earliest, "latest_ms": latest, "rows": done.rows, "row_bytes": done.row_bytes,
+        "stripes": done.stripes, "stripe_bytes": done.stripe_bytes, "kept_bytes": done.kept_bytes, "lost_stripes": lost,
+        "seconds": seconds});
+    Report { exit: if lost > 0 { Exit::Partial } else { Exit::Done }, ..Report::done("BackupCreated", value, text) }
+}
+
+/// Prints what one turn of a schedule has come to.
+fn print(outcome: &Result<Report, Error>, output: OutputFormat) {
+    // A reader that has gone is no reason to stop backing up.
+    let _ = match (outcome, output) {
+        (Ok(report), OutputFormat::Table) => write!(std::io::stdout(), "{}", report.render(output)),
+        (Ok(report), OutputFormat::Json) => writeln!(std::io::stdout(), "{}", report.json_line()),
+        (Err(error), OutputFormat::Json) => writeln!(std::io::stderr(), "{}", error.to_json()),
+        (Err(error), _) => writeln!(std::io::stderr(), "{}", crate::operator::report::harmless(&error.to_string())),
+    };
+}
+
+/// Backs up until SIGTERM or Ctrl-C, or until a failure that no later try can mend.
+pub async fn schedule(domain: &Domain, args: &ScheduleArgs, output: OutputFormat) -> Result<Report, Error> {
+    tokio::select! {
+        error = keep_backing_up(domain, args, output) => Err(error),
+        signal = crate::demo::wait_for_signal() => signal.map(|()| Report::printed(Exit::Done)),
+    }
+}
+
+async fn keep_backing_up(domain: &Domain, args: &ScheduleArgs, output: OutputFormat) -> Error {
+    let (mut turns, mut repository) = (tokio::time::interval(args.every), None);
+    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        turns.tick().await;
+        let outcome = take_turn(domain, args, &mut repository).await;
+        match outcome {
+            Err(error) if is_final(&error) => return error,
+            Err(_) => turns.reset_after(args.every.min(RETRY_PAUSE_MAX)),
+            Ok(_) => {}
+        }
+        print(&outcome, output);
+    }
+}
+
+fn is_final(error: &Error) -> bool {
+    error.exit() == Exit::Usage || matches!(error.code, ErrorCode::SourceWentBack | ErrorCode::ClusterSucceeded)
+}
+
+/// It connects anew each time, and so uses a certificate that was renewed. The repository stays open: it remembers its packs.
+async fn take_turn(domain: &Domain, args: &ScheduleArgs, repository: &mut Option<Repository>) -> Result<Report, Error> {
+    let client = connect(domain).await?;
+    let repository = match repository {
+        Some(open) => open,
+        None => repository.insert(open(domain, &client).await?),
+    };
+    // If this fails, so does the pull, which tells the source.
+    let backups = repository.state().await.map(|state| state.backups).unwrap_or_default();
+    let age_ms = backups.last().map_or(0, |newest| wall_clock_ms().saturating_sub(newest.earliest.millis()));
+    let is_full = u128::from(age_ms) >= args.full_every.as_millis();
+    back_up(&client, repository, PullOptions { is_full, bytes_per_s: args.rate }).await
+}
