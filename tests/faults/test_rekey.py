@@ -97,6 +97,8 @@ class TestRekey:
                 s3.request(method, f"/doomed/{name}")
             assert (refused.value.status, refused.value.code) == (403, "AccessDenied")
         assert s3.keys("doomed") == ["large", "small"]
+        job = cluster.command("job", "start", "encrypt", "--bucket", "doomed", "--new-keys")["id"]
+        until("the job leaves the bucket out", lambda: state(cluster, "job", job) == "done")
         for name in ("large", "small"):
             s3.delete("doomed", name)
         s3.request("DELETE", "/doomed")

@@ -57,7 +57,8 @@ const ACCESS_KEY_CHARACTERS_MAX: usize = 64;
 const KEY_HASH_BYTES: usize = 8;
 
 impl KeyLogging {
-    fn name(self, key: &str) -> String {
+    /// Returns what stands in the log for an object's key.
+    pub fn name(self, key: &str) -> String {
         match self {
             KeyLogging::Full => key.to_owned(),
             KeyLogging::Hash => {

@@ -8,7 +8,7 @@ use crate::tour::{self, Stop};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
 use plinth_client::{Client, Resealing};
-use plinth_protocol::encryption::Encryption;
+use plinth_protocol::encryption::{Encryption, KekScope};
 use plinth_protocol::meta::{JobKind, LIST_ENTRIES_MAX, UploadsQuery};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::reseal::{EncryptCursor, EncryptPlace};
@@ -42,6 +42,7 @@ impl Worker for EncryptWorker {
         Box::pin(async move {
             let mut cursor = cursor.map_or(Ok(EncryptCursor::default()), |bytes| EncryptCursor::decode(&bytes))?;
             let has_more = match tour::bucket(client, None, &mut cursor.tour).await? {
+                Some(Stop::At(bucket)) if cursor.is_for_all && is_shredded(client, &bucket).await => false,
                 Some(Stop::At(bucket)) => {
                     let pass = Pass { client, bucket: &bucket, progress, due: Mutex::new(Instant::now()) };
                     let page = match cursor.place.is_at_versions {
@@ -69,8 +70,14 @@ impl Worker for EncryptWorker {
     }
 }
 
+/// Returns whether the KEK of a bucket is destroyed: nothing in it can be read, and nothing needs a new key.
+async fn is_shredded(client: &Client, bucket: &BucketRow) -> bool {
+    client.kek(KekScope::Bucket(bucket.bucket), None).await.is_err_and(|failure| failure.kind == FailureKind::Denied)
+}
+
 fn result(cursor: &EncryptCursor) -> String {
-    let mut text = format!("{} objects encrypted under new keys", cursor.sealed);
+    let mut text =
+        format!("{} objects encrypted{}", cursor.sealed, if cursor.is_for_all { " under new keys" } else { "" });
     if cursor.of_customers > 0 {
         text += &format!("; {} of SSE-C were left: only their owners can copy them", cursor.of_customers);
     }

@@ -10,6 +10,7 @@ mod repeats;
 
 use crate::config::{Config, LogFormat};
 use levels::filter;
+use plinth_gateway::KeyLogging;
 use repeats::{Kind, Repeats};
 use serde_json::Value;
 use std::borrow::Cow;
@@ -31,21 +32,21 @@ pub fn start_node(config: &Config) -> Result<(), String> {
     let mut roles: Vec<String> =
         config.node.roles.iter().map(|&role| plinth_protocol::Role::from(role).to_string()).collect();
     roles.sort();
-    let lines = Lines { form: Form::Json { node: config.node.name.clone(), role: roles.join("+") } };
-    match config.log.format {
-        LogFormat::Json => {
-            let registry = tracing_subscriber::registry().with(filter(&config.log.level)?);
-            let lines = layer().with_writer(std::io::stderr).event_format(lines);
-            registry.with(lines).try_init().map_err(|error| format!("logging: {error}"))
-        }
-        LogFormat::Text => start_text(&config.log.level),
-    }
+    let form = match config.log.format {
+        LogFormat::Json => Form::Json { node: config.node.name.clone(), role: roles.join("+") },
+        LogFormat::Text => Form::Text,
+    };
+    start(&config.log.level, Lines { form, keys: config.log.keys.into() })
 }
 
 /// Starts logs for people on standard error; the first call in a process wins.
 pub fn start_text(level: &str) -> Result<(), String> {
+    start(level, Lines { form: Form::Text, keys: KeyLogging::Hash })
+}
+
+fn start(level: &str, lines: Lines) -> Result<(), String> {
     let registry = tracing_subscriber::registry().with(filter(level)?);
-    let lines = layer().with_writer(std::io::stderr).event_format(Lines { form: Form::Text });
+    let lines = layer().with_writer(std::io::stderr).event_format(lines);
     registry.with(lines).try_init().map_err(|error| format!("logging: {error}"))
 }
 
@@ -104,6 +105,8 @@ enum Form {
 /// Makes lines of events, and holds those that repeat others.
 struct Lines {
     form: Form,
+    /// How the field `key` is shown. The gateway does that itself in the lines of requests.
+    keys: KeyLogging,
 }
 
 /// An event's fields, in the order in which they were given.
@@ -147,6 +150,12 @@ impl Fields {
             if let Value::String(text) = value {
                 *text = names::in_place_of_ids(std::mem::take(text));
             }
+        }
+    }
+
+    fn name_keys(&mut self, keys: KeyLogging) {
+        for (_, value) in self.others.iter_mut().filter(|(name, _)| name == "key") {
+            *value = keys.name(value.as_str().unwrap_or_default()).into();
         }
     }
 
@@ -237,6 +246,7 @@ where
         if fields.is_of_a_request() {
             return writer.write_str(&self.form.line(event, &fields));
         }
+        fields.name_keys(self.keys);
         let line = self.form.line(event, &fields);
         let kind = Kind { callsite: event.metadata().callsite(), subject: fields.subject() };
         let now = tokio::time::Instant::now();
@@ -266,7 +276,7 @@ mod tests {
     fn a_line_says_when_who_and_what() {
         let page = Page::default();
         let form = Form::Json { node: "g1".into(), role: "gateway".into() };
-        let (lines, writer) = (Lines { form }, page.clone());
+        let (lines, writer) = (Lines { form, keys: KeyLogging::Hash }, page.clone());
         let subscriber =
             tracing_subscriber::registry().with(layer().with_writer(move || writer.clone()).event_format(lines));
         tracing::subscriber::with_default(subscriber, || {
@@ -286,7 +296,7 @@ mod tests {
     fn page_of(form: Form, say: impl FnOnce()) -> Vec<String> {
         let page = Page::default();
         let writer = page.clone();
-        let layer = layer().with_writer(move || writer.clone()).event_format(Lines { form });
+        let layer = layer().with_writer(move || writer.clone()).event_format(Lines { form, keys: KeyLogging::Hash });
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), say);
         let text = String::from_utf8(page.0.lock().unwrap().clone()).unwrap();
         text.lines().map(str::to_string).collect()
@@ -309,6 +319,12 @@ mod tests {
         let counted = with_count(lines[0].as_str(), 399);
         assert_eq!(serde_json::from_str::<Value>(&counted).unwrap()["repeated"], 399, "{counted}");
         assert_eq!(with_count("text\n", 3), "text repeated=3\n");
+    }
+
+    #[test]
+    fn keys_of_objects_are_shown_as_the_setting_says_in_every_line() {
+        let lines = page_of(json(), || tracing::warn!(event = "read_cut", key = "abc", "a line with a key"));
+        assert_eq!(serde_json::from_str::<Value>(&lines[0]).unwrap()["key"], "ba7816bf8f01cfea");
     }
 
     #[test]

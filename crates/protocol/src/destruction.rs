@@ -210,7 +210,7 @@ impl Survey {
             [(locked, "versions under a retention or a legal hold"), (in_clear, "unencrypted versions or parts")];
         let found: Vec<String> =
             found.iter().filter(|it| it.0 > 0).map(|(count, what)| format!("{what}: {count}")).collect();
-        (!found.is_empty()).then(|| format!("{bucket} has {}; one is {example}", found.join("; ")))
+        (!found.is_empty()).then(|| format!("{bucket} has {}; one is {example:?}", found.join("; ")))
     }
 }
 

@@ -357,7 +357,7 @@ async fn a_lock_from_the_waiting_time_saves_all_buckets_of_a_shred() {
     test.hold(locked, version, LegalHold::On).await;
     test.lift().await;
     let job = test.ended(job).await;
-    assert_eq!(job.result.unwrap(), "locked has versions under a retention or a legal hold: 1; one is a");
+    assert_eq!(job.result.unwrap(), "locked has versions under a retention or a legal hold: 1; one is \"a\"");
     for bucket in [plain, locked] {
         assert_eq!(test.read(bucket, "a", None).await, Ok(()));
         test.put(bucket, "thawed").await;

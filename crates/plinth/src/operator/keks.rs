@@ -98,7 +98,8 @@ async fn veto(
 
 async fn lift(operator: &Operator, name: &str, file: &Path) -> Result<Report, Error> {
     let secret = <[u8; 32]>::try_from(files::read_secret(file).map_err(|error| file_error(file, error))?);
-    let secret = secret.map_err(|_| Error::new(ErrorCode::Invalid, format!("{} is no veto's", file.display())))?;
+    let other = || Error::new(ErrorCode::Invalid, format!("{} does not hold the secret of a veto", file.display()));
+    let secret = secret.map_err(|_| other())?;
     operator.change(KeyCommand::LiftVeto(LiftVeto { name: name.into(), secret: secret.into() }).into()).await?;
     Ok(Report::done("VetoChange", json!({"name": name, "stands": false}), "The veto is lifted."))
 }
@@ -163,8 +164,9 @@ fn ring_line(ring: &KekRing, state: &Destructions, now_ms: u64) -> Line {
     let first = ring.versions.first().and_then(|first| Some((first.number, due(first.number)?)));
     let destruction = match (ring.shred, first, &obstacle) {
         _ if ring.has_condemned() => "under way".into(),
-        _ if ring.is_destroyed() => "done".into(),
+        // Until the shred has ended, gateways may have the KEK on loan.
         (Some(job), _, _) => format!("shred {job}"),
+        _ if ring.is_destroyed() => "done".into(),
         (None, Some((number, _)), Some(obstacle)) => format!("version {number} is held by {obstacle}"),
         (None, Some((number, date)), None) => format!("version {number} after {date}"),
         (None, None, _) => "-".into(),

@@ -29,6 +29,6 @@ pub async fn rekey(operator: &Operator) -> Result<Report, Error> {
     let AdminReply::Rewrapped(keys) = operator.ask_leader(AdminRequest::RewrapSecrets).await? else {
         return Err(unexpected_answer());
     };
-    let text = format!("The secrets of {keys} keys are under version {version} now. Older versions are retired.");
+    let text = format!("Secrets that are under version {version} now: {keys}. Older versions are retired.");
     Ok(Report::done("SecretsRekey", json!({"version": version, "keys": keys}), text))
 }

@@ -185,12 +185,12 @@ async fn what_is_in_clear_stays_readable_and_a_job_encrypts_it() {
     let before = seen(&server).await;
     assert!(before[2].1 == [content(5 << 20), b"new".to_vec()].concat());
 
-    assert_eq!(encrypt(&server, false, false).await, "6 objects encrypted under new keys");
+    assert_eq!(encrypt(&server, false, false).await, "6 objects encrypted");
     let keys = ["empty", "inline", "mixed", "striped", "versions"];
     let deks = rows.deks(&keys).await;
     assert!(rows.view("versions", Some(VersionId::NULL)).await.row.encryption.is_some());
     assert!(!rows.parts("open", open).await[0].body.is_sealed_with(None));
-    assert_eq!(encrypt(&server, false, false).await, "0 objects encrypted under new keys");
+    assert_eq!(encrypt(&server, false, false).await, "0 objects encrypted");
     assert!(seen(&server).await == before && rows.deks(&keys).await == deks);
 
     // Each step is done twice, as after a kill.
