@@ -36,12 +36,16 @@ impl Seconds {
     }
 
     fn format(self, form: StaticFormatDescription) -> String {
-        self.date_time().format(form).expect("the form asks for date and time alone")
+        let mut out = Vec::with_capacity(32);
+        self.date_time().format_into(&mut out, form).expect("the form asks for date and time alone");
+        String::from_utf8(out).expect("a date is ASCII")
     }
 
     /// Writes `Wed, 21 Oct 2015 07:28:00 GMT` (RFC 9110, IMF-fixdate).
     pub fn header(self) -> http::HeaderValue {
-        http::HeaderValue::try_from(self.http()).expect("a date is a valid header value")
+        let mut out = [0; 29];
+        self.date_time().format_into(&mut &mut out[..], HTTP).expect("the form has 29 bytes");
+        http::HeaderValue::from_bytes(&out).expect("a date is a valid header value")
     }
 
     /// Writes the same as text.

@@ -213,10 +213,14 @@ impl http_body::Body for Body {
     }
 }
 
+/// Headers that most answers stay within.
+const HEADERS_USUAL: usize = 12;
+
 /// Makes an answer without a body.
 pub fn empty(status: StatusCode) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
+    response.headers_mut().reserve(HEADERS_USUAL);
     response
 }
 

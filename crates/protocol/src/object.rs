@@ -49,9 +49,7 @@ record! {
 impl fmt::Display for Etag {
     /// Writes the tag without quotes, `-N` after it for multipart objects.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for byte in self.md5 {
-            write!(f, "{byte:02x}")?;
-        }
+        write!(f, "{:032x}", u128::from_be_bytes(self.md5))?;
         match self.parts {
             Some(parts) => write!(f, "-{parts}"),
             None => Ok(()),

@@ -76,7 +76,7 @@ pub trait Wire: Sized {
 
     /// Returns the value's bytes in a vector of their own.
     fn to_wire(&self) -> Vec<u8> {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(MESSAGE_BYTES_USUAL);
         self.encode(&mut out);
         out
     }
@@ -86,6 +86,11 @@ pub trait Wire: Sized {
         Bytes::from(self.to_wire())
     }
 }
+
+/// Bytes that most messages fit into, bodies apart.
+pub const MESSAGE_BYTES_USUAL: usize = 192;
+/// Longest varint in bytes.
+const VARINT_BYTES_MAX: usize = 10;
 
 /// A record: a run of tagged fields.
 pub trait Record: Wire {
@@ -149,9 +154,14 @@ pub fn encode_counted<T: Wire>(value: &T, out: &mut Vec<u8>) {
     if length < 0x80 {
         out[start] = length as u8;
     } else {
-        let mut prefix = Vec::with_capacity(5);
-        encode_varint(length as u64, &mut prefix);
-        out.splice(start..start + 1, prefix);
+        // The length is written behind the value and then exchanged with it: that needs no second vector.
+        let (end, mut prefix) = (out.len(), [0; VARINT_BYTES_MAX]);
+        encode_varint(length as u64, out);
+        let prefix = &mut prefix[..out.len() - end];
+        prefix.copy_from_slice(&out[end..]);
+        out.copy_within(start + 1..end, start + prefix.len());
+        out[start..start + prefix.len()].copy_from_slice(prefix);
+        out.pop();
     }
 }
 
@@ -374,6 +384,10 @@ impl Wire for String {
 
 impl Wire for Bytes {
     fn encode(&self, out: &mut Vec<u8>) {
+        // Or the first byte that follows a body would have all of it copied again.
+        if self.len() > MESSAGE_BYTES_USUAL {
+            out.reserve(self.len() + MESSAGE_BYTES_USUAL);
+        }
         out.extend_from_slice(self);
     }
     fn decode(input: &[u8]) -> Result<Self, WireError> {

@@ -5,6 +5,7 @@ use plinth_protocol::bucket::Versioning;
 use plinth_protocol::meta::Outcome;
 use plinth_protocol::object::{BucketRow, Checksum, Etag, ObjectRow};
 use plinth_protocol::{Failure, FailureKind, VersionId};
+use std::io::Write;
 
 use crate::checksum;
 use crate::error::{S3Error, S3Result};
@@ -13,7 +14,10 @@ use crate::version_id;
 
 /// Writes an ETag in quotes.
 pub(super) fn etag_value(etag: &Etag) -> HeaderValue {
-    HeaderValue::try_from(format!("\"{etag}\"")).expect("digits in quotes are a valid header value")
+    // Quotes, 32 digits, a dash and the number of parts.
+    let mut text = std::io::Cursor::new([0; 48]);
+    write!(text, "\"{etag}\"").expect("there is room for every ETag");
+    HeaderValue::from_bytes(&text.get_ref()[..text.position() as usize]).expect("digits in quotes are a valid value")
 }
 
 pub(super) fn put_etag(headers: &mut HeaderMap, etag: &Etag) {

@@ -189,12 +189,8 @@ impl ChunkSigner {
 /// Writes bytes as lower-case hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     const HEX: &[u8; 16] = b"0123456789abcdef";
-    let mut out = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        out.push(HEX[usize::from(byte >> 4)] as char);
-        out.push(HEX[usize::from(byte & 15)] as char);
-    }
-    out
+    let digits = bytes.iter().flat_map(|byte| [HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]);
+    String::from_utf8(digits.collect()).expect("digits are ASCII")
 }
 
 /// What a request claims about its signature, from the header or the query.
@@ -458,7 +454,7 @@ fn check_signature(head: &Head, claim: &Claim<'_>, scope: &Scope<'_>, payload: &
     for (path, query) in forms(head) {
         let request = canonical_request(head, &path, &query, claim.signed_headers, payload);
         let hash = hex(digest::digest(&digest::SHA256, &request).as_ref());
-        let to_sign = format!("{ALGORITHM}\n{}\n{}\n{hash}", claim.date.amz(), scope.text);
+        let to_sign = [ALGORITHM, &claim.date.amz(), scope.text, &hash].join("\n");
         let computed = hex(hmac::sign(key, to_sign.as_bytes()).as_ref());
         if constant_time::verify_slices_are_equal(computed.as_bytes(), claim.signature.as_bytes()).is_ok() {
             return Ok(());

@@ -7,6 +7,7 @@ use crate::stats::ReplicaState;
 use bytes::Bytes;
 use plinth_protocol::map::ClusterMap;
 use plinth_protocol::meta::{Command, Mutation, Outcome, Query, Reply};
+use plinth_protocol::wire::MESSAGE_BYTES_USUAL;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, RequestId};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -102,7 +103,7 @@ impl Inner {
         let reader = open.raft.shard().reader();
         let walks = walks(&query);
         let answer = move || {
-            let mut out = Vec::new();
+            let mut out = Vec::with_capacity(MESSAGE_BYTES_USUAL);
             let begun = walks.then(Instant::now);
             let is_late = || begun.is_some_and(|begun| begun.elapsed() >= LIST_TIME_MAX);
             reader.query_encoded(&query, &is_late, &mut out).map(|()| Bytes::from(out))
