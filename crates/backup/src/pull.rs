@@ -11,10 +11,13 @@
 
 mod copier;
 mod cuts;
+mod outcome;
 mod start;
 
+pub use outcome::{Progress, PullError, Pulled};
+
 use crate::contents::{Changes, Contents, GroupContents};
-use crate::repository::{Manifest, Repository, RepositoryError};
+use crate::repository::{Manifest, Repository};
 use copier::Copier;
 use cuts::{Cutter, row_bytes};
 use futures_util::future::try_join_all;
@@ -37,20 +40,6 @@ const CHANGE_BLOBS_MAX: usize = 1_000;
 /// Pause before the groups are marked again, while the time of one is behind that of another.
 const MARK_PAUSE: Duration = Duration::from_millis(2);
 
-/// Why there is no new backup.
-#[derive(Debug, thiserror::Error)]
-pub enum PullError {
-    /// The cluster has failed or refused.
-    #[error("{}", .0.text)]
-    Cluster(#[from] Failure),
-    /// The repository has.
-    #[error(transparent)]
-    Repository(#[from] RepositoryError),
-    /// The cluster has gone back in time. Trying again does not help.
-    #[error("{0}")]
-    Refused(String),
-}
-
 /// How to back up.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PullOptions {
@@ -58,32 +47,6 @@ pub struct PullOptions {
     pub is_full: bool,
     /// Most bytes a second that are read from the cluster.
     pub bytes_per_s: Option<u64>,
-}
-
-/// What a backup has done so far.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Progress {
-    /// Rows and changes of rows that were read.
-    pub rows: u64,
-    /// Their bytes. The repository stores only those that it lacks.
-    pub row_bytes: u64,
-    /// Stripes that were copied.
-    pub stripes: u64,
-    /// Their bytes.
-    pub stripe_bytes: u64,
-    /// Bytes of the stripes that rows name and that the repository had already.
-    pub kept_bytes: u64,
-}
-
-/// A backup that is durable.
-#[derive(Debug, Clone)]
-pub struct Pulled {
-    /// Its manifest.
-    pub manifest: Manifest,
-    /// Why it is a full backup, if it is one.
-    pub why_full: Option<String>,
-    /// What it took.
-    pub progress: Progress,
 }
 
 /// Makes one backup, and tells the cluster how that has ended. `client` needs a grant of the role `backup`.
@@ -153,9 +116,11 @@ impl Pull<'_> {
     }
 
     async fn run(&self) -> Result<Pulled, PullError> {
-        let standings = try_join_all(self.groups.iter().map(|group| self.standing(*group))).await?;
+        // In this order, the groups know the marks of that backup, even if another process has just made it.
+        let last = self.repository.latest().await?;
+        let standings = self.standings().await?;
         self.repository.admit(self.client.map().cluster).await?;
-        let (manifest, why_full) = match self.repository.latest().await? {
+        let (manifest, why_full) = match last {
             None => (self.full(None).await?, Some("it is the first backup".into())),
             Some(last) => match start::decide(&last.contents, &standings) {
                 Start::Refuse(why) => return Err(PullError::Refused(why)),
@@ -188,6 +153,10 @@ impl Pull<'_> {
             true => Some("the changes since the last full backup have become many"),
             false => None,
         }
+    }
+
+    async fn standings(&self) -> Result<Vec<Standing>, Failure> {
+        try_join_all(self.groups.iter().map(|group| self.standing(*group))).await
     }
 
     async fn standing(&self, group: GroupId) -> Result<Standing, Failure> {
@@ -276,9 +245,12 @@ impl Pull<'_> {
         for (of, mark) in contents.groups.iter_mut().zip(&end.0) {
             self.copy_changes(copier, of, mark.next_entry).await?;
         }
-        if copier.drain().await? {
-            // Fails if the domain was dropped meanwhile: then those stripes were not lost, but destroyed.
-            self.marks(ArchiveCommand::MarkArchive).await?;
+        copier.drain().await?;
+        // After a drop, changes may be missing without a gap in the numbers, and destroyed stripes would pass for lost.
+        let has_followed = |(_, row): &Standing| row.following.is_some_and(|it| it.since <= contents.earliest);
+        if !self.standings().await?.iter().all(has_followed) {
+            let text = "the cluster has dropped this domain meanwhile: the next backup begins anew; see plinth status";
+            return Err(Failure::new(FailureKind::Conflict, text).into());
         }
         Ok(copier.writer.flush().await?)
     }

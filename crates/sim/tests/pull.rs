@@ -245,7 +245,7 @@ async fn backup_that_breaks_off_at_any_step_is_resumed_without_a_gap() {
         }
     }
     until("the archive is trimmed", async || {
-        let archive = test.grants(2).await.archive;
+        let archive = test.grants(1).await.archive;
         archive.first_entry == archive.next_entry && archive.next_entry > 0
     })
     .await;

@@ -1,7 +1,7 @@
 //! Copies what rows name into a repository: stripes, many at a time within a budget of bytes, and versions of KEKs.
 
 use super::cuts::row_bytes;
-use super::{Progress, PullError};
+use super::outcome::{Progress, PullError};
 use crate::contents::{BlobId, Contents, KekName};
 use crate::repository::{KekOwner, Manifest, Writer};
 use bytes::Bytes;
@@ -244,12 +244,12 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Stores all stripes that are under way, and returns whether the backup lacks any.
-    pub(super) async fn drain(&mut self) -> Result<bool, PullError> {
+    /// Stores all stripes that are under way.
+    pub(super) async fn drain(&mut self) -> Result<(), PullError> {
         while !self.reads.is_empty() {
             self.store_next().await?;
         }
-        Ok(!self.unreadable.is_empty())
+        Ok(())
     }
 
     /// Commits the backup, with its KEKs and the stripes that it lacks.

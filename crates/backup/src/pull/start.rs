@@ -31,7 +31,7 @@ pub(super) fn decide(last: &Contents, groups: &[Standing]) -> Start {
         return Start::Anew("the cluster has other groups now".into());
     }
     let gap = |(of, (group, row)): (&GroupContents, &Standing)| match (row.following, &row.dropped) {
-        (Some(it), _) if it.since <= last.latest && it.next_entry <= of.next_entry => None,
+        (Some(it), _) if it.since <= last.earliest && it.next_entry <= of.next_entry => None,
         (_, Some(dropped)) => Some(format!("{group} has dropped this domain: {}", dropped.reason)),
         _ => Some(format!("{group} has not kept its archive since the last backup")),
     };

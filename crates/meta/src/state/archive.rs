@@ -7,11 +7,11 @@
 //! It is made from the finished batch of an entry, so no command knows of it, and what was rolled back is not in it. It stands
 //! in the outbox because that family is tuned for queues.
 
+use super::StateError;
 use super::apply::{Apply, count_up};
 use super::keys::{self, registry};
 use super::rows::{self, ArchiveRow};
 use super::store::{Cursor, Family, KeyRange, View};
-use super::{StateError, grants};
 use bytes::Bytes;
 use plinth_protocol::archive::{ArchivePage, ArchiveQuery, ArchivedEntry, RowChange, RowsPage, RowsQuery};
 use plinth_protocol::stripe::StripeRef;
@@ -36,8 +36,8 @@ const STATE_LEFT_OUT: &[u8] = &[
     keys::KEPT_PART,
     keys::KEPT_UPLOAD,
     keys::PARKED_COUNT,
-    grants::GRANT,
-    grants::REVOKED,
+    keys::GRANT,
+    keys::REVOKED_GRANT,
 ];
 /// The same in the registry.
 const REGISTRY_LEFT_OUT: &[u8] = &[

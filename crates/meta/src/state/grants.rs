@@ -10,19 +10,15 @@
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::archive::entry_key;
 use super::history::Rows;
-use super::machine::Reader;
+use super::keys::{GRANT, REVOKED_GRANT};
 use super::rows::{self, ArchiveRow, RevokedGrant, ShardRow};
-use super::store::{Family, KeyRange, Store, View};
+use super::store::{Family, KeyRange, View};
 use super::{StateError, keys};
 use plinth_protocol::archive::*;
 use plinth_protocol::meta::{Outcome, RefusalKind};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, HybridTime, NodeId, Role};
 
-/// What the keys of grants begin with.
-pub(super) const GRANT: u8 = 220;
-/// What the keys of the revoked grants of backup domains begin with.
-pub(super) const REVOKED: u8 = 221;
 /// Most archived entries that one command removes; few in unit tests.
 pub(super) const TRIM_ENTRIES_MAX: usize = if cfg!(test) { 4 } else { 4_000 };
 /// How long a domain is taken to borrow keys after its grant was revoked, in milliseconds.
@@ -59,16 +55,13 @@ fn excess(row: &GrantRow, shard: &ShardRow, now: HybridTime) -> Option<String> {
     }
 }
 
-impl<S: Store> Reader<S> {
-    /// Returns whether [`ArchiveCommand::TrimArchive`] would change anything at the group's present time.
-    pub(crate) fn has_archive_work(&self, now: impl FnOnce() -> HybridTime) -> Result<bool, StateError> {
-        let view = self.view();
-        let Some(shard) = view.record::<ShardRow>(Family::State, keys::SHARD)? else { return Ok(false) };
-        let Some(archive) = shard.archive else { return Ok(false) };
-        let now = now();
-        Ok(archive.first_entry < archive.needed.unwrap_or(archive.next_entry)
-            || tagged(&view, GRANT)?.iter().any(|row| excess(row, &shard, now).is_some()))
-    }
+/// Returns whether [`ArchiveCommand::TrimArchive`] would change anything at the group's present time.
+pub(super) fn has_work<V: View>(view: &V, now: impl FnOnce() -> HybridTime) -> Result<bool, StateError> {
+    let Some(shard) = view.record::<ShardRow>(Family::State, keys::SHARD)? else { return Ok(false) };
+    let Some(archive) = shard.archive else { return Ok(false) };
+    let now = now();
+    Ok(archive.first_entry < archive.needed.unwrap_or(archive.next_entry)
+        || tagged(view, GRANT)?.iter().any(|row| excess(row, &shard, now).is_some()))
 }
 
 impl<V: View> Apply<'_, V> {
@@ -122,7 +115,7 @@ impl<V: View> Apply<'_, V> {
         if let Ok(row) = self.grant_of(domain, &[Role::Backup])?
             && self.group == GROUP_SYSTEM
         {
-            self.put(Family::State, key(REVOKED, domain), &RevokedGrant { name: row.grant.name, at: self.now });
+            self.put(Family::State, key(REVOKED_GRANT, domain), &RevokedGrant { name: row.grant.name, at: self.now });
         }
         self.batch.delete(Family::State, key(GRANT, domain));
         self.sum_up_followers()
@@ -130,7 +123,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns the names of the backup domains that could borrow a KEK which was made at this time.
     pub(super) fn borrowers_since(&self, made: HybridTime) -> Result<Vec<String>, StateError> {
-        let (rows, revoked): (Vec<GrantRow>, Vec<RevokedGrant>) = (tagged(self, GRANT)?, tagged(self, REVOKED)?);
+        let (rows, revoked): (Vec<GrantRow>, Vec<RevokedGrant>) = (tagged(self, GRANT)?, tagged(self, REVOKED_GRANT)?);
         let present = rows.into_iter().filter(|row| row.grant.role == Role::Backup).map(|row| row.grant.name);
         // Certificates are revoked after their grant.
         let former = revoked.into_iter().filter(|row| row.at.after(REVOCATION_MS) >= made).map(|row| row.name);

@@ -329,6 +329,11 @@ pub const PARKED_COUNT: u8 = 45;
 /// What the keys of parked deletes begin with. No time begins with it, so they follow all other deletes.
 pub const PARKED: u8 = 0xff;
 
+/// What the keys of grants for backups and restores begin with in the state family.
+pub const GRANT: u8 = 220;
+/// What the keys of the revoked grants of backup domains begin with there.
+pub const REVOKED_GRANT: u8 = 221;
+
 /// What the keys of accounts' quotas begin with in the state family.
 pub const ACCOUNT_QUOTA: u8 = 60;
 

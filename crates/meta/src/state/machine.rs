@@ -303,6 +303,11 @@ impl<S: Store> Reader<S> {
         Ok(next)
     }
 
+    /// Returns whether the archive is to be trimmed, or a backup domain dropped, at the group's present time.
+    pub(crate) fn has_archive_work(&self, now: impl FnOnce() -> HybridTime) -> Result<bool, StateError> {
+        super::grants::has_work(&self.store.view(), now)
+    }
+
     /// The moves of slots that a shard has settled.
     pub fn settled_moves(&self) -> Result<Option<u64>, StateError> {
         let shard: Option<ShardRow> = super::paging::read(&self.store.view(), Family::State, keys::SHARD)?;

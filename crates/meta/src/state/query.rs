@@ -1,6 +1,7 @@
 //! Queries: what a group answers from its rows, changing nothing.
 
 use super::holder::Holder;
+use super::keys::registry;
 use super::moves::is_exposed;
 use super::paging::{Taken, after, each_row, read};
 use super::rows::{self, BucketName, BucketsByAccount, MapHeader, NodeRow, OpenBucketRow, OwedFragments, ShardRow};
@@ -159,30 +160,23 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Buckets(query) => buckets(view, query),
         Query::AccessKey(id) => iam::access_key(view, id),
         Query::Directory(after) => iam::changes(view, *after).map(Reply::Directory),
-        Query::AccessKeys => {
-            let keys = registered(view, keys::registry::ACCESS_KEY)?;
-            Ok(Reply::AccessKeys(AccessKeyList { keys }))
-        }
+        Query::AccessKeys => Ok(Reply::AccessKeys(AccessKeyList { keys: registered(view, registry::ACCESS_KEY)? })),
         Query::Plans(id) => Ok(Reply::Plans(super::plans::listed(registered(view, keys::registry::PLAN)?, *id))),
         Query::State(member) => {
             Ok(Reply::State(read(view, Family::Registry, &keys::state_note(*member))?.unwrap_or_default()))
         }
-        Query::Voters => {
-            let voters = registered(view, keys::registry::VOTER)?;
-            Ok(Reply::Voters(VoterList { voters }))
-        }
+        Query::Voters => Ok(Reply::Voters(VoterList { voters: registered(view, registry::VOTER)? })),
         Query::JoinToken(hash) => one(view, &keys::join_token(hash), RefusalKind::InvalidToken, Reply::JoinToken),
-        Query::JoinTokens => {
-            let tokens = registered(view, keys::registry::JOIN_TOKEN)?;
-            Ok(Reply::JoinTokens(JoinTokenList { tokens }))
-        }
+        Query::JoinTokens => Ok(Reply::JoinTokens(JoinTokenList { tokens: registered(view, registry::JOIN_TOKEN)? })),
         Query::Certificates => certificates(view),
         Query::Jobs(query) => Ok(Reply::Jobs(jobs::listed(registered(view, keys::registry::JOB)?, query))),
-        Query::Disk(disk) => {
-            let row = read(view, Family::Registry, &keys::disk_history(*disk))?;
-            Ok(Reply::Disk(row.unwrap_or(DiskHistory { boot: None, since: None, restarted: None })))
-        }
+        Query::Disk(disk) => disk_history(view, *disk),
     }
+}
+
+fn disk_history<V: View>(view: &V, disk: plinth_protocol::DiskId) -> Answered {
+    let row = read(view, Family::Registry, &keys::disk_history(disk))?;
+    Ok(Reply::Disk(row.unwrap_or(DiskHistory { boot: None, since: None, restarted: None })))
 }
 
 /// Answers with one row of the registry.

@@ -702,7 +702,7 @@ fn paused_work_is_told_with_who_and_why_and_how_it_goes_on() {
 
 #[test]
 fn every_code_of_a_verdict_can_be_alerted_on() {
-    let source = include_str!("../verdict.rs");
+    let source = concat!(include_str!("../verdict.rs"), include_str!("codes.rs"), include_str!("../backups.rs"));
     let is_code = |word: &&str| {
         let bytes = word.as_bytes();
         bytes.len() == 4 && bytes[0].is_ascii_uppercase() && bytes[1..].iter().all(u8::is_ascii_digit)

@@ -9,7 +9,7 @@ use plinth_backup::pull::{Progress, PullError, PullOptions, Pulled, pull_with_pr
 use plinth_backup::repository::Repository;
 use plinth_client::Client;
 use plinth_node::clock::wall_clock_ms;
-use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::error::{Error, ErrorCode, Exit, file_error};
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::Role;
 use serde_json::json;
@@ -20,6 +20,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 /// Pause between two lines of progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+/// Pause between two looks at the lock of another backup.
+const LOCK_PAUSE: Duration = Duration::from_millis(100);
 /// Longest pause of a schedule after a backup that has failed.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -76,8 +78,28 @@ async fn open(domain: &Domain, client: &Client) -> Result<Repository, Error> {
     opened
 }
 
+/// Waits until no other process of this domain pulls: each would confirm what the other still needs. The lock ends with the file.
+// A lock needs the open file.
+#[allow(clippy::disallowed_methods, clippy::disallowed_types)]
+async fn alone(domain: &Domain) -> Result<std::fs::File, Error> {
+    let (folder, path) = (&domain.settings.state, domain.settings.state.join("pull.lock"));
+    let file = std::fs::create_dir_all(folder).and_then(|()| std::fs::File::create(&path));
+    let (file, mut is_told) = (file.map_err(|error| file_error(&path, error))?, false);
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(std::fs::TryLockError::Error(error)) => return Err(file_error(&path, error)),
+            Err(std::fs::TryLockError::WouldBlock) => tokio::time::sleep(LOCK_PAUSE).await,
+        }
+        if !std::mem::replace(&mut is_told, true) {
+            eprintln!("backup: waiting for another backup of this domain to end");
+        }
+    }
+}
+
 /// Makes one backup.
 pub async fn create(domain: &Domain, args: &CreateArgs) -> Result<Report, Error> {
+    let _alone = alone(domain).await?;
     let client = connect(domain).await?;
     back_up(&client, &open(domain, &client).await?, PullOptions { is_full: args.full, bytes_per_s: args.rate }).await
 }
@@ -161,6 +183,7 @@ fn is_final(error: &Error) -> bool {
 
 /// It connects anew each time, and so uses a certificate that was renewed. The repository stays open: it remembers its packs.
 async fn take_turn(domain: &Domain, args: &ScheduleArgs, repository: &mut Option<Repository>) -> Result<Report, Error> {
+    let _alone = alone(domain).await?;
     let client = connect(domain).await?;
     let repository = match repository {
         Some(open) => open,
