@@ -32,6 +32,11 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations: { summary: "No census has ended for 15 days: run plinth job list" }
+      - alert: PlinthReplicationBehind
+        expr: max(plinth_health_check{code=~"R731|R732"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "Versions are not replicated: run plinth replication list" }
       - alert: PlinthArchiveLag
         expr: max(plinth_health_check{code=~"B801|B802|B803"}) == 1
         for: 5m

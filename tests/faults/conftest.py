@@ -12,8 +12,8 @@ def new_cluster(request, plinth):
     """Makes clusters that end with the test."""
     clusters, failed_before = [], request.session.testsfailed
 
-    def make(**shape):
-        clusters.append(Cluster(plinth, **shape))
+    def make(program=plinth, **shape):
+        clusters.append(Cluster(program, **shape))
         return clusters[-1]
 
     yield make

@@ -98,7 +98,7 @@ BUCKET_CASES = [
     ("max-keys is no number", "GET", "list-type=2&max-keys=many", {}, b"", ["InvalidArgument"]),
     ("a continuation token of nobody", "GET", "continuation-token=%21%21&list-type=2", {}, b"", ["InvalidArgument"]),
     ("an encoding that does not exist", "GET", "encoding-type=rot13&list-type=2", {}, b"", ["InvalidArgument"]),
-    ("a subresource that is not there", "PUT", "replication=", {}, b"<x/>", ["NotImplemented"]),
+    ("a subresource that is not there", "PUT", "abac=", {}, b"<x/>", ["NotImplemented"]),
 ]
 
 

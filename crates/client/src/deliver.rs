@@ -122,6 +122,7 @@ impl Client {
             tags: Vec::new(),
             lock: None,
             via: None,
+            replica: None,
         };
         let command = Command::Object(ObjectCommand::PutObject(put));
         match self.mutate(self.group_of(bucket, key), command, None, Instant::now() + COMMIT_TIMEOUT).await? {

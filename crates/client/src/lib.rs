@@ -22,6 +22,7 @@ mod cluster_view;
 mod compression;
 mod config;
 mod configuration;
+mod copies;
 mod counters;
 mod damage;
 mod decode;

@@ -197,6 +197,7 @@ fn fakes_row() -> plinth_protocol::object::ObjectRow {
         tags: Vec::new(),
         version: None,
         encryption: None,
+        replicated: None,
     }
 }
 

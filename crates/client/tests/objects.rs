@@ -245,6 +245,7 @@ async fn overwriting_gives_the_new_bytes() {
         expectation: None,
         bypass: false,
         version: None,
+        replica: None,
     };
     let command = plinth_protocol::meta::Command::Object(ObjectCommand::DeleteObject(deleted));
     assert_eq!(client.mutate(GroupId(1), command, None, soon()).await, Ok(Outcome::Deleted(true)));

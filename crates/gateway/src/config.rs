@@ -58,6 +58,10 @@ pub struct GatewayConfig {
     pub issuers: Option<Arc<dyn Issuers>>,
     /// The targets of events by name, each with the accounts that may use it; `*` stands for all.
     pub event_targets: std::collections::BTreeMap<String, Vec<String>>,
+    /// The name of the cluster's location; empty if it has none.
+    pub location: String,
+    /// The targets of replication by name.
+    pub replication_targets: std::collections::BTreeMap<String, plinth_protocol::replication::BucketGrants>,
 }
 
 impl GatewayConfig {
@@ -85,6 +89,8 @@ impl GatewayConfig {
             wrapping_key,
             issuers: None,
             event_targets: Default::default(),
+            location: String::new(),
+            replication_targets: Default::default(),
         }
     }
 }

@@ -112,6 +112,7 @@ codes! {
     NoSuchWebsiteConfiguration 404 "The specified bucket does not have a website configuration";
     NoSuchBucketPolicy 404 "The bucket policy does not exist";
     NoSuchPublicAccessBlockConfiguration 404 "The public access block configuration was not found";
+    ReplicationConfigurationNotFoundError 404 "The replication configuration was not found";
     NoSuchLifecycleConfiguration 404 "The lifecycle configuration does not exist";
     OwnershipControlsNotFoundError 404 "The bucket ownership controls were not found";
     ServerSideEncryptionConfigurationNotFoundError 404 "New objects of this bucket are not encrypted by default.";
@@ -123,6 +124,8 @@ codes! {
     BucketAlreadyOwnedByYou 409 "Your previous request to create the named bucket succeeded and you already own it.";
     TooManyBuckets 400 "You have attempted to create more buckets than allowed.";
     BucketNotEmpty 409 "The bucket you tried to delete is not empty";
+    StaleGeneration 409 "The replica was written before the last failover or failback of this bucket.";
+    VersionDeleted 409 "The version was deleted in this bucket, and is not taken again.";
     InvalidBucketState 409 "The request is not valid with the current state of the bucket.";
     OperationAborted 409 "A conflicting operation is in progress against this resource. Try again.";
     ConditionalRequestConflict 409 "A conflicting operation occurred during this request. Nothing was changed; try again.";
@@ -355,6 +358,8 @@ impl From<RefusalKind> for S3Error {
 const LOCKED: &str = "Access Denied because object protected by object lock.";
 const SHREDDED: &str = "The encryption key of this bucket has been destroyed.";
 const FROZEN: &str = "The bucket is frozen while an operator's shred checks it.";
+const STANDBY: &str = "The bucket is a standby: another location takes its writes.";
+const IN_FUTURE: &str = "The time of the replica is in the future.";
 const NO_LOCK: &str = "Bucket is missing Object Lock Configuration";
 const RETENTION_OVER: &str = "The retain until date must be in the future!";
 
@@ -375,6 +380,10 @@ impl From<Refusal> for S3Error {
             RefusalKind::LockNotEnabled => return Code::InvalidRequest.with(NO_LOCK),
             RefusalKind::RetentionOver => return Code::InvalidArgument.with(RETENTION_OVER),
             RefusalKind::WrongBucketState => Code::InvalidBucketState,
+            RefusalKind::Standby => return Code::InvalidBucketState.with(STANDBY),
+            RefusalKind::StaleGeneration => Code::StaleGeneration,
+            RefusalKind::VersionDeleted => Code::VersionDeleted,
+            RefusalKind::SourceInFuture => return Code::InvalidArgument.with(IN_FUTURE),
             RefusalKind::NoSuchDocument => Code::NoSuchConfiguration,
             RefusalKind::TooManyDocuments => Code::TooManyConfigurations,
             RefusalKind::WrongOffset => Code::InvalidWriteOffset,

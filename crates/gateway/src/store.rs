@@ -254,6 +254,12 @@ impl Store {
         if self.can_encrypt() { Ok(()) } else { Code::NotImplemented.fail(text) }
     }
 
+    /// Refuses a request for replication while some node does not know it.
+    pub fn check_can_replicate(&self) -> S3Result<()> {
+        let text = "Replication is not available until every node of the cluster has been upgraded.";
+        if self.client.can_replicate() { Ok(()) } else { Code::NotImplemented.fail(text) }
+    }
+
     /// Returns whether an object is encrypted for which nobody has chosen anything.
     pub fn encrypts_by_default(&self) -> bool {
         self.client.encrypts_by_default()
@@ -418,6 +424,7 @@ impl Store {
             BucketChange::Lock(_) => &[Action::PutBucketObjectLockConfiguration],
             BucketChange::Atomic => &[],
             BucketChange::Notifications(_) => &[Action::PutBucketNotification],
+            BucketChange::Replication(_) => &[Action::PutReplicationConfiguration],
             BucketChange::PutDocument(document) => actions_of(document.name.kind).1,
             BucketChange::DeleteDocument(name) => actions_of(name.kind).1,
         };
@@ -575,6 +582,7 @@ fn changers(change: &ObjectChange) -> &'static [Action] {
         ObjectChange::Retention(_) => &[PutObjectRetention],
         ObjectChange::LegalHold(_) => &[PutObjectLegalHold],
         ObjectChange::Envelope(_) => &[UpdateObjectEncryption],
+        ObjectChange::Replica(_) => &[ReplicateObject],
     }
 }
 

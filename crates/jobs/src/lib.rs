@@ -29,6 +29,7 @@ mod maintenance;
 mod orders;
 mod repack;
 mod repair;
+pub mod replication;
 mod runner;
 mod schedule;
 mod tour;
@@ -47,6 +48,7 @@ pub fn workers(day_ms: u64) -> Vec<Box<dyn Worker>> {
         Box::new(census::CensusWorker),
         Box::new(RepackWorker),
         Box::new(EncryptWorker),
+        Box::new(replication::ResyncWorker),
         Box::new(LifecycleWorker { day_ms }),
         Box::new(InventoryWorker { day_ms, file_rows: INVENTORY_FILE_ROWS }),
     ]

@@ -76,7 +76,7 @@ pub(crate) async fn shard_stat(client: &Client, shard: GroupId) -> Result<ShardS
     }
 }
 
-async fn object_counts(client: &Client) -> Result<BTreeMap<BucketId, u64>, Failure> {
+pub(crate) async fn object_counts(client: &Client) -> Result<BTreeMap<BucketId, u64>, Failure> {
     let shards: BTreeSet<GroupId> = client.map().shards.iter().map(|shard| shard.group).collect();
     let mut counts = BTreeMap::new();
     for shard in shards {

@@ -36,7 +36,14 @@ async fn count(client: &Client) -> CensusReport {
 }
 
 async fn delete(client: &Client, key: &str) {
-    let delete = DeleteObject { bucket: BUCKET, key: key.into(), expectation: None, bypass: false, version: None };
+    let delete = DeleteObject {
+        bucket: BUCKET,
+        key: key.into(),
+        expectation: None,
+        bypass: false,
+        version: None,
+        replica: None,
+    };
     let command = Command::Object(ObjectCommand::DeleteObject(delete));
     let outcome = client.mutate(client.group_of(BUCKET, key), command, None, soon()).await;
     assert_eq!(outcome, Ok(Outcome::Deleted(true)));

@@ -150,6 +150,7 @@ async fn deletes_wait_for_their_retention_and_for_every_disk() {
             expectation: None,
             bypass: false,
             version: None,
+            replica: None,
         };
         let outcome = client
             .mutate(client.group_of(BUCKET, "key0"), Command::Object(ObjectCommand::DeleteObject(delete)), None, soon())
@@ -192,7 +193,14 @@ async fn paused_work_rests_and_the_other_kind_goes_on() {
     cluster.kill(12);
     puts(&client, 3).await;
     cluster.revive(12);
-    let delete = DeleteObject { bucket: BUCKET, key: "key0".into(), expectation: None, bypass: false, version: None };
+    let delete = DeleteObject {
+        bucket: BUCKET,
+        key: "key0".into(),
+        expectation: None,
+        bypass: false,
+        version: None,
+        replica: None,
+    };
     let group = client.group_of(BUCKET, "key0");
     client.mutate(group, Command::Object(ObjectCommand::DeleteObject(delete)), None, soon()).await.unwrap();
     cluster.meta.wall.fetch_add(901_000, Relaxed);

@@ -64,6 +64,7 @@ fn put(number: u64) -> Command {
         tags: Vec::new(),
         version: None,
         via: None,
+        replica: None,
     }))
 }
 

@@ -235,6 +235,7 @@ fn create(bucket: BucketId, key: &str, upload: UploadId) -> Vec<Command> {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     };
     vec![Command::Bucket(BucketCommand::OpenBucket(bucket)), Command::Object(ObjectCommand::CreateUpload(create))]
 }
@@ -288,8 +289,10 @@ fn behind(command: &Command) -> Vec<Command> {
             tags: Vec::new(),
             version: None,
             via: None,
+            replica: None,
         };
-        let delete = DeleteObject { bucket, key: key.into(), expectation: None, bypass: false, version: None };
+        let delete =
+            DeleteObject { bucket, key: key.into(), expectation: None, bypass: false, version: None, replica: None };
         vec![
             Command::Object(ObjectCommand::PutObject(put)),
             Command::Object(ObjectCommand::DeleteObject(delete)),

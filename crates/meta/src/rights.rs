@@ -42,6 +42,8 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Fit(_) => &[Role::Gateway],
         Query::Quotas(_) => &[Role::Meta, Role::Admin],
         Query::Queues(_) => &[Role::Gateway, Role::Meta, Role::Admin],
+        Query::CopyQueues(_) => &[Role::Gateway, Role::Meta, Role::Admin],
+        Query::Copies(_) => &[Role::Gateway, Role::Admin],
         Query::Events(_) => &[Role::Gateway],
         // Operators make access keys. Version 0 may be a root key.
         Query::Kek(KekQuery { scope: KekScope::Secrets, version: None | Some(1..) }) => {

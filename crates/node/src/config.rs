@@ -10,6 +10,7 @@ pub use faults::TestSection;
 
 use crate::issuers::IssuerSection;
 use crate::kms::settings::{KmsSection, Provider};
+use crate::replication::ReplicationTargetSection;
 use crate::residency::LocationSection;
 use crate::security_profile::SecurityProfile;
 use crate::sinks::TargetSection;
@@ -241,6 +242,9 @@ pub struct GatewaySection {
     /// Where buckets may have their events sent. Give all gateways the same.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub event_targets: Vec<TargetSection>,
+    /// Where buckets may be replicated to. Give all gateways the same.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replication_targets: Vec<ReplicationTargetSection>,
 }
 
 impl GatewaySection {
@@ -294,6 +298,7 @@ impl Default for GatewaySection {
             lockout_seconds: LockoutRules::default().lock_ms / 1000,
             oidc_issuers: Vec::new(),
             event_targets: Vec::new(),
+            replication_targets: Vec::new(),
         }
     }
 }
@@ -566,6 +571,9 @@ impl Config {
         let judge = |key: &str, name: &str, place: &Option<String>| {
             self.location.judge(place.as_deref()).map_err(|why| format!("gateway.{key}: {name}: {why}"))
         };
+        for target in &self.gateway.replication_targets {
+            judge("replication_targets", &target.name, &target.place)?;
+        }
         self.gateway.event_targets.iter().try_for_each(|target| judge("event_targets", &target.name, &target.place))
     }
 
@@ -600,6 +608,8 @@ impl Config {
         self.gateway.oidc_issuers.iter_mut().filter_map(|issuer| issuer.ca_certificate.as_mut()).for_each(fix);
         let targets = self.gateway.event_targets.iter_mut();
         targets.flat_map(|target| [&mut target.secret_file, &mut target.ca_certificate]).flatten().for_each(fix);
+        let targets = self.gateway.replication_targets.iter_mut();
+        targets.flat_map(|target| target.ca_certificate.iter_mut().chain([&mut target.secret_file])).for_each(fix);
         let options = [
             &mut self.security.ca_private_key,
             &mut self.security.wrapping_key,
@@ -702,6 +712,7 @@ pub fn default_text() -> String {
             website_domains: vec!["web.example.net".into()],
             trusted_proxies: vec!["192.0.2.7".into()],
             event_targets: vec![TargetSection::example()],
+            replication_targets: vec![ReplicationTargetSection::example()],
             oidc_issuers: vec![IssuerSection {
                 url: "https://id.example.com".into(),
                 algorithms: vec!["RS256".into()],

@@ -303,6 +303,7 @@ mod tests {
             backups: &[],
             demo: false,
             stripes: None,
+            replication: &[],
         };
         disk(&collected, &record, facts).unwrap()
     }

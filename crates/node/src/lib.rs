@@ -47,6 +47,7 @@ pub mod quotas;
 pub mod redundancy;
 pub mod registry;
 pub mod renewal;
+pub mod replication;
 pub mod residency;
 pub mod scrub;
 pub mod secrets;

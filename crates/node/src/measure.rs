@@ -417,6 +417,7 @@ impl PartMeasures {
             backups: &[],
             demo: false,
             stripes: None,
+            replication: &[],
         })
     }
 

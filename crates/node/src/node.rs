@@ -142,6 +142,7 @@ pub fn check(config: &Config) -> Result<(), Error> {
         https::open(config)?;
         PinnedIssuers::open(&config.gateway.oidc_issuers)?;
         crate::sinks::open(&config.gateway.event_targets)?;
+        crate::replication::open(&config.gateway.replication_targets, &config.location)?;
     }
     Ok(())
 }
@@ -357,6 +358,9 @@ impl Node {
             settings.issuers = Some(Arc::new(PinnedIssuers::open(&section.oidc_issuers)?));
             settings.event_targets =
                 section.event_targets.iter().map(|target| (target.name.clone(), target.accounts.clone())).collect();
+            settings.replication_targets =
+                section.replication_targets.iter().map(|target| (target.name.clone(), target.grants())).collect();
+            settings.location = self.config.location.name.clone().unwrap_or_default();
             settings.region = section.region.clone();
             settings.base_domains = section.base_domains.clone();
             settings.website_domains = section.website_domains.clone();
@@ -384,14 +388,18 @@ impl Node {
         })
     }
 
-    /// Starts to deliver events. What is under way when the node stops is sent again by another gateway.
+    /// Starts to deliver events and replicas. What is under way when the node stops is sent again by another gateway.
     fn start_delivery(&mut self, client: &Client) -> Result<(), Error> {
         let (section, mut stop) = (&self.config.gateway, self.stop.subscribe());
         let targets = crate::sinks::open(&section.event_targets)?;
         let delivery = plinth_jobs::events::deliver(client.clone(), targets, section.region.clone());
+        let targets = crate::replication::open(&section.replication_targets, &self.config.location)?;
+        let location = self.config.location.name.clone();
+        let replication = plinth_jobs::replication::replicate(client.clone(), targets, location.unwrap_or_default());
         self.tasks.push(tokio::spawn(async move {
             tokio::select! {
                 () = delivery => {}
+                () = replication => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }));

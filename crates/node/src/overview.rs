@@ -86,6 +86,7 @@ pub struct Overview {
     quotas: crate::quotas::Counted,
     backlogs: Vec<crate::backlog::Backlog>,
     backups: Vec<crate::backups::Domain>,
+    replication: Vec<crate::replication::Backlog>,
     jobs: Vec<JobRow>,
     stripes: Option<Redundancy>,
     /// The pace of repair, which each overview hands to the next.
@@ -111,6 +112,7 @@ impl Overview {
         overview.quotas = crate::quotas::ask(client, deadline).await.unwrap_or_default();
         overview.backlogs = crate::backlog::ask(client, deadline).await.unwrap_or_default();
         overview.backups = crate::backups::ask(client, deadline).await;
+        overview.replication = crate::replication::ask(client, deadline).await.unwrap_or_default();
         overview.garbage = crate::garbage::Garbage::ask(client).await;
         overview
     }
@@ -144,6 +146,7 @@ impl Overview {
             jobs: &self.jobs,
             backlogs: &self.backlogs,
             backups: &self.backups,
+            replication: &self.replication,
             demo: false,
         }
     }
@@ -213,6 +216,7 @@ impl Overview {
         .into_iter()
         .chain(crate::backlog::families(&self.backlogs))
         .chain(crate::backups::families(&self.backups))
+        .chain(crate::replication::families(&self.replication))
         .chain(self.garbage.families(&self.shards, &self.jobs))
         .collect()
     }

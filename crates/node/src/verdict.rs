@@ -50,6 +50,8 @@ pub struct Collected<'a> {
     pub backlogs: &'a [crate::backlog::Backlog],
     /// Grants for backups and restores, where they were asked for.
     pub backups: &'a [crate::backups::Domain],
+    /// Versions that wait to be replicated, likewise.
+    pub replication: &'a [crate::replication::Backlog],
     /// Whether the commands to run are a demo's.
     pub demo: bool,
 }
@@ -156,7 +158,9 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     if let Some(text) = crate::backlog::describe_full(collected.backlogs) {
         found.critical("E701", text, collected.command("event list"), Stops::Nothing);
     }
-    for (code, (text, next)) in jobs::warnings(collected.jobs) {
+    for (code, (text, next)) in
+        jobs::warnings(collected.jobs).chain(crate::replication::warnings(collected.replication))
+    {
         found.warn(code, text, collected.command(&next));
     }
     for (code, text, next) in collected.backups.iter().flat_map(crate::backups::Domain::warnings) {

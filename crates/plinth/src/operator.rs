@@ -21,6 +21,7 @@ pub mod leader;
 pub mod look;
 pub mod nodes;
 pub mod quota;
+pub mod replication;
 pub mod report;
 pub mod run;
 mod scrub;

@@ -86,6 +86,7 @@ pub fn put_object() -> Mutation {
         tags: Vec::new(),
         version: None,
         via: None,
+        replica: None,
     };
     Mutation {
         group: GroupId(3),
@@ -116,6 +117,7 @@ pub fn list_page() -> ListPage {
         tags: Vec::new(),
         version: None,
         encryption: None,
+        replicated: None,
     };
     let entries = (0..PAGE_KEYS).map(|number| (key(number), object(number))).collect();
     ListPage { entries, prefixes: vec![], more: true }

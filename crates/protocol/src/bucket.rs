@@ -5,6 +5,7 @@
 
 use crate::ids::BucketId;
 use crate::lock::LockRule;
+use crate::replication::{Replication, ReplicationChange, Resync, Standing};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
 
@@ -40,6 +41,17 @@ record! {
         4 => lock: Option<LockRule>,
         /// Absent unless it has a rule.
         90 => notifications: Option<Box<crate::events::Notifications>>,
+        130 => replication: Option<Box<Replication>>,
+        /// Absent until the first failover.
+        131 => standing: Option<Box<Standing>>,
+        132 => resync: Option<Resync>,
+    }
+}
+
+impl BucketRules {
+    /// Returns whether it takes the writes of clients, and its generation.
+    pub fn standing(&self) -> Standing {
+        self.standing.as_deref().cloned().unwrap_or_default()
     }
 }
 
@@ -90,6 +102,7 @@ choice! {
         5 => DeleteDocument(DocumentName),
         /// Replaces all notification rules.
         90 => Notifications(crate::events::Notifications),
+        130 => Replication(ReplicationChange),
     }
 }
 

@@ -50,6 +50,8 @@ numbered! {
         Repack = 28,
         /// Moves slots, round after round, until each disk has its share. The leader of the system group does it.
         Rebalance = 29,
+        /// Puts existing versions into the queues of replication.
+        Resync = 30,
     }
 }
 
@@ -84,6 +86,7 @@ impl JobKind {
             JobKind::Shred => "shred",
             JobKind::Repack => "repack",
             JobKind::Rebalance => "rebalance",
+            JobKind::Resync => "resync",
         }
     }
 }
@@ -250,6 +253,7 @@ impl JobsQuery {
             JobKind::Buckets | JobKind::Repack | JobKind::Rebalance => self.level >= Some(FEATURE_LEVEL_FOUR),
             JobKind::Lifecycle | JobKind::Inventory => self.level >= Some(FEATURE_LEVEL_SIX),
             JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => self.level >= Some(FEATURE_LEVEL_SEVEN),
+            JobKind::Resync => self.level >= Some(crate::map::FEATURE_LEVEL_EIGHT),
         }
     }
 }

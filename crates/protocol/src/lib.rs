@@ -17,6 +17,7 @@ mod command;
 pub mod destruction;
 pub mod encryption;
 pub mod events;
+mod filter_form;
 pub mod frame;
 #[doc(hidden)]
 pub mod fuzz;
@@ -36,6 +37,8 @@ pub mod meta;
 pub mod object;
 pub mod quota;
 pub mod repair;
+pub mod replication;
+mod replication_choice;
 pub mod reseal;
 mod rights;
 pub mod rotation;

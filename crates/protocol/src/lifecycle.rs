@@ -1,8 +1,9 @@
 //! Lifecycle configurations (S3 User Guide, "Lifecycle configuration elements"), and when their rules fall due.
 
+pub use crate::filter_form::FilterForm;
 use crate::ids::{HybridTime, UploadId};
 use crate::object::{ObjectRow, Tags};
-use crate::{choice, numbered, record};
+use crate::{choice, record};
 
 /// Most rules of a bucket (S3).
 pub const LIFECYCLE_RULES_MAX: usize = 1000;
@@ -38,18 +39,6 @@ record! {
         /// Bounds of the size in bytes, both exclusive.
         4 => larger_than: Option<u64>,
         5 => smaller_than: Option<u64>,
-    }
-}
-
-numbered! {
-    /// How a filter was written. Tools compare what they read back with what they have sent.
-    pub enum FilterForm {
-        /// `Prefix` in the rule itself.
-        RulePrefix = 1,
-        /// `Filter` with one condition, or none.
-        Single = 2,
-        /// `Filter` with `And`.
-        And = 3,
     }
 }
 

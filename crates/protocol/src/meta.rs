@@ -125,6 +125,7 @@ choice! {
         242 => Aborted(Abort),
         270 => Queue(Box<crate::events::QueueRow>),
         340 => Marked(crate::archive::ArchiveMark),
+        380 => CopyQueue(Box<crate::replication::CopyQueue>),
     }
 }
 
@@ -228,6 +229,13 @@ numbered! {
         /// A waiting time has not ended, or a veto stands.
         NotDue = 105,
         NoSuchVeto = 106,
+        /// The bucket takes only replicas.
+        Standby = 116,
+        /// The replica was written before the bucket's last failover or failback.
+        StaleGeneration = 117,
+        /// Its version was deleted here.
+        VersionDeleted = 118,
+        SourceInFuture = 119,
     }
 }
 
@@ -336,6 +344,9 @@ choice! {
         340 => Grants,
         341 => Rows(crate::archive::RowsQuery),
         342 => Archive(crate::archive::ArchiveQuery),
+        /// Of an object shard: its queues of replication, and the entries of one.
+        380 => CopyQueues(crate::replication::CopyQueuesQuery),
+        381 => Copies(crate::replication::CopiesQuery),
     }
 }
 
@@ -477,6 +488,8 @@ choice! {
         340 => Grants(crate::archive::Grants),
         341 => Rows(crate::archive::RowsPage),
         342 => Archive(crate::archive::ArchivePage),
+        380 => CopyQueues(crate::replication::CopyQueuesPage),
+        381 => Copies(crate::replication::CopiesPage),
     }
 }
 

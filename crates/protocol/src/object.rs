@@ -120,6 +120,8 @@ record! {
         75 -> made: Option<HybridTime>,
         /// The kind of its body's envelope; absent if that has none.
         100 => encryption: Option<Encryption>,
+        /// Present if it is a replica, or a rule of replication has selected it.
+        130 => replicated: Option<Box<crate::replication::Replicated>>,
     }
 }
 
@@ -141,6 +143,7 @@ impl ObjectRow {
             home: None,
             made: None,
             encryption: None,
+            replicated: None,
         }
     }
 
@@ -353,6 +356,8 @@ record! {
         73 => lock: Option<Box<ObjectLock>>,
         /// The DEK of its parts.
         100 => envelope: Option<Box<Envelope>>,
+        /// Present if it becomes a replica.
+        130 => replica: Option<Box<crate::replication::Replica>>,
     }
 }
 

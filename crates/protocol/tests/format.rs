@@ -32,6 +32,7 @@ fn messages() -> Samples {
     samples::quota::samples(&mut samples);
     samples::lifecycle::samples(&mut samples);
     samples::events::samples(&mut samples);
+    samples::replication::samples(&mut samples);
     samples::versions::samples(&mut samples);
     samples::encryption::samples(&mut samples);
     samples::destruction::samples(&mut samples);

@@ -184,6 +184,7 @@ impl Recorder {
                     tags: Vec::new(),
                     version: None,
                     via: None,
+                    replica: None,
                 };
                 written(
                     self.decide(key, ObjectCommand::PutObject(put), has_token.then(|| token.clone())).await?,
@@ -223,6 +224,7 @@ impl Recorder {
                 initiator: None,
                 lock: None,
                 tags: Vec::new(),
+                replica: None,
             };
             self.decide(key, ObjectCommand::CreateUpload(create), None).await.map_err(without_effect)?;
             let body = self.store(self.owner(key, Some((upload, 1))), bytes, data_key).await?.body;
@@ -257,8 +259,14 @@ impl Recorder {
         let condition = if condition == Condition::Absent { Condition::None } else { condition };
         let expectation = self.expectation(key, condition, &mut input);
         let asked = async {
-            let delete =
-                DeleteObject { bucket: self.bucket, key: key.into(), expectation, bypass: false, version: None };
+            let delete = DeleteObject {
+                bucket: self.bucket,
+                key: key.into(),
+                expectation,
+                bypass: false,
+                version: None,
+                replica: None,
+            };
             match self.decide(key, ObjectCommand::DeleteObject(delete), None).await? {
                 Decided::Deleted(_) => Ok(status(204)),
                 other => written(other, ""),

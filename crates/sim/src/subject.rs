@@ -122,8 +122,14 @@ mod tests {
             action: StorageAction::Read(ReadFrames { fragment, first: 0, count: 1 }),
         };
         assert_eq!(subject(Method::Storage, &read.to_wire()), format!("Read {fragment}"));
-        let delete =
-            DeleteObject { bucket: BucketId(1), key: "photo".into(), expectation: None, bypass: false, version: None };
+        let delete = DeleteObject {
+            bucket: BucketId(1),
+            key: "photo".into(),
+            expectation: None,
+            bypass: false,
+            version: None,
+            replica: None,
+        };
         let delete = mutation(Command::Object(ObjectCommand::DeleteObject(delete)));
         assert_eq!(subject(Method::Meta, &delete.to_wire()), format!("{} DeleteObject photo", GroupId(1)));
         let owner = Owner {

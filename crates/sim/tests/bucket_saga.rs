@@ -112,6 +112,7 @@ fn put(bucket: BucketId) -> Command {
         tags: Vec::new(),
         version: None,
         via: None,
+        replica: None,
     }))
 }
 
@@ -149,6 +150,7 @@ impl Actor {
                         expectation: None,
                         bypass: false,
                         version: None,
+                        replica: None,
                     };
                     return own.mutate(SHARDS[1], Command::Object(ObjectCommand::DeleteObject(delete))).await;
                 }

@@ -52,7 +52,8 @@ async fn run(client: &Client, command: ObjectCommand) -> Outcome {
 }
 
 async fn delete(client: &Client, bucket: BucketId, key: &str) {
-    let delete = DeleteObject { bucket, key: key.into(), expectation: None, bypass: false, version: None };
+    let delete =
+        DeleteObject { bucket, key: key.into(), expectation: None, bypass: false, version: None, replica: None };
     assert_eq!(run(client, ObjectCommand::DeleteObject(delete)).await, Outcome::Deleted(true));
 }
 
@@ -98,6 +99,7 @@ async fn put_as_part(client: &Client, bucket: BucketId, key: &str, bytes: &[u8])
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     };
     run(client, ObjectCommand::CreateUpload(create)).await;
     let body = write(client, Owner { upload: Some(upload), part: Some(1), ..owner(bucket, key) }, bytes).await;
@@ -250,6 +252,7 @@ async fn fail_two_uploads(client: &Client, bucket: BucketId, key: &str, bytes: &
         tags: Vec::new(),
         version: None,
         via: None,
+        replica: None,
     };
     let outcome = client.mutate(SHARD, ObjectCommand::PutObject(put).into(), None, deadline()).await;
     assert!(!matches!(outcome, Ok(Outcome::Object(_))));

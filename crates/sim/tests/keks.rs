@@ -130,6 +130,7 @@ impl Test {
             tags: Vec::new(),
             version,
             via: None,
+            replica: None,
         })
     }
 
@@ -155,6 +156,7 @@ impl Test {
             lock: None,
             tags: Vec::new(),
             envelope: Some(Box::new(dek.envelope().clone())),
+            replica: None,
         };
         assert_eq!(self.commit(bucket, key, ObjectCommand::CreateUpload(create)).await, Outcome::Done);
         let owner = Owner {
@@ -339,7 +341,8 @@ async fn no_key_of_the_kms_opens_shredded_data_or_an_older_copy_of_its_rows() {
     assert!(
         matches!(test.commit(bucket, "late", late).await, Outcome::Refused(it) if it.kind == RefusalKind::NoSuchKek)
     );
-    let delete = DeleteObject { bucket, key: "a".into(), expectation: None, bypass: false, version: None };
+    let delete =
+        DeleteObject { bucket, key: "a".into(), expectation: None, bypass: false, version: None, replica: None };
     assert_eq!(test.commit(bucket, "a", ObjectCommand::DeleteObject(delete)).await, Outcome::Deleted(true));
     assert_eq!((test.read(other, "a", None).await, test.cluster.kms.keys().len()), (Ok(()), 1));
     test.stop().await;

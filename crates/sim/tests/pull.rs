@@ -217,7 +217,8 @@ async fn sealed_stripes_and_their_keks_are_copied_once() {
     assert_eq!((again.manifest.root, test.target.files("packs/")), (first.manifest.root, packs));
     assert!(again.manifest.contents.latest > first.manifest.contents.latest, "the time of an idle cluster advances");
     assert!(test.grants(0).await.rows[0].backups.succeeded.is_some());
-    let delete = DeleteObject { bucket, key: "k".into(), expectation: None, bypass: false, version: None };
+    let delete =
+        DeleteObject { bucket, key: "k".into(), expectation: None, bypass: false, version: None, replica: None };
     let group = test.domain.group_of(bucket, "k");
     let refused = test.domain.mutate(group, ObjectCommand::DeleteObject(delete).into(), None, deadline()).await;
     assert_eq!(refused.unwrap_err().kind, FailureKind::Denied);

@@ -524,6 +524,7 @@ pub fn object_row(size_bytes: u64) -> ObjectRow {
         tags: Vec::new(),
         version: None,
         encryption: None,
+        replicated: None,
     }
 }
 

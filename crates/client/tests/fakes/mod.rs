@@ -264,6 +264,7 @@ pub async fn publish(client: &Client, key: &str, size: usize, body: Body) -> Res
         tags: Vec::new(),
         version: None,
         via: None,
+        replica: None,
     };
     client.mutate(client.group_of(BUCKET, key), Command::Object(ObjectCommand::PutObject(put)), None, soon()).await
 }

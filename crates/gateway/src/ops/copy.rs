@@ -254,6 +254,7 @@ impl Copy {
             tags: self.properties.tags,
             lock: self.properties.lock,
             via: Some(WriteKind::Copy),
+            replica: None,
         };
         let command = ObjectCommand::PutObject(put);
         let outcome = store.commit(&self.grant, command, token).await?;

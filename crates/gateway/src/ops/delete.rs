@@ -31,6 +31,7 @@ const DELETES_AT_ONCE: usize = 64;
 pub(super) async fn delete_object(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let version = version_id::named(call.head)?;
     let expectation = conditions::write_expectation(call.head, true)?;
+    let replica = super::replica::read(call, Action::ReplicateDelete).await?;
     let bypass = version.is_some() && bypasses(call, call.grant()?, None).await?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let token = token.map(|token| {
@@ -43,7 +44,7 @@ pub(super) async fn delete_object(call: &mut Call<'_>) -> S3Result<Response<Body
             }
         })
     });
-    let command = DeleteObject { bucket: GRANTED_BUCKET, key: GRANTED_KEY, expectation, version, bypass };
+    let command = DeleteObject { bucket: GRANTED_BUCKET, key: GRANTED_KEY, expectation, version, bypass, replica };
     let outcome = delete(&call.store, call.grant()?, command, token).await;
     call.trace.end(Stage::Commit);
     let (removal, replayed) = outcome?;
@@ -146,8 +147,14 @@ async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result
 async fn delete_one(store: &Store, grant: S3Result<(Grant, bool)>, one: Deletion) -> Deleted {
     let (grant, bypass) = grant?;
     let version = one.version.map(|text| version_id::parse("VersionId", &text)).transpose()?;
-    let command =
-        DeleteObject { bucket: GRANTED_BUCKET, key: GRANTED_KEY, expectation: one.expectation, version, bypass };
+    let command = DeleteObject {
+        bucket: GRANTED_BUCKET,
+        key: GRANTED_KEY,
+        expectation: one.expectation,
+        version,
+        bypass,
+        replica: None,
+    };
     Ok(delete(store, &grant, command, None).await?.0)
 }
 

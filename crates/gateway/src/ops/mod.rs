@@ -23,6 +23,8 @@ mod object_view;
 mod payment;
 mod properties;
 mod put;
+mod replica;
+mod replication;
 mod sealed;
 mod sealed_parts;
 mod tagging;
@@ -32,6 +34,7 @@ mod versions;
 mod web;
 
 use http::Response;
+use plinth_protocol::replication::REPLICA_HEADER;
 
 use crate::call::Call;
 use crate::error::{Code, S3Result};
@@ -44,7 +47,9 @@ pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Box::pin(versions::check_named(call)).await?;
     }
     match call.operation {
-        Operation::PutObject if call.head.has(append::OFFSET_HEADER) => Box::pin(append::append(call)).await,
+        Operation::PutObject if call.head.has(append::OFFSET_HEADER) && !call.head.has(REPLICA_HEADER) => {
+            Box::pin(append::append(call)).await
+        }
         Operation::PutObject => put::put_object(call).await,
         Operation::UploadPart => multipart::upload_part(call).await,
         Operation::DeleteObjects => Box::pin(delete::delete_objects(call)).await,
@@ -60,6 +65,7 @@ pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::PutPublicAccessBlock => Box::pin(bucket_access::put_public_access(call)).await,
         Operation::PutBucketOwnershipControls => Box::pin(bucket_access::put_ownership(call)).await,
         Operation::PutBucketNotificationConfiguration => Box::pin(notification::put(call)).await,
+        Operation::PutBucketReplication => Box::pin(replication::put(call)).await,
         Operation::PutBucketAcl => Box::pin(bucket_access::put_acl(call)).await,
         Operation::PutObjectAcl => Box::pin(object_acl::put(call)).await,
         Operation::PutBucketVersioning => Box::pin(versions::put_status(call)).await,
@@ -112,6 +118,9 @@ async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::GetBucketAccelerateConfiguration => bucket::accelerate(call),
         Operation::GetBucketConfiguration => bucket::configuration(call),
         Operation::GetBucketNotificationConfiguration => Box::pin(notification::get(call)).await,
+        Operation::GetBucketReplication => Box::pin(replication::get(call)).await,
+        Operation::DeleteBucketReplication => Box::pin(replication::delete(call)).await,
+        Operation::UpdateReplica => Box::pin(replica::update(call)).await,
         Operation::GetObjectAcl => object_acl::get(call).await,
         Operation::GetObjectTagging => Box::pin(tagging::get(call)).await,
         Operation::DeleteObjectTagging => Box::pin(tagging::delete(call)).await,

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use plinth_client::DataKey;
+use plinth_iam::policy::Action;
 use plinth_protocol::meta::{AbortUpload, CompletePart, CompleteUpload, CreateUpload, ObjectCommand, Outcome, PutPart};
 use plinth_protocol::object::{
     Checksum, ChecksumAlgorithm, ChecksumKind, Content, Etag, ObjectRow, PART_NUMBER_MAX, PartRow, UploadRow,
@@ -15,7 +16,7 @@ use super::lifecycle::Outlook;
 use super::object_view::envelope_of;
 use super::properties::Properties;
 use super::put::receive;
-use super::{sealed, sealed_parts};
+use super::{replica, sealed, sealed_parts};
 use crate::call::Call;
 use crate::checksum::{self, ALGORITHMS, BodyDigest, part_algorithm};
 use crate::conditions;
@@ -62,24 +63,30 @@ pub(super) fn version_of(upload: UploadId) -> Option<VersionId> {
     Some(VersionId(upload.0))
 }
 
+/// Reads the algorithm and the type of an upload's checksum.
+fn named_checksum(head: &Head) -> S3Result<(Option<ChecksumAlgorithm>, Option<ChecksumKind>)> {
+    let algorithm =
+        head.header("x-amz-checksum-algorithm")?.map(|text| checksum::parse_algorithm(&text)).transpose()?;
+    let kind = head.header("x-amz-checksum-type")?.map(|text| checksum::parse_kind(&text)).transpose()?;
+    match (algorithm, kind) {
+        (Some(algorithm), kind) => Ok((Some(algorithm), Some(checksum::multipart_kind(algorithm, kind)?))),
+        (None, Some(_)) => Code::InvalidRequest
+            .fail("The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header."),
+        (None, None) => Ok((None, None)),
+    }
+}
+
 /// CreateMultipartUpload: metadata and checksum algorithm are fixed here (M7).
 pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let (Properties { acl, tags, lock }, initiator) = (Properties::read(call)?, call.access.initiator(call.bucket()?));
     let headers = stored::read(call.head)?;
-    let algorithm = call.head.header("x-amz-checksum-algorithm")?;
-    let algorithm = algorithm.map(|text| checksum::parse_algorithm(&text)).transpose()?;
-    let kind = call.head.header("x-amz-checksum-type")?.map(|text| checksum::parse_kind(&text)).transpose()?;
-    let kind = match (algorithm, kind) {
-        (Some(algorithm), kind) => Some(checksum::multipart_kind(algorithm, kind)?),
-        (None, Some(_)) => {
-            return Code::InvalidRequest
-                .fail("The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.");
-        }
-        (None, None) => None,
-    };
+    let (algorithm, kind) = named_checksum(call.head)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
     let outlook = Outlook::of(call).await?;
-    let upload = token.as_ref().map_or_else(|| call.store.draw_upload(), TokenScope::upload_id);
+    let replica = replica::read(call, Action::ReplicateObject).await?;
+    let given =
+        replica.as_ref().map(|replica| UploadId(replica.version.0)).or(token.as_ref().map(TokenScope::upload_id));
+    let upload = given.unwrap_or_else(|| call.store.draw_upload());
     let named = Named::read(call.head)?;
     let (key, customer) = (sealed::new_key(call, call.grant()?, &named).await?, named.customer.as_ref());
     let create = CreateUpload {
@@ -94,6 +101,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         tags,
         lock,
         envelope: key.as_ref().map(|key| Box::new(key.envelope().clone())),
+        replica,
     };
     let bucket = call.bucket()?.bucket;
     let token = token.map(|token| {
@@ -333,6 +341,7 @@ type Told = (Option<Checksum>, HeaderMap);
 
 /// Prepares the Complete of an open upload for its shard.
 async fn of_open(call: &Call<'_>, open: &UploadRow, named: &Named, complete: &mut CompleteUpload) -> S3Result<Told> {
+    open.replica.iter().try_for_each(|_| replica::demand(call, Action::ReplicateObject))?;
     sealed::check_upload(open, named, false)?;
     let (customer, mut headers) = (named.customer.as_ref(), HeaderMap::new());
     encryption::put_headers(&mut headers, open.envelope.as_deref(), customer);

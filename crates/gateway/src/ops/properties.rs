@@ -56,6 +56,9 @@ pub(super) fn write_headers(call: &Call<'_>, row: &ObjectRow, out: &mut HeaderMa
     if !row.tags.is_empty() && may(Action::GetObjectTagging) {
         out.insert("x-amz-tagging-count", HeaderValue::from(row.tags.len()));
     }
+    if let Some(status) = row.replicated.as_ref().and_then(|replicated| replicated.status()) {
+        out.insert("x-amz-replication-status", HeaderValue::from_static(status));
+    }
     if let Some(own) = &row.lock {
         let retention = own.retention.filter(|_| may(Action::GetObjectRetention));
         lock::write_headers(out, retention, own.legal_hold.filter(|_| may(Action::GetObjectLegalHold)));

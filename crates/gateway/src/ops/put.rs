@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use plinth_client::{DataKey, ObjectWriter};
+use plinth_iam::policy::Action;
 use plinth_protocol::meta::{ObjectCommand, Outcome, PutObject, RefusalKind, WriteKind};
 use plinth_protocol::object::{ChecksumAlgorithm, Content, Etag, ObjectBody};
 
@@ -11,7 +12,7 @@ use std::time::Duration;
 use super::answer::{decided, put_checksum, put_etag, put_replayed, put_version, unexpected};
 use super::lifecycle::Outlook;
 use super::properties::Properties;
-use super::sealed;
+use super::{replica, sealed};
 use crate::call::Call;
 use crate::checksum::{BodyDigest, BodySums};
 use crate::conditions;
@@ -116,7 +117,8 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     check_lock(call, &properties).await?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let algorithm = claims.algorithm().unwrap_or(ChecksumAlgorithm::Crc64Nvme);
-    let version = call.store.draw_version();
+    let replica = replica::read(call, Action::ReplicateObject).await?;
+    let version = replica.as_ref().map(|replica| replica.version).or_else(|| call.store.draw_version());
     let named = Named::read(call.head)?;
     let key = sealed::new_key(call, call.grant()?, &named).await?;
     let (digest, content) = receive(call, Piece::Object(version), &claims, algorithm, key.clone()).await?;
@@ -155,6 +157,7 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         tags,
         lock,
         via: (call.head.entry == Entry::Form).then_some(WriteKind::Post),
+        replica,
     };
     let outcome = call.store.commit(call.grant()?, ObjectCommand::PutObject(put), token).await?;
     call.trace.end(Stage::Commit);

@@ -210,7 +210,14 @@ impl Plan {
                 (Step::Complete(complete), None)
             }
             Kind::Delete => (
-                Step::Delete(DeleteObject { bucket: GRANTED_BUCKET, key, expectation, version: None, bypass: false }),
+                Step::Delete(DeleteObject {
+                    bucket: GRANTED_BUCKET,
+                    key,
+                    expectation,
+                    version: None,
+                    bypass: false,
+                    replica: None,
+                }),
                 None,
             ),
             Kind::Rename(named) => {

@@ -37,14 +37,16 @@ pub(super) async fn check_named(call: &Call<'_>) -> S3Result<()> {
 
 /// GetBucketVersioning: empty until it has been enabled or suspended.
 pub(super) async fn get_status(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let versioning = call.store.rules(call.grant()?).await?.versioning;
+    let rules = call.store.rules(call.grant()?).await?;
     let mut xml = Writer::document(200);
     xml.root(VERSIONING.root);
-    if let Some(versioning) = versioning {
+    if let Some(versioning) = rules.versioning {
         xml.text("Status", status_name(versioning));
     }
     xml.close(VERSIONING.root);
-    Ok(reply::xml(xml))
+    let mut response = reply::xml(xml);
+    super::replica::put_peer(call, &rules, response.headers_mut());
+    Ok(response)
 }
 
 /// PutBucketVersioning. Every write that begins after the answer follows it.

@@ -11,7 +11,8 @@ const END: &str = "<!-- support matrix: end -->";
 /// Why words are refused: the later work that they belong to, or why there is none. Each has parts of the words' names.
 const REASONS: &[(&str, &[&str])] = &[
     ("as at AWS: an object can only be changed to SSE-KMS", &["objectencryption/"]),
-    ("later work: replication between clusters", &["replication"]),
+    ("never: a replica belongs to the owner of the access key that operators name", &["destination/acc"]),
+    ("never: operators watch the lag of every bucket", &["destination/replicationtime", "destination/metrics"]),
     ("later work: storage tiers and transition", &["transition", "restoreobject", "storageclass"]),
     ("later work: the Iceberg catalog and metadata tables", &["bucketmetadata"]),
     ("later work: object annotations", &["annotation"]),

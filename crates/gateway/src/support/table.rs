@@ -227,9 +227,13 @@ pub const OPERATIONS: &[OperationRow] = &[
         signed(A::GetBucketNotification, Bucket)),
     done(PutBucketNotificationConfiguration, "PutBucketNotificationConfiguration", "PUT", B, Some("notification"),
         signed(A::PutBucketNotification, Bucket)),
-    refused("GetBucketReplication", "GET", B, "replication", signed(A::GetReplicationConfiguration, Bucket)),
-    refused("PutBucketReplication", "PUT", B, "replication", signed(A::PutReplicationConfiguration, Bucket)),
-    refused("DeleteBucketReplication", "DELETE", B, "replication", signed(A::PutReplicationConfiguration, Bucket)),
+    done(GetBucketReplication, "GetBucketReplication", "GET", B, Some("replication"),
+        signed(A::GetReplicationConfiguration, Bucket)),
+    done(PutBucketReplication, "PutBucketReplication", "PUT", B, Some("replication"),
+        signed(A::PutReplicationConfiguration, Bucket)),
+    done(DeleteBucketReplication, "DeleteBucketReplication", "DELETE", B, Some("replication"),
+        signed(A::PutReplicationConfiguration, Bucket)),
+    done(UpdateReplica, "UpdateReplica", "PUT", O, Some("plinth-replica"), signed(A::ReplicateObject, Object)),
     done(GetBucketRequestPayment, "GetBucketRequestPayment", "GET", B, Some("requestPayment"),
         signed(A::GetBucketRequestPayment, Bucket)),
     done(PutBucketRequestPayment, "PutBucketRequestPayment", "PUT", B, Some("requestPayment"),
@@ -300,6 +304,7 @@ pub const SUBRESOURCES: &[&str] = &[
     "object-lock",
     "ownershipControls",
     "plinth-commit",
+    "plinth-replica",
     "policy",
     "policyStatus",
     "publicAccessBlock",
@@ -400,6 +405,7 @@ const fn elsewhere_invalid(row: HeaderRow) -> HeaderRow {
 
 const ALL: &[Operation] = &[];
 const CREATES: &[Operation] = &[PutObject, CopyObject, CreateMultipartUpload];
+const WITH_PROPERTIES: &[Operation] = &[PutObject, CopyObject, CreateMultipartUpload, UpdateReplica];
 const COPIES: &[Operation] = &[CopyObject, UploadPartCopy];
 const READS: &[Operation] = &[GetObject, HeadObject];
 /// Those that name the encryption of new bytes. What a part or a Complete names must be true of its upload.
@@ -444,6 +450,7 @@ const BODIES: &[Operation] = &[
     PutObjectLegalHold,
     PutBucketEncryption,
     UpdateObjectEncryption,
+    PutBucketReplication,
 ];
 const WITH_ACL: &[Operation] =
     &[PutObject, CopyObject, CreateMultipartUpload, CreateBucket, PutBucketAcl, PutObjectAcl];
@@ -535,10 +542,10 @@ pub const HEADERS: &[HeaderRow] = &[
     header("x-amz-grant-read-acp", WITH_ACL),
     header("x-amz-grant-write-acp", WITH_ACL),
     header("x-amz-grant-full-control", WITH_ACL),
-    header("x-amz-tagging", CREATES),
-    header("x-amz-object-lock-mode", CREATES),
-    header("x-amz-object-lock-retain-until-date", CREATES),
-    header("x-amz-object-lock-legal-hold", CREATES),
+    header("x-amz-tagging", WITH_PROPERTIES),
+    header("x-amz-object-lock-mode", WITH_PROPERTIES),
+    header("x-amz-object-lock-retain-until-date", WITH_PROPERTIES),
+    header("x-amz-object-lock-legal-hold", WITH_PROPERTIES),
     one_of(
         "x-amz-bypass-governance-retention",
         &[DeleteObject, DeleteObjects, PutObjectRetention],
@@ -594,6 +601,8 @@ pub const HEADERS: &[HeaderRow] = &[
     header("x-amz-rename-source-if-modified-since", &[RenameObject]),
     header("x-amz-rename-source-if-unmodified-since", &[RenameObject]),
     one_of("x-plinth-commit-version", &[Commit], &["1"], NotImplemented),
+    // Replicas.
+    header("x-plinth-replica", &[PutObject, CreateMultipartUpload, DeleteObject, UpdateReplica]),
     // Multipart and attributes.
     header("x-amz-mp-object-size", &[CompleteMultipartUpload]),
     header("x-amz-object-attributes", &[GetObjectAttributes]),

@@ -154,4 +154,8 @@ pub enum Operation {
     PutBucketEncryption,
     DeleteBucketEncryption,
     UpdateObjectEncryption,
+    GetBucketReplication,
+    PutBucketReplication,
+    DeleteBucketReplication,
+    UpdateReplica,
 }

@@ -124,12 +124,13 @@ fn optional<'a>(field: InventoryField, source: &'a Source, entry: &'a VersionEnt
         Field::ObjectOwner => {
             text(row.acl.as_ref().filter(|_| source.has_acls).map_or(&source.owner, |acl| &acl.owner))
         }
+        Field::ReplicationStatus => text(row.replicated.as_ref()?.status()?),
         _ if row.marker => return None,
         Field::Size => Value::Number(row.size_bytes),
         Field::ETag => Value::Text(row.etag.to_string().into()),
         Field::StorageClass => text("STANDARD"),
         Field::IsMultipartUploaded => Value::Flag(row.upload.is_some()),
-        Field::ReplicationStatus | Field::IntelligentTieringAccessTier => return None,
+        Field::IntelligentTieringAccessTier => return None,
         Field::EncryptionStatus => text(match row.encryption {
             None => "NOT-SSE",
             Some(Encryption::S3) => "SSE-S3",

@@ -22,6 +22,7 @@ use plinth_protocol::object::{
     TAG_BYTES_MAX, Tags, check_key,
 };
 use plinth_protocol::quota::QUOTA_BUCKETS_MAX;
+use plinth_protocol::replication::{COPIES_MAX, ChangeCopies, CopyChange, Replica};
 use plinth_protocol::rotation::ENVELOPES_MAX;
 use plinth_protocol::secrets::NEW_SECRETS_MAX;
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
@@ -77,6 +78,12 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Job(JobCommand::AdvanceSafePoint(_)) => EACH + 4 * super::KEPT_ROWS_MAX,
         Command::Archive(_) => EACH + super::grants::TRIM_ENTRIES_MAX,
         Command::Job(JobCommand::ChangeQueue(_)) => EACH + 2 * super::outbox::TRIM_ROWS_MAX,
+        Command::Job(JobCommand::ChangeCopies(ChangeCopies { change, .. })) => match change {
+            CopyChange::Lease(_) => EACH,
+            CopyChange::Report(report) => EACH + EACH * report.results.len(),
+            _ => EACH + EACH * COPIES_MAX,
+        },
+        Command::Job(JobCommand::QueueCopies(order)) => EACH + 4 * EACH * order.versions.len(),
         Command::Job(JobCommand::Condemn(condemn)) => EACH + 5 * condemn.orphans.len(),
         Command::Job(JobCommand::IssueTicket(scope)) => EACH + WIDTH_MAX * scope.stripes.len(),
         Command::Job(JobCommand::Restore(restore)) => EACH + 3 * restore.stripes.len(),
@@ -223,6 +230,7 @@ fn check_change(change: &BucketChange) -> Checked {
         BucketChange::PutDocument(document) => (&document.name, document.content.len()),
         BucketChange::DeleteDocument(name) => (name, 0),
         BucketChange::Notifications(notifications) => return notifications.check(),
+        BucketChange::Replication(change) => return change.check(),
         BucketChange::Versioning(_) | BucketChange::Lock(_) | BucketChange::Atomic => return Ok(()),
     };
     let (id_bytes, bytes_max) = match name.kind {
@@ -248,13 +256,14 @@ fn check_iam(command: &IamCommand) -> Checked {
 fn check_object(command: &ObjectCommand) -> Checked {
     match command {
         ObjectCommand::PutObject(put) => {
-            check_key(&put.key)?;
+            check_key(&put.key).and(check_replica(&put.replica))?;
             check_acl(put.acl.as_deref()).and(check_tags(&put.tags))?;
             check_body(&put.body.body, put.body.compression.as_deref(), put.size_bytes)
         }
-        ObjectCommand::DeleteObject(delete) => check_key(&delete.key),
+        ObjectCommand::DeleteObject(delete) => check_key(&delete.key).and(check_replica(&delete.replica)),
         ObjectCommand::CreateUpload(create) => {
-            check_key(&create.key)?;
+            check_key(&create.key).and(check_replica(&create.replica))?;
+            check_that(create.replica.as_ref().is_none_or(|replica| replica.version.0 == create.upload.0), "upload")?;
             check_acl(create.acl.as_deref()).and(check_tags(&create.tags))?;
             check_that(create.initiator.as_ref().is_none_or(|name| name.len() <= INITIATOR_BYTES_MAX), "initiator")
         }
@@ -271,6 +280,9 @@ fn check_object(command: &ObjectCommand) -> Checked {
         }
         ObjectCommand::ChangeObject(change) => match &change.change {
             ObjectChange::Tags(tags) => check_key(&change.key).and(check_tags(tags)),
+            ObjectChange::Replica(state) => {
+                check_key(&change.key).and(check_tags(&state.tags)).and(state.replica.check())
+            }
             ObjectChange::Retention(_) | ObjectChange::LegalHold(_) | ObjectChange::Envelope(_) => {
                 check_key(&change.key)
             }
@@ -305,6 +317,10 @@ fn check_step(step: &Step) -> Checked {
     }
 }
 
+fn check_replica(replica: &Option<Box<Replica>>) -> Checked {
+    replica.as_deref().map_or(Ok(()), Replica::check)
+}
+
 fn check_tags(tags: &Tags) -> Checked {
     let fits = |(key, value): &(String, String)| key.len() + value.len() <= TAG_BYTES_MAX;
     check_that(tags.len() <= OBJECT_TAGS_MAX && tags.iter().all(fits), "tags")
@@ -318,6 +334,11 @@ fn check_job(command: &JobCommand) -> Checked {
     match command {
         JobCommand::FillIn(filled) => check_filled(filled),
         JobCommand::ChangeQueue(order) => order.check(),
+        JobCommand::ChangeCopies(order) => order.check(),
+        JobCommand::QueueCopies(order) => {
+            check_that(order.versions.len() <= COPIES_MAX, "versions")?;
+            order.versions.iter().try_for_each(|(key, _)| check_key(key))
+        }
         JobCommand::FinishDeletes(finish) => check_deletes(&finish.rows),
         JobCommand::ParkDeletes(park) => check_deletes(&park.rows),
         JobCommand::AdvanceSafePoint(periods) => {

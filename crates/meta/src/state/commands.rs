@@ -13,6 +13,7 @@ use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::map::State;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::PartRow;
+use plinth_protocol::replication::{ChangeCopies, CopyChange, ReplicationChange};
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, RequestId, Role};
 
 /// Which groups decide a command.
@@ -89,13 +90,13 @@ macro_rules! commands {
 commands! { apply, request:
     Object(ObjectCommand) {
         PutObject(put) => Shards, GATEWAYS, put_level(put), apply.put_object(request, put);
-        DeleteObject(delete) => Shards, GATEWAYS, if delete.version.is_some() || delete.bypass { 6 } else { 1 }, apply.delete_object(request, delete);
+        DeleteObject(delete) => Shards, GATEWAYS, if delete.replica.is_some() { 8 } else if delete.version.is_some() || delete.bypass { 6 } else { 1 }, apply.delete_object(request, delete);
         CreateUpload(create) => Shards, GATEWAYS, upload_level(create), apply.create_upload(request, create);
         PutPart(put) => Shards, GATEWAYS, part_level(&put.part, 1), apply.put_part(request, put);
         CompleteUpload(complete) => Shards, GATEWAYS, 1, apply.complete_upload(request, complete);
         AbortUpload(abort) => Shards, GATEWAYS, 1, apply.abort_upload(abort);
         SetObjectAcl(set) => Shards, GATEWAYS, if set.version_id.is_some() { 6 } else { 5 }, apply.set_object_acl(set);
-        ChangeObject(change) => Shards, GATEWAYS, if matches!(change.change, ObjectChange::Envelope(_)) { 7 } else { 6 }, apply.change_object(change);
+        ChangeObject(change) => Shards, GATEWAYS, match change.change { ObjectChange::Replica(_) => 8, ObjectChange::Envelope(_) => 7, _ => 6 }, apply.change_object(change);
         AppendObject(append) => Shards, GATEWAYS, append.head.iter().fold(part_level(&append.part, 6), |level, head| part_level(head, level)), apply.append_object(request, append);
         Transact(transaction) => Shards, GATEWAYS, transaction_level(transaction), apply.transact(request, transaction);
     }
@@ -113,10 +114,11 @@ commands! { apply, request:
         BeginDeleteAttempt(bucket) => System, GATEWAYS, 2, apply.begin_delete_attempt(*bucket);
         ReopenBucket(change) => System, GATEWAYS, 2, apply.reopen_bucket(change);
         RemoveAttempt(change) => System, GATEWAYS, 2, apply.remove_attempt(change);
-        ConfigureBucket(configure) => System, GATEWAYS, change_level(&configure.change), apply.configure_bucket(configure);
-        LearnRules(learn) => Shards, GATEWAYS, 6, apply.learn_rules(learn.bucket, &learn.rules);
-        SettleRules(settle) => System, GATEWAYS, 6, apply.settle_rules(settle);
-        OpenWithRules(open) => Shards, GATEWAYS, 6, apply.open_with_rules(open);
+        ConfigureBucket(configure) => System, configurers(&configure.change), change_level(&configure.change), apply.configure_bucket(configure);
+        // An operator's failover needs no gateway.
+        LearnRules(learn) => Shards, if is_replicated(&learn.rules) { GATEWAYS_AND_OPERATORS } else { GATEWAYS }, if is_replicated(&learn.rules) { 8 } else { 6 }, apply.learn_rules(learn.bucket, &learn.rules);
+        SettleRules(settle) => System, GATEWAYS_AND_OPERATORS, 6, apply.settle_rules(settle);
+        OpenWithRules(open) => Shards, GATEWAYS, if is_replicated(&open.rules) { 8 } else { 6 }, apply.open_with_rules(open);
     }
     Cluster(ClusterCommand) {
         RaiseFence(writer) => Shards, NOBODY, 1, Ok(apply.raise_fence(*writer));
@@ -193,6 +195,8 @@ commands! { apply, request:
         // A census takes back what it finds needed after all. Keeping garbage harms nobody.
         Restore(restore) => Shards, GATEWAYS_AND_OPERATORS, 3, apply.restore(restore);
         ChangeQueue(order) => Shards, queue_callers(&order.change), 6, apply.change_queue(request, order);
+        ChangeCopies(order) => Shards, if matches!(order.change, CopyChange::Retry(_) | CopyChange::GiveUp(_)) { OPERATORS } else { GATEWAYS }, 8, apply.change_copies(order);
+        QueueCopies(order) => Shards, GATEWAYS, 8, apply.queue_copies(order);
         CreateJob(create) => System, creators(create), job_level(create.kind), apply.create_job(create);
         LeaseJob(take) => System, GATEWAYS, 3, apply.lease_job(take);
         ReportJob(report) => System, GATEWAYS, 3, apply.report_job(report);
@@ -239,6 +243,19 @@ fn queue_callers(change: &QueueChange) -> &'static [Role] {
     }
 }
 
+/// Returns who may configure a bucket. Gateways follow the failovers of other locations.
+fn configurers(change: &BucketChange) -> &'static [Role] {
+    match change {
+        BucketChange::Replication(ReplicationChange::Resync(_)) => OPERATORS,
+        BucketChange::Replication(ReplicationChange::Stand(_)) => GATEWAYS_AND_OPERATORS,
+        _ => GATEWAYS,
+    }
+}
+
+fn is_replicated(rules: &plinth_protocol::bucket::BucketRules) -> bool {
+    rules.replication.is_some() || rules.standing.is_some() || rules.resync.is_some()
+}
+
 fn bucket_level(create: &CreateBucket) -> u32 {
     match (&create.access, create.numbered) {
         _ if !create.changes.is_empty() => create.changes.iter().map(change_level).fold(6, u32::max),
@@ -255,6 +272,7 @@ fn change_level(change: &BucketChange) -> u32 {
         {
             7
         }
+        BucketChange::Replication(_) => 8,
         _ => 6,
     }
 }
@@ -262,6 +280,7 @@ fn change_level(change: &BucketChange) -> u32 {
 fn job_level(kind: JobKind) -> u32 {
     match kind {
         JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => 7,
+        JobKind::Resync => 8,
         _ if kind.is_daily() => 6,
         _ => 3,
     }
@@ -280,6 +299,7 @@ fn transaction_level(transaction: &Transaction) -> u32 {
 
 fn put_level(put: &PutObject) -> u32 {
     match put.acl {
+        _ if put.replica.is_some() => 8,
         _ if put.body.envelope.is_some() || put.body.compression.is_some() => 7,
         _ if put.version.is_some() || !put.tags.is_empty() || put.lock.is_some() => 6,
         Some(_) => 5,
@@ -289,6 +309,7 @@ fn put_level(put: &PutObject) -> u32 {
 
 fn upload_level(create: &CreateUpload) -> u32 {
     match (&create.acl, &create.initiator) {
+        _ if create.replica.is_some() => 8,
         _ if create.envelope.is_some() => 7,
         _ if !create.tags.is_empty() || create.lock.is_some() => 6,
         (None, None) => 1,
@@ -325,6 +346,7 @@ pub(crate) fn grows(command: &Command) -> bool {
             | ObjectCommand::PutPart(_)
             | ObjectCommand::CompleteUpload(_),
         )
+        | Command::Job(JobCommand::QueueCopies(_))
         | Command::Bucket(BucketCommand::CreateBucket(_)) => true,
         _ => false,
     }
@@ -337,6 +359,9 @@ pub(crate) const fn speaks_of(command: &Command) -> Option<NodeId> {
         Command::Cluster(command) => command,
         Command::Archive(command) => return command.sender(),
         Command::Job(JobCommand::IssueTicket(scope)) => return Some(scope.gateway),
+        Command::Job(JobCommand::ChangeCopies(ChangeCopies { change: CopyChange::Lease(node), .. })) => {
+            return Some(*node);
+        }
         Command::Job(JobCommand::LeaseJob(take)) => return Some(take.node),
         Command::Job(JobCommand::ChangeQueue(ChangeQueue { change: QueueChange::Lease(take), .. })) => {
             return Some(take.node);

@@ -24,6 +24,10 @@ fn change_rules(rules: &mut BucketRules, change: &BucketChange) -> Result<(), Re
         BucketChange::Versioning(Versioning::Suspended) if rules.lock.is_some() => {
             return wrong("The bucket has object lock, so its versioning state cannot be changed.");
         }
+        BucketChange::Versioning(Versioning::Suspended) if rules.replication.is_some() => {
+            return wrong("The bucket has a replication configuration, so its versioning state cannot be changed.");
+        }
+        BucketChange::Replication(change) => super::replicas::change_rules(rules, change)?,
         BucketChange::Versioning(versioning) => rules.versioning = Some(*versioning),
         BucketChange::Lock(_) if rules.versioning != Some(Versioning::Enabled) => {
             return wrong("Versioning must be enabled on the bucket to apply an object lock configuration.");

@@ -52,7 +52,8 @@ impl<V: View> Apply<'_, V> {
         Ok(holds.then_some(found))
     }
 
-    /// Returns whether it has gone: a locked version stays, and so does one whose event finds its queue full.
+    /// Returns whether it has gone: a version stays that is locked or not yet replicated, or whose event finds its
+    /// queue full.
     fn expire_version(
         &mut self,
         request: RequestId,
@@ -62,12 +63,12 @@ impl<V: View> Apply<'_, V> {
     ) -> Result<bool, StateError> {
         let marks = version.is_current && self.rules(bucket)?.versioning.is_some();
         let kind = if marks { EventKind::ExpiredWithMarker } else { EventKind::Expired };
-        if self.check_outbox(bucket, key, kind)?.is_err() {
+        if super::copies::is_queued(&version.row) || self.check_outbox(bucket, key, kind)?.is_err() {
             return Ok(false);
         }
         let id = version.row.version;
         let done = match marks {
-            true => self.mark(bucket, key, Some(version.row), request)?.map(|marker| Some(marker.version)),
+            true => self.mark_as(bucket, key, Some(version.row), request, false)?.map(|marker| Some(marker.version)),
             false => self.remove(bucket, key, version, false)?.map(|()| id),
         };
         let Ok(id) = done else { return Ok(false) };

@@ -74,7 +74,10 @@ impl<V: View> Apply<'_, V> {
             Some(own @ ObjectRow { request: made_by, .. }) if made_by == request => Ok(self
                 .check_stored(Stored::of_object(&put.body), put.size_bytes)
                 .map_or_else(Outcome::Refused, |()| Outcome::Object(own))),
-            current => self.write_object(request, put, current),
+            current => match &put.replica {
+                Some(replica) => self.put_replica(request, put, replica, current),
+                None => self.write_object(request, put, current),
+            },
         }
     }
 
@@ -95,7 +98,7 @@ impl<V: View> Apply<'_, V> {
         let moved = decided!(self.since_moves(&put.body.body));
         let moved = moved.map(|body| ObjectBody { body, ..put.body.clone() });
         let body = moved.as_ref().unwrap_or(&put.body);
-        let succession = self.succession(bucket, key, current)?;
+        let succession = decided!(self.succession_of(bucket, key, current, put.replica.as_deref()));
         let mut row = ObjectRow {
             checksum: put.checksum.clone(),
             acl: put.acl.clone(),
@@ -104,6 +107,7 @@ impl<V: View> Apply<'_, V> {
             lock: self.new_lock(bucket, put.lock.as_deref())?,
             ..ObjectRow::new(put.size_bytes, put.etag.clone(), succession.modified, request)
         };
+        super::replicas::adopt(&mut row, put.replica.as_deref());
         decided!(self.identify(bucket, key, &mut row, put.version));
         let holder = Holder::of_object(bucket, key, &row);
         let kind = match put.via {
@@ -125,6 +129,9 @@ impl<V: View> Apply<'_, V> {
     pub(super) fn delete_object(&mut self, request: RequestId, delete: &DeleteObject) -> Result<Outcome, StateError> {
         let DeleteObject { bucket, ref key, .. } = *delete;
         decided!(self.bucket(bucket));
+        if let Some(replica) = &delete.replica {
+            return self.mark_replica(request, bucket, key, replica);
+        }
         let found = match delete.version {
             Some(id) => history::find(self, bucket, key, Some(id))?,
             None => self.read(Family::Objects, &keys::object(bucket, key))?.map(Version::current),
@@ -167,6 +174,9 @@ impl<V: View> Apply<'_, V> {
 
     pub(super) fn change_object(&mut self, change: &ChangeObject) -> Result<Outcome, StateError> {
         decided!(self.bucket(change.bucket));
+        if let ObjectChange::Replica(state) = &change.change {
+            return self.change_replica(change, state);
+        }
         if matches!(change.change, ObjectChange::Retention(_) | ObjectChange::LegalHold(_)) {
             decided!(self.check_lock_enabled(change.bucket));
         }
@@ -175,7 +185,7 @@ impl<V: View> Apply<'_, V> {
             ObjectChange::Tags(tags) if tags.is_empty() => Some(EventKind::TagsDeleted),
             ObjectChange::Tags(_) => Some(EventKind::TagsPut),
             ObjectChange::Retention(_) => Some(EventKind::RetentionPut),
-            ObjectChange::LegalHold(_) | ObjectChange::Envelope(_) => None,
+            ObjectChange::LegalHold(_) | ObjectChange::Envelope(_) | ObjectChange::Replica(_) => None,
         };
         if let Some(kind) = kind {
             decided!(self.announce(change.bucket, &change.key, kind, Subject::Object(&found.row)));
@@ -187,7 +197,9 @@ impl<V: View> Apply<'_, V> {
             ObjectChange::Envelope(new) => decided!(self.change_envelope(change, &mut row, new)),
             ObjectChange::LegalHold(hold) => lock.legal_hold = Some(*hold),
             ObjectChange::Retention(new) => lock = decided!(Ok::<_, StateError>(self.change_retention(lock, new))),
+            ObjectChange::Replica(_) => {}
         }
+        self.queue_change(change.bucket, &change.key, &mut row, &change.change)?;
         row.lock = (lock.retention.is_some() || lock.legal_hold.is_some()).then(|| Box::new(lock));
         self.put(family, place, &row);
         Ok(Outcome::Object(row))

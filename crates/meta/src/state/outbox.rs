@@ -188,9 +188,7 @@ impl<V: View> Apply<'_, V> {
         }
         queue.lease = Some(QueueLease { until: self.now.after(QUEUE_LEASE_MS), ..lease });
         if let Some(reason) = &report.error {
-            let before = queue.error.as_ref().map_or(0, |error| error.tries);
-            let retry_at = self.now.after((RETRY_MS_MIN << before.min(16)).min(RETRY_MS_MAX));
-            queue.error = Some(QueueError { reason: reason.clone(), tries: before.saturating_add(1), retry_at });
+            queue.error = Some(next_error(queue.error.take(), reason, self.now));
             // Another gateway may reach the target.
             queue.lease = None;
         }
@@ -229,6 +227,13 @@ impl<V: View> Apply<'_, V> {
         let event: Event = self.read(Family::Outbox, &event_key(&queue.name, number))?.ok_or_else(gap)?;
         Ok(QueuePlace { number, offset: event.offset, at: Some(event.at) })
     }
+}
+
+/// Returns the error of a queue after one more failure.
+pub(super) fn next_error(before: Option<QueueError>, reason: &str, now: HybridTime) -> QueueError {
+    let before = before.map_or(0, |error| error.tries);
+    let retry_at = now.after((RETRY_MS_MIN << before.min(16)).min(RETRY_MS_MAX));
+    QueueError { reason: reason.to_owned(), tries: before.saturating_add(1), retry_at }
 }
 
 fn gap() -> StateError {

@@ -102,6 +102,8 @@ fn of_system(query: &Query) -> bool {
         | Query::Archive(_)
         | Query::Queues(_)
         | Query::Events(_)
+        | Query::CopyQueues(_)
+        | Query::Copies(_)
         | Query::FillIns(_)
         | Query::Exposed(_)
         | Query::Repairs(_)
@@ -144,6 +146,8 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Quotas(from) => super::quotas::page(view, *from).map(Reply::Quotas),
         Query::Queues(query) => super::outbox::queues(view, query).map(Reply::Queues),
         Query::Events(queue) => super::outbox::events(view, queue).map(Reply::Events),
+        Query::CopyQueues(query) => super::copies::queues(view, query).map(Reply::CopyQueues),
+        Query::Copies(query) => super::copies::entries(view, query).map(Reply::Copies),
         Query::Garbage => safe_point::stat(view).map(Reply::Garbage),
         Query::Grants => super::grants::all(view).map(Reply::Grants),
         Query::Rows(query) => super::archive::rows_page(view, query).map(Reply::Rows),

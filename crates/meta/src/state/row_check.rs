@@ -41,6 +41,8 @@ pub(crate) fn check_row(family: Family, key: &[u8], row: &[u8]) -> Result<(), Wi
             super::archive::ENTRY => read::<rows::ArchiveRow>(row),
             super::outbox::QUEUE => read::<plinth_protocol::events::QueueRow>(row),
             super::outbox::EVENT => read::<plinth_protocol::events::Event>(row),
+            super::copies::QUEUE => read::<plinth_protocol::replication::CopyQueue>(row),
+            super::copies::ENTRY => read::<plinth_protocol::replication::CopyEntry>(row),
             other => Err(WireError::UnknownVariant(other.into())),
         },
     }

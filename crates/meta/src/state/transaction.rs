@@ -96,6 +96,7 @@ impl<V: View> Apply<'_, V> {
             tags: source.tags,
             lock: None,
             via: Some(WriteKind::Copy),
+            replica: None,
         };
         let current = self.read(Family::Objects, &keys::object(bucket, &copy.key))?;
         self.write_object(request, &put, current)

@@ -23,6 +23,7 @@ use plinth_protocol::object::{
     Body, Checksum, ChecksumAlgorithm, ChecksumKind, Etag, OBJECT_BYTES_MAX, ObjectBody, ObjectRow, PART_NUMBER_MAX,
     PartRow, PartSpan, UploadRow, check_key,
 };
+use plinth_protocol::replication::Replica;
 use plinth_protocol::wire::{Fields, Record, Wire, WireError};
 use plinth_protocol::{BucketId, RequestId, UploadId, VersionId};
 use std::collections::BTreeMap;
@@ -50,8 +51,10 @@ impl<V: View> Apply<'_, V> {
             (None, Some(_)) => return Ok(refuse(RefusalKind::InvalidChecksum, "a checksum type without algorithm")),
             (None, None) => None,
         };
-        let key = keys::upload(create.bucket, &create.key, create.upload);
         let taken = || Ok(refuse(RefusalKind::AlreadyExists, "the upload id is taken"));
+        if let Some(replica) = &create.replica {
+            return self.create_replica_upload(request, create, replica, kind);
+        }
         if let Some(open) = self.open_upload(create.bucket, &create.key, create.upload)? {
             return if open.request == request { Ok(Outcome::Done) } else { taken() };
         }
@@ -59,6 +62,41 @@ impl<V: View> Apply<'_, V> {
         if self.follows(RULES_STRICT) && self.has_rows(create.bucket, &create.key, create.upload)? {
             return taken();
         }
+        self.begin_upload(request, create, kind)
+    }
+
+    /// Opens the upload of a replica. One that an earlier try has left goes on, with the tags and the lock of now.
+    fn create_replica_upload(
+        &mut self,
+        request: RequestId,
+        create: &CreateUpload,
+        replica: &Replica,
+        kind: Option<ChecksumKind>,
+    ) -> Result<Outcome, StateError> {
+        let (bucket, key) = (create.bucket, &create.key);
+        let lock = self.running_lock(create.lock.as_deref());
+        let is_known = decided!(self.known_replica(bucket, key, replica)).is_some();
+        match self.open_upload(bucket, key, create.upload)? {
+            Some(open) if open.replica.is_some() && !is_known => {
+                decided!(self.check_new_lock(bucket, lock.as_deref()));
+                let row = UploadRow { tags: create.tags.clone(), lock, replica: create.replica.clone(), ..open };
+                self.put(Family::Uploads, keys::upload(bucket, key, create.upload), &row);
+                Ok(Outcome::Done)
+            }
+            _ if is_known || self.has_rows(bucket, key, create.upload)? => {
+                Ok(refuse(RefusalKind::SourceChanged, "the id of the version is in use"))
+            }
+            _ => self.begin_upload(request, &CreateUpload { lock, ..create.clone() }, kind),
+        }
+    }
+
+    fn begin_upload(
+        &mut self,
+        request: RequestId,
+        create: &CreateUpload,
+        kind: Option<ChecksumKind>,
+    ) -> Result<Outcome, StateError> {
+        let key = keys::upload(create.bucket, &create.key, create.upload);
         decided!(self.check_new_lock(create.bucket, create.lock.as_deref()));
         let opened = decided!(self.bucket(create.bucket)).record.opened;
         let row = UploadRow {
@@ -73,6 +111,7 @@ impl<V: View> Apply<'_, V> {
             tags: create.tags.clone(),
             lock: create.lock.clone(),
             envelope: create.envelope.clone(),
+            replica: create.replica.clone(),
         };
         self.put(Family::Uploads, key, &row);
         count_up(&mut self.shard.record.uploads, 1);
@@ -174,10 +213,9 @@ impl<V: View> Apply<'_, V> {
             return Ok(same.map_or_else(no_such_upload, |first| first.outcome.clone()));
         };
         let (listed, unlisted) = decided!(self.listed_parts(complete));
-        let size_bytes = match check_sizes(&listed, complete.size_bytes) {
-            Ok(size) => size,
-            Err(refusal) => return Ok(Outcome::Refused(refusal)),
-        };
+        let replica = upload.replica.as_deref();
+        decided!(self.check_writer(complete.bucket, replica));
+        let size_bytes = decided!(Ok::<_, StateError>(check_sizes(&listed, complete.size_bytes)));
         let checksum = match object_checksum(&upload, complete, &listed) {
             Ok(checksum) => checksum,
             Err(refusal) => return Ok(Outcome::Refused(refusal)),
@@ -187,7 +225,7 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = check_expectation(complete.expectation.as_ref(), current) {
             return Ok(Outcome::Refused(refusal));
         }
-        let succession = self.succession(complete.bucket, &complete.key, old)?;
+        let succession = decided!(self.succession_of(complete.bucket, &complete.key, old, replica));
         let etag = multipart::etag(listed.iter().map(|part| &part.row.md5));
         let mut row = ObjectRow {
             checksum,
@@ -198,6 +236,7 @@ impl<V: View> Apply<'_, V> {
             lock: self.new_lock(complete.bucket, upload.lock.as_deref())?,
             ..ObjectRow::new(size_bytes, etag, succession.modified, request)
         };
+        super::replicas::adopt(&mut row, replica);
         decided!(self.identify(complete.bucket, &complete.key, &mut row, Some(VersionId(complete.upload.0))));
         decided!(self.announce(complete.bucket, &complete.key, EventKind::Complete, Subject::Object(&row)));
         decided!(self.charge_end(complete.bucket, &upload, succession.change(size_bytes)));

@@ -10,6 +10,7 @@ use super::{StateError, keys, rows};
 use plinth_protocol::bucket::Versioning;
 use plinth_protocol::meta::RefusalKind;
 use plinth_protocol::object::{Etag, Home, ObjectBody, ObjectRow};
+use plinth_protocol::replication::TOMBSTONE_MS;
 use plinth_protocol::versions::Removal;
 use plinth_protocol::{BucketId, HybridTime, RequestId, VersionId};
 
@@ -21,9 +22,16 @@ pub(super) struct Succession {
     destroyed: Option<Version>,
     /// The time of the new one.
     pub modified: HybridTime,
+    /// The new one is a replica that is older than the latest: it goes into the history, and displaces nothing.
+    is_late: bool,
 }
 
 impl Succession {
+    /// Returns that of a replica in a bucket with versioning enabled.
+    pub(super) fn at(modified: HybridTime, current: Option<ObjectRow>, is_late: bool) -> Self {
+        Succession { kept: current.filter(|_| !is_late), destroyed: None, modified, is_late }
+    }
+
     /// Returns what a new version of this size means for quotas. A marker counts as an empty object.
     pub(super) fn change(&self, size_bytes: u64) -> Change {
         Change::of_object(self.destroyed.as_ref().map(|version| &version.row), Some(size_bytes))
@@ -43,7 +51,12 @@ impl<V: View> Apply<'_, V> {
         current: Option<ObjectRow>,
     ) -> Result<Succession, StateError> {
         let Some(versioning) = self.rules(bucket)?.versioning else {
-            return Ok(Succession { kept: None, destroyed: current.map(Version::current), modified: self.now });
+            return Ok(Succession {
+                kept: None,
+                destroyed: current.map(Version::current),
+                modified: self.now,
+                is_late: false,
+            });
         };
         let latest = match &current {
             Some(row) => Some(row.modified),
@@ -56,7 +69,7 @@ impl<V: View> Apply<'_, V> {
             Versioning::Suspended => history::find(self, bucket, key, Some(VersionId::NULL))?,
         };
         let kept = current.filter(|_| destroyed.as_ref().is_none_or(|null| !null.is_current));
-        Ok(Succession { kept, destroyed, modified })
+        Ok(Succession { kept, destroyed, modified, is_late: false })
     }
 
     /// Gives a new row the id that its sender has drawn, if its bucket needs one.
@@ -93,6 +106,8 @@ impl<V: View> Apply<'_, V> {
         row: &ObjectRow,
         body: &ObjectBody,
     ) -> Result<(), StateError> {
+        let (is_late, queued) = (succession.is_late, self.queue_new(bucket, key, row)?);
+        let row = queued.as_ref().unwrap_or(row);
         self.make_way(bucket, key, succession)?;
         self.count_object(bucket, 1, row.size_bytes, count_up)?;
         let place = Holder::of_object(bucket, key, row).row();
@@ -102,7 +117,10 @@ impl<V: View> Apply<'_, V> {
             // The position of an earlier `null` version is not this one's.
             self.batch.delete(Family::Versions, keys::index(&place));
         }
-        self.put(Family::Objects, keys::object(bucket, key), row);
+        match is_late {
+            true => self.put_history(bucket, key, row),
+            false => self.put(Family::Objects, keys::object(bucket, key), row),
+        }
         self.put(Family::Bodies, place, body);
         Ok(())
     }
@@ -115,6 +133,18 @@ impl<V: View> Apply<'_, V> {
         current: Option<ObjectRow>,
         request: RequestId,
     ) -> Decided<Removal> {
+        self.mark_as(bucket, key, current, request, true)
+    }
+
+    /// The same. As in S3, the markers that lifecycle rules make are not replicated.
+    pub(super) fn mark_as(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        current: Option<ObjectRow>,
+        request: RequestId,
+        replicates: bool,
+    ) -> Decided<Removal> {
         let succession = self.succession(bucket, key, current)?;
         let etag = Etag { md5: [0; 16], parts: None };
         let mut row = ObjectRow { marker: true, ..ObjectRow::new(0, etag, succession.modified, request) };
@@ -122,13 +152,28 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = self.identify(bucket, key, &mut row, Some(VersionId(request.0)))? {
             return Ok(Err(refusal));
         }
+        self.put_marker(bucket, key, succession, row, replicates)
+    }
+
+    /// Adds a delete marker that has its id.
+    pub(super) fn put_marker(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        succession: Succession,
+        row: ObjectRow,
+        replicates: bool,
+    ) -> Decided<Removal> {
         // Whoever is over a quota can still delete an object, but not mark keys that have none.
         let change = if succession.kept.is_some() { succession.change(0).unchecked() } else { succession.change(0) };
         if let Err(refusal) = self.charge(bucket, change)? {
             return Ok(Err(refusal));
         }
-        self.make_way(bucket, key, succession)?;
-        self.batch.delete(Family::Objects, keys::object(bucket, key));
+        if !succession.is_late {
+            self.make_way(bucket, key, succession)?;
+            self.batch.delete(Family::Objects, keys::object(bucket, key));
+        }
+        let row = if replicates { self.queue_new(bucket, key, &row)?.unwrap_or(row) } else { row };
         self.put_history(bucket, key, &row);
         self.count_marker(bucket, count_up)?;
         Ok(Ok(Removal { version: row.version_id(), marker: true }))
@@ -145,9 +190,13 @@ impl<V: View> Apply<'_, V> {
         let is_latest = version.is_current
             || history::find(self, bucket, key, None)?.is_some_and(|latest| latest.row == version.row);
         self.destroy(bucket, key, &version)?;
-        if !is_latest {
-            self.keep_position(bucket, key, &version.row);
-        } else if self.rules(bucket)?.versioning.is_some() {
+        // Another location may send it once more.
+        if version.row.replicated.is_some() && version.row.version.is_some() {
+            self.keep_position(bucket, key, &version.row, self.now.after(TOMBSTONE_MS));
+        } else if !is_latest {
+            self.keep_position(bucket, key, &version.row, self.now);
+        }
+        if is_latest && self.rules(bucket)?.versioning.is_some() {
             self.promote(bucket, key)?;
         }
         Ok(Ok(()))
@@ -185,6 +234,7 @@ impl<V: View> Apply<'_, V> {
         let (row, (family, place)) = (&version.row, version.place(bucket, key));
         let holder = Holder::of_object(bucket, key, row);
         self.batch.delete(family, place);
+        self.unqueue(bucket, key, row)?;
         if !version.is_current || holder.id.is_some() {
             self.batch.delete(Family::Versions, keys::index(&holder.row()));
         }
@@ -202,11 +252,11 @@ impl<V: View> Apply<'_, V> {
         Ok(())
     }
 
-    /// Remembers where a deleted version stood, until the safe point has passed: a listing may go on after it. One that
+    /// Remembers where a deleted version stood, until the safe point has passed a time: a listing may go on after it. One that
     /// goes on after a deleted latest version needs no help.
-    fn keep_position(&mut self, bucket: BucketId, key: &str, row: &ObjectRow) {
+    fn keep_position(&mut self, bucket: BucketId, key: &str, row: &ObjectRow, until: HybridTime) {
         let body = keys::body(bucket, key, row.version);
-        self.put(Family::Versions, keys::gone(self.now, &body), &GoneVersion { modified: row.modified });
+        self.put(Family::Versions, keys::gone(until, &body), &GoneVersion { modified: row.modified });
         self.put(Family::Versions, keys::index(&body), &VersionRow { stripes: false, gone: true, ..index_row(row) });
     }
 

@@ -23,6 +23,7 @@ fn create_upload(key: &str, upload: UploadId) -> Command {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     }))
 }
 

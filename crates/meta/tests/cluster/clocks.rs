@@ -150,7 +150,14 @@ async fn deleted_data_grows_old_by_the_groups_time_alone() {
     cluster.open_bucket().await;
     let stripes = vec![stripe(1)];
     assert!(matches!(cluster.run(SHARD, put_stripes("k", stripes)).await, Outcome::Object(_)));
-    let delete = DeleteObject { bucket: BUCKET, key: "k".into(), expectation: None, bypass: false, version: None };
+    let delete = DeleteObject {
+        bucket: BUCKET,
+        key: "k".into(),
+        expectation: None,
+        bypass: false,
+        version: None,
+        replica: None,
+    };
     assert_eq!(cluster.run(SHARD, Command::Object(ObjectCommand::DeleteObject(delete))).await, Outcome::Deleted(true));
     let due = |before: HybridTime, age_ms: Option<u64>| {
         let cluster = cluster.clone();

@@ -569,6 +569,7 @@ pub fn put_command(key: &str, bytes: usize) -> Command {
         tags: Vec::new(),
         version: None,
         via: None,
+        replica: None,
     }))
 }
 

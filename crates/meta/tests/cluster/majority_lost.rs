@@ -51,6 +51,7 @@ fn delete(key: &str) -> Command {
         expectation: None,
         bypass: false,
         version: None,
+        replica: None,
     }))
 }
 

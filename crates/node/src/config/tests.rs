@@ -62,6 +62,7 @@ fn what_cannot_work_is_refused_before_it_is_tried() {
         ("body_bytes_max = 1073741824", "body_bytes_max = 33554431", "gateway.body_bytes_max"),
         ("\"storage\"", "\"stroage\"", "plinth.toml:3: unknown variant `stroage`"),
         ("place = \"VN/danang\"", "place = \"SG\"", "gateway.event_targets: search-index: SG is outside"),
+        ("place = \"VN/saigon\"", "", "gateway.replication_targets: saigon: its place is not stated"),
         ("name = \"s1\"\n", "", "node.name is missing"),
         ("incarnation = 1", "incarnation = \"x\"", "wants an integer, not a string"),
     ] {

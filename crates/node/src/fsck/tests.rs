@@ -305,6 +305,7 @@ async fn voter_in_use(folder: &Path) -> MetaNode {
             tags: Vec::new(),
             version: None,
             via: None,
+            replica: None,
         };
         let outcome = decide(&node, number, Command::Object(ObjectCommand::PutObject(put))).await;
         assert!(matches!(outcome, Outcome::Object(_)), "{outcome:?}");

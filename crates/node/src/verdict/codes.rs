@@ -41,5 +41,7 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("R303", &["CRITICAL"]),
     ("R304", &["WARN"]),
     ("R305", &["WARN"]),
+    ("R731", &["WARN"]),
+    ("R732", &["WARN"]),
     ("S203", &["CRITICAL"]),
 ];

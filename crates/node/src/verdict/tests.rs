@@ -150,6 +150,7 @@ impl Scene {
             jobs: &[],
             backlogs: &[],
             backups: &[],
+            replication: &[],
             demo: false,
             stripes: None,
         }

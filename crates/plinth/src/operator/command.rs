@@ -89,6 +89,9 @@ pub enum Command {
     /// Bucket notifications: list backlogs, test a target, replay or drop its events.
     #[command(subcommand)]
     Event(crate::operator::events::command::EventCommand),
+    /// Replication of buckets: lag and backlogs, failed versions, failover and failback.
+    #[command(subcommand)]
+    Replication(crate::operator::replication::command::ReplicationCommand),
     /// Raft groups and their voters.
     #[command(subcommand)]
     Raft(RaftCommand),

@@ -165,6 +165,7 @@ impl Left {
             | JobKind::Lifecycle
             | JobKind::Inventory
             | JobKind::Encrypt
+            | JobKind::Resync
             | JobKind::Rekey
             | JobKind::Shred
             | JobKind::Repack

@@ -39,6 +39,8 @@ pub struct Look {
     pub backlogs: Vec<Backlog>,
     /// Grants for backups and restores, where they were asked for.
     pub backups: Vec<backups::Domain>,
+    /// Versions that wait to be replicated, likewise.
+    pub replication: Vec<plinth_node::replication::Backlog>,
     /// Stripes by what they lack, where they were counted.
     pub stripes: Option<plinth_node::redundancy::Redundancy>,
     demo: bool,
@@ -47,7 +49,7 @@ pub struct Look {
 impl Look {
     /// Returns what is known, for the verdict.
     pub fn collected<'a>(&'a self, shards: Option<&'a [ShardStat]>) -> Collected<'a> {
-        let Look { map, confirmed, answers, jobs, backlogs, backups, stripes, demo } = self;
+        let Look { map, confirmed, answers, jobs, backlogs, backups, replication, stripes, demo } = self;
         Collected {
             map,
             confirmed: *confirmed,
@@ -56,6 +58,7 @@ impl Look {
             jobs,
             backlogs,
             backups,
+            replication,
             stripes: stripes.as_ref(),
             demo: *demo,
         }
@@ -106,6 +109,7 @@ impl Operator {
                     jobs: vec![],
                     backlogs: vec![],
                     backups: vec![],
+                    replication: vec![],
                     stripes: None,
                     demo: self.demo,
                 });
@@ -118,6 +122,7 @@ impl Operator {
                 jobs: vec![],
                 backlogs: vec![],
                 backups: vec![],
+                replication: vec![],
                 stripes: None,
                 demo: self.demo,
             };
@@ -163,6 +168,14 @@ impl Operator {
             return Vec::new();
         }
         backups::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await
+    }
+
+    /// The same for the versions that wait to be replicated.
+    pub async fn replication(&self, look: &Look) -> Vec<plinth_node::replication::Backlog> {
+        if !look.confirmed {
+            return Vec::new();
+        }
+        plinth_node::replication::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
     }
 
     async fn confirmed_map(&self) -> Option<ClusterMap> {

@@ -67,6 +67,7 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
         Command::Job(command) => jobs::run(operator, command).await,
         Command::Quota(command) => super::quota::run(operator, command).await,
         Command::Event(command) => super::events::run(operator, command).await,
+        Command::Replication(command) => super::replication::run(operator, command).await,
         Command::Gc(command) => jobs::run_gc(operator, command).await,
         Command::Census(command) => census::run(operator, command).await,
     }
@@ -83,6 +84,7 @@ async fn status(operator: &Operator, args: &StatusArgs) -> Result<Report, Error>
     );
     (look.jobs, look.backlogs) = (jobs, backlogs);
     look.backups = backups;
+    look.replication = operator.replication(&look).await;
     look.stripes = stripes::count(operator, &look, &shards).await;
     let status = view::status(&look.collected(look.confirmed.then_some(&shards[..])));
     let status = view::StatusView { scrub, ..status };

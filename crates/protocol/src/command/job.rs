@@ -67,6 +67,9 @@ choice! {
         /// Delivers, tests, replays or drops the events of a queue.
         270 => ChangeQueue(crate::events::ChangeQueue),
         300 => Reseal(Box<crate::reseal::Reseal>),
+        /// Sends, retries or clears the entries of a queue of replication.
+        380 => ChangeCopies(crate::replication::ChangeCopies),
+        381 => QueueCopies(crate::replication::QueueCopies),
     }
 }
 
@@ -237,7 +240,8 @@ impl CreateJob {
         check_length(self.by.len(), JOB_TEXT_BYTES_MAX, "by")?;
         check_length(self.reason.len(), JOB_TEXT_BYTES_MAX, "reason")?;
         check_length(self.cursor.as_ref().map_or(0, Bytes::len), JOB_CURSOR_BYTES_MAX, "cursor")?;
-        let idle_ms_min = if self.kind.is_daily() { DAILY_IDLE_MS_MIN } else { JOB_IDLE_MS_MIN };
+        let is_frequent = self.kind.is_daily() || self.kind == JobKind::Resync;
+        let idle_ms_min = if is_frequent { DAILY_IDLE_MS_MIN } else { JOB_IDLE_MS_MIN };
         match self.idle_ms {
             Some(idle_ms) if idle_ms < idle_ms_min => Err(WireError::OutOfRange("idle_ms")),
             Some(_) if self.cursor.is_some() => Err(WireError::OutOfRange("cursor")),

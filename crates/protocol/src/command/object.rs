@@ -7,6 +7,7 @@ use crate::lock::{LegalHold, ObjectLock, Retention};
 use crate::object::{
     Body, Checksum, ChecksumAlgorithm, ChecksumKind, Compression, Etag, ObjectBody, PartRow, StoredHeaders, Tags,
 };
+use crate::replication::{Replica, ReplicaState};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
 
@@ -65,6 +66,8 @@ record! {
         73 => lock: Option<Box<ObjectLock>>,
         /// What the client has called, if not PutObject.
         74 -> via: Option<WriteKind>,
+        /// Makes it a replica. Refused as `StaleGeneration`, `SourceInFuture` or `VersionDeleted`.
+        130 => replica: Option<Box<Replica>>,
     }
 }
 
@@ -88,6 +91,8 @@ record! {
         70 => version: Option<VersionId>,
         /// The caller may bypass governance retention, and has asked to.
         73 => bypass: bool,
+        /// Makes the replica of a delete marker, and destroys nothing.
+        130 => replica: Option<Box<Replica>>,
     }
 }
 
@@ -105,6 +110,8 @@ record! {
         72 => tags: Tags,
         73 => lock: Option<Box<ObjectLock>>,
         100 => envelope: Option<Box<Envelope>>,
+        /// Makes it a replica, whose version is the id of the upload. If that is open already, it goes on.
+        130 => replica: Option<Box<Replica>>,
     }
 }
 
@@ -194,6 +201,8 @@ choice! {
         /// The same DEK, wrapped otherwise. Refused as `PreconditionFailed` if the version has another DEK or none, and as
         /// `ObjectLocked` while a lock protects it.
         100 => Envelope(Box<Envelope>),
+        /// What has changed in another location, of the version that the replica names.
+        130 => Replica(Box<ReplicaState>),
     }
 }
 

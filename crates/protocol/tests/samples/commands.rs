@@ -32,11 +32,19 @@ fn put_object() -> PutObject {
         tags: Vec::new(),
         version: None,
         via: None,
+        replica: None,
     }
 }
 
 fn delete_object() -> DeleteObject {
-    DeleteObject { bucket: BUCKET, key: key(), expectation: Some(expectation()), bypass: false, version: None }
+    DeleteObject {
+        bucket: BUCKET,
+        key: key(),
+        expectation: Some(expectation()),
+        bypass: false,
+        version: None,
+        replica: None,
+    }
 }
 
 fn create_upload() -> CreateUpload {
@@ -52,6 +60,7 @@ fn create_upload() -> CreateUpload {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     }
 }
 

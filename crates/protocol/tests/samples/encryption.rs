@@ -68,6 +68,7 @@ fn rows(samples: &mut Samples) {
         tags: Vec::new(),
         lock: None,
         envelope: envelope(),
+        replica: None,
     };
     samples.grown(LEVEL, create);
     let copy = CopyStep {

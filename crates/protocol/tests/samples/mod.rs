@@ -19,6 +19,7 @@ pub mod queries;
 pub mod quota;
 pub mod registry;
 pub mod repair;
+pub mod replication;
 pub mod states;
 pub mod storage;
 pub mod versions;

@@ -47,6 +47,7 @@ pub fn object_row() -> ObjectRow {
         tags: Vec::new(),
         version: None,
         encryption: None,
+        replicated: None,
     }
 }
 
@@ -94,6 +95,7 @@ pub fn upload_row() -> UploadRow {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     }
 }
 

@@ -136,9 +136,10 @@ fn commands(samples: &mut Samples) {
             tags: tags(),
             lock: lock(),
             via: Some(WriteKind::Copy),
+            replica: None,
         },
     );
-    samples.grown(LEVEL, DeleteObject { bucket, key: key(), expectation: None, version, bypass: true });
+    samples.grown(LEVEL, DeleteObject { bucket, key: key(), expectation: None, version, bypass: true, replica: None });
     samples.grown(
         LEVEL,
         CreateUpload {
@@ -153,6 +154,7 @@ fn commands(samples: &mut Samples) {
             tags: tags(),
             lock: lock(),
             envelope: None,
+            replica: None,
         },
     );
     samples
@@ -242,7 +244,14 @@ fn transactions(samples: &mut Samples) {
         }),
         Step::Copy(copy.clone()),
         Step::Rename(rename.clone()),
-        Step::Delete(DeleteObject { bucket, key: key(), expectation: None, version: None, bypass: false }),
+        Step::Delete(DeleteObject {
+            bucket,
+            key: key(),
+            expectation: None,
+            version: None,
+            bypass: false,
+            replica: None,
+        }),
     ];
     let transaction = Transaction { bucket, steps: steps[2..].to_vec() };
     let abort = Abort { step: 2, refusal: Refusal { kind: RefusalKind::SourceChanged, text: "gone".into() } };

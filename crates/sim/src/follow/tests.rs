@@ -79,6 +79,7 @@ fn put(body: Body) -> Command {
         tags: Vec::new(),
         version: None,
         via: None,
+        replica: None,
     }))
 }
 

@@ -104,6 +104,7 @@ impl Caches {
                 tags: Vec::new(),
                 version: None,
                 via: None,
+                replica: None,
             };
             let group = client.group_of(bucket, &key);
             let (began, deadline) = (clock(), Instant::now() + REQUEST_MAX);
@@ -114,7 +115,7 @@ impl Caches {
                     state.broken.push(format!("an object was written to {bucket} after its deletion"));
                 }
             }
-            let delete = DeleteObject { bucket, key, expectation: None, bypass: false, version: None };
+            let delete = DeleteObject { bucket, key, expectation: None, bypass: false, version: None, replica: None };
             let _ = client.mutate(group, Command::Object(ObjectCommand::DeleteObject(delete)), None, deadline).await;
         }
     }

@@ -60,6 +60,7 @@ pub async fn commit(client: &Client, bucket: BucketId, key: &str, size_bytes: u6
         tags: Vec::new(),
         version: None,
         via: None,
+        replica: None,
     }));
     match client.mutate(client.group_of(bucket, key), command, None, deadline()).await.unwrap() {
         Outcome::Object(_) => {}

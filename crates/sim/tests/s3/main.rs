@@ -27,6 +27,7 @@ mod multipart;
 mod objects;
 mod policies;
 mod proxies;
+mod replication;
 mod resealing;
 mod routes;
 mod tags;

@@ -77,6 +77,7 @@ impl<'a> Rows<'a> {
             tags: Vec::new(),
             lock: None,
             via: None,
+            replica: None,
         };
         self.commit(ObjectCommand::PutObject(put)).await;
     }
@@ -96,6 +97,7 @@ impl<'a> Rows<'a> {
             tags: Vec::new(),
             lock: None,
             envelope: None,
+            replica: None,
         };
         self.commit(ObjectCommand::CreateUpload(create)).await;
         let body = self.store(Owner { upload: Some(upload), part: Some(1), ..self.owner(key) }, size, None).await.body;

@@ -29,6 +29,10 @@ const ACTIONS: &[(&str, &str)] = &[
     ("GetBucketEncryption", "GetEncryptionConfiguration"),
     ("PutBucketEncryption", "PutEncryptionConfiguration"),
     ("DeleteBucketEncryption", "PutEncryptionConfiguration"),
+    ("GetBucketReplication", "GetReplicationConfiguration"),
+    ("PutBucketReplication", "PutReplicationConfiguration"),
+    ("DeleteBucketReplication", "PutReplicationConfiguration"),
+    ("UpdateReplica", "ReplicateObject"),
     ("ListMultipartUploads", "ListBucketMultipartUploads"),
     ("DeleteObjects", "DeleteObject"),
     ("CopyObject", "PutObject"),
@@ -213,7 +217,10 @@ async fn p1_the_right_action_opens_every_route_and_its_commits_name_the_caller()
     let user = server.user_with("account-1", "u", json!({"Effect": "Deny", "Action": "*", "Resource": "*"})).await;
     // `extensions.rs` has an atomic bucket for these two.
     let needs_atomic = |operation| matches!(operation, Operation::RenameObject | Operation::Commit);
-    for row in rows().filter(|row| row.operation.is_some_and(|operation| !needs_atomic(operation))) {
+    // `replication.rs` has a target and a replica for these.
+    let replicates = |row: &&OperationRow| matches!(row.subresource, Some("replication" | "plinth-replica"));
+    for row in rows().filter(|row| !replicates(row) && row.operation.is_some_and(|operation| !needs_atomic(operation)))
+    {
         let upload = fill(&server).await;
         configure(&server, row).await;
         let allow = |(action, resource)| json!({"Effect": "Allow", "Action": action, "Resource": resource});

@@ -240,7 +240,7 @@ async fn refused_words_leave_the_body_unread_and_no_object() {
         server.send(request("PUT", "/bucket/k").header(name, value).body("v")).await.expect_status(200);
     }
     server.send(request("PUT", "/bucket/k?encryption").body("<Tagging/>")).await.expect_error(400, "InvalidRequest");
-    server.send(request("GET", "/bucket?replication")).await.expect_error(501, "NotImplemented");
+    server.send(request("GET", "/bucket?abac")).await.expect_error(501, "NotImplemented");
     server.send(request("GET", "/bucket?acl&policy")).await.expect_error(400, "InvalidArgument");
 }
 

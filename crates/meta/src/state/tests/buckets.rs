@@ -37,6 +37,7 @@ fn b3_close_wants_no_objects_and_aborts_uploads() {
             lock: None,
             tags: Vec::new(),
             envelope: None,
+            replica: None,
         };
         shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
         let part = PartRow {

@@ -73,6 +73,7 @@ fn with_rows() -> Replica<MemoryStore> {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     };
     assert_eq!(shard.run(Command::Object(ObjectCommand::CreateUpload(create))), Outcome::Done);
     assert!(matches!(put_part(&mut shard, 1, 2), Outcome::Part(_)));

@@ -94,6 +94,7 @@ fn tokens_remember_decided_results_only() {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     })));
     for _ in 0..2 {
         let mut mutation = shard.mutation(Command::Object(ObjectCommand::CompleteUpload(complete.clone())));

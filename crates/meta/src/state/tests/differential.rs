@@ -72,6 +72,7 @@ fn any_command() -> impl Strategy<Value = Command> {
                 tags: Vec::new(),
                 version: None,
                 via: None,
+                replica: None,
             }))
         },
     );
@@ -82,6 +83,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             expectation,
             bypass: false,
             version: None,
+            replica: None,
         }))
     });
     let create = (any_bucket(), any_key(), upload()).prop_map(|(bucket, key, upload)| {
@@ -97,6 +99,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             lock: None,
             tags: Vec::new(),
             envelope: None,
+            replica: None,
         }))
     });
     let part = (any_bucket(), any_key(), upload(), 1u16..4, any_body()).prop_map(

@@ -36,6 +36,7 @@ fn create(key: &str, upload: u128) -> Command {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     }))
 }
 

@@ -83,6 +83,7 @@ fn strict_rules_refuse_impossible_bodies_in_apply() {
             lock: None,
             tags: Vec::new(),
             envelope: None,
+            replica: None,
         };
         shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
         let part = PartRow {

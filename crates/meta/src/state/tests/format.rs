@@ -86,6 +86,7 @@ fn full_object() -> ObjectRow {
         tags: Vec::new(),
         version: None,
         encryption: None,
+        replicated: None,
     }
 }
 
@@ -132,6 +133,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     };
     let deferred = DeferredDelete {
         at: object.modified,
@@ -474,6 +476,7 @@ fn object_commands_are_those_of_the_golden_file() {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     };
     let complete = CompleteUpload {
         bucket,

@@ -57,6 +57,7 @@ fn with_rows() -> Replica<MemoryStore> {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     };
     shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
     for number in 1..=2u16 {

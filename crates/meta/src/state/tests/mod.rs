@@ -29,6 +29,7 @@ mod quotas;
 mod recovery;
 mod repack;
 mod repairs;
+mod replication;
 mod safe_point;
 mod states;
 mod system;
@@ -254,6 +255,7 @@ pub fn put_inline(key: &str, bytes: &'static [u8]) -> PutObject {
         tags: Vec::new(),
         version: None,
         via: None,
+        replica: None,
     }
 }
 
@@ -271,11 +273,12 @@ pub fn put_stripes(key: &str, stripes: Vec<StripeRef>) -> PutObject {
         tags: Vec::new(),
         version: None,
         via: None,
+        replica: None,
     }
 }
 
 pub fn delete(key: &str) -> DeleteObject {
-    DeleteObject { bucket: BUCKET, key: key.into(), expectation: None, bypass: false, version: None }
+    DeleteObject { bucket: BUCKET, key: key.into(), expectation: None, bypass: false, version: None, replica: None }
 }
 
 pub fn expect(kind: ExpectationKind, etag: Option<&str>) -> Option<Expectation> {

@@ -97,6 +97,7 @@ fn parts_of_uploads_and_of_finished_objects_owe_theirs() {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     };
     shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
     for number in 1..=5u16 {

@@ -19,6 +19,7 @@ pub fn create(key: &str, upload: UploadId) -> CreateUpload {
         lock: None,
         tags: Vec::new(),
         envelope: None,
+        replica: None,
     }
 }
 

@@ -1,0 +1,165 @@
+//! Sends a version to an endpoint that knows no replicas: any S3 endpoint, or a cluster below feature level 8.
+//!
+//! There every write becomes the latest version. So each object names its source in its metadata; a write is conditional
+//! on the object that was looked at before, is read back, and is not made after a newer version.
+
+use super::transfer::{Miss, Transfer};
+use super::upload::with_document;
+use plinth_protocol::HybridTime;
+use plinth_protocol::replication::{Lane, REMOTE_ID_BYTES_MAX};
+use plinth_protocol::versions::VersionsQuery;
+use plinth_remote::{Answer, Method, RemoteError, Request, xml};
+
+/// Has `TIME.VERSION` of the source.
+const SOURCE_HEADER: &str = "x-amz-meta-plinth-source";
+const VERSION_HEADER: &str = "x-amz-version-id";
+/// Versions of a key that are read at a time.
+const VERSIONS_AT_A_TIME: u32 = 100;
+
+const OVERTAKEN: &str = "the destination has a newer version, and can't put an older one behind it";
+
+/// Returns nothing for what does not exist.
+fn found(answer: Result<Answer, RemoteError>) -> Result<Option<Answer>, RemoteError> {
+    match answer {
+        Err(error) if error.status() == Some(404) => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+fn id_of(answer: &Answer) -> Result<String, Miss> {
+    let id = answer.header(VERSION_HEADER).filter(|id| (1..=REMOTE_ID_BYTES_MAX).contains(&id.len()));
+    id.map(str::to_owned).ok_or_else(|| Miss::Error("the destination has named no version".into()))
+}
+
+impl Transfer<'_> {
+    fn source(&self) -> String {
+        format!("{}.{}", self.replica.origin.time.0, self.replica.version)
+    }
+
+    async fn ask(&self, request: Request) -> Result<Answer, RemoteError> {
+        self.route.target.remote.call_once(request).await
+    }
+
+    /// Writes it, or changes the version that it has there. Returns the id of that.
+    pub(super) async fn as_plain_write(&self, stored: Option<String>) -> Result<String, Miss> {
+        if let Some(id) = stored
+            && self.has_version(&id).await?
+        {
+            return self.change(&id).await.map(|()| id);
+        }
+        let current = match self.ask(self.request(Method::HEAD)).await {
+            // Another marker would change nothing.
+            Err(error) if self.view.row.marker && error.header("x-amz-delete-marker") == Some("true") => {
+                return Ok(error
+                    .header(VERSION_HEADER)
+                    .filter(|id| id.len() <= REMOTE_ID_BYTES_MAX)
+                    .unwrap_or("null")
+                    .into());
+            }
+            answer => found(answer)?,
+        };
+        let source = current.as_ref().and_then(|current| current.header(SOURCE_HEADER));
+        if let Some(own) = current.as_ref().filter(|_| source == Some(&self.source())) {
+            // An earlier try has arrived.
+            let id = self.verify(&id_of(own)?).await?;
+            return self.change(&id).await.map(|()| id);
+        }
+        let time = source.and_then(|source| source.split('.').next()?.parse().ok()).map(HybridTime);
+        // Its writers choose that metadata, so it counts only as far as this key has such a version.
+        if (time > Some(self.replica.origin.time) || self.lane == Lane::Old) && self.is_overtaken(source).await? {
+            return Err(Miss::Refused(OVERTAKEN.into()));
+        }
+        let condition = match current.as_ref().and_then(|current| current.header("etag")) {
+            Some(etag) => ("if-match", etag.to_owned()),
+            None => ("if-none-match", "*".to_owned()),
+        };
+        if !self.view.row.marker {
+            let written = self.upload(vec![(SOURCE_HEADER.into(), self.source())], Some(condition)).await??;
+            return self.verify(&id_of(&written)?).await;
+        }
+        let delete = self.request(Method::DELETE);
+        let deleted =
+            self.ask(if current.is_some() { delete.header(condition.0, condition.1) } else { delete }).await?;
+        match found(self.ask(self.request(Method::HEAD)).await)? {
+            None => Ok(id_of(&deleted).unwrap_or_else(|_| "null".into())),
+            Some(_) => Err(Miss::Error("the destination still has the object after its delete".into())),
+        }
+    }
+
+    /// Returns whether the key has an object or a delete marker of this id there.
+    async fn has_version(&self, id: &str) -> Result<bool, RemoteError> {
+        match self.ask(self.request(Method::HEAD).query("versionId", id)).await {
+            Err(error) if error.status() == Some(405) => Ok(true),
+            answer => found(answer).map(|answer| answer.is_some()),
+        }
+    }
+
+    /// Returns whether a newer version of the key is known to be there, or is the one that `current` names.
+    async fn is_overtaken(&self, current: Option<&str>) -> Result<bool, Miss> {
+        let name = &self.route.queue.name;
+        let (mut after, mut after_modified) = (None, None);
+        loop {
+            let (bucket, prefix, limit) = (name.bucket, self.key.to_owned(), VERSIONS_AT_A_TIME);
+            let query =
+                VersionsQuery { bucket, prefix, delimiter: None, after, after_version: None, after_modified, limit };
+            let page = self.route.client.versions(query).await?;
+            for entry in &page.entries {
+                if entry.key != self.key || entry.row.modified <= self.view.row.modified {
+                    return Ok(false);
+                }
+                let copy = entry.row.replicated.as_ref().and_then(|all| all.copy(&name.destination));
+                let is_current = current.is_some_and(|source| source.ends_with(&entry.row.version_id().to_string()));
+                let is_there = match copy.and_then(|copy| copy.stored.as_deref()) {
+                    Some("") => true,
+                    Some(id) => self.has_version(id).await?,
+                    None => false,
+                };
+                if is_current || is_there {
+                    return Ok(true);
+                }
+            }
+            let Some(last) = page.entries.last().filter(|_| page.more) else { return Ok(false) };
+            (after, after_modified) = (Some(last.key.clone()), Some(last.row.modified));
+        }
+    }
+
+    /// Reads the head of what was written.
+    async fn verify(&self, id: &str) -> Result<String, Miss> {
+        let (row, head) = (&self.view.row, self.ask(self.request(Method::HEAD).query("versionId", id)).await?);
+        // An endpoint that encrypts may have other ETags.
+        let has_md5 = head.header("x-amz-server-side-encryption").is_none() && row.upload.is_none();
+        let is_same = head.header("content-length") == Some(&row.size_bytes.to_string())
+            && head.header(SOURCE_HEADER) == Some(&self.source())
+            && (!has_md5 || head.header("etag").map(|etag| etag.trim_matches('"')) == Some(&row.etag.to_string()));
+        if is_same { Ok(id.into()) } else { Err(Miss::Refused("the destination has stored something else".into())) }
+    }
+
+    /// Sends those of its tags, retention and legal hold that have ever been changed.
+    async fn change(&self, id: &str) -> Result<(), Miss> {
+        let put = |name: &str, document: String| {
+            with_document(self.request(Method::PUT).query(name, "").query("versionId", id), document)
+        };
+        let changed = self.replica.changed;
+        if changed.tags.is_some() {
+            let tag = |(key, value): &(String, String)| {
+                format!("<Tag><Key>{}</Key><Value>{}</Value></Tag>", xml::escape(key), xml::escape(value))
+            };
+            let tags: String = self.view.row.tags.iter().map(tag).collect();
+            self.ask(put("tagging", format!("<Tagging><TagSet>{tags}</TagSet></Tagging>"))).await?;
+        }
+        if let Some(hold) = changed.legal_hold.and(self.legal_hold()) {
+            self.ask(put("legal-hold", format!("<LegalHold><Status>{hold}</Status></LegalHold>"))).await?;
+        }
+        if changed.retention.is_some() {
+            let named = |(mode, until)| format!("<Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate>");
+            let document = format!("<Retention>{}</Retention>", self.retention().map(named).unwrap_or_default());
+            match self.ask(put("retention", document.clone())).await {
+                Err(error) if error.status() == Some(403) => {
+                    self.ask(put("retention", document).header("x-amz-bypass-governance-retention", "true")).await?
+                }
+                answer => answer?,
+            };
+        }
+        Ok(())
+    }
+}

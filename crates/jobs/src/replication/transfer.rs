@@ -1,0 +1,214 @@
+//! Sends one version as it is now, and judges what goes wrong.
+
+use super::target::{META_TIMEOUT, SMALL_BYTES_MAX, Target};
+use plinth_client::Client;
+use plinth_protocol::encryption::Encryption;
+use plinth_protocol::events::QUEUE_TEXT_BYTES_MAX;
+use plinth_protocol::lock::{LegalHold, RetentionMode};
+use plinth_protocol::meta::{ObjectQuery, ObjectView, Query, Reply};
+use plinth_protocol::replication::{
+    ChangeTimes, CopyChange, CopyEntry, CopyQueue, Lane, Origin, Peer, REPLICA_HEADER, REPLICA_SUBRESOURCE, Replica,
+};
+use plinth_protocol::{Failure, FailureKind, GroupId, VersionId};
+use plinth_remote::{Method, RemoteError, Request, date_text, encode};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// Codes that say nothing of the object: all others would get them too.
+const CODES_OF_TARGET: [&str; 10] = [
+    "InvalidAccessKeyId",
+    "SignatureDoesNotMatch",
+    "RequestTimeTooSkewed",
+    "ExpiredToken",
+    "NoSuchBucket",
+    "InvalidBucketState",
+    "QuotaExceeded",
+    "RequestTimeout",
+    "SlowDown",
+    "OperationAborted",
+];
+/// Codes after which another try of the object may succeed.
+const CODES_OF_TRY: [&str; 6] =
+    ["PreconditionFailed", "ConditionalRequestConflict", "NoSuchUpload", "NoSuchKey", "BadDigest", "IncompleteBody"];
+
+const FENCED: &str = "it was written before a failover or failback at the destination";
+
+/// Why a version is not at its destination.
+#[derive(Debug)]
+pub(super) enum Miss {
+    /// The target or this cluster is not ready. It stays pending, however long.
+    Later(String),
+    /// It counts as a try of this version.
+    Error(String),
+    /// The exchange broke off, because of the link or of this version.
+    Broken(String),
+    /// Another try would end alike.
+    Refused(String),
+}
+
+impl From<RemoteError> for Miss {
+    fn from(error: RemoteError) -> Self {
+        let (text, code) = (error.to_string(), error.code().unwrap_or_default());
+        match (&error, error.status().unwrap_or(0)) {
+            (RemoteError::Broken(_), _) => Miss::Broken(text),
+            (RemoteError::Unreachable(_), _) | (_, 300..=399 | 401 | 408 | 429 | 502..) => Miss::Later(text),
+            _ if CODES_OF_TARGET.contains(&code) => Miss::Later(text),
+            _ if code == "StaleGeneration" => Miss::Refused(FENCED.into()),
+            (RemoteError::Invalid(_), _) => Miss::Refused(text),
+            (_, 400..=499 | 501) if !CODES_OF_TRY.contains(&code) => Miss::Refused(text),
+            _ => Miss::Error(text),
+        }
+    }
+}
+
+impl From<Failure> for Miss {
+    fn from(failure: Failure) -> Self {
+        use FailureKind::{Conflict, Corrupt, Denied, Internal, Invalid, NotFound};
+        let text = format!("it can't be read here: {failure}");
+        match failure.kind {
+            Conflict | Corrupt | Denied | Internal | Invalid | NotFound => Miss::Error(text),
+            _ => Miss::Later(text),
+        }
+    }
+}
+
+/// Cuts a reason to what a row takes.
+pub(super) fn short(mut reason: String) -> String {
+    reason.truncate(reason.floor_char_boundary(QUEUE_TEXT_BYTES_MAX));
+    reason
+}
+
+/// A queue and the way to its destination.
+pub(super) struct Route {
+    pub client: Client,
+    pub target: Arc<Target>,
+    /// The name of this location.
+    pub location: String,
+    pub group: GroupId,
+    pub queue: CopyQueue,
+    /// Present if the destination takes replicas as such.
+    pub peer: Option<Peer>,
+}
+
+impl Route {
+    /// Returns the new row; none if the shard refuses, because another gateway or the bucket's owner has been there.
+    pub async fn change(&self, change: CopyChange) -> Result<Option<CopyQueue>, Failure> {
+        Ok(self.client.change_copies(self.group, &self.queue.name, change, Instant::now() + META_TIMEOUT).await?.ok())
+    }
+
+    /// Sends a version. Returns what it had, and its id at the destination if that is another; nothing if it is gone.
+    pub async fn send(&self, lane: Lane, entry: &CopyEntry) -> Result<Option<(ChangeTimes, String)>, Miss> {
+        if self.peer.as_ref().is_some_and(|peer| peer.generation > entry.generation) {
+            return Err(Miss::Refused(FENCED.into()));
+        }
+        let permits = if entry.size_bytes <= SMALL_BYTES_MAX { &self.target.small } else { &self.target.large };
+        let _permit = permits.acquire().await;
+        let (bucket, key) = (self.queue.name.bucket, entry.key.clone());
+        let query = Query::Object(ObjectQuery { bucket, key, body: true, version: Some(entry.version) });
+        let view = match self.client.query(self.group, query, Instant::now() + META_TIMEOUT).await? {
+            Reply::Object(view) => view,
+            Reply::Marker(row) => ObjectView { row, body: None },
+            _ => return Ok(None),
+        };
+        if view.row.encryption == Some(Encryption::Customer) {
+            return Err(Miss::Refused("an object of SSE-C can't be replicated: only its owner has the key".into()));
+        }
+        let known = view.row.replicated.as_deref().cloned().unwrap_or_default();
+        let stored = known.copy(&self.queue.name.destination).and_then(|copy| copy.stored.clone());
+        let is_replica = known.origin.is_some();
+        let replica = Replica {
+            // A key has one `null` version after the other, so that name can't be kept.
+            version: view.row.version.unwrap_or(VersionId(view.row.request.0)),
+            origin: known.origin.unwrap_or(Origin { time: view.row.modified, location: self.location.clone() }),
+            generation: entry.generation,
+            changed: known.changed,
+            here: String::new(),
+            bypass: false,
+        };
+        let transfer = Transfer { route: self, key: &entry.key, view, replica, lane, is_replica };
+        let sent = match stored {
+            stored if self.peer.is_none() || stored.as_ref().is_some_and(|id| !id.is_empty()) => {
+                transfer.as_plain_write(stored.filter(|id| !id.is_empty())).await
+            }
+            stored => transfer.as_replica(stored.is_some()).await,
+        };
+        match sent {
+            Err(Miss::Broken(reason)) if self.target.probe(&self.queue.name.destination.bucket).await.is_err() => {
+                Err(Miss::Later(reason))
+            }
+            sent => sent.map(|id| Some((known.changed, id))),
+        }
+    }
+}
+
+/// One version on its way.
+pub(super) struct Transfer<'a> {
+    pub route: &'a Route,
+    pub key: &'a str,
+    pub view: ObjectView,
+    pub replica: Replica,
+    pub lane: Lane,
+    /// It has come from another location.
+    pub is_replica: bool,
+}
+
+impl Transfer<'_> {
+    /// Begins a request for its key at the destination.
+    pub fn request(&self, method: Method) -> Request {
+        Request::new(method, &self.route.queue.name.destination.bucket, self.key)
+    }
+
+    /// Returns the headers that name its tags and its lock. A retention that has ended is left out.
+    pub fn properties(&self) -> Vec<(String, String)> {
+        let tags: Vec<String> =
+            self.view.row.tags.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value))).collect();
+        let mut headers = Vec::from_iter((!tags.is_empty()).then(|| ("x-amz-tagging", tags.join("&"))));
+        if let Some((mode, until)) = self.retention() {
+            headers.extend([("x-amz-object-lock-mode", mode.into()), ("x-amz-object-lock-retain-until-date", until)]);
+        }
+        headers.extend(self.legal_hold().map(|hold| ("x-amz-object-lock-legal-hold", hold.into())));
+        headers.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+
+    /// Returns the mode and the end of its retention, as S3 writes them.
+    pub fn retention(&self) -> Option<(&'static str, String)> {
+        let now_ms = self.route.client.group_time(self.route.group).map_or(0, |now| now.millis());
+        let retention = self.view.row.lock.as_ref()?.retention.filter(|retention| retention.until_ms > now_ms)?;
+        let mode = if retention.mode == RetentionMode::Compliance { "COMPLIANCE" } else { "GOVERNANCE" };
+        Some((mode, date_text(retention.until_ms)))
+    }
+
+    /// Returns its legal hold likewise.
+    pub fn legal_hold(&self) -> Option<&'static str> {
+        Some(if self.view.row.lock.as_ref()?.legal_hold? == LegalHold::On { "ON" } else { "OFF" })
+    }
+
+    /// Sends it to a cluster that keeps its id and its time.
+    async fn as_replica(&self, is_stored: bool) -> Result<String, Miss> {
+        let (remote, named) = (&self.route.target.remote, self.replica.to_string());
+        let ended = |result: Result<(), RemoteError>| match result {
+            // Whoever has deleted it there has meant it.
+            Err(error) if error.code() != Some("VersionDeleted") => Err(error.into()),
+            _ => Ok(String::new()),
+        };
+        if self.view.row.marker {
+            return ended(remote.call_once(self.request(Method::DELETE).header(REPLICA_HEADER, named)).await.map(drop));
+        }
+        // Asking costs less than sending bytes that may be there.
+        let is_dear = self.view.row.size_bytes > SMALL_BYTES_MAX || self.view.row.upload.is_some();
+        if is_stored || self.is_replica || is_dear {
+            let update = self.request(Method::PUT).query(REPLICA_SUBRESOURCE, "").header(REPLICA_HEADER, &named);
+            let update =
+                self.properties().into_iter().fold(update, |update, (name, value)| update.header(&name, value));
+            match remote.call_once(update).await {
+                // A change of a replica does not take the replica along.
+                Err(error) if error.code() == Some("NoSuchVersion") && self.is_replica && self.lane == Lane::New => {
+                    return Ok(String::new());
+                }
+                Err(error) if error.code() == Some("NoSuchVersion") => {}
+                answer => return ended(answer.map(drop)),
+            }
+        }
+        ended(self.upload(vec![(REPLICA_HEADER.into(), named)], None).await?.map(drop))
+    }
+}

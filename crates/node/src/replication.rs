@@ -1,0 +1,236 @@
+//! The targets of replication that the configuration names, and the backlogs as operators see them (decision 117).
+
+use crate::error::{Error, ErrorCode};
+use crate::export::gauge;
+use crate::files;
+use crate::residency::LocationSection;
+use plinth_client::Client;
+use plinth_jobs::replication::Target;
+use plinth_protocol::replication::{BucketGrants, CopyQueue, CopyQueueName, Destination, LaneCount};
+use plinth_protocol::{Failure, GroupId};
+use plinth_remote::{Remote, Settings};
+use prometheus::proto::MetricFamily;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use tokio::time::Instant;
+
+/// Backlogs with samples of their own: the worst ones.
+const SAMPLES_MAX: usize = 100;
+/// The lag from which on `plinth status` warns, in seconds.
+const LAG_SECONDS_MAX: u64 = 15 * 60;
+/// The same while the target fails.
+const LAG_WITH_ERROR_SECONDS_MAX: u64 = 5;
+
+/// An S3 endpoint to which buckets may be replicated.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReplicationTargetSection {
+    /// The name of the role in a bucket's configuration: up to 80 letters, digits, `-` and `_`.
+    pub name: String,
+    /// `https://HOST[:PORT]`, or `http://` on the loopback.
+    pub url: String,
+    /// The certificates of the CAs that may sign the endpoint's certificate, PEM. `https` needs it.
+    pub ca_certificate: Option<PathBuf>,
+    /// The region that signatures name, unless it is `us-east-1`.
+    pub region: Option<String>,
+    /// Where it stands; `location.allowed_places` must allow that.
+    pub place: Option<String>,
+    /// The id of an access key there.
+    pub access_key: String,
+    /// A file with its secret.
+    pub secret_file: PathBuf,
+    /// For each account here, the buckets there that it may write. A name that ends in `*` stands for all that begin so.
+    pub buckets: BTreeMap<String, Vec<String>>,
+}
+
+impl ReplicationTargetSection {
+    /// Returns a target that has every setting.
+    pub(crate) fn example() -> Self {
+        ReplicationTargetSection {
+            name: "saigon".into(),
+            url: "https://s3.saigon.example.com".into(),
+            ca_certificate: Some("saigon-ca.crt".into()),
+            region: Some("us-east-1".into()),
+            place: Some("VN/saigon".into()),
+            access_key: "PLEXAMPLE00000000000".into(),
+            secret_file: "saigon.secret".into(),
+            buckets: [("sales".into(), vec!["sales-*".into()])].into(),
+        }
+    }
+
+    /// Returns who may write what there.
+    pub fn grants(&self) -> BucketGrants {
+        BucketGrants(self.buckets.clone())
+    }
+
+    fn open(&self) -> Result<Target, String> {
+        let named = Destination { target: self.name.clone(), bucket: "any".into() };
+        named.check().map_err(|_| "a name has 1 to 80 letters, digits, - and _")?;
+        let unreadable = |file: &PathBuf, error| format!("{}: {error}", file.display());
+        let secret =
+            files::read_secret_line(&self.secret_file).map_err(|error| unreadable(&self.secret_file, error))?;
+        let mut settings = Settings::new(&self.url, &self.access_key, &secret);
+        settings.region = self.region.clone().unwrap_or(settings.region);
+        let pem =
+            self.ca_certificate.as_ref().map(|file| files::read_text(file).map_err(|error| unreadable(file, error)));
+        settings.ca_pem = pem.transpose()?;
+        let remote = Remote::open(&settings, std::sync::Arc::new(crate::clock::wall_clock_ms))
+            .map_err(|error| error.to_string())?;
+        Ok(Target::new(&self.name, remote, self.grants()))
+    }
+}
+
+/// Checks the settings, and reads secrets and certificates. Nothing is connected yet.
+pub fn open(sections: &[ReplicationTargetSection], location: &LocationSection) -> Result<Vec<Target>, Error> {
+    let open = |section: &ReplicationTargetSection| {
+        let target = match check(section, sections) {
+            Ok(()) if location.name.is_none() => Err("it needs location.name".into()),
+            checked => checked.and_then(|()| section.open()),
+        };
+        let text = |error| format!("gateway.replication_targets: {}: {error}", section.name);
+        target.map_err(|error| Error::new(ErrorCode::Configuration, text(error)))
+    };
+    sections.iter().map(open).collect()
+}
+
+/// Refuses a target through which two accounts could write one bucket, be it with another target of the same URL.
+fn check(section: &ReplicationTargetSection, all: &[ReplicationTargetSection]) -> Result<(), String> {
+    fn pairs(section: &ReplicationTargetSection) -> impl Iterator<Item = (&String, &String)> {
+        section.buckets.iter().flat_map(|(account, names)| names.iter().map(move |name| (account, name)))
+    }
+    if all.iter().filter(|other| other.name == section.name).count() > 1 {
+        return Err("it is named twice".into());
+    }
+    let is_plain = |name: &str| !name.is_empty() && !name.strip_suffix('*').unwrap_or(name).contains('*');
+    if pairs(section).next().is_none() || !pairs(section).all(|(account, name)| account != "*" && is_plain(name)) {
+        return Err("buckets must name accounts, each with names of buckets that may end in *".into());
+    }
+    for (account, name) in pairs(section) {
+        let covers = |a: &str, b: &str| BucketGrants::matches(a, b.trim_end_matches('*'));
+        let mut others = all.iter().filter(|other| other.url == section.url).flat_map(pairs);
+        if let Some((other, _)) =
+            others.find(|(other, its)| *other != account && (covers(name, its) || covers(its, name)))
+        {
+            return Err(format!("{account} and {other} could both write {name}"));
+        }
+    }
+    Ok(())
+}
+
+/// The queues of one bucket and destination, over all shards.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Backlog {
+    /// The bucket's name.
+    pub bucket: String,
+    /// The target, and the bucket there.
+    pub destination: String,
+    /// Versions that wait, existing ones among them.
+    pub pending: u64,
+    /// Their bytes.
+    pub pending_bytes: u64,
+    /// Those of them that a job or an operator has asked for.
+    pub existing: u64,
+    /// The age of the oldest write or change that waits. All before it are at the destination, or have failed.
+    pub lag_seconds: u64,
+    /// Versions that have failed.
+    pub failed: u64,
+    /// Versions and changes that the destination has confirmed.
+    pub done: u64,
+    /// Why the last try has failed, if it has.
+    pub error: Option<String>,
+}
+
+/// Returns the queues of all shards, but for abandoned ones.
+pub async fn queues(client: &Client, deadline: Instant) -> Result<Vec<(GroupId, CopyQueue)>, Failure> {
+    let mut queues = Vec::new();
+    for group in client.map().shards.iter().map(|shard| shard.group).collect::<BTreeSet<_>>() {
+        let own = client.copy_queues(group, deadline).await?.into_iter();
+        queues.extend(own.filter(|queue| !queue.is_abandoned).map(|queue| (group, queue)));
+    }
+    Ok(queues)
+}
+
+/// Asks all shards, and sums their queues up.
+pub async fn ask(client: &Client, deadline: Instant) -> Result<Vec<Backlog>, Failure> {
+    let mut sums = BTreeMap::<CopyQueueName, Backlog>::new();
+    for (group, queue) in queues(client, deadline).await? {
+        let (bucket, destination) = (queue.bucket.clone(), queue.name.destination.to_string());
+        let sum = sums.entry(queue.name.clone()).or_insert(Backlog { bucket, destination, ..Backlog::default() });
+        let times = client.group_time(group).zip(queue.new.since);
+        let lag_ms = times.map_or(0, |(now, since)| now.millis().saturating_sub(since.millis()));
+        for LaneCount { versions, bytes, .. } in [queue.new, queue.old] {
+            sum.pending = sum.pending.saturating_add(versions);
+            sum.pending_bytes = sum.pending_bytes.saturating_add(bytes);
+        }
+        sum.existing = sum.existing.saturating_add(queue.old.versions);
+        sum.lag_seconds = sum.lag_seconds.max(lag_ms.div_ceil(1000));
+        sum.failed = sum.failed.saturating_add(queue.failed.versions);
+        sum.done = sum.done.saturating_add(queue.done);
+        let waits = queue.new.versions > 0 || queue.old.versions > 0;
+        sum.error = sum.error.take().or(queue.error.filter(|_| waits).map(|error| error.reason));
+    }
+    Ok(sums.into_values().collect())
+}
+
+/// Returns the code, the text and the next command of each warning.
+pub(crate) fn warnings(backlogs: &[Backlog]) -> impl Iterator<Item = (&'static str, (String, String))> {
+    let is_late = |of: &&Backlog| match of.error {
+        Some(_) => of.lag_seconds >= LAG_WITH_ERROR_SECONDS_MAX || of.existing > 0,
+        None => of.lag_seconds >= LAG_SECONDS_MAX,
+    };
+    let late = backlogs.iter().filter(is_late).max_by_key(|of| of.lag_seconds).map(|of| {
+        let Backlog { bucket, destination, lag_seconds, pending, .. } = of;
+        let text = format!("{destination} is {lag_seconds} s behind {bucket}: {pending} versions are only here");
+        ("R731", (text, "replication list".into()))
+    });
+    let failed = backlogs.iter().filter(|of| of.failed > 0).max_by_key(|of| of.failed).map(|of| {
+        let text = format!("{} versions of {} could not be replicated to {}", of.failed, of.bucket, of.destination);
+        ("R732", (text, format!("replication show {}", of.bucket)))
+    });
+    late.into_iter().chain(failed)
+}
+
+/// Exports the backlogs.
+pub(crate) fn families(backlogs: &[Backlog]) -> [MetricFamily; 4] {
+    let mut worst: Vec<&Backlog> = backlogs.iter().collect();
+    worst.sort_by_key(|of| std::cmp::Reverse((of.failed > 0, of.lag_seconds, of.pending)));
+    worst.truncate(SAMPLES_MAX);
+    let samples = |value: fn(&Backlog) -> u64| {
+        let labels = |of: &Backlog| vec![("bucket", of.bucket.clone()), ("destination", of.destination.clone())];
+        worst.iter().map(|of| (labels(of), value(of) as f64)).collect()
+    };
+    [
+        gauge("plinth_replication_lag_seconds", "Age of the oldest change that waits.", samples(|of| of.lag_seconds)),
+        gauge("plinth_replication_backlog_versions", "Versions that wait.", samples(|of| of.pending)),
+        gauge("plinth_replication_backlog_bytes", "Bytes of these versions.", samples(|of| of.pending_bytes)),
+        gauge("plinth_replication_failed_versions", "Versions that have failed.", samples(|of| of.failed)),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_accounts_can_write_one_bucket_of_an_endpoint() {
+        let target = |name: &str, account: &str, bucket: &str| ReplicationTargetSection {
+            name: name.into(),
+            buckets: [(account.into(), vec![bucket.into()])].into(),
+            ..ReplicationTargetSection::example()
+        };
+        for (account, bucket, is_allowed) in [
+            ("sales", "sales-a", true),
+            ("legal", "legal-*", true),
+            ("legal", "sales", true),
+            ("legal", "sales-a", false),
+            ("legal", "sales*", false),
+            ("legal", "*", false),
+            ("legal", "l*l", false),
+            ("*", "all", false),
+        ] {
+            let all = [target("a", "sales", "sales-*"), target("b", account, bucket)];
+            assert_eq!(check(&all[1], &all).is_ok(), is_allowed, "{account} {bucket}");
+        }
+    }
+}

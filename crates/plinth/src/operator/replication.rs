@@ -1,0 +1,237 @@
+//! `plinth replication`: backlogs and failed versions, resynchronisation, failover and failback.
+
+pub mod command;
+
+use crate::operator::client::{Operator, deadline, refused};
+use crate::operator::report::{Report, table};
+use command::ReplicationCommand;
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::replication::{self, Backlog};
+use plinth_node::wording::bytes_text;
+use plinth_protocol::bucket::BucketChange;
+use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Outcome};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::replication::{CopiesQuery, CopyChange, CopyQueue, Lane, ReplicationChange, Resync, Standing};
+use plinth_protocol::{GroupId, HybridTime, VersionId};
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a failback looks at the backlog.
+const POLL_EVERY: Duration = Duration::from_millis(200);
+/// How much earlier than a failover a failback looks for writes, in milliseconds: the times of groups differ.
+const SINCE_SLACK_MS: u64 = 5_000;
+
+/// Carries out a command for replication.
+pub async fn run(operator: &Operator, command: &ReplicationCommand) -> Result<Report, Error> {
+    operator.map().await?;
+    operator.client.refresh_map().await?;
+    match command {
+        ReplicationCommand::List => list(operator).await,
+        ReplicationCommand::Show { bucket } => show(operator, &find(operator, bucket).await?).await,
+        ReplicationCommand::Retry { bucket, give_up } => {
+            retry(operator, &find(operator, bucket).await?, *give_up).await
+        }
+        ReplicationCommand::Resync { bucket } => {
+            let all = ReplicationChange::Resync(Resync { all: true, ..Resync::default() });
+            change(operator, &find(operator, bucket).await?, all).await?;
+            let text = "A job queues the versions within seconds; to follow it: plinth job watch resync\n";
+            Ok(Report::done("ReplicationResync", json!({ "bucket": bucket }), text))
+        }
+        ReplicationCommand::Failover { bucket } => {
+            let row = find(operator, bucket).await?;
+            let old = row.rules().standing();
+            // Writes of an earlier failover may still have to go back.
+            let since = old.since.or(Some(HybridTime::from_millis(operator.cluster_ms())));
+            let generation = next_generation(operator, &old);
+            stand(operator, &row, Standing { generation, is_standby: false, heir: None, since }).await?;
+            let text = format!("{bucket} takes writes here, in generation {generation}. Earlier ones are refused.\n");
+            Ok(Report::done("ReplicationFailover", json!({ "bucket": bucket, "generation": generation }), text))
+        }
+        ReplicationCommand::Failback { bucket, to, wait, both } => failback(operator, bucket, to, *wait, *both).await,
+    }
+}
+
+/// Returns a generation above all so far, also those that this cluster has never heard of.
+fn next_generation(operator: &Operator, old: &Standing) -> u64 {
+    old.generation.saturating_add(1).max(operator.cluster_ms() / 1000)
+}
+
+async fn find(operator: &Operator, name: &str) -> Result<BucketRow, Error> {
+    let query = BucketsQuery { prefix: name.into(), after: None, limit: 1, account: None };
+    let row = operator.client.buckets(query).await?.buckets.pop().filter(|row| row.name == name);
+    row.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no bucket {name}; see plinth bucket list")))
+}
+
+/// Returns the new row, once every shard decides by it.
+async fn change(operator: &Operator, row: &BucketRow, change: ReplicationChange) -> Result<BucketRow, Error> {
+    match operator.client.configure_bucket(row, BucketChange::Replication(change)).await? {
+        Outcome::Bucket(row) => Ok(row),
+        Outcome::Refused(refusal) => Err(refused(&refusal)),
+        _ => Err(Error::new(ErrorCode::UnexpectedAnswer, "the cluster has not answered with the bucket")),
+    }
+}
+
+async fn stand(operator: &Operator, row: &BucketRow, new: Standing) -> Result<BucketRow, Error> {
+    change(operator, row, ReplicationChange::Stand((row.rules().standing(), new))).await
+}
+
+/// Returns the backlog of each destination of a bucket, also of those that have never had any.
+fn backlogs_of(row: &BucketRow, all: &[Backlog]) -> Vec<Backlog> {
+    let destinations = row.rules().replication.iter().flat_map(|all| all.destinations()).map(ToString::to_string);
+    let backlog = |destination: String| {
+        let found = all.iter().find(|of| of.bucket == row.name && of.destination == destination).cloned();
+        found.unwrap_or(Backlog { bucket: row.name.clone(), destination, ..Backlog::default() })
+    };
+    destinations.map(backlog).collect()
+}
+
+fn backlog_table(backlogs: &[Backlog]) -> String {
+    let cells = |of: &Backlog| {
+        vec![
+            of.bucket.clone(),
+            of.destination.clone(),
+            format!("{} s", of.lag_seconds),
+            of.pending.to_string(),
+            bytes_text(of.pending_bytes),
+            of.failed.to_string(),
+            of.done.to_string(),
+            of.error.clone().unwrap_or_else(|| "-".into()),
+        ]
+    };
+    let columns = ["BUCKET", "DESTINATION", "LAG", "PENDING", "BYTES", "FAILED", "DONE", "ERROR"];
+    table(&columns, &backlogs.iter().map(cells).collect::<Vec<_>>())
+}
+
+async fn list(operator: &Operator) -> Result<Report, Error> {
+    let (all, mut backlogs) = (replication::ask(&operator.client, deadline()).await?, Vec::new());
+    let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
+    loop {
+        let page = operator.client.buckets(query.clone()).await?;
+        backlogs.extend(page.buckets.iter().flat_map(|row| backlogs_of(row, &all)));
+        query.after = page.buckets.last().filter(|_| page.more).map(|row| row.name.clone());
+        if query.after.is_none() {
+            return Ok(Report::done("ReplicationList", json!({ "items": backlogs }), backlog_table(&backlogs)));
+        }
+    }
+}
+
+async fn queues_of(operator: &Operator, row: &BucketRow) -> Result<Vec<(GroupId, CopyQueue)>, Error> {
+    let mut queues = replication::queues(&operator.client, deadline()).await?;
+    queues.retain(|(_, queue)| queue.name.bucket == row.bucket);
+    Ok(queues)
+}
+
+async fn show(operator: &Operator, row: &BucketRow) -> Result<Report, Error> {
+    let backlogs = backlogs_of(row, &replication::ask(&operator.client, deadline()).await?);
+    let mut failed = Vec::new();
+    for (group, queue) in queues_of(operator, row).await? {
+        let query = CopiesQuery { queue: queue.name.clone(), lane: Lane::Failed, after: None };
+        for entry in operator.client.copies(group, query, deadline()).await?.entries {
+            let version = if entry.version == VersionId::NULL { "null".into() } else { entry.version.to_string() };
+            failed.push(vec![queue.name.destination.to_string(), entry.key, version, entry.reason.unwrap_or_default()]);
+        }
+    }
+    let Standing { generation, is_standby, .. } = row.rules().standing();
+    let (takes, resyncs) = (if is_standby { "only replicas" } else { "writes" }, row.rules().resync.is_some());
+    let mut text = format!("{} takes {takes}, in generation {generation}.\n\n{}", row.name, backlog_table(&backlogs));
+    if resyncs {
+        text += "\nMore versions are to be queued: plinth job watch resync\n";
+    }
+    if !failed.is_empty() {
+        text += &format!("\n{}", table(&["DESTINATION", "KEY", "VERSION", "FAILED BECAUSE"], &failed));
+    }
+    let named = |cells: &Vec<String>| json!({"destination": cells[0], "key": cells[1], "version": cells[2], "reason": cells[3]});
+    let failed: Vec<_> = failed.iter().map(named).collect();
+    let value = json!({
+        "bucket": row.name, "standby": is_standby, "generation": generation, "resync": resyncs,
+        "destinations": backlogs, "failed": failed,
+    });
+    Ok(Report::done("Replication", value, text))
+}
+
+async fn retry(operator: &Operator, row: &BucketRow, give_up: bool) -> Result<Report, Error> {
+    let mut versions = 0;
+    for (group, mut queue) in queues_of(operator, row).await? {
+        // What fails again meanwhile is left.
+        let before = operator.client.group_time(group).unwrap_or_else(|| operator.client.now()).after(1);
+        versions += queue.failed.versions;
+        while queue.failed.since.is_some_and(|since| since < before) {
+            let order = if give_up { CopyChange::GiveUp(before) } else { CopyChange::Retry(before) };
+            let changed = operator.client.change_copies(group, &queue.name, order, deadline()).await?;
+            queue = changed.map_err(|refusal| refused(&refusal))?;
+        }
+    }
+    let text = format!("Versions {}: {versions}.\n", if give_up { "that were given up" } else { "to send again" });
+    Ok(Report::done("ReplicationRetry", json!({ "versions": versions, "give_up": give_up }), text))
+}
+
+async fn failback(operator: &Operator, bucket: &str, to: &str, wait: Duration, both: bool) -> Result<Report, Error> {
+    let (mut row, end) = (find(operator, bucket).await?, Instant::now() + wait);
+    let conflict = |text: String| Error::new(ErrorCode::Conflict, text);
+    let (old, rules) = (row.rules().standing(), row.rules().replication.iter().flat_map(|all| &all.rules));
+    let handed = Standing { heir: Some(to.into()), ..Standing::default() };
+    if to.is_empty() || ReplicationChange::Stand((old.clone(), handed)).check().is_err() {
+        return Err(Error::new(ErrorCode::Invalid, format!("{to:?} can't be the name of a location")));
+    }
+    // One that an interrupted failback has stopped has a time.
+    if old.is_standby && old.since.is_none() {
+        return Err(conflict(format!("{bucket} is a standby here: run the failback where it takes writes")));
+    }
+    if !rules.clone().any(|rule| rule.enabled && rule.replicates_markers()) {
+        return Err(conflict(format!("{bucket} needs an enabled rule that replicates to {to}, with delete markers")));
+    }
+    // The rules may be younger than the failover.
+    if let Some(since) = old.since {
+        let due = Resync { since: Some(since.before(SINCE_SLACK_MS)), ..Resync::default() };
+        row = change(operator, &row, ReplicationChange::Resync(due)).await?;
+    }
+    while row.rules().resync.is_some() {
+        if Instant::now() >= end {
+            return Err(conflict("versions are still being queued: see plinth job watch resync, and try again".into()));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+        row = find(operator, bucket).await?;
+    }
+    pending(operator, &row).await?;
+    let since = old.since.or(Some(HybridTime::from_millis(operator.cluster_ms())));
+    let stopped = Standing { is_standby: true, since, heir: None, ..old.clone() };
+    row = change(operator, &row, ReplicationChange::Stand((old.clone(), stopped))).await?;
+    if let Err(error) = drain(operator, &row, end).await {
+        stand(operator, &row, Standing { is_standby: false, ..old }).await?;
+        return Err(error);
+    }
+    let generation = next_generation(operator, &old);
+    stand(operator, &row, Standing { generation, is_standby: !both, heir: Some(to.into()), since: None }).await?;
+    let text = format!("Nothing is left to send. {to} takes writes within seconds, in generation {generation}.\n");
+    Ok(Report::done("ReplicationFailback", json!({ "bucket": bucket, "to": to, "generation": generation }), text))
+}
+
+/// Returns how many versions of a bucket wait. Fails if waiting for them is of no use.
+async fn pending(operator: &Operator, row: &BucketRow) -> Result<u64, Error> {
+    let backlogs = backlogs_of(row, &replication::ask(&operator.client, deadline()).await?);
+    for Backlog { destination, failed, error, .. } in &backlogs {
+        let text = match error {
+            _ if *failed > 0 => format!("{failed} versions have failed: plinth replication show {}", row.name),
+            Some(error) => format!("{destination} takes nothing: {error}"),
+            None => continue,
+        };
+        return Err(Error::new(ErrorCode::Conflict, text));
+    }
+    Ok(backlogs.iter().map(|of| of.pending).sum())
+}
+
+async fn drain(operator: &Operator, row: &BucketRow, end: Instant) -> Result<(), Error> {
+    loop {
+        match pending(operator, row).await? {
+            0 => return Ok(()),
+            left if Instant::now() >= end => {
+                return Err(Error::new(
+                    ErrorCode::Conflict,
+                    format!("{left} versions are still to be sent: try again"),
+                ));
+            }
+            _ => tokio::time::sleep(POLL_EVERY).await,
+        }
+    }
+}
