@@ -21,6 +21,9 @@ const SMALL_PACKS_MAX: usize = 16;
 /// A pack is small if so many of its size fit into a full one.
 const SMALL_SHARE: u64 = 16;
 
+/// Names the day, week or month of a time.
+type Period = fn(u64) -> String;
+
 /// Which backups a prune keeps: those that any rule keeps, the newest one, and those that are locked.
 ///
 /// Times are those of the backup domain's clock, in UTC. Periods without a backup don't count.
@@ -50,7 +53,7 @@ impl Default for Keep {
 impl Keep {
     /// Returns why each backup is kept, if it is. They are given oldest first.
     pub fn reasons(&self, backups: &[Summary], now_ms: u64) -> Vec<Option<&'static str>> {
-        let periods: [(&str, usize, fn(u64) -> String); 3] = [
+        let periods: [(&str, usize, Period); 3] = [
             ("daily", self.daily, |ms| (ms / DAY_MS).to_string()),
             // 1970 began on a Thursday.
             ("weekly", self.weekly, |ms| ((ms / DAY_MS + 3) / 7).to_string()),
@@ -98,7 +101,18 @@ impl Repository {
     ///
     /// It fails if the manifest of a kept backup is refused; if the options skip damage, that backup is dropped.
     pub async fn prune(&self, keep: &Keep, dry_run: bool) -> Result<Pruned> {
-        let chain = self.chain().await?;
+        for _ in 0..TRIES_MAX {
+            let chain = self.chain().await?;
+            match self.prune_from(&chain, keep, dry_run).await {
+                // Another prune may have taken it.
+                Err(error) if error.is_missing() && self.has_moved(&chain).await? => {}
+                other => return other,
+            }
+        }
+        Err(contended())
+    }
+
+    async fn prune_from(&self, chain: &Chain, keep: &Keep, dry_run: bool) -> Result<Pruned> {
         let reasons = keep.reasons(&chain.state.backups, self.now_ms());
         let mut backups: Vec<_> = chain.state.backups.iter().cloned().zip(reasons).collect();
         if self.0.options.skip_damaged {
@@ -124,10 +138,7 @@ impl Repository {
         self.repack(&chain.state, &wasteful, &used.kept).await?;
         for _ in 0..TRIES_MAX {
             let chain = self.chain().await?;
-            let state = match self.state_after(&chain, &dropped, &wasteful, keep.unfinished).await {
-                Err(error) if error.is_missing() && self.has_moved(&chain).await? => continue,
-                other => other?,
-            };
+            let state = self.state_after(&chain, &dropped, &wasteful, keep.unfinished).await?;
             let is_same = state == chain.state && chain.problems.is_empty();
             let after = if is_same { Some(chain) } else { self.append(&chain, Step::Whole(state)).await? };
             if let Some(after) = after {

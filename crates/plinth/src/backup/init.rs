@@ -99,7 +99,8 @@ impl InitArgs {
         if !files::exists(file) {
             let key_file = absolute(&self.key_file)?.unwrap_or_else(|| "backup.key".into());
             let source = absolute(&self.source)?;
-            return toml_text(&Settings { key_file, source, state: "backup-state".into(), repositories: Vec::new() });
+            let (state, repositories) = ("backup-state".into(), Vec::new());
+            return toml_text(&Settings { key_file, source, state, allowed_places: None, repositories });
         }
         if self.source.is_some() || self.key_file.is_some() {
             return Err(invalid(format!("{} exists: set source and key_file there", file.display())));

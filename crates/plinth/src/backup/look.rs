@@ -129,6 +129,8 @@ pub(super) async fn verify(
         ));
     }
     let repository = Domain::load(named, environment)?.repository().await?;
+    // A repository without a backup does not pass.
+    chosen(&repository.state().await.map_err(repository_error)?, args.id)?;
     let verified = repository.verify(args.id).await.map_err(repository_error)?;
     let remedy = "Repair them from a sound copy with plinth backup copy --all, or make a new backup.";
     let end = match repository.quarantine(&verified.problems).await {

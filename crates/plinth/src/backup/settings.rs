@@ -2,6 +2,7 @@
 
 use plinth_backup::repository::{Bucket, Folder, Target};
 use plinth_node::error::{Error, ErrorCode, file_error};
+use plinth_node::residency::LocationSection;
 use plinth_node::{clock, files};
 use plinth_remote::Remote;
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,8 @@ pub struct Settings {
     pub source: Option<PathBuf>,
     /// A folder for what this machine remembers of its repositories.
     pub state: PathBuf,
+    /// The places where repositories may be, each with all places within it. Without the setting they may be anywhere.
+    pub allowed_places: Option<Vec<String>>,
     /// The first one is used unless another is named.
     #[serde(default, rename = "repository", skip_serializing_if = "Vec::is_empty")]
     pub repositories: Vec<RepositorySection>,
@@ -90,9 +93,13 @@ impl Settings {
             }
         }
         paths.into_iter().for_each(|path| *path = base.join(&*path));
+        let rule = LocationSection { allowed_places: settings.allowed_places.clone(), ..LocationSection::default() };
         for (at, section) in settings.repositories.iter().enumerate() {
             let refuse = |text| invalid(format!("{}: the repository {}: {text}", file.display(), section.name));
-            section.check(&settings.repositories[..at]).map_err(refuse)?;
+            section
+                .check(&settings.repositories[..at])
+                .and_then(|()| rule.judge(section.place.as_deref()))
+                .map_err(refuse)?;
         }
         Ok(settings)
     }
@@ -173,6 +180,14 @@ mod tests {
         assert_eq!(settings.key_file, Path::new("/etc/b/backup.key"));
         assert_eq!(settings.repository(None).unwrap().location(), "/etc/b/x");
         assert!(settings.repository(Some("b")).is_err());
+    }
+
+    #[test]
+    fn a_repository_outside_the_allowed_places_is_refused() {
+        for (place, is_allowed) in [("place = 'VN/hcm'", true), ("place = 'SG'", false), ("", false)] {
+            let text = format!("allowed_places = ['VN']\n{HEAD}folder = 'x'\n{place}");
+            assert_eq!(Settings::parse(Path::new("backup.toml"), &text).is_ok(), is_allowed, "{place}");
+        }
     }
 
     #[test]

@@ -184,3 +184,15 @@ async fn damage_is_not_copied_or_inherited_and_a_copy_repairs_it() {
     assert!(repository.state().await.unwrap().quarantined.is_empty());
     assert_eq!(repository.complete_backups().await.unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn a_copy_repairs_a_manifest_and_a_kek_file() {
+    let sound = World::new(None).await;
+    let manifest = back_up(&sound.open().await, 1, 0..3).await.unwrap();
+    for folder in ["manifests/", "keks/"] {
+        let repository = changed(&sound, &sound.target.files(folder)[0].0, |bytes| bytes[90] ^= 1).open().await;
+        assert_eq!(repository.verify(None).await.unwrap().problems.len(), 1);
+        sound.open().await.copy(manifest.id, &repository).await.unwrap();
+        assert_sound(&repository, 1).await;
+    }
+}

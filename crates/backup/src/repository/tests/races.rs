@@ -94,13 +94,13 @@ async fn two_writers_and_two_prunes_at_once_lose_nothing() {
     for turns in 0..150 {
         let fork = world.fork();
         let processes = [fork.open().await, fork.open().await, fork.open().await, fork.open().await];
-        let (one, other, pruned, _) = tokio::join!(
+        let (one, other, pruned, too) = tokio::join!(
             after(turns % 7 * 3, back_up(&processes[0], 3, 0..50)),
             after(40, back_up(&processes[1], 4, 30..60)),
             after(turns, processes[2].prune(&keep, false)),
             after(turns * 37 % 150, processes[3].prune(&keep, false)),
         );
-        assert!(matches!(pruned, Ok(_) | Err(RepositoryError::Conflict(_))), "{turns}: {pruned:?}");
+        assert_eq!((pruned.err(), too.err()), (None, None), "{turns}");
         let repository = fork.open().await;
         restore(&repository, &kept, (0..40).step_by(4)).await.unwrap();
         for (result, stripes) in [(one, 0..50), (other, 30..60)] {
