@@ -27,6 +27,7 @@ mod multipart;
 mod objects;
 mod policies;
 mod proxies;
+mod remote;
 mod replication;
 mod resealing;
 mod routes;
