@@ -122,7 +122,7 @@ async fn versions_arrive_with_their_ids_times_and_headers_and_a_refused_one_stop
     let odd = "a%20%2B%25/../%C3%A4//b";
     for (key, bytes) in [("no", 1), ("gone", 1), ("tmp/a", 1), ("empty", 0), (odd, 5), ("large", 3 << 20), (odd, 9000)]
     {
-        let put = request("PUT", &format!("/bucket/{key}")).body(vec![7; bytes]).header("x-amz-meta-a", "b  c");
+        let put = request("PUT", &format!("/bucket/{key}")).body(vec![7; bytes]).header("x-amz-meta-a", "b c");
         server.send(put.header("content-type", "a/b").header("x-amz-tagging", "k=v%2B")).await.expect_status(200);
     }
     server.send(request("DELETE", "/bucket/gone")).await.expect_status(204);

@@ -197,7 +197,11 @@ fn replicas_end_in_one_order_however_they_arrive_and_go_no_further() {
             assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
             let listed = versions(&shard);
             assert!(listed.is_sorted_by(|new, old| new > old), "{code}: {listed:?}");
-            let current = shard.object("k").map(|view| view.row.version_id().0);
+            let query = ObjectQuery { bucket: BUCKET, key: "k".into(), body: false, version: None };
+            let current = match shard.query(Query::Object(query)) {
+                Reply::Object(view) => Some(view.row.version_id().0),
+                _ => None,
+            };
             assert_eq!(current, Some(listed[0]).filter(|latest| *latest != 4));
         }
         assert_eq!((versions(&shard), shard.stat().objects, shard.rows(Family::Outbox)), (vec![4, 3, 2, 1], 3, 0));
