@@ -127,7 +127,7 @@ impl Client {
         customer: Option<&CustomerKey>,
     ) -> Result<Option<DataKey>, Failure> {
         let Some(envelope) = view.body.as_ref().and_then(|body| body.envelope.as_deref()) else { return Ok(None) };
-        self.open_key(bucket, envelope, customer).await.map(Some)
+        self.open_key(view.row.home_bucket(bucket), envelope, customer).await.map(Some)
     }
 
     /// Wraps the DEKs of a command under the newest KEK: a rotation has overtaken its write. Returns whether any has changed.

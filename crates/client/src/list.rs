@@ -8,6 +8,8 @@ use plinth_protocol::{BucketId, Failure, FailureKind, GroupId};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The text of the failure for a snapshot or clone that is not complete. Jobs pass over it as over one that has gone.
+pub const BUCKET_NOT_READY: &str = "the snapshot or clone is not complete";
 /// How long one page may take.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -139,6 +141,7 @@ fn last_shown(page: &ListPage) -> Option<(String, bool)> {
     entry.max(prefix)
 }
 
-fn absent(kind: RefusalKind) -> Failure {
-    Failure::new(FailureKind::NotFound, format!("{kind:?}"))
+pub(crate) fn absent(kind: RefusalKind) -> Failure {
+    let text = if kind == RefusalKind::BucketNotReady { BUCKET_NOT_READY.into() } else { format!("{kind:?}") };
+    Failure::new(FailureKind::NotFound, text)
 }

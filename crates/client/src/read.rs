@@ -54,7 +54,7 @@ impl Client {
         range: Range<u64>,
         data_key: Option<DataKey>,
     ) -> ObjectReader {
-        let key = view.row.home_key(key);
+        let (bucket, key) = (view.row.home_bucket(bucket), view.row.home_key(key));
         let mut window = Window {
             client: self.clone(),
             opened: Instant::now(),

@@ -43,7 +43,8 @@ impl<P: Fn(u64) -> F, F: Future<Output = ()>> Resealing<'_, P> {
         let Reply::Object(view) = self.ask(key, Query::Object(query)).await? else { return Ok(false) };
         let (row, body) = (&view.row, view.body.as_ref().ok_or_else(|| unexpected("Object"))?);
         let (envelope, home) = (body.envelope.as_deref(), row.home_key(key));
-        if envelope.is_some_and(|envelope| !self.is_for_all || envelope.customer.is_some()) {
+        // The version that a link names is sealed anew in its own turn.
+        if row.link.is_some() || envelope.is_some_and(|envelope| !self.is_for_all || envelope.customer.is_some()) {
             return Ok(false);
         }
         let old = self.client.key_of(self.bucket, &view, None).await?;

@@ -198,6 +198,8 @@ fn fakes_row() -> plinth_protocol::object::ObjectRow {
         version: None,
         encryption: None,
         replicated: None,
+        link: None,
+        arrived: None,
     }
 }
 

@@ -31,6 +31,11 @@ pub(crate) fn check_new(name: &str, own: Option<(&str, &str)>) -> S3Result<()> {
     }
 }
 
+/// Returns whether any account could create a bucket of this name.
+pub fn is_name_for_new_bucket(name: &str) -> bool {
+    crate::head::is_bucket_name(name) && check_new(name, None).is_ok()
+}
+
 /// AWS reserves every name that ends with `-an`. Many Vietnamese names do, so only those with an account id count here.
 fn is_account_regional(name: &str) -> bool {
     let is_id = |word: &str| word.len() == ACCOUNT_ID_DIGITS && word.bytes().all(|byte| byte.is_ascii_digit());

@@ -360,6 +360,8 @@ const SHREDDED: &str = "The encryption key of this bucket has been destroyed.";
 const FROZEN: &str = "The bucket is frozen while an operator's shred checks it.";
 const STANDBY: &str = "The bucket is a standby: another location takes its writes.";
 const IN_FUTURE: &str = "The time of the replica is in the future.";
+const READ_ONLY: &str = "The bucket is a snapshot, which is read-only. Only an operator can delete it.";
+const NOT_READY: &str = "The bucket is a snapshot or a clone that is not complete.";
 const NO_LOCK: &str = "Bucket is missing Object Lock Configuration";
 const RETENTION_OVER: &str = "The retain until date must be in the future!";
 
@@ -377,6 +379,9 @@ impl From<Refusal> for S3Error {
             RefusalKind::NoSuchKek => return Code::AccessDenied.with(SHREDDED),
             RefusalKind::KmsUnavailable | RefusalKind::KekTooOld => Code::ServiceUnavailable,
             RefusalKind::BucketFrozen => return Code::ServiceUnavailable.with(FROZEN),
+            RefusalKind::ReadOnlyBucket => return Code::AccessDenied.with(READ_ONLY),
+            RefusalKind::BucketNotReady => return Code::InvalidBucketState.with(NOT_READY),
+            RefusalKind::VersionInUse => return Code::AccessDenied.with(refusal.text),
             RefusalKind::LockNotEnabled => return Code::InvalidRequest.with(NO_LOCK),
             RefusalKind::RetentionOver => return Code::InvalidArgument.with(RETENTION_OVER),
             RefusalKind::WrongBucketState => Code::InvalidBucketState,

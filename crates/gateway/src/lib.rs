@@ -60,6 +60,7 @@ mod website;
 mod xml;
 
 pub use admission::{BODY_BYTES_IN_FLIGHT, BODY_BYTES_IN_FLIGHT_MIN, BODY_ENTRY_BYTES, BODY_RESERVE_BYTES_MAX};
+pub use bucket_name::is_name_for_new_bucket;
 pub use config::GatewayConfig;
 pub use error::{Code, S3Error};
 pub use gateway::{DRAIN_BYTES_MAX, Gateway};

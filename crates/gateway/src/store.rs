@@ -284,7 +284,18 @@ impl Store {
         self.client.new_key(bucket, protection).await.map(Some).map_err(key_failure)
     }
 
-    /// Opens the envelope of the granted object, or of an upload to its key.
+    /// Opens the envelope of the granted object. If that links to another bucket's, it is under that bucket's KEK.
+    pub async fn key_of(
+        &self,
+        grant: &Grant,
+        view: &ObjectView,
+        customer: Option<&Customer>,
+    ) -> S3Result<Option<DataKey>> {
+        let (bucket, customer) = (grant.bucket().ok_or_else(|| misused(grant))?.bucket, customer.map(|it| &it.key));
+        self.client.key_of(bucket, view, customer).await.map_err(key_failure)
+    }
+
+    /// Opens the envelope of an upload to the granted key.
     pub async fn open_key(
         &self,
         grant: &Grant,
@@ -372,14 +383,24 @@ impl Store {
 
     /// Lists keys of the granted bucket.
     pub async fn list(&self, grant: &Grant, query: ListQuery) -> S3Result<ListPage> {
-        let bucket = bucket_of(grant, &[Action::ListBucket])?.bucket;
-        self.client.list(ListQuery { bucket, ..query }).await.map_err(listing_failure)
+        let row = bucket_of(grant, &[Action::ListBucket])?;
+        let query = ListQuery { bucket: row.bucket, ..query };
+        match row.rules().is_snapshot() {
+            true => Box::pin(self.client.list_snapshot(query)).await,
+            false => self.client.list(query).await,
+        }
+        .map_err(listing_failure)
     }
 
     /// Lists versions in the granted bucket.
     pub async fn versions(&self, grant: &Grant, query: VersionsQuery) -> S3Result<VersionsPage> {
-        let bucket = bucket_of(grant, &[Action::ListBucketVersions])?.bucket;
-        self.client.versions(VersionsQuery { bucket, ..query }).await.map_err(listing_failure)
+        let row = bucket_of(grant, &[Action::ListBucketVersions])?;
+        let query = VersionsQuery { bucket: row.bucket, ..query };
+        match row.rules().is_snapshot() {
+            true => Box::pin(self.client.snapshot_versions(query)).await,
+            false => self.client.versions(query).await,
+        }
+        .map_err(listing_failure)
     }
 
     /// Lists open uploads of the granted bucket.
@@ -422,7 +443,7 @@ impl Store {
         let actions: &[Action] = match &change {
             BucketChange::Versioning(_) => &[Action::PutBucketVersioning],
             BucketChange::Lock(_) => &[Action::PutBucketObjectLockConfiguration],
-            BucketChange::Atomic => &[],
+            BucketChange::Atomic | BucketChange::Origin(_) => &[],
             BucketChange::Notifications(_) => &[Action::PutBucketNotification],
             BucketChange::Replication(_) => &[Action::PutReplicationConfiguration],
             BucketChange::PutDocument(document) => actions_of(document.name.kind).1,
@@ -612,6 +633,7 @@ fn key_failure(failure: Failure) -> S3Error {
 
 fn listing_failure(failure: Failure) -> S3Error {
     match failure.kind {
+        FailureKind::NotFound if failure.text == plinth_client::BUCKET_NOT_READY => RefusalKind::BucketNotReady.into(),
         FailureKind::NotFound => Code::NoSuchBucket.into(),
         _ => failure.into(),
     }

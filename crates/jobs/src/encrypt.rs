@@ -149,7 +149,7 @@ impl<'a> Pass<'a> {
             }
             passed += 1;
             match entry.row.encryption {
-                _ if entry.row.marker => {}
+                _ if entry.row.marker || entry.row.link.is_some() => {}
                 Some(_) if !is_for_all => {}
                 Some(Encryption::Customer) => cursor.of_customers += 1,
                 _ => {

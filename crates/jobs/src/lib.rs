@@ -32,6 +32,7 @@ mod repair;
 pub mod replication;
 mod runner;
 mod schedule;
+mod snapshots;
 mod tour;
 
 pub use encrypt::EncryptWorker;
@@ -40,6 +41,7 @@ pub use lifecycle::LifecycleWorker;
 pub use maintenance::Maintenance;
 pub use repack::{REPACK_RATE_BYTES, RepackWorker};
 pub use runner::{Daily, Next, Progress, Runner, Step, Worker};
+pub use snapshots::{CloneWorker, RecoverWorker};
 
 /// Returns the workers with which every gateway starts its [`Runner`]: one for each kind of one-off job that it can do.
 /// `day_ms` is the length of a day for lifecycle rules and inventories.
@@ -49,6 +51,8 @@ pub fn workers(day_ms: u64) -> Vec<Box<dyn Worker>> {
         Box::new(RepackWorker),
         Box::new(EncryptWorker),
         Box::new(replication::ResyncWorker),
+        Box::new(CloneWorker),
+        Box::new(RecoverWorker),
         Box::new(LifecycleWorker { day_ms }),
         Box::new(InventoryWorker { day_ms, file_rows: INVENTORY_FILE_ROWS }),
     ]

@@ -28,12 +28,13 @@ const fn askers(query: &Query) -> &'static [Role] {
         | Query::DueDeletes(_)
         | Query::Exposed(_)
         | Query::Repairs(_)
-        | Query::Bucket(_)
+        | Query::Snapshot(_)
         | Query::AccessKey(_) => &[Role::Gateway],
         Query::Stripes(_) | Query::FillIns(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Buckets(_) | Query::Jobs(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::ShardStat => &[Role::Gateway, Role::Meta, Role::Admin, Role::Backup],
         Query::Ticket(_) => &[Role::Storage],
+        Query::Bucket(_) | Query::Derivation(_) => &[Role::Gateway, Role::Admin],
         Query::State(_) => &[Role::Admin],
         Query::AccessKeys | Query::Voters | Query::JoinTokens | Query::Certificates => &[Role::Admin],
         Query::Disk(_) | Query::Directory(_) => &[Role::Gateway, Role::Admin],

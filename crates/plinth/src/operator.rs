@@ -5,6 +5,7 @@
 //! value that prints as a table for people or as JSON for scripts. Failures carry one of the exit
 //! codes of [`plinth_node::error::Exit`] and an error code that stays the same for ever.
 
+pub mod buckets;
 pub mod census;
 pub mod certificates;
 pub mod client;

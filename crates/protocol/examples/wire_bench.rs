@@ -118,6 +118,8 @@ pub fn list_page() -> ListPage {
         version: None,
         encryption: None,
         replicated: None,
+        link: None,
+        arrived: None,
     };
     let entries = (0..PAGE_KEYS).map(|number| (key(number), object(number))).collect();
     ListPage { entries, prefixes: vec![], more: true }

@@ -45,6 +45,8 @@ record! {
         /// Absent until the first failover.
         131 => standing: Option<Box<Standing>>,
         132 => resync: Option<Resync>,
+        /// Present in a snapshot or a clone, from its creation.
+        140 => origin: Option<crate::snapshot::Origin>,
     }
 }
 
@@ -52,6 +54,11 @@ impl BucketRules {
     /// Returns whether it takes the writes of clients, and its generation.
     pub fn standing(&self) -> Standing {
         self.standing.as_deref().cloned().unwrap_or_default()
+    }
+
+    /// Returns whether the bucket is a snapshot of another one.
+    pub fn is_snapshot(&self) -> bool {
+        self.origin.is_some_and(|origin| origin.kind == crate::snapshot::OriginKind::Snapshot)
     }
 }
 
@@ -103,6 +110,8 @@ choice! {
         /// Replaces all notification rules.
         90 => Notifications(crate::events::Notifications),
         130 => Replication(ReplicationChange),
+        /// Only at creation, by an operator, and as the only change.
+        140 => Origin(crate::snapshot::Origin),
     }
 }
 

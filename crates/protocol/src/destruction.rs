@@ -190,6 +190,8 @@ record! {
         4 => in_clear: u64,
         /// The key of one of either.
         5 => example: Option<String>,
+        /// It is a snapshot, has one, or has objects whose data belongs to another bucket.
+        140 => is_shared: bool,
     }
 }
 
@@ -201,10 +203,14 @@ impl Survey {
         self.locked = self.locked.saturating_add(other.locked);
         self.in_clear = self.in_clear.saturating_add(other.in_clear);
         self.example = self.example.take().or(other.example);
+        self.is_shared |= other.is_shared;
     }
 
     /// Returns why a bucket that holds this may not be shredded.
     pub fn why_not_to_shred(&self, bucket: &str) -> Option<String> {
+        if self.is_shared {
+            return Some(format!("{bucket} shares data with a snapshot; see plinth bucket snapshot list"));
+        }
         let (locked, in_clear, example) = (self.locked, self.in_clear, self.example.as_deref().unwrap_or_default());
         let found =
             [(locked, "versions under a retention or a legal hold"), (in_clear, "unencrypted versions or parts")];

@@ -52,6 +52,10 @@ numbered! {
         Rebalance = 29,
         /// Puts existing versions into the queues of replication.
         Resync = 30,
+        /// Gives a new clone the objects of its snapshot.
+        Clone = 32,
+        /// Gives the keys of a bucket the state that they had at a time.
+        Recover = 33,
     }
 }
 
@@ -87,6 +91,8 @@ impl JobKind {
             JobKind::Repack => "repack",
             JobKind::Rebalance => "rebalance",
             JobKind::Resync => "resync",
+            JobKind::Clone => "clone",
+            JobKind::Recover => "recover",
         }
     }
 }
@@ -253,7 +259,7 @@ impl JobsQuery {
             JobKind::Buckets | JobKind::Repack | JobKind::Rebalance => self.level >= Some(FEATURE_LEVEL_FOUR),
             JobKind::Lifecycle | JobKind::Inventory => self.level >= Some(FEATURE_LEVEL_SIX),
             JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => self.level >= Some(FEATURE_LEVEL_SEVEN),
-            JobKind::Resync => self.level >= Some(crate::map::FEATURE_LEVEL_EIGHT),
+            JobKind::Resync | JobKind::Clone | JobKind::Recover => self.level >= Some(crate::map::FEATURE_LEVEL_EIGHT),
         }
     }
 }

@@ -8,15 +8,15 @@
 pub use crate::admission::*;
 pub use crate::command::*;
 pub use crate::garbage::*;
-use crate::hidden::Hidden;
 use crate::iam::{Actor, DirectoryPage};
 use crate::ids::*;
 pub use crate::job::*;
+pub use crate::joining::*;
 use crate::map::{ClusterMap, NodeRecord};
 use crate::map_changes::{MapCursor, MapPage};
 use crate::object::{BucketRow, ObjectBody, ObjectRow, PartRow, UploadRow};
 use crate::repair::{JobTicket, RepairsPage, RepairsQuery};
-use crate::rpc::{Failure, Role};
+use crate::rpc::Failure;
 use crate::storage::DiskStat;
 use crate::stripe::{Owner, StripeRef};
 use crate::{choice, numbered, record};
@@ -126,6 +126,8 @@ choice! {
         270 => Queue(Box<crate::events::QueueRow>),
         340 => Marked(crate::archive::ArchiveMark),
         380 => CopyQueue(Box<crate::replication::CopyQueue>),
+        400 => Derived(Box<crate::snapshot::Derivation>),
+        401 => Recovered(Box<crate::snapshot::RecoveryState>),
     }
 }
 
@@ -236,6 +238,12 @@ numbered! {
         /// Its version was deleted here.
         VersionDeleted = 118,
         SourceInFuture = 119,
+        /// The bucket is a snapshot.
+        ReadOnlyBucket = 122,
+        /// The snapshot or clone is not complete.
+        BucketNotReady = 123,
+        /// A snapshot shows the version, or another version links to it.
+        VersionInUse = 124,
     }
 }
 
@@ -347,6 +355,10 @@ choice! {
         /// Of an object shard: its queues of replication, and the entries of one.
         380 => CopyQueues(crate::replication::CopyQueuesQuery),
         381 => Copies(crate::replication::CopiesQuery),
+        /// Of an object shard: what it knows of a snapshot or a clone.
+        400 => Derivation(BucketId),
+        /// Of an object shard: as `List`, for a snapshot.
+        401 => Snapshot(ListQuery),
     }
 }
 
@@ -490,6 +502,8 @@ choice! {
         342 => Archive(crate::archive::ArchivePage),
         380 => CopyQueues(crate::replication::CopyQueuesPage),
         381 => Copies(crate::replication::CopiesPage),
+        400 => Derivation(crate::snapshot::Derivation),
+        401 => Snapshot(crate::versions::SnapshotPage),
     }
 }
 
@@ -949,41 +963,6 @@ record! {
         /// Why the replica is not what it should be, although it comes back by itself: no room, or damaged and being
         /// rebuilt.
         15 -> condition: Option<String>,
-    }
-}
-
-record! {
-    /// A new node's request for admission.
-    pub struct JoinRequest {
-        1 => token: Hidden<String>,
-        /// Certificate signing request, PEM.
-        2 => csr: String,
-        3 => name: String,
-        4 => roles: Vec<Role>,
-        5 => address: String,
-        6 => domain: Option<String>,
-    }
-}
-
-record! {
-    /// What a new node is given.
-    pub struct JoinReply {
-        1 => node: NodeRecord,
-        /// The node's certificate and the cluster's CA, PEM.
-        2 => certificate: String,
-        3 => ca: String,
-        /// Without disks and placement groups.
-        4 => map: ClusterMap,
-        /// The key that wraps access keys, for metadata nodes and, below feature level 7, gateways.
-        5 => wrapping_key: Option<Hidden<Bytes>>,
-        /// The private key of the cluster's CA, PEM, for metadata nodes only: each of them can admit nodes.
-        6 -> ca_private_key: Option<Hidden<Bytes>>,
-        /// How long the certificates are valid that the node is to sign, for metadata nodes only.
-        16 -> certificate_lifetime_s: Option<u64>,
-        /// The security profile and, for metadata nodes, the KMS: TOML.
-        110 -> settings: Option<String>,
-        /// The keys of a KMS in files, by name, for metadata nodes only.
-        111 -> key_files: Vec<(String, Hidden<Bytes>)>,
     }
 }
 

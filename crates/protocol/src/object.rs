@@ -122,6 +122,11 @@ record! {
         100 => encryption: Option<Encryption>,
         /// Present if it is a replica, or a rule of replication has selected it.
         130 => replicated: Option<Box<crate::replication::Replicated>>,
+        /// Present if another version owns its bytes: then it has no body and no parts. A query for the object answers with
+        /// the body, `upload` and `made` of that version.
+        140 => link: Option<Box<crate::snapshot::Link>>,
+        /// Present if it came into its bucket after a snapshot, with a time from before that: only later snapshots show it.
+        141 => arrived: Option<HybridTime>,
     }
 }
 
@@ -144,6 +149,8 @@ impl ObjectRow {
             made: None,
             encryption: None,
             replicated: None,
+            link: None,
+            arrived: None,
         }
     }
 
@@ -155,6 +162,16 @@ impl ObjectRow {
     /// Returns the time by which holds and deferred deletes name it.
     pub fn made(&self) -> HybridTime {
         self.made.unwrap_or(self.modified)
+    }
+
+    /// Returns the time from which on snapshots may show it.
+    pub fn shown_from(&self) -> HybridTime {
+        self.arrived.unwrap_or(self.modified)
+    }
+
+    /// Returns the bucket that has the bytes and the KEK of this row of `own`.
+    pub fn home_bucket(&self, own: BucketId) -> BucketId {
+        self.link.as_ref().map_or(own, |link| link.bucket)
     }
 
     /// Returns the key under which the body and the parts of the object at `key` stand.

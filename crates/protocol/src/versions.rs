@@ -46,6 +46,17 @@ record! {
 }
 
 record! {
+    /// Lines of a snapshot's listing. There may be none although more follow: a page is bounded in the keys that it reads.
+    #[derive(Default)]
+    pub struct SnapshotPage {
+        1 => entries: Vec<(String, ObjectRow)>,
+        2 => prefixes: Vec<String>,
+        /// If more follow: the last key or common prefix that was read, and whether it is a prefix.
+        3 => next: Option<(String, bool)>,
+    }
+}
+
+record! {
     /// What a delete has done in a bucket with versions.
     #[derive(Copy)]
     pub struct Removal {

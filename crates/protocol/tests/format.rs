@@ -34,6 +34,7 @@ fn messages() -> Samples {
     samples::events::samples(&mut samples);
     samples::replication::samples(&mut samples);
     samples::versions::samples(&mut samples);
+    samples::snapshots::samples(&mut samples);
     samples::encryption::samples(&mut samples);
     samples::destruction::samples(&mut samples);
     samples

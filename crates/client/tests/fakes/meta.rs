@@ -525,6 +525,8 @@ pub fn object_row(size_bytes: u64) -> ObjectRow {
         version: None,
         encryption: None,
         replicated: None,
+        link: None,
+        arrived: None,
     }
 }
 

@@ -9,7 +9,7 @@ use plinth_protocol::object::{Body as Place, ChecksumAlgorithm, Content, ObjectR
 use super::answer::{decided, put_checksum, put_etag, put_replayed, unexpected};
 use super::copy::{Source, transfer};
 use super::multipart::part_row;
-use super::object_view::envelope_of;
+use super::object_view::{check_own_data, envelope_of};
 use super::properties::Properties;
 use super::put::receive;
 use super::sealed;
@@ -46,6 +46,7 @@ pub(super) async fn append(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let named = Named::read(call.head)?;
     let source = |(grant, view)| Source { grant, view, named: None, customer: named.customer.clone() };
     let mut object = call.access.readable(call.head.key()).await?.map(source);
+    object.iter().try_for_each(|object| check_own_data(&object.view))?;
     let data_key = match &object {
         Some(object) => sealed::next_key(call, &named, envelope_of(&object.view)).await?,
         None => sealed::new_key(call, call.grant()?, &named).await?,

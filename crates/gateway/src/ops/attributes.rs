@@ -45,8 +45,8 @@ pub(super) async fn attributes(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     super::get::judge(call, &view)?;
     let row = &view.row;
     let has = |name: &str| wanted.iter().any(|wanted| wanted == name);
-    let envelope = envelope_of(&view).filter(|_| has("Checksum") || has("ObjectParts"));
-    let key = sealed::checksum_key(call, envelope, customer.as_ref()).await?;
+    let is_needed = envelope_of(&view).is_some_and(|it| it.hides_digests) && (has("Checksum") || has("ObjectParts"));
+    let key = if is_needed { call.store.key_of(call.grant()?, &view, customer.as_ref()).await? } else { None };
     let mut xml = Writer::document(600);
     xml.root("GetObjectAttributesResponse");
     if has("ETag") {

@@ -106,7 +106,7 @@ pub(super) async fn transfer(
         store.check_quotas(target, piece, length).await?;
     }
     let mut writer = store.write(target, piece, length, key).await?;
-    let source_key = store.open_key(&source.grant, envelope_of(&source.view), source.customer.as_ref()).await?;
+    let source_key = store.key_of(&source.grant, &source.view, source.customer.as_ref()).await?;
     let mut reader = store.open(&source.grant, &source.view, bytes, source_key)?;
     while let Some(piece) = reader.next().await {
         let piece = piece.map_err(super::get::read_failure)?;

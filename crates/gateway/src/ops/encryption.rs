@@ -110,6 +110,7 @@ pub(super) async fn update_object(call: &mut Call<'_>) -> S3Result<Response<Body
     let (bucket_key, version) = (bucket_key(kms)?.unwrap_or(false), version_id::named(call.head)?);
     for _ in 0..TRIES_MAX {
         let view = object_view(call, true).await?;
+        super::object_view::check_own_data(&view)?;
         let Some(old) = envelope_of(&view).filter(|envelope| envelope.customer.is_none()) else {
             return Code::InvalidRequest.fail("Only the encryption of objects with SSE-S3 or SSE-KMS can be updated.");
         };

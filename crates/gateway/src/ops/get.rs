@@ -90,8 +90,8 @@ pub(super) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         let checksum = call.head.has("x-amz-checksum-mode").then(|| checksum_of(&view.row, &slice)).flatten();
         let is_head = call.operation == Operation::HeadObject;
         // A HEAD needs no KEK, unless it shows a sealed checksum.
-        let needed = envelope.filter(|envelope| !is_head || envelope.hides_digests && checksum.is_some());
-        let key = call.store.open_key(call.grant()?, needed, customer).await?;
+        let is_needed = envelope.is_some_and(|envelope| !is_head || envelope.hides_digests && checksum.is_some());
+        let key = if is_needed { call.store.key_of(call.grant()?, &view, customer).await? } else { None };
         if let Some(kept) = &checksum {
             put_checksum(response.headers_mut(), &sealed::opened(kept, key.as_ref())?);
         }

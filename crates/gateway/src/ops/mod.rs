@@ -33,7 +33,8 @@ mod uploads;
 mod versions;
 mod web;
 
-use http::Response;
+use http::{Method, Response};
+use plinth_protocol::meta::RefusalKind;
 use plinth_protocol::replication::REPLICA_HEADER;
 
 use crate::call::Call;
@@ -43,6 +44,9 @@ use crate::support::Operation;
 
 /// Answers a request that has been routed, proved, authorised and checked.
 pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    if call.access.bucket().is_some_and(|bucket| bucket.rules().is_snapshot()) && changes_objects(call) {
+        return Err(RefusalKind::ReadOnlyBucket.into());
+    }
     if call.head.query.has("versionId") {
         Box::pin(versions::check_named(call)).await?;
     }
@@ -82,6 +86,14 @@ pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
             answer_bodiless(call).await
         }
     }
+}
+
+/// Returns whether a request writes or deletes objects, or their bucket. The shard refuses that in a snapshot, too, but
+/// only after the body has been stored.
+fn changes_objects(call: &Call<'_>) -> bool {
+    let reads = matches!(call.head.method, Method::GET | Method::HEAD);
+    !reads && call.head.target.key.is_some()
+        || matches!(call.operation, Operation::DeleteObjects | Operation::Commit | Operation::DeleteBucket)
 }
 
 async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {

@@ -27,6 +27,12 @@ pub(super) fn envelope_of(view: &ObjectView) -> Option<&Envelope> {
     view.body.as_ref()?.envelope.as_deref()
 }
 
+/// Refuses to change the data of an object that links to another version's.
+pub(super) fn check_own_data(view: &ObjectView) -> S3Result<()> {
+    let text = "The object shares its data with a snapshot or an older version. Copy it onto itself first.";
+    if view.row.link.is_some() { Code::InvalidRequest.fail(text) } else { Ok(()) }
+}
+
 /// Commits a change of the granted version. If its row has decided the authorisation, the commit names that row.
 pub(super) async fn change_object(
     call: &mut Call<'_>,

@@ -129,8 +129,8 @@ fn optional<'a>(field: InventoryField, source: &'a Source, entry: &'a VersionEnt
         Field::Size => Value::Number(row.size_bytes),
         Field::ETag => Value::Text(row.etag.to_string().into()),
         Field::StorageClass => text("STANDARD"),
-        Field::IsMultipartUploaded => Value::Flag(row.upload.is_some()),
         Field::IntelligentTieringAccessTier => return None,
+        Field::IsMultipartUploaded => Value::Flag(row.upload.is_some() || row.etag.parts.is_some()),
         Field::EncryptionStatus => text(match row.encryption {
             None => "NOT-SSE",
             Some(Encryption::S3) => "SSE-S3",

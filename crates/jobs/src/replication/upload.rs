@@ -181,7 +181,8 @@ impl Transfer<'_> {
         key: Option<&DataKey>,
     ) -> Result<Piece, Miss> {
         let (route, gone) = (self.route, || Failure::new(FailureKind::NotFound, "a part has gone"));
-        let (bucket, upload) = (route.queue.name.bucket, self.view.row.upload.ok_or_else(gone)?);
+        let (bucket, upload) =
+            (self.view.row.home_bucket(route.queue.name.bucket), self.view.row.upload.ok_or_else(gone)?);
         let query = Query::Parts(PartsQuery { bucket, key: self.key.into(), upload, from: number, limit: 1 });
         let Reply::Parts(mut page) = route.client.query(route.group, query, Instant::now() + META_TIMEOUT).await?
         else {

@@ -25,6 +25,7 @@ use plinth_protocol::quota::QUOTA_BUCKETS_MAX;
 use plinth_protocol::replication::{COPIES_MAX, ChangeCopies, CopyChange, Replica};
 use plinth_protocol::rotation::ENVELOPES_MAX;
 use plinth_protocol::secrets::NEW_SECRETS_MAX;
+use plinth_protocol::snapshot::STEP_KEYS_MAX;
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
 use plinth_protocol::versions::EXPIRIES_MAX;
 use plinth_protocol::wire::{Wire, WireError};
@@ -72,6 +73,7 @@ pub fn row_operations(command: &Command) -> usize {
             _ => ENTRY_ROWS_MAX,
         },
         Command::Job(JobCommand::Expire(expire)) => EACH + 2 * EACH * expire.expiries.len(),
+        Command::Job(JobCommand::FillClone(_) | JobCommand::RecoverKeys(_)) => 2 * EACH * STEP_KEYS_MAX as usize,
         Command::Bucket(BucketCommand::ConfigureBucket(_) | BucketCommand::RemoveAttempt(_)) => EACH + DOCUMENTS_MAX,
         Command::Job(JobCommand::FinishDeletes(finish)) => EACH + 2 * finish.rows.len(),
         Command::Job(JobCommand::ParkDeletes(park)) => EACH + 4 * park.rows.len(),
@@ -205,6 +207,8 @@ fn check_bucket(command: &BucketCommand) -> Checked {
         | BucketCommand::RemoveAttempt(change) => check_that(change.attempt < u64::MAX, "attempt"),
         BucketCommand::CreateBucket(create) => {
             check_that(create.changes.len() <= FIRST_CHANGES_MAX, "changes")?;
+            let is_derived = create.changes.iter().any(|change| matches!(change, BucketChange::Origin(_)));
+            check_that(!is_derived || create.changes.len() == 1, "origin")?;
             create.changes.iter().try_for_each(check_change)?;
             let bare = CreateBucket { changes: Vec::new(), ..create.clone() };
             check_that(bare.to_wire().len() <= ENTITY_BYTES_MAX, "access")
@@ -214,7 +218,7 @@ fn check_bucket(command: &BucketCommand) -> Checked {
         BucketCommand::OpenWithRules(open) => {
             check_count(open.rules.revision, "revision").and(check_that(open.change.attempt < u64::MAX, "attempt"))
         }
-        BucketCommand::SettleRules(_) => Ok(()),
+        BucketCommand::SettleRules(_) | BucketCommand::AttachBucket(_) | BucketCommand::ReleaseSnapshot(_) => Ok(()),
         BucketCommand::OpenBucket(_)
         | BucketCommand::CloseBucket(_)
         | BucketCommand::BeginDeleteAttempt(_)
@@ -231,7 +235,9 @@ fn check_change(change: &BucketChange) -> Checked {
         BucketChange::DeleteDocument(name) => (name, 0),
         BucketChange::Notifications(notifications) => return notifications.check(),
         BucketChange::Replication(change) => return change.check(),
-        BucketChange::Versioning(_) | BucketChange::Lock(_) | BucketChange::Atomic => return Ok(()),
+        BucketChange::Versioning(_) | BucketChange::Lock(_) | BucketChange::Atomic | BucketChange::Origin(_) => {
+            return Ok(());
+        }
     };
     let (id_bytes, bytes_max) = match name.kind {
         DocumentKind::Inventory => (1..=DOCUMENT_ID_BYTES_MAX, NAMED_DOCUMENT_BYTES_MAX),
@@ -358,6 +364,12 @@ fn check_job(command: &JobCommand) -> Checked {
             check_that(expire.expiries.len() <= EXPIRIES_MAX, "expiries")?;
             expire.expiries.iter().try_for_each(|expiry| check_key(&expiry.key))
         }
+        JobCommand::FillClone(_) => Ok(()),
+        JobCommand::RecoverKeys(recover) => recover
+            .after
+            .iter()
+            .chain(Some(&recover.prefix).filter(|it| !it.is_empty()))
+            .try_for_each(|key| check_key(key)),
         JobCommand::CreateJob(create) => create.check(),
         JobCommand::IssueTicket(scope) => scope.check(),
         JobCommand::OweDamaged(damaged) => check_owner(&damaged.owner).and(damaged.stripe.check()),

@@ -49,6 +49,9 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = check_expectation(append.expectation.as_ref(), current.as_ref().map(|row| &row.etag)) {
             return Ok(Outcome::Refused(refusal));
         }
+        if current.as_ref().is_some_and(|row| row.link.is_some()) {
+            return Ok(refuse(RefusalKind::WrongBucketState, "The object shares its data with a snapshot."));
+        }
         if current.as_ref().map_or(0, |row| row.size_bytes) != append.offset {
             return Ok(refuse(RefusalKind::WrongOffset, "the object has another size"));
         }

@@ -41,6 +41,7 @@ impl<V: View> Apply<'_, V> {
                     has_rules: false,
                     kek_floor: keys.floor,
                     gate: keys.gate,
+                    snapshot_at: None,
                 };
                 self.set_bucket(bucket, Some(row))?;
                 self.batch.delete(Family::State, keys::closed_bucket(bucket));
@@ -69,8 +70,16 @@ impl<V: View> Apply<'_, V> {
         let mixes = known.versioning.is_some() && rules.versioning.is_none()
             || rules.atomic && rules.versioning.is_some()
             || known.atomic && !rules.atomic;
-        if unlocks || mixes {
+        // A bucket has its origin before it has anything else.
+        let is_new = known.revision == 0 && self.bucket(bucket)?.is_ok_and(|row| row.record.objects == 0);
+        let strays = rules.origin != known.origin && !is_new
+            || rules.origin.is_some() && rules.atomic
+            || rules.is_snapshot() && rules.versioning.is_some();
+        if unlocks || mixes || strays {
             return Ok(refuse(RefusalKind::Invalid, "no bucket gets these rules after those that it has"));
+        }
+        if let Some(origin) = rules.origin.filter(|_| known.origin.is_none()) {
+            self.begin_derived(bucket, origin);
         }
         if rules.lock.is_some() {
             let shard = &mut self.shard.record;
@@ -125,6 +134,7 @@ impl<V: View> Apply<'_, V> {
         if objects > 0 {
             return Ok(refuse(RefusalKind::BucketNotEmpty, format!("{objects} objects are left")));
         }
+        decided!(self.end_derived(bucket));
         self.drop_uploads(bucket)?;
         self.release_bucket(bucket)?;
         self.set_bucket(bucket, None)?;

@@ -8,7 +8,7 @@ use super::StateError;
 use super::apply::Apply;
 use super::store::View;
 use plinth_protocol::archive::ArchiveCommand;
-use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind};
+use plinth_protocol::bucket::{BucketChange, BucketDocument, BucketRules, DocumentKind};
 use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::map::State;
 use plinth_protocol::meta::*;
@@ -104,21 +104,22 @@ commands! { apply, request:
         OpenBucket(bucket) => Shards, GATEWAYS, 1, apply.open_bucket(*bucket, 0);
         CloseBucket(bucket) => Shards, GATEWAYS, 1, apply.close_bucket(*bucket, 0);
         OpenAttempt(change) => Shards, GATEWAYS, 2, apply.open_bucket(change.bucket, change.attempt);
-        CloseAttempt(change) => Shards, GATEWAYS, 2, apply.close_bucket(change.bucket, change.attempt);
-        CreateBucket(create) => System, GATEWAYS, bucket_level(create), apply.create_bucket(create);
+        CloseAttempt(change) => Shards, GATEWAYS_AND_OPERATORS, 2, apply.close_bucket(change.bucket, change.attempt);
+        CreateBucket(create) => System, if is_derived(create) { OPERATORS } else { GATEWAYS }, bucket_level(create), apply.create_bucket(create);
         ActivateBucket(bucket) => System, GATEWAYS, 1, apply.activate_bucket(*bucket);
         BeginDeleteBucket(bucket) => System, GATEWAYS, 1, apply.begin_delete_bucket(*bucket);
         KeepBucket(bucket) => System, GATEWAYS, 1, apply.keep_bucket(*bucket);
         RemoveBucket(bucket) => System, GATEWAYS, 1, apply.remove_bucket(*bucket);
-        ActivateAttempt(change) => System, GATEWAYS, 2, apply.activate_attempt(change);
-        BeginDeleteAttempt(bucket) => System, GATEWAYS, 2, apply.begin_delete_attempt(*bucket);
+        ActivateAttempt(change) => System, GATEWAYS_AND_OPERATORS, 2, apply.activate_attempt(change);
+        BeginDeleteAttempt(bucket) => System, GATEWAYS_AND_OPERATORS, 2, apply.begin_delete_attempt(*bucket);
         ReopenBucket(change) => System, GATEWAYS, 2, apply.reopen_bucket(change);
-        RemoveAttempt(change) => System, GATEWAYS, 2, apply.remove_attempt(change);
         ConfigureBucket(configure) => System, configurers(&configure.change), change_level(&configure.change), apply.configure_bucket(configure);
-        // An operator's failover needs no gateway.
-        LearnRules(learn) => Shards, if is_replicated(&learn.rules) { GATEWAYS_AND_OPERATORS } else { GATEWAYS }, if is_replicated(&learn.rules) { 8 } else { 6 }, apply.learn_rules(learn.bucket, &learn.rules);
+        RemoveAttempt(change) => System, GATEWAYS_AND_OPERATORS, 2, apply.remove_attempt(change);
+        LearnRules(learn) => Shards, carriers(&learn.rules), rules_level(&learn.rules), apply.learn_rules(learn.bucket, &learn.rules);
         SettleRules(settle) => System, GATEWAYS_AND_OPERATORS, 6, apply.settle_rules(settle);
-        OpenWithRules(open) => Shards, GATEWAYS, if is_replicated(&open.rules) { 8 } else { 6 }, apply.open_with_rules(open);
+        OpenWithRules(open) => Shards, carriers(&open.rules), rules_level(&open.rules), apply.open_with_rules(open);
+        AttachBucket(bucket) => Shards, OPERATORS, 8, apply.attach_bucket(*bucket);
+        ReleaseSnapshot(bucket) => Shards, OPERATORS, 8, apply.release_snapshot(*bucket);
     }
     Cluster(ClusterCommand) {
         RaiseFence(writer) => Shards, NOBODY, 1, Ok(apply.raise_fence(*writer));
@@ -185,6 +186,8 @@ commands! { apply, request:
         HoldRead(hold) => Shards, GATEWAYS, 4, apply.hold_read(hold);
         ReleaseRead(hold) => Shards, GATEWAYS, 4, apply.release_read(hold);
         Expire(expire) => Shards, GATEWAYS, 6, apply.expire(request, expire);
+        FillClone(bucket) => Shards, GATEWAYS, 8, apply.fill_clone(*bucket);
+        RecoverKeys(recover) => Shards, if recover.began.is_some() { GATEWAYS } else { OPERATORS }, 8, apply.recover_keys(request, recover);
         TakeApart => Shards, NOBODY, 2, apply.take_apart();
         Repack(repack) => Shards, GATEWAYS, 4, apply.repack(repack);
         LearnMoves(moves) => Shards, NOBODY, 3, apply.learn_moves(moves);
@@ -228,7 +231,7 @@ fn creators(create: &CreateJob) -> &'static [Role] {
         // Only a layout plan makes these.
         JobKind::Repack | JobKind::Rebalance => NOBODY,
         JobKind::Shred => NOBODY,
-        JobKind::Rekey => OPERATORS,
+        JobKind::Rekey | JobKind::Clone | JobKind::Recover => OPERATORS,
         _ if create.idle_ms.is_some() => GATEWAYS,
         _ => OPERATORS,
     }
@@ -252,8 +255,22 @@ fn configurers(change: &BucketChange) -> &'static [Role] {
     }
 }
 
-fn is_replicated(rules: &plinth_protocol::bucket::BucketRules) -> bool {
+fn is_replicated(rules: &BucketRules) -> bool {
     rules.replication.is_some() || rules.standing.is_some() || rules.resync.is_some()
+}
+
+fn is_derived(create: &CreateBucket) -> bool {
+    create.changes.iter().any(|change| matches!(change, BucketChange::Origin(_)))
+}
+
+/// Returns who may tell a shard the rules of a bucket: operators create snapshots and clones, and their failover needs no
+/// gateway.
+fn carriers(rules: &BucketRules) -> &'static [Role] {
+    if rules.origin.is_some() || is_replicated(rules) { GATEWAYS_AND_OPERATORS } else { GATEWAYS }
+}
+
+fn rules_level(rules: &BucketRules) -> u32 {
+    if rules.origin.is_some() || is_replicated(rules) { 8 } else { 6 }
 }
 
 fn bucket_level(create: &CreateBucket) -> u32 {
@@ -267,6 +284,7 @@ fn bucket_level(create: &CreateBucket) -> u32 {
 
 fn change_level(change: &BucketChange) -> u32 {
     match change {
+        BucketChange::Origin(_) => 8,
         BucketChange::PutDocument(BucketDocument { name, .. }) | BucketChange::DeleteDocument(name)
             if name.kind == DocumentKind::Encryption =>
         {
@@ -280,7 +298,7 @@ fn change_level(change: &BucketChange) -> u32 {
 fn job_level(kind: JobKind) -> u32 {
     match kind {
         JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => 7,
-        JobKind::Resync => 8,
+        JobKind::Resync | JobKind::Clone | JobKind::Recover => 8,
         _ if kind.is_daily() => 6,
         _ => 3,
     }
@@ -347,6 +365,7 @@ pub(crate) fn grows(command: &Command) -> bool {
             | ObjectCommand::CompleteUpload(_),
         )
         | Command::Job(JobCommand::QueueCopies(_))
+        | Command::Job(JobCommand::FillClone(_) | JobCommand::RecoverKeys(_))
         | Command::Bucket(BucketCommand::CreateBucket(_)) => true,
         _ => false,
     }

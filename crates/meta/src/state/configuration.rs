@@ -19,6 +19,7 @@ use plinth_protocol::object::{BucketRow, BucketState};
 /// Changes the rules, or refuses to. Documents only count as a revision.
 fn change_rules(rules: &mut BucketRules, change: &BucketChange) -> Result<(), Refusal> {
     let wrong = |text: &str| Err(refusal(RefusalKind::WrongBucketState, text));
+    super::snapshots::check_change(rules, change)?;
     match change {
         BucketChange::Versioning(_) if rules.atomic => return wrong("An atomic bucket cannot have versions."),
         BucketChange::Versioning(Versioning::Suspended) if rules.lock.is_some() => {
@@ -35,6 +36,7 @@ fn change_rules(rules: &mut BucketRules, change: &BucketChange) -> Result<(), Re
         BucketChange::Lock(rule) => rules.lock = Some(*rule),
         BucketChange::Atomic if rules.versioning.is_some() => return wrong("An atomic bucket cannot have versions."),
         BucketChange::Atomic => rules.atomic = true,
+        BucketChange::Origin(origin) => rules.origin = Some(*origin),
         BucketChange::Notifications(new) => {
             rules.notifications = (!new.rules.is_empty()).then(|| Box::new(new.clone()))
         }
@@ -57,8 +59,11 @@ impl<V: View> Apply<'_, V> {
         if row.record.state != BucketState::Active {
             return Ok(refuse(RefusalKind::NoSuchBucket, "the bucket is being created or deleted"));
         }
-        if configure.change == BucketChange::Atomic {
-            return Ok(refuse(RefusalKind::Invalid, "a bucket is atomic from its creation or never"));
+        if matches!(configure.change, BucketChange::Atomic | BucketChange::Origin(_)) {
+            return Ok(refuse(
+                RefusalKind::Invalid,
+                "a bucket is atomic, a snapshot or a clone from its creation or never",
+            ));
         }
         let mut rules = row.record.rules().clone();
         if let Err(refusal) = change_rules(&mut rules, &configure.change) {

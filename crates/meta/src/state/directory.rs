@@ -43,6 +43,10 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::AlreadyExists, "the bucket id is taken"));
         }
         let rules = decided!(Ok::<_, StateError>(super::configuration::first_rules(&create.changes)));
+        let origin = rules.as_ref().and_then(|rules| rules.origin);
+        if let Some(origin) = origin {
+            decided!(self.check_parent(create, origin));
+        }
         decided!(self.admit_bucket(create));
         let mut row = BucketRow {
             bucket: create.bucket,
@@ -64,6 +68,9 @@ impl<V: View> Apply<'_, V> {
         self.put(Family::Registry, key, &row);
         let name = BucketName { name: create.name.clone() };
         self.put(Family::Registry, keys::bucket_id(create.bucket), &name);
+        if let Some(origin) = origin {
+            self.put(Family::Registry, keys::child(origin.parent, create.bucket), &name);
+        }
         if self.lists_by_account()? {
             self.put(Family::Registry, keys::bucket_of_account(&create.owner, &create.name), &name);
             self.enter_buckets_by_account()?;
@@ -170,6 +177,7 @@ impl<V: View> Apply<'_, V> {
             (BucketState::Closing, Some(_)) => return Ok(Outcome::Bucket(row.record)),
             (BucketState::Active, _) | (BucketState::Closing, None) => {}
         }
+        decided!(self.check_childless(&row.record));
         (row.record.state, row.record.attempt) = (BucketState::Closing, Some(self.next_attempt()));
         Ok(self.put_bucket(row))
     }
@@ -198,6 +206,9 @@ impl<V: View> Apply<'_, V> {
     fn drop_bucket(&mut self, row: &BucketRow) -> Result<Outcome, StateError> {
         self.drop_bucket_access(row)?;
         self.drop_documents(row)?;
+        if let Some(origin) = row.rules().origin {
+            self.batch.delete(Family::Registry, keys::child(origin.parent, row.bucket));
+        }
         self.retire_bucket(row.bucket)?;
         self.batch.delete(Family::Registry, keys::bucket_name(&row.name));
         self.batch.delete(Family::Registry, keys::bucket_of_account(&row.owner, &row.name));
@@ -215,6 +226,7 @@ impl<V: View> Apply<'_, V> {
 
     pub(super) fn begin_delete_bucket(&mut self, bucket: BucketId) -> Result<Outcome, StateError> {
         let row = decided!(self.unnumbered_row(bucket));
+        decided!(self.check_childless(&row.record));
         Ok(self.set_bucket_state(row, BucketState::Closing))
     }
 

@@ -7,7 +7,7 @@
 use super::apply::{Apply, Decided, refusal, refuse};
 use super::rows::{self, BucketKeysRow, Kept};
 use super::store::{Cursor, Family, KeyRange, View};
-use super::{StateError, keys, locks};
+use super::{StateError, keys, locks, past, snapshots};
 use bytes::Bytes;
 use plinth_protocol::BucketId;
 use plinth_protocol::destruction::{Gate, SetGate, Survey, SurveyPage, SurveyQuery};
@@ -15,6 +15,7 @@ use plinth_protocol::encryption::{Envelope, KekFloor};
 use plinth_protocol::meta::{Command, JobCommand, ObjectChange, ObjectCommand, Outcome, RefusalKind, Step};
 use plinth_protocol::object::{ObjectBody, ObjectRow, PartRow, UploadRow};
 use plinth_protocol::rotation::{ENVELOPES_MAX, EnvelopesPage, EnvelopesQuery, Rewrap, Rewrapped, RowKind, RowPlace};
+use plinth_protocol::snapshot::{Derivation, OriginKind};
 use plinth_protocol::wire::Record;
 
 /// Most rows that one page reads; few in unit tests.
@@ -83,7 +84,13 @@ pub(super) fn below<V: View>(view: &V, query: &EnvelopesQuery) -> Result<Envelop
 
 /// Answers [`SurveyQuery`]. Rows move between objects and history, so only the count of a frozen bucket is exact.
 pub(super) fn survey<V: View>(view: &V, query: &SurveyQuery) -> Result<SurveyPage, StateError> {
-    let mut survey = Survey::default();
+    // An attached snapshot or clone has the data of another bucket: a clone until it is filled, and then by its links.
+    let shows = |derived: Derivation| {
+        derived.moment.is_some() && (derived.origin.kind == OriginKind::Snapshot || !derived.is_ready)
+    };
+    let is_shared =
+        snapshots::has_snapshots(view, query.bucket)? || past::derivation(view, query.bucket)?.is_some_and(shows);
+    let mut survey = Survey { is_shared, ..Survey::default() };
     let kinds = [RowKind::Part, RowKind::Object, RowKind::History];
     let next = walk(view, query.bucket, kinds, query.after.as_ref(), |kind, place, row| {
         let (family, _) = table(kind, query.bucket);
@@ -96,7 +103,8 @@ pub(super) fn survey<V: View>(view: &V, query: &SurveyQuery) -> Result<SurveyPag
             let is_locked = row.lock.as_deref().map(|lock| locks::still_protects(view, lock)).transpose()?;
             (found.objects, found.bytes) = (u64::from(!row.marker), row.size_bytes);
             found.locked = u64::from(is_locked == Some(true));
-            found.in_clear = u64::from(row.size_bytes > 0 && row.encryption.is_none());
+            found.in_clear = u64::from(row.size_bytes > 0 && row.encryption.is_none() && row.link.is_none());
+            found.is_shared = row.home_bucket(query.bucket) != query.bucket;
         }
         if found.locked + found.in_clear > 0 && survey.example.is_none() {
             let place = if kind == RowKind::History { keys::untagged(place) } else { place };
@@ -125,6 +133,8 @@ fn changed_bucket(command: &Command) -> Option<(BucketId, bool)> {
         },
         Command::Job(JobCommand::Expire(expire)) => (expire.bucket, true),
         Command::Job(JobCommand::Reseal(reseal)) => (reseal.bucket, false),
+        Command::Job(JobCommand::FillClone(clone)) => (*clone, false),
+        Command::Job(JobCommand::RecoverKeys(recover)) => (recover.moment.bucket, false),
         _ => return None,
     })
 }
@@ -159,13 +169,14 @@ impl<V: View> Apply<'_, V> {
         self.set_bucket_keys(set.bucket, &BucketKeysRow { gate: set.gate, step: set.step, ..known })
     }
 
-    /// Refuses a command that the gate of its bucket does not allow.
+    /// Refuses a command that the gate of its bucket does not allow, or that would write to a snapshot.
     pub(super) fn check_gate(&mut self, command: &Command) -> Decided<()> {
         let Some((bucket, is_allowed)) = changed_bucket(command) else { return Ok(Ok(())) };
         Ok(match self.bucket(bucket)?.ok().and_then(|row| row.record.gate) {
             Some(Gate::Frozen) => Err(refusal(RefusalKind::BucketFrozen, "the bucket is being checked for a shred")),
             Some(Gate::Shredded) if !is_allowed => Err(refusal(RefusalKind::NoSuchKek, "the bucket was shredded")),
-            _ => Ok(()),
+            _ if matches!(command, Command::Job(JobCommand::FillClone(_))) => Ok(()),
+            _ => self.check_writable(bucket)?,
         })
     }
 

@@ -160,7 +160,7 @@ pub(super) fn body_of(rows: &impl Rows, owner: &Owner) -> Result<Option<ObjectBo
 
 /// Returns whether an object's body refers to stripes. The others are not worth reading: they have their bytes in it.
 pub(super) fn has_stripes(row: &ObjectRow) -> bool {
-    row.upload.is_none() && row.size_bytes > INLINE_BYTES_MAX as u64
+    row.upload.is_none() && row.link.is_none() && row.size_bytes > INLINE_BYTES_MAX as u64
 }
 
 /// Returns the next `limit` places at which a body may stand, each with whether one stands there that has stripes. Fewer

@@ -22,8 +22,10 @@
 //! | tokens       | kind 1 (1 request, 2 client token, 3 finished upload), id 16                      |
 //! | token-expiry | kind 1, expiry as hybrid time 8, id 16                                            |
 //! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes; 60 and an account's name: its quota; 70 and a bucket id 8: its rules; 100 likewise: its floor and gate |
+//! | state        | snapshots: 234, the bucket id 8 of a source and a hybrid time 8: a snapshot; 235 and a bucket id 8: what a snapshot or clone is made from; 236 and the key of a body: the links to it within its bucket |
 //! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8; 200 bucket id 8, kind 1 and id of a document; 210 versions of the KEK of a bucket id 8, or without one of the secrets; 211 key clock and vetoes; 212 shred 8; 213 an account's name: count of its deleted KEKs |
 //! | state, outbox | 220 and 221: grants and the archive; see `grants.rs` and `archive.rs` |
+//! | registry     | 234, a bucket id 8 and that of a snapshot or clone of it 8: its name |
 //! | registry     | changes of the map: 140 its revision; 141 and the key of a node, disk or placement group; 142, revision 8 and such a key |
 //! | registry     | the IAM directory: 190 its header; 191 row by number 8; 192 account as in 20, kind 1, name; 193 account; 194 removal by number 8; 195 access key id |
 
@@ -353,6 +355,33 @@ pub fn bucket_keys(bucket: BucketId) -> Vec<u8> {
     tagged(BUCKET_KEYS, &bucket.0.to_be_bytes())
 }
 
+/// What the keys of snapshots begin with in the state family.
+pub const SNAPSHOT: u8 = 234;
+/// What the keys of the origins of snapshots and clones begin with there.
+pub const DERIVATION: u8 = 235;
+/// What the keys of the counts of links begin with there.
+pub const LINK_COUNT: u8 = 236;
+
+/// Returns the key of the snapshot of a bucket at a time.
+pub fn snapshot(source: BucketId, at: HybridTime) -> Vec<u8> {
+    [&[SNAPSHOT][..], &source.0.to_be_bytes(), &at.0.to_be_bytes()].concat()
+}
+
+/// Returns the range of a bucket's snapshots from a time on.
+pub fn snapshots_from(source: BucketId, from: HybridTime) -> KeyRange {
+    KeyRange { start: snapshot(source, from), ..KeyRange::of_prefix(&tagged(SNAPSHOT, &source.0.to_be_bytes())) }
+}
+
+/// Returns the key of what a snapshot or clone is made from.
+pub fn derivation(bucket: BucketId) -> Vec<u8> {
+    tagged(DERIVATION, &bucket.0.to_be_bytes())
+}
+
+/// Returns the key of the count of the links to a version.
+pub fn link_count(bucket: BucketId, key: &str, version: VersionId) -> Vec<u8> {
+    tagged(LINK_COUNT, &body(bucket, key, Some(version)))
+}
+
 /// Returns the key of an account's quota in the state family.
 pub fn account_quota(account: &str) -> Vec<u8> {
     tagged(ACCOUNT_QUOTA, account.as_bytes())
@@ -490,6 +519,8 @@ pub mod registry {
     pub const SHRED: u8 = 212;
     /// The count of the KEKs of deleted buckets, by account.
     pub const DELETED_KEKS: u8 = 213;
+    /// Names of snapshots and clones, by the id of their parent and their own.
+    pub const CHILD: u8 = 234;
 }
 
 fn tagged(tag: u8, rest: &[u8]) -> Vec<u8> {
@@ -596,6 +627,14 @@ pub fn shred(id: JobId) -> Vec<u8> {
 /// Returns the key of the count of an account's deleted KEKs in the registry.
 pub fn deleted_keks(account: &str) -> Vec<u8> {
     tagged(registry::DELETED_KEKS, account.as_bytes())
+}
+/// Returns the key of a snapshot or clone among those of its parent in the registry.
+pub fn child(parent: BucketId, id: BucketId) -> Vec<u8> {
+    [&[registry::CHILD][..], &parent.0.to_be_bytes(), &id.0.to_be_bytes()].concat()
+}
+/// Returns the range of all those keys.
+pub fn children(parent: BucketId) -> KeyRange {
+    KeyRange::of_prefix(&tagged(registry::CHILD, &parent.0.to_be_bytes()))
 }
 /// Returns the key of a bucket's name in the registry.
 pub fn bucket_id(id: BucketId) -> Vec<u8> {

@@ -7,7 +7,7 @@ use super::paging::{Taken, after, each_row, read};
 use super::rows::{self, BucketName, BucketsByAccount, MapHeader, NodeRow, OpenBucketRow, OwedFragments, ShardRow};
 use super::store::{Cursor, Family, KeyRange, View};
 use super::{
-    StateError, configuration, deletes, history, holders, iam, jobs, keys, listing, repairs, safe_point,
+    StateError, configuration, deletes, history, holders, iam, jobs, keys, listing, past, repairs, safe_point,
     version_listing,
 };
 use bytes::Bytes;
@@ -37,6 +37,9 @@ pub(super) fn answer<V: View>(view: &V, group: GroupId, query: &Query) -> Result
     if matches!(query, Query::Map(_) | Query::MapChanges(_)) && view.get(Family::Registry, &keys::header())?.is_none() {
         return Err(Failure::new(FailureKind::Unavailable, "the cluster is not founded yet"));
     }
+    if is_incomplete(view, query)? {
+        return Ok(Reply::Absent(RefusalKind::BucketNotReady));
+    }
     Ok(answer_from(view, query)?)
 }
 
@@ -49,7 +52,7 @@ pub(super) fn answer_encoded<V: View>(
     out: &mut Vec<u8>,
 ) -> Result<(), Failure> {
     match query {
-        Query::List(list) if group != GROUP_SYSTEM && is_open(view, list.bucket)? => {
+        Query::List(list) if group != GROUP_SYSTEM && is_open(view, list.bucket)? && !is_incomplete(view, query)? => {
             encode_varint(REPLY_LIST, out);
             Ok(listing::list_encoded(view, list, is_late, out)?)
         }
@@ -110,6 +113,8 @@ fn of_system(query: &Query) -> bool {
         | Query::Stripes(_)
         | Query::Envelopes(_)
         | Query::Survey(_)
+        | Query::Derivation(_)
+        | Query::Snapshot(_)
         | Query::ShardStat => false,
     }
 }
@@ -122,6 +127,8 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
     }
     match query {
         Query::Object(query) => object(view, query),
+        Query::Snapshot(query) => past::list(view, query),
+        Query::Derivation(bucket) => past::describe(view, *bucket),
         Query::Versions(query) => version_listing::list(view, query).map(Reply::Versions),
         Query::Body(owner) => body(view, owner),
         Query::Documents(query) => configuration::documents(view, query),
@@ -195,7 +202,7 @@ fn bucket_of(query: &Query) -> Option<BucketId> {
         Query::Versions(query) => Some(query.bucket),
         Query::Parts(query) => Some(query.bucket),
         Query::Upload(query) => Some(query.bucket),
-        Query::List(query) => Some(query.bucket),
+        Query::List(query) | Query::Snapshot(query) => Some(query.bucket),
         Query::Uploads(query) => Some(query.bucket),
         _ => None,
     }
@@ -203,6 +210,13 @@ fn bucket_of(query: &Query) -> Option<BucketId> {
 
 fn is_open<V: View>(view: &V, bucket: BucketId) -> Result<bool, StateError> {
     Ok(view.get(Family::State, &keys::open_bucket(bucket))?.is_some())
+}
+
+/// Returns whether a query would list a part of a clone as if it were all.
+fn is_incomplete<V: View>(view: &V, query: &Query) -> Result<bool, StateError> {
+    let listed = bucket_of(query).filter(|_| matches!(query, Query::List(_) | Query::Versions(_)));
+    let Some(bucket) = listed else { return Ok(false) };
+    Ok(past::derivation(view, bucket)?.is_some_and(|derived| !derived.is_ready))
 }
 
 fn open_upload<V: View>(
@@ -228,15 +242,25 @@ fn registered<V: View, T: Wire>(view: &V, tag: u8) -> Result<Vec<T>, StateError>
 
 fn object<V: View>(view: &V, query: &ObjectQuery) -> Answered {
     let row = match history::find(view, query.bucket, &query.key, query.version)? {
-        None if query.version.is_some() => return Ok(Reply::Absent(RefusalKind::NoSuchVersion)),
-        None => return Ok(Reply::Absent(RefusalKind::NoSuchKey)),
+        None => match past::shown(view, query.bucket, &query.key, query.version)? {
+            Ok(row) => row,
+            Err(why) => return Ok(Reply::Absent(why)),
+        },
         Some(found) if found.row.marker => return Ok(Reply::Marker(found.row)),
         Some(found) => found.row,
+    };
+    let link = row.link.as_deref().copied();
+    let row = match link {
+        Some(link) => past::followed(view, &query.key, link, row)?,
+        None => row,
     };
     if !query.body {
         return Ok(Reply::Object(ObjectView { row, body: None }));
     }
-    let key = Holder::of_object(query.bucket, &query.key, &row).row();
+    let key = match link {
+        Some(link) => keys::body(link.bucket, &query.key, Some(link.version)),
+        None => Holder::of_object(query.bucket, &query.key, &row).row(),
+    };
     // The two rows come and go in one batch: one without the other is damage.
     let Some(body) = read::<V, ObjectBody>(view, Family::Bodies, &key)? else {
         return Err(StateError::Row { family: Family::Bodies.name(), source: WireError::Truncated });

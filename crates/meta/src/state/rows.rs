@@ -291,6 +291,15 @@ record! {
         100 => kek_floor: Option<u32>,
         /// Present while a shred checks it, and afterwards.
         101 => gate: Option<plinth_protocol::destruction::Gate>,
+        /// The time of the last snapshot that was taken of it. New versions get later ones.
+        140 => snapshot_at: Option<HybridTime>,
+    }
+}
+
+record! {
+    /// How many versions of its key link to a version. There is no row for none.
+    pub struct LinkCount {
+        1 => links: u64,
     }
 }
 

@@ -63,9 +63,10 @@ impl<V: View> Apply<'_, V> {
             None => history::newest(self, bucket, key)?.map(|row| row.modified),
         };
         // All commands of an entry have one time.
-        let modified = latest.map_or(self.now, |latest| self.now.max(latest.next()));
+        let modified = latest.map_or(self.now, |latest| self.now.max(latest.next())).max(self.after_snapshots(bucket)?);
         let destroyed = match versioning {
             Versioning::Enabled => None,
+            Versioning::Suspended if self.keeps_null(bucket, key)? => None,
             Versioning::Suspended => history::find(self, bucket, key, Some(VersionId::NULL))?,
         };
         let kept = current.filter(|_| destroyed.as_ref().is_none_or(|null| !null.is_current));
@@ -81,7 +82,12 @@ impl<V: View> Apply<'_, V> {
         id: Option<VersionId>,
     ) -> Decided<()> {
         let rules = self.rules(bucket)?;
-        if !rules.atomic && rules.versioning != Some(Versioning::Enabled) {
+        let needs_id = match rules.versioning {
+            None => rules.atomic,
+            Some(Versioning::Enabled) => true,
+            Some(Versioning::Suspended) => self.keeps_null(bucket, key)?,
+        };
+        if !needs_id {
             return Ok(Ok(()));
         }
         let Some(id) = id.filter(|id| *id != VersionId::NULL) else {
@@ -106,6 +112,19 @@ impl<V: View> Apply<'_, V> {
         row: &ObjectRow,
         body: &ObjectBody,
     ) -> Result<(), StateError> {
+        self.publish_row(bucket, key, succession, row)?;
+        self.put(Family::Bodies, Holder::of_object(bucket, key, row).row(), body);
+        Ok(())
+    }
+
+    /// As [`Apply::publish`], but for the body. A row with a link has none.
+    pub(super) fn publish_row(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        succession: Succession,
+        row: &ObjectRow,
+    ) -> Result<(), StateError> {
         let (is_late, queued) = (succession.is_late, self.queue_new(bucket, key, row)?);
         let row = queued.as_ref().unwrap_or(row);
         self.make_way(bucket, key, succession)?;
@@ -117,11 +136,11 @@ impl<V: View> Apply<'_, V> {
             // The position of an earlier `null` version is not this one's.
             self.batch.delete(Family::Versions, keys::index(&place));
         }
-        match is_late {
-            true => self.put_history(bucket, key, row),
-            false => self.put(Family::Objects, keys::object(bucket, key), row),
+        if is_late {
+            return self.put_history(bucket, key, row);
         }
-        self.put(Family::Bodies, place, body);
+        let late = self.arrival(bucket, row)?;
+        self.put(Family::Objects, keys::object(bucket, key), late.as_ref().unwrap_or(row));
         Ok(())
     }
 
@@ -174,14 +193,17 @@ impl<V: View> Apply<'_, V> {
             self.batch.delete(Family::Objects, keys::object(bucket, key));
         }
         let row = if replicates { self.queue_new(bucket, key, &row)?.unwrap_or(row) } else { row };
-        self.put_history(bucket, key, &row);
+        self.put_history(bucket, key, &row)?;
         self.count_marker(bucket, count_up)?;
         Ok(Ok(Removal { version: row.version_id(), marker: true }))
     }
 
-    /// Destroys one version for good, unless it is locked. The one before it may become current.
+    /// Destroys one version for good, unless it is locked or in use. The one before it may become current.
     pub(super) fn remove(&mut self, bucket: BucketId, key: &str, mut version: Version, bypass: bool) -> Decided<()> {
         if let Err(refusal) = self.unlock(&mut version.row, bypass) {
+            return Ok(Err(refusal));
+        }
+        if let Err(refusal) = self.check_unused(bucket, key, &version.row)? {
             return Ok(Err(refusal));
         }
         if let Err(refusal) = self.charge(bucket, Change::of_object(Some(&version.row), None))? {
@@ -208,12 +230,19 @@ impl<V: View> Apply<'_, V> {
             self.destroy(bucket, key, version)?;
         }
         if let Some(row) = &succession.kept {
-            self.put_history(bucket, key, row);
+            self.move_to_history(bucket, key, row);
         }
         Ok(())
     }
 
-    fn put_history(&mut self, bucket: BucketId, key: &str, row: &ObjectRow) {
+    /// Adds a new version or marker to the history of a key.
+    pub(super) fn put_history(&mut self, bucket: BucketId, key: &str, row: &ObjectRow) -> Result<(), StateError> {
+        let late = self.arrival(bucket, row)?;
+        self.move_to_history(bucket, key, late.as_ref().unwrap_or(row));
+        Ok(())
+    }
+
+    fn move_to_history(&mut self, bucket: BucketId, key: &str, row: &ObjectRow) {
         self.put(Family::Versions, keys::history(bucket, key, row.modified), row);
         self.put(Family::Versions, keys::index(&keys::body(bucket, key, row.version)), &index_row(row));
     }
@@ -242,6 +271,9 @@ impl<V: View> Apply<'_, V> {
             return self.count_marker(bucket, count_down);
         }
         self.count_object(bucket, 1, row.size_bytes, count_down)?;
+        if row.link.is_some() {
+            return self.count_link(bucket, key, row, count_down);
+        }
         let lock = row.lock.as_deref().copied();
         if let Some(upload) = row.upload {
             self.displacing(Some(row.made()), lock, |apply| apply.drop_parts(bucket, holder.key, upload))?;

@@ -98,6 +98,8 @@ pub(crate) fn refused(refusal: &Refusal) -> Error {
         | RefusalKind::InvalidToken => ErrorCode::NotFound,
         RefusalKind::AlreadyExists
         | RefusalKind::NotShreddable
+        | RefusalKind::BucketExists
+        | RefusalKind::WrongBucketState
         | RefusalKind::StaleEpoch
         | RefusalKind::JobConflict => ErrorCode::Conflict,
         _ => ErrorCode::Refused,

@@ -1,5 +1,6 @@
 //! The operator's command line, as types. Help shows examples first.
 
+use crate::operator::buckets::command::{CloneArgs, RecoverArgs, SnapshotCommand};
 use crate::operator::durability::command::{FailureRate, bytes_a_second, time_span};
 use crate::operator::identities::command::IdentityCommand;
 use crate::operator::jobs::command::{CensusCommand, GcCommand, JobCommand};
@@ -62,7 +63,7 @@ pub enum Command {
     /// Repair: which objects lack fragments, and which are lost.
     #[command(subcommand)]
     Repair(RepairCommand),
-    /// Buckets: list them with objects and bytes.
+    /// Buckets: list them, make snapshots and clones, recover one to a time.
     #[command(subcommand)]
     Bucket(BucketCommand),
     /// Accounts, and all that is in them.
@@ -402,6 +403,17 @@ pub struct DrainArgs {
 pub enum BucketCommand {
     /// Lists buckets with objects and bytes.
     List,
+    /// Snapshots: read-only buckets that show another one as it was.
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// Makes a writable bucket with the objects of a snapshot. No data is copied.
+    ///
+    /// Example: plinth bucket clone sales-2026-03 sales-test --wait
+    Clone(CloneArgs),
+    /// Gives the keys of a bucket the state that they had at a time, by new versions. Nothing is destroyed.
+    ///
+    /// Example: plinth bucket recover sales --at 2026-03-01T12:00:00Z --dry-run
+    Recover(RecoverArgs),
 }
 
 /// Cluster commands.

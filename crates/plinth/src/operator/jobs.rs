@@ -166,6 +166,8 @@ impl Left {
             | JobKind::Inventory
             | JobKind::Encrypt
             | JobKind::Resync
+            | JobKind::Clone
+            | JobKind::Recover
             | JobKind::Rekey
             | JobKind::Shred
             | JobKind::Repack

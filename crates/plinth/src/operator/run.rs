@@ -44,6 +44,9 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
         Command::Node(NodeCommand::Remove { name }) => disks::node_remove(operator, name).await,
         Command::Disk(command) => disks::run(operator, command).await,
         Command::Bucket(BucketCommand::List) => bucket_list(operator).await,
+        Command::Bucket(BucketCommand::Snapshot(command)) => super::buckets::snapshot(operator, command).await,
+        Command::Bucket(BucketCommand::Clone(args)) => super::buckets::clone(operator, args).await,
+        Command::Bucket(BucketCommand::Recover(args)) => super::buckets::recover(operator, args).await,
         Command::Identity(command) => super::identities::run(operator, command).await,
         Command::Cluster(ClusterCommand::Token(TokenCommand::Create { roles, minutes })) => {
             token_create(operator, roles, *minutes).await

@@ -40,6 +40,10 @@ choice! {
         252 => SettleRules(SettleRules),
         /// `OpenAttempt` and `LearnRules` in one commit, so that no object is written without the rules.
         253 => OpenWithRules(OpenWithRules),
+        /// Has its shard take a snapshot, or bind a clone to its snapshot, unless it has; the outcome is `Derived`.
+        400 => AttachBucket(BucketId),
+        /// Has its shard give up a snapshot that has no clones, so that it can be closed; the outcome is `Derived`.
+        401 => ReleaseSnapshot(BucketId),
     }
 }
 

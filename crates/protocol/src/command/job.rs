@@ -70,6 +70,9 @@ choice! {
         /// Sends, retries or clears the entries of a queue of replication.
         380 => ChangeCopies(crate::replication::ChangeCopies),
         381 => QueueCopies(crate::replication::QueueCopies),
+        /// Gives a clone its next rows; the outcome is `Derived`.
+        402 => FillClone(crate::ids::BucketId),
+        403 => RecoverKeys(crate::snapshot::RecoverKeys),
     }
 }
 

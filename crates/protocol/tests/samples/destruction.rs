@@ -135,7 +135,7 @@ fn shreds(samples: &mut Samples) {
         StepShred { job: JOB, seen: 8, step: ShredStep::Freeze },
     );
     let gate = SetGate { bucket: BUCKET, gate: Some(Gate::Frozen), step: 8 };
-    let survey = Survey { objects: 4, bytes: 3, locked: 2, in_clear: 1, example: Some("k".into()) };
+    let survey = Survey { objects: 4, bytes: 3, locked: 2, in_clear: 1, example: Some("k".into()), is_shared: false };
     let query = SurveyQuery { bucket: BUCKET, after: Some(place()) };
     let page = SurveyPage { survey: survey.clone(), next: Some(place()) };
     let signed = SignedDocument { text: "{}".into(), signature: Bytes::from_static(b"sig") };

@@ -20,6 +20,7 @@ pub mod quota;
 pub mod registry;
 pub mod repair;
 pub mod replication;
+pub mod snapshots;
 pub mod states;
 pub mod storage;
 pub mod versions;

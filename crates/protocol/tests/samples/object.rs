@@ -48,6 +48,8 @@ pub fn object_row() -> ObjectRow {
         version: None,
         encryption: None,
         replicated: None,
+        link: None,
+        arrived: None,
     }
 }
 

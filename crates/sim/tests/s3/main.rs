@@ -31,6 +31,7 @@ mod remote;
 mod replication;
 mod resealing;
 mod routes;
+mod snapshots;
 mod tags;
 mod versions;
 mod websites;

@@ -148,3 +148,36 @@ async fn versions_arrive_with_their_ids_times_and_headers_and_a_refused_one_stop
     assert_eq!(ids("/copy?versions").await.len(), 7);
     sender.abort();
 }
+
+#[tokio::test]
+async fn a_linked_object_is_sent_whole_and_a_snapshot_does_not_show_a_late_replica() {
+    use crate::snapshots::{derive, recover};
+    use plinth_protocol::snapshot::OriginKind;
+    let server = Server::start_with(|config| config.replication_targets = [("south".into(), grants())].into()).await;
+    for bucket in ["first", "copy"] {
+        server.send(request("PUT", &format!("/{bucket}"))).await.expect_status(200);
+        server.send(versioning(bucket, "Enabled")).await.expect_status(200);
+    }
+    let upload = server.send(request("POST", "/first/k?uploads")).await.element("UploadId").unwrap();
+    let part = server.send(request("PUT", &format!("/first/k?partNumber=1&uploadId={upload}")).body([7; 9000])).await;
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", part.header("etag").unwrap());
+    let parts = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
+    server.send(request("POST", &format!("/first/k?uploadId={upload}")).body(parts)).await.expect_status(200);
+    let (_, moment) = derive(&server, "first", OriginKind::Snapshot, "snap").await;
+    let (bucket, _) = derive(&server, "snap", OriginKind::Clone, "bucket").await;
+    assert!(server.client.fill_clone(bucket).await.unwrap().unwrap().is_ready);
+    server.send(versioning("bucket", "Enabled")).await.expect_status(200);
+    server.send(request("DELETE", "/bucket/k")).await.expect_status(204);
+    server.send(configuration(&server, "south", "copy")).await.expect_status(200);
+    recover(&server, plinth_protocol::snapshot::Moment { bucket, ..moment }, false).await;
+    derive(&server, "copy", OriginKind::Snapshot, "before").await;
+
+    let settings = Settings::new(&format!("http://{}", server.address), ACCESS_KEY, SECRET);
+    let own = BucketGrants([(server.own("account-1"), vec!["*".into()])].into());
+    let target = Target::new("south", Remote::open(&settings, Arc::new(wall_clock_ms)).unwrap(), own);
+    let sender = tokio::spawn(replicate(server.client.clone(), vec![target], "north".into()));
+    assert_eq!(sent(&server, "k").await.header("x-amz-replication-status"), Some("COMPLETED"));
+    assert!(server.send(request("GET", "/copy/k")).await.body == [7; 9000]);
+    server.send(request("GET", "/before/k")).await.expect_error(404, "NoSuchKey");
+    sender.abort();
+}

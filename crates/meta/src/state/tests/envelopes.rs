@@ -193,12 +193,18 @@ fn survey_finds_locks_of_older_versions_and_bytes_in_clear() {
     object_row(write(&mut shard, PutObject { lock, ..put("kept", 1, 1) }));
     object_row(write(&mut shard, put("kept", 2, 1)));
     shard.run(ObjectCommand::DeleteObject(delete("kept")).into());
-    assert_eq!(survey(&shard), Survey { objects: 2, bytes: 8, locked: 1, in_clear: 0, example: Some("kept".into()) });
+    assert_eq!(
+        survey(&shard),
+        Survey { objects: 2, bytes: 8, locked: 1, in_clear: 0, example: Some("kept".into()), is_shared: false }
+    );
     advance(&mut shard, 60_000);
     assert_eq!(survey(&shard).why_not_to_shred("b"), None);
     object_row(write(&mut shard, PutObject { lock: held(), ..put("held", 3, 1) }));
     object_row(write(&mut shard, PutObject { version: Some(VersionId(4)), ..put_inline("clear", b"four") }));
     shard.run(ObjectCommand::CreateUpload(create("k", UPLOAD)).into());
     shard.run(ObjectCommand::PutPart(part(1, 5, 1)).into());
-    assert_eq!(survey(&shard), Survey { objects: 4, bytes: 16, locked: 1, in_clear: 2, example: Some("k".into()) });
+    assert_eq!(
+        survey(&shard),
+        Survey { objects: 4, bytes: 16, locked: 1, in_clear: 2, example: Some("k".into()), is_shared: false }
+    );
 }

@@ -87,6 +87,8 @@ fn full_object() -> ObjectRow {
         version: None,
         encryption: None,
         replicated: None,
+        link: None,
+        arrived: None,
     }
 }
 
@@ -198,6 +200,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         markers: None,
         kek_floor: None,
         gate: None,
+        snapshot_at: None,
     };
     let timed = ShardRow { forgotten: Some(HybridTime(20)), expiry_held_ms: Some(21), ..shard.clone() };
     let moved =
@@ -782,6 +785,7 @@ fn rows_of_versions_keep_their_bytes() {
         has_rules: true,
         kek_floor: None,
         gate: None,
+        snapshot_at: None,
     };
     assert_golden(
         "meta_version_rows.hex",

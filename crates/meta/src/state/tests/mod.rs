@@ -31,6 +31,7 @@ mod repack;
 mod repairs;
 mod replication;
 mod safe_point;
+mod snapshots;
 mod states;
 mod system;
 mod uploads;

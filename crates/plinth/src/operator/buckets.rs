@@ -1,0 +1,183 @@
+//! `plinth bucket snapshot`, `clone` and `recover`.
+
+pub mod command;
+
+use crate::operator::client::{Operator, refused, unexpected};
+use crate::operator::jobs::command::JobName;
+use crate::operator::jobs::{watch, who};
+use crate::operator::report::{Report, table};
+use bytes::Bytes;
+use command::{CloneArgs, RecoverArgs, SnapshotCommand};
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::wording::time_text;
+use plinth_protocol::map::FEATURE_LEVEL_EIGHT;
+use plinth_protocol::meta::{
+    BucketsQuery, CreateJob, JobCommand, JobKind, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply,
+};
+use plinth_protocol::object::{BucketRow, KEY_BYTES_MAX};
+use plinth_protocol::snapshot::{Derivation, Moment, OriginKind, RecoverKeys};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime};
+use serde_json::json;
+
+/// Carries out a command for snapshots.
+pub async fn snapshot(operator: &Operator, command: &SnapshotCommand) -> Result<Report, Error> {
+    check_level(operator).await?;
+    match command {
+        SnapshotCommand::Create { bucket, name } => {
+            let (_, snapshot) = derive(operator, bucket, OriginKind::Snapshot, name).await?;
+            let taken = snapshot.moment.map(|moment| time_text(moment.at.millis())).unwrap_or_default();
+            let text = format!("The bucket {name} shows {bucket} as it is now, {taken}.\n{}", only_root(name));
+            Ok(Report::done("Snapshot", json!({"name": name, "bucket": bucket, "taken": taken}), text))
+        }
+        SnapshotCommand::List { bucket } => list(operator, bucket.as_deref()).await,
+        SnapshotCommand::Delete { name } => delete(operator, name).await,
+    }
+}
+
+/// Makes a clone, and orders the job that fills it.
+pub async fn clone(operator: &Operator, args: &CloneArgs) -> Result<Report, Error> {
+    check_level(operator).await?;
+    // Otherwise the bucket would be left without its job.
+    let jobs = Query::Jobs(JobsQuery::new(false));
+    if let Reply::Jobs(list) = operator.client.query(GROUP_SYSTEM, jobs, super::client::deadline()).await?
+        && let Some(job) = list.jobs.iter().find(|job| job.kind == JobKind::Clone)
+    {
+        return Err(Error::new(ErrorCode::Conflict, format!("clone {} is not finished: it is {}", job.id, job.state)));
+    }
+    let (clone, _) = derive(operator, &args.snapshot, OriginKind::Clone, &args.name).await?;
+    let note = format!("\n{}", only_root(&args.name));
+    order(operator, JobKind::Clone, clone.to_bytes(), &args.reason, args.wait, &note).await
+}
+
+/// Orders the recovery of a bucket to a time.
+pub async fn recover(operator: &Operator, args: &RecoverArgs) -> Result<Report, Error> {
+    check_level(operator).await?;
+    if args.prefix.len() > KEY_BYTES_MAX {
+        return Err(Error::new(ErrorCode::Invalid, "--prefix is longer than any key"));
+    }
+    let bucket = find(operator, &args.bucket).await?.bucket;
+    let moment = match &args.snapshot {
+        None => Moment { bucket, at: HybridTime::from_millis(args.at.unwrap_or_default()) },
+        Some(name) => {
+            let snapshot = find(operator, name).await?;
+            let shown = operator.client.derivation(snapshot.bucket).await?.and_then(|derived| derived.moment);
+            let wrong = || Error::new(ErrorCode::Invalid, format!("{name} is no snapshot of {}", args.bucket));
+            shown.filter(|moment| moment.bucket == bucket && snapshot.rules().is_snapshot()).ok_or_else(wrong)?
+        }
+    };
+    let first = RecoverKeys { moment, prefix: args.prefix.clone(), after: None, began: None, is_dry_run: args.dry_run };
+    let state = operator.client.recover_keys(first).await?.map_err(|refusal| refused(&refusal))?;
+    order(operator, JobKind::Recover, state.to_bytes(), &args.reason, args.wait || args.dry_run, "").await
+}
+
+fn only_root(name: &str) -> String {
+    format!("Only the root of its account may use {name}, until that replaces or deletes the bucket policy.")
+}
+
+async fn check_level(operator: &Operator) -> Result<(), Error> {
+    if operator.map().await?.feature_level < FEATURE_LEVEL_EIGHT {
+        let text = "some nodes run a version that knows no snapshots; upgrade them all, see plinth status";
+        return Err(Error::new(ErrorCode::Conflict, text));
+    }
+    operator.client.refresh_map().await?;
+    Ok(())
+}
+
+async fn find(operator: &Operator, name: &str) -> Result<BucketRow, Error> {
+    let query = BucketsQuery { prefix: name.into(), after: None, limit: 1, account: None };
+    let row = operator.client.buckets(query).await?.buckets.pop().filter(|row| row.name == name);
+    row.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no bucket {name}; see plinth bucket list")))
+}
+
+/// Returns the buckets that are snapshots or clones, or can have snapshots.
+async fn all_buckets(operator: &Operator, account: Option<String>) -> Result<Vec<BucketRow>, Error> {
+    let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account };
+    let mut all = Vec::new();
+    loop {
+        let page = operator.client.buckets(query.clone()).await?;
+        query.after = page.buckets.last().map(|row| row.name.clone());
+        let may_matter = |row: &BucketRow| row.rules().origin.is_some() || row.rules().versioning.is_some();
+        all.extend(page.buckets.into_iter().filter(may_matter));
+        if !page.more || query.after.is_none() {
+            return Ok(all);
+        }
+    }
+}
+
+fn children(all: &[BucketRow], parent: BucketId) -> Vec<&str> {
+    let is_child = |row: &&BucketRow| row.rules().origin.is_some_and(|origin| origin.parent == parent);
+    all.iter().filter(is_child).map(|row| row.name.as_str()).collect()
+}
+
+async fn derive(
+    operator: &Operator,
+    parent: &str,
+    kind: OriginKind,
+    name: &str,
+) -> Result<(BucketId, Derivation), Error> {
+    if !plinth_gateway::is_name_for_new_bucket(name) {
+        let text = format!("{name} can't be a bucket's name: 3 to 63 lower-case letters, digits, hyphens and dots");
+        return Err(Error::new(ErrorCode::Invalid, text));
+    }
+    let parent = find(operator, parent).await?;
+    operator.client.derive_bucket(&parent, kind, name).await?.map_err(|refusal| refused(&refusal))
+}
+
+async fn list(operator: &Operator, of: Option<&str>) -> Result<Report, Error> {
+    let only = match of {
+        Some(name) => Some(find(operator, name).await?),
+        None => None,
+    };
+    let all = all_buckets(operator, only.as_ref().map(|row| row.owner.clone())).await?;
+    let (mut items, mut rows) = (Vec::new(), Vec::new());
+    for row in all.iter().filter(|row| row.rules().is_snapshot()) {
+        let source = all.iter().find(|source| row.rules().origin.is_some_and(|origin| origin.parent == source.bucket));
+        let Some(source) = source.filter(|source| of.is_none_or(|name| name == source.name)) else { continue };
+        let moment = operator.client.derivation(row.bucket).await?.and_then(|derived| derived.moment);
+        let (taken, clones) = (moment.map(|moment| time_text(moment.at.millis())), children(&all, row.bucket));
+        items.push(
+            json!({"name": row.name, "bucket": source.name, "owner": row.owner, "taken": taken, "clones": clones}),
+        );
+        let clones = if clones.is_empty() { "-".into() } else { clones.join(",") };
+        let taken = taken.unwrap_or_else(|| "INCOMPLETE".into());
+        rows.push(vec![row.name.clone(), source.name.clone(), row.owner.clone(), taken, clones]);
+    }
+    let text = table(&["SNAPSHOT", "BUCKET", "OWNER", "TAKEN", "CLONES"], &rows);
+    Ok(Report::done("SnapshotList", json!({ "items": items }), text))
+}
+
+async fn delete(operator: &Operator, name: &str) -> Result<Report, Error> {
+    let row = find(operator, name).await?;
+    if !row.rules().is_snapshot() {
+        return Err(Error::new(ErrorCode::Invalid, format!("{name} is no snapshot; see plinth bucket snapshot list")));
+    }
+    let all = all_buckets(operator, Some(row.owner.clone())).await?;
+    if let clones @ [_, ..] = &children(&all, row.bucket)[..] {
+        let text = format!("{name} has clones, which must be deleted first: {}", clones.join(", "));
+        return Err(Error::new(ErrorCode::Conflict, text));
+    }
+    operator.client.delete_snapshot(&row).await?.map_err(|refusal| refused(&refusal))?;
+    let text = format!("{name} is deleted. The versions that it has kept can be deleted now.");
+    Ok(Report::done("Snapshot", json!({"name": name, "deleted": true}), text))
+}
+
+async fn order(
+    operator: &Operator,
+    kind: JobKind,
+    cursor: Bytes,
+    reason: &str,
+    waits: bool,
+    note: &str,
+) -> Result<Report, Error> {
+    let create =
+        CreateJob { kind, by: who(operator).await?, reason: reason.into(), idle_ms: None, cursor: Some(cursor) };
+    match operator.change(JobCommand::CreateJob(create).into()).await? {
+        Outcome::Job(row) if waits => watch(operator, JobName::Id(row.id)).await,
+        Outcome::Job(row) => {
+            let text = format!("{kind} {} begins within seconds; to follow it: plinth job watch {kind}{note}", row.id);
+            Ok(Report::done("JobChange", json!({"id": row.id.to_string()}), text))
+        }
+        other => Err(unexpected(&Reply::Outcome(other))),
+    }
+}

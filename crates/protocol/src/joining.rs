@@ -1,0 +1,42 @@
+//! What a new node asks, and what it is given.
+
+use crate::hidden::Hidden;
+use crate::map::{ClusterMap, NodeRecord};
+use crate::record;
+use crate::rpc::Role;
+use bytes::Bytes;
+
+record! {
+    /// A new node's request for admission.
+    pub struct JoinRequest {
+        1 => token: Hidden<String>,
+        /// Certificate signing request, PEM.
+        2 => csr: String,
+        3 => name: String,
+        4 => roles: Vec<Role>,
+        5 => address: String,
+        6 => domain: Option<String>,
+    }
+}
+
+record! {
+    /// What a new node is given.
+    pub struct JoinReply {
+        1 => node: NodeRecord,
+        /// The node's certificate and the cluster's CA, PEM.
+        2 => certificate: String,
+        3 => ca: String,
+        /// Without disks and placement groups.
+        4 => map: ClusterMap,
+        /// The key that wraps access keys, for metadata nodes and, below feature level 7, gateways.
+        5 => wrapping_key: Option<Hidden<Bytes>>,
+        /// The private key of the cluster's CA, PEM, for metadata nodes only: each of them can admit nodes.
+        6 -> ca_private_key: Option<Hidden<Bytes>>,
+        /// How long the certificates are valid that the node is to sign, for metadata nodes only.
+        16 -> certificate_lifetime_s: Option<u64>,
+        /// The security profile and, for metadata nodes, the KMS: TOML.
+        110 -> settings: Option<String>,
+        /// The keys of a KMS in files, by name, for metadata nodes only.
+        111 -> key_files: Vec<(String, Hidden<Bytes>)>,
+    }
+}

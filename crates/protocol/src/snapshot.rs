@@ -1,0 +1,122 @@
+//! Snapshots and clones of buckets, and their recovery to a time (decision 118).
+//!
+//! A snapshot is a bucket without rows: its shard answers from the versions that its source had at one time. A clone is an
+//! ordinary bucket whose first rows [`Link`] to those versions. A recovery adds versions that link to older ones of their
+//! key. A row with a link has no body, so that each stripe and each DEK still has one owner.
+
+use crate::ids::{BucketId, HybridTime, VersionId};
+use crate::{numbered, record};
+
+/// Most keys that one commit of a clone or a recovery looks at.
+pub const STEP_KEYS_MAX: u32 = 200;
+
+numbered! {
+    /// What a bucket is that was made from another one.
+    pub enum OriginKind {
+        /// It shows its parent as it was, and takes no writes.
+        Snapshot = 1,
+        /// It begins with the objects of its parent, which is a snapshot.
+        Clone = 2,
+    }
+}
+
+record! {
+    /// What a bucket was made from. Both have one owner and lie in one shard.
+    #[derive(Copy)]
+    pub struct Origin {
+        1 => kind: OriginKind,
+        2 => parent: BucketId,
+    }
+}
+
+record! {
+    /// The version of the same key that owns the bytes of a row. It has no link itself.
+    #[derive(Copy)]
+    pub struct Link {
+        1 => bucket: BucketId,
+        2 => version: VersionId,
+    }
+}
+
+record! {
+    /// A bucket as it was at one time of its shard.
+    #[derive(Copy)]
+    pub struct Moment {
+        1 => bucket: BucketId,
+        2 => at: HybridTime,
+    }
+}
+
+record! {
+    /// What a shard knows of a snapshot or a clone.
+    pub struct Derivation {
+        1 => origin: Origin,
+        /// What it shows, or has begun with. Absent before it is attached, and once a snapshot is released.
+        2 => moment: Option<Moment>,
+        /// Of a snapshot: the clones that are attached to it.
+        3 => clones: u64,
+        /// Of a clone: the last key that has been filled in, until all are.
+        4 => after: Option<String>,
+        /// Of a clone: the objects that have been filled in.
+        5 => linked: u64,
+        /// Whether requests are served.
+        6 => is_ready: bool,
+    }
+}
+
+record! {
+    /// Gives the next keys of a bucket the state that they had at a time, by a new version or a delete marker. The outcome
+    /// is `Recovered`. Refused as `WrongBucketState` unless versioning is enabled.
+    pub struct RecoverKeys {
+        1 => moment: Moment,
+        2 => prefix: String,
+        /// The last key that has been looked at.
+        3 => after: Option<String>,
+        /// A key that has been written from then on stays as it is. Absent: the commit only tells its time.
+        4 => began: Option<HybridTime>,
+        /// Only count.
+        5 => is_dry_run: bool,
+    }
+}
+
+record! {
+    /// What a recovery has done with keys.
+    #[derive(Default, Copy)]
+    pub struct RecoveryCounts {
+        /// They have an older version as their current one again.
+        1 => restored: u64,
+        /// They had no object at the time, and have got a delete marker.
+        2 => marked: u64,
+        /// They were as at the time.
+        3 => unchanged: u64,
+        /// They have been written since the recovery began.
+        4 => newer: u64,
+    }
+}
+
+impl RecoveryCounts {
+    /// Returns the counts of both.
+    #[must_use]
+    pub fn plus(self, other: RecoveryCounts) -> Self {
+        RecoveryCounts {
+            restored: self.restored.saturating_add(other.restored),
+            marked: self.marked.saturating_add(other.marked),
+            unchanged: self.unchanged.saturating_add(other.unchanged),
+            newer: self.newer.saturating_add(other.newer),
+        }
+    }
+
+    /// Returns how many keys have been looked at.
+    pub fn keys(self) -> u64 {
+        [self.restored, self.marked, self.unchanged, self.newer].into_iter().fold(0, u64::saturating_add)
+    }
+}
+
+record! {
+    /// Where a recovery stands: the cursor of its job, and the outcome of one commit.
+    pub struct RecoveryState {
+        /// The next commit; absent after the last one.
+        1 => next: Option<RecoverKeys>,
+        2 => counts: RecoveryCounts,
+    }
+}
