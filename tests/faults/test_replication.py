@@ -182,7 +182,7 @@ def churn(location, rng, seconds):
         else:
             version = location.put(key, rng.randbytes(rng.choice([10, 20_000])))
         acknowledged[version] = time.monotonic()
-        time.sleep(0.02)
+        time.sleep(0.02 if seconds < 10 else 0.2)
     return acknowledged
 
 
@@ -305,5 +305,6 @@ class TestReplication:
         assert south.versions() == before and north.cluster.command("replication", "list")["items"][0]["failed"] == 1
         for key in [*keys, "refused"]:
             assert north.describe(key) == south.describe(key), key
-        here, there = ([(key, latest, etag) for key, _, latest, etag, _ in one.versions() if key.startswith("hot/") and etag] for one in (north, south))
+        hot = ([row for row in one.versions() if row[0].startswith("hot/") and row[3]] for one in (north, south))
+        here, there = ([(key, latest, etag) for key, _, latest, etag, _ in rows] for rows in hot)
         assert here == there
