@@ -7,7 +7,8 @@ use bytes::Bytes;
 use plinth_protocol::iam::Actor;
 use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{
-    ClientToken, Command, GroupQuery, MetaRequest, Mutation, ObjectCommand, Outcome, Query, RefusalKind, Reply,
+    ClientToken, Command, GroupQuery, ImportCommand, MetaRequest, Mutation, ObjectCommand, Outcome, Query, RefusalKind,
+    Reply,
 };
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, Method, NodeId, RequestId, WriterId};
@@ -434,6 +435,11 @@ fn writer_of(command: &Command) -> Option<WriterId> {
         Command::Object(ObjectCommand::PutPart(put)) => &put.part.body,
         Command::Job(plinth_protocol::meta::JobCommand::Repack(repack)) => &repack.body,
         Command::Job(plinth_protocol::meta::JobCommand::Reseal(reseal)) => &reseal.content.body,
+        Command::Import(ImportCommand::ImportPart(import)) => &import.part.body,
+        Command::Import(ImportCommand::Import(import)) => {
+            let bodies = import.versions.iter().filter_map(|version| version.body.as_ref());
+            return bodies.flat_map(|body| body.body.stripes()).map(|stripe| stripe.stripe.writer()).min();
+        }
         _ => return None,
     };
     body.stripes().iter().map(|stripe| stripe.stripe.writer()).min()

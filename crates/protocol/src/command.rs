@@ -6,6 +6,7 @@
 mod bucket;
 mod cluster;
 mod iam;
+mod import;
 mod job;
 mod key;
 mod layout;
@@ -15,6 +16,7 @@ mod state;
 pub use bucket::*;
 pub use cluster::*;
 pub use iam::*;
+pub use import::*;
 pub use job::*;
 pub use key::*;
 pub use layout::*;
@@ -69,6 +71,8 @@ families! {
     Iam(IamCommand),
     /// Backup domains, and the archive that they follow.
     Archive(ArchiveCommand),
+    /// What a restore writes.
+    Import(ImportCommand),
     /// Reports of background work.
     Job(JobCommand),
     /// KEKs.

@@ -70,6 +70,7 @@ fn of_command(command: &Command) -> String {
         Command::Bucket(command) => variant(command),
         Command::Cluster(command) => variant(command),
         Command::Iam(command) => variant(command),
+        Command::Import(command) => variant(command),
         Command::Key(command) => variant(command),
     }
 }

@@ -12,10 +12,10 @@ use plinth_protocol::iam::{ACTOR_BYTES_MAX, Acl, ENTITY_BYTES_MAX, ENTITY_NAME_B
 use plinth_protocol::map::{ClusterMap, DiskRecord, GROUP_MOVES_MAX, PlacementGroup};
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, BucketCommand, CONDEMNED_AT_A_TIME_MAX, ChangePlacement, ClusterCommand, Command,
-    CompleteUpload, Condemn, CopyStep, CreateBucket, FINISHED_DELETES_MAX, FilledIn, Founding, IamCommand,
-    JOB_CURSOR_BYTES_MAX, JobCommand, KeyCommand, LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation,
-    OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand, REASON_BYTES_MAX, RegisterNode, RenameStep, STEPS_MAX,
-    SetDiskState, Step,
+    CompleteUpload, Condemn, CopyStep, CreateBucket, FINISHED_DELETES_MAX, FilledIn, Founding, IMPORTS_MAX, IamCommand,
+    ImportCommand, ImportedVersion, JOB_CURSOR_BYTES_MAX, JobCommand, KeyCommand, LEAVING_DISKS_MAX, MOVED_GROUPS_MAX,
+    Mutation, OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand, REASON_BYTES_MAX, RESTORE_TEXT_BYTES_MAX,
+    RegisterNode, RenameStep, STEPS_MAX, SetDiskState, Step,
 };
 use plinth_protocol::object::{
     ACL_BYTES_MAX, ACL_GRANTS_MAX, Body, Compression, INITIATOR_BYTES_MAX, OBJECT_TAGS_MAX, PART_NUMBER_MAX, PartRow,
@@ -58,6 +58,11 @@ pub fn row_operations(command: &Command) -> usize {
     match command {
         Command::Object(ObjectCommand::PutObject(put)) => EACH + owed(&put.body.body),
         Command::Object(ObjectCommand::PutPart(put)) => EACH + 2 * owed(&put.part.body),
+        Command::Import(ImportCommand::ImportPart(import)) => EACH + 2 * owed(&import.part.body),
+        Command::Import(ImportCommand::Import(import)) => {
+            let rows = |body: &Body| if let Body::Parts(spans) = body { spans.len() } else { owed(body) };
+            import.versions.iter().map(|it| 2 * EACH + it.body.as_ref().map_or(0, |body| rows(&body.body))).sum()
+        }
         Command::Job(JobCommand::Repack(repack)) => EACH + 4 * repack.old.len(),
         Command::Job(JobCommand::Reseal(reseal)) => EACH + 4 * reseal.content.body.stripes().len(),
         // More parts may be there than are listed: those are passed over.
@@ -139,8 +144,10 @@ fn check_command(command: &Command) -> Checked {
         Command::Job(command) => check_job(command),
         Command::Iam(command) => check_iam(command),
         Command::Archive(command) => command.check(),
+        Command::Import(command) => check_import(command),
         Command::Bucket(command) => check_bucket(command),
-        Command::Cluster(ClusterCommand::RegisterWriter(node)) => check_count(node.0, "node"),
+        // The id of a grant is not counted up. Apply takes only a node or a grant that it knows.
+        Command::Cluster(ClusterCommand::RegisterWriter(_)) => Ok(()),
         Command::Cluster(ClusterCommand::Found(founding)) => check_founding(founding),
         Command::Cluster(ClusterCommand::RegisterNode(register)) => check_node(register),
         Command::Cluster(ClusterCommand::AdmitNode(admit)) => check_node(&admit.register),
@@ -302,6 +309,32 @@ fn check_object(command: &ObjectCommand) -> Checked {
             check_that((1..=STEPS_MAX).contains(&transaction.steps.len()), "steps")?;
             transaction.steps.iter().try_for_each(check_step)
         }
+    }
+}
+
+fn check_import(command: &ImportCommand) -> Checked {
+    match command {
+        ImportCommand::Import(import) => {
+            check_that(import.versions.len() <= IMPORTS_MAX, "versions")?;
+            let mut parts = 0;
+            for ImportedVersion { key, row, body, .. } in &import.versions {
+                check_key(key).and(check_acl(row.acl.as_deref())).and(check_tags(&row.tags))?;
+                match body.as_ref().map(|body| (&body.body, body.compression.as_deref())) {
+                    Some((Body::Parts(spans), _)) => parts += spans.len(),
+                    Some((body, compression)) => check_body(body, compression, row.size_bytes)?,
+                    None => {}
+                }
+            }
+            check_that(parts <= usize::from(PART_NUMBER_MAX), "parts")
+        }
+        ImportCommand::ImportPart(import) => {
+            check_key(&import.key).and(check_part_number(import.number)).and(check_part(&import.part))
+        }
+        ImportCommand::BeginRestore(row) => {
+            check_that(row.source_name.len().max(row.subject.len()) <= RESTORE_TEXT_BYTES_MAX, "subject")?;
+            row.succeeds.map_or(Ok(()), |epoch| check_count(epoch.0, "epoch"))
+        }
+        ImportCommand::EndRestore(_) => Ok(()),
     }
 }
 

@@ -162,7 +162,7 @@ commands! { apply, request:
     Iam(IamCommand) {
         CreateAccessKey(key) => System, OPERATORS, 1, apply.create_access_key(key);
         RevokeAccessKey(id) => System, OPERATORS, 1, apply.revoke_access_key(id);
-        ChangeDirectory(change) => System, if change.needs_operator() { OPERATORS } else { GATEWAYS_AND_OPERATORS }, 5, apply.change_directory(change);
+        ChangeDirectory(change) => System, if change.needs_operator() { &[Role::Admin, Role::Restore] } else { GATEWAYS_AND_OPERATORS }, 5, apply.change_directory(change);
         ReportKeys(report) => System, GATEWAYS, 5, apply.report_keys(report);
         ClearLockout(clear) => System, OPERATORS, 5, apply.clear_lockout(clear);
         RewrapSecrets(changes) => System, NOBODY, 7, apply.rewrap_secrets(changes);
@@ -175,6 +175,12 @@ commands! { apply, request:
         ConfirmCopy(confirm) => All, BACKUPS, 8, apply.confirm_copy(confirm);
         ReportBackup(report) => System, &[Role::Backup, Role::Restore], 8, apply.report_backup(report);
         TrimArchive => All, NOBODY, 8, apply.trim_archive();
+    }
+    Import(ImportCommand) {
+        Import(import) => Shards, &[Role::Restore], 8, apply.import(import);
+        ImportPart(import) => Shards, &[Role::Restore], 8, apply.import_part(request, import);
+        BeginRestore(row) => System, &[Role::Restore], 8, apply.begin_restore(row);
+        EndRestore(id) => System, &[Role::Restore], 8, apply.end_restore(*id);
     }
     Job(JobCommand) {
         FillIn(filled) => Shards, GATEWAYS, 1, apply.fill_in(filled);
@@ -352,6 +358,7 @@ pub(crate) fn grows(command: &Command) -> bool {
         Command::Job(JobCommand::ChangeQueue(ChangeQueue { queue, change: QueueChange::Test(_) })) => {
             !queue.account.is_empty()
         }
+        Command::Import(ImportCommand::Import(_) | ImportCommand::ImportPart(_)) => true,
         // Lifecycle rules are a way to make room.
         Command::Bucket(BucketCommand::ConfigureBucket(ConfigureBucket {
             change: BucketChange::PutDocument(document),

@@ -12,7 +12,9 @@ use bytes::Bytes;
 use plinth_protocol::BucketId;
 use plinth_protocol::destruction::{Gate, SetGate, Survey, SurveyPage, SurveyQuery};
 use plinth_protocol::encryption::{Envelope, KekFloor};
-use plinth_protocol::meta::{Command, JobCommand, ObjectChange, ObjectCommand, Outcome, RefusalKind, Step};
+use plinth_protocol::meta::{
+    Command, ImportCommand, JobCommand, ObjectChange, ObjectCommand, Outcome, RefusalKind, Step,
+};
 use plinth_protocol::object::{ObjectBody, ObjectRow, PartRow, UploadRow};
 use plinth_protocol::rotation::{ENVELOPES_MAX, EnvelopesPage, EnvelopesQuery, Rewrap, Rewrapped, RowKind, RowPlace};
 use plinth_protocol::snapshot::{Derivation, OriginKind};
@@ -131,6 +133,8 @@ fn changed_bucket(command: &Command) -> Option<(BucketId, bool)> {
             ObjectCommand::ChangeObject(change) => (change.bucket, matches!(change.change, ObjectChange::Tags(_))),
             ObjectCommand::Transact(all) => (all.bucket, all.steps.iter().all(|step| matches!(step, Step::Delete(_)))),
         },
+        Command::Import(ImportCommand::Import(import)) => (import.bucket, false),
+        Command::Import(ImportCommand::ImportPart(import)) => (import.bucket, false),
         Command::Job(JobCommand::Expire(expire)) => (expire.bucket, true),
         Command::Job(JobCommand::Reseal(reseal)) => (reseal.bucket, false),
         Command::Job(JobCommand::FillClone(clone)) => (*clone, false),

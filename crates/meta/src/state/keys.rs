@@ -27,6 +27,7 @@
 //! | state, outbox | 220 and 221: grants and the archive; see `grants.rs` and `archive.rs` |
 //! | registry     | 234, a bucket id 8 and that of a snapshot or clone of it 8: its name |
 //! | registry     | changes of the map: 140 its revision; 141 and the key of a node, disk or placement group; 142, revision 8 and such a key |
+//! | registry     | 225 and an id 16: a restore |
 //! | registry     | the IAM directory: 190 its header; 191 row by number 8; 192 account as in 20, kind 1, name; 193 account; 194 removal by number 8; 195 access key id |
 
 use super::store::{KeyRange, successor};
@@ -519,6 +520,8 @@ pub mod registry {
     pub const SHRED: u8 = 212;
     /// The count of the KEKs of deleted buckets, by account.
     pub const DELETED_KEKS: u8 = 213;
+    /// Restores into this cluster, by id.
+    pub const RESTORE: u8 = 225;
     /// Names of snapshots and clones, by the id of their parent and their own.
     pub const CHILD: u8 = 234;
 }
@@ -620,6 +623,10 @@ pub fn kek_ring(scope: KekScope) -> Vec<u8> {
 }
 /// The key of the key clock and the vetoes in the registry.
 pub const DESTRUCTIONS: &[u8] = &[registry::DESTRUCTIONS];
+/// Returns the key of a restore in the registry.
+pub fn restore(id: u128) -> Vec<u8> {
+    tagged(registry::RESTORE, &id.to_be_bytes())
+}
 /// Returns the key of a shred in the registry.
 pub fn shred(id: JobId) -> Vec<u8> {
     tagged(registry::SHRED, &id.0.to_be_bytes())

@@ -110,7 +110,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Returns the jumps of time that a new retention need not wait for: clients' dates agree with them.
-    fn confirmed_jumps(&self) -> Option<u64> {
+    pub(super) fn confirmed_jumps(&self) -> Option<u64> {
         let shard = &self.shard.record;
         shard.jumped_ms.map(|all| all.saturating_sub(shard.expiry_held_ms.unwrap_or(0))).filter(|ms| *ms > 0)
     }

@@ -51,6 +51,7 @@ mod history;
 mod holder;
 mod holders;
 mod iam;
+mod import;
 mod jobs;
 mod keks;
 mod key_activity;

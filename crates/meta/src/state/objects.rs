@@ -51,7 +51,7 @@ pub(super) struct Stored<'a> {
 }
 
 impl<'a> Stored<'a> {
-    fn of_object(body: &'a ObjectBody) -> Self {
+    pub(super) fn of_object(body: &'a ObjectBody) -> Self {
         Stored { body: &body.body, compression: body.compression.as_deref(), envelope: body.envelope.as_deref() }
     }
 

@@ -75,6 +75,7 @@ fn of_system(query: &Query) -> bool {
         | Query::KekRings(_)
         | Query::Destructions
         | Query::Shreds(_)
+        | Query::Restores
         | Query::AccessKey(_)
         | Query::AccessKeys
         | Query::Directory(_)
@@ -139,6 +140,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Kek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
         Query::KekRings(query) => super::destruction::rings(view, query).map(Reply::KekRings),
         Query::Destructions => super::destruction::destructions(view).map(Reply::Destructions),
+        Query::Restores => super::import::restores(view).map(Reply::Restores),
         Query::Shreds(from) => super::shreds::page(view, *from).map(Reply::Shreds),
         Query::Envelopes(query) => super::envelopes::below(view, query).map(Reply::Envelopes),
         Query::Survey(query) => super::envelopes::survey(view, query).map(Reply::Survey),

@@ -130,10 +130,32 @@ impl<V: View> Apply<'_, V> {
         old: Option<&PartRow>,
         size_bytes: u64,
     ) -> Decided<()> {
+        self.charge_part_as((bucket, key, upload), old, size_bytes, false)
+    }
+
+    /// As [`Apply::charge_part`], but nothing is refused.
+    pub(super) fn count_part(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        upload: UploadId,
+        old: Option<&PartRow>,
+        size_bytes: u64,
+    ) -> Result<(), StateError> {
+        self.charge_part_as((bucket, key, upload), old, size_bytes, true).map(drop)
+    }
+
+    fn charge_part_as(
+        &mut self,
+        (bucket, key, upload): (BucketId, &str, UploadId),
+        old: Option<&PartRow>,
+        size_bytes: u64,
+        unchecked: bool,
+    ) -> Decided<()> {
         // Within the entry that begins the count, times can't tell earlier parts from later ones.
         let since = self.counted_since(bucket)?.filter(|since| self.now > *since);
         let Some(since) = since else { return Ok(Ok(())) };
-        let change = Change::of_part(since, old, size_bytes);
+        let change = Change { unchecked, ..Change::of_part(since, old, size_bytes) };
         let (charged, place) = (self.charge(bucket, change)?, keys::upload(bucket, key, upload));
         if charged.is_ok()
             && let Some(mut row) = self.read_kept::<UploadRow>(Family::Uploads, &place)?

@@ -104,6 +104,7 @@ fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         registry::DOCUMENT => read::<plinth_protocol::bucket::BucketDocument>(row),
         registry::KEK_RING => read::<plinth_protocol::encryption::KekRing>(row),
         registry::DESTRUCTIONS => read::<plinth_protocol::destruction::Destructions>(row),
+        registry::RESTORE => read::<plinth_protocol::meta::RestoreRow>(row),
         registry::SHRED => read::<plinth_protocol::destruction::ShredRow>(row),
         registry::DELETED_KEKS => read::<rows::DeletedKeks>(row),
         registry::ACCESS_KEY => read::<AccessKeyRow>(row),

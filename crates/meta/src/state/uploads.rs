@@ -295,7 +295,7 @@ impl<V: View> Apply<'_, V> {
 
 /// What a Complete needs of a part's row: all but where its bytes are, which may be thousands of stripes.
 pub(super) struct PartHead {
-    size_bytes: u64,
+    pub size_bytes: u64,
     pub md5: [u8; 16],
     checksum: Option<Checksum>,
 }

@@ -17,19 +17,21 @@ use plinth_protocol::{BucketId, HybridTime, RequestId, VersionId};
 /// What a new latest version does to those that its key has.
 pub(super) struct Succession {
     /// The current object, if it becomes a noncurrent version.
-    kept: Option<ObjectRow>,
+    pub kept: Option<ObjectRow>,
     /// The version that is destroyed.
-    destroyed: Option<Version>,
+    pub destroyed: Option<Version>,
     /// The time of the new one.
     pub modified: HybridTime,
     /// The new one is a replica that is older than the latest: it goes into the history, and displaces nothing.
     is_late: bool,
+    /// The new one is queued for the destinations that its bucket's rules name. What a restore writes is not.
+    pub replicates: bool,
 }
 
 impl Succession {
     /// Returns that of a replica in a bucket with versioning enabled.
     pub(super) fn at(modified: HybridTime, current: Option<ObjectRow>, is_late: bool) -> Self {
-        Succession { kept: current.filter(|_| !is_late), destroyed: None, modified, is_late }
+        Succession { kept: current.filter(|_| !is_late), destroyed: None, modified, is_late, replicates: true }
     }
 
     /// Returns what a new version of this size means for quotas. A marker counts as an empty object.
@@ -56,6 +58,7 @@ impl<V: View> Apply<'_, V> {
                 destroyed: current.map(Version::current),
                 modified: self.now,
                 is_late: false,
+                replicates: true,
             });
         };
         let latest = match &current {
@@ -70,7 +73,7 @@ impl<V: View> Apply<'_, V> {
             Versioning::Suspended => history::find(self, bucket, key, Some(VersionId::NULL))?,
         };
         let kept = current.filter(|_| destroyed.as_ref().is_none_or(|null| !null.is_current));
-        Ok(Succession { kept, destroyed, modified, is_late: false })
+        Ok(Succession { kept, destroyed, modified, is_late: false, replicates: true })
     }
 
     /// Gives a new row the id that its sender has drawn, if its bucket needs one.
@@ -125,7 +128,8 @@ impl<V: View> Apply<'_, V> {
         succession: Succession,
         row: &ObjectRow,
     ) -> Result<(), StateError> {
-        let (is_late, queued) = (succession.is_late, self.queue_new(bucket, key, row)?);
+        let is_late = succession.is_late;
+        let queued = if succession.replicates { self.queue_new(bucket, key, row)? } else { None };
         let row = queued.as_ref().unwrap_or(row);
         self.make_way(bucket, key, succession)?;
         self.count_object(bucket, 1, row.size_bytes, count_up)?;
@@ -225,7 +229,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Leaves the key without a current object, but for the row, which the caller replaces or removes.
-    fn make_way(&mut self, bucket: BucketId, key: &str, succession: Succession) -> Result<(), StateError> {
+    pub(super) fn make_way(&mut self, bucket: BucketId, key: &str, succession: Succession) -> Result<(), StateError> {
         if let Some(version) = &succession.destroyed {
             self.destroy(bucket, key, version)?;
         }
@@ -325,7 +329,7 @@ impl<V: View> Apply<'_, V> {
         Ok(())
     }
 
-    fn count_marker(&mut self, bucket: BucketId, count: fn(&mut u64, u64)) -> Result<(), StateError> {
+    pub(super) fn count_marker(&mut self, bucket: BucketId, count: fn(&mut u64, u64)) -> Result<(), StateError> {
         if let Ok(usage) = self.bucket(bucket)? {
             count(usage.record.markers.get_or_insert(0), 1);
         }

@@ -1,6 +1,6 @@
 //! Commands for the keys that wrap DEKs.
 
-use super::{Command, JobCommand, JobEnd, ObjectChange, ObjectCommand, Step};
+use super::{Command, ImportCommand, JobCommand, JobEnd, ObjectChange, ObjectCommand, Step};
 use crate::destruction::{CancelShred, KeyTick, LiftVeto, OldKeks, OrderShred, SetGate, StepShred, Veto};
 use crate::encryption::{AddKek, Envelope, KekFloor};
 use crate::ids::{BucketId, JobId, NodeId};
@@ -75,6 +75,17 @@ macro_rules! each_envelope {
                     if let ObjectChange::Envelope(envelope) = &$($mut)? change.change {
                         visit(change.bucket, envelope);
                     }
+                }
+                Command::Import(ImportCommand::Import(import)) => {
+                    for version in &$($mut)? import.versions {
+                        if let Some(body) = &$($mut)? version.body {
+                            show(import.bucket, &$($mut)? body.envelope);
+                        }
+                    }
+                }
+                Command::Import(ImportCommand::ImportPart(import)) => {
+                    show(import.bucket, &$($mut)? import.envelope);
+                    show(import.bucket, &$($mut)? import.part.envelope);
                 }
                 Command::Job(JobCommand::Reseal(reseal)) => show(reseal.bucket, &$($mut)? reseal.content.envelope),
                 _ => {}

@@ -10,6 +10,7 @@ pub mod events;
 pub mod fragment;
 pub mod garbage;
 pub mod iam;
+pub mod import;
 pub mod jobs;
 pub mod layout;
 pub mod lifecycle;

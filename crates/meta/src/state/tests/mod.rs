@@ -16,6 +16,7 @@ mod forged;
 mod format;
 mod holders;
 mod iam;
+mod import;
 mod jobs;
 mod listing;
 mod locks;

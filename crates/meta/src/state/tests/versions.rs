@@ -529,7 +529,7 @@ fn a_listing_after_a_null_version_does_not_go_on_where_an_earlier_one_stood() {
     assert_eq!(page(&shard, Some(("k".into(), Some(VersionId::NULL))), None, 9).entries.len(), 1);
 }
 
-fn limit(shard: &mut Shard, quota: Quota) {
+pub fn limit(shard: &mut Shard, quota: Quota) {
     let (account, elsewhere, as_of) = ("root".into(), Default::default(), HybridTime(1));
     let learn = LearnQuotas { account, quota, elsewhere, counted: vec![(BUCKET, quota)], released: Vec::new(), as_of };
     assert_eq!(shard.run(JobCommand::LearnQuotas(learn).into()), Outcome::Done);

@@ -1,0 +1,46 @@
+//! Feature level 8: what a restore writes.
+
+use super::Samples;
+use super::encryption::envelope;
+use super::object::*;
+use plinth_protocol::meta::*;
+use plinth_protocol::{ClusterId, Epoch};
+
+pub fn samples(samples: &mut Samples) {
+    let version = ImportedVersion {
+        key: key(),
+        row: bare_object_row(),
+        body: Some(object_body()),
+        over: Some(TIME),
+        parts: Some([5; 16]),
+    };
+    let import = Import { bucket: BUCKET, versions: vec![version.clone()] };
+    let (upload, envelope, part) = (UPLOAD, envelope(), part_row());
+    let part = ImportPart { bucket: BUCKET, key: key(), upload, envelope, number: 3, part };
+    let restore = RestoreRow {
+        id: 0x1d,
+        source: ClusterId(0x50),
+        source_name: "hanoi".into(),
+        subject: "the cluster".into(),
+        at: TIME,
+        began: TIME.after(1),
+        ended: Some(TIME.after(2)),
+        succeeds: Some(Epoch(41)),
+    };
+    samples.numbered(Imported::ALL);
+    samples.record([version]);
+    samples.record([import.clone()]);
+    samples.record([part.clone()]);
+    samples.record([restore.clone()]);
+    samples.family::<ImportCommand>();
+    let commands = [
+        ImportCommand::Import(import),
+        ImportCommand::ImportPart(Box::new(part)),
+        ImportCommand::BeginRestore(restore.clone()),
+        ImportCommand::EndRestore(0x1d),
+    ];
+    samples.families(commands.map(Command::from));
+    samples.choice([Outcome::Imported(vec![Imported::Written]), Outcome::Restore(Box::new(restore.clone()))]);
+    samples.choice([Query::Restores]);
+    samples.choice([Reply::Restores(vec![restore])]);
+}
