@@ -5,7 +5,7 @@
 
 use plinth_protocol::archive::{ArchivedEntry, RowChange};
 use plinth_protocol::encryption::KekScope;
-use plinth_protocol::{ClusterId, GroupId, HybridTime, StripeId, choice, record};
+use plinth_protocol::{ClusterId, Epoch, GroupId, HybridTime, StripeId, choice, record};
 
 choice! {
     /// The name of a blob in a repository.
@@ -67,5 +67,7 @@ record! {
         6 => keks: Vec<KekName>,
         /// Stripes that rows refer to and that the cluster could not read.
         7 => unreadable: Vec<StripeId>,
+        /// That of the cluster's map at about `latest`. A successor raises its own above it.
+        8 -> epoch: Option<Epoch>,
     }
 }

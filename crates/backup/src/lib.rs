@@ -5,5 +5,9 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod contents;
+pub mod drill;
 pub mod pull;
+pub mod replay;
 pub mod repository;
+pub mod restore;
+mod restore_error;

@@ -216,7 +216,8 @@ impl Pull<'_> {
         let end = self.marks_after(earliest).await?;
         let (map, latest) = (self.client.map(), end.complete_to());
         let (cluster, cluster_name, keks, unreadable) = (map.cluster, map.name.clone(), Vec::new(), Vec::new());
-        let mut contents = Contents { cluster, cluster_name, earliest, latest, groups, keks, unreadable };
+        let mut contents =
+            Contents { cluster, cluster_name, earliest, latest, groups, keks, unreadable, epoch: Some(map.epoch) };
         self.finish(&mut copier, &mut contents, &end).await?;
         if let Some(last) = continued {
             self.incremental(last, &end).await?;
@@ -230,7 +231,8 @@ impl Pull<'_> {
         if !copier.writer.inherit().await? || !parent.contents.keks.iter().all(|name| copier.writer.has_kek(*name)) {
             return Ok(None);
         }
-        let mut contents = Contents { latest: end.complete_to(), ..parent.contents.clone() };
+        let mut contents =
+            Contents { latest: end.complete_to(), epoch: Some(self.client.map().epoch), ..parent.contents.clone() };
         self.finish(&mut copier, &mut contents, end).await?;
         copier.commit(contents).await.map(Some)
     }

@@ -178,6 +178,10 @@ error_codes! {
     KekForgotten: E2066, NotFound;
     /// The cluster has been restored as another one.
     ClusterSucceeded: E2067, Conflict;
+    /// A backup lacks something that is to be restored, or what a drill has restored differs from it.
+    NotRestorable: E2070, Problem;
+    /// A restore or a drill was ended by Ctrl-C.
+    Interrupted: E2071, Interrupted;
 }
 
 /// Why a command failed.

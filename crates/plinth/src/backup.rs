@@ -3,10 +3,13 @@
 mod copies;
 mod create;
 pub mod domain;
+mod drill;
 mod init;
 mod look;
 mod removal;
+mod restore;
 pub mod settings;
+mod work;
 
 use crate::grants;
 use crate::operator::{OutputFormat, Report};
@@ -59,6 +62,16 @@ enum BackupCommand {
     ///
     /// Example: plinth backup verify --repository vault
     Verify(look::VerifyArgs),
+    /// Restores a bucket, some of its keys, an account or the cluster, to any time that a backup covers.
+    ///
+    /// The backup is checked before the target is touched. After a failure the same command resumes.
+    ///
+    /// Example: plinth backup restore bucket photos --to grant/profile.toml
+    Restore(Box<restore::RestoreArgs>),
+    /// Restores the metadata and a sample of the objects into a scratch cluster, and compares them. Exit 8: it has failed.
+    ///
+    /// The source is told, so that plinth status shows drills that have failed or are overdue.
+    Drill(drill::DrillArgs),
     /// Copies backups to another repository, where they have the same id and Merkle root. Only what it lacks is moved.
     ///
     /// Example: plinth backup copy --to vault
@@ -100,6 +113,8 @@ pub async fn run(args: BackupArgs, global: Global, environment: &[(String, Strin
         BackupCommand::List => look::list(&domain()?).await,
         BackupCommand::Show { id } => look::show(&domain()?, *id).await,
         BackupCommand::Verify(verify) => look::verify(&args.domain, verify, environment).await,
+        BackupCommand::Restore(restore) => Box::pin(restore::run(&domain()?, restore)).await,
+        BackupCommand::Drill(drill) => Box::pin(drill::run(&domain()?, drill)).await,
         BackupCommand::Copy(copy) => copies::copy(&domain()?, copy).await,
         BackupCommand::Copies(copies) => copies::catalogue(&domain()?, copies).await,
         BackupCommand::Prune(prune) => removal::prune(&domain()?, prune).await,

@@ -77,8 +77,13 @@ pub struct Cluster {
 impl Cluster {
     /// Founds a cluster and starts all its nodes.
     pub async fn start(shape: Shape) -> Cluster {
+        Cluster::start_as(CLUSTER, shape).await
+    }
+
+    /// The same under another id.
+    pub async fn start_as(id: ClusterId, shape: Shape) -> Cluster {
         let folder = tempfile::tempdir().expect("the temporary folder takes a cluster");
-        let map = found(&shape, None, folder.path(), |_| Host::system());
+        let map = found_as(id, &shape, None, folder.path(), |_| Host::system());
         let mut cluster = Cluster {
             network: LocalNetwork::new(),
             map,
@@ -162,7 +167,8 @@ impl Cluster {
     /// Connects a client with an operator's rights over what `wire` makes of its link.
     pub async fn operator_over(&self, wire: impl FnOnce(Arc<dyn Link>) -> Arc<dyn Link>) -> Client {
         let (node, roles) = (NodeId(meta::OPERATOR_NODE_MIN), vec![Role::Admin]);
-        self.connect(wire(self.link(Identity { cluster: CLUSTER, node, roles, incarnation: Incarnation(1) }))).await
+        self.connect(wire(self.link(Identity { cluster: self.map.cluster, node, roles, incarnation: Incarnation(1) })))
+            .await
     }
 
     /// Grants [`Role::Backup`] or [`Role::Restore`] under a name, with the default limits, and connects a client with it.
@@ -206,6 +212,16 @@ fn env() -> Env {
 
 /// Formats the disks, each on its node's host, and makes the founding map.
 pub(crate) fn found(shape: &Shape, new: Option<NodeId>, folder: &Path, host: impl Fn(NodeId) -> Host) -> ClusterMap {
+    found_as(CLUSTER, shape, new, folder, host)
+}
+
+fn found_as(
+    cluster: ClusterId,
+    shape: &Shape,
+    new: Option<NodeId>,
+    folder: &Path,
+    host: impl Fn(NodeId) -> Host,
+) -> ClusterMap {
     let node = |id: u64, role: Role| NodeRecord {
         node: NodeId(id),
         name: format!("{role}{id}"),
@@ -222,7 +238,7 @@ pub(crate) fn found(shape: &Shape, new: Option<NodeId>, folder: &Path, host: imp
     let gateway = node(CLIENT_NODE.0, Role::Gateway);
     let nodes: Vec<NodeRecord> = metas.chain(storages).chain([gateway]).collect();
     let storages = nodes.iter().filter(|node| node.roles.contains(&Role::Storage));
-    let disks: Vec<DiskRecord> = storages.map(|node| format_disk(&host(node.node), folder, node)).collect();
+    let disks: Vec<DiskRecord> = storages.map(|node| format_disk(cluster, &host(node.node), folder, node)).collect();
     let voters: Vec<NodeId> = (1..=shape.metas).map(NodeId).collect();
     let shards = (0..shape.shards).map(|number| {
         let (bucket, key) = match number {
@@ -232,7 +248,7 @@ pub(crate) fn found(shape: &Shape, new: Option<NodeId>, folder: &Path, host: imp
         ShardRecord { group: GroupId(1 + number), start: ShardStart { bucket, key }, voters: voters.clone() }
     });
     let mut map = ClusterMap {
-        cluster: CLUSTER,
+        cluster,
         epoch: Epoch(1),
         nodes,
         disks,
@@ -253,11 +269,11 @@ pub(crate) fn found(shape: &Shape, new: Option<NodeId>, folder: &Path, host: imp
     map
 }
 
-fn format_disk(host: &Host, folder: &Path, node: &NodeRecord) -> DiskRecord {
+fn format_disk(cluster: ClusterId, host: &Host, folder: &Path, node: &NodeRecord) -> DiskRecord {
     let disk = DiskId(u128::from(node.node.0) << 64 | 0xd15c);
     let format = FormatConfig {
         path: disk_folder(folder, node.node),
-        cluster: CLUSTER,
+        cluster,
         disk,
         incarnation: Incarnation(1),
         segment_bytes: SEGMENT_BYTES,

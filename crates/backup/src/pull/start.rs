@@ -55,6 +55,7 @@ mod tests {
             groups: vec![group],
             keks: vec![],
             unreadable: vec![],
+            epoch: None,
         };
         let follow = |(since, next_entry)| {
             let (since, totals) = (HybridTime(since), ArchiveTotals::default());

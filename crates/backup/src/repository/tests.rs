@@ -50,6 +50,7 @@ fn contents(mark: u64, rows: BlobId) -> Contents {
         groups: vec![GroupContents { group: GroupId(0), rows: vec![rows], changes: Vec::new(), next_entry: mark }],
         keks: vec![KEK],
         unreadable: Vec::new(),
+        epoch: None,
     }
 }
 

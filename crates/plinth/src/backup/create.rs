@@ -45,6 +45,12 @@ pub struct ScheduleArgs {
     /// How often it is a full one.
     #[arg(long, value_name = "TIME", value_parser = period, default_value = "7d")]
     full_every: Duration,
+    /// How often a drill is made, beside the backups.
+    #[arg(long, value_name = "TIME", value_parser = period, default_value = "7d")]
+    drill_every: Duration,
+    /// Makes no drills.
+    #[arg(long, conflicts_with = "drill_every")]
+    no_drills: bool,
     /// Most bytes a second to read from the cluster, such as 100MiB.
     #[arg(long, value_name = "SIZE", value_parser = bytes_a_second)]
     rate: Option<u64>,
@@ -158,6 +164,9 @@ fn print(outcome: &Result<Report, Error>, output: OutputFormat) {
 pub async fn schedule(domain: &Domain, args: &ScheduleArgs, output: OutputFormat) -> Result<Report, Error> {
     tokio::select! {
         error = keep_backing_up(domain, args, output) => Err(error),
+        () = super::drill::keep_drilling(domain, args.drill_every, args.every, |outcome| print(outcome, output)), if !args.no_drills => {
+            Ok(Report::printed(Exit::Done))
+        }
         signal = crate::demo::wait_for_signal() => signal.map(|()| Report::printed(Exit::Done)),
     }
 }

@@ -10,8 +10,8 @@ use plinth_node::service::ProcessControl;
 use plinth_protocol::meta::{AdminReply, AdminRequest};
 use plinth_protocol::scrub::{CorruptOrder, ScrubPart};
 use plinth_protocol::stripe::Code;
-use plinth_protocol::{Failure, FailureKind};
-use plinth_transport::{BoxFuture, LocalNetwork};
+use plinth_protocol::{Failure, FailureKind, NodeId, Role};
+use plinth_transport::{BoxFuture, Identity, LocalNetwork};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -129,10 +129,12 @@ impl Demo {
             me: OnceLock::new(),
         });
         let _ = demo.me.set(Arc::downgrade(&demo));
-        for role in [RoleName::Meta, RoleName::Storage, RoleName::Gateway] {
+        let order = [RoleName::Meta, RoleName::Storage, RoleName::Gateway];
+        let first_role = |name: &String| order.into_iter().find(|role| demo.configs[name].has_role(*role));
+        for role in order {
             // Side by side: voters that wait for one another would hold elections in vain.
             let mut starting = tokio::task::JoinSet::new();
-            for name in names.iter().filter(|name| demo.configs[*name].has_role(role)) {
+            for name in names.iter().filter(|name| first_role(name) == Some(role)) {
                 let (demo, name) = (demo.clone(), name.clone());
                 starting.spawn(async move { demo.start_node(&name).await });
             }
@@ -206,6 +208,16 @@ impl Demo {
     /// Returns a running node's client, where it has one.
     pub async fn gateway_client(&self) -> Option<plinth_client::Client> {
         self.nodes.lock().await.values().find_map(|node| node.client.clone())
+    }
+
+    /// Connects a client with a role. Within the process it needs no certificate.
+    pub async fn client(&self, node: NodeId, role: Role) -> Result<plinth_client::Client, Error> {
+        let nodes = self.nodes.lock().await;
+        let any = nodes.values().next().ok_or_else(|| Error::new(ErrorCode::NodeRuns, "no node runs"))?;
+        let identity = Identity { node, roles: vec![role], ..any.identity.clone() };
+        let config = plinth_node::connect::client_config(node, &any.config.cluster.meta, None);
+        drop(nodes);
+        Ok(plinth_client::Client::connect(config, Arc::new(self.network.link(identity))).await?)
     }
 
     /// Returns the metadata parts that run.

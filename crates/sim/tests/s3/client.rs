@@ -1,6 +1,6 @@
 //! A client of our own: it signs in every mode, and can be told to do it wrong.
 
-use crate::cluster::Wire;
+use crate::cluster::{SharedCluster, Wire};
 use plinth_client::Client;
 use plinth_gateway::{Credential, Gateway, GatewayConfig, Metrics, StaticKeys, serve};
 use plinth_iam::keys::{Attempt, BoxFuture, KeyError};
@@ -84,7 +84,7 @@ impl Server {
     pub async fn start_over(tls: Option<tokio_rustls::TlsAcceptor>, change: impl FnOnce(&mut GatewayConfig)) -> Server {
         static SERVERS: AtomicU64 = AtomicU64::new(0);
         let prefix = format!("test{}-", SERVERS.fetch_add(1, Ordering::Relaxed));
-        let server = Server::launch(prefix, tls, change).await;
+        let server = Server::launch(Wire::connect(SharedCluster::find().await, false).await, prefix, tls, change).await;
         for account in ["account-1", "account-2"] {
             server.edit(account, vec![Edit::Put(Entity::Account(AccountRow::new(wall_clock_ms())))]).await;
         }
@@ -93,10 +93,23 @@ impl Server {
 
     /// Another gateway with the same accounts and names, and a wire of its own.
     pub async fn second_gateway(&self) -> Server {
-        Server::launch(self.prefix.clone(), None, |_| ()).await
+        Server::launch(Wire::connect(self.wire.cluster(), false).await, self.prefix.clone(), None, |_| ()).await
+    }
+
+    /// The same, which does not encrypt.
+    pub async fn gateway_in_clear(&self) -> Server {
+        let connected = Wire::connect(self.wire.cluster(), true).await;
+        Server::launch(connected, self.prefix.clone(), None, trust_loopback).await
+    }
+
+    /// A gateway to a new cluster without accounts. All such gateways have the same names.
+    pub async fn alone(id: plinth_protocol::ClusterId, shape: plinth_sim::Shape) -> Server {
+        let connected = Wire::connect(SharedCluster::start(id, shape).await, false).await;
+        Server::launch(connected, "own-".into(), None, trust_loopback).await
     }
 
     async fn launch(
+        (client, wire): (Client, Arc<Wire>),
         prefix: String,
         tls: Option<tokio_rustls::TlsAcceptor>,
         change: impl FnOnce(&mut GatewayConfig),
@@ -105,7 +118,6 @@ impl Server {
             Credential::new(ACCESS_KEY, SECRET, format!("{prefix}account-1")),
             Credential::new(OTHER_KEY, SECRET, format!("{prefix}account-2")),
         ]);
-        let (client, wire) = Wire::connect().await;
         let keys = TestKeys(keys, ClusterKeys::start(client.clone(), None, Default::default()));
         let mut config = GatewayConfig::new(Arc::new(keys), None);
         config.base_domains = vec!["s3.test".into()];
@@ -198,6 +210,10 @@ impl Server {
         let bytes = request.sign(self);
         connection.exchange(&bytes, request.method == "HEAD").await
     }
+}
+
+fn trust_loopback(config: &mut GatewayConfig) {
+    config.trusted_proxies = vec!["127.0.0.1".parse().expect("an address")];
 }
 
 pub fn request(method: &str, target: &str) -> Request {

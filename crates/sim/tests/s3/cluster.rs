@@ -6,7 +6,7 @@ use plinth_protocol::meta::{Command, GroupQuery, IamCommand, MetaRequest, Query}
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::wire::Wire as _;
-use plinth_protocol::{Failure, FailureKind, Method};
+use plinth_protocol::{ClusterId, Failure, FailureKind, Method, Role};
 use plinth_sim::{Cluster, Shape};
 use plinth_transport::{BoxFuture, Call, Link, Peer, Reply};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,17 +27,22 @@ pub struct SharedCluster {
 impl SharedCluster {
     /// Returns the cluster that other tests use now, or starts one. It ends with the last test that uses it, so that
     /// its folder does not outlive the process.
-    async fn find() -> Arc<SharedCluster> {
+    pub async fn find() -> Arc<SharedCluster> {
         static SHARED: Mutex<Weak<SharedCluster>> = Mutex::const_new(Weak::new());
         let mut shared = SHARED.lock().await;
         if let Some(running) = shared.upgrade() {
             return running;
         }
-        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("threads");
-        let cluster = runtime.spawn(Cluster::start(SHAPE)).await.expect("the cluster starts");
-        let started = Arc::new(SharedCluster { running: Some((runtime, cluster)) });
+        let started = SharedCluster::start(ClusterId(0x51a7), SHAPE).await;
         *shared = Arc::downgrade(&started);
         started
+    }
+
+    /// Starts a cluster that no other test finds.
+    pub async fn start(id: ClusterId, shape: Shape) -> Arc<SharedCluster> {
+        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("threads");
+        let cluster = runtime.spawn(Cluster::start_as(id, shape)).await.expect("the cluster starts");
+        Arc::new(SharedCluster { running: Some((runtime, cluster)) })
     }
 
     fn running(&self) -> &(Runtime, Cluster) {
@@ -118,8 +123,7 @@ pub struct Wire {
 
 impl Wire {
     /// Connects a client to the cluster.
-    pub async fn connect() -> (Client, Arc<Wire>) {
-        let shared = SharedCluster::find().await;
+    pub async fn connect(shared: Arc<SharedCluster>, writes_in_clear: bool) -> (Client, Arc<Wire>) {
         let (_, cluster) = shared.running();
         let mut made = None;
         let connecting = cluster.client_over(|link| {
@@ -134,8 +138,28 @@ impl Wire {
             };
             made.insert(Arc::new(wire)).clone()
         });
-        let client = connecting.await;
-        (client, made.expect("made to connect"))
+        let (client, wire) = (connecting.await, made.expect("made to connect"));
+        if !writes_in_clear {
+            return (client, wire);
+        }
+        let config = plinth_client::ClientConfig {
+            writes_in_clear,
+            seed: plinth_iam::secret::draw(),
+            ..client.config().clone()
+        };
+        (Client::connect(config, wire.clone()).await.expect("the cluster answers"), wire)
+    }
+
+    /// Returns its cluster.
+    pub fn cluster(&self) -> Arc<SharedCluster> {
+        self.cluster.clone()
+    }
+
+    /// Connects the holder of a grant over what `wrap` makes of its link.
+    pub async fn granted(&self, role: Role, wrap: impl FnOnce(Arc<dyn Link>) -> Arc<dyn Link>) -> Client {
+        let (cluster, name) = (Arc::downgrade(&self.cluster), role.to_string());
+        let wire = |link| wrap(Arc::new(OperatorLink { cluster, link }));
+        self.cluster.running().1.granted_over(&name, role, Default::default(), wire).await
     }
 
     /// Connects an operator, whose calls are neither recorded nor failed.

@@ -30,6 +30,7 @@ mod proxies;
 mod remote;
 mod replication;
 mod resealing;
+mod restores;
 mod routes;
 mod snapshots;
 mod tags;

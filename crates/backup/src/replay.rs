@@ -1,0 +1,321 @@
+//! The rows of a cluster as they were at one time: a backup's pages and changes, replayed into scratch databases.
+//!
+//! Each group takes all entries up to the same hybrid time. So each key has a prefix of its history, and what a client has
+//! done after it saw something is never there without that. The rows are read by the queries of the metadata itself.
+
+use crate::contents::{BlobId, Changes, GroupContents, Rows};
+use crate::repository::{Manifest, Reader};
+use crate::restore_error::{RestoreError, Result, damaged, failed};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use plinth_meta::state::{self, Batch, Database, Family, Machine, StateError, Store};
+use plinth_protocol::archive::{ArchivedEntry, RowChange};
+use plinth_protocol::bucket::{BucketDocument, DocumentName, DocumentsQuery};
+use plinth_protocol::encryption::{KekRing, KekScope};
+use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, ObjectQuery, PartsQuery, Query, RefusalKind, Reply};
+use plinth_protocol::object::{BucketRow, BucketState, ObjectBody, ObjectRow, PartRow};
+use plinth_protocol::versions::{VersionEntry, VersionsQuery};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM, GroupId, HybridTime};
+use plinth_remote::date_text;
+
+/// Blobs of rows or changes that are fetched ahead.
+const BLOBS_AHEAD: usize = 8;
+
+/// Opens an empty database for the rows of a group.
+pub type Scratch = dyn Fn(GroupId) -> std::result::Result<Database, StateError> + Send + Sync;
+
+/// The keys of a bucket that are meant.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Keys {
+    /// They begin with this.
+    pub prefix: String,
+    /// The prefix is the one key.
+    pub is_exact: bool,
+}
+
+impl Keys {
+    /// Returns whether a key is among them.
+    pub fn contains(&self, key: &str) -> bool {
+        if self.is_exact { key == self.prefix } else { key.starts_with(&self.prefix) }
+    }
+}
+
+/// Returns the newest backup that can restore a time, and that time; without one, the latest time of all.
+///
+/// Fails with `NotFound`, which names the times that can be restored.
+pub fn choose(backups: &[Manifest], at: Option<HybridTime>) -> Result<(&Manifest, HybridTime)> {
+    let latest = backups.iter().map(|backup| backup.contents.latest).max();
+    let latest = latest.ok_or_else(|| failed(FailureKind::NotFound, "the repository has no backup"))?;
+    let at = at.unwrap_or(latest);
+    let found = backups.iter().rfind(|backup| (backup.contents.earliest..=backup.contents.latest).contains(&at));
+    found.map(|backup| (backup, at)).ok_or_else(|| {
+        let all = windows(backups.iter().map(|backup| (backup.contents.earliest, backup.contents.latest)).collect());
+        let text =
+            format!("no backup covers {}; the repository can restore {}", date_text(at.millis()), all.join(", "));
+        failed(FailureKind::NotFound, text)
+    })
+}
+
+/// Joins the windows that overlap, and writes them in whole seconds that are within them.
+fn windows(mut all: Vec<(HybridTime, HybridTime)>) -> Vec<String> {
+    all.sort_unstable();
+    all.dedup_by(|next, known| {
+        let overlaps = next.0 <= known.1;
+        known.1 = if overlaps { known.1.max(next.1) } else { known.1 };
+        overlaps
+    });
+    let text = |(from, to): &(HybridTime, HybridTime)| match from.millis().next_multiple_of(1000) {
+        first if first < to.millis() => format!("{} to {}", date_text(first), date_text(to.millis() - 1)),
+        _ => format!("a moment in {} (by --backup)", date_text(to.millis())),
+    };
+    all.iter().map(text).collect()
+}
+
+/// Returns the records in some blobs, in order.
+pub(crate) fn blobs<'a, T: Wire>(reader: &'a Reader, ids: &'a [BlobId]) -> impl Stream<Item = Result<T>> + Unpin + 'a {
+    let fetches: Vec<_> = ids.iter().map(|id| reader.get(*id)).collect();
+    let decode = |bytes: bytes::Bytes| T::decode(&bytes).map_err(|error| damaged(format!("a page of rows: {error}")));
+    stream::iter(fetches).buffered(BLOBS_AHEAD).map(move |bytes| decode(bytes?))
+}
+
+/// Shows a group's entries up to a time, in order. Fails if one is missing.
+pub(crate) async fn each_entry(
+    reader: &Reader,
+    contents: &GroupContents,
+    until: HybridTime,
+    mut visit: impl FnMut(ArchivedEntry) -> Result<()>,
+) -> Result<()> {
+    let (mut pages, mut last) = (blobs::<Changes>(reader, &contents.changes), None::<(u64, HybridTime)>);
+    let broken = || damaged(format!("the changes of {} have a gap", contents.group));
+    while let Some(page) = pages.try_next().await? {
+        for entry in page.entries {
+            if last.is_some_and(|(number, time)| number.checked_add(1) != Some(entry.number) || entry.time < time) {
+                return Err(broken());
+            }
+            if entry.time > until {
+                return Ok(());
+            }
+            last = Some((entry.number, entry.time));
+            visit(entry)?;
+        }
+    }
+    match last {
+        Some((number, _)) if number.checked_add(1) != Some(contents.next_entry) => Err(broken()),
+        _ => Ok(()),
+    }
+}
+
+fn write(database: &Database, changes: Vec<RowChange>) -> Result<()> {
+    let mut batch = Batch::new();
+    for RowChange { family, key, value } in changes {
+        let unknown = || failed(FailureKind::Invalid, "the backup has rows of a newer version: use a newer plinth");
+        let family = *Family::ALL.get(usize::from(family)).ok_or_else(unknown)?;
+        match value {
+            Some(value) => batch.put(family, key.into(), value.into()),
+            None => batch.delete(family, key.into()),
+        }
+    }
+    database.write(&batch).map_err(scratch_error)
+}
+
+fn scratch_error(error: StateError) -> RestoreError {
+    failed(FailureKind::Internal, format!("the database in the work folder: {error}"))
+}
+
+fn unexpected() -> RestoreError {
+    damaged("its rows do not go together")
+}
+
+/// A version or a delete marker in a backup.
+#[derive(Debug, Clone)]
+pub struct Version {
+    /// Its key.
+    pub key: String,
+    /// Its row.
+    pub row: ObjectRow,
+    /// Absent for a delete marker.
+    pub body: Option<ObjectBody>,
+    /// Whether its key has nothing newer.
+    pub is_latest: bool,
+    /// The bucket that has its parts and its KEK.
+    pub home: BucketId,
+    shard: usize,
+}
+
+/// The rows of all groups at one time.
+pub struct Replayed {
+    system: state::Reader<Database>,
+    shards: Vec<state::Reader<Database>>,
+}
+
+impl Replayed {
+    /// Replays a backup up to a time, which is within its window.
+    pub async fn load(reader: &Reader, backup: &Manifest, at: HybridTime, scratch: &Scratch) -> Result<Replayed> {
+        let (mut system, mut shards) = (None, Vec::new());
+        for contents in &backup.contents.groups {
+            let machine = scratch(contents.group).and_then(|database| Machine::open(database, contents.group));
+            let machine = machine.map_err(scratch_error)?;
+            let mut pages = blobs::<Rows>(reader, &contents.rows);
+            while let Some(page) = pages.try_next().await? {
+                write(machine.store(), page.rows)?;
+            }
+            each_entry(reader, contents, at, |entry| write(machine.store(), entry.changes)).await?;
+            match contents.group {
+                GROUP_SYSTEM => system = Some(machine.reader()),
+                _ => shards.push(machine.reader()),
+            }
+        }
+        Ok(Replayed { system: system.ok_or_else(|| damaged("it lacks the system group"))?, shards })
+    }
+
+    /// Answers a query of the system group.
+    pub fn ask(&self, query: &Query) -> Result<Reply> {
+        ask(&self.system, query)
+    }
+
+    /// Returns the buckets by name. One that was being created is left out, and one that was being deleted is kept: neither
+    /// request had been answered.
+    pub fn buckets(&self) -> Result<Vec<BucketRow>> {
+        let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
+        let mut all = Vec::new();
+        loop {
+            let Reply::Buckets(page) = self.ask(&Query::Buckets(query.clone()))? else { return Err(unexpected()) };
+            query.after = page.buckets.last().map(|last| last.name.clone());
+            all.extend(page.buckets.into_iter().filter(|row| row.state != BucketState::Opening));
+            if !page.more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Returns all documents of a bucket.
+    pub fn documents(&self, bucket: &BucketRow) -> Result<Vec<BucketDocument>> {
+        let mut all = Vec::new();
+        for &kind in &bucket.documents {
+            let mut from = Some(DocumentName { kind, id: String::new() });
+            while let Some(first) = from.take() {
+                let query = DocumentsQuery { bucket: bucket.bucket, from: first, limit: LIST_ENTRIES_MAX };
+                let Reply::Documents(page) = self.ask(&Query::Documents(query))? else { return Err(unexpected()) };
+                let last = page.documents.last().filter(|_| page.more);
+                from = last.map(|last| DocumentName { kind, id: format!("{}\0", last.name.id) });
+                all.extend(page.documents);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns whether the bucket had been shredded.
+    pub fn is_shredded(&self, bucket: BucketId) -> Result<bool> {
+        let reply = self.ask(&Query::KekRing(KekScope::Bucket(bucket)))?;
+        Ok(matches!(reply, Reply::KekRing(ring) if KekRing::is_destroyed(&ring)))
+    }
+
+    /// Returns whether the bucket is a clone that had not been filled yet.
+    pub fn is_incomplete(&self, bucket: BucketId) -> Result<bool> {
+        let is_so =
+            |shard| Ok(matches!(ask(shard, &Query::Derivation(bucket))?, Reply::Derivation(it) if !it.is_ready));
+        self.shards.iter().try_fold(false, |known, shard| is_so(shard).map(|it: bool| known || it))
+    }
+
+    /// Returns the versions of some keys of a bucket. The newest of each key comes first.
+    pub fn versions(&self, bucket: BucketId, keys: &Keys) -> Versions<'_> {
+        let (prefix, limit) = (keys.prefix.clone(), LIST_ENTRIES_MAX);
+        let query = VersionsQuery {
+            bucket,
+            prefix,
+            delimiter: None,
+            after: None,
+            after_version: None,
+            after_modified: None,
+            limit,
+        };
+        Versions { rows: self, keys: keys.clone(), query, shard: 0, page: Vec::new().into_iter(), more: true }
+    }
+
+    /// Returns whether a key has a current object.
+    pub fn has_object(&self, bucket: BucketId, key: &str) -> Result<bool> {
+        let query = Query::Object(ObjectQuery { bucket, key: key.into(), body: false, version: None });
+        self.shards.iter().try_fold(false, |has, shard| Ok(has || matches!(ask(shard, &query)?, Reply::Object(_))))
+    }
+
+    /// Returns a part that a version lists.
+    pub fn part(&self, version: &Version, number: u16) -> Result<PartRow> {
+        let (key, upload) = (version.row.home_key(&version.key).into(), version.row.upload.ok_or_else(unexpected)?);
+        let query = PartsQuery { bucket: version.home, key, upload, from: number, limit: 1 };
+        let Reply::Parts(mut page) = ask(&self.shards[version.shard], &Query::Parts(query))? else {
+            return Err(unexpected());
+        };
+        page.parts.pop().filter(|(found, _)| *found == number).map(|(_, part)| part).ok_or_else(unexpected)
+    }
+}
+
+fn ask(rows: &state::Reader<Database>, query: &Query) -> Result<Reply> {
+    rows.query(query).map_err(|failure| damaged(format!("a row can't be read: {}", failure.text)))
+}
+
+/// The versions of some keys, shard by shard.
+pub struct Versions<'a> {
+    rows: &'a Replayed,
+    keys: Keys,
+    query: VersionsQuery,
+    shard: usize,
+    page: std::vec::IntoIter<VersionEntry>,
+    /// Whether the shard has another page.
+    more: bool,
+}
+
+impl Versions<'_> {
+    /// Returns the next one; nothing at the end.
+    pub fn take(&mut self) -> Result<Option<Version>> {
+        while let Some(shard) = self.rows.shards.get(self.shard) {
+            match self.page.next() {
+                Some(entry) if self.keys.contains(&entry.key) => return self.with_body(shard, entry).map(Some),
+                None if self.more => self.turn_page(shard)?,
+                // The one key comes before all others that begin with it.
+                _ => {
+                    (self.shard, self.more, self.page) = (self.shard + 1, true, Vec::new().into_iter());
+                    (self.query.after, self.query.after_modified) = (None, None);
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn turn_page(&mut self, shard: &state::Reader<Database>) -> Result<()> {
+        let page = match ask(shard, &Query::Versions(self.query.clone()))? {
+            Reply::Versions(page) => page,
+            // Its deletion had found it empty there.
+            Reply::Absent(RefusalKind::NoSuchBucket) => Default::default(),
+            _ => return Err(unexpected()),
+        };
+        let last = page.entries.last().map(|last| (last.key.clone(), last.row.modified));
+        (self.query.after, self.query.after_modified) = last.unzip();
+        (self.more, self.page) = (page.more, page.entries.into_iter());
+        Ok(())
+    }
+
+    fn with_body(&self, shard: &state::Reader<Database>, entry: VersionEntry) -> Result<Version> {
+        let (bucket, VersionEntry { key, row, latest }) = (self.query.bucket, entry);
+        let query = ObjectQuery { bucket, key: key.clone(), body: true, version: Some(row.version_id()) };
+        let (row, body) = match ask(shard, &Query::Object(query))? {
+            Reply::Object(view) => (view.row, view.body),
+            Reply::Marker(row) => (row, None),
+            _ => return Err(unexpected()),
+        };
+        Ok(Version { key, home: row.home_bucket(bucket), row, body, is_latest: latest, shard: self.shard })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn windows_that_overlap_are_named_once_and_in_seconds_within_them() {
+        let window = |from, to| (HybridTime::from_millis(from), HybridTime::from_millis(to));
+        let texts =
+            windows(vec![window(500, 9_500), window(20_100, 20_200), window(500, 3_000), window(9_000, 12_000)]);
+        let moment = format!("a moment in {} (by --backup)", date_text(20_000));
+        assert_eq!(texts, [format!("{} to {}", date_text(1_000), date_text(11_000)), moment]);
+    }
+}

@@ -1,0 +1,28 @@
+//! Restores: what a backup had at one time is written into a living cluster by ordinary commits (decision 116).
+//!
+//! [`Restore::prepare`] replays the rows, decides what goes where, and checks the backup. It changes nothing.
+//! [`Restore::run`] writes. Every step of it may be repeated, so the same order resumes a restore that was killed.
+//!
+//! | module | hides |
+//! | --- | --- |
+//! | `plan`, `deletion` | which time, which buckets, and what must be confirmed |
+//! | `check` | what can be known of a backup before the target is touched |
+//! | `accounts`, `buckets`, `objects` | the writing, in this order; the rules of buckets that act come last |
+
+mod accounts;
+mod buckets;
+mod check;
+mod deletion;
+mod objects;
+mod order;
+mod plan;
+mod prepared;
+mod run;
+mod source;
+mod target;
+
+pub use crate::restore_error::RestoreError;
+pub use order::{Count, Forecast, Order, Progress, Scope, When};
+pub use prepared::Restore;
+pub(crate) use source::Source;
+pub(crate) use target::ask;

@@ -1,0 +1,182 @@
+//! Accounts with their identities, policies and access keys.
+//!
+//! The keys that sign sessions stay the target's own, so no session of the source works in another cluster.
+
+use super::check::LOST_NAMES_MAX;
+use super::order::Scope;
+use super::prepared::{AccountPlan, Restore};
+use super::source::as_loss;
+use super::target::{ask, unexpected};
+use crate::restore_error::{RestoreError, Result, damaged, failed};
+use plinth_iam::secret::WrappingKey;
+use plinth_protocol::encryption::KekScope;
+use plinth_protocol::iam::*;
+use plinth_protocol::meta::{Query, Reply};
+use plinth_protocol::secrets::split_version;
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{FailureKind, GROUP_SYSTEM};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Most edits of one commit, and the bytes at which it is closed.
+const EDITS_AT_A_TIME: usize = 200;
+const EDIT_BYTES: usize = 256 << 10;
+
+type Entities = BTreeMap<(String, EntityKind, String), Entity>;
+
+/// Adds a page of the directory; returns where the next one begins.
+fn handle_page(all: &mut Entities, reply: Reply) -> Result<Option<u64>> {
+    let Reply::Directory(page) = reply else { return Err(unexpected()) };
+    let next = page.rows.last().map(|last| last.number).filter(|_| page.more);
+    for DirectoryRow { key, entity, .. } in page.rows {
+        let key = (key.account, key.kind, key.name);
+        match entity {
+            Some(entity) => all.insert(key, entity),
+            None => all.remove(&key),
+        };
+    }
+    Ok(next)
+}
+
+/// Returns whether an entity is written with its account. Those of buckets come with their buckets.
+fn is_identity(kind: EntityKind) -> bool {
+    !matches!(kind, EntityKind::Account | EntityKind::Bucket | EntityKind::SessionKey | EntityKind::KeyActivity)
+}
+
+fn of_account<'a>(all: &'a Entities, name: &'a str) -> impl Iterator<Item = (EntityKey, &'a Entity)> {
+    let own =
+        all.range((name.to_owned(), EntityKind::Account, String::new())..).take_while(move |(key, _)| key.0 == name);
+    own.filter(|(key, _)| is_identity(key.1)).map(move |(_, entity)| (entity.key(name), entity))
+}
+
+impl Restore {
+    /// Plans the accounts; returns who may use each bucket of the backup.
+    pub(super) async fn plan_accounts(&mut self) -> Result<Vec<BucketAccess>> {
+        let (mut old, mut living, mut next) = (Entities::new(), Entities::new(), Some(0));
+        while let Some(after) = next {
+            next = handle_page(&mut old, self.source.rows.ask(&Query::Directory(after))?)?;
+        }
+        next = Some(0);
+        while let Some(after) = next {
+            next = handle_page(&mut living, ask(&self.target, GROUP_SYSTEM, Query::Directory(after)).await?)?;
+        }
+        let (scope, mut accesses) = (self.order.scope.clone(), Vec::new());
+        for ((name, ..), entity) in &old {
+            match (entity, &scope) {
+                (Entity::Bucket(access), _) => accesses.push(access.clone()),
+                (Entity::Account(row), Scope::Cluster { .. }) => self.plan_account(name, row, &old, &living).await?,
+                (Entity::Account(row), Scope::Account(wanted))
+                    if wanted == name && row.state != AccountState::Closed =>
+                {
+                    self.plan_account(name, row, &old, &living).await?;
+                }
+                _ => {}
+            }
+        }
+        self.forecast.accounts = self.accounts.len() as u64;
+        match scope {
+            Scope::Account(name) if self.accounts.is_empty() => Err(self.absent(format!("account {name}"))),
+            _ => Ok(accesses),
+        }
+    }
+
+    async fn plan_account(&mut self, name: &str, row: &AccountRow, old: &Entities, living: &Entities) -> Result<()> {
+        let mut plan = AccountPlan { name: name.into(), row: row.clone(), entities: Vec::new(), newer: Vec::new() };
+        let is_alone = matches!(self.order.scope, Scope::Account(_));
+        match living.get(&(name.into(), EntityKind::Account, String::new())) {
+            Some(Entity::Account(AccountRow { state: AccountState::Closed, .. })) if is_alone => {
+                let text = format!("the account {name} was deleted, and its name is not used again");
+                return Err(failed(FailureKind::Conflict, format!("{text}: restore its buckets with --owner")));
+            }
+            Some(Entity::Account(AccountRow { state: AccountState::Closed, .. })) => return Ok(()),
+            Some(Entity::Account(now)) if is_alone => {
+                // A restore takes no revocation of sessions back.
+                plan.row.revoke_before_ms = plan.row.revoke_before_ms.max(now.revoke_before_ms);
+                self.forecast.over = (!self.forecast.resumes).then(|| name.into());
+            }
+            _ => {}
+        }
+        for (key, entity) in of_account(old, name).filter(|_| row.state != AccountState::Closed) {
+            let (mut entity, place) = (entity.clone(), (key.account, key.kind, key.name));
+            match (&mut entity, living.get(&place)) {
+                (Entity::User(user), Some(Entity::User(now))) => {
+                    user.revoke_before_ms = user.revoke_before_ms.max(now.revoke_before_ms);
+                }
+                (Entity::Role(role), Some(Entity::Role(now))) => {
+                    role.revoke_before_ms = role.revoke_before_ms.max(now.revoke_before_ms);
+                }
+                (Entity::Key(key), _) => {
+                    // Its idle time goes on from its last use, which only gateways report.
+                    if let Some(Entity::KeyActivity(seen)) = old.get(&(place.0, EntityKind::KeyActivity, place.2)) {
+                        key.activated_ms = key.activated_ms.max(seen.used_ms);
+                    }
+                    if let Err(reason) = as_loss(self.secrets_kek(&key.wrapped_secret).await)? {
+                        self.forecast.lost += 1;
+                        self.forecast.lost_names.push(format!("the access key {}: {reason}", key.id));
+                        self.forecast.lost_names.truncate(LOST_NAMES_MAX);
+                        continue;
+                    }
+                }
+                _ => {}
+            }
+            plan.entities.push(entity);
+        }
+        if is_alone && !self.order.keeps_new && self.order.confirm.as_deref() == Some(name) {
+            let had: BTreeSet<_> = of_account(old, name).map(|(key, _)| (key.kind, key.name)).collect();
+            let has = of_account(living, name).map(|(key, _)| (key.kind, key.name));
+            plan.newer = has.filter(|key| !had.contains(key)).map(Edit::Remove).collect();
+        }
+        self.accounts.push(plan);
+        Ok(())
+    }
+
+    /// Returns the key of the source that opens a secret.
+    async fn secrets_kek(&self, wrapped: &[u8]) -> Result<WrappingKey> {
+        let kek = self.source.kek(KekScope::Secrets, split_version(wrapped).0).await?;
+        let key = WrappingKey::new(kek.version, kek.key.expose());
+        key.rewrap(&key, wrapped).map_err(damaged)?;
+        Ok(key)
+    }
+
+    pub(super) async fn edit(&self, account: &str, edits: Vec<Edit>) -> Result<()> {
+        self.target.change_directory(account, |_| Ok::<_, RestoreError>((edits.clone(), ()))).await
+    }
+
+    /// Writes an account with all its identities. It may have had more than its limits allow, so these wait.
+    pub(super) async fn open_account(&self, plan: &AccountPlan) -> Result<()> {
+        let limits =
+            AccountLimits { buckets: None, directory_bytes: Some(DIRECTORY_BYTES_MAX), ..plan.row.limits.clone() };
+        let row = if plan.row.state == AccountState::Closed {
+            plan.row.clone()
+        } else {
+            AccountRow { limits, ..plan.row.clone() }
+        };
+        self.edit(&plan.name, vec![Edit::Put(Entity::Account(row))]).await?;
+        for removals in plan.newer.chunks(EDITS_AT_A_TIME) {
+            self.edit(&plan.name, removals.to_vec()).await?;
+        }
+        // Keys come last: each works at once, and must find the policies that restrict it.
+        let (keys, others): (Vec<_>, Vec<_>) =
+            plan.entities.iter().partition(|entity| matches!(entity, Entity::Key(_)));
+        let (mut edits, mut bytes) = (Vec::new(), 0);
+        for mut entity in others.into_iter().chain(keys).cloned() {
+            for secret in entity.secrets_mut() {
+                let (old, new) = (self.secrets_kek(secret).await?, self.target.wrapping_key(None, None).await?);
+                secret.0 = new.rewrap(&old, secret).map_err(damaged)?;
+            }
+            bytes += entity.to_wire().len();
+            edits.push(Edit::Put(entity));
+            if edits.len() == EDITS_AT_A_TIME || bytes >= EDIT_BYTES {
+                self.edit(&plan.name, std::mem::take(&mut edits)).await?;
+                bytes = 0;
+            }
+        }
+        self.edit(&plan.name, edits).await
+    }
+
+    pub(super) async fn finish_account(&self, plan: &AccountPlan) -> Result<()> {
+        match plan.row.state {
+            AccountState::Closed => Ok(()),
+            _ => self.edit(&plan.name, vec![Edit::Put(Entity::Account(plan.row.clone()))]).await,
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Buckets and their configuration. What protects or describes the objects comes before them, and what acts on them after all.
+
+use super::order::Scope;
+use super::plan::bucket_ids;
+use super::prepared::{BucketPlan, Restore};
+use super::target::{accepted, unexpected};
+use crate::restore_error::{Result, failed};
+use plinth_protocol::FailureKind;
+use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, DocumentsQuery, Versioning};
+use plinth_protocol::encryption::KekScope;
+use plinth_protocol::events::Notifications;
+use plinth_protocol::iam::{BucketAccess, Edit, Entity};
+use plinth_protocol::meta::{CreateBucket, LIST_ENTRIES_MAX, Outcome, RefusalKind, RestoreRow};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::replication::ReplicationChange;
+
+/// Returns whether a document has the cluster do nothing by itself, and publishes nothing.
+fn is_passive(kind: DocumentKind) -> bool {
+    matches!(kind, DocumentKind::Tags | DocumentKind::Encryption | DocumentKind::Cors)
+}
+
+impl Restore {
+    /// Returns whether the bucket gets the policy and all rules of the backup.
+    fn configures(&self, plan: &BucketPlan) -> bool {
+        let is_whole = !matches!(self.order.scope, Scope::Bucket { keys: Some(_), .. });
+        !plan.is_copy() && (is_whole || !plan.is_over)
+    }
+
+    /// Returns whether the bucket is its source for those outside: the targets of events, and other locations.
+    fn takes_place(&self, plan: &BucketPlan) -> bool {
+        !plan.is_copy() && self.order.scope != (Scope::Cluster { is_beside: true })
+    }
+
+    /// Returns the bucket that takes the objects.
+    pub(super) async fn open_bucket(&self, plan: &BucketPlan, record: &RestoreRow) -> Result<BucketRow> {
+        let Some(living) = plan.living.clone() else { return self.create_bucket(plan, record).await };
+        if plan.is_over && self.configures(plan) {
+            let access = plan.access.clone().unwrap_or(BucketAccess::private(living.bucket));
+            let access = Entity::Bucket(BucketAccess { bucket: living.bucket, ..access });
+            self.edit(&plan.owner, vec![Edit::Put(access)]).await?;
+            // Its rules may be what has deleted the objects.
+            let name = DocumentName { kind: DocumentKind::Lifecycle, id: String::new() };
+            if living.documents.contains(&name.kind) {
+                self.configure(&living, BucketChange::DeleteDocument(name)).await?;
+            }
+        }
+        Ok(living)
+    }
+
+    async fn create_bucket(&self, plan: &BucketPlan, record: &RestoreRow) -> Result<BucketRow> {
+        let rules = plan.source.rules();
+        let mut changes: Vec<_> = rules.atomic.then_some(BucketChange::Atomic).into_iter().collect();
+        changes.extend(rules.versioning.map(BucketChange::Versioning));
+        changes.extend(rules.lock.map(BucketChange::Lock));
+        // A standby stays one, and a generation never falls.
+        if rules.standing.is_some() && rules.versioning == Some(Versioning::Enabled) && self.takes_place(plan) {
+            changes.push(BucketChange::Replication(ReplicationChange::Stand((Default::default(), rules.standing()))));
+        }
+        let documents = self.source.rows.documents(&plan.source)?.into_iter();
+        changes.extend(documents.filter(|it| is_passive(it.name.kind)).map(BucketChange::PutDocument));
+        for bucket in bucket_ids(record, &plan.name) {
+            let create = CreateBucket {
+                bucket,
+                name: plan.name.clone(),
+                owner: plan.owner.clone(),
+                location: plan.source.location.clone(),
+                numbered: true,
+                access: plan.access.clone().filter(|_| !plan.is_copy()),
+                changes: changes.clone(),
+            };
+            match self.target.create_bucket_as(create).await? {
+                Outcome::Bucket(row) if bucket_ids(record, &plan.name).contains(&row.bucket) => {
+                    // A KEK outlives its bucket, and keeps the id from being used again.
+                    self.target.kek(KekScope::Bucket(row.bucket), None).await?;
+                    return Ok(row);
+                }
+                Outcome::Refused(refusal) if refusal.kind == RefusalKind::AlreadyExists => {}
+                Outcome::Refused(refusal) => return Err(refusal.into()),
+                _ => break,
+            }
+        }
+        Err(failed(FailureKind::Conflict, format!("somebody else creates or deletes the bucket {}", plan.name)))
+    }
+
+    async fn configure(&self, bucket: &BucketRow, change: BucketChange) -> Result<()> {
+        accepted(self.target.configure_bucket(bucket, change).await?).map(drop)
+    }
+
+    /// Gives a bucket the rest of its configuration. Versioning and object lock of a living one stay as they are.
+    pub(super) async fn finish_bucket(&self, plan: &BucketPlan) -> Result<()> {
+        if !self.configures(plan) || self.order.sample_seed.is_some() {
+            return Ok(());
+        }
+        let bucket = self.target.bucket_now(&plan.name).await?.ok_or_else(unexpected)?;
+        let mut wanted = self.source.rows.documents(&plan.source)?;
+        for &kind in &bucket.documents {
+            let mut from = Some(DocumentName { kind, id: String::new() });
+            while let Some(first) = from.take() {
+                let query = DocumentsQuery { bucket: bucket.bucket, from: first, limit: LIST_ENTRIES_MAX };
+                let page = self.target.documents(query).await?;
+                let last = page.documents.last().filter(|_| page.more);
+                from = last.map(|last| DocumentName { kind, id: format!("{}\0", last.name.id) });
+                for has in page.documents {
+                    match wanted.iter().position(|it| it.name == has.name) {
+                        Some(at) if wanted[at] == has => drop(wanted.swap_remove(at)),
+                        Some(_) => {}
+                        None => self.configure(&bucket, BucketChange::DeleteDocument(has.name)).await?,
+                    }
+                }
+            }
+        }
+        for document in wanted {
+            self.configure(&bucket, BucketChange::PutDocument(document)).await?;
+        }
+        if !self.takes_place(plan) {
+            return Ok(());
+        }
+        let (old, now) = (plan.source.rules(), bucket.rules());
+        if old.notifications != now.notifications {
+            let none = || Notifications { bucket: plan.name.clone(), account: plan.owner.clone(), rules: Vec::new() };
+            let notifications = old.notifications.as_deref().cloned().unwrap_or_else(none);
+            self.configure(&bucket, BucketChange::Notifications(notifications)).await?;
+        }
+        if old.replication != now.replication && now.versioning == Some(Versioning::Enabled) {
+            let change =
+                old.replication.as_deref().cloned().map_or(ReplicationChange::Remove, ReplicationChange::Configure);
+            self.configure(&bucket, BucketChange::Replication(change)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,123 @@
+//! What is known of a backup before the target is touched.
+//!
+//! The manifest, the indexes of its packs and all rows have been verified by now. Here every version that is to be restored is
+//! looked at: its parts, the presence of its stripes, and that its DEK unwraps. Unless the order says otherwise, its stripes are
+//! read and verified too. What remains unknown is a repository that is damaged, or fails, after that.
+
+use super::order::Count;
+use super::prepared::Restore;
+use super::source::{Sample, Selection, Source, as_loss};
+use crate::contents::BlobId;
+use crate::replay::Version;
+use crate::restore_error::{RestoreError, Result};
+use plinth_protocol::HybridTime;
+use plinth_protocol::encryption::{Envelope, KekScope};
+use plinth_protocol::object::Body;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Lost versions and keys that are named.
+pub(super) const LOST_NAMES_MAX: usize = 10;
+/// A drill restores at least so many objects, and at least one in `SAMPLE_ONE_IN` (C43).
+const SAMPLE_MIN: u64 = 1000;
+const SAMPLE_ONE_IN: u64 = 1000;
+
+/// What the versions of a bucket have come to.
+#[derive(Default)]
+struct Tally {
+    versions: Count,
+    objects: Count,
+    bytes: Count,
+    /// The lost ones, and the reasons of the first few.
+    lost: Mutex<(BTreeSet<(String, HybridTime)>, Vec<String>)>,
+}
+
+impl Source {
+    async fn check_version(&self, version: &Version, reads: bool) -> Result<()> {
+        let Some(body) = &version.body else { return Ok(()) };
+        self.check_stored(version, &body.body, body.envelope.as_deref(), reads).await?;
+        for part in self.parts(version) {
+            let (_, part) = part?;
+            self.check_stored(version, &part.body, part.envelope.as_deref(), reads).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_stored(
+        &self,
+        version: &Version,
+        body: &Body,
+        envelope: Option<&Envelope>,
+        reads: bool,
+    ) -> Result<()> {
+        if let Some(envelope) = envelope {
+            let kek = self.kek(KekScope::Bucket(version.home), envelope.kek).await?;
+            let unwrapped = kek.rewrap(&kek, envelope, None);
+            unwrapped.map_err(|_| RestoreError::Damaged("its DEK is not under the KEK that the backup has".into()))?;
+        }
+        let _room = if reads { Some(self.room_for(body.stripes()).await) } else { None };
+        for stripe in body.stripes() {
+            if !self.reader.has(BlobId::Stripe(stripe.stripe)) {
+                return Err(RestoreError::Damaged(format!("the source could not read the stripe {}", stripe.stripe)));
+            }
+            if reads {
+                self.stripe(stripe).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Restore {
+    pub(super) async fn check(&mut self) -> Result<()> {
+        let mut objects = Vec::new();
+        for plan in &self.buckets {
+            let tally = self.check_bucket(&plan.selection).await?;
+            let (lost, reasons) = std::mem::take(&mut *tally.lost.lock().unwrap_or_else(PoisonError::into_inner));
+            if plan.selection.keys.is_exact && tally.versions.get() == 0 {
+                return Err(self.absent(format!("object {}/{}", plan.source.name, plan.selection.keys.prefix)));
+            }
+            self.forecast.versions += tally.versions.get();
+            self.forecast.bytes += tally.bytes.get();
+            self.forecast.lost += lost.len() as u64;
+            self.forecast.lost_names.extend(reasons.iter().map(|reason| format!("{}/{reason}", plan.source.name)));
+            self.forecast.lost_names.truncate(LOST_NAMES_MAX);
+            plan.lost.get_or_init(|| Arc::new(lost));
+            objects.push(tally.objects.get());
+        }
+        if let Some(seed) = self.order.sample_seed {
+            let of = objects.iter().sum::<u64>().max(1);
+            let (wanted, mut first) = (SAMPLE_MIN.max(of.div_ceil(SAMPLE_ONE_IN)).min(of), seed % of);
+            for (plan, count) in self.buckets.iter_mut().zip(objects) {
+                plan.selection.sample = Some(Sample { wanted, of, first });
+                first += count;
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_bucket(&self, selection: &Selection) -> Result<Arc<Tally>> {
+        let (tally, reads) = (Arc::<Tally>::default(), self.order.reads_first);
+        let check = |batch: Vec<Version>| {
+            let (source, tally, progress) = (self.source.clone(), tally.clone(), self.progress.clone());
+            async move {
+                let checks: Vec<_> = batch.iter().map(|version| source.check_version(version, reads)).collect();
+                for (Version { key, row, .. }, result) in batch.iter().zip(futures_util::future::join_all(checks).await)
+                {
+                    tally.objects.add((!row.marker).into());
+                    tally.bytes.add(row.size_bytes);
+                    if let Err(reason) = as_loss(result)? {
+                        let (lost, reasons) = &mut *tally.lost.lock().unwrap_or_else(PoisonError::into_inner);
+                        lost.insert((key.clone(), row.modified));
+                        reasons.extend((reasons.len() < LOST_NAMES_MAX).then(|| format!("{key}: {reason}")));
+                    }
+                }
+                tally.versions.add(batch.len() as u64);
+                progress.checked.add(batch.len() as u64);
+                Ok(())
+            }
+        };
+        self.source.each_batch(selection, check).await?;
+        Ok(tally)
+    }
+}

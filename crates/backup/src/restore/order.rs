@@ -1,0 +1,136 @@
+//! What a restore is told, and what it tells.
+
+use crate::replay::Keys;
+use crate::repository::BackupId;
+use plinth_protocol::HybridTime;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// What is restored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Scope {
+    /// Everything, into a cluster that has nothing yet.
+    Cluster {
+        /// The source lives on: the target does not take its place, and neither replicates nor sends events.
+        is_beside: bool,
+    },
+    /// An account with its identities and buckets.
+    Account(String),
+    /// A bucket, or some of its keys.
+    Bucket {
+        /// Its name in the backup.
+        name: String,
+        /// Absent: all keys, and its configuration.
+        keys: Option<Keys>,
+        /// Its name in the target, if that is another one.
+        new_name: Option<String>,
+        /// Its owner there, likewise.
+        new_owner: Option<String>,
+    },
+}
+
+/// The time that is restored.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum When {
+    /// That of an unfinished restore with the same order. Else `Latest`, or `BeforeDeletes` for what is gone by then.
+    #[default]
+    Unsaid,
+    /// The end of the newest backup.
+    Latest,
+    /// The moment before the deletions that have followed the last write. Only for a bucket or its keys.
+    BeforeDeletes,
+    /// All that was committed up to this time.
+    At(HybridTime),
+}
+
+/// What an operator has asked for.
+#[derive(Debug, Clone)]
+pub struct Order {
+    /// What is restored.
+    pub scope: Scope,
+    /// The time that it goes back to.
+    pub when: When,
+    /// Only this backup is used.
+    pub backup: Option<BackupId>,
+    /// The name of the living bucket or account that is written over.
+    pub confirm: Option<String>,
+    /// Living keys and identities stay although the backup lacks them.
+    pub keeps_new: bool,
+    /// Every needed stripe is read and verified before the target is touched.
+    pub reads_first: bool,
+    /// The number of versions and access keys that the operator knows to be lost.
+    pub accepted_loss: u64,
+    /// Most bytes a second that are read of stripes.
+    pub bytes_per_s: Option<u64>,
+    /// A drill: only a sample of the objects, which this number chooses, and no rules that act.
+    pub sample_seed: Option<u64>,
+}
+
+impl Order {
+    /// Returns the order with all defaults.
+    pub fn new(scope: Scope) -> Order {
+        Order {
+            scope,
+            when: When::Unsaid,
+            backup: None,
+            confirm: None,
+            keeps_new: false,
+            reads_first: true,
+            accepted_loss: 0,
+            bytes_per_s: None,
+            sample_seed: None,
+        }
+    }
+}
+
+/// A count that grows while others read it.
+#[derive(Debug, Default)]
+pub struct Count(AtomicU64);
+
+impl Count {
+    /// Returns it.
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn add(&self, more: u64) {
+        self.0.fetch_add(more, Ordering::Relaxed);
+    }
+}
+
+/// How far a restore has come.
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// Versions of the backup that have been checked.
+    pub checked: Count,
+    /// Versions that the target has by now, or does not need.
+    pub done: Count,
+    /// Versions that were written.
+    pub written: Count,
+    /// The bytes that were stored for them.
+    pub bytes: Count,
+    /// Living objects that the backup lacks, and that were deleted or got a delete marker.
+    pub removed: Count,
+}
+
+/// What a restore is going to do.
+#[derive(Debug, Clone, Default)]
+pub struct Forecast {
+    /// Accounts that are written.
+    pub accounts: u64,
+    /// Buckets that are written.
+    pub buckets: u64,
+    /// Versions and delete markers in them.
+    pub versions: u64,
+    /// The bytes of these.
+    pub bytes: u64,
+    /// Versions and access keys that can't be restored.
+    pub lost: u64,
+    /// Some of them, each with the reason.
+    pub lost_names: Vec<String>,
+    /// What is left out on purpose.
+    pub notes: Vec<String>,
+    /// The name that must be confirmed, because something living is written over.
+    pub over: Option<String>,
+    /// It goes on with one that was not finished.
+    pub resumes: bool,
+}

@@ -1,0 +1,269 @@
+//! Deciding what a restore does: its time, its accounts and buckets, and what it writes over.
+
+use super::deletion::before_deletion;
+use super::order::{Forecast, Order, Progress, Scope, When};
+use super::prepared::{BucketPlan, Restore};
+use super::source::{Selection, Source};
+use super::target::{ask, unexpected};
+use crate::replay::{Keys, Replayed, Scratch, choose};
+use crate::repository::{Manifest, Repository};
+use crate::restore_error::{RestoreError, Result, failed};
+use aws_lc_rs::digest::{SHA256, digest};
+use plinth_client::Client;
+use plinth_protocol::iam::{ACCOUNT_ROOT, AccountState, BucketAccess};
+use plinth_protocol::map::FEATURE_LEVEL_EIGHT;
+use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, RestoreRow};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{BucketId, Epoch, FailureKind, GROUP_SYSTEM, HybridTime};
+use plinth_remote::date_text;
+use std::sync::{Arc, OnceLock};
+
+/// Ids that one restore may use for a bucket: an operator may delete what is half done, and an id is used once.
+const BUCKET_IDS_MAX: u8 = 8;
+
+/// Returns 128 bits that only these fields give.
+pub(super) fn derived_id(fields: &[&[u8]]) -> u128 {
+    let fields: Vec<bytes::Bytes> = fields.iter().map(|field| bytes::Bytes::copy_from_slice(field)).collect();
+    u128::from_le_bytes(*digest(&SHA256, &fields.to_wire()).as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
+}
+
+/// Returns the ids under which a restore creates a bucket. They tell its own buckets from those of others when it resumes.
+pub(super) fn bucket_ids(record: &RestoreRow, name: &str) -> Vec<BucketId> {
+    let id = |salt| derived_id(&[&record.id.to_le_bytes(), &record.began.0.to_le_bytes(), name.as_bytes(), &[salt]]);
+    (0..BUCKET_IDS_MAX).map(|salt| BucketId(id(salt) as u64)).collect()
+}
+
+/// Describes a scope. The cluster shows that to operators, so it has no key.
+fn subject(scope: &Scope) -> String {
+    match scope {
+        Scope::Cluster { is_beside: false } => "the cluster".into(),
+        Scope::Cluster { is_beside: true } => "a copy of the cluster".into(),
+        Scope::Account(name) => format!("the account {name}"),
+        Scope::Bucket { name, keys: None, .. } => format!("the bucket {name}"),
+        Scope::Bucket { name, .. } => format!("keys of the bucket {name}"),
+    }
+}
+
+fn order_id(backup: &Manifest, scope: &Scope) -> u128 {
+    let (cluster, subject) = (backup.contents.cluster.0.to_le_bytes(), subject(scope));
+    let Scope::Bucket { keys, new_name, new_owner, .. } = scope else {
+        return derived_id(&[&cluster, subject.as_bytes()]);
+    };
+    let Keys { prefix, is_exact } = keys.clone().unwrap_or_default();
+    let [name, owner] = [new_name, new_owner].map(|text| text.as_deref().unwrap_or_default().as_bytes());
+    derived_id(&[&cluster, subject.as_bytes(), prefix.as_bytes(), &[is_exact.into()], name, owner])
+}
+
+async fn time_of(repository: &Repository, backups: &[Manifest], order: &Order) -> Result<Option<HybridTime>> {
+    let (name, keys) = match (order.when, &order.scope) {
+        (When::At(at), _) => return Ok(Some(at)),
+        (When::Unsaid | When::BeforeDeletes, Scope::Bucket { name, keys, .. }) => {
+            (name, keys.clone().unwrap_or_default())
+        }
+        (When::BeforeDeletes, _) => {
+            return Err(failed(FailureKind::Invalid, "before-deletes is for a bucket or its keys"));
+        }
+        (When::Unsaid | When::Latest, _) => return Ok(None),
+    };
+    let found = before_deletion(repository, backups, name, &keys).await?;
+    found.map(Some).ok_or_else(|| failed(FailureKind::NotFound, format!("no backup has a bucket {name}")))
+}
+
+/// Returns whether the rows lack the bucket that is asked for, or all the objects that are.
+fn is_gone(rows: &Replayed, scope: &Scope) -> Result<bool> {
+    let Scope::Bucket { name, keys, .. } = scope else { return Ok(false) };
+    let Some(bucket) = rows.buckets()?.into_iter().find(|row| row.name == *name) else { return Ok(true) };
+    let mut versions = rows.versions(bucket.bucket, &keys.clone().unwrap_or_default());
+    while let Some(version) = versions.take()? {
+        if version.is_latest && !version.row.marker {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Replays the time that an order means.
+async fn replay(
+    repository: &Repository,
+    backups: &[Manifest],
+    scratch: &Scratch,
+    order: &Order,
+) -> Result<(Manifest, HybridTime, Source)> {
+    let mut at = if order.when == When::Unsaid { None } else { time_of(repository, backups, order).await? };
+    loop {
+        let (backup, time) = choose(backups, at)?;
+        let reader = repository.reader(backup).await?;
+        let rows = Replayed::load(&reader, backup, time, scratch).await?;
+        if at.is_some() || order.when != When::Unsaid || !is_gone(&rows, &order.scope)? {
+            return Ok((backup.clone(), time, Source::new(rows, reader, order.bytes_per_s)));
+        }
+        at = time_of(repository, backups, order).await?;
+    }
+}
+
+pub(super) async fn plan(
+    repository: &Repository,
+    target: &Client,
+    scratch: &Scratch,
+    mut order: Order,
+    progress: Arc<Progress>,
+) -> Result<Restore> {
+    if target.map().feature_level < FEATURE_LEVEL_EIGHT {
+        return Err(failed(FailureKind::Conflict, "some nodes of the target run an older version: upgrade them first"));
+    }
+    let backups = match order.backup {
+        Some(id) => vec![repository.backup(id).await?],
+        None => repository.backups().await?,
+    };
+    let id = order_id(choose(&backups, None)?.0, &order.scope);
+    let Reply::Restores(known) = ask(target, GROUP_SYSTEM, Query::Restores).await? else { return Err(unexpected()) };
+    let unfinished = known.into_iter().find(|row| row.id == id && row.ended.is_none());
+    if let Some(row) = unfinished.as_ref().filter(|_| order.when == When::Unsaid) {
+        order.when = When::At(row.at);
+    }
+    let (backup, at, source) = replay(repository, &backups, scratch, &order).await?;
+    let resumed = unfinished.filter(|row| row.at == at);
+    let forecast = Forecast { resumes: resumed.is_some(), ..Forecast::default() };
+    let record = resumed.unwrap_or_else(|| RestoreRow {
+        id,
+        source: backup.contents.cluster,
+        source_name: backup.contents.cluster_name.clone(),
+        subject: subject(&order.scope),
+        at,
+        began: HybridTime(0),
+        ended: None,
+        succeeds: (order.scope == Scope::Cluster { is_beside: false })
+            .then_some(backup.contents.epoch.unwrap_or(Epoch(0))),
+    });
+    let (repository, target, source) = (repository.clone(), target.clone(), Arc::new(source));
+    let (buckets, accounts) = (Vec::new(), Vec::new());
+    let mut restore =
+        Restore { backup, at, forecast, source, buckets, accounts, order, record, repository, target, progress };
+    if matches!(restore.order.scope, Scope::Cluster { .. }) && !restore.forecast.resumes {
+        restore.check_empty().await?;
+    }
+    let accesses = restore.plan_accounts().await?;
+    restore.plan_buckets(accesses).await?;
+    Ok(restore)
+}
+
+impl Restore {
+    pub(super) fn absent(&self, what: String) -> RestoreError {
+        failed(FailureKind::NotFound, format!("there was no {what} at {}; see --at", date_text(self.at.millis())))
+    }
+
+    async fn check_empty(&self) -> Result<()> {
+        let buckets = self.target.buckets(BucketsQuery { prefix: String::new(), after: None, limit: 1, account: None });
+        let (buckets, directory, map) = (buckets.await?, self.target.directory_now().await?, self.target.map());
+        let has_accounts = directory.accounts().any(|account| &*account.name != ACCOUNT_ROOT);
+        if map.cluster == self.backup.contents.cluster || has_accounts || !buckets.buckets.is_empty() {
+            let advice = "a cluster is restored into one that was just founded. To resume, give the same --at or none";
+            return Err(failed(FailureKind::Conflict, format!("{} is in use: {advice}", map.name)));
+        }
+        Ok(())
+    }
+
+    async fn plan_buckets(&mut self, mut accesses: Vec<BucketAccess>) -> Result<()> {
+        let (scope, mut rows) = (self.order.scope.clone(), self.source.rows.buckets()?);
+        let (mut keys, mut new_name, mut new_owner) = (None, None, None);
+        match &scope {
+            Scope::Cluster { .. } => {}
+            Scope::Account(name) => rows.retain(|row| row.owner == *name),
+            Scope::Bucket { name, keys: some, new_name: other_name, new_owner: other_owner } => {
+                rows.retain(|row| row.name == *name);
+                rows.first().ok_or_else(|| self.absent(format!("bucket {name}")))?;
+                (keys, new_name, new_owner) = (some.clone(), other_name.clone(), other_owner.clone());
+            }
+        }
+        accesses.sort_by_key(|access| access.bucket);
+        for source in rows {
+            if let Some(why) = self.why_left_out(&source)? {
+                let text = format!("the bucket {} is not restored: {why}", source.name);
+                if matches!(scope, Scope::Bucket { .. }) {
+                    return Err(failed(FailureKind::NotFound, text));
+                }
+                self.forecast.notes.push(text);
+                continue;
+            }
+            let access = accesses.binary_search_by_key(&source.bucket, |access| access.bucket);
+            let mut plan = BucketPlan {
+                selection: Selection { bucket: source.bucket, keys: keys.clone().unwrap_or_default(), sample: None },
+                name: new_name.clone().unwrap_or_else(|| source.name.clone()),
+                owner: new_owner.clone().unwrap_or_else(|| source.owner.clone()),
+                access: access.ok().map(|at| accesses[at].clone()),
+                source,
+                living: None,
+                is_over: false,
+                has_snapshots: false,
+                lost: OnceLock::new(),
+            };
+            self.look_at_target(&mut plan).await?;
+            self.buckets.push(plan);
+        }
+        self.forecast.buckets = self.buckets.len() as u64;
+        Ok(())
+    }
+
+    fn why_left_out(&self, bucket: &BucketRow) -> Result<Option<&'static str>> {
+        Ok(match () {
+            () if bucket.rules().is_snapshot() => Some("it is a snapshot, whose objects are versions of its source"),
+            () if self.source.rows.is_incomplete(bucket.bucket)? => Some("it is a clone that was not complete"),
+            () => self.source.rows.is_shredded(bucket.bucket)?.then_some("it had been shredded"),
+        })
+    }
+
+    async fn has_snapshots(&self, bucket: &BucketRow) -> Result<bool> {
+        let account = Some(bucket.owner.clone());
+        let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account };
+        let is_of_it = |row: &BucketRow| row.rules().origin.is_some_and(|origin| origin.parent == bucket.bucket);
+        loop {
+            let page = self.target.buckets(query.clone()).await?;
+            let has_one = page.buckets.iter().any(|row| row.rules().is_snapshot() && is_of_it(row));
+            if has_one || !page.more {
+                return Ok(has_one);
+            }
+            query.after = page.buckets.last().map(|last| last.name.clone());
+        }
+    }
+
+    async fn look_at_target(&mut self, plan: &mut BucketPlan) -> Result<()> {
+        let conflict = |text: String| Err(failed(FailureKind::Conflict, text));
+        let (name, owner) = (&plan.name, &plan.owner);
+        if matches!(self.order.scope, Scope::Bucket { .. }) {
+            let directory = self.target.directory_now().await?;
+            if directory.account(owner).is_none_or(|account| account.row.state == AccountState::Closed) {
+                return conflict(format!(
+                    "the target has no account {owner}: restore that, or name another with --owner"
+                ));
+            }
+        }
+        let Some(living) = self.target.bucket_now(name).await? else { return Ok(()) };
+        // Anybody can take the name of a deleted bucket.
+        if living.owner != *owner {
+            return conflict(format!("the bucket {name} belongs to {} now, not to {owner}: use --as", living.owner));
+        }
+        if living.rules().is_snapshot() {
+            return conflict(format!("the living bucket {name} is a snapshot: use --as"));
+        }
+        if plan.source.rules().lock.is_some() && living.rules().lock.is_none() {
+            return conflict(format!("the living bucket {name} has no object lock, and the backup's has: use --as"));
+        }
+        plan.is_over = !(self.forecast.resumes && bucket_ids(&self.record, name).contains(&living.bucket));
+        if plan.is_over {
+            self.forecast.over = Some(match &self.order.scope {
+                Scope::Account(account) => account.clone(),
+                _ => name.clone(),
+            });
+        }
+        if plan.is_over && living.rules().standing().is_standby {
+            return conflict(format!("the living bucket {name} is a standby, and takes only replicas: use --as"));
+        }
+        plan.has_snapshots = plan.is_over && self.has_snapshots(&living).await?;
+        if plan.has_snapshots {
+            self.forecast.notes.push(format!("the living bucket {name} has snapshots: only current objects come back"));
+        }
+        plan.living = Some(BucketRow::clone(&living));
+        Ok(())
+    }
+}

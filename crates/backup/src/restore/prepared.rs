@@ -1,0 +1,65 @@
+//! What has been decided of a restore before it writes.
+
+use super::order::{Forecast, Order, Progress};
+use super::source::{Selection, Source};
+use crate::repository::{Manifest, Repository};
+use plinth_client::Client;
+use plinth_protocol::HybridTime;
+use plinth_protocol::iam::{AccountRow, BucketAccess, Edit, Entity};
+use plinth_protocol::meta::RestoreRow;
+use plinth_protocol::object::BucketRow;
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+
+/// A restore that has been checked.
+pub struct Restore {
+    /// The backup that it uses.
+    pub backup: Manifest,
+    /// The time that it goes back to.
+    pub at: HybridTime,
+    /// What it is going to do.
+    pub forecast: Forecast,
+    pub(crate) source: Arc<Source>,
+    pub(crate) buckets: Vec<BucketPlan>,
+    pub(super) accounts: Vec<AccountPlan>,
+    pub(super) order: Order,
+    pub(super) record: RestoreRow,
+    pub(super) repository: Repository,
+    pub(super) target: Client,
+    pub(super) progress: Arc<Progress>,
+}
+
+/// What happens to one account.
+pub(super) struct AccountPlan {
+    pub(super) name: String,
+    pub(super) row: AccountRow,
+    /// Its identities, policies, issuers and keys. The secrets are still under the source's KEK.
+    pub(super) entities: Vec<Entity>,
+    /// What the living account has and the backup lacks.
+    pub(super) newer: Vec<Edit>,
+}
+
+/// What happens to one bucket.
+pub(crate) struct BucketPlan {
+    pub(crate) source: BucketRow,
+    pub(crate) selection: Selection,
+    /// Name and owner in the target.
+    pub(crate) name: String,
+    pub(super) owner: String,
+    pub(super) access: Option<BucketAccess>,
+    /// The bucket of that name that the target has.
+    pub(super) living: Option<BucketRow>,
+    /// This restore has not made that one.
+    pub(super) is_over: bool,
+    /// That one has snapshots, so its history stays as it is.
+    pub(super) has_snapshots: bool,
+    /// The versions that can't be restored, by key and time.
+    pub(super) lost: OnceLock<Arc<BTreeSet<(String, HybridTime)>>>,
+}
+
+impl BucketPlan {
+    /// Returns whether it is another bucket than its source, whose policy and rules name that one.
+    pub(super) fn is_copy(&self) -> bool {
+        (&self.name, &self.owner) != (&self.source.name, &self.source.owner)
+    }
+}

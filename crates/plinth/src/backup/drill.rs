@@ -1,0 +1,165 @@
+//! `plinth backup drill`: a restore into a scratch cluster in this process, whose outcome the source is told.
+
+use super::domain::Domain;
+use super::restore::{exact_text, watched};
+use super::settings::invalid;
+use super::work::WorkFolder;
+use crate::demo::nodes::{self, Demo};
+use crate::init::{self, Plan, PlannedNode};
+use crate::operator::Report;
+use clap::Args;
+use plinth_backup::drill::{Drilled, drill};
+use plinth_backup::repository::BackupId;
+use plinth_backup::restore::Progress;
+use plinth_client::Client;
+use plinth_node::clock::wall_clock_ms;
+use plinth_node::config::{MetaSection, RoleName, ScrubSection};
+use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::inheritance::Inheritance;
+use plinth_node::kms::settings::KmsSection;
+use plinth_node::wording::bytes_text;
+use plinth_protocol::archive::{ArchiveCommand, Grant};
+use plinth_protocol::stripe::Code;
+use plinth_protocol::{GROUP_SYSTEM, NodeId, Role};
+use serde_json::json;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time after a scheduled drill before another one, also if it has failed.
+const DRILL_PAUSE_MIN: Duration = Duration::from_secs(3600);
+
+/// What `plinth backup drill` is told.
+#[derive(Debug, Clone, Default, Args)]
+pub struct DrillArgs {
+    /// The backup [default: the newest].
+    id: Option<BackupId>,
+    /// Where the scratch cluster lives. It needs space for the metadata and the sample [default: the settings' state folder].
+    #[arg(long, value_name = "DIR")]
+    work: Option<PathBuf>,
+}
+
+/// Founds a cluster of one node without parity. It has no gateway, so nobody can use the access keys that it is given.
+fn found(folder: &Path) -> Result<init::Laid, Error> {
+    let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let (roles, disks) = (vec![RoleName::Meta, RoleName::Storage], vec![folder.join("d0")]);
+    init::lay(&Plan {
+        name: "drill".into(),
+        folder: folder.into(),
+        nodes: vec![PlannedNode { name: "n1".into(), roles, listen: any_port, s3: None, health: any_port, disks }],
+        shards: 1,
+        code: Code::for_domains(1),
+        fragment_bytes_max: 1 << 20,
+        cache_bytes: MetaSection::CACHE_BYTES_EMBEDDED,
+        segment_bytes: init::SEGMENT_BYTES_EMBEDDED,
+        capacity_bytes: 0,
+        deferred_delete_seconds: nodes::DEFERRED_DELETE_SECONDS,
+        certificate_life: nodes::CERTIFICATE_LIFE,
+        keys: Inheritance { kms: KmsSection::of_root_file(), ..Inheritance::default() },
+    })
+}
+
+async fn connect(cluster: &Demo) -> Result<Client, Error> {
+    let (name, role) = ("drill", Role::Restore);
+    let domain = plinth_node::admission::grant_id(name);
+    let operator = cluster.client(NodeId(plinth_protocol::meta::OPERATOR_NODE_MIN), Role::Admin).await?;
+    operator
+        .tell_all_groups(ArchiveCommand::Grant(Grant { domain, name: name.into(), role, limits: Default::default() }))
+        .await?;
+    cluster.client(domain, role).await
+}
+
+async fn source(domain: &Domain) -> Result<Client, Error> {
+    let profile = domain.settings.source.as_ref().ok_or_else(|| invalid("the settings name no source"))?;
+    crate::grants::connect(profile, Role::Backup).await
+}
+
+async fn drill_in_scratch(domain: &Domain, args: &DrillArgs) -> Result<Drilled, Error> {
+    let repository = domain.repository().await?;
+    let work = WorkFolder::make(args.work.as_ref().unwrap_or(&domain.settings.state))?;
+    let cluster = Demo::start(&found(&work.0.join("cluster"))?, ScrubSection::default().every_seconds).await?;
+    let drilled = async {
+        let (target, scratch, progress) = (connect(&cluster).await?, work.scratch(), Arc::<Progress>::default());
+        let line = || format!("drill: {} versions checked, {} restored", progress.checked.get(), progress.done.get());
+        watched(drill(&repository, &target, &*scratch, args.id, progress.clone()), line).await
+    };
+    let drilled = Box::pin(drilled).await;
+    cluster.stop().await;
+    drilled
+}
+
+/// Makes a drill, and tells the source how it has ended. A drill that fails is a report with exit 8.
+pub async fn run(domain: &Domain, args: &DrillArgs) -> Result<Report, Error> {
+    let began_ms = wall_clock_ms();
+    let (mut report, failure) = match drill_in_scratch(domain, args).await {
+        Ok(drilled) => (passed(&drilled, began_ms), None),
+        Err(error) if error.code == ErrorCode::Interrupted => return Err(error),
+        Err(error) => {
+            let value = json!({"passed": false, "code": error.code.text(), "failure": error.text});
+            let report = Report::done("Drill", value, format!("Drill FAILED: {error}\n"));
+            // The whole text may name an object, and would be in the source's logs.
+            let told = format!("{} in the repository {}", error.code.text(), domain.section.name);
+            (Report { exit: Exit::Problem, ..report }, Some(told))
+        }
+    };
+    let tell = async { Ok::<_, Error>(source(domain).await?.report_drill(failure.as_deref()).await?) };
+    let told = tell.await;
+    report.value["reported"] = json!(told.is_ok());
+    report.text.extend(told.err().map(|error| format!("note: the source was not told: {error}\n")));
+    Ok(report)
+}
+
+/// Returns whether so much time has gone by since the source has heard of a drill that passed, and there is a backup.
+async fn is_due(domain: &Domain, every: Duration) -> Result<bool, Error> {
+    let client = source(domain).await?;
+    let grants = client.grants(GROUP_SYSTEM, crate::operator::client::deadline()).await?;
+    let own =
+        grants.rows.iter().find(|row| row.grant.domain == client.config().node && row.backups.succeeded.is_some());
+    let last_ms = own.map(|row| row.drills.succeeded.unwrap_or(row.granted).millis());
+    Ok(last_ms.is_some_and(|last_ms| u128::from(wall_clock_ms().saturating_sub(last_ms)) >= every.as_millis()))
+}
+
+/// Makes a drill whenever one is due, until Ctrl-C. The source remembers the last one, so a restart changes nothing. A
+/// source that lies can't put them off for longer than `every`.
+pub async fn keep_drilling(domain: &Domain, every: Duration, pause: Duration, print: impl Fn(&Result<Report, Error>)) {
+    let mut last = Instant::now();
+    loop {
+        tokio::time::sleep(pause.min(every)).await;
+        // The backups say what is wrong with the source.
+        if last.elapsed() < every && !is_due(domain, every).await.unwrap_or(false) {
+            continue;
+        }
+        let outcome = Box::pin(run(domain, &DrillArgs::default())).await;
+        if outcome.as_ref().is_err_and(|error| error.code == ErrorCode::Interrupted) {
+            return;
+        }
+        print(&outcome);
+        last = Instant::now();
+        tokio::time::sleep(every.min(DRILL_PAUSE_MIN)).await;
+    }
+}
+
+fn passed(drilled: &Drilled, began_ms: u64) -> Report {
+    let Drilled { backup, whole, objects, bytes, unopened, .. } = drilled;
+    let (at, rpo_s) = (exact_text(drilled.at), began_ms.saturating_sub(drilled.at.millis()) as f64 / 1000.0);
+    let (rto_s, all_s) =
+        ((drilled.metadata_time + drilled.sample_time).as_secs_f64(), drilled.estimated_time().as_secs_f64());
+    let text = format!(
+        "Drill passed: backup {backup} at {at}.\n\
+         Checked: {} accounts, {} buckets, {} versions ({}).\n\
+         Restored and compared: {objects} objects ({}); {unopened} of SSE-C without opening them.\n\
+         RPO {rpo_s:.1} s   RTO {rto_s:.1} s for the sample, about {all_s:.0} s for everything at that rate\n",
+        whole.accounts,
+        whole.buckets,
+        whole.versions,
+        bytes_text(whole.bytes),
+        bytes_text(*bytes)
+    );
+    let value = json!({"passed": true, "backup": backup.to_string(), "at": at, "accounts": whole.accounts,
+        "buckets": whole.buckets, "versions": whole.versions, "bytes": whole.bytes, "sample_objects": objects,
+        "sample_bytes": bytes, "unopened": unopened, "rpo_seconds": rpo_s, "rto_seconds": rto_s,
+        "estimated_rto_seconds": all_s});
+    Report::done("Drill", value, text)
+}

@@ -1,0 +1,276 @@
+//! `plinth backup restore`.
+
+use super::domain::{Domain, repository_error};
+use super::work::WorkFolder;
+use crate::operator::Report;
+use crate::operator::durability::command::bytes_a_second;
+use clap::{Args, Subcommand};
+use plinth_backup::replay::Keys;
+use plinth_backup::repository::BackupId;
+use plinth_backup::restore::{Forecast, Order, Progress, Restore, RestoreError, Scope, When};
+use plinth_node::clock::wall_clock_ms;
+use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::residency::LocationSection;
+use plinth_node::wording::{bytes_text, time_text};
+use plinth_protocol::{HybridTime, Role};
+use serde_json::json;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use tokio::time::Instant;
+
+/// Time between two lines of progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+
+/// What `plinth backup restore` is told.
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    #[command(subcommand)]
+    what: What,
+    /// The profile that `plinth backup grant NAME --restore` has written in the cluster that is written to.
+    #[arg(long, global = true, env = "PLINTH_RESTORE_TO", value_name = "PROFILE")]
+    to: Option<PathBuf>,
+    /// Where that cluster stands, such as VN/hanoi. Required if the settings have allowed_places.
+    #[arg(long, global = true, value_name = "PLACE")]
+    place: Option<String>,
+    /// 2031-05-04T09:30:00Z; now: the end of the newest backup; before-deletes: before the deletions that followed the last
+    /// write [default: now, or before-deletes for what is gone by then].
+    #[arg(long, global = true, value_name = "TIME", value_parser = when)]
+    at: Option<When>,
+    /// Uses only this backup [default: the newest one that covers the time].
+    #[arg(long, global = true, value_name = "ID")]
+    backup: Option<BackupId>,
+    /// Writes over the living bucket or account of this name. Without versions, what has changed since is destroyed.
+    #[arg(long, global = true, value_name = "NAME")]
+    confirm: Option<String>,
+    /// Leaves the living objects and identities that did not exist at that time.
+    #[arg(long, global = true)]
+    keep_new: bool,
+    /// Does not read the stripes before the target is touched. Damage to them then stops the restore half-way.
+    #[arg(long, global = true)]
+    no_read_first: bool,
+    /// Restores the rest although so many versions and access keys can't be. Exit 9.
+    #[arg(long, global = true, value_name = "COUNT", default_value_t = 0)]
+    accept_data_loss: u64,
+    /// Most bytes a second that are read from the repository, such as 100MiB.
+    #[arg(long, global = true, value_name = "BYTES", value_parser = bytes_a_second)]
+    rate: Option<u64>,
+    /// Where the rows are replayed. It needs as much space as the source's metadata [default: the settings' state folder].
+    #[arg(long, global = true, value_name = "DIR")]
+    work: Option<PathBuf>,
+    /// Checks the backup, says what would be restored, and changes nothing.
+    #[arg(long, global = true)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    /// A bucket with all versions and its configuration, also one that was deleted.
+    Bucket {
+        /// Its name in the backup.
+        name: String,
+        #[command(flatten)]
+        naming: Naming,
+    },
+    /// The keys of a bucket that begin with a prefix.
+    Prefix {
+        /// BUCKET/PREFIX
+        #[arg(value_parser = path)]
+        path: (String, String),
+        #[command(flatten)]
+        naming: Naming,
+    },
+    /// One key with all its versions.
+    Object {
+        /// BUCKET/KEY
+        #[arg(value_parser = path)]
+        path: (String, String),
+        #[command(flatten)]
+        naming: Naming,
+    },
+    /// An account with its identities, access keys, limits and buckets.
+    Account {
+        /// Its name.
+        name: String,
+    },
+    /// Everything, into a cluster that was just founded. That one takes the place of the source, which is backed up no more.
+    Cluster {
+        /// The source lives on: makes a copy that does not take its place, replicates nothing and sends no events.
+        #[arg(long)]
+        beside: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Naming {
+    /// Restores into a bucket of this name, beside the living one. A new one is private, and has no rules that act.
+    #[arg(long = "as", value_name = "NAME", value_parser = bucket_name)]
+    new_name: Option<String>,
+    /// Gives the bucket to this account, likewise.
+    #[arg(long, value_name = "ACCOUNT")]
+    owner: Option<String>,
+}
+
+fn bucket_name(text: &str) -> Result<String, &'static str> {
+    plinth_gateway::is_name_for_new_bucket(text).then(|| text.into()).ok_or("S3 allows no bucket of this name")
+}
+
+fn path(text: &str) -> Result<(String, String), &'static str> {
+    let (bucket, key) = text.strip_prefix("s3://").unwrap_or(text).split_once('/').ok_or("it is written BUCKET/KEY")?;
+    Ok((bucket.into(), key.into()))
+}
+
+fn when(text: &str) -> Result<When, &'static str> {
+    let milliseconds = match text {
+        "now" => return Ok(When::Latest),
+        "before-deletes" => return Ok(When::BeforeDeletes),
+        _ => OffsetDateTime::parse(text, &Rfc3339).map(|time| time.unix_timestamp_nanos() / 1_000_000),
+    };
+    let milliseconds = milliseconds.ok().and_then(|ms| u64::try_from(ms).ok());
+    let milliseconds = milliseconds.ok_or("a time is now, before-deletes, or written as 2031-05-04T09:30:00Z")?;
+    // With all of that millisecond: within one, the times of two shards have no order.
+    Ok(When::At(HybridTime(HybridTime::from_millis(milliseconds + 1).0 - 1)))
+}
+
+/// Returns a time as `--at` takes it.
+pub(super) fn exact_text(time: HybridTime) -> String {
+    time_text(time.millis()).replace('Z', &format!(".{:03}Z", time.millis() % 1000))
+}
+
+impl RestoreArgs {
+    fn order(&self) -> Order {
+        let of_bucket = |name: &String, keys, naming: &Naming| Scope::Bucket {
+            name: name.clone(),
+            keys,
+            new_name: naming.new_name.clone(),
+            new_owner: naming.owner.clone(),
+        };
+        let keys = |prefix: &String, is_exact| Some(Keys { prefix: prefix.clone(), is_exact });
+        let scope = match &self.what {
+            What::Bucket { name, naming } => of_bucket(name, None, naming),
+            What::Prefix { path, naming } => of_bucket(&path.0, keys(&path.1, false), naming),
+            What::Object { path, naming } => of_bucket(&path.0, keys(&path.1, true), naming),
+            What::Account { name } => Scope::Account(name.clone()),
+            What::Cluster { beside } => Scope::Cluster { is_beside: *beside },
+        };
+        Order {
+            when: self.at.unwrap_or_default(),
+            backup: self.backup,
+            confirm: self.confirm.clone(),
+            keeps_new: self.keep_new,
+            reads_first: !self.no_read_first,
+            accepted_loss: self.accept_data_loss,
+            bytes_per_s: self.rate,
+            ..Order::new(scope)
+        }
+    }
+}
+
+pub(super) fn restore_error(error: RestoreError) -> Error {
+    match error {
+        RestoreError::Repository(error) => repository_error(error),
+        RestoreError::Damaged(text) => Error::new(ErrorCode::NotRestorable, text),
+        RestoreError::Failed(failure) => failure.into(),
+    }
+}
+
+/// Does some work, and prints a line on stderr every few seconds. Ctrl-C ends it.
+pub(super) async fn watched<T>(
+    work: impl Future<Output = Result<T, RestoreError>>,
+    line: impl Fn() -> String,
+) -> Result<T, Error> {
+    let (mut work, mut interrupt) = (Box::pin(work), Box::pin(tokio::signal::ctrl_c()));
+    loop {
+        tokio::select! {
+            done = &mut work => return done.map_err(restore_error),
+            _ = &mut interrupt => return Err(Error::new(ErrorCode::Interrupted, "interrupted")),
+            () = tokio::time::sleep(PROGRESS_EVERY) => eprintln!("{}", line()),
+        }
+    }
+}
+
+/// Restores, or says what that would do.
+pub async fn run(domain: &Domain, args: &RestoreArgs) -> Result<Report, Error> {
+    let advice =
+        "name the cluster to write to: --to DIR/profile.toml, from plinth backup grant NAME --restore --dir DIR";
+    let profile = args.to.as_ref().ok_or_else(|| Error::new(ErrorCode::CommandLine, advice))?;
+    let rule = LocationSection { allowed_places: domain.settings.allowed_places.clone(), ..LocationSection::default() };
+    let refuse = |why| Error::new(ErrorCode::Denied, format!("the target is refused: {why}; see --place"));
+    rule.judge(args.place.as_deref()).map_err(refuse)?;
+    let (began, began_ms, progress) = (Instant::now(), wall_clock_ms(), Arc::<Progress>::default());
+    let (repository, target) = (domain.repository().await?, crate::grants::connect(profile, Role::Restore).await?);
+    let work = WorkFolder::make(args.work.as_ref().unwrap_or(&domain.settings.state))?;
+    let scratch = work.scratch();
+    let prepare = Restore::prepare(&repository, &target, &*scratch, args.order(), progress.clone());
+    let restore = watched(prepare, || format!("checking the backup: {} versions", progress.checked.get())).await?;
+    if !args.dry_run {
+        restore.check_consent().map_err(restore_error)?;
+        let line = || {
+            let (done, all, bytes) = (progress.done.get(), restore.forecast.versions, bytes_text(progress.bytes.get()));
+            format!("restoring to {}: {done} of {all} versions, {bytes} written", exact_text(restore.at))
+        };
+        let resume =
+            |error: Error| Error::new(error.code, format!("{}. The same command resumes the restore", error.text));
+        watched(restore.run(), line).await.map_err(resume)?;
+    }
+    let rpo_s = began_ms.saturating_sub(restore.at.millis()) as f64 / 1000.0;
+    let mut report = report(&restore, &target.map().name, (!args.dry_run).then_some(&*progress));
+    let rto_s = began.elapsed().as_millis() as f64 / 1000.0;
+    (report.value["rpo_seconds"], report.value["rto_seconds"]) =
+        (json!(rpo_s), json!((!args.dry_run).then_some(rto_s)));
+    if !args.dry_run {
+        report.text += &format!("RPO {rpo_s:.1} s (from that time to the start of this command)   RTO {rto_s:.1} s\n");
+    }
+    Ok(report)
+}
+
+/// Tells what has been done, or without `progress` what would be.
+fn report(restore: &Restore, target: &str, progress: Option<&Progress>) -> Report {
+    let Forecast { accounts, buckets, versions, bytes, lost, lost_names, notes, over, resumes } = &restore.forecast;
+    let (at, backup, source) = (exact_text(restore.at), restore.backup.id, &restore.backup.contents.cluster_name);
+    let verb = match (progress, resumes) {
+        (None, _) => "Would restore",
+        (Some(_), true) => "Resumed and restored",
+        (Some(_), false) => "Restored",
+    };
+    let mut text = format!(
+        "{verb} {accounts} accounts, {buckets} buckets, {versions} versions ({}) into {target}\n\
+         as {source} had them at {at} (backup {backup}).\n",
+        bytes_text(*bytes)
+    );
+    let mut value = json!({"source": source, "target": target, "backup": backup.to_string(), "at": at, "accounts": accounts,
+        "buckets": buckets, "versions": versions, "bytes": bytes, "lost": lost, "lost_names": lost_names, "notes": notes,
+        "over": over, "resumed": resumes, "dry_run": progress.is_none()});
+    match (progress, over) {
+        (Some(Progress { written, removed, .. }), _) => {
+            (value["written"], value["removed"]) = (json!(written.get()), json!(removed.get()));
+            text +=
+                &format!("{} versions written, {} newer objects deleted or marked.\n", written.get(), removed.get());
+        }
+        (None, Some(name)) => text += &format!("It writes over what lives, and needs --confirm {name}.\n"),
+        (None, None) => {}
+    }
+    text.extend(notes.iter().map(|note| format!("note: {note}\n")));
+    text.extend((*lost > 0).then(|| format!("LOST: {lost}, among them:\n  {}\n", lost_names.join("\n  "))));
+    let exit = match (*lost, progress) {
+        (0, _) => Exit::Done,
+        (_, Some(_)) => Exit::Partial,
+        (_, None) => Exit::Problem,
+    };
+    Report { exit, ..Report::done("Restore", value, text) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_that_is_printed_is_read_as_all_of_its_millisecond() {
+        let time = HybridTime(HybridTime::from_millis(1_935_653_400_007).0 | 0xffff);
+        assert_eq!(exact_text(time), "2031-05-04T09:30:00.007Z");
+        assert_eq!(when("2031-05-04T16:30:00.007+07:00"), Ok(When::At(time)));
+        assert!(when("2031-05-04 09:30").is_err() && when("1969-01-01T00:00:00Z").is_err());
+    }
+}

@@ -1,0 +1,106 @@
+"""Backups are restored with real processes: a deleted bucket, a lost cluster, and a drill."""
+
+import json
+import random
+import shutil
+
+import pytest
+
+import wire
+from backups import Domain
+from polling import until
+
+SIZES = [0, 100, 5000, 70_000, 300_000]
+
+
+def started(cluster):
+    cluster.start(cluster.nodes)
+    return wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key)
+
+
+def fill(s3, bucket, count):
+    chance = random.Random(count)
+    objects = {f"d{number % 3}/{number}": chance.randbytes(SIZES[number % len(SIZES)]) for number in range(count)}
+    s3.make_bucket(bucket)
+    for key, body in objects.items():
+        s3.put(bucket, key, body)
+    parts = [chance.randbytes(5 << 20), chance.randbytes(1000)]
+    s3.put_parts(bucket, "parts", parts)
+    return {**objects, "parts": b"".join(parts)}
+
+
+def contents(s3, bucket):
+    return {key: s3.get(bucket, key) for key in s3.keys(bucket)}
+
+
+class TestRestore:
+    client = "restores"
+
+    def test_a_deleted_bucket_comes_back_and_a_corrupt_pack_fails_a_drill(self, new_cluster, tmp_path):
+        cluster = new_cluster(meta=1, storage=3)
+        s3, domain = started(cluster), Domain(cluster, tmp_path)
+        domain.create()
+        objects = fill(s3, "photos", 20)
+        for key in objects:
+            s3.delete("photos", key)
+        s3.request("DELETE", "/photos")
+        domain.create()
+
+        assert domain.restore(cluster, "bucket", "photos", "--dry-run")["versions"] == len(objects)
+        settings = domain.settings.read_text()
+        domain.settings.write_text('allowed_places = ["VN"]\n' + settings.replace("[[repository]]", '[[repository]]\nplace = "VN"'))
+        assert "outside" in domain.restore(cluster, "bucket", "photos", "--place", "SG", wanted=4)["message"]
+        domain.settings.write_text(settings)
+        assert cluster.command("bucket", "list")["items"] == []
+        assert domain.restore(cluster, "bucket", "photos")["written"] == len(objects)
+        assert contents(s3, "photos") == objects
+        assert "--confirm photos" in domain.restore(cluster, "object", "photos/parts", wanted=6)["message"]
+        s3.put("photos", "parts", b"ransom")
+        assert domain.restore(cluster, "object", "photos/parts", "--confirm", "photos")["written"] == 1
+        domain.restore(cluster, "prefix", "photos/d1/", "--as", "some")
+        assert contents(s3, "some") == {key: body for key, body in objects.items() if key.startswith("d1/")}
+        assert "can restore" in domain.restore(cluster, "bucket", "photos", "--at", "2020-01-01T00:00:00Z", wanted=5)["message"]
+
+        before = set((domain.repository / "packs").iterdir())
+        domain.create()
+        drill = domain.run("drill")
+        assert (drill["passed"], drill["reported"], drill["sample_objects"]) == (True, True, len(objects) + 7)
+        schedule = domain.start("schedule", "--every", "1s", "--drill-every", "1s")
+        try:
+            assert next(line for line in map(json.loads, schedule.stdout) if line["kind"] == "Drill")["passed"]
+        finally:
+            schedule.kill()
+            schedule.wait()
+        pack = max(set((domain.repository / "packs").iterdir()) - before, key=lambda file: file.stat().st_size)
+        damaged = bytearray(pack.read_bytes())
+        damaged[len(damaged) // 2] ^= 1
+        pack.chmod(0o600)
+        pack.write_bytes(damaged)
+        assert "corrupt" in domain.run("drill", wanted=8)["failure"]
+        assert "B804" in str(cluster.command("status"))
+        assert not list(tmp_path.rglob("plinth-work-*"))
+
+    def test_a_lost_cluster_is_restored_under_another_code_although_the_restore_is_killed(self, new_cluster, tmp_path):
+        old = new_cluster(meta=1, storage=3)
+        s3, domain = started(old), Domain(old, tmp_path)
+        objects = fill(s3, "photos", 40)
+        domain.create()
+        old.kill_all()
+        shutil.rmtree(old.folder)
+
+        new = new_cluster(meta=1, storage=5, options=["--segment-mib", 64, "--shards", 2] if old.shards == 1 else ())
+        own = started(new)
+        slow = domain.start("restore", "cluster", "--rate", "1MiB", "--no-read-first", *domain.to(new))
+        try:
+            until(lambda: new.command("bucket", "list")["items"], "the bucket is created")
+        finally:
+            slow.kill()
+        assert slow.wait() != 0
+        done = domain.restore(new, "cluster")
+        assert done["resumed"] and done["rpo_seconds"] > 0 and done["rto_seconds"] > 0
+        assert contents(own, "photos") == objects
+        assert contents(wire.S3(new.endpoint, old.access_key, old.secret_key), "photos") == objects
+        with pytest.raises(wire.Refused):
+            wire.S3(new.endpoint, old.access_key, "wrong").get("photos", "parts")
+        assert "in use" in domain.restore(new, "cluster", wanted=6)["message"]
+        assert not list(tmp_path.rglob("plinth-work-*"))
