@@ -148,7 +148,7 @@ struct Turn {
 impl Turn {
     async fn run(mut self) -> Result<(), Failure> {
         let (mut tasks, mut chains, mut error) = (JoinSet::new(), VecDeque::new(), None);
-        let [mut pass, mut reported, mut worked] = [Instant::now(); 3];
+        let [mut pass, mut reported, mut worked, mut probed] = [Instant::now(); 4];
         loop {
             let mut ended = Vec::new();
             while let Some(task) = tasks.try_join_next() {
@@ -157,11 +157,19 @@ impl Turn {
                 error = one.error.clone().or(error);
                 ended.push(one);
             }
+            let has_failed = ended.iter().any(|one| one.error.is_some());
             if !ended.is_empty() || reported.elapsed() > RENEW_EVERY {
                 if !self.report(ended, None).await? {
                     return Ok(());
                 }
                 reported = Instant::now();
+            }
+            // Requests that hang end one after the other, so the turn would never end by itself.
+            if has_failed && probed.elapsed() > PASS_TIME_MAX {
+                if let Err(error) = self.route.target.probe(&self.route.queue.name.destination.bucket).await {
+                    return self.report(Vec::new(), Some(short(error))).await.map(drop);
+                }
+                probed = Instant::now();
             }
             let mut is_at_end = false;
             if chains.is_empty() && tasks.len() < KEYS_AT_A_TIME {
