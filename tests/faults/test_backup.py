@@ -73,7 +73,9 @@ class TestRestore:
             schedule.wait()
         pack = max(set((domain.repository / "packs").iterdir()) - before, key=lambda file: file.stat().st_size)
         damaged = bytearray(pack.read_bytes())
-        damaged[len(damaged) // 2] ^= 1
+        # Half of it is an object that has been replaced, which no drill reads.
+        for at in range(50_000, len(damaged) - 50_000, 50_000):
+            damaged[at] ^= 1
         pack.chmod(0o600)
         pack.write_bytes(damaged)
         assert "corrupt" in domain.run("drill", wanted=8)["failure"]

@@ -212,9 +212,16 @@ impl Replayed {
 
     /// Returns whether the bucket is a clone that had not been filled yet.
     pub fn is_incomplete(&self, bucket: BucketId) -> Result<bool> {
-        let is_so =
-            |shard| Ok(matches!(ask(shard, &Query::Derivation(bucket))?, Reply::Derivation(it) if !it.is_ready));
-        self.shards.iter().try_fold(false, |known, shard| is_so(shard).map(|it: bool| known || it))
+        let mut is_incomplete = false;
+        // Only the shard that has its keys ever says that it is ready.
+        for shard in &self.shards {
+            match ask(shard, &Query::Derivation(bucket))? {
+                Reply::Derivation(derived) if derived.is_ready => return Ok(false),
+                Reply::Derivation(_) => is_incomplete = true,
+                _ => {}
+            }
+        }
+        Ok(is_incomplete)
     }
 
     /// Returns the versions of some keys of a bucket. The newest of each key comes first.
@@ -284,8 +291,8 @@ impl Versions<'_> {
     fn turn_page(&mut self, shard: &state::Reader<Database>) -> Result<()> {
         let page = match ask(shard, &Query::Versions(self.query.clone()))? {
             Reply::Versions(page) => page,
-            // Its deletion had found it empty there.
-            Reply::Absent(RefusalKind::NoSuchBucket) => Default::default(),
+            // Its deletion had found it empty there, or it is a clone that lies in another shard.
+            Reply::Absent(RefusalKind::NoSuchBucket | RefusalKind::BucketNotReady) => Default::default(),
             _ => return Err(unexpected()),
         };
         let last = page.entries.last().map(|last| (last.key.clone(), last.row.modified));
