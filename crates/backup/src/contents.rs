@@ -3,7 +3,7 @@
 //! The rows of a group are read page by page while it goes on, so they are of no single moment. Replaying the entries that
 //! were archived meanwhile makes them so, and each later entry moves them on.
 
-use plinth_protocol::archive::{ArchivedEntry, RowChange};
+use plinth_protocol::archive::{ArchivedEntry, Location, RowChange};
 use plinth_protocol::encryption::KekScope;
 use plinth_protocol::{ClusterId, Epoch, GroupId, HybridTime, StripeId, choice, record};
 
@@ -69,5 +69,7 @@ record! {
         7 => unreadable: Vec<StripeId>,
         /// That of the cluster's map at about `latest`. A successor raises its own above it.
         8 -> epoch: Option<Epoch>,
+        /// Where the cluster stood, and where copies and restores of the backup may go.
+        9 => location: Option<Location>,
     }
 }

@@ -216,8 +216,9 @@ impl Pull<'_> {
         let end = self.marks_after(earliest).await?;
         let (map, latest) = (self.client.map(), end.complete_to());
         let (cluster, cluster_name, keks, unreadable) = (map.cluster, map.name.clone(), Vec::new(), Vec::new());
+        let location = Some(self.client.location().await?);
         let mut contents =
-            Contents { cluster, cluster_name, earliest, latest, groups, keks, unreadable, epoch: Some(map.epoch) };
+            Contents { cluster, cluster_name, earliest, latest, groups, keks, unreadable, location, epoch: Some(map.epoch) };
         self.finish(&mut copier, &mut contents, &end).await?;
         if let Some(last) = continued {
             self.incremental(last, &end).await?;
@@ -231,8 +232,9 @@ impl Pull<'_> {
         if !copier.writer.inherit().await? || !parent.contents.keks.iter().all(|name| copier.writer.has_kek(*name)) {
             return Ok(None);
         }
+        let location = Some(self.client.location().await?);
         let mut contents =
-            Contents { latest: end.complete_to(), epoch: Some(self.client.map().epoch), ..parent.contents.clone() };
+            Contents { latest: end.complete_to(), location, epoch: Some(self.client.map().epoch), ..parent.contents.clone() };
         self.finish(&mut copier, &mut contents, end).await?;
         copier.commit(contents).await.map(Some)
     }

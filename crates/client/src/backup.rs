@@ -8,7 +8,7 @@ use crate::opening::blocks;
 use crate::read::check_stripe;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
-use plinth_protocol::archive::{ArchiveCommand, BackupReport, Grants};
+use plinth_protocol::archive::{ArchiveCommand, BackupReport, Grants, Location};
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, SEAL_BYTES};
 use plinth_protocol::meta::{Outcome, Query, REASON_BYTES_MAX, RefusalKind, Reply};
 use plinth_protocol::storage::IoClass;
@@ -26,6 +26,8 @@ const PIECES_AT_A_TIME: usize = 4;
 const YIELD_TIME_MAX: Duration = Duration::from_secs(30);
 /// Pause after a disk was too busy.
 const YIELD_PAUSE: Duration = Duration::from_millis(250);
+/// How long the question for the location may take.
+const LOCATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Client {
     /// Returns all groups, the system group first.
@@ -39,6 +41,14 @@ impl Client {
         match self.query(group, Query::Grants, deadline).await? {
             Reply::Grants(grants) => Ok(grants),
             _ => Err(unexpected("Grants")),
+        }
+    }
+
+    /// Returns where the cluster stands, and where its data may go.
+    pub async fn location(&self) -> Result<Location, Failure> {
+        match self.query(GROUP_SYSTEM, Query::Location, Instant::now() + LOCATION_TIMEOUT).await? {
+            Reply::Location(location) => Ok(location),
+            _ => Err(unexpected("Location")),
         }
     }
 

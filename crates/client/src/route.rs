@@ -167,8 +167,10 @@ impl Client {
         let header = request.to_bytes();
         let is_timed = match request {
             MetaRequest::Mutate(mutation) => mutation.seen.is_some(),
-            // The node answers for a KEK, not the group: that its answer has no time says nothing.
-            MetaRequest::Query(query) => query.seen.is_some() && !matches!(query.query, Query::Kek(_)),
+            // The node answers these, not the group: that its answer has no time says nothing.
+            MetaRequest::Query(query) => {
+                query.seen.is_some() && !matches!(query.query, Query::Kek(_) | Query::Location)
+            }
         };
         let mut search = Search::new(self.leader(group), matches!(request, MetaRequest::Mutate(_)));
         let came = Instant::now();

@@ -56,6 +56,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Kek(_) => &[Role::Gateway, Role::Meta],
         Query::Grants => &[Role::Meta, Role::Admin, Role::Backup],
         Query::Rows(_) | Query::Archive(_) => &[Role::Backup],
+        Query::Location => &[Role::Backup, Role::Restore],
         Query::KekRing(_) | Query::KekRings(_) | Query::Destructions | Query::Shreds(_) => {
             &[Role::Meta, Role::Admin, Role::Backup]
         }

@@ -254,6 +254,7 @@ impl Node {
         let wrapping_key = secrets.wrapping_key.as_ref().map(|key| key.as_slice());
         let keys = crate::kms::open(self.identity.cluster, &self.config.kms, wrapping_key, &parts.kms_health)?;
         let _ = parts.keys.set(keys);
+        let _ = parts.location.set(self.config.location.clone().into());
         if let Some(key) = wrapping_key {
             let _ = parts.wrapping_key.set(WrappingKey::new(0, key));
         }

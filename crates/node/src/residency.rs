@@ -2,6 +2,8 @@
 //!
 //! A place is a path such as `VN` or `VN/hanoi`. Operators state the place of each target; nothing here can prove it.
 
+use crate::error::{Error, ErrorCode};
+use plinth_protocol::archive::Location;
 use serde::{Deserialize, Serialize};
 
 /// Longest name of a location, and longest place, in bytes.
@@ -51,6 +53,19 @@ impl LocationSection {
             Some(place) => Err(format!("{place} is outside the places to which data may go, [{list}]")),
         }
     }
+}
+
+impl From<LocationSection> for Location {
+    fn from(LocationSection { place, allowed_places, .. }: LocationSection) -> Self {
+        Location { place, is_restricted: allowed_places.is_some(), allowed_places: allowed_places.unwrap_or_default() }
+    }
+}
+
+/// Refuses to take data from a cluster at `source` to `target`, a repository or another cluster, which stands at `place`.
+pub fn check_egress(source: &Location, target: &str, place: Option<&str>) -> Result<(), Error> {
+    let allowed_places = source.is_restricted.then(|| source.allowed_places.clone());
+    let judged = LocationSection { allowed_places, ..LocationSection::default() }.judge(place);
+    judged.map_err(|why| Error::new(ErrorCode::Denied, format!("the data may not go to {target}: {why}")))
 }
 
 fn is_name(name: &str) -> bool {

@@ -19,9 +19,10 @@ use bytes::Bytes;
 use disk_reports::DiskReports;
 use plinth_iam::secret::WrappingKey;
 use plinth_meta::MetaNode;
+use plinth_protocol::archive::Location;
 use plinth_protocol::frame::FRAME_BYTES;
 use plinth_protocol::map::FEATURE_LEVEL;
-use plinth_protocol::meta::{AdminReply, AdminRequest, GroupQuery, MetaRequest, NodeReport, Query};
+use plinth_protocol::meta::{AdminReply, AdminRequest, GroupQuery, MetaRequest, NodeReport, Query, Reply};
 use plinth_protocol::repair::RepairRequest;
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
@@ -53,6 +54,8 @@ pub struct Parts {
     pub kms_health: Arc<KmsHealth>,
     /// Whether it has answered its last probe.
     pub kms_up: Mutex<Option<bool>>,
+    /// Where the cluster stands, by the settings of a metadata node.
+    pub location: OnceLock<Location>,
     /// The storage role.
     pub storage: OnceLock<StorageNode>,
     /// Admission of nodes that join, renewal of certificates.
@@ -131,6 +134,9 @@ impl Parts {
                         tracing::info!(event = "kek_lent", %operator, version, "an operator asks for the KEK of the secrets");
                     }
                     return Ok(header_only(&Box::pin(self.lend(query, request.deadline)).await?));
+                }
+                if let MetaRequest::Query(GroupQuery { query: Query::Location, .. }) = asked {
+                    return Ok(header_only(&Reply::Location(self.location.get().cloned().unwrap_or_default())));
                 }
                 let _turn = self.disk_reports.check(meta, &asked, request.caller.node, request.deadline).await?;
                 let header = meta.handle_meta_encoded(asked, request.deadline).await?;

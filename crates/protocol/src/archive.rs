@@ -266,3 +266,14 @@ record! {
         1 => entries: Vec<ArchivedEntry>,
     }
 }
+
+record! {
+    /// Where a cluster stands, and where its data may go.
+    #[derive(Default)]
+    pub struct Location {
+        1 => place: Option<String>,
+        /// Data may go only to `allowed_places`.
+        2 => is_restricted: bool,
+        3 => allowed_places: Vec<String>,
+    }
+}

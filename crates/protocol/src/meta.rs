@@ -354,6 +354,8 @@ choice! {
         340 => Grants,
         341 => Rows(crate::archive::RowsQuery),
         342 => Archive(crate::archive::ArchiveQuery),
+        /// The node answers it from its settings.
+        350 => Location,
         360 => Restores,
         /// Of an object shard: its queues of replication, and the entries of one.
         380 => CopyQueues(crate::replication::CopyQueuesQuery),
@@ -503,6 +505,7 @@ choice! {
         340 => Grants(crate::archive::Grants),
         341 => Rows(crate::archive::RowsPage),
         342 => Archive(crate::archive::ArchivePage),
+        350 => Location(crate::archive::Location),
         360 => Restores(Vec<RestoreRow>),
         380 => CopyQueues(crate::replication::CopyQueuesPage),
         381 => Copies(crate::replication::CopiesPage),

@@ -56,6 +56,7 @@ mod tests {
             keks: vec![],
             unreadable: vec![],
             epoch: None,
+            location: None,
         };
         let follow = |(since, next_entry)| {
             let (since, totals) = (HybridTime(since), ArchiveTotals::default());

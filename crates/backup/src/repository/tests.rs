@@ -51,6 +51,7 @@ fn contents(mark: u64, rows: BlobId) -> Contents {
         keks: vec![KEK],
         unreadable: Vec::new(),
         epoch: None,
+        location: None,
     }
 }
 

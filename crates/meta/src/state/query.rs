@@ -72,6 +72,7 @@ fn of_system(query: &Query) -> bool {
         | Query::Documents(_)
         | Query::KekRing(_)
         | Query::Kek(_)
+        | Query::Location
         | Query::KekRings(_)
         | Query::Destructions
         | Query::Shreds(_)
@@ -138,6 +139,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         }
         // A node that has a KMS answers it before it gets here.
         Query::Kek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
+        Query::Location => Err(Failure::new(FailureKind::Invalid, "the location is a setting of the node, not a row")),
         Query::KekRings(query) => super::destruction::rings(view, query).map(Reply::KekRings),
         Query::Destructions => super::destruction::destructions(view).map(Reply::Destructions),
         Query::Restores => super::import::restores(view).map(Reply::Restores),

@@ -74,6 +74,16 @@ async fn connect(domain: &Domain) -> Result<Client, Error> {
     crate::grants::connect(domain.settings.source.as_ref().ok_or_else(absent)?, Role::Backup).await
 }
 
+/// Refuses a repository that stands where the source's data may not go, and tells the source.
+async fn check_place(domain: &Domain, client: &Client) -> Result<(), Error> {
+    let judged = domain.section.check_place(Some(&client.location().await?));
+    if judged.is_err() {
+        // The error below says more than this one could.
+        let _ = client.report_backup(Some("its repository is outside the allowed places")).await;
+    }
+    judged
+}
+
 /// Opens the repository, or tells the source that there will be no backup.
 async fn open(domain: &Domain, client: &Client) -> Result<Repository, Error> {
     let opened = domain.repository().await;
@@ -107,6 +117,7 @@ async fn alone(domain: &Domain) -> Result<std::fs::File, Error> {
 pub async fn create(domain: &Domain, args: &CreateArgs) -> Result<Report, Error> {
     let _alone = alone(domain).await?;
     let client = connect(domain).await?;
+    check_place(domain, &client).await?;
     back_up(&client, &open(domain, &client).await?, PullOptions { is_full: args.full, bytes_per_s: args.rate }).await
 }
 
@@ -194,6 +205,7 @@ fn is_final(error: &Error) -> bool {
 async fn take_turn(domain: &Domain, args: &ScheduleArgs, repository: &mut Option<Repository>) -> Result<Report, Error> {
     let _alone = alone(domain).await?;
     let client = connect(domain).await?;
+    check_place(domain, &client).await?;
     let repository = match repository {
         Some(open) => open,
         None => repository.insert(open(domain, &client).await?),

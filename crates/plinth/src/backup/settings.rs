@@ -2,8 +2,9 @@
 
 use plinth_backup::repository::{Bucket, Folder, Target};
 use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::residency::LocationSection;
+use plinth_node::residency::{LocationSection, check_egress};
 use plinth_node::{clock, files};
+use plinth_protocol::archive::Location;
 use plinth_remote::Remote;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -119,6 +120,12 @@ impl Settings {
 }
 
 impl RepositorySection {
+    /// Refuses the repository if data of a cluster at `source` may not go to its place.
+    pub fn check_place(&self, source: Option<&Location>) -> Result<(), Error> {
+        let target = format!("the repository {}", self.name);
+        source.map_or(Ok(()), |source| check_egress(source, &target, self.place.as_deref()))
+    }
+
     fn check(&self, others: &[RepositorySection]) -> Result<(), String> {
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
         let rules = [

@@ -12,6 +12,10 @@ const DOMAIN: NodeId = NodeId(OPERATOR_NODE_MIN + 7);
 pub fn samples(samples: &mut Samples) {
     pages(samples);
     grants(samples);
+    let location = Location { place: Some("VN/hanoi".into()), is_restricted: true, allowed_places: vec!["VN".into()] };
+    samples.record([location.clone()]);
+    samples.choice([Query::Location]);
+    samples.choice([Reply::Location(location)]);
 }
 
 fn pages(samples: &mut Samples) {
