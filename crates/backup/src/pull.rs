@@ -217,8 +217,17 @@ impl Pull<'_> {
         let (map, latest) = (self.client.map(), end.complete_to());
         let (cluster, cluster_name, keks, unreadable) = (map.cluster, map.name.clone(), Vec::new(), Vec::new());
         let location = Some(self.client.location().await?);
-        let mut contents =
-            Contents { cluster, cluster_name, earliest, latest, groups, keks, unreadable, location, epoch: Some(map.epoch) };
+        let mut contents = Contents {
+            cluster,
+            cluster_name,
+            earliest,
+            latest,
+            groups,
+            keks,
+            unreadable,
+            location,
+            epoch: Some(map.epoch),
+        };
         self.finish(&mut copier, &mut contents, &end).await?;
         if let Some(last) = continued {
             self.incremental(last, &end).await?;
@@ -233,8 +242,12 @@ impl Pull<'_> {
             return Ok(None);
         }
         let location = Some(self.client.location().await?);
-        let mut contents =
-            Contents { latest: end.complete_to(), location, epoch: Some(self.client.map().epoch), ..parent.contents.clone() };
+        let mut contents = Contents {
+            latest: end.complete_to(),
+            location,
+            epoch: Some(self.client.map().epoch),
+            ..parent.contents.clone()
+        };
         self.finish(&mut copier, &mut contents, end).await?;
         copier.commit(contents).await.map(Some)
     }

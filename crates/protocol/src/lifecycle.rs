@@ -168,5 +168,7 @@ record! {
         4 => newer: u32,
         /// When it was judged, in milliseconds of the shard's time.
         5 => judged_ms: u64,
+        /// When it has arrived, if that was later than `modified`: the next version has been noncurrent since then.
+        6 -> arrived: Option<HybridTime>,
     }
 }

@@ -125,7 +125,8 @@ record! {
         /// Present if another version owns its bytes: then it has no body and no parts. A query for the object answers with
         /// the body, `upload` and `made` of that version.
         140 => link: Option<Box<crate::snapshot::Link>>,
-        /// Present if it came into its bucket after a snapshot, with a time from before that: only later snapshots show it.
+        /// When a replica has arrived; of another version, if it came after a snapshot with a time from before that. Only later
+        /// snapshots show it.
         141 => arrived: Option<HybridTime>,
     }
 }

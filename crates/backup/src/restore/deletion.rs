@@ -32,7 +32,7 @@ impl Fate {
             }
             // A row is written also when its tags change, or when it becomes current again.
             let is_new =
-                |row| rows::decode::<ObjectRow>(Family::Objects, row).is_ok_and(|it| it.modified >= entry.time);
+                |row| rows::decode::<ObjectRow>(Family::Objects, row).is_ok_and(|it| it.shown_from() >= entry.time);
             writes |= is_current && value.as_deref().is_some_and(is_new);
             deletes |= value.is_none();
         }

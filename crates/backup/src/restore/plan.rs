@@ -10,6 +10,7 @@ use crate::repository::{Manifest, Repository};
 use crate::restore_error::{RestoreError, Result, failed};
 use aws_lc_rs::digest::{SHA256, digest};
 use plinth_client::Client;
+use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::iam::{ACCOUNT_ROOT, AccountState, BucketAccess};
 use plinth_protocol::map::FEATURE_LEVEL_EIGHT;
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, RestoreRow};
@@ -199,6 +200,15 @@ impl Restore {
                 lost: OnceLock::new(),
             };
             self.look_at_target(&mut plan).await?;
+            if !plan.is_copy() && plan.source.documents.contains(&DocumentKind::Lifecycle) {
+                let text =
+                    "has lifecycle rules: unless they are changed, they expire what is old enough at their next run";
+                self.forecast.notes.push(format!("{} {text}", plan.name));
+            }
+            if plan.is_over {
+                let text = "has are not read: if their data is lost, restore with --as";
+                self.forecast.notes.push(format!("the versions that {} still {text}", plan.name));
+            }
             self.buckets.push(plan);
         }
         self.forecast.buckets = self.buckets.len() as u64;

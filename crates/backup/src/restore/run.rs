@@ -69,7 +69,8 @@ impl Restore {
             let map = target.map();
             self.repository.record_successor(map.cluster, &map.name, self.backup.id).await?;
         }
-        let began = self.target_time().await?;
+        // What clients have written since the first try stays.
+        let began = if self.forecast.resumes { record.began } else { self.target_time().await? };
         for account in &self.accounts {
             self.open_account(account).await?;
         }

@@ -50,6 +50,7 @@ async fn authorised(call: &Call<'_>, action: Action) -> S3Result<Replica> {
     // These may change a version that exists.
     for (time, action) in [
         (replica.changed.tags, Action::ReplicateTags),
+        (replica.changed.tags, Action::PutObjectTagging),
         (replica.changed.retention, Action::PutObjectRetention),
         (replica.changed.legal_hold, Action::PutObjectLegalHold),
     ] {

@@ -30,7 +30,7 @@ impl<'a> Judge<'a> {
     /// Takes the next version.
     pub fn handle_version(&mut self, entry: VersionEntry) {
         let VersionEntry { key, row, latest } = entry;
-        let modified = row.modified;
+        let (modified, arrived) = (row.modified, row.arrived);
         let (kept, newer) = match self.last.take().filter(|last| !latest && last.key == key) {
             Some(last) if self.is_due(&key, &row, &last) => {
                 // What earlier pages have judged is gone by the time that this one is committed.
@@ -54,7 +54,7 @@ impl<'a> Judge<'a> {
                 (modified, 0)
             }
         };
-        self.last = Some(JudgedVersion { key, modified, kept, newer, judged_ms: self.now_ms });
+        self.last = Some(JudgedVersion { key, modified, kept, newer, judged_ms: self.now_ms, arrived });
         self.has_last = true;
     }
 
@@ -70,7 +70,7 @@ impl<'a> Judge<'a> {
         let says_so = |rule: &LifecycleRule| {
             rule.noncurrent.is_some_and(|action| {
                 successor.newer >= action.newer.unwrap_or(0)
-                    && due_ms(successor.modified, action.days, self.day_ms) <= self.now_ms
+                    && due_ms(successor.arrived.unwrap_or(successor.modified), action.days, self.day_ms) <= self.now_ms
             }) && rule.filter.selects(key, row)
         };
         // The shard decides about locks. Asking here saves commits, and counts locked versions as staying.

@@ -42,6 +42,7 @@ impl Transfer<'_> {
 
     /// Writes it, or changes the version that it has there. Returns the id of that.
     pub(super) async fn as_plain_write(&self, stored: Option<String>) -> Result<String, Miss> {
+        let was_there = stored.is_some();
         if let Some(id) = stored
             && self.has_version(&id).await?
         {
@@ -66,7 +67,9 @@ impl Transfer<'_> {
         }
         let time = source.and_then(|source| source.split('.').next()?.parse().ok()).map(HybridTime);
         // Its writers choose that metadata, so it counts only as far as this key has such a version.
-        if (time > Some(self.replica.origin.time) || self.lane == Lane::Old) && self.is_overtaken(source).await? {
+        // One that was there may have expired behind a newer version or a delete marker.
+        let may_be_overtaken = time > Some(self.replica.origin.time) || self.lane == Lane::Old || was_there;
+        if may_be_overtaken && self.is_overtaken(source).await? {
             return Err(Miss::Refused(OVERTAKEN.into()));
         }
         let condition = match current.as_ref().and_then(|current| current.header("etag")) {
@@ -111,6 +114,8 @@ impl Transfer<'_> {
                 let is_current = current.is_some_and(|source| source.ends_with(&entry.row.version_id().to_string()));
                 let is_there = match copy.and_then(|copy| copy.stored.as_deref()) {
                     Some("") => true,
+                    // The destination may have expired a marker that hid nothing any more.
+                    Some(_) if entry.row.marker => true,
                     Some(id) => self.has_version(id).await?,
                     None => false,
                 };

@@ -139,7 +139,8 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         }
         // A node that has a KMS answers it before it gets here.
         Query::Kek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
-        Query::Location => Err(Failure::new(FailureKind::Invalid, "the location is a setting of the node, not a row")),
+        // The node answers it before it gets here.
+        Query::Location => Ok(Reply::Absent(RefusalKind::Invalid)),
         Query::KekRings(query) => super::destruction::rings(view, query).map(Reply::KekRings),
         Query::Destructions => super::destruction::destructions(view).map(Reply::Destructions),
         Query::Restores => super::import::restores(view).map(Reply::Restores),

@@ -205,7 +205,9 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns a new version as it is stored, if it has a time from before a snapshot, which must not show it.
     pub(super) fn arrival(&mut self, bucket: BucketId, row: &ObjectRow) -> Result<Option<ObjectRow>, StateError> {
-        let floor = self.after_snapshots(bucket)?;
+        // The sender of a replica chooses its time. It must not rewrite the past for a recovery or a lifecycle rule.
+        let is_replica = row.replicated.as_ref().is_some_and(|all| all.origin.is_some());
+        let floor = self.after_snapshots(bucket)?.max(if is_replica { self.now } else { HybridTime(0) });
         let arrived = Some(floor).filter(|floor| row.modified < *floor);
         Ok((arrived != row.arrived).then(|| ObjectRow { arrived, ..row.clone() }))
     }

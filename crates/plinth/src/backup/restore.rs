@@ -11,6 +11,7 @@ use plinth_backup::restore::{Forecast, Order, Progress, Restore, RestoreError, S
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::residency::LocationSection;
+use plinth_node::residency::check_egress;
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::{HybridTime, Role};
 use serde_json::json;
@@ -205,6 +206,10 @@ pub async fn run(domain: &Domain, args: &RestoreArgs) -> Result<Report, Error> {
     let scratch = work.scratch();
     let prepare = Restore::prepare(&repository, &target, &*scratch, args.order(), progress.clone());
     let restore = watched(prepare, || format!("checking the backup: {} versions", progress.checked.get())).await?;
+    if let Some(source) = &restore.backup.contents.location {
+        let cluster = format!("the cluster {}", target.map().name);
+        check_egress(source, &cluster, target.location().await?.place.as_deref())?;
+    }
     if !args.dry_run {
         restore.check_consent().map_err(restore_error)?;
         let line = || {

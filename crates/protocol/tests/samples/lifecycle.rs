@@ -41,7 +41,8 @@ fn rules(samples: &mut Samples) {
     samples.record([noncurrent]);
     samples.numbered(FilterForm::ALL);
     samples.choice([Expiration::Days(1), Expiration::Date(86_400_000), Expiration::Markers(false)]);
-    let version = JudgedVersion { key: "k".into(), modified: TIME, kept: TIME, newer: 1, judged_ms: 2 };
+    let version = JudgedVersion { key: "k".into(), modified: TIME, kept: TIME, newer: 1, judged_ms: 2, arrived: None };
+    samples.grown("level 8", JudgedVersion { arrived: Some(TIME), ..version.clone() });
     let place = LifecyclePlace {
         at_uploads: true,
         prefix: Some("p/".into()),

@@ -5,6 +5,7 @@ use crate::client::{ACCESS_KEY, Answer, Request, SECRET, Server, request};
 use plinth_jobs::replication::{Target, replicate};
 use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::replication::BucketGrants;
+use plinth_protocol::versions::VersionsQuery;
 use plinth_remote::{Remote, Settings};
 use serde_json::json;
 use std::sync::Arc;
@@ -81,12 +82,28 @@ async fn a_replica_needs_the_actions_of_replication() {
         (replica("PUT", "/copy/k", "").body("v"), "s3:ReplicateObject"),
         (replica("POST", "/copy/other?uploads", ""), "s3:ReplicateObject"),
         (replica("PUT", "/copy/k?plinth-replica", "7").header("x-amz-tagging", "a=b"), "s3:ReplicateTags"),
+        (replica("PUT", "/copy/k?plinth-replica", "8").header("x-amz-tagging", "a=b"), "s3:PutObjectTagging"),
         (replica("DELETE", "/copy/k", ""), "s3:ReplicateDelete"),
     ] {
         server.set_user("account-1", "u", json!([{"Effect": "Allow", "NotAction": action, "Resource": "*"}])).await;
         server.send_as(&user, ask.clone()).await.expect_error(403, "AccessDenied");
         assert!(server.send(ask).await.status < 300, "{action}");
     }
+    let bucket = server.client.bucket_now(&server.own("copy")).await.unwrap().unwrap().bucket;
+    let (prefix, limit) = ("k".into(), 10);
+    let query = VersionsQuery {
+        bucket,
+        prefix,
+        delimiter: None,
+        after: None,
+        after_version: None,
+        after_modified: None,
+        limit,
+    };
+    let rows = server.client.versions(query).await.unwrap().entries;
+    assert!(
+        rows.len() == 2 && rows.iter().all(|it| it.row.shown_from().millis() > it.row.modified.millis() + 86_000_000)
+    );
     let head = server.send(request("HEAD", &format!("/copy/k?versionId={VERSION}"))).await.expect_status(200);
     assert_eq!(
         (head.header("x-amz-replication-status"), head.header("x-amz-tagging-count")),

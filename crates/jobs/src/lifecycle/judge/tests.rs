@@ -144,3 +144,32 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_version_is_noncurrent_from_the_arrival_of_its_successor_whatever_time_that_claims() {
+    let filter = LifecycleFilter {
+        form: FilterForm::And,
+        prefix: None,
+        tags: Vec::new(),
+        larger_than: None,
+        smaller_than: None,
+    };
+    let noncurrent = Some(NoncurrentExpiration { days: 3, newer: None });
+    let rule =
+        LifecycleRule { id: String::new(), enabled: true, filter, expiration: None, noncurrent, abort_days: None };
+    let lifecycle = Lifecycle { rules: vec![rule], minimum_varies: false };
+    let expired = |today: u64| {
+        let mut judge = Judge::new(&lifecycle, today * DAY, DAY, None);
+        for (time_ms, arrived) in [(2, Some(HybridTime::from_millis(50 * DAY))), (1, None)] {
+            let row =
+                ObjectRow::new(1, Etag { md5: [0; 16], parts: None }, HybridTime::from_millis(time_ms), RequestId(0));
+            judge.handle_version(VersionEntry {
+                key: "k".into(),
+                row: ObjectRow { arrived, ..row },
+                latest: time_ms == 2,
+            });
+        }
+        judge.finish().1.len()
+    };
+    assert_eq!((expired(52), expired(55)), (0, 1));
+}
