@@ -73,7 +73,7 @@ class TestPage:
         follow(["plinth backup create"], old, tmp_path)
         old.kill_all()
         new = started(new_cluster(single=True), "VN/saigon")
-        follow(page.pop("Lose a site"), new, tmp_path)
+        follow(page.pop("Lose a location"), new, tmp_path)
         s3 = wire.S3(new.endpoint, old.access_key, old.secret_key)
         assert {key: s3.get("photos", key) for key in s3.keys("photos")} == objects
         assert not page, "sections whose commands have not run"

@@ -29,8 +29,11 @@ struct Tally {
     objects: Count,
     bytes: Count,
     /// The lost ones, and the reasons of the first few.
-    lost: Mutex<(BTreeSet<(String, HybridTime)>, Vec<String>)>,
+    lost: Mutex<(LostVersions, Vec<String>)>,
 }
+
+/// Versions by key and time.
+type LostVersions = BTreeSet<(String, HybridTime)>;
 
 impl Source {
     async fn check_version(&self, version: &Version, reads: bool) -> Result<()> {

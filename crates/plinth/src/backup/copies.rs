@@ -46,7 +46,9 @@ pub(super) async fn copy(domain: &Domain, args: &CopyArgs) -> Result<Report, Err
     let (from, to) = (domain.repository().await?, domain.open(section).await?);
     let state = from.state().await.map_err(repository_error)?;
     let backups = if args.all { &state.backups } else { std::slice::from_ref(chosen(&state, args.id)?) };
-    backups.iter().try_for_each(|backup| section.check_place(backup.contents.location.as_ref()))?;
+    for backup in backups {
+        section.check_place(from.backup(backup.id).await.map_err(repository_error)?.contents.location.as_ref())?;
+    }
     let (mut rows, mut items) = (Vec::new(), Vec::new());
     // The newest first: it matters most if the rest fails.
     for backup in backups.iter().rev() {
