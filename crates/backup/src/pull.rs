@@ -7,12 +7,13 @@
 //!
 //! The stripes and KEKs that a row names are copied as the row passes by. Until the confirmation the cluster keeps the archive and
 //! all that was deleted, so any step may be the last one. `start` decides between the two, `cuts` where rows are cut into blobs,
-//! and `copier` moves the bytes.
+//! `times` which of the source's times are believed, and `copier` moves the bytes.
 
 mod copier;
 mod cuts;
 mod outcome;
 mod start;
+mod times;
 
 pub use outcome::{Progress, PullError, Pulled};
 
@@ -172,7 +173,9 @@ impl Pull<'_> {
             Outcome::Marked(mark) => Ok(mark),
             _ => Err(unexpected("MarkArchive")),
         };
-        Ok(Marks(try_join_all(self.groups.iter().copied().map(mark)).await?))
+        let marks = try_join_all(self.groups.iter().copied().map(mark)).await?;
+        marks.iter().try_for_each(|mark| times::check_mark(mark.time, self.repository.now_ms()))?;
+        Ok(Marks(marks))
     }
 
     /// Returns marks up to which the archive is complete beyond this time.
@@ -204,7 +207,10 @@ impl Pull<'_> {
     /// Copies all rows. A backup that the archive continues is extended too, so that no second lies between the two.
     async fn full(&self, continued: Option<&Manifest>) -> Result<Manifest, PullError> {
         let begin = if continued.is_some() { ArchiveCommand::MarkArchive } else { ArchiveCommand::FollowArchive };
+        let began_ms = self.repository.now_ms();
         let begin = self.marks(begin).await?;
+        // An honest cluster with a wrong clock hears of it before all is copied.
+        times::check_earliest(begin.all_passed(), began_ms)?;
         let mut copier = self.copier(None).await?;
         let mut groups = Vec::new();
         for (&group, mark) in self.groups.iter().zip(&begin.0) {
@@ -213,6 +219,7 @@ impl Pull<'_> {
             groups.push(of);
         }
         let earliest = self.marks(ArchiveCommand::MarkArchive).await?.all_passed();
+        times::check_earliest(earliest, began_ms)?;
         let end = self.marks_after(earliest).await?;
         let (map, latest) = (self.client.map(), end.complete_to());
         let (cluster, cluster_name, keks, unreadable) = (map.cluster, map.name.clone(), Vec::new(), Vec::new());
@@ -320,6 +327,7 @@ impl Pull<'_> {
                 if entry.number != of.next_entry || entry.number >= to {
                     return Err(unexpected("Archive, with a gap"));
                 }
+                times::check_entry(entry.time, copier.sealed)?;
                 for change in &entry.changes {
                     copier.copy_named(change).await?;
                     bytes += row_bytes(change);

@@ -3,7 +3,7 @@
 //! Each group takes all entries up to the same hybrid time. So each key has a prefix of its history, and what a client has
 //! done after it saw something is never there without that. The rows are read by the queries of the metadata itself.
 
-use crate::contents::{BlobId, Changes, GroupContents, Rows};
+use crate::contents::{BlobId, Changes, Contents, GroupContents, Rows};
 use crate::repository::{Manifest, Reader};
 use crate::restore_error::{RestoreError, Result, damaged, failed};
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
@@ -17,6 +17,7 @@ use plinth_protocol::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM, GroupId, HybridTime};
 use plinth_remote::date_text;
+use std::collections::BTreeSet;
 
 /// Blobs of rows or changes that are fetched ahead.
 const BLOBS_AHEAD: usize = 8;
@@ -40,14 +41,32 @@ impl Keys {
     }
 }
 
-/// Returns the newest backup that can restore a time, and that time; without one, the latest time of all.
+/// Returns whether a backup has the rows and all changes of another.
+fn extends(later: &Contents, first: &Contents) -> bool {
+    let goes_on = |(later, first): (&GroupContents, &GroupContents)| {
+        (later.group, &later.rows) == (first.group, &first.rows) && later.changes.starts_with(&first.changes)
+    };
+    (later.earliest, later.groups.len()) == (first.earliest, first.groups.len())
+        && later.groups.iter().zip(&first.groups).all(goes_on)
+}
+
+/// Returns the oldest backup that can restore a time, and that time; without one, the latest time of all.
+///
+/// `backups` are oldest first. The source may have become hostile since, so a later one is taken only if it extends that one,
+/// and has stripes that it lacks.
 ///
 /// Fails with `NotFound`, which names the times that can be restored.
 pub fn choose(backups: &[Manifest], at: Option<HybridTime>) -> Result<(&Manifest, HybridTime)> {
     let latest = backups.iter().map(|backup| backup.contents.latest).max();
     let latest = latest.ok_or_else(|| failed(FailureKind::NotFound, "the repository has no backup"))?;
     let at = at.unwrap_or(latest);
-    let found = backups.iter().rfind(|backup| (backup.contents.earliest..=backup.contents.latest).contains(&at));
+    let covering = backups.iter().filter(|backup| (backup.contents.earliest..=backup.contents.latest).contains(&at));
+    let found = covering.clone().next().and_then(|first| {
+        let lost: BTreeSet<_> = first.contents.unreadable.iter().collect();
+        let still_lost = |backup: &&Manifest| backup.contents.unreadable.iter().filter(|id| lost.contains(id)).count();
+        // Of equals, this takes the first.
+        covering.filter(|backup| extends(&backup.contents, &first.contents)).min_by_key(still_lost)
+    });
     found.map(|backup| (backup, at)).ok_or_else(|| {
         let all = windows(backups.iter().map(|backup| (backup.contents.earliest, backup.contents.latest)).collect());
         let text =

@@ -84,4 +84,5 @@ pub use read::ObjectReader;
 pub use reseal::Resealing;
 pub use sealing::{CustomerKey, DataKey, Kek, Protection};
 pub use share::Tenant;
+pub use snapshots::for_root_alone;
 pub use write::{ObjectWriter, Storing};

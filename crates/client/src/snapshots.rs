@@ -25,11 +25,11 @@ const META_TIMEOUT: Duration = Duration::from_secs(30);
 /// A decided answer: what was asked for, or why not.
 type Decided<T> = Result<Result<T, Refusal>, Failure>;
 
-/// Returns the settings that a snapshot or clone begins with: only its account's root may use it.
+/// Returns the settings that a snapshot, clone or restored copy begins with: only its account's root may use it.
 ///
 /// Denials that protect the source name the source. Whoever may read all buckets but that one must not get at its data under
 /// another name, until the owner has decided so.
-fn for_root_alone(bucket: BucketId, name: &str, owner: &str) -> BucketAccess {
+pub fn for_root_alone(bucket: BucketId, name: &str, owner: &str) -> BucketAccess {
     let root = plinth_iam::arn::root(&account_id(owner));
     let document = format!(
         r#"{{"Version":"2012-10-17","Statement":[{{"Sid":"OnlyRoot","Effect":"Deny","Principal":"*","Action":"s3:*","Resource":["arn:aws:s3:::{name}","arn:aws:s3:::{name}/*"],"Condition":{{"StringNotEquals":{{"aws:PrincipalArn":"{root}"}}}}}}]}}"#

@@ -33,6 +33,8 @@ pub struct BackupArgs {
 enum BackupCommand {
     /// At the cluster, as its operator: makes the credential of a backup domain, which READS ALL DATA, or of a restore.
     ///
+    /// Either also reads the secrets of all access keys, so its thief can act as any account.
+    ///
     /// Example: plinth backup grant vault --dir vault-grant
     Grant(grants::GrantArgs),
     /// At the cluster, as its operator: ends a grant, and revokes its certificates.

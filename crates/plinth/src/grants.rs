@@ -111,7 +111,8 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
             format!("{name} may READ, WRITE AND DELETE ALL DATA. After the restore: plinth backup revoke {name}\n")
         }
         _ => format!(
-            "{name} may READ ALL DATA, and the keys that open it.\nIt must begin anew after {} s without a backup, or when {} \
+            "{name} may READ ALL DATA, and the secrets of all access keys: its thief can act as any account.\n\
+             It must begin anew after {} s without a backup, or when {} \
              of deleted data or {} of the archive wait for it in one group.\n",
             limits.hold_ms / 1000,
             bytes_text(limits.hold_bytes),
@@ -151,8 +152,11 @@ async fn end(operator: &Operator, name: &str) -> Result<Report, Error> {
     if list.certificates.is_empty() && grants.rows.iter().all(|row| row.grant.domain != domain) {
         return Err(Error::new(ErrorCode::NotFound, format!("there is no grant {name}; see plinth status")));
     }
-    let text =
-        format!("{name} is revoked: nodes refuse it within seconds. What it has copied, keys included, stays with it.");
+    let text = format!(
+        "{name} is revoked: nodes refuse it within seconds. What it has copied, keys included, stays with it.\n\
+         If the grant was stolen, its thief can still sign as any account: run plinth kms rekey-secrets, replace all access \
+         keys, and revoke all session keys. See docs/operations/security.md."
+    );
     Ok(Report::done("BackupGrant", json!({"name": name, "revoked": true}), text))
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use objects::{PATIENCE, bucket, commit, content, deadline};
 use plinth_backup::contents::{BlobId, Changes, KekName, Rows};
 use plinth_backup::pull::{PullError, PullOptions, Pulled, pull};
-use plinth_backup::repository::{Manifest, Memory, Repository, RepositoryError};
+use plinth_backup::repository::{KekOwner, Manifest, Memory, Options, Repository, RepositoryError};
 use plinth_client::{Client, Storing};
 use plinth_iam::kms::SecretKey;
 use plinth_meta::state::{Family, keys, rows};
@@ -271,6 +271,35 @@ async fn domain_that_falls_behind_is_dropped_and_begins_anew() {
         pulled.why_full
     );
     assert!(test.newest(&pulled).await["a"] == content(1, 20_000) && warnings().await.is_empty());
+    test.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kek_whose_name_was_claimed_fails_the_backup() {
+    let test = Test::start(GrantLimits::default()).await;
+    test.pull().await;
+    let bucket = bucket(&test.gateway).await;
+    let (name, writer) = (KekName { scope: KekScope::Bucket(bucket), number: 1 }, test.repository.writer(None).await);
+    writer.unwrap().put_kek(name, &KekOwner::default(), &SecretKey::draw()).await.unwrap();
+    objects::put(&test.gateway, bucket, "k", &content(1, 10)).await;
+    for options in [PullOptions::default(), FULL] {
+        let error = pull(&test.domain, &test.repository, options).await.unwrap_err();
+        assert!(error.to_string().contains("holds another key"), "{error}");
+    }
+    test.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_whose_time_is_far_from_the_clock_of_the_domain_is_refused() {
+    let test = Test::start(GrantLimits::default()).await;
+    for (shift_ms, side) in [(-3_600_000, "ahead of"), (3_600_000, "behind")] {
+        let clock = Arc::new(move || plinth_node::clock::wall_clock_ms().saturating_add_signed(shift_ms));
+        let (target, options) = (Arc::new(Memory::default()), Options { clock, ..Options::default() });
+        let repository = Repository::create_with(target, &SecretKey::draw(), options).await.unwrap();
+        let error = pull(&test.domain, &repository, FULL).await.unwrap_err();
+        assert!(error.to_string().contains(side), "{error}");
+        assert_eq!(repository.backups().await.unwrap(), []);
+    }
     test.stop().await;
 }
 

@@ -16,7 +16,7 @@ use plinth_protocol::meta::AccessKeyRow;
 use plinth_protocol::object::{ObjectBody, PartRow};
 use plinth_protocol::secrets::split_version;
 use plinth_protocol::stripe::StripeRef;
-use plinth_protocol::{Failure, FailureKind, StripeId};
+use plinth_protocol::{Failure, FailureKind, HybridTime, StripeId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -119,12 +119,16 @@ async fn read(client: Client, stripe: StripeRef) -> Result<Option<Bytes>, Failur
 pub(super) struct Copier<'a> {
     client: &'a Client,
     pub(super) writer: Writer,
+    /// The end of the backup that this one extends.
+    pub(super) sealed: Option<HybridTime>,
     progress: &'a watch::Sender<Progress>,
     /// Each with what it counts as.
     reads: JoinSet<(StripeId, u64, Result<Option<Bytes>, Failure>)>,
     under_way: BTreeSet<StripeId>,
     bytes_under_way: u64,
     keks: BTreeSet<KekName>,
+    /// The KEKs that this run has asked the cluster for.
+    fetched: BTreeSet<KekName>,
     unreadable: BTreeSet<StripeId>,
     bytes_per_s: Option<u64>,
     /// When the rate limit has paid for all that was read.
@@ -143,6 +147,8 @@ impl<'a> Copier<'a> {
         Copier {
             client,
             writer,
+            sealed: parent.map(|parent| parent.contents.latest),
+            fetched: BTreeSet::new(),
             progress,
             reads: JoinSet::new(),
             under_way: BTreeSet::new(),
@@ -182,20 +188,27 @@ impl<'a> Copier<'a> {
         self.paid += Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
     }
 
+    /// Fetches a KEK even if the repository has one of its name, and fails if they differ: the source may have been hostile
+    /// once, and have claimed the name in advance.
     async fn copy_kek(&mut self, name: KekName, owner: &KekOwner) -> Result<(), PullError> {
         let deadline = Instant::now() + RETRY_TIME_MAX;
-        while !self.writer.has_kek(name) {
+        while !self.fetched.contains(&name) && !self.writer.has_forgotten(name) {
             match self.client.kek(name.scope, Some(name.number)).await {
-                Ok(kek) => self.writer.put_kek(name, owner, &kek.key).await?,
+                Ok(kek) => {
+                    self.writer.put_kek(name, owner, &kek.key).await?;
+                    self.fetched.insert(name);
+                }
                 // It was destroyed after its row was written.
-                Err(failure) if failure.text == KEK_DESTROYED || failure.kind == FailureKind::NotFound => return Ok(()),
+                Err(failure) if failure.text == KEK_DESTROYED || failure.kind == FailureKind::NotFound => break,
                 Err(failure) if failure.kind == FailureKind::Denied || Instant::now() >= deadline => {
                     return Err(failure.into());
                 }
                 Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
             }
         }
-        self.keks.insert(name);
+        if self.writer.has_kek(name) {
+            self.keks.insert(name);
+        }
         Ok(())
     }
 

@@ -205,7 +205,7 @@ impl Repository {
         &*self.0.target
     }
 
-    pub(super) fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         (self.0.options.clock)()
     }
 

@@ -193,6 +193,36 @@ async fn a_second_backup_writes_only_what_is_new() {
 }
 
 #[tokio::test]
+async fn a_bucket_keeps_the_owner_that_its_first_kek_had() {
+    let repository = World::new(None).await.open().await;
+    repository.writer(None).await.unwrap().put_kek(KEK, &owner(), &key(100)).await.unwrap();
+    let forged = KekOwner { account: "leaving".into(), bucket: "junk".into() };
+    for number in [9, 0] {
+        let writer = repository.writer(None).await.unwrap();
+        writer.put_kek(KekName { number, ..KEK }, &forged, &key(101)).await.unwrap();
+        assert_eq!(repository.kek_owners().await.unwrap(), [(BucketId(7), owner())].into());
+    }
+}
+
+#[tokio::test]
+async fn a_later_backup_does_not_shadow_an_earlier_one() {
+    let repository = World::new(None).await.open().await;
+    let mut backups = Vec::new();
+    // A backup that lacks a stripe, two that extend it and have the stripe, and a forged one between them.
+    for (page, latest, lacks) in [(1, 10, true), (2, 50, false), (1, 20, false), (1, 30, false)] {
+        let writer = repository.writer(None).await.unwrap();
+        writer.put_kek(KEK, &owner(), &key(100)).await.unwrap();
+        let contents = contents(latest, writer.put_content(rows(page)).await.unwrap());
+        let unreadable = lacks.then_some(StripeId(1)).into_iter().collect();
+        backups.push(writer.commit(Contents { unreadable, ..contents }).await.unwrap());
+    }
+    assert_eq!(repository.backups().await.unwrap(), backups, "in the order of their making, whatever they claim");
+    let chosen = |backups: &[Manifest]| crate::replay::choose(backups, Some(HybridTime(5))).unwrap().0.id;
+    assert_eq!(chosen(&backups[..2]), backups[0].id);
+    assert_eq!(chosen(&backups), backups[2].id);
+}
+
+#[tokio::test]
 async fn a_commit_that_lacks_rows_or_a_kek_is_refused() {
     let repository = World::new(None).await.open().await;
     let writer = repository.writer(None).await.unwrap();

@@ -41,6 +41,8 @@ struct Work {
     /// The blobs of the backup.
     wanted: HashSet<BlobKey>,
     keks: BTreeMap<KekName, SecretKey>,
+    /// The owner that each scope was first stored with.
+    owners: BTreeMap<KekScope, KekOwner>,
     open: OpenPack,
     /// The budget that the open pack holds.
     permit: Option<OwnedSemaphorePermit>,
@@ -87,8 +89,12 @@ impl Repository {
 
     pub(super) async fn writer_for(&self, state: &State, parent: Option<BackupId>) -> Result<Writer> {
         let found = Table::new(self.usable_packs(state).await?, None);
-        let keks = self.keks().await?.into_iter().map(|(name, kek)| (name, kek.key)).collect();
-        let (budget, work) = (Arc::new(Semaphore::new(BUDGET_BYTES)), Mutex::new(Work { keks, ..Work::default() }));
+        let mut work = Work::default();
+        for (name, kek) in self.keks().await? {
+            work.keks.insert(name, kek.key);
+            work.owners.entry(name.scope).or_insert(kek.owner);
+        }
+        let (budget, work) = (Arc::new(Semaphore::new(BUDGET_BYTES)), Mutex::new(work));
         Ok(Writer { repository: self.clone(), parent, found, forgotten: state.forgotten.clone(), budget, work })
     }
 
@@ -212,20 +218,31 @@ impl Writer {
         });
     }
 
+    /// Returns whether the repository has destroyed all versions of this KEK, and takes none.
+    pub fn has_forgotten(&self, name: KekName) -> bool {
+        self.forgotten.contains(&name.scope)
+    }
+
     /// Returns whether a KEK version need not be put: the repository has it, or has destroyed it.
     pub fn has_kek(&self, name: KekName) -> bool {
         self.forgotten.contains(&name.scope) || held(&self.work).keks.contains_key(&name)
     }
 
     /// Stores a KEK version, unless it is there or has been destroyed. Another key under a known name is refused.
+    ///
+    /// A scope keeps its first owner: by naming another, a hostile source could aim `forget` at it.
     pub async fn put_kek(&self, name: KekName, owner: &KekOwner, key: &SecretKey) -> Result<()> {
         let is_same = held(&self.work).keks.get(&name).map(|known| known.expose() == key.expose());
         match is_same {
             _ if self.forgotten.contains(&name.scope) => Ok(()),
             Some(true) => Ok(()),
-            Some(false) => Err(RepositoryError::Conflict(format!("{}* holds another key", prefix_of(name)))),
+            Some(false) => Err(RepositoryError::Conflict(format!(
+                "{}* holds another key than the cluster has now: one of them is forged. Back up into a new repository",
+                prefix_of(name)
+            ))),
             None => {
-                self.repository.write_kek(name, owner, key).await?;
+                let owner = held(&self.work).owners.entry(name.scope).or_insert_with(|| owner.clone()).clone();
+                self.repository.write_kek(name, &owner, key).await?;
                 held(&self.work).keks.insert(name, key.clone());
                 Ok(())
             }

@@ -5,6 +5,7 @@ use super::plan::bucket_ids;
 use super::prepared::{BucketPlan, Restore};
 use super::target::{accepted, unexpected};
 use crate::restore_error::{Result, failed};
+use plinth_client::for_root_alone;
 use plinth_protocol::FailureKind;
 use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, DocumentsQuery, Versioning};
 use plinth_protocol::encryption::KekScope;
@@ -65,7 +66,10 @@ impl Restore {
                 owner: plan.owner.clone(),
                 location: plan.source.location.clone(),
                 numbered: true,
-                access: plan.access.clone().filter(|_| !plan.is_copy()),
+                access: match plan.is_copy() {
+                    true => Some(for_root_alone(bucket, &plan.name, &plan.owner)),
+                    false => plan.access.clone(),
+                },
                 changes: changes.clone(),
             };
             match self.target.create_bucket_as(create).await? {

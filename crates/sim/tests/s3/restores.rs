@@ -384,6 +384,7 @@ async fn what_was_deleted_comes_back_without_a_time_being_named() {
             .unwrap();
         assert_eq!(s3.current(copy).await, current.clone().into_iter().take(keys).collect());
         s3.over_tls(request("GET", &format!("/{copy}?lifecycle"))).await.expect_status(404);
+        assert!(s3.done(request("GET", &format!("/{copy}?policy"))).await.text().contains("OnlyRoot"));
     }
     let of_another = |method| Request { access_key: crate::client::OTHER_KEY.into(), ..request(method, "/history") };
     s3.done(of_another("PUT")).await;

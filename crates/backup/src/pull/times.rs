@@ -1,0 +1,59 @@
+//! Which of the source's times are believed. The source may be hostile, so the domain's own clock judges them.
+
+use plinth_protocol::{Failure, FailureKind, HybridTime};
+use plinth_remote::date_text;
+
+/// How far the source's time may be from the domain's clock: as far as that of a signed S3 request.
+const SKEW_MAX_MS: u64 = 15 * 60_000;
+
+fn skewed(time: HybridTime, side: &str) -> Failure {
+    let (time, minutes) = (date_text(time.millis()), SKEW_MAX_MS / 60_000);
+    let text = format!(
+        "the cluster's time, {time}, is more than {minutes} minutes {side} the backup domain's clock: check the clocks of both"
+    );
+    Failure::new(FailureKind::Conflict, text)
+}
+
+/// Refuses a mark of the future. It would be the repository's latest time until that has come.
+pub(super) fn check_mark(mark: HybridTime, now_ms: u64) -> Result<(), Failure> {
+    if mark.millis() > now_ms.saturating_add(SKEW_MAX_MS) { Err(skewed(mark, "ahead of")) } else { Ok(()) }
+}
+
+/// Refuses a full backup that claims to restore a time before its run began.
+pub(super) fn check_earliest(earliest: HybridTime, began_ms: u64) -> Result<(), Failure> {
+    if earliest.millis() < began_ms.saturating_sub(SKEW_MAX_MS) { Err(skewed(earliest, "behind")) } else { Ok(()) }
+}
+
+/// Refuses a change that is dated into the backup that is being extended: that one was complete up to `sealed`.
+pub(super) fn check_entry(entry: HybridTime, sealed: Option<HybridTime>) -> Result<(), Failure> {
+    let text = "the cluster has sent a change of a time that is backed up already: it may be in hostile hands";
+    if Some(entry) <= sealed { Err(Failure::new(FailureKind::Conflict, text)) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+
+    #[test]
+    fn a_mark_of_the_future_is_refused() {
+        let check = |ms| check_mark(HybridTime::from_millis(ms), NOW_MS);
+        assert!(check(1).is_ok() && check(NOW_MS + SKEW_MAX_MS).is_ok());
+        assert!(check(NOW_MS + SKEW_MAX_MS + 1).unwrap_err().text.contains("ahead of"));
+        assert!(check_mark(HybridTime(u64::MAX), NOW_MS).is_err());
+    }
+
+    #[test]
+    fn a_full_backup_of_the_past_is_refused() {
+        let check = |ms| check_earliest(HybridTime::from_millis(ms), NOW_MS);
+        assert!(check(NOW_MS - SKEW_MAX_MS).is_ok() && check(2 * NOW_MS).is_ok());
+        assert!(check(NOW_MS - SKEW_MAX_MS - 1).unwrap_err().text.contains("behind"));
+    }
+
+    #[test]
+    fn a_change_within_the_last_backup_is_refused() {
+        let check = |entry, sealed: Option<u64>| check_entry(HybridTime(entry), sealed.map(HybridTime)).is_ok();
+        assert_eq!([check(0, None), check(11, Some(10)), check(10, Some(10))], [true, true, false]);
+    }
+}
