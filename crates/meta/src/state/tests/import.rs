@@ -2,7 +2,7 @@
 
 use super::system::founding;
 use super::uploads::{UPLOAD, part};
-use super::versions::{Shard, all_versions, delete_version, limit, put_version, ruled_by, with_versioning};
+use super::versions::{Shard, advance, all_versions, delete_version, limit, put_version, ruled_by, with_versioning};
 use super::*;
 use plinth_protocol::bucket::{BucketRules, Versioning};
 use plinth_protocol::lock::{LegalHold, LockRule, ObjectLock};
@@ -32,6 +32,12 @@ fn import(shard: &mut Shard, versions: &[ImportedVersion]) -> Vec<Imported> {
     results
 }
 
+/// Returns the stripes that are queued for deletion. They are shown only once the safe point has passed them.
+fn doomed(shard: &mut Shard) -> Vec<StripeId> {
+    advance(shard, 120_000);
+    shard.doomed()
+}
+
 fn rows(shard: &Shard) -> Vec<ObjectRow> {
     all_versions(shard, 100).into_iter().map(|entry| entry.row).collect()
 }
@@ -50,14 +56,15 @@ fn versions_take_their_places_in_whatever_order_and_however_often_they_come() {
             assert!(import(&mut shard, some).iter().all(|result| *result == Imported::Written));
         }
         assert!(import(&mut shard, &versions).iter().all(|result| *result == Imported::Unneeded));
-        assert_eq!((rows(&shard), shard.doomed()), (wanted.clone(), Vec::new()));
+        assert_eq!((rows(&shard), doomed(&mut shard)), (wanted.clone(), Vec::new()));
         // They are ordinary versions: each can be deleted, and leaves its stripe.
         for (at, row) in wanted.iter().enumerate() {
-            assert_eq!(shard.object("k").map(|view| view.row), Some(row.clone()).filter(|row| !row.marker));
+            assert_eq!(shard.rows(Family::Objects), usize::from(!row.marker));
+            assert!(row.marker || shard.object("k").is_some_and(|view| view.row == *row));
             shard.run(ObjectCommand::DeleteObject(delete_version("k", row.version_id())).into());
             assert_eq!(rows(&shard), wanted[at + 1..]);
         }
-        assert_eq!(shard.doomed().len(), 4);
+        assert_eq!(doomed(&mut shard).len(), 4);
         assert_eq!(shard.run(BucketCommand::CloseBucket(BUCKET).into()), Outcome::Done);
     }
 }
@@ -70,13 +77,13 @@ fn over_a_bucket_with_versions_nothing_is_destroyed() {
         let living = object_row(shard.run(ObjectCommand::PutObject(put_version("k", 100)).into()));
         let late = ImportedVersion { over: Some(living.modified), ..version(1) };
         assert_eq!(import(&mut shard, &[late]), [Imported::Unneeded], "it was written after the restore began");
-        assert_eq!(shard.doomed(), [stripe(1, 1).stripe]);
+        assert_eq!(doomed(&mut shard), [stripe(1, 1).stripe]);
         let over = |number| ImportedVersion { over: ANY_TIME, ..version(number) };
         assert_eq!(import(&mut shard, &[unnamed(over(3)), over(2)]), [Imported::Unfit, Imported::Written]);
         assert_eq!(import(&mut shard, &[over(2), over(3), over(6)])[..2], [Imported::Unneeded, Imported::Written]);
         let all = rows(&shard);
         assert_eq!((all.len(), all[0].marker, all[1].version, &all[2]), (3, true, Some(VersionId(2)), &living));
-        assert_eq!(shard.doomed().len(), 1);
+        assert_eq!(doomed(&mut shard).len(), 1);
     }
 }
 
@@ -92,7 +99,7 @@ fn without_versions_an_object_is_replaced_only_by_order() {
     assert_eq!(import(&mut shard, &[over(5)]), [Imported::Written]);
     assert_eq!(rows(&shard), [over(5).row]);
     assert_eq!(import(&mut shard, &[over(6)]), [Imported::Written]);
-    assert_eq!((rows(&shard), shard.doomed().len()), (Vec::new(), 5));
+    assert_eq!((rows(&shard), doomed(&mut shard).len()), (Vec::new(), 5));
 }
 
 #[test]
