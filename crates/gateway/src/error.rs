@@ -365,6 +365,10 @@ const NOT_READY: &str = "The bucket is a snapshot or a clone that is not complet
 const NO_LOCK: &str = "Bucket is missing Object Lock Configuration";
 const RETENTION_OVER: &str = "The retain until date must be in the future!";
 
+fn to_retry(error: S3Error) -> S3Error {
+    error.header(header::RETRY_AFTER, retry_after(None))
+}
+
 impl From<Refusal> for S3Error {
     /// Spells a decided refusal of the namespace.
     fn from(refusal: Refusal) -> Self {
@@ -395,19 +399,17 @@ impl From<Refusal> for S3Error {
             RefusalKind::SourceChanged => Code::ConditionalRequestConflict,
             RefusalKind::TooManyBuckets => Code::TooManyBuckets,
             RefusalKind::NoSuchAccount => Code::AccessDenied,
-            RefusalKind::LimitExceeded => Code::InvalidRequest,
             RefusalKind::BucketNotEmpty => Code::BucketNotEmpty,
             RefusalKind::BucketExists | RefusalKind::AlreadyExists => Code::BucketAlreadyExists,
             RefusalKind::BucketOwnedByYou => Code::BucketAlreadyOwnedByYou,
             RefusalKind::InvalidPart => Code::InvalidPart,
             RefusalKind::InvalidPartOrder => Code::InvalidPartOrder,
             RefusalKind::PartTooSmall => Code::EntityTooSmall,
-            RefusalKind::SizeMismatch | RefusalKind::InvalidChecksum => Code::InvalidRequest,
-            RefusalKind::QuotaExceeded => return S3Error::new(Code::QuotaExceeded, refusal.text),
-            RefusalKind::QueueFull => {
-                return S3Error::new(Code::ServiceUnavailable, refusal.text)
-                    .header(header::RETRY_AFTER, retry_after(None));
+            RefusalKind::LimitExceeded | RefusalKind::SizeMismatch | RefusalKind::InvalidChecksum => {
+                Code::InvalidRequest
             }
+            RefusalKind::QuotaExceeded => return S3Error::new(Code::QuotaExceeded, refusal.text),
+            RefusalKind::QueueFull => return to_retry(S3Error::new(Code::ServiceUnavailable, refusal.text)),
             RefusalKind::BadDigest => Code::BadDigest,
             RefusalKind::TokenMismatch => Code::IdempotencyParameterMismatch,
             RefusalKind::ObjectTooLarge => Code::EntityTooLarge,
@@ -416,8 +418,8 @@ impl From<Refusal> for S3Error {
             | RefusalKind::StaleAttempt
             | RefusalKind::Expired
             | RefusalKind::IssuedInFuture => {
-                let error = S3Error::from(Code::ServiceUnavailable).header(header::RETRY_AFTER, retry_after(None));
-                return error.because(format!("{:?}: {}", refusal.kind, refusal.text));
+                return to_retry(Code::ServiceUnavailable.into())
+                    .because(format!("{:?}: {}", refusal.kind, refusal.text));
             }
             // Nothing that an S3 request which passed our checks can cause.
             RefusalKind::NoSuchNode

@@ -15,6 +15,8 @@ use plinth_protocol::{GROUP_SYSTEM, Method, Role};
 use plinth_transport::{Call, Peer};
 use serde_json::json;
 use std::time::Duration;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long one metadata node may take to write the operator's own certificate down.
 const RECORD_TIME_MAX: Duration = Duration::from_secs(3);
@@ -32,13 +34,27 @@ pub(crate) async fn run(operator: &Operator, command: &CertCommand) -> Result<Re
     }
 }
 
+/// Pause before the metadata nodes are asked again.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
 /// Has a metadata node certify an operator under a name; returns the certificate chain, PEM.
 pub async fn certify_operator(operator: &Operator, order: CertifyOperator) -> Result<String, Error> {
-    let map = operator.map().await?;
-    let request = AdminRequest::CertifyOperator(order);
+    let (map, request, deadline) = (operator.map().await?, AdminRequest::CertifyOperator(order), deadline());
+    loop {
+        match ask_each_meta(operator, &map, &request).await {
+            // A node that has just started certifies a moment after it is ready.
+            Err(error) if error.exit() == Exit::Unreachable && Instant::now() + RETRY_PAUSE < deadline => {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            answer => return answer,
+        }
+    }
+}
+
+async fn ask_each_meta(operator: &Operator, map: &ClusterMap, request: &AdminRequest) -> Result<String, Error> {
     let mut last = Error::new(ErrorCode::Unreachable, "the cluster has no metadata node");
-    for node in metas(&map) {
-        match operator.ask(node, &request, COMMAND_TIME_MAX).await {
+    for node in metas(map) {
+        match operator.ask(node, request, COMMAND_TIME_MAX).await {
             Ok(AdminReply::Certificate(chain)) => return Ok(chain),
             Ok(_) => return Err(Error::new(ErrorCode::UnexpectedAnswer, "unexpected answer")),
             Err(error) if error.exit() == Exit::Unreachable => last = error,
