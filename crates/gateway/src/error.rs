@@ -405,9 +405,8 @@ impl From<Refusal> for S3Error {
             RefusalKind::InvalidPart => Code::InvalidPart,
             RefusalKind::InvalidPartOrder => Code::InvalidPartOrder,
             RefusalKind::PartTooSmall => Code::EntityTooSmall,
-            RefusalKind::LimitExceeded | RefusalKind::SizeMismatch | RefusalKind::InvalidChecksum => {
-                Code::InvalidRequest
-            }
+            RefusalKind::LimitExceeded => Code::InvalidRequest,
+            RefusalKind::SizeMismatch | RefusalKind::InvalidChecksum => Code::InvalidRequest,
             RefusalKind::QuotaExceeded => return S3Error::new(Code::QuotaExceeded, refusal.text),
             RefusalKind::QueueFull => return to_retry(S3Error::new(Code::ServiceUnavailable, refusal.text)),
             RefusalKind::BadDigest => Code::BadDigest,

@@ -15,7 +15,6 @@ use plinth_protocol::{GROUP_SYSTEM, Method, Role};
 use plinth_transport::{Call, Peer};
 use serde_json::json;
 use std::time::Duration;
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long one metadata node may take to write the operator's own certificate down.
