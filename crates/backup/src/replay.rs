@@ -75,7 +75,7 @@ pub fn choose(backups: &[Manifest], at: Option<HybridTime>) -> Result<(&Manifest
     })
 }
 
-/// Joins the windows that overlap, and writes them in whole seconds that are within them.
+/// Joins the windows that overlap, and writes each from its first whole second to its last whole millisecond.
 fn windows(mut all: Vec<(HybridTime, HybridTime)>) -> Vec<String> {
     all.sort_unstable();
     all.dedup_by(|next, known| {
@@ -337,11 +337,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn windows_that_overlap_are_named_once_and_in_seconds_within_them() {
+    fn windows_that_overlap_are_named_once_and_by_times_within_them() {
         let window = |from, to| (HybridTime::from_millis(from), HybridTime::from_millis(to));
         let texts =
             windows(vec![window(500, 9_500), window(20_100, 20_200), window(500, 3_000), window(9_000, 12_000)]);
-        let moment = format!("a moment in {} (by --backup)", date_text(20_000));
-        assert_eq!(texts, [format!("{} to {}", date_text(1_000), date_text(11_000)), moment]);
+        let moment = format!("a moment in {} (by --backup)", date_text(20_200));
+        assert_eq!(texts, [format!("{} to {}", date_text(1_000), date_text(11_999)), moment]);
     }
 }
