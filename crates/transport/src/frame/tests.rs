@@ -85,7 +85,7 @@ fn golden_bytes_decode_to_what_was_meant() {
     assert_eq!((&frames[1].header[..], &frames[1].payload[..]), (&b"header"[..], &b"payload"[..]));
     assert_eq!(Failure::decode(&frames[3].header).unwrap().retry_after_ms, Some(20));
     // The words of the role table are part of the conversation.
-    assert_eq!(Role::ALL.len(), 5);
+    assert_eq!(Role::ALL.len(), 7);
 }
 
 #[test]
