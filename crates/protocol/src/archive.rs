@@ -183,7 +183,7 @@ record! {
         1 => domain: NodeId,
         /// It is of a restore whose result was compared with the backup.
         2 => is_drill: bool,
-        /// At most [`REASON_BYTES_MAX`](crate::meta::REASON_BYTES_MAX) bytes.
+        /// At most [`REASON_BYTES_MAX`] bytes.
         3 => failure: Option<String>,
     }
 }
