@@ -262,6 +262,7 @@ pub const REPLICATION: Document = Document {
         known("Rule/Destination/StorageClass"),
         known("Rule/Destination/EncryptionConfiguration"),
         known("Rule/Destination/EncryptionConfiguration/ReplicaKmsKeyID"),
+        unknown("Rule/Destination/EncryptionConfiguration/UseSourceMultiRegionKey", NotImplemented),
         unknown("Rule/Destination/Account", NotImplemented),
         unknown("Rule/Destination/AccessControlTranslation", NotImplemented),
         unknown("Rule/Destination/ReplicationTime", NotImplemented),

@@ -12,6 +12,7 @@ const END: &str = "<!-- support matrix: end -->";
 const REASONS: &[(&str, &[&str])] = &[
     ("as at AWS: an object can only be changed to SSE-KMS", &["objectencryption/"]),
     ("never: a replica belongs to the owner of the access key that operators name", &["destination/acc"]),
+    ("never: each cluster has keys of its own", &["usesourcemultiregionkey"]),
     ("never: operators watch the lag of every bucket", &["destination/replicationtime", "destination/metrics"]),
     ("later work: storage tiers and transition", &["transition", "restoreobject", "storageclass"]),
     ("later work: the Iceberg catalog and metadata tables", &["bucketmetadata"]),
