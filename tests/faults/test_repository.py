@@ -82,8 +82,10 @@ class TestRepositories:
 
     def the_vault_repairs_the_folder(self):
         pack = max((self.local / "packs").iterdir(), key=lambda file: file.stat().st_size)
-        whole = pack.read_bytes()
-        pack.write_bytes(bytes([whole[0] ^ 1]) + whole[1:])
+        # Most of it is the largest object of a bucket, which the newest backup needs. The blobs around that may be an older one's.
+        content = bytearray(pack.read_bytes())
+        content[len(content) // 2] ^= 1
+        pack.write_bytes(content)
         [problem] = self.backup("verify", wanted=8)["problems"]
         assert problem["file"] == f"packs/{pack.name}" and "corrupt" in problem["reason"]
         assert self.backup("copies", wanted=8)["repositories"][0]["backups"] < 2
