@@ -66,6 +66,8 @@ impl Reads {
     /// Confirms leadership, batch after batch, for as long as the group lives.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
+            // The first read wakes this task ahead of those that have arrived with it. They join its round.
+            tokio::task::yield_now().await;
             let batch = std::mem::take(&mut *lock(&self.waiting));
             if batch.is_empty() {
                 self.wake.notified().await;
