@@ -134,7 +134,7 @@ fn write(database: &Database, changes: Vec<RowChange>) -> Result<()> {
             None => batch.delete(family, key.into()),
         }
     }
-    database.write(&batch).map_err(scratch_error)
+    state::patiently(&|| false, || database.write(&batch)).map_err(scratch_error)
 }
 
 fn scratch_error(error: StateError) -> RestoreError {
@@ -335,6 +335,16 @@ impl Versions<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_scratch_database_that_asks_for_time_is_waited_for() {
+        let store = state::MemoryStore::new();
+        store.stall(3);
+        let (database, key) = (Database::Memory(store), b"key");
+        let row = RowChange { family: Family::Objects as u8, key: key.to_vec().into(), value: Some("row".into()) };
+        write(&database, vec![row]).unwrap();
+        assert_eq!(state::View::get(&database.view(), Family::Objects, key).unwrap().unwrap(), b"row");
+    }
 
     #[test]
     fn windows_that_overlap_are_named_once_and_by_times_within_them() {

@@ -5,18 +5,14 @@
 //! hop for all that have been committed by then. Whoever has the machine has it alone, so that a
 //! snapshot is never installed under an entry.
 
-use crate::state::{Database, LogPosition, Machine, StateError};
+use crate::state::{Database, LogPosition, Machine};
 use crate::{Env, MetaError};
 use bytes::Bytes;
 use plinth_env::Worker;
 use plinth_protocol::GroupId;
 use plinth_protocol::meta::Outcome;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 use tokio::sync::oneshot;
-
-/// How long an entry waits for a database that asks for time before it is tried again.
-const STALL_PAUSE: Duration = Duration::from_millis(5);
 
 /// What an entry asks for.
 pub(crate) enum Work {
@@ -76,23 +72,5 @@ impl Applier {
             let _ = done.send((machine, taken));
         }));
         answer.await.map_err(|_| MetaError::Stopped("the thread that applies entries has ended".into()))
-    }
-}
-
-/// Takes a step of the machine; where the database asks for time, again a little later.
-pub(crate) fn patiently<R>(
-    is_stopped: &dyn Fn() -> bool,
-    mut step: impl FnMut() -> Result<R, StateError>,
-) -> Result<R, MetaError> {
-    let (never, pause) = (Mutex::new(()), Condvar::new());
-    loop {
-        match step() {
-            Err(StateError::Stalled) if !is_stopped() => {
-                // The database has no event to wait for.
-                let held = never.lock().unwrap_or_else(PoisonError::into_inner);
-                drop(pause.wait_timeout(held, STALL_PAUSE));
-            }
-            taken => return Ok(taken?),
-        }
     }
 }

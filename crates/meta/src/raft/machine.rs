@@ -1,6 +1,6 @@
 //! Openraft's state machine on our own: entries in, rows and outcomes out; snapshots as folders.
 
-use super::applier::{Answer, Applier, Step, Work, patiently};
+use super::applier::{Answer, Applier, Step, Work};
 use super::snapshot::{FolderGuard, ShardFolder};
 use super::words::{
     Config, RaftLeaderId, SnapshotMeta, StoredMembership, decode_stored, encode_stored, from_raft, to_raft,
@@ -8,7 +8,9 @@ use super::words::{
 use crate::batch::decode_batch;
 use crate::lock::lock;
 use crate::log::LogId;
-use crate::state::{Applied, AppliedBatch, Database, LogPosition, Machine, Reader, StateError, row_operations};
+use crate::state::{
+    Applied, AppliedBatch, Database, LogPosition, Machine, Reader, StateError, patiently, row_operations,
+};
 use crate::{Env, MetaError};
 use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};

@@ -7,7 +7,29 @@ use crate::files::Files;
 use plinth_protocol::meta::{Mutation, Outcome};
 use plinth_protocol::{GroupId, HybridTime};
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+/// How long a step waits for a database that asks for time before it is tried again.
+const STALL_PAUSE: Duration = Duration::from_millis(5);
+
+/// Takes a step; where the database asks for time, again a little later, unless `is_stopped`. Blocks the thread meanwhile.
+pub fn patiently<R>(
+    is_stopped: &dyn Fn() -> bool,
+    mut step: impl FnMut() -> Result<R, StateError>,
+) -> Result<R, StateError> {
+    let (never, pause) = (Mutex::new(()), Condvar::new());
+    loop {
+        match step() {
+            Err(StateError::Stalled) if !is_stopped() => {
+                // The database has no event to wait for.
+                let held = never.lock().unwrap_or_else(PoisonError::into_inner);
+                drop(pause.wait_timeout(held, STALL_PAUSE));
+            }
+            taken => return taken,
+        }
+    }
+}
 
 /// Opens the databases of a process.
 pub trait Databases: Send + Sync + 'static {

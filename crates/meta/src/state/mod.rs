@@ -94,7 +94,7 @@ pub use admission::{ENTRY_ROWS_MAX, check, row_operations};
 pub use archive::is_backed_up;
 pub(crate) use commands::grows;
 pub use condemned::CONDEMNED_MS;
-pub use database::{AppliedBatch, Database, Databases, MemoryDatabases, RocksDatabases};
+pub use database::{AppliedBatch, Database, Databases, MemoryDatabases, RocksDatabases, patiently};
 pub use error::StateError;
 pub use keks::why_not_to_grow;
 pub use machine::{Applied, Background, Machine, Reader};
