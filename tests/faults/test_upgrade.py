@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 import wire
+from backups import Domain
 from cluster import Cluster
 from load import Load
 from polling import until
@@ -30,7 +31,7 @@ class TestUpgrade(HealTest):
         with Cluster(OLD) as self.cluster:
             yield
 
-    def test_it_opens_heals_and_keeps_every_object(self, plinth):
+    def test_it_opens_heals_and_keeps_every_object(self, plinth, tmp_path):
         self.put_objects()
         tenant = self.caller("--account", "tenant")
         tenant.make_bucket("tenants")
@@ -47,8 +48,9 @@ class TestUpgrade(HealTest):
                     # Its connection was to the old gateway.
                     tenant.close()
                     # s6 would store fragments without their keys, or their version ids.
-                    with pytest.raises(wire.Refused, match="NotImplemented"):
-                        tenant.request("PUT", "/tenants/early", body=b"secret", headers={SSE: "AES256"})
+                    if level_of(OLD) < 7:
+                        with pytest.raises(wire.Refused, match="NotImplemented"):
+                            tenant.request("PUT", "/tenants/early", body=b"secret", headers={SSE: "AES256"})
                     if level_of(OLD) < 6:
                         with pytest.raises(wire.Refused, match="OperationAborted"):
                             send_document(tenant, "PUT", "/tenants", "versioning", ENABLED)
@@ -59,7 +61,9 @@ class TestUpgrade(HealTest):
             self.wait_for(lambda status: "M113" not in codes(status), HEALED_SECONDS_MAX, "the level is raised")
             self.check_accounts(tenant)
             self.check_versions(tenant)
-            self.check_encryption(tenant)
+            self.check_backup(tenant, tmp_path)
+            if level_of(OLD) < 7:
+                self.check_encryption(tenant)
             self.lose_disk("s1")
             self.wait_for(lambda status: "D201" in codes(status), TOLD_SECONDS_MAX, "the loss is told")
             self.cluster.command("disk", "replace", "s1/d0")
@@ -87,6 +91,14 @@ class TestUpgrade(HealTest):
         new = put_version(tenant, "tenants", "key", b"new")
         assert versions(tenant, "tenants") == [("key", new), ("key", "null")]
         assert tenant.request("GET", "/tenants/key", {"versionId": "null"})[2] == b"theirs"
+
+    def check_backup(self, tenant, folder):
+        """What the earlier version has written is backed up and restored."""
+        domain = Domain(self.cluster, folder)
+        domain.create()
+        domain.restore(self.cluster, "bucket", "tenants", "--as", "restored")
+        assert tenant.request("GET", "/restored/key", {"versionId": "null"})[2] == b"theirs"
+        self.cluster.command("backup", "revoke", "vault")
 
     def check_encryption(self, tenant):
         """New objects are encrypted at once, and old ones by a job."""
