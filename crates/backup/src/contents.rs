@@ -3,8 +3,11 @@
 //! The rows of a group are read page by page while it goes on, so they are of no single moment. Replaying the entries that
 //! were archived meanwhile makes them so, and each later entry moves them on.
 
+use plinth_iam::secret::sha256;
 use plinth_protocol::archive::{ArchivedEntry, Location, RowChange};
 use plinth_protocol::encryption::KekScope;
+use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::wire::{Wire, WireError};
 use plinth_protocol::{ClusterId, Epoch, GroupId, HybridTime, StripeId, choice, record};
 
 choice! {
@@ -14,12 +17,54 @@ choice! {
         /// [`Rows`] or [`Changes`], by a keyed hash of their bytes: what has not changed is stored once.
         1 => Content([u8; 32]),
         /// The payload of a stripe: its blocks in order, each followed by its seal if the stripe is sealed.
-        2 => Stripe(StripeId),
+        2 => Stripe(StripeName),
+    }
+}
+
+impl BlobId {
+    /// Returns the name of the stripe that a row refers to.
+    pub fn of_stripe(stripe: &StripeRef) -> BlobId {
+        BlobId::Stripe(StripeName::of(stripe))
+    }
+}
+
+/// What a repository calls a stripe: the first half of SHA-256 over these bytes, big-endian.
+///
+/// | bytes | content |
+/// | --- | --- |
+/// | 16 | the stripe's id |
+/// | 8 | the bytes of its payload |
+/// | 24, if it is sealed | the name of its DEK, and the id of its write |
+///
+/// Ids of stripes can be foreseen, but that of a write is random. So no source can claim the name of a sealed stripe in advance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct StripeName(pub u128);
+
+impl StripeName {
+    /// Returns the name of a stripe. It stays when fragments move.
+    pub fn of(stripe: &StripeRef) -> StripeName {
+        let mut bytes = [&stripe.stripe.0.to_be_bytes()[..], &stripe.payload_bytes.to_be_bytes()].concat();
+        if let Some(sealing) = stripe.sealing {
+            bytes.extend(sealing.key.to_be_bytes().into_iter().chain(sealing.id.to_be_bytes()));
+        }
+        StripeName(u128::from_be_bytes(*sha256(&bytes).first_chunk().expect("SHA-256 has 32 bytes")))
+    }
+}
+
+impl Wire for StripeName {
+    const MAY_BE_EMPTY: bool = false;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.0.encode(out);
+    }
+
+    fn decode(input: &[u8]) -> Result<Self, WireError> {
+        u128::decode(input).map(StripeName)
     }
 }
 
 record! {
-    /// A page of a group's rows, in the order of families and keys.
+    /// A run of a group's rows, in the order of families and keys. Its bytes are those that the group's digest is over.
     pub struct Rows {
         1 => rows: Vec<RowChange>,
     }

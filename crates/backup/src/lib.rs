@@ -6,8 +6,10 @@
 
 pub mod contents;
 pub mod drill;
+mod named;
 pub mod pull;
 pub mod replay;
 pub mod repository;
 pub mod restore;
 mod restore_error;
+pub mod seals;

@@ -6,12 +6,12 @@
 //! ```
 //!
 //! The stripes and KEKs that a row names are copied as the row passes by. Until the confirmation the cluster keeps the archive and
-//! all that was deleted, so any step may be the last one. `start` decides between the two, `cuts` where rows are cut into blobs,
+//! all that was deleted, so any step may be the last one. `start` decides between the two, `rows` which rows must be sent,
 //! `times` which of the source's times are believed, and `copier` moves the bytes.
 
 mod copier;
-mod cuts;
 mod outcome;
+mod rows;
 mod start;
 mod times;
 
@@ -19,21 +19,21 @@ pub use outcome::{Progress, PullError, Pulled};
 
 use crate::contents::{Changes, Contents, GroupContents};
 use crate::repository::{Manifest, Repository};
-use copier::Copier;
-use cuts::{Cutter, row_bytes};
+use copier::{Copier, Origin};
 use futures_util::future::try_join_all;
+use outcome::unexpected;
 use plinth_client::Client;
-use plinth_protocol::archive::{ArchiveCommand, ArchiveMark, ArchiveQuery, ConfirmCopy, RowsQuery};
+use plinth_iam::recipient::RecipientKey;
+use plinth_protocol::archive::{ArchiveCommand, ArchiveMark, ArchiveQuery, BindGrant, ConfirmCopy};
 use plinth_protocol::meta::{Outcome, Query, Reply};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, NodeId};
+use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, NodeId};
+use rows::{QUERY_TIME_MAX, RowCopy, ask};
 use start::{Standing, Start};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long a query may take: longer than an election.
-const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
 /// Bytes of rows after which a blob of changes ends.
 const CHANGES_BYTES_MAX: u64 = 1 << 20;
 /// Blobs of changes after which the next backup is a full one, unless the rows have more. A restore replays them all.
@@ -44,8 +44,10 @@ const MARK_PAUSE: Duration = Duration::from_millis(2);
 /// How to back up.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PullOptions {
-    /// Read all rows, even if the changes would do.
+    /// Take all rows, even if the changes would do.
     pub is_full: bool,
+    /// Make a full backup even if the cluster does not know of the last one: an operator has found that one forged.
+    pub is_anew: bool,
     /// Most bytes a second that are read from the cluster.
     pub bytes_per_s: Option<u64>,
 }
@@ -64,11 +66,21 @@ pub async fn pull_with_progress(
     options: PullOptions,
     progress: &watch::Sender<Progress>,
 ) -> Result<Pulled, PullError> {
-    let pull = Pull { client, repository, options, progress, groups: client.all_groups() };
+    let pull = Pull {
+        client,
+        repository,
+        options,
+        progress,
+        groups: client.all_groups(),
+        recipient: repository.recipient_key(),
+    };
     let pulled = Box::pin(pull.run()).await;
     let failure = match &pulled {
         Ok(pulled) => match pulled.manifest.contents.unreadable.len() {
-            0 => None,
+            0 => pulled
+                .progress
+                .altered_on
+                .map(|disk| format!("it is complete, but disk {disk} has sent altered fragments")),
             count => Some(format!("it lacks {count} stripes that the cluster could not read")),
         },
         // The source is not to learn where the repository is.
@@ -81,10 +93,6 @@ pub async fn pull_with_progress(
     pulled
 }
 
-fn unexpected(what: &str) -> PullError {
-    Failure::new(FailureKind::Internal, format!("unexpected answer: {what}")).into()
-}
-
 /// One run.
 struct Pull<'a> {
     client: &'a Client,
@@ -92,6 +100,7 @@ struct Pull<'a> {
     options: PullOptions,
     progress: &'a watch::Sender<Progress>,
     groups: Vec<GroupId>,
+    recipient: RecipientKey,
 }
 
 /// A mark of each group.
@@ -121,9 +130,13 @@ impl Pull<'_> {
         let last = self.repository.latest().await?;
         let standings = self.standings().await?;
         self.repository.admit(self.client.map().cluster).await?;
+        self.bind(&standings).await?;
         let (manifest, why_full) = match last {
             None => (self.full(None).await?, Some("it is the first backup".into())),
             Some(last) => match start::decide(&last.contents, &standings) {
+                Start::Refuse(_) if self.options.is_anew => {
+                    (self.full(None).await?, Some("the cluster does not know of the last backup".into()))
+                }
                 Start::Refuse(why) => return Err(PullError::Refused(why)),
                 Start::Anew(why) => (self.full(None).await?, Some(why)),
                 Start::Continue => self.go_on(&last).await?,
@@ -131,6 +144,23 @@ impl Pull<'_> {
         };
         self.confirm(&manifest.contents).await?;
         Ok(Pulled { manifest, why_full, progress: *self.progress.borrow() })
+    }
+
+    /// Has the cluster seal KEKs to this backup key, unless it does.
+    async fn bind(&self, standings: &[Standing]) -> Result<(), Failure> {
+        let own = self.recipient.public;
+        match standings.iter().find(|(group, _)| *group == GROUP_SYSTEM).and_then(|(_, row)| row.grant.recipient) {
+            Some(bound) if bound == own => Ok(()),
+            Some(_) => {
+                let text = "the grant is bound to another backup key. Unless this domain has changed its key, somebody else has \
+                    used the grant: revoke it. Otherwise an operator repeats it with --recipient, which plinth backup init prints";
+                Err(Failure::new(FailureKind::Denied, text))
+            }
+            None => {
+                let bind = ArchiveCommand::BindGrant(BindGrant { domain: self.domain(), recipient: own });
+                self.client.change_archive(GROUP_SYSTEM, bind).await.map(drop)
+            }
+        }
     }
 
     /// Makes the backup after one that the archive continues, and says why if it is a full one.
@@ -150,7 +180,7 @@ impl Pull<'_> {
     fn why_full(&self, last: &Contents) -> Option<&'static str> {
         let count = |of: fn(&GroupContents) -> usize| last.groups.iter().map(of).sum::<usize>();
         match count(|group| group.changes.len()) >= count(|group| group.rows.len()).max(CHANGE_BLOBS_MAX) {
-            _ if self.options.is_full => Some("that was asked for"),
+            _ if self.options.is_full || self.options.is_anew => Some("that was asked for"),
             true => Some("the changes since the last full backup have become many"),
             false => None,
         }
@@ -215,7 +245,8 @@ impl Pull<'_> {
         let mut groups = Vec::new();
         for (&group, mark) in self.groups.iter().zip(&begin.0) {
             let mut of = GroupContents { group, rows: Vec::new(), changes: Vec::new(), next_entry: mark.next_entry };
-            self.copy_rows(&mut copier, &mut of).await?;
+            let (client, progress) = (self.client, self.progress);
+            RowCopy { client, progress, copier: &mut copier, group, blobs: &mut of.rows }.run().await?;
             groups.push(of);
         }
         let earliest = self.marks(ArchiveCommand::MarkArchive).await?.all_passed();
@@ -261,7 +292,7 @@ impl Pull<'_> {
 
     async fn copier(&self, parent: Option<&Manifest>) -> Result<Copier<'_>, PullError> {
         let writer = self.repository.writer(parent).await?;
-        Ok(Copier::new(self.client, writer, parent, self.options.bytes_per_s, self.progress))
+        Ok(Copier::new(self.client, &self.recipient, writer, parent, self.options.bytes_per_s, self.progress))
     }
 
     /// Copies the archive up to the marks, and makes all that was copied durable.
@@ -279,43 +310,11 @@ impl Pull<'_> {
         Ok(copier.writer.flush().await?)
     }
 
-    async fn query(&self, group: GroupId, query: Query) -> Result<Reply, Failure> {
-        self.client.query(group, query, Instant::now() + QUERY_TIME_MAX).await
-    }
-
-    async fn copy_rows(&self, copier: &mut Copier<'_>, of: &mut GroupContents) -> Result<(), PullError> {
-        let (mut cutter, mut after, mut more) = (Cutter::default(), None, true);
-        while more {
-            let Reply::Rows(page) = self.query(of.group, Query::Rows(RowsQuery { after: after.clone() })).await? else {
-                return Err(unexpected("Rows"));
-            };
-            more = page.more;
-            if more && page.rows.is_empty() {
-                return Err(unexpected("Rows, with an empty page"));
-            }
-            for row in page.rows {
-                let place = Some((row.family, row.key.clone()));
-                if place <= after {
-                    return Err(unexpected("Rows, out of order"));
-                }
-                after = place;
-                copier.copy_named(&row).await?;
-                if let Some(rows) = cutter.push(row) {
-                    of.rows.push(copier.writer.put_content(rows.to_bytes()).await?);
-                }
-            }
-        }
-        if let Some(rows) = cutter.finish() {
-            of.rows.push(copier.writer.put_content(rows.to_bytes()).await?);
-        }
-        Ok(())
-    }
-
     async fn copy_changes(&self, copier: &mut Copier<'_>, of: &mut GroupContents, to: u64) -> Result<(), PullError> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while of.next_entry < to {
             let Reply::Archive(page) =
-                self.query(of.group, Query::Archive(ArchiveQuery { from: of.next_entry, to })).await?
+                ask(self.client, of.group, Query::Archive(ArchiveQuery { from: of.next_entry, to })).await?
             else {
                 return Err(unexpected("Archive"));
             };
@@ -329,8 +328,8 @@ impl Pull<'_> {
                 }
                 times::check_entry(entry.time, copier.sealed)?;
                 for change in &entry.changes {
-                    copier.copy_named(change).await?;
-                    bytes += row_bytes(change);
+                    copier.copy_named(change, Origin::Cluster).await?;
+                    bytes += change.bytes();
                 }
                 entries.push(entry);
                 of.next_entry += 1;

@@ -36,7 +36,7 @@ pub use error::{Damage, Problem, RepositoryError};
 pub use folder::Folder;
 pub use handle::{Options, Repository};
 pub use keks::{Forgotten, KekOwner};
-pub use keys::PublicKey;
+pub use keys::{PublicKey, from_hex, recipient_of};
 pub use manifest::Manifest;
 pub use memory::Memory;
 pub use prune::{Keep, Pruned};

@@ -8,7 +8,8 @@ use crate::opening::blocks;
 use crate::read::check_stripe;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
-use plinth_protocol::archive::{ArchiveCommand, BackupReport, Grants, Location};
+use plinth_protocol::archive::{ArchiveCommand, BackupReport, Grants, Location, SealedKek};
+use plinth_protocol::encryption::{KekQuery, KekScope};
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, SEAL_BYTES};
 use plinth_protocol::meta::{Outcome, Query, REASON_BYTES_MAX, RefusalKind, Reply};
 use plinth_protocol::storage::IoClass;
@@ -26,8 +27,8 @@ const PIECES_AT_A_TIME: usize = 4;
 const YIELD_TIME_MAX: Duration = Duration::from_secs(30);
 /// Pause after a disk was too busy.
 const YIELD_PAUSE: Duration = Duration::from_millis(250);
-/// How long the question for the location may take.
-const LOCATION_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the question for the location or a KEK may take.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Client {
     /// Returns all groups, the system group first.
@@ -46,9 +47,20 @@ impl Client {
 
     /// Returns where the cluster stands, and where its data may go.
     pub async fn location(&self) -> Result<Location, Failure> {
-        match self.query(GROUP_SYSTEM, Query::Location, Instant::now() + LOCATION_TIMEOUT).await? {
+        match self.query(GROUP_SYSTEM, Query::Location, Instant::now() + QUERY_TIMEOUT).await? {
             Reply::Location(location) => Ok(location),
             _ => Err(unexpected("Location")),
+        }
+    }
+
+    /// Returns a version of a KEK, sealed to the recipient of this client's grant; nothing if it has been destroyed.
+    pub async fn sealed_kek(&self, scope: KekScope, version: u32) -> Result<Option<SealedKek>, Failure> {
+        let query = Query::SealedKek(KekQuery { scope, version: Some(version) });
+        match self.query(GROUP_SYSTEM, query, Instant::now() + QUERY_TIMEOUT).await? {
+            Reply::SealedKek(sealed) => Ok(Some(sealed)),
+            Reply::Absent(RefusalKind::NoSuchKek | RefusalKind::NoSuchBucket) => Ok(None),
+            Reply::Absent(_) => Err(Failure::new(FailureKind::Unavailable, "the KMS is not available")),
+            _ => Err(unexpected("SealedKek")),
         }
     }
 
@@ -113,6 +125,15 @@ impl Client {
     }
 
     async fn fetch_in_background(&self, rows: Rows<'_>) -> Result<Bytes, Failure> {
+        match self.read_in_background(rows).await {
+            Some(frames) => Ok(frames),
+            // Boxed, so that the futures of plain reads stay small.
+            None => Box::pin(self.fetch_in_turn(rows)).await,
+        }
+    }
+
+    /// Returns frames as their own disk has them; nothing if that fails, or stays busy.
+    pub(crate) async fn read_in_background(&self, rows: Rows<'_>) -> Option<Bytes> {
         let (Rows { stripe, index, first, count }, began) = (rows, Instant::now());
         let (fragment, bytes) = (stripe.fragment(index), run_bytes(stripe.fragment_payload(index), first, count));
         while !stripe.is_missing(index) && began.elapsed() < YIELD_TIME_MAX {
@@ -123,12 +144,11 @@ impl Client {
             }
             let read = self.read_frames(location, IoClass::Background, fragment, first, count, bytes);
             match self.inner.fetch_turns.in_turn(&self.tenant, count * FRAME_BYTES, read).await {
-                Ok(frames) => return Ok(frames),
+                Ok(frames) => return Some(frames),
                 Err(failure) if failure.kind == FailureKind::Busy => tokio::time::sleep(YIELD_PAUSE).await,
                 Err(_) => break,
             }
         }
-        // Boxed, so that the futures of plain reads stay small.
-        Box::pin(self.fetch_in_turn(rows)).await
+        None
     }
 }

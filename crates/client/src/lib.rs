@@ -17,6 +17,7 @@ mod bucket_cache;
 mod bucket_encryption;
 mod census;
 mod chance;
+mod checking;
 mod client;
 mod cluster_view;
 mod compression;
@@ -66,6 +67,7 @@ mod writer_id;
 mod writer_lease;
 
 pub use bucket_encryption::BucketEncryption;
+pub use checking::{CheckedStripe, StripeKey};
 pub use client::Client;
 pub use config::{
     CHUNK_BYTES_MAX, ClientConfig, Clock, META_CALLS_MAX, POOL_BYTES_MAX, READ_AHEAD_BYTES_MAX, READ_BYTES_MAX,

@@ -169,7 +169,7 @@ impl Client {
             MetaRequest::Mutate(mutation) => mutation.seen.is_some(),
             // The node answers these, not the group: that its answer has no time says nothing.
             MetaRequest::Query(query) => {
-                query.seen.is_some() && !matches!(query.query, Query::Kek(_) | Query::Location)
+                query.seen.is_some() && !matches!(query.query, Query::Kek(_) | Query::SealedKek(_) | Query::Location)
             }
         };
         let mut search = Search::new(self.leader(group), matches!(request, MetaRequest::Mutate(_)));

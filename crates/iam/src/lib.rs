@@ -15,6 +15,7 @@ mod managed;
 pub mod oidc;
 pub mod policy;
 pub mod principal;
+pub mod recipient;
 pub mod secret;
 pub mod session;
 pub mod sts;

@@ -49,13 +49,14 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Events(_) => &[Role::Gateway],
         // Operators make access keys. Version 0 may be a root key.
         Query::Kek(KekQuery { scope: KekScope::Secrets, version: None | Some(1..) }) => {
-            &[Role::Gateway, Role::Meta, Role::Admin, Role::Backup]
+            &[Role::Gateway, Role::Meta, Role::Admin]
         }
-        // The question for no particular version makes the first one.
-        Query::Kek(KekQuery { version: Some(_), .. }) => &[Role::Gateway, Role::Meta, Role::Backup],
         Query::Kek(_) => &[Role::Gateway, Role::Meta],
+        Query::SealedKek(KekQuery { version: Some(_), .. }) => &[Role::Backup],
+        // The question for no particular version would make the first one.
+        Query::SealedKek(_) => &[],
         Query::Grants => &[Role::Meta, Role::Admin, Role::Backup],
-        Query::Rows(_) | Query::Archive(_) => &[Role::Backup],
+        Query::Rows(_) | Query::RowDigests(_) | Query::Archive(_) => &[Role::Backup],
         Query::Location => &[Role::Backup, Role::Restore],
         Query::KekRing(_) | Query::KekRings(_) | Query::Destructions | Query::Shreds(_) => {
             &[Role::Meta, Role::Admin, Role::Backup]
@@ -218,6 +219,9 @@ mod tests {
         assert!(!may(Role::Admin, KekScope::Secrets, Some(0)) && may(Role::Gateway, KekScope::Secrets, Some(0)));
         assert!(!may(Role::Admin, KekScope::Bucket(plinth_protocol::BucketId(1)), None));
         assert!(!may(Role::Storage, KekScope::Secrets, None));
+        for scope in [KekScope::Secrets, KekScope::Bucket(plinth_protocol::BucketId(1))] {
+            assert!([None, Some(0), Some(1)].into_iter().all(|version| !may(Role::Backup, scope, version)));
+        }
     }
 
     #[test]
@@ -228,7 +232,7 @@ mod tests {
         assert!(is_denied(&mutation(ArchiveCommand::RevokeGrant(NodeId(6)).into()), Role::Backup));
         let writer = mutation(ClusterCommand::RegisterWriter(NodeId(5)).into());
         assert!(is_denied(&writer, Role::Backup) && !is_denied(&writer, Role::Restore));
-        let query = Query::Rows(RowsQuery { after: None });
+        let query = Query::Rows(RowsQuery { after: None, last: None });
         let rows = MetaRequest::Query(GroupQuery { group: GROUP_SYSTEM, query, seen: None });
         for &role in Role::ALL {
             assert_eq!(is_denied(&rows, role), role != Role::Backup, "{role}");

@@ -179,7 +179,7 @@ mod tests {
         let following =
             Following { since: at(90), next_entry: 0, totals: ArchiveTotals::default(), copied: at(copied) };
         let mut row = GrantRow {
-            grant: Grant { domain: NodeId(7), name: "vault".into(), role: Role::Backup, limits },
+            grant: Grant { domain: NodeId(7), name: "vault".into(), role: Role::Backup, limits, recipient: None },
             granted: at(0),
             following: Some(following),
             marked: None,

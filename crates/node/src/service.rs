@@ -135,6 +135,10 @@ impl Parts {
                     }
                     return Ok(header_only(&Box::pin(self.lend(query, request.deadline)).await?));
                 }
+                if let MetaRequest::Query(GroupQuery { query: Query::SealedKek(query), .. }) = asked {
+                    let sealed = self.lend_sealed(request.caller.node, query, request.deadline);
+                    return Ok(header_only(&Box::pin(sealed).await?));
+                }
                 if let MetaRequest::Query(GroupQuery { query: Query::Location, .. }) = asked {
                     return Ok(header_only(&Reply::Location(self.location.get().cloned().unwrap_or_default())));
                 }

@@ -35,6 +35,9 @@ pub struct GrantArgs {
     /// The grant is for a restore into this cluster: its holder can also write and delete everything.
     #[arg(long)]
     restore: bool,
+    /// The recipient that `plinth backup init` has printed: only that backup key opens the KEKs [default: that of the first backup].
+    #[arg(long, value_name = "HEX", value_parser = recipient, conflicts_with = "restore")]
+    recipient: Option<[u8; 32]>,
     /// How long the certificate is valid. It is renewed when it is used in the last third of that.
     #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u64).range(1..=400))]
     days: u64,
@@ -60,6 +63,10 @@ pub struct GrantArgs {
 pub struct RevokeArgs {
     /// The name of the grant.
     name: String,
+}
+
+fn recipient(text: &str) -> Result<[u8; 32], &'static str> {
+    plinth_backup::repository::from_hex(text).ok_or("a recipient has 64 hexadecimal digits")
 }
 
 impl GrantArgs {
@@ -101,8 +108,9 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
         None => return Err(Error::new(ErrorCode::CommandLine, "a new grant needs --dir, a folder for its credential")),
     }
     let role = if args.restore { Role::Restore } else { Role::Backup };
+    let bound = args.recipient.or(known.as_ref().and_then(|grant| grant.recipient)).map(|key| plinth_sigv4::hex(&key));
     let limits = args.limits(known.map_or_else(|| default_limits(&map), |grant| grant.limits));
-    let command = ArchiveCommand::Grant(Grant { domain, name: name.clone(), role, limits });
+    let command = ArchiveCommand::Grant(Grant { domain, name: name.clone(), role, limits, recipient: args.recipient });
     let misnamed = "a grant's name is 1 to 40 letters, digits, dots, dashes, underlines and @";
     command.check().map_err(|_| Error::new(ErrorCode::CommandLine, misnamed))?;
     operator.client.tell_all_groups(command).await?;
@@ -111,16 +119,17 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
             format!("{name} may READ, WRITE AND DELETE ALL DATA. After the restore: plinth backup revoke {name}\n")
         }
         _ => format!(
-            "{name} may READ ALL DATA, and the secrets of all access keys: its thief can act as any account.\n\
+            "{name} may READ ALL DATA. The keys that open it, and the secrets of access keys, go to {}.\n\
              It must begin anew after {} s without a backup, or when {} \
              of deleted data or {} of the archive wait for it in one group.\n",
+            bound.as_ref().map_or("WHOEVER MAKES ITS FIRST BACKUP".into(), |key| format!("the recipient {key}")),
             limits.hold_ms / 1000,
             bytes_text(limits.hold_bytes),
             bytes_text(limits.archive_bytes)
         ),
     };
     let mut value = json!({"name": name, "role": role.to_string(), "hold_seconds": limits.hold_ms / 1000,
-        "hold_bytes": limits.hold_bytes, "archive_bytes": limits.archive_bytes});
+        "hold_bytes": limits.hold_bytes, "archive_bytes": limits.archive_bytes, "recipient": bound});
     if let Some(folder) = &args.dir {
         let (file, ends, _) = crate::certificates::issue(operator, own, name, role, folder, args.days, None).await?;
         text.push_str(&format!("Its certificate is valid until {ends}. Move {} to its machine.\n", folder.display()));
@@ -154,8 +163,8 @@ async fn end(operator: &Operator, name: &str) -> Result<Report, Error> {
     }
     let text = format!(
         "{name} is revoked: nodes refuse it within seconds. What it has copied, keys included, stays with it.\n\
-         If the grant was stolen, its thief can still sign as any account: run plinth kms rekey-secrets, replace all access \
-         keys, and revoke all session keys. See docs/operations/security.md."
+         If it was stolen with its backup key, or before its first backup, the thief can still sign as any account: run plinth \
+         kms rekey-secrets, replace all access keys, and revoke all session keys. See docs/operations/security.md."
     );
     Ok(Report::done("BackupGrant", json!({"name": name, "revoked": true}), text))
 }

@@ -2,6 +2,7 @@
 //!
 //! Changes of rows are archived, not commands: every later version replays them alike.
 
+use crate::encryption::WRAPPED_KEY_BYTES;
 use crate::ids::{HybridTime, NodeId};
 use crate::lock::DAY_MS;
 use crate::meta::{OPERATOR_NAME_BYTES_MAX, OPERATOR_NODE_MIN, REASON_BYTES_MAX};
@@ -12,6 +13,13 @@ use bytes::Bytes;
 
 /// Most grants of a cluster.
 pub const GRANTS_MAX: usize = 16;
+/// Mean bytes of a run of rows.
+const RUN_BYTES_MEAN: u64 = 128 << 10;
+/// A run that has so many bytes ends, whatever its last row is.
+const RUN_BYTES_MAX: u64 = 16 * RUN_BYTES_MEAN;
+
+/// The family and the key of a row. Rows are read in this order.
+pub type RowPlace = (u8, Bytes);
 
 record! {
     /// A row as it is stored, or its removal.
@@ -22,6 +30,52 @@ record! {
         /// Absent if the row is removed.
         3 => value: Option<Bytes>,
     }
+}
+
+impl RowChange {
+    /// Returns the bytes of its key and its value.
+    pub fn bytes(&self) -> u64 {
+        (self.key.len() + self.value.as_ref().map_or(0, Bytes::len)) as u64
+    }
+
+    /// Returns where it stands.
+    pub fn place(&self) -> RowPlace {
+        (self.family, self.key.clone())
+    }
+}
+
+/// Cuts the rows of a group into runs. A group and a backup domain cut alike, so a digest can stand for a run.
+///
+/// A row ends a run by a hash of its key, with a chance that grows with its size. So the cuts don't depend on where pages end
+/// or on rows far away: a change makes one run new, seldom two.
+#[derive(Default)]
+pub struct Cutter {
+    rows: Vec<RowChange>,
+    bytes: u64,
+}
+
+impl Cutter {
+    /// Takes the next row, and returns the run that it ends, if it ends one.
+    pub fn push(&mut self, row: RowChange) -> Option<Vec<RowChange>> {
+        self.bytes += row.bytes();
+        let is_last = hash(&row.key) % RUN_BYTES_MEAN < row.bytes() || self.bytes >= RUN_BYTES_MAX;
+        self.rows.push(row);
+        is_last.then(|| self.finish()).flatten()
+    }
+
+    /// Returns the rows that are left, if there are any.
+    pub fn finish(&mut self) -> Option<Vec<RowChange>> {
+        Some(std::mem::take(self).rows).filter(|rows| !rows.is_empty())
+    }
+}
+
+/// FNV-1a, and the finaliser of SplitMix64: keys differ in few bits. Another hash costs one copy of all rows.
+fn hash(key: &[u8]) -> u64 {
+    let mut hash =
+        key.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3));
+    hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ hash >> 31
 }
 
 record! {
@@ -74,6 +128,25 @@ record! {
         /// [`Role::Backup`] or [`Role::Restore`].
         3 => role: Role,
         4 => limits: GrantLimits,
+        /// The X25519 key that KEKs are sealed to for this domain. A command without one leaves it as it is.
+        5 => recipient: Option<[u8; 32]>,
+    }
+}
+
+record! {
+    /// Gives a grant its recipient. Refused as `AlreadyExists` if it has another one: only an operator changes that.
+    pub struct BindGrant {
+        1 => domain: NodeId,
+        2 => recipient: [u8; 32],
+    }
+}
+
+record! {
+    /// A version of a KEK that only the private key of a grant's recipient opens.
+    pub struct SealedKek {
+        /// An X25519 key that was drawn for this answer.
+        1 => sender: [u8; 32],
+        2 => wrapped: [u8; WRAPPED_KEY_BYTES],
     }
 }
 
@@ -204,6 +277,7 @@ choice! {
         345 => ReportBackup(BackupReport),
         /// Drops the domains that are beyond their limits, and removes some entries that nobody needs.
         346 => TrimArchive,
+        347 => BindGrant(BindGrant),
     }
 }
 
@@ -214,6 +288,7 @@ impl ArchiveCommand {
             ArchiveCommand::FollowArchive(domain) | ArchiveCommand::MarkArchive(domain) => Some(*domain),
             ArchiveCommand::ConfirmCopy(confirm) => Some(confirm.domain),
             ArchiveCommand::ReportBackup(report) => Some(report.domain),
+            ArchiveCommand::BindGrant(bind) => Some(bind.domain),
             ArchiveCommand::Grant(_) | ArchiveCommand::RevokeGrant(_) | ArchiveCommand::TrimArchive => None,
         }
     }
@@ -238,8 +313,10 @@ impl ArchiveCommand {
 record! {
     /// A page of the rows that are backed up, in the order of families and keys.
     pub struct RowsQuery {
-        /// The family and the key of the last row of the page before.
-        1 => after: Option<(u8, Bytes)>,
+        /// The last row of the page before.
+        1 => after: Option<RowPlace>,
+        /// No row behind this place is wanted.
+        2 => last: Option<RowPlace>,
     }
 }
 
@@ -247,6 +324,23 @@ record! {
     /// Rows of one moment. There is at least one if more follow.
     pub struct RowsPage {
         1 => rows: Vec<RowChange>,
+        2 => more: bool,
+    }
+}
+
+record! {
+    /// Stands for the rows behind the run before, up to a place.
+    pub struct RunDigest {
+        1 => last: RowPlace,
+        /// SHA-256 of a [`RowsPage`] that has these rows, and after which no more follow.
+        2 => hash: [u8; 32],
+    }
+}
+
+record! {
+    /// The runs that a [`Cutter`] makes of the rows of one moment. There is at least one if more follow.
+    pub struct DigestsPage {
+        1 => runs: Vec<RunDigest>,
         2 => more: bool,
     }
 }
@@ -275,5 +369,27 @@ record! {
         /// Data may go only to `allowed_places`.
         2 => is_restricted: bool,
         3 => allowed_places: Vec<String>,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn runs(numbers: impl Iterator<Item = u32>) -> Vec<Vec<RowChange>> {
+        let (mut cutter, value) = (Cutter::default(), Some(Bytes::from(vec![0; 300])));
+        let row = |number| RowChange { family: 0, key: format!("key{number:06}").into(), value: value.clone() };
+        let mut runs: Vec<_> = numbers.filter_map(|number| cutter.push(row(number))).collect();
+        runs.extend(cutter.finish());
+        runs
+    }
+
+    #[test]
+    fn a_row_that_goes_changes_one_run_of_many() {
+        let before = runs(0..40_000);
+        assert!((60..150).contains(&before.len()), "{}", before.len());
+        assert_eq!(before.iter().map(Vec::len).sum::<usize>(), 40_000);
+        let after = runs((0..40_000).filter(|number| *number != 17));
+        assert_eq!(after.iter().filter(|run| !before.contains(run)).count(), 1);
     }
 }

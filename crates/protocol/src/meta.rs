@@ -350,10 +350,12 @@ choice! {
         315 => Envelopes(crate::rotation::EnvelopesQuery),
         /// Of an object shard.
         316 => Survey(crate::destruction::SurveyQuery),
-        /// Of any group, as are the next two.
+        /// Of any group, as are the next three.
         340 => Grants,
         341 => Rows(crate::archive::RowsQuery),
         342 => Archive(crate::archive::ArchiveQuery),
+        343 => RowDigests(crate::archive::RowsQuery),
+        344 => SealedKek(crate::encryption::KekQuery),
         /// The node answers it from its settings.
         350 => Location,
         360 => Restores,
@@ -505,6 +507,8 @@ choice! {
         340 => Grants(crate::archive::Grants),
         341 => Rows(crate::archive::RowsPage),
         342 => Archive(crate::archive::ArchivePage),
+        343 => RowDigests(crate::archive::DigestsPage),
+        344 => SealedKek(crate::archive::SealedKek),
         350 => Location(crate::archive::Location),
         360 => Restores(Vec<RestoreRow>),
         380 => CopyQueues(crate::replication::CopyQueuesPage),

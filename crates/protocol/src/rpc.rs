@@ -18,7 +18,7 @@ numbered! {
         Admin = 4,
         /// Holds only a join token: may ask for admission, nothing else.
         Joining = 5,
-        /// A backup domain: reads all rows, stripes and KEKs, and with them the secrets of access keys.
+        /// A backup domain: reads all rows and stripes, and gets KEKs sealed to its grant's recipient.
         Backup = 6,
         /// Writes a backup into the cluster: may do what a gateway may, and import.
         Restore = 7,

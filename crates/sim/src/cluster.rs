@@ -185,7 +185,13 @@ impl Cluster {
         wire: impl FnOnce(Arc<dyn Link>) -> Arc<dyn Link>,
     ) -> Client {
         let node = plinth_node::admission::grant_id(name);
-        let grant = archive::ArchiveCommand::Grant(archive::Grant { domain: node, name: name.into(), role, limits });
+        let grant = archive::ArchiveCommand::Grant(archive::Grant {
+            domain: node,
+            name: name.into(),
+            role,
+            limits,
+            recipient: None,
+        });
         self.operator_over(|link| link).await.tell_all_groups(grant).await.expect("the cluster takes the grant");
         let identity = Identity { cluster: self.map.cluster, node, roles: vec![role], incarnation: Incarnation(1) };
         self.connect_as(node, wire(self.link(identity))).await

@@ -2,13 +2,17 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
+#[path = "pull/distrust.rs"]
+mod distrust;
 mod objects;
+#[path = "pull/tap.rs"]
+mod tap;
 
 use bytes::Bytes;
 use objects::{PATIENCE, bucket, commit, content, deadline};
 use plinth_backup::contents::{BlobId, Changes, KekName, Rows};
 use plinth_backup::pull::{PullError, PullOptions, Pulled, pull};
-use plinth_backup::repository::{KekOwner, Manifest, Memory, Options, Repository, RepositoryError};
+use plinth_backup::repository::{KekOwner, Manifest, Memory, Options, Repository, RepositoryError, Target};
 use plinth_client::{Client, Storing};
 use plinth_iam::kms::SecretKey;
 use plinth_meta::state::{Family, keys, rows};
@@ -30,7 +34,7 @@ use tokio::time::{Instant, sleep};
 const META: NodeId = NodeId(1);
 /// The bucket that the two shards divide, between the keys `a` and `z`.
 const DIVIDED: BucketId = BucketId(1 << 63);
-const FULL: PullOptions = PullOptions { is_full: true, bytes_per_s: None };
+const FULL: PullOptions = PullOptions { is_full: true, is_anew: false, bytes_per_s: None };
 
 type Objects = BTreeMap<String, Vec<u8>>;
 
@@ -38,6 +42,8 @@ struct Test {
     cluster: Cluster,
     gateway: Client,
     domain: Client,
+    tap: Arc<tap::Tap>,
+    key: SecretKey,
     target: Arc<Memory>,
     repository: Repository,
 }
@@ -97,10 +103,17 @@ impl Test {
             let open = BucketCommand::OpenBucket(DIVIDED).into();
             gateway.mutate(gateway.group_of(DIVIDED, key), open, None, deadline()).await.unwrap();
         }
-        let domain = cluster.granted_over("vault", Role::Backup, limits, |link| link).await;
+        let (tap, key) = (Arc::<tap::Tap>::default(), SecretKey::draw());
+        let domain = cluster.granted_over("vault", Role::Backup, limits, |link| tap.around(link)).await;
         let target = Arc::new(Memory::default());
-        let repository = Repository::create(target.clone(), &SecretKey::draw()).await.unwrap();
-        Test { cluster, gateway, domain, target, repository }
+        let repository = Repository::create(target.clone(), &key).await.unwrap();
+        Test { cluster, gateway, domain, tap, key, target, repository }
+    }
+
+    /// Makes a backup into an empty repository.
+    async fn pull_elsewhere(&self) -> Pulled {
+        let repository = Repository::create(Arc::new(Memory::default()), &self.key).await.unwrap();
+        pull(&self.domain, &repository, FULL).await.unwrap()
     }
 
     async fn pull(&self) -> Pulled {
@@ -134,7 +147,7 @@ impl Test {
                 bytes.extend(inline);
             }
             for stripe in body.stripes() {
-                bytes.extend(reader.get(BlobId::Stripe(stripe.stripe)).await.unwrap_or_default());
+                bytes.extend(reader.get(BlobId::of_stripe(stripe)).await.unwrap_or_default());
             }
         }
         objects
@@ -170,7 +183,7 @@ async fn every_moment_is_restorable_despite_overwrites_garbage_collection_and_a_
     let mut history = vec![(put(&test.gateway, "large", &large).await, String::from("large"), large)];
     let stop = Arc::new(AtomicBool::new(false));
     let writing = tokio::spawn(churn(test.gateway.clone(), stop.clone()));
-    let slowly = PullOptions { is_full: true, bytes_per_s: Some(2 << 20) };
+    let slowly = PullOptions { bytes_per_s: Some(2 << 20), ..FULL };
     let began = Instant::now();
     let first = pull(&test.domain, &test.repository, slowly).await.unwrap();
     assert!(began.elapsed() > Duration::from_millis(400), "the rate is limited");
@@ -222,6 +235,69 @@ async fn sealed_stripes_and_their_keks_are_copied_once() {
     let group = test.domain.group_of(bucket, "k");
     let refused = test.domain.mutate(group, ObjectCommand::DeleteObject(delete).into(), None, deadline()).await;
     assert_eq!(refused.unwrap_err().kind, FailureKind::Denied);
+    test.stop().await;
+}
+
+/// Backs up a thousand objects twice, and once more after some have changed. Returns that last backup.
+async fn full_backup_again_moves_a_hundredth(size_of: fn(u64) -> usize) -> Pulled {
+    let test = Test::start(GrantLimits::default()).await;
+    let (bucket, gateway) = (bucket(&test.gateway).await, &test.gateway);
+    let write = async |number: u64, seed| {
+        objects::put(gateway, bucket, &format!("{number:07}"), &content(seed, size_of(number))).await;
+    };
+    for first in (0..1000).step_by(50) {
+        futures_util::future::join_all((first..first + 50).map(|number| write(number, number))).await;
+    }
+    let stored = async || test.target.list("").await.unwrap().iter().map(|file| file.bytes).sum::<u64>();
+    let (first, bytes) = (test.pull().await, (0..1000).map(size_of).sum::<usize>() as u64);
+    let (sent, written) = (test.tap.bytes(), stored().await);
+    assert!(sent.min(written).min(first.progress.read_bytes).min(first.progress.written_bytes) > bytes);
+    let again = pull(&test.domain, &test.repository, FULL).await.unwrap();
+    let (sent, written) = (test.tap.bytes() - sent, stored().await - written);
+    println!("of {bytes} bytes, {sent} were sent and {written} written again: {:?}", again.progress);
+    assert!(sent + written <= bytes / 100 && again.manifest.root == first.manifest.root);
+    assert!((1..=sent).contains(&again.progress.read_bytes) && (1..=written).contains(&again.progress.written_bytes));
+
+    for number in [0, 400, 401, 999, 1000] {
+        write(number, 5000).await;
+    }
+    let changed = pull(&test.domain, &test.repository, FULL).await.unwrap();
+    assert_eq!(changed.manifest.root, test.pull_elsewhere().await.manifest.root);
+    test.stop().await;
+    changed
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_backup_again_moves_a_hundredth_of_objects_of_4_kib() {
+    let changed = full_backup_again_moves_a_hundredth(|_| 4096).await.progress;
+    assert!(changed.kept_row_bytes > 100 * 4096, "{changed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_backup_again_moves_a_hundredth_of_objects_of_mixed_sizes() {
+    // The sizes of `tests/faults/test_point_in_time.py`.
+    let size_of = |number| match number * 7 % 1000 {
+        0..2 => 0,
+        2..302 => 100,
+        302..702 => 4000,
+        702..952 => 5000,
+        952..997 => 70_000,
+        _ => 1 << 20,
+    };
+    full_backup_again_moves_a_hundredth(size_of).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_that_are_damaged_in_the_repository_are_stored_again() {
+    let test = Test::start(GrantLimits::default()).await;
+    put(&test.gateway, "a", &content(1, 100)).await;
+    test.pull().await;
+    // The only pack has nothing but rows.
+    let (name, pack) = test.target.files("packs/").remove(0);
+    test.target.damage(&name, Some([&[!pack[0]], &pack[1..]].concat().into()));
+    let error = pull(&test.domain, &test.repository, FULL).await.unwrap_err();
+    assert!(error.to_string().contains("quarantine"), "{error}");
+    assert!(test.newest(&test.pull().await).await["a"] == content(1, 100));
     test.stop().await;
 }
 
@@ -295,7 +371,7 @@ async fn cluster_whose_time_is_far_from_the_clock_of_the_domain_is_refused() {
     for (shift_ms, side) in [(-3_600_000, "ahead of"), (3_600_000, "behind")] {
         let clock = Arc::new(move || plinth_node::clock::wall_clock_ms().saturating_add_signed(shift_ms));
         let (target, options) = (Arc::new(Memory::default()), Options { clock, ..Options::default() });
-        let repository = Repository::create_with(target, &SecretKey::draw(), options).await.unwrap();
+        let repository = Repository::create_with(target, &test.key, options).await.unwrap();
         let error = pull(&test.domain, &repository, FULL).await.unwrap_err();
         assert!(error.to_string().contains(side), "{error}");
         assert_eq!(repository.backups().await.unwrap(), []);
@@ -334,6 +410,9 @@ async fn cluster_that_has_gone_back_or_has_a_successor_is_refused() {
     for _ in 0..2 {
         assert!(matches!(pull(&test.domain, &test.repository, FULL).await, Err(PullError::Refused(_))));
     }
+    // To the domain, a last backup whose marks were forged looks the same.
+    let anew = pull(&test.domain, &test.repository, PullOptions { is_anew: true, ..FULL }).await.unwrap();
+    assert!(anew.why_full.is_some() && test.pull().await.why_full.is_none());
     test.repository.record_successor(ClusterId(9), "new", last.id).await.unwrap();
     let refused = pull(&test.domain, &test.repository, FULL).await;
     assert!(matches!(refused, Err(PullError::Repository(RepositoryError::Succeeded { .. }))));

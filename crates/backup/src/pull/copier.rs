@@ -1,23 +1,18 @@
 //! Copies what rows name into a repository: stripes, many at a time within a budget of bytes, and versions of KEKs.
 
-use super::cuts::row_bytes;
 use super::outcome::{Progress, PullError};
-use crate::contents::{BlobId, Contents, KekName};
-use crate::repository::{KekOwner, Manifest, Writer};
-use bytes::Bytes;
-use plinth_client::{Client, KEK_DESTROYED};
-use plinth_meta::state::keys::registry;
-use plinth_meta::state::{Family, StateError, rows};
+use crate::contents::{BlobId, Contents, KekName, StripeName};
+use crate::named::{Named, RowReader, WrappedDek};
+use crate::repository::{KekOwner, Manifest, RepositoryError, Writer};
+use plinth_client::{CheckedStripe, Client, DataKey, StripeKey};
+use plinth_iam::kms::SecretKey;
+use plinth_iam::recipient::RecipientKey;
+use plinth_iam::secret::sha256;
 use plinth_protocol::archive::RowChange;
-use plinth_protocol::encryption::{KekRing, KekScope};
-use plinth_protocol::iam::DirectoryRow;
 use plinth_protocol::map::{ClusterMap, State};
-use plinth_protocol::meta::AccessKeyRow;
-use plinth_protocol::object::{ObjectBody, PartRow};
-use plinth_protocol::secrets::split_version;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{Failure, FailureKind, HybridTime, StripeId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -36,41 +31,22 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How far the rate limit may be ahead or behind before it matters: timers are coarse.
 const PACE_SLACK: Duration = Duration::from_millis(20);
 
-/// What a row needs beside itself.
-#[derive(Default)]
-struct Named {
-    stripes: Vec<StripeRef>,
-    keks: Vec<KekName>,
-    owner: KekOwner,
+/// Where a row has come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Cluster,
+    /// The cluster has sent its digest.
+    Repository,
 }
 
-fn named(row: &RowChange) -> Result<Named, StateError> {
-    let (Some(&family), Some(value)) = (Family::ALL.get(usize::from(row.family)), &row.value) else {
-        return Ok(Named::default());
-    };
-    let (mut named, mut secrets) = (Named::default(), Vec::new());
-    match (family, row.key.first().copied()) {
-        (Family::Bodies, _) => named.stripes = rows::decode::<ObjectBody>(family, value)?.body.stripes().to_vec(),
-        (Family::Parts, _) => named.stripes = rows::decode::<PartRow>(family, value)?.body.stripes().to_vec(),
-        (Family::Registry, Some(registry::KEK_RING)) => {
-            let KekRing { scope, versions, condemned, account, bucket, .. } = rows::decode(family, value)?;
-            named.owner = KekOwner { account, bucket };
-            let numbers = versions.iter().map(|version| version.number).filter(|number| Some(*number) >= condemned);
-            named.keks = numbers.map(|number| KekName { scope, number }).collect();
-        }
-        (Family::Registry, Some(registry::DIRECTORY_ROW)) => {
-            secrets = rows::decode::<DirectoryRow>(family, value)?.entity.map(|it| it.secrets()).unwrap_or_default();
-        }
-        (Family::Registry, Some(registry::ACCESS_KEY)) => {
-            secrets.push(rows::decode::<AccessKeyRow>(family, value)?.wrapped_secret);
-        }
-        _ => {}
-    }
-    // No ring has version 0.
-    if secrets.iter().any(|secret| split_version(secret).0 == 0) {
-        named.keks.push(KekName { scope: KekScope::Secrets, number: 0 });
-    }
-    Ok(named)
+/// A read that has ended.
+struct Read {
+    id: StripeId,
+    name: StripeName,
+    /// What it has counted as.
+    weight: u64,
+    /// Nothing if the stripe is lost.
+    stripe: Result<Option<CheckedStripe>, Failure>,
 }
 
 /// Returns whether waiting would not help a read that has failed so: every disk has answered, or was given up.
@@ -87,15 +63,15 @@ fn is_lost(map: &ClusterMap, stripe: &StripeRef, failure: &Failure) -> bool {
 }
 
 /// Returns the payload of a stripe; nothing if it is lost.
-async fn read(client: Client, stripe: StripeRef) -> Result<Option<Bytes>, Failure> {
+async fn read(client: Client, stripe: StripeRef, key: Option<StripeKey>) -> Result<Option<CheckedStripe>, Failure> {
     let (deadline, mut was_lost) = (Instant::now() + RETRY_TIME_MAX, false);
     // The reference may be old: what was owed or away then may be in its place by now.
     let healed = StripeRef { missing: None, away: None, ..stripe.clone() };
     loop {
-        let failure = match client.read_stripe(&stripe).await {
-            Ok(payload) => return Ok(Some(payload)),
-            Err(_) if stripe.has_work() => match client.read_stripe(&healed).await {
-                Ok(payload) => return Ok(Some(payload)),
+        let failure = match client.read_stripe_checked(&stripe, key.as_ref()).await {
+            Ok(read) => return Ok(Some(read)),
+            Err(_) if stripe.has_work() => match client.read_stripe_checked(&healed, key.as_ref()).await {
+                Ok(read) => return Ok(Some(read)),
                 Err(failure) => failure,
             },
             Err(failure) => failure,
@@ -122,13 +98,16 @@ pub(super) struct Copier<'a> {
     /// The end of the backup that this one extends.
     pub(super) sealed: Option<HybridTime>,
     progress: &'a watch::Sender<Progress>,
-    /// Each with what it counts as.
-    reads: JoinSet<(StripeId, u64, Result<Option<Bytes>, Failure>)>,
-    under_way: BTreeSet<StripeId>,
+    recipient: &'a RecipientKey,
+    rows: RowReader,
+    reads: JoinSet<Read>,
+    under_way: BTreeSet<StripeName>,
+    /// The stripes in clear that this run has read again.
+    compared: BTreeSet<StripeName>,
     bytes_under_way: u64,
     keks: BTreeSet<KekName>,
-    /// The KEKs that this run has asked the cluster for.
-    fetched: BTreeSet<KekName>,
+    /// The KEKs that this run has asked the cluster for; nothing for one that was destroyed.
+    fetched: BTreeMap<KekName, Option<SecretKey>>,
     unreadable: BTreeSet<StripeId>,
     bytes_per_s: Option<u64>,
     /// When the rate limit has paid for all that was read.
@@ -139,6 +118,7 @@ impl<'a> Copier<'a> {
     /// `parent` is the backup that this one extends.
     pub(super) fn new(
         client: &'a Client,
+        recipient: &'a RecipientKey,
         writer: Writer,
         parent: Option<&Manifest>,
         bytes_per_s: Option<u64>,
@@ -148,7 +128,10 @@ impl<'a> Copier<'a> {
             client,
             writer,
             sealed: parent.map(|parent| parent.contents.latest),
-            fetched: BTreeSet::new(),
+            fetched: BTreeMap::new(),
+            recipient,
+            rows: RowReader::default(),
+            compared: BTreeSet::new(),
             progress,
             reads: JoinSet::new(),
             under_way: BTreeSet::new(),
@@ -161,18 +144,31 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies the KEKs that a row names, and begins to copy its stripes.
-    pub(super) async fn copy_named(&mut self, row: &RowChange) -> Result<(), PullError> {
-        let unreadable =
-            |error| Failure::new(FailureKind::Corrupt, format!("{error}; is this program older than the cluster?"));
-        let Named { stripes, keks, owner } = named(row).map_err(unreadable)?;
-        self.progress
-            .send_modify(|done| (done.rows, done.row_bytes) = (done.rows + 1, done.row_bytes + row_bytes(row)));
-        self.pace(row_bytes(row)).await;
+    pub(super) async fn copy_named(&mut self, row: &RowChange, origin: Origin) -> Result<(), PullError> {
+        let Named { stripes, dek, keks, owner } = self.rows.read(row)?;
+        self.progress.send_modify(|done| match origin {
+            Origin::Cluster => {
+                done.rows += 1;
+                done.row_bytes += row.bytes();
+                done.read_bytes += row.bytes();
+            }
+            Origin::Repository => done.kept_row_bytes += row.bytes(),
+        });
+        // The cluster has read the row for its digest too.
+        self.pace(row.bytes()).await;
         for name in keks {
             self.copy_kek(name, &owner).await?;
         }
-        for stripe in stripes {
-            self.copy_stripe(stripe).await?;
+        let mut key = None;
+        for (stripe, offset) in stripes {
+            let name = StripeName::of(&stripe);
+            if self.needs_read(&stripe, name, origin)? {
+                if let (None, Some(dek)) = (&key, &dek) {
+                    key = self.open_dek(dek).await?;
+                }
+                self.begin_read(stripe, name, dek.as_ref().zip(key.as_ref()).map(|(dek, key)| dek.at(key, offset)))
+                    .await?;
+            }
         }
         Ok(())
     }
@@ -188,23 +184,32 @@ impl<'a> Copier<'a> {
         self.paid += Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
     }
 
-    /// Fetches a KEK even if the repository has one of its name, and fails if they differ: the source may have been hostile
-    /// once, and have claimed the name in advance.
-    async fn copy_kek(&mut self, name: KekName, owner: &KekOwner) -> Result<(), PullError> {
+    /// Returns a KEK as the cluster has it; nothing if it was destroyed after its row was written.
+    async fn fetch_kek(&mut self, name: KekName) -> Result<Option<SecretKey>, Failure> {
         let deadline = Instant::now() + RETRY_TIME_MAX;
-        while !self.fetched.contains(&name) && !self.writer.has_forgotten(name) {
-            match self.client.kek(name.scope, Some(name.number)).await {
-                Ok(kek) => {
-                    self.writer.put_kek(name, owner, &kek.key).await?;
-                    self.fetched.insert(name);
+        while !self.fetched.contains_key(&name) {
+            match self.client.sealed_kek(name.scope, name.number).await {
+                Ok(sealed) => {
+                    let text = "the cluster has sealed a KEK to another backup key: its grant was changed meanwhile";
+                    let key = sealed.map(|sealed| self.recipient.open(&sealed)).transpose();
+                    self.fetched.insert(name, key.map_err(|_| Failure::new(FailureKind::Conflict, text))?);
                 }
-                // It was destroyed after its row was written.
-                Err(failure) if failure.text == KEK_DESTROYED || failure.kind == FailureKind::NotFound => break,
                 Err(failure) if failure.kind == FailureKind::Denied || Instant::now() >= deadline => {
-                    return Err(failure.into());
+                    return Err(failure);
                 }
                 Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
             }
+        }
+        Ok(self.fetched[&name].clone())
+    }
+
+    /// Fetches a KEK even if the repository has one of its name, and fails if they differ: the source may have been hostile
+    /// once, and have claimed the name in advance.
+    async fn copy_kek(&mut self, name: KekName, owner: &KekOwner) -> Result<(), PullError> {
+        if !self.writer.has_forgotten(name)
+            && let Some(key) = self.fetch_kek(name).await?
+        {
+            self.writer.put_kek(name, owner, &key).await?;
         }
         if self.writer.has_kek(name) {
             self.keks.insert(name);
@@ -212,48 +217,97 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    async fn copy_stripe(&mut self, stripe: StripeRef) -> Result<(), PullError> {
-        let id = stripe.stripe;
-        if self.under_way.contains(&id) {
-            return Ok(());
+    /// Returns a DEK; nothing if its KEK is gone, or does not open it.
+    async fn open_dek(&mut self, dek: &WrappedDek) -> Result<Option<DataKey>, Failure> {
+        let kek = match self.writer.kek(dek.kek) {
+            _ if self.writer.has_forgotten(dek.kek) => None,
+            // Its row is among changes that are yet to be copied.
+            None => self.fetch_kek(dek.kek).await?,
+            known => known,
+        };
+        Ok(kek.and_then(|kek| dek.open(kek)))
+    }
+
+    /// Keeps a stripe that the repository has, and returns whether it must be read.
+    fn needs_read(&mut self, stripe: &StripeRef, name: StripeName, origin: Origin) -> Result<bool, PullError> {
+        let id = BlobId::Stripe(name);
+        if self.under_way.contains(&name) {
+            return Ok(false);
         }
-        if self.writer.has(BlobId::Stripe(id)) {
-            self.progress.send_modify(|done| done.kept_bytes = done.kept_bytes.saturating_add(stripe.payload_bytes));
-            self.unreadable.remove(&id);
-            return Ok(self.writer.keep(BlobId::Stripe(id))?);
+        if !self.writer.has(id) {
+            return Ok(true);
         }
+        self.progress.send_modify(|done| done.kept_bytes = done.kept_bytes.saturating_add(stripe.payload_bytes));
+        self.unreadable.remove(&stripe.stripe);
+        self.writer.keep(id)?;
+        // The name of a stripe in clear can be foreseen, so another row may have brought the one that is there.
+        let is_in_doubt = stripe.sealing.is_none() && origin == Origin::Cluster && self.writer.found_hash(id).is_some();
+        Ok(is_in_doubt && self.compared.insert(name))
+    }
+
+    async fn begin_read(
+        &mut self,
+        stripe: StripeRef,
+        name: StripeName,
+        key: Option<StripeKey>,
+    ) -> Result<(), PullError> {
         let weight = stripe.payload_bytes.clamp(STRIPE_BYTES_MIN, BYTES_UNDER_WAY_MAX);
         while self.bytes_under_way + weight > BYTES_UNDER_WAY_MAX {
             self.store_next().await?;
         }
         stripe.check().map_err(Failure::from)?;
         self.pace(stripe.payload_bytes).await;
-        self.under_way.insert(id);
+        self.under_way.insert(name);
         self.bytes_under_way += weight;
-        let client = self.client.clone();
-        self.reads.spawn(async move { (id, weight, read(client, stripe).await) });
+        let (client, id) = (self.client.clone(), stripe.stripe);
+        self.reads.spawn(async move { Read { id, name, weight, stripe: read(client, stripe, key).await } });
         Ok(())
     }
 
     /// Waits for a read, and stores its stripe.
     async fn store_next(&mut self) -> Result<(), PullError> {
         let Some(ended) = self.reads.join_next().await else { return Ok(()) };
-        let (id, weight, payload) = ended.map_err(|error| Failure::new(FailureKind::Internal, error.to_string()))?;
-        if let Some(payload) = payload? {
-            let bytes = payload.len() as u64;
-            self.writer.put_stripe(id, payload).await?;
-            self.unreadable.remove(&id);
-            self.progress
-                .send_modify(|done| (done.stripes, done.stripe_bytes) = (done.stripes + 1, done.stripe_bytes + bytes));
-        } else if self.unreadable.len() < UNREADABLE_MAX {
-            tracing::error!(event = "backup_lacks_stripe", stripe = %id, "the cluster has lost a stripe that a row names");
-            self.unreadable.insert(id);
-        } else {
-            let text = format!("the cluster has lost more than {UNREADABLE_MAX} stripes; see plinth status");
-            return Err(Failure::new(FailureKind::Corrupt, text).into());
+        let Read { id, name, weight, stripe } =
+            ended.map_err(|error| Failure::new(FailureKind::Internal, error.to_string()))?;
+        match stripe? {
+            Some(stripe) => self.store(id, name, stripe).await?,
+            None if self.writer.has(BlobId::Stripe(name)) => {}
+            None if self.unreadable.len() < UNREADABLE_MAX => {
+                tracing::error!(event = "backup_lacks_stripe", stripe = %id, "the cluster has lost a stripe that a row names");
+                self.unreadable.insert(id);
+            }
+            None => {
+                let text = format!("the cluster has lost more than {UNREADABLE_MAX} stripes; see plinth status");
+                return Err(Failure::new(FailureKind::Corrupt, text).into());
+            }
         }
-        self.under_way.remove(&id);
+        self.under_way.remove(&name);
         self.bytes_under_way -= weight;
+        Ok(())
+    }
+
+    async fn store(&mut self, id: StripeId, name: StripeName, read: CheckedStripe) -> Result<(), RepositoryError> {
+        let CheckedStripe { payload, is_checked, altered_on, read_bytes } = read;
+        self.progress.send_modify(|done| {
+            done.read_bytes += read_bytes;
+            done.altered_stripes += u64::from(altered_on.is_some());
+            done.altered_on = altered_on.or(done.altered_on);
+        });
+        if let Some(hash) = self.writer.found_hash(BlobId::Stripe(name)) {
+            let text = format!(
+                "the repository holds other bytes for the stripe {id} than the cluster has now: one of them is forged. \
+                 Back up into a new repository"
+            );
+            return if hash == sha256(&payload) { Ok(()) } else { Err(RepositoryError::Conflict(text)) };
+        }
+        let bytes = payload.len() as u64;
+        self.writer.put_stripe(name, payload).await?;
+        self.unreadable.remove(&id);
+        self.progress.send_modify(|done| {
+            done.stripes += 1;
+            done.stripe_bytes += bytes;
+            done.unchecked_stripes += u64::from(!is_checked);
+        });
         Ok(())
     }
 
@@ -269,6 +323,8 @@ impl<'a> Copier<'a> {
     pub(super) async fn commit(mut self, contents: Contents) -> Result<Manifest, PullError> {
         self.drain().await?;
         let (keks, unreadable) = (self.keks.into_iter().collect(), self.unreadable.into_iter().collect());
-        Ok(self.writer.commit(Contents { keks, unreadable, ..contents }).await?)
+        let manifest = self.writer.commit(Contents { keks, unreadable, ..contents }).await?;
+        self.progress.send_modify(|done| done.written_bytes += self.writer.written().stored_bytes);
+        Ok(manifest)
     }
 }

@@ -1,7 +1,7 @@
 //! How far a pull has come, and how it has ended.
 
 use crate::repository::{Manifest, RepositoryError};
-use plinth_protocol::Failure;
+use plinth_protocol::{DiskId, Failure, FailureKind};
 
 /// Why there is no new backup.
 #[derive(Debug, thiserror::Error)]
@@ -17,19 +17,35 @@ pub enum PullError {
     Refused(String),
 }
 
+pub(super) fn unexpected(what: &str) -> PullError {
+    Failure::new(FailureKind::Internal, format!("unexpected answer: {what}")).into()
+}
+
 /// What a backup has done so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Rows and changes of rows that were read.
+    /// Bytes that the cluster has sent: rows, digests of rows, changes, stripes and parity.
+    pub read_bytes: u64,
+    /// Bytes of the packs and manifests that were written. It is counted when a manifest is.
+    pub written_bytes: u64,
+    /// Rows and changes of rows that the cluster has sent.
     pub rows: u64,
-    /// Their bytes. The repository stores only those that it lacks.
+    /// Their bytes.
     pub row_bytes: u64,
+    /// Bytes of the rows that the cluster has named by digests, and that were read from the repository.
+    pub kept_row_bytes: u64,
     /// Stripes that were copied.
     pub stripes: u64,
     /// Their bytes.
     pub stripe_bytes: u64,
     /// Bytes of the stripes that rows name and that the repository had already.
     pub kept_bytes: u64,
+    /// Stripes that were copied although neither seals nor parity could confirm them.
+    pub unchecked_stripes: u64,
+    /// Stripes that had an altered fragment, and were rebuilt from the others.
+    pub altered_stripes: u64,
+    /// The disk of the last such fragment.
+    pub altered_on: Option<DiskId>,
 }
 
 /// A backup that is durable.

@@ -24,7 +24,8 @@ pub(super) fn decide(last: &Contents, groups: &[Standing]) -> Start {
     if let Some((group, _)) = groups.iter().find(|(_, row)| row.marked.is_some_and(|marked| marked <= last.latest)) {
         return Start::Refuse(format!(
             "{group} does not know of the last backup: the cluster has gone back in time, or another grant has made that \
-             backup. Restore from this repository what is missing, and back up into a new one"
+             backup. Restore from this repository what is missing, and back up into a new one. If the cluster is sound, and \
+             that backup was forged: plinth backup create --anew"
         ));
     }
     if !last.groups.iter().map(|of| of.group).eq(groups.iter().map(|(group, _)| *group)) {
@@ -63,7 +64,13 @@ mod tests {
             Following { since, next_entry, totals, copied: since }
         };
         let row = GrantRow {
-            grant: Grant { domain: NodeId(1), name: "d".into(), role: Role::Backup, limits: GrantLimits::default() },
+            grant: Grant {
+                domain: NodeId(1),
+                name: "d".into(),
+                role: Role::Backup,
+                limits: GrantLimits::default(),
+                recipient: None,
+            },
             granted: HybridTime(1),
             following: following.map(follow),
             marked: marked.map(HybridTime),

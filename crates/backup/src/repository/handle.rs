@@ -11,6 +11,7 @@ use super::target::{Listing, REQUESTS_MAX, Stored, Target, first_sound, gather};
 use bytes::Bytes;
 use plinth_env::WallClock;
 use plinth_iam::kms::SecretKey;
+use plinth_iam::recipient::RecipientKey;
 use plinth_iam::secret::{draw, sha256};
 use plinth_protocol::ClusterId;
 use plinth_protocol::lock::DAY_MS;
@@ -154,6 +155,11 @@ impl Repository {
     /// Returns what verifies its signatures.
     pub fn public_key(&self) -> PublicKey {
         self.0.keys.public
+    }
+
+    /// Returns what opens the KEKs that the source sends.
+    pub(crate) fn recipient_key(&self) -> RecipientKey {
+        self.0.keys.recipient()
     }
 
     /// Returns what it holds now. This reads no manifest.

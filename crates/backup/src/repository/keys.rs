@@ -3,6 +3,7 @@
 //! | label | salt | key |
 //! | --- | --- | --- |
 //! | `plinth backup signing` | none | the seed of the Ed25519 key |
+//! | `plinth backup recipient` | none | the X25519 key that the source seals KEKs to |
 //! | `plinth backup content` | a blob's SHA-256 | not a key: the blob's id |
 //! | `plinth backup file` | the file's name, which has at least 128 random bits | AES-256-GCM for that file |
 //!
@@ -12,6 +13,7 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use plinth_iam::kms::SecretKey;
+use plinth_iam::recipient::RecipientKey;
 use std::fmt;
 use zeroize::Zeroizing;
 
@@ -44,8 +46,13 @@ impl fmt::Display for PublicKey {
     }
 }
 
+/// Returns the public key that a source seals KEKs to for the holder of a backup key.
+pub fn recipient_of(key: &SecretKey) -> [u8; 32] {
+    Keys::new(key).recipient().public
+}
+
 /// Reads exactly so many bytes in lower-case hexadecimal.
-pub(super) fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
+pub fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     let digit = |digit: &u8| b"0123456789abcdef".iter().position(|known| known == digit).map(|value| value as u8);
     let mut bytes = [0; N];
     for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
@@ -76,6 +83,10 @@ impl Keys {
 
     pub(super) fn sign(&self, message: &[u8]) -> Vec<u8> {
         self.signing.sign(message).as_ref().to_vec()
+    }
+
+    pub(super) fn recipient(&self) -> RecipientKey {
+        RecipientKey::new(&derive(&self.root, "plinth backup recipient", &[]))
     }
 
     pub(super) fn content_id(&self, hash: &[u8; 32]) -> [u8; 32] {

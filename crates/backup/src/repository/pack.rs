@@ -12,7 +12,7 @@
 //!
 //! | bytes | a slot |
 //! | --- | --- |
-//! | 17 | the blob's key: 1 and the first half of a content's id, or 2 and a stripe's id, big-endian |
+//! | 17 | the blob's key: 1 and the first half of a content's id, or 2 and a stripe's name, big-endian |
 //! | 32 | SHA-256 of the blob |
 //! | 4 | length in the pack, with the seal |
 //! | 4 | length of the blob. If it is more than what is sealed, that is a zstd frame |

@@ -5,7 +5,7 @@ mod format;
 mod races;
 
 use super::*;
-use crate::contents::{BlobId, Contents, GroupContents, KekName};
+use crate::contents::{BlobId, Contents, GroupContents, KekName, StripeName};
 use bytes::Bytes;
 use plinth_iam::kms::SecretKey;
 use plinth_protocol::encryption::KekScope;
@@ -34,7 +34,7 @@ fn stripe(number: u32) -> Bytes {
 }
 
 fn stripe_id(number: u32) -> BlobId {
-    BlobId::Stripe(StripeId(number.into()))
+    BlobId::Stripe(StripeName(number.into()))
 }
 
 fn rows(mark: u64) -> Bytes {
@@ -110,7 +110,7 @@ async fn fill(writer: &Writer, mark: u64, stripes: impl IntoIterator<Item = u32>
     for number in stripes {
         match writer.has(stripe_id(number)) {
             true => writer.keep(stripe_id(number))?,
-            false => writer.put_stripe(StripeId(number.into()), stripe(number)).await?,
+            false => writer.put_stripe(StripeName(number.into()), stripe(number)).await?,
         }
     }
     Ok(contents(mark, writer.put_content(rows(mark)).await?))
@@ -173,7 +173,7 @@ async fn the_root_depends_on_the_blobs_and_on_nothing_else() {
     assert_ne!(back_up(&repository, 1, 0..39).await.unwrap().root, first.root);
 
     let writer = World::new(None).await.open().await.writer(None).await.unwrap();
-    writer.put_stripe(StripeId(0), stripe(1)).await.unwrap();
+    writer.put_stripe(StripeName(0), stripe(1)).await.unwrap();
     assert_ne!(writer.commit(fill(&writer, 1, 0..40).await.unwrap()).await.unwrap().root, first.root);
 }
 
@@ -252,8 +252,8 @@ async fn blobs_beyond_the_budget_pass_one_after_the_other() {
     let repository = World::new(None).await.open().await;
     let writer = repository.writer(None).await.unwrap();
     let large = Bytes::from(vec![7; 50 << 20]);
-    let put = |number| writer.put_stripe(StripeId(number), large.clone());
-    tokio::try_join!(put(100), writer.put_stripe(StripeId(99), Bytes::new()), put(101), put(102)).unwrap();
+    let put = |number| writer.put_stripe(StripeName(number), large.clone());
+    tokio::try_join!(put(100), writer.put_stripe(StripeName(99), Bytes::new()), put(101), put(102)).unwrap();
     let manifest = writer.commit(fill(&writer, 1, 0..3).await.unwrap()).await.unwrap();
     let reader = repository.reader(&manifest).await.unwrap();
     assert!(reader.get(stripe_id(102)).await.unwrap() == large && reader.get(stripe_id(99)).await.unwrap().is_empty());

@@ -9,11 +9,10 @@ use super::manifest::{self, Manifest};
 use super::pack::{self, BLOB_BYTES_MAX, BlobKey, OpenPack, SLOTS_MAX, blob_text, is_content, key_of};
 use super::table::Table;
 use super::target::Stored;
-use crate::contents::{BlobId, Contents, KekName};
+use crate::contents::{BlobId, Contents, KekName, StripeName};
 use bytes::Bytes;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::{draw, sha256};
-use plinth_protocol::StripeId;
 use plinth_protocol::encryption::KekScope;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -120,6 +119,34 @@ impl Writer {
         self.found.find(&key).is_some() || held(&self.work).wanted.contains(&key)
     }
 
+    /// Returns whether the repository had any blob when this writer began.
+    pub(crate) fn has_found_any(&self) -> bool {
+        self.found.slots().len() > 0
+    }
+
+    /// Returns the SHA-256 of a blob that the repository had when this writer began.
+    pub(crate) fn found_hash(&self, id: BlobId) -> Option<[u8; 32]> {
+        self.found.find(&key_of(id)).map(|(pack, number)| pack.slots[number].hash)
+    }
+
+    /// Reads the rows or changes with this SHA-256, if the repository had them when this writer began.
+    ///
+    /// If their pack is damaged, it goes into quarantine, and this fails: the next writer stores them again.
+    pub(crate) async fn found_content(&self, hash: &[u8; 32]) -> Result<Option<(BlobId, Bytes)>> {
+        let id = BlobId::Content(self.repository.0.keys.content_id(hash));
+        let Some((pack, number)) = self.found.find(&key_of(id)) else { return Ok(None) };
+        let stored = self.repository.target().read(&pack.file, pack.slots[number].range()).await;
+        match stored.and_then(|stored| pack.open(number, stored.into())) {
+            // A prune may have moved it.
+            Err(error) if error.is_missing() => Ok(None),
+            Err(RepositoryError::Damaged(problem)) => {
+                self.repository.quarantine(std::slice::from_ref(&problem)).await?;
+                Err(RepositoryError::Conflict(format!("{problem}. It is in quarantine now: run the backup again")))
+            }
+            other => other.map(|bytes| Some((id, bytes))),
+        }
+    }
+
     /// Makes a blob that is there already part of this backup too.
     pub fn keep(&self, id: BlobId) -> Result<()> {
         let key = key_of(id);
@@ -162,8 +189,8 @@ impl Writer {
     }
 
     /// Adds a stripe. If the repository has it, that one is kept: a stripe never changes.
-    pub async fn put_stripe(&self, id: StripeId, bytes: Bytes) -> Result<()> {
-        self.put(key_of(BlobId::Stripe(id)), sha256(&bytes), &bytes).await
+    pub async fn put_stripe(&self, name: StripeName, bytes: Bytes) -> Result<()> {
+        self.put(key_of(BlobId::Stripe(name)), sha256(&bytes), &bytes).await
     }
 
     pub(super) async fn put(&self, key: BlobKey, hash: [u8; 32], plain: &[u8]) -> Result<()> {
@@ -226,6 +253,11 @@ impl Writer {
     /// Returns whether a KEK version need not be put: the repository has it, or has destroyed it.
     pub fn has_kek(&self, name: KekName) -> bool {
         self.forgotten.contains(&name.scope) || held(&self.work).keks.contains_key(&name)
+    }
+
+    /// Returns a KEK version that the repository has.
+    pub(crate) fn kek(&self, name: KekName) -> Option<SecretKey> {
+        held(&self.work).keks.get(&name).cloned()
     }
 
     /// Stores a KEK version, unless it is there or has been destroyed. Another key under a known name is refused.

@@ -93,7 +93,7 @@ impl Source {
             let start = (*next).max(Instant::now() - Duration::from_millis(50));
             *next = start + Duration::from_secs_f64(stripe.payload_bytes as f64 / *rate as f64);
         }
-        Ok(self.reader.get(BlobId::Stripe(stripe.stripe)).await?)
+        Ok(self.reader.get(BlobId::of_stripe(stripe)).await?)
     }
 
     /// Returns the parts of a version, one by one; none unless it is made of parts.

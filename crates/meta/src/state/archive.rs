@@ -12,14 +12,21 @@ use super::apply::{Apply, count_up};
 use super::keys::{self, registry};
 use super::rows::{self, ArchiveRow};
 use super::store::{Cursor, Family, KeyRange, View};
+use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
-use plinth_protocol::archive::{ArchivePage, ArchiveQuery, ArchivedEntry, RowChange, RowsPage, RowsQuery};
+use plinth_protocol::archive::{
+    ArchivePage, ArchiveQuery, ArchivedEntry, Cutter, DigestsPage, RowChange, RowsPage, RowsQuery, RunDigest,
+};
 use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::wire::Wire;
 
 /// What the keys of archived entries begin with.
 pub(super) const ENTRY: u8 = 220;
 /// Bytes of an archived entry or of a page, unless it has only one row. A reply has room for 1 MiB. Few in unit tests.
 const PAGE_BYTES_MAX: usize = if cfg!(test) { 2 << 10 } else { 512 << 10 };
+/// A page of digests ends with the run that reaches so many bytes of rows, or is one of so many.
+const DIGESTED_BYTES_MAX: usize = 1 << 20;
+const DIGESTS_MAX: usize = 256;
 /// Most bytes that a change takes beside its key and its value.
 const CHANGE_BYTES_EXTRA: usize = 16;
 
@@ -83,6 +90,10 @@ pub(super) fn entry_key(number: u64) -> Vec<u8> {
     [&[ENTRY][..], &number.to_be_bytes()].concat()
 }
 
+fn change_of(family: Family, key: &[u8], value: Option<&[u8]>) -> RowChange {
+    RowChange { family: family as u8, key: Bytes::copy_from_slice(key), value: value.map(Bytes::copy_from_slice) }
+}
+
 /// Rows that fit into one reply.
 #[derive(Default)]
 struct Page {
@@ -96,8 +107,7 @@ impl Page {
         let bytes = self.bytes + key.len() + value.map_or(0, <[u8]>::len) + CHANGE_BYTES_EXTRA;
         let fits = self.rows.is_empty() || bytes <= PAGE_BYTES_MAX;
         if fits {
-            let (key, value) = (Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice));
-            self.rows.push(RowChange { family: family as u8, key, value });
+            self.rows.push(change_of(family, key, value));
             self.bytes = bytes;
         }
         fits
@@ -133,9 +143,12 @@ impl<V: View> Apply<'_, V> {
     }
 }
 
-/// Answers [`RowsQuery`].
-pub(super) fn rows_page<V: View>(view: &V, query: &RowsQuery) -> Result<RowsPage, StateError> {
-    let mut page = Page::default();
+/// Shows the rows that a query asks for, until `take` refuses one. Returns whether it has.
+fn each_row<V: View>(
+    view: &V,
+    query: &RowsQuery,
+    mut take: impl FnMut(Family, &[u8], &[u8]) -> bool,
+) -> Result<bool, StateError> {
     for family in Family::ALL.into_iter().filter(|family| left_out(*family).is_some()) {
         let start = match &query.after {
             Some((last, _)) if *last > family as u8 => continue,
@@ -144,18 +157,51 @@ pub(super) fn rows_page<V: View>(view: &V, query: &RowsQuery) -> Result<RowsPage
         };
         let mut cursor = view.cursor(family, &KeyRange { start, end: None })?;
         while let Some((key, value)) = cursor.item() {
-            if !is_backed_up(family, key) {
+            if query.last.as_ref().is_some_and(|last| (family as u8, key) > (last.0, &last.1[..])) {
+                return Ok(false);
+            } else if !is_backed_up(family, key) {
                 // No list has the last tag.
                 let next_tag = [key[0] + 1];
                 cursor.seek(&next_tag)?;
-            } else if page.add(family, key, Some(value)) {
+            } else if take(family, key, value) {
                 cursor.step()?;
             } else {
-                return Ok(RowsPage { rows: page.rows, more: true });
+                return Ok(true);
             }
         }
     }
-    Ok(RowsPage { rows: page.rows, more: false })
+    Ok(false)
+}
+
+/// Answers [`RowsQuery`] with rows.
+pub(super) fn rows_page<V: View>(view: &V, query: &RowsQuery) -> Result<RowsPage, StateError> {
+    let mut page = Page::default();
+    let more = each_row(view, query, |family, key, value| page.add(family, key, Some(value)))?;
+    Ok(RowsPage { rows: page.rows, more })
+}
+
+fn digest_of(rows: Vec<RowChange>) -> RunDigest {
+    let last = rows.last().expect("a run has a row").place();
+    let hash = digest(&SHA256, &RowsPage { rows, more: false }.to_wire());
+    RunDigest { last, hash: hash.as_ref().try_into().expect("SHA-256 has 32 bytes") }
+}
+
+/// Answers [`RowsQuery`] with the digests of whole runs.
+pub(super) fn digests_page<V: View>(view: &V, query: &RowsQuery) -> Result<DigestsPage, StateError> {
+    let (mut cutter, mut runs, mut bytes, mut is_full) = (Cutter::default(), Vec::new(), 0, false);
+    let more = each_row(view, query, |family, key, value| {
+        if is_full {
+            return false;
+        }
+        bytes += key.len() + value.len();
+        if let Some(rows) = cutter.push(change_of(family, key, Some(value))) {
+            runs.push(digest_of(rows));
+            is_full = bytes >= DIGESTED_BYTES_MAX || runs.len() == DIGESTS_MAX;
+        }
+        true
+    })?;
+    runs.extend(cutter.finish().map(digest_of));
+    Ok(DigestsPage { runs, more })
 }
 
 /// Answers [`ArchiveQuery`].

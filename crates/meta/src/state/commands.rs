@@ -170,6 +170,7 @@ commands! { apply, request:
     Archive(ArchiveCommand) {
         Grant(grant) => All, OPERATORS, 8, apply.grant(grant);
         RevokeGrant(domain) => All, OPERATORS, 8, apply.revoke_grant(*domain);
+        BindGrant(bind) => System, BACKUPS, 8, apply.bind_grant(bind);
         FollowArchive(domain) => All, BACKUPS, 8, apply.follow_archive(*domain);
         MarkArchive(domain) => All, BACKUPS, 8, apply.mark_archive(*domain);
         ConfirmCopy(confirm) => All, BACKUPS, 8, apply.confirm_copy(confirm);

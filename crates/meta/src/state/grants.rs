@@ -95,7 +95,10 @@ impl<V: View> Apply<'_, V> {
             Some(row) if row.grant.role != grant.role => {
                 Ok(refuse(RefusalKind::AlreadyExists, format!("{} is a {} grant already", grant.name, row.grant.role)))
             }
-            Some(row) => self.put_grant(&GrantRow { grant: grant.clone(), ..row.clone() }),
+            Some(row) => {
+                let grant = Grant { recipient: grant.recipient.or(row.grant.recipient), ..grant.clone() };
+                self.put_grant(&GrantRow { grant, ..row.clone() })
+            }
             None if rows.len() >= GRANTS_MAX => {
                 Ok(refuse(RefusalKind::LimitExceeded, format!("there are {GRANTS_MAX} grants already")))
             }
@@ -109,6 +112,15 @@ impl<V: View> Apply<'_, V> {
                 drills: Attempts::default(),
             }),
         }
+    }
+
+    pub(super) fn bind_grant(&mut self, bind: &BindGrant) -> Result<Outcome, StateError> {
+        let mut row = decided!(self.grant_of(bind.domain, &[Role::Backup]));
+        if *row.grant.recipient.get_or_insert(bind.recipient) != bind.recipient {
+            let text = format!("the grant {} is bound to another backup key", row.grant.name);
+            return Ok(refuse(RefusalKind::AlreadyExists, text));
+        }
+        self.put_grant(&row)
     }
 
     pub(super) fn revoke_grant(&mut self, domain: NodeId) -> Result<Outcome, StateError> {

@@ -30,7 +30,7 @@ type Answered = Result<Reply, StateError>;
 
 /// Answers a query from one view.
 pub(super) fn answer<V: View>(view: &V, group: GroupId, query: &Query) -> Result<Reply, Failure> {
-    let of_any = matches!(query, Query::Grants | Query::Rows(_) | Query::Archive(_));
+    let of_any = matches!(query, Query::Grants | Query::Rows(_) | Query::RowDigests(_) | Query::Archive(_));
     if !of_any && of_system(query) != (group == GROUP_SYSTEM) {
         return Err(Failure::new(FailureKind::Invalid, "the query is for another kind of group"));
     }
@@ -72,6 +72,7 @@ fn of_system(query: &Query) -> bool {
         | Query::Documents(_)
         | Query::KekRing(_)
         | Query::Kek(_)
+        | Query::SealedKek(_)
         | Query::Location
         | Query::KekRings(_)
         | Query::Destructions
@@ -104,6 +105,7 @@ fn of_system(query: &Query) -> bool {
         | Query::Garbage
         | Query::Grants
         | Query::Rows(_)
+        | Query::RowDigests(_)
         | Query::Archive(_)
         | Query::Queues(_)
         | Query::Events(_)
@@ -138,7 +140,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
             Ok(super::keks::ring(view, *scope)?.map_or(Reply::Absent(RefusalKind::NoSuchBucket), Reply::KekRing))
         }
         // A node that has a KMS answers it before it gets here.
-        Query::Kek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
+        Query::Kek(_) | Query::SealedKek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
         // The node answers it before it gets here.
         Query::Location => Ok(Reply::Absent(RefusalKind::Invalid)),
         Query::KekRings(query) => super::destruction::rings(view, query).map(Reply::KekRings),
@@ -163,6 +165,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Garbage => safe_point::stat(view).map(Reply::Garbage),
         Query::Grants => super::grants::all(view).map(Reply::Grants),
         Query::Rows(query) => super::archive::rows_page(view, query).map(Reply::Rows),
+        Query::RowDigests(query) => super::archive::digests_page(view, query).map(Reply::RowDigests),
         Query::Archive(query) => super::archive::page(view, query).map(Reply::Archive),
         Query::FillIns(query) => fill_ins(view, query, |_| true),
         Query::Repairs(query) => repairs::page(view, query).map(Reply::Repairs),

@@ -2,9 +2,11 @@
 
 use super::{Parts, started};
 use crate::secrets::SecretKeys;
+use plinth_iam::kms::SecretKey;
+use plinth_iam::recipient;
 use plinth_protocol::encryption::{KekQuery, KekScope};
-use plinth_protocol::meta::{RefusalKind, Reply};
-use plinth_protocol::{Failure, FailureKind};
+use plinth_protocol::meta::{GroupQuery, MetaRequest, Query, RefusalKind, Reply};
+use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, NodeId};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -17,6 +19,29 @@ impl Parts {
     pub(super) fn secret_keys(&self) -> Result<SecretKeys<'_>, Failure> {
         let (keys, meta) = (started(&self.keys, "KMS")?, started(&self.meta, "metadata")?);
         Ok(SecretKeys { keys, meta, first: self.wrapping_key.get() })
+    }
+
+    /// Gives a backup domain a KEK, sealed to the recipient of its grant.
+    pub(super) async fn lend_sealed(
+        &self,
+        domain: NodeId,
+        query: KekQuery,
+        deadline: Instant,
+    ) -> Result<Reply, Failure> {
+        let grants = MetaRequest::Query(GroupQuery { group: GROUP_SYSTEM, query: Query::Grants, seen: None });
+        let bound = match started(&self.meta, "metadata")?.handle_meta(grants, deadline).await? {
+            Reply::Grants(grants) => grants.rows.into_iter().find(|row| row.grant.domain == domain),
+            _ => None,
+        };
+        let denied = |why: &str| Failure::new(FailureKind::Denied, format!("no KEK is sealed for {domain}: {why}"));
+        let to = bound.and_then(|row| row.grant.recipient).ok_or_else(|| denied("it has no grant with a recipient"))?;
+        match self.lend(query, deadline).await? {
+            Reply::Kek(loan) => SecretKey::new(&*loan.key)
+                .and_then(|key| recipient::seal(&to, &key))
+                .map(Reply::SealedKek)
+                .map_err(|error| denied(&error.to_string())),
+            absent => Ok(absent),
+        }
     }
 
     pub(super) async fn lend(&self, query: KekQuery, deadline: Instant) -> Result<Reply, Failure> {

@@ -28,9 +28,12 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// What `plinth backup create` is told.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Read all rows again, instead of the changes since the last backup.
+    /// Take all rows again, instead of the changes since the last backup.
     #[arg(long)]
     full: bool,
+    /// Make a full backup although the cluster does not know of the last one, because that one was forged.
+    #[arg(long)]
+    anew: bool,
     /// Most bytes a second to read from the cluster, such as 100MiB.
     #[arg(long, value_name = "SIZE", value_parser = bytes_a_second)]
     rate: Option<u64>,
@@ -118,11 +121,13 @@ pub async fn create(domain: &Domain, args: &CreateArgs) -> Result<Report, Error>
     let _alone = alone(domain).await?;
     let client = connect(domain).await?;
     check_place(domain, &client).await?;
-    back_up(&client, &open(domain, &client).await?, PullOptions { is_full: args.full, bytes_per_s: args.rate }).await
+    let options = PullOptions { is_full: args.full, is_anew: args.anew, bytes_per_s: args.rate };
+    back_up(&client, &open(domain, &client).await?, options).await
 }
 
 fn progress_text(done: &Progress) -> String {
-    let [rows, copied, kept] = [done.row_bytes, done.stripe_bytes, done.kept_bytes].map(bytes_text);
+    let [rows, copied, kept] =
+        [done.row_bytes, done.stripe_bytes, done.kept_bytes.saturating_add(done.kept_row_bytes)].map(bytes_text);
     format!("{} rows ({rows}) read, {} stripes ({copied}) copied, {kept} were there already", done.rows, done.stripes)
 }
 
@@ -149,6 +154,26 @@ fn report(pulled: &Pulled, took: Duration) -> Report {
         time_text(latest),
         progress_text(done)
     );
+    let [read, written, whole] = [done.read_bytes, done.written_bytes, manifest.bytes].map(bytes_text);
+    text.push_str(&format!(
+        "Moved {read} from the cluster and {written} into the repository. The backup holds {whole}.\n"
+    ));
+    if done.kept_row_bytes > 0 {
+        text.push_str(&format!(
+            "{} of unchanged rows were read from the repository.\n",
+            bytes_text(done.kept_row_bytes)
+        ));
+    }
+    if done.unchecked_stripes > 0 {
+        let count = done.unchecked_stripes;
+        text.push_str(&format!("{count} stripes had neither a key nor a spare fragment to check them by.\n"));
+    }
+    if let Some(disk) = done.altered_on {
+        let count = done.altered_stripes;
+        text.push_str(&format!(
+            "{count} stripes had ALTERED fragments, the last on disk {disk}. They were rebuilt from the others.\n"
+        ));
+    }
     let lost = contents.unreadable.len();
     if lost > 0 {
         text.push_str(&format!("It LACKS {lost} stripes that the cluster has lost: plinth repair queue --below 0\n"));
@@ -156,7 +181,9 @@ fn report(pulled: &Pulled, took: Duration) -> Report {
     let value = json!({"id": manifest.id.to_string(), "root": plinth_sigv4::hex(&manifest.root), "full": why_full.is_some(),
         "why_full": why_full, "earliest_ms": earliest, "latest_ms": latest, "rows": done.rows, "row_bytes": done.row_bytes,
         "stripes": done.stripes, "stripe_bytes": done.stripe_bytes, "kept_bytes": done.kept_bytes, "lost_stripes": lost,
-        "seconds": seconds});
+        "kept_row_bytes": done.kept_row_bytes, "read_bytes": done.read_bytes, "written_bytes": done.written_bytes,
+        "bytes": manifest.bytes, "unchecked_stripes": done.unchecked_stripes, "altered_stripes": done.altered_stripes,
+        "altered_on": done.altered_on.map(|disk| disk.to_string()), "seconds": seconds});
     Report { exit: if lost > 0 { Exit::Partial } else { Exit::Done }, ..Report::done("BackupCreated", value, text) }
 }
 
@@ -214,5 +241,5 @@ async fn take_turn(domain: &Domain, args: &ScheduleArgs, repository: &mut Option
     let backups = repository.state().await.map(|state| state.backups).unwrap_or_default();
     let age_ms = backups.last().map_or(0, |newest| wall_clock_ms().saturating_sub(newest.earliest.millis()));
     let is_full = u128::from(age_ms) >= args.full_every.as_millis();
-    back_up(&client, repository, PullOptions { is_full, bytes_per_s: args.rate }).await
+    back_up(&client, repository, PullOptions { is_full, is_anew: false, bytes_per_s: args.rate }).await
 }

@@ -66,7 +66,13 @@ async fn connect(cluster: &Demo) -> Result<Client, Error> {
     let domain = plinth_node::admission::grant_id(name);
     let operator = cluster.client(NodeId(plinth_protocol::meta::OPERATOR_NODE_MIN), Role::Admin).await?;
     operator
-        .tell_all_groups(ArchiveCommand::Grant(Grant { domain, name: name.into(), role, limits: Default::default() }))
+        .tell_all_groups(ArchiveCommand::Grant(Grant {
+            domain,
+            name: name.into(),
+            role,
+            limits: Default::default(),
+            recipient: None,
+        }))
         .await?;
     cluster.client(domain, role).await
 }

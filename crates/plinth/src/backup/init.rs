@@ -4,7 +4,7 @@ use super::domain::{Domain, DomainArgs, read_key};
 use super::settings::{RepositorySection, S3Section, Settings, invalid};
 use crate::operator::Report;
 use clap::Args;
-use plinth_backup::repository::{PublicKey, Repository, RepositoryError};
+use plinth_backup::repository::{PublicKey, Repository, RepositoryError, recipient_of};
 use plinth_iam::kms::SecretKey;
 use plinth_node::error::{Error, file_error};
 use plinth_node::files;
@@ -149,8 +149,9 @@ pub(super) async fn run(
     }
     files::write_secret(&file, text.as_bytes()).map_err(|error| file_error(&file, error))?;
     let (public_key, location) = (PublicKey::of(&domain.key).to_string(), section.location());
+    let recipient = plinth_sigv4::hex(&recipient_of(&domain.key));
     let text = format!(
-        "repository  {} at {location} ({})\nsettings    {}\nbackup key  {}\npublic key  {public_key}\n\n\
+        "repository  {} at {location} ({})\nsettings    {}\nbackup key  {}\npublic key  {public_key}\nrecipient   {recipient}\n\n\
          Keep a copy of the backup key somewhere else, such as on paper in a safe. Without it no backup can be read.",
         section.name,
         if is_new { "new" } else { "it was there" },
@@ -158,6 +159,6 @@ pub(super) async fn run(
         key_file.display(),
     );
     let value = json!({"repository": section.name, "location": location, "created": is_new, "settings": file,
-        "key_file": key_file, "public_key": public_key});
+        "key_file": key_file, "public_key": public_key, "recipient": recipient});
     Ok(Report::done("BackupInit", value, text))
 }

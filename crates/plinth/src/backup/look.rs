@@ -5,6 +5,7 @@ use crate::operator::Report;
 use crate::operator::report::table;
 use clap::Args;
 use plinth_backup::repository::{BackupId, Folder, PublicKey, State, Summary, Verified, verify_signatures};
+use plinth_backup::seals::verify_seals;
 use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_sigv4::hex;
@@ -131,14 +132,22 @@ pub(super) async fn verify(
     let repository = Domain::load(named, environment)?.repository().await?;
     // A repository without a backup does not pass.
     chosen(&repository.state().await.map_err(repository_error)?, args.id)?;
-    let verified = repository.verify(args.id).await.map_err(repository_error)?;
+    let mut verified = repository.verify(args.id).await.map_err(repository_error)?;
+    let opened = verify_seals(&repository, &mut verified).await.map_err(repository_error)?;
     let remedy = "Repair them from a sound copy with plinth backup copy --all, or make a new backup.";
     let end = match repository.quarantine(&verified.problems).await {
-        Ok(0) => format!("Read {}.", bytes_text(verified.bytes)),
+        Ok(0) => format!(
+            "Read {}. Opened {} stripes with the keys of their rows; {} have no key here.",
+            bytes_text(verified.bytes),
+            opened.stripes,
+            opened.unopened
+        ),
         Ok(packs) => format!("Packs in quarantine: {packs}. {remedy}"),
         Err(error) => format!("The damaged packs are not in quarantine, so later backups may use them: {error}"),
     };
-    Ok(verdict(&verified, "everything", &end))
+    let report = verdict(&verified, "everything", &end);
+    let counts = json!({"opened_stripes": opened.stripes, "unopened_stripes": opened.unopened});
+    Ok(Report { value: merged(report.value, counts), ..report })
 }
 
 fn verdict(verified: &Verified, checked: &str, end: &str) -> Report {

@@ -4,6 +4,7 @@ use super::Samples;
 use super::object::TIME;
 use bytes::Bytes;
 use plinth_protocol::archive::*;
+use plinth_protocol::encryption::{KekQuery, KekScope};
 use plinth_protocol::meta::*;
 use plinth_protocol::{NodeId, Role};
 
@@ -16,12 +17,33 @@ pub fn samples(samples: &mut Samples) {
     samples.record([location.clone()]);
     samples.choice([Query::Location]);
     samples.choice([Reply::Location(location)]);
+    digests_and_recipients(samples);
+}
+
+fn digests_and_recipients(samples: &mut Samples) {
+    let last = (1, Bytes::from_static(b"key"));
+    let query = RowsQuery { after: Some((0, Bytes::from_static(b"a"))), last: Some(last.clone()) };
+    let run = RunDigest { last, hash: [1; 32] };
+    let page = DigestsPage { runs: vec![run.clone()], more: true };
+    samples.grown("bounded", query.clone());
+    samples.record([run]);
+    samples.record([page.clone()]);
+    let (limits, recipient) = (GrantLimits::default(), [2; 32]);
+    let grant = Grant { domain: DOMAIN, name: "vault".into(), role: Role::Backup, limits, recipient: Some(recipient) };
+    let (bind, sealed) = (BindGrant { domain: DOMAIN, recipient }, SealedKek { sender: [3; 32], wrapped: [4; 40] });
+    samples.grown("bound", grant);
+    samples.record([bind.clone()]);
+    samples.record([sealed.clone()]);
+    samples.families([Command::Archive(ArchiveCommand::BindGrant(bind))]);
+    samples
+        .choice([Query::RowDigests(query), Query::SealedKek(KekQuery { scope: KekScope::Secrets, version: Some(1) })]);
+    samples.choice([Reply::RowDigests(page), Reply::SealedKek(sealed)]);
 }
 
 fn pages(samples: &mut Samples) {
     let change = RowChange { family: 1, key: Bytes::from_static(b"key"), value: Some(Bytes::from_static(b"row")) };
     let entry = ArchivedEntry { number: 300, time: TIME, changes: vec![change.clone()] };
-    let rows_query = RowsQuery { after: Some((1, Bytes::from_static(b"key"))) };
+    let rows_query = RowsQuery { after: Some((1, Bytes::from_static(b"key"))), last: None };
     let rows = RowsPage { rows: vec![change.clone()], more: true };
     let (query, page) = (ArchiveQuery { from: 300, to: 301 }, ArchivePage { entries: vec![entry.clone()] });
     samples.record([change.clone(), RowChange { value: None, ..change }]);
@@ -36,7 +58,7 @@ fn pages(samples: &mut Samples) {
 
 fn grants(samples: &mut Samples) {
     let limits = GrantLimits { hold_ms: 1, hold_bytes: 2, archive_bytes: 3, lag_ms: 4, drill_ms: 5 };
-    let grant = Grant { domain: DOMAIN, name: "vault".into(), role: Role::Backup, limits };
+    let grant = Grant { domain: DOMAIN, name: "vault".into(), role: Role::Backup, limits, recipient: None };
     let totals = ArchiveTotals { archived_bytes: 300, deleted_bytes: 7 };
     let archive = ArchiveState { first_entry: 1, next_entry: 9, totals, needed: Some(2), copied: Some(TIME) };
     let following = Following { since: TIME, next_entry: 2, totals, copied: TIME };

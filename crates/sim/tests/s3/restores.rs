@@ -1,5 +1,8 @@
 //! Restores and drills: what comes back is, over S3, what was there.
 
+#[path = "../objects/mod.rs"]
+mod without_gateway;
+
 use crate::callers::{ownership, with_md5};
 use crate::client::{Answer, Request, Server, request};
 use crate::extensions::{append, rename};
@@ -7,7 +10,6 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use md5::{Digest as _, Md5};
-use plinth_backup::contents::BlobId;
 use plinth_backup::drill::drill;
 use plinth_backup::pull::{PullOptions, pull};
 use plinth_backup::replay::Keys;
@@ -18,10 +20,10 @@ use plinth_iam::kms::SecretKey;
 use plinth_meta::state::{Database, MemoryStore, StateError};
 use plinth_protocol::encryption::KekScope;
 use plinth_protocol::iam::{AccountRow, Edit, Entity};
-use plinth_protocol::meta::{MetaRequest, ObjectQuery, Query, Reply};
+use plinth_protocol::meta::{MetaRequest, Query, Reply};
 use plinth_protocol::quota::Quota;
 use plinth_protocol::snapshot::OriginKind;
-use plinth_protocol::stripe::Code;
+use plinth_protocol::stripe::{Code, Owner};
 use plinth_protocol::wire::Wire as _;
 use plinth_protocol::{ClusterId, Failure, GroupId, HybridTime, Method, Role};
 use plinth_sim::Shape;
@@ -545,19 +547,14 @@ async fn bytes_that_were_wrong_when_they_were_backed_up_fail_a_drill_and_a_forgo
     let (old, new) = tokio::join!(Backed::start(), Server::alone(ClusterId(2), NEW));
     old.s3.done(request("PUT", "/bucket")).await;
     old.s3.store("/bucket/sealed", 9000).await;
-    old.s3.gateway_in_clear().await.store("/bucket/k", 9000).await;
-    let (client, deadline) = (&old.s3.client, Instant::now() + Duration::from_secs(30));
+    let client = &old.s3.client;
     let bucket = client.bucket_now(&old.s3.own("bucket")).await.unwrap().unwrap().bucket;
-    let query = Query::Object(ObjectQuery { bucket, key: "k".into(), body: true, version: None });
-    let Reply::Object(view) = client.query(client.group_of(bucket, "k"), query, deadline).await.unwrap() else {
-        panic!()
-    };
-    // A pull keeps the stripes that the repository has.
-    let (writer, stripe) = (old.repository.writer(None).await.unwrap(), view.body.unwrap().body.stripes()[0].stripe);
-    writer.put_stripe(stripe, vec![0; 9000].into()).await.unwrap();
-    writer.flush().await.unwrap();
-    let backup = old.back_up().await;
-    assert_eq!(old.repository.reader(&backup).await.unwrap().get(BlobId::Stripe(stripe)).await.unwrap()[1], 0);
+    // Bytes in clear, and a row with the MD5 of others.
+    let owner = Owner { bucket, key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
+    let mut writer = client.write(owner, Some(9000), Default::default());
+    writer.write(&content(9000)).await.unwrap();
+    without_gateway::commit(client, bucket, "k", 9000, writer.finish().await.unwrap()).await;
+    old.back_up().await;
     let target = new.wire.granted(Role::Restore, |link| link).await;
     let failed = drill(&old.repository, &target, &scratch, None, Arc::default()).await.unwrap_err();
     assert!(failed.to_string().ends_with("bucket/k: its MD5 differs"), "{failed}");

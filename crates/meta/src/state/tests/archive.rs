@@ -15,7 +15,7 @@ const OTHER: NodeId = NodeId(OPERATOR_NODE_MIN + 2);
 
 pub(super) fn grant(group: &mut Group, domain: NodeId, role: Role, limits: GrantLimits) -> Outcome {
     let name = format!("d{}", domain.0 - OPERATOR_NODE_MIN);
-    group.run(ArchiveCommand::Grant(Grant { domain, name, role, limits }).into())
+    group.run(ArchiveCommand::Grant(Grant { domain, name, role, limits, recipient: None }).into())
 }
 
 fn marked(outcome: Outcome) -> ArchiveMark {
@@ -83,7 +83,7 @@ fn pages_read_under_changes_and_the_archive_give_the_rows_of_every_later_time() 
     assert_eq!(shard.rows(Family::Outbox), 0, "nobody follows");
     let (first, mut copy, mut after) = (follow(&mut shard, VAULT, GrantLimits::default()), Copy::new(), None);
     for turn in 0.. {
-        let Reply::Rows(page) = shard.query(Query::Rows(RowsQuery { after })) else { panic!() };
+        let Reply::Rows(page) = shard.query(Query::Rows(RowsQuery { after, last: None })) else { panic!() };
         after = page.rows.last().map(|row| (row.family, row.key.clone()));
         replay(&mut copy, page.rows);
         put(&mut shard, &format!("k{}", turn * 7 % 80), 100 + turn);
