@@ -5,6 +5,7 @@ Nodes can be killed, stopped, paused and started one by one; leaving the `with` 
 (kept when PLINTH_KEEP is set or when the block ended with an error).
 """
 
+import collections
 import functools
 import json
 import os
@@ -26,6 +27,8 @@ STOP_SECONDS_MAX = 20
 SEGMENT_MIB = 64
 # Ports of one cluster: every node has a few (peers, S3, health).
 PORTS_MAX = 60
+# The last ranges that were handed out. Their clusters may not have started yet, or be down for a while.
+GIVEN_PORTS = collections.deque(maxlen=40)
 
 
 class ClusterError(Exception):
@@ -345,7 +348,8 @@ def free_ports():
     """The first of PORTS_MAX ports that nobody uses, below those that the kernel gives to clients."""
     for _ in range(100):
         base = random.randrange(11000, 30000, 100)
-        if all(is_free(port) for port in range(base, base + PORTS_MAX)):
+        if base not in GIVEN_PORTS and all(is_free(port) for port in range(base, base + PORTS_MAX)):
+            GIVEN_PORTS.append(base)
             return base
     raise ClusterError("no free range of ports found")
 
