@@ -125,8 +125,8 @@ record! {
         /// Present if another version owns its bytes: then it has no body and no parts. A query for the object answers with
         /// the body, `upload` and `made` of that version.
         140 => link: Option<Box<crate::snapshot::Link>>,
-        /// When a replica has arrived; of another version, if it came after a snapshot with a time from before that. Only later
-        /// snapshots show it.
+        /// When a replica has arrived; of another version, if it came after a snapshot with a time from before that, or if its
+        /// time was in the future. Snapshots go by this.
         141 => arrived: Option<HybridTime>,
     }
 }

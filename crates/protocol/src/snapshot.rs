@@ -44,6 +44,8 @@ record! {
     pub struct Moment {
         1 => bucket: BucketId,
         2 => at: HybridTime,
+        /// Present if versions with later times had arrived by then: none of them has a time beyond this.
+        3 => reach: Option<HybridTime>,
     }
 }
 

@@ -42,6 +42,7 @@ impl<V: View> Apply<'_, V> {
                     kek_floor: keys.floor,
                     gate: keys.gate,
                     snapshot_at: None,
+                    ahead: None,
                 };
                 self.set_bucket(bucket, Some(row))?;
                 self.batch.delete(Family::State, keys::closed_bucket(bucket));

@@ -2,7 +2,8 @@
 //!
 //! At a time a key had its newest version from no later than that, unless this is a delete marker. That stays true for
 //! as long as this version exists, which `snapshots.rs` sees to. Replicas and restored versions keep their earlier times: those
-//! that have arrived after a snapshot say so, and are passed over.
+//! that have arrived after a snapshot say so, and are passed over. Those that have come with a time in the future say when that
+//! was, and the moment says how far ahead to look for them.
 
 use super::history::{self, Rows};
 use super::listing::{PAGE_BYTES_MAX, common_prefix};
@@ -27,7 +28,7 @@ pub(super) fn derivation(rows: &impl Rows, bucket: BucketId) -> Result<Option<De
 /// versions that have arrived later.
 pub(super) fn latest_at(
     rows: &impl Rows,
-    Moment { bucket, at }: Moment,
+    Moment { bucket, at, reach }: Moment,
     key: &str,
     limit: usize,
 ) -> Result<Option<ObjectRow>, StateError> {
@@ -35,7 +36,8 @@ pub(super) fn latest_at(
     if let Some(row) = current.filter(|row| row.shown_from() <= at) {
         return Ok(Some(row));
     }
-    let mut older = KeyRange { start: keys::history(bucket, key, at), ..keys::history_of(bucket, key) };
+    let mut older =
+        KeyRange { start: keys::history(bucket, key, reach.unwrap_or(at)), ..keys::history_of(bucket, key) };
     for _ in 0..limit {
         let Some((place, row)) = rows.first(Family::Versions, &older, 1)?.pop() else { break };
         let row: ObjectRow = rows::decode(Family::Versions, &row)?;
@@ -100,6 +102,8 @@ type Item<'a> = (&'a [u8], &'a [u8]);
 pub(super) struct Walk<C> {
     bucket: BucketId,
     at: HybridTime,
+    /// The latest time that a version may have which had arrived by then.
+    reach: HybridTime,
     current: C,
     older: C,
 }
@@ -107,7 +111,7 @@ pub(super) struct Walk<C> {
 /// Begins a walk over the keys with a prefix, at a place in the objects family.
 pub(super) fn walk<'a, V: View>(
     view: &'a V,
-    Moment { bucket, at }: Moment,
+    Moment { bucket, at, reach }: Moment,
     prefix: &str,
     from: Option<Vec<u8>>,
 ) -> Result<Walk<V::Cursor<'a>>, StateError> {
@@ -117,7 +121,8 @@ pub(super) fn walk<'a, V: View>(
     let start = from.unwrap_or_default().max(all.start);
     let start = all.end.clone().map_or(start.clone(), |end| start.min(end));
     let older = view.cursor(Family::Versions, &KeyRange { start: keys::in_history(&start), end })?;
-    Ok(Walk { bucket, at, current: view.cursor(Family::Objects, &KeyRange { start, end: all.end })?, older })
+    let reach = reach.unwrap_or(at);
+    Ok(Walk { bucket, at, reach, current: view.cursor(Family::Objects, &KeyRange { start, end: all.end })?, older })
 }
 
 impl<C: Cursor> Walk<C> {
@@ -139,7 +144,7 @@ impl<C: Cursor> Walk<C> {
         }
         if has_history {
             if found.is_none() {
-                self.older.seek(&keys::history(self.bucket, &key, self.at))?;
+                self.older.seek(&keys::history(self.bucket, &key, self.reach))?;
             }
             while found.is_none()
                 && let Some((_, row)) = self.older_item()?.filter(|(own, _)| *own == place)

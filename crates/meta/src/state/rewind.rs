@@ -12,6 +12,7 @@ use plinth_protocol::bucket::Versioning;
 use plinth_protocol::events::EventKind;
 use plinth_protocol::meta::{Outcome, RefusalKind};
 use plinth_protocol::object::ObjectRow;
+use plinth_protocol::replication::SOURCE_AHEAD_MS_MAX;
 use plinth_protocol::snapshot::{RecoverKeys, RecoveryCounts, RecoveryState};
 use plinth_protocol::{BucketId, RequestId, VersionId};
 
@@ -28,6 +29,10 @@ impl<V: View> Apply<'_, V> {
             if Some(order.moment.at) >= next.began {
                 return Ok(refuse(RefusalKind::Invalid, "the time is in the future"));
             }
+            // A snapshot knows its own. No replica was further ahead than it may be.
+            let furthest = order.moment.at.after(SOURCE_AHEAD_MS_MAX + 1);
+            let reach = self.moment(bucket, order.moment.at)?.reach.map(|reach| reach.min(furthest));
+            next.moment.reach = order.moment.reach.or(reach);
             return Ok(Outcome::Recovered(Box::new(RecoveryState { next: Some(next), counts })));
         };
         // The walk sees the rows before this entry. It only names the keys: those that are new in it stay anyway.
@@ -37,7 +42,7 @@ impl<V: View> Apply<'_, V> {
             let Some((key, _)) = walk.next()? else { break };
             let then = past::latest_at(self, order.moment, &key, usize::MAX)?.filter(|row| !row.marker);
             let latest = history::find(self, bucket, &key, None)?.map(|latest| latest.row);
-            let is_newer = latest.as_ref().is_some_and(|row| row.modified >= began);
+            let is_newer = latest.as_ref().is_some_and(|row| row.shown_from() >= began);
             let current = latest.filter(|row| !row.marker);
             let counter = match (&then, &current) {
                 (None, None) => &mut counts.unchanged,

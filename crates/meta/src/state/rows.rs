@@ -294,6 +294,8 @@ record! {
         101 => gate: Option<plinth_protocol::destruction::Gate>,
         /// The time of the last snapshot that was taken of it. New versions get later ones.
         140 => snapshot_at: Option<HybridTime>,
+        /// The latest time of the versions that have come with a time in the future.
+        141 => ahead: Option<HybridTime>,
     }
 }
 

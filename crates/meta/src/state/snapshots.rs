@@ -113,7 +113,8 @@ impl<V: View> Apply<'_, V> {
             (OriginKind::Snapshot, None) if self.rules(parent)?.versioning.is_some() => {
                 let now = self.now;
                 let floor = &mut decided!(self.bucket(parent)).record.snapshot_at;
-                let moment = Moment { bucket: parent, at: *floor.insert(now.max(floor.unwrap_or(now)).after(LEAD_MS)) };
+                let at = *floor.insert(now.max(floor.unwrap_or(now)).after(LEAD_MS));
+                let moment = self.moment(parent, at)?;
                 self.put(Family::State, keys::snapshot(parent, moment.at), &moment);
                 (derived.moment, derived.is_ready) = (Some(moment), true);
             }
@@ -203,12 +204,27 @@ impl<V: View> Apply<'_, V> {
         Ok(newest.map_or(HybridTime(0), HybridTime::next))
     }
 
-    /// Returns a new version as it is stored, if it has a time from before a snapshot, which must not show it.
+    /// Returns what names a bucket at a time that has come.
+    pub(super) fn moment(&mut self, bucket: BucketId, at: HybridTime) -> Result<Moment, StateError> {
+        let ahead = self.bucket(bucket)?.ok().and_then(|row| row.record.ahead).filter(|ahead| *ahead > at);
+        Ok(Moment { bucket, at, reach: ahead })
+    }
+
+    /// Returns a new version as it is stored, if its time does not say which snapshots show it: it is from before one,
+    /// or in the future.
     pub(super) fn arrival(&mut self, bucket: BucketId, row: &ObjectRow) -> Result<Option<ObjectRow>, StateError> {
         // The sender of a replica chooses its time. It must not rewrite the past for a recovery or a lifecycle rule.
         let is_replica = row.replicated.as_ref().is_some_and(|all| all.origin.is_some());
         let floor = self.after_snapshots(bucket)?.max(if is_replica { self.now } else { HybridTime(0) });
-        let arrived = Some(floor).filter(|floor| row.modified < *floor);
+        let mut arrived = Some(floor).filter(|floor| row.modified < *floor);
+        // What is written behind such a replica has a time in the future too.
+        let present = floor.max(self.now);
+        if row.modified > present.after(LEAD_MS) {
+            arrived = Some(present);
+            if let Ok(usage) = self.bucket(bucket)? {
+                usage.record.ahead = usage.record.ahead.max(Some(row.modified));
+            }
+        }
         Ok((arrived != row.arrived).then(|| ObjectRow { arrived, ..row.clone() }))
     }
 

@@ -58,7 +58,7 @@ pub async fn recover(operator: &Operator, args: &RecoverArgs) -> Result<Report, 
     }
     let bucket = find(operator, &args.bucket).await?.bucket;
     let moment = match &args.snapshot {
-        None => Moment { bucket, at: HybridTime::from_millis(args.at.unwrap_or_default()) },
+        None => Moment { bucket, at: HybridTime::from_millis(args.at.unwrap_or_default()), reach: None },
         Some(name) => {
             let snapshot = find(operator, name).await?;
             let shown = operator.client.derivation(snapshot.bucket).await?.and_then(|derived| derived.moment);

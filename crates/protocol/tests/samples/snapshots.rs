@@ -12,7 +12,7 @@ use plinth_protocol::{BucketId, RequestId, VersionId};
 
 const BUCKET: BucketId = BucketId(0xb0);
 const CLONE: BucketId = BucketId(0xb2);
-const MOMENT: Moment = Moment { bucket: BUCKET, at: TIME };
+const MOMENT: Moment = Moment { bucket: BUCKET, at: TIME, reach: None };
 
 pub fn samples(samples: &mut Samples) {
     let (origin, link) =
@@ -38,6 +38,7 @@ pub fn samples(samples: &mut Samples) {
     samples.grown("of a bucket", origin);
     samples.record([link]);
     samples.record([MOMENT]);
+    samples.grown("with a reach", Moment { reach: Some(TIME), ..MOMENT });
     samples.record([derived.clone()]);
     samples.record([page.clone()]);
     samples.record([step.clone()]);

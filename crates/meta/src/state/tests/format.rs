@@ -201,6 +201,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         kek_floor: None,
         gate: None,
         snapshot_at: None,
+        ahead: None,
     };
     let timed = ShardRow { forgotten: Some(HybridTime(20)), expiry_held_ms: Some(21), ..shard.clone() };
     let moved =
@@ -786,6 +787,7 @@ fn rows_of_versions_keep_their_bytes() {
         kek_floor: None,
         gate: None,
         snapshot_at: None,
+        ahead: None,
     };
     assert_golden(
         "meta_version_rows.hex",

@@ -221,6 +221,7 @@ fn rows_of_quotas_keep_their_bytes() {
         kek_floor: None,
         gate: None,
         snapshot_at: None,
+        ahead: None,
     };
     let account = AccountQuotaRow { quota, buckets: 1, used, elsewhere: used.plus(used), as_of: Some(HybridTime(7)) };
     let rows = [

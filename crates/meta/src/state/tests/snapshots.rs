@@ -114,7 +114,7 @@ fn recover(shard: &mut Shard, step: RecoverKeys) -> RecoveryState {
 }
 
 fn begin(shard: &mut Shard, at: HybridTime, prefix: &str, is_dry_run: bool) -> RecoveryState {
-    let moment = Moment { bucket: BUCKET, at };
+    let moment = Moment { bucket: BUCKET, at, reach: None };
     shard.now_ms += 10;
     recover(shard, RecoverKeys { moment, prefix: prefix.into(), after: None, began: None, is_dry_run })
 }
@@ -453,6 +453,38 @@ fn a_version_that_arrives_late_with_an_early_time_is_only_in_later_snapshots() {
     assert_eq!([SNAPSHOT, later].map(|bucket| lines(&shard, listing(bucket, "", None, 9)).len()), [1, 0]);
     let marker = delete_version("a", VersionId(7));
     assert_refused(shard.run(ObjectCommand::DeleteObject(marker).into()), RefusalKind::VersionInUse);
+}
+
+#[test]
+fn snapshots_and_recoveries_go_by_when_a_version_came_although_its_time_is_in_the_future() {
+    use plinth_protocol::replication::{self, ChangeTimes};
+    let (mut shard, later) = (ruled_by(with_versioning(Versioning::Enabled)), BucketId(0xb3));
+    for (number, key) in (100..).zip(["a", "a/b", "b"]) {
+        let origin =
+            replication::Origin { time: HybridTime::from_millis(shard.now_ms + 200_000), location: "x".into() };
+        let (version, changed, here) = (VersionId(number.into()), ChangeTimes::default(), String::new());
+        let replica = replication::Replica { version, origin, generation: 0, changed, here, bypass: false };
+        let put = PutObject { replica: Some(Box::new(replica)), ..put_version(key, number) };
+        object_row(shard.run(ObjectCommand::PutObject(put).into()));
+    }
+    shard.run(put_in(BUCKET, "a", 200));
+    shard.run(delete_in(BUCKET, "a/b"));
+    let then = objects(&shard, BUCKET);
+    let at = attach(&mut shard, SNAPSHOT, OriginKind::Snapshot, BUCKET).moment.unwrap().at;
+    assert_eq!((objects(&shard, SNAPSHOT), then.len()), (then.clone(), 2));
+    (300..).zip(["a", "a/b", "b", "c/d"]).for_each(|(number, key)| _ = shard.run(put_in(BUCKET, key, number)));
+    attach(&mut shard, later, OriginKind::Snapshot, BUCKET);
+    attach(&mut shard, CLONE, OriginKind::Clone, SNAPSHOT);
+    fill(&mut shard, CLONE);
+    let shown = [SNAPSHOT, CLONE, later].map(|bucket| objects(&shard, bucket));
+    assert_eq!(shown, [then.clone(), then.clone(), objects(&shard, BUCKET)]);
+    assert_eq!(lines(&shard, listing(SNAPSHOT, "", None, 9)), ["a", "b"]);
+    let mut destroy = |id| shard.run(ObjectCommand::DeleteObject(delete_version("a", VersionId(id))).into());
+    assert_refused(destroy(200), RefusalKind::VersionInUse);
+    assert!(matches!(destroy(100), Outcome::Removed(_)));
+    let state = begin(&mut shard, at, "", false);
+    assert_eq!(finish(&mut shard, state), RecoveryCounts { restored: 2, marked: 2, unchanged: 0, newer: 0 });
+    assert_eq!(objects(&shard, BUCKET), then);
 }
 
 #[test]
