@@ -331,6 +331,16 @@ impl<'a> Access<'a> {
         Ok(is_owned)
     }
 
+    /// Checks that the caller may have the request's bucket use a target of replication, which policies know as a role of
+    /// the bucket's account. The target reaches beyond this bucket, so no bucket policy can allow that.
+    pub fn check_may_pass(&self, target: &str) -> S3Result<()> {
+        let owner = &self.bucket.as_ref().ok_or(Code::NoSuchBucket)?.owner;
+        let account = self.directory.account(owner).filter(|_| self.account() == Some(owner));
+        let arn = format!("arn:aws:iam::{}:role/{target}", account.ok_or(Code::AccessDenied)?.id);
+        let resource = Resource::Account { account: owner, arn: &arn };
+        self.decide(Action::PassRole, resource, Item::Target).map(drop).map_err(refused)
+    }
+
     /// Authorises the reading of a key in the request's bucket, and reads its current object if it has one.
     pub async fn readable(&self, key: &str) -> S3Result<Option<(Grant, ObjectView)>> {
         let (bucket, item) =

@@ -29,6 +29,7 @@ pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let (role, rules) = document::read(&root, &call.store.draw_upload().to_string())?;
     let (bucket, targets) = (call.bucket()?, &call.inner.config.replication_targets);
     for rule in &rules {
+        call.access.check_may_pass(&rule.destination.target)?;
         // Another account's target or bucket is refused as one that does not exist is.
         let granted = targets.get(&rule.destination.target);
         if !granted.is_some_and(|granted| granted.allows(&bucket.owner, &rule.destination.bucket)) {
