@@ -1,9 +1,12 @@
 //! Sends the versions that wait in the outbox to other clusters and S3 endpoints (decision 117).
 //!
 //! Every gateway looks at the queues of all shards, and takes the lease of those that have entries and a target in its
-//! configuration. `turn` sends many keys at a time, and the versions of one key one after the other. `transfer` sends one
-//! version. `watch` asks the targets whether they have had a failover, and `resync` is the job for existing versions.
+//! configuration. `turn` sends many keys at a time, and the versions of one key one after the other, as `order` says and
+//! `allowance` admits. `transfer` sends one version.
+//! `watch` asks the targets whether they have had a failover, and `resync` is the job for existing versions.
 
+mod allowance;
+mod order;
 mod plain;
 mod resync;
 mod target;
@@ -12,6 +15,7 @@ mod turn;
 mod upload;
 mod watch;
 
+pub use allowance::Limits;
 pub use resync::ResyncWorker;
 pub use target::Target;
 
@@ -30,6 +34,7 @@ use tokio::time::Instant;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How often one without targets does. It only clears abandoned queues.
 const LOOK_WITHOUT_TARGETS_EVERY: Duration = Duration::from_secs(60);
+
 /// Replicates until the future is dropped. `location` is the name of this cluster's.
 pub async fn replicate(client: Client, targets: Vec<Target>, location: String) {
     let targets: Vec<Arc<Target>> = targets.into_iter().map(Arc::new).collect();
@@ -53,7 +58,7 @@ async fn send(client: &Client, targets: &[Arc<Target>], location: &str) {
             let to = &queue.name.destination;
             let takes =
                 |target: &&Arc<Target>| target.name == to.target && target.buckets.allows(&queue.account, &to.bucket);
-            let is_due = queue.new.versions + queue.old.versions > 0 && queue.is_free(client.config().node, now);
+            let is_due = queue.is_pending() && queue.is_free(client.config().node, now);
             if queue.is_abandoned {
                 busy.insert(id, tasks.spawn(clear(client.clone(), group, queue)));
             } else if let Some(target) = targets.iter().find(takes).filter(|_| is_due) {

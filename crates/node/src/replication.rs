@@ -5,7 +5,7 @@ use crate::export::gauge;
 use crate::files;
 use crate::residency::LocationSection;
 use plinth_client::Client;
-use plinth_jobs::replication::Target;
+use plinth_jobs::replication::{Limits, Target};
 use plinth_protocol::replication::{BucketGrants, CopyQueue, CopyQueueName, Destination, LaneCount};
 use plinth_protocol::{Failure, GroupId};
 use plinth_remote::{Remote, Settings};
@@ -42,6 +42,10 @@ pub struct ReplicationTargetSection {
     pub secret_file: PathBuf,
     /// For each account here, the buckets there that it may write. A name that ends in `*` stands for all that begin so.
     pub buckets: BTreeMap<String, Vec<String>>,
+    /// Most bytes of objects that this gateway sends there in a second. Without it there is no limit.
+    pub bytes_per_second_max: Option<u64>,
+    /// Most bytes of objects that this gateway holds on their way there, unless it is 64 MiB.
+    pub in_flight_bytes_max: Option<u64>,
 }
 
 impl ReplicationTargetSection {
@@ -56,6 +60,8 @@ impl ReplicationTargetSection {
             access_key: "PLEXAMPLE00000000000".into(),
             secret_file: "saigon.secret".into(),
             buckets: [("sales".into(), vec!["sales-*".into()])].into(),
+            bytes_per_second_max: Some(50_000_000),
+            in_flight_bytes_max: Some(Limits::default().in_flight_bytes_max),
         }
     }
 
@@ -77,7 +83,15 @@ impl ReplicationTargetSection {
         settings.ca_pem = pem.transpose()?;
         let remote = Remote::open(&settings, std::sync::Arc::new(crate::clock::wall_clock_ms))
             .map_err(|error| error.to_string())?;
-        Ok(Target::new(&self.name, remote, self.grants()))
+        let in_flight_bytes_max = self.in_flight_bytes_max.unwrap_or(Limits::default().in_flight_bytes_max);
+        let limits = Limits { in_flight_bytes_max, bytes_per_second_max: self.bytes_per_second_max };
+        Target::new(&self.name, remote, self.grants(), limits)
+    }
+
+    /// Returns its URL in one spelling.
+    fn endpoint(&self) -> String {
+        let url = self.url.trim_end_matches('/').to_ascii_lowercase();
+        url.strip_suffix(if url.starts_with("https:") { ":443" } else { ":80" }).unwrap_or(&url).to_owned()
     }
 }
 
@@ -108,7 +122,7 @@ fn check(section: &ReplicationTargetSection, all: &[ReplicationTargetSection]) -
     }
     for (account, name) in pairs(section) {
         let covers = |a: &str, b: &str| BucketGrants::matches(a, b.trim_end_matches('*'));
-        let mut others = all.iter().filter(|other| other.url == section.url).flat_map(pairs);
+        let mut others = all.iter().filter(|other| other.endpoint() == section.endpoint()).flat_map(pairs);
         if let Some((other, _)) =
             others.find(|(other, its)| *other != account && (covers(name, its) || covers(its, name)))
         {
@@ -131,6 +145,8 @@ pub struct Backlog {
     pub pending_bytes: u64,
     /// Those of them that a job or an operator has asked for.
     pub existing: u64,
+    /// Those of them that could not be sent so far, or wait for such a version of their key.
+    pub deferred: u64,
     /// The age of the oldest write or change that waits. All before it are at the destination, or have failed.
     pub lag_seconds: u64,
     /// Versions that have failed.
@@ -157,17 +173,18 @@ pub async fn ask(client: &Client, deadline: Instant) -> Result<Vec<Backlog>, Fai
     for (group, queue) in queues(client, deadline).await? {
         let (bucket, destination) = (queue.bucket.clone(), queue.name.destination.to_string());
         let sum = sums.entry(queue.name.clone()).or_insert(Backlog { bucket, destination, ..Backlog::default() });
-        let times = client.group_time(group).zip(queue.new.since);
+        let times = client.group_time(group).zip(queue.new.since.into_iter().chain(queue.deferred().since).min());
         let lag_ms = times.map_or(0, |(now, since)| now.millis().saturating_sub(since.millis()));
-        for LaneCount { versions, bytes, .. } in [queue.new, queue.old] {
+        for LaneCount { versions, bytes, .. } in [queue.new, queue.old, queue.deferred()] {
             sum.pending = sum.pending.saturating_add(versions);
             sum.pending_bytes = sum.pending_bytes.saturating_add(bytes);
         }
         sum.existing = sum.existing.saturating_add(queue.old.versions);
+        sum.deferred = sum.deferred.saturating_add(queue.deferred().versions);
         sum.lag_seconds = sum.lag_seconds.max(lag_ms.div_ceil(1000));
         sum.failed = sum.failed.saturating_add(queue.failed.versions);
         sum.done = sum.done.saturating_add(queue.done);
-        let waits = queue.new.versions > 0 || queue.old.versions > 0;
+        let waits = queue.is_pending();
         sum.error = sum.error.take().or(queue.error.filter(|_| waits).map(|error| error.reason));
     }
     Ok(sums.into_values().collect())
@@ -229,7 +246,8 @@ mod tests {
             ("legal", "l*l", false),
             ("*", "all", false),
         ] {
-            let all = [target("a", "sales", "sales-*"), target("b", account, bucket)];
+            let mut all = [target("a", "sales", "sales-*"), target("b", account, bucket)];
+            all[1].url = "https://S3.saigon.example.com:443/".into();
             assert_eq!(check(&all[1], &all).is_ok(), is_allowed, "{account} {bucket}");
         }
     }

@@ -338,7 +338,7 @@ impl Replicated {
         match &self.origin {
             Some(_) => Some("REPLICA"),
             None if is_in(&[Lane::Failed, Lane::GivenUp]) => Some("FAILED"),
-            None if is_in(&[Lane::New, Lane::Old]) => Some("PENDING"),
+            None if is_in(&[Lane::New, Lane::Old, Lane::Deferred]) => Some("PENDING"),
             None => is_in(&[Lane::Done]).then_some("COMPLETED"),
         }
     }
@@ -362,7 +362,7 @@ record! {
 }
 
 numbered! {
-    /// Where a version is on its way to a destination. Only the first three lanes have entries.
+    /// Where a version is on its way to a destination. `Done` and `GivenUp` have no entries.
     pub enum Lane {
         /// It was written or changed. These go first.
         New = 1,
@@ -372,13 +372,15 @@ numbered! {
         Done = 4,
         /// It has failed, and an operator has accepted that.
         GivenUp = 5,
+        /// It could not be sent yet, or an earlier version of its key is here. It keeps the time of its entry.
+        Deferred = 6,
     }
 }
 
 impl Lane {
     /// Returns whether its versions have entries.
     pub fn is_queued(self) -> bool {
-        matches!(self, Lane::New | Lane::Old | Lane::Failed)
+        matches!(self, Lane::New | Lane::Old | Lane::Failed | Lane::Deferred)
     }
 }
 
@@ -401,8 +403,10 @@ record! {
         4 => generation: u64,
         /// Errors so far that concern this version.
         5 => tries: u32,
-        /// Why it has failed.
+        /// Why it has failed, or is deferred.
         6 => reason: Option<String>,
+        /// The lane from which it was deferred.
+        7 => from: Option<Lane>,
     }
 }
 
@@ -434,6 +438,8 @@ record! {
         9 => error: Option<QueueError>,
         /// Only in answers: the bucket no longer has the destination.
         10 => is_abandoned: bool,
+        /// Absent until a version is deferred.
+        11 => deferred: Option<LaneCount>,
     }
 }
 
@@ -441,7 +447,18 @@ impl CopyQueue {
     /// Returns a queue without entries.
     pub fn new(name: CopyQueueName, of: &Replication) -> Self {
         let (bucket, account, [new, old, failed]) = (of.bucket.clone(), of.account.clone(), Default::default());
-        CopyQueue { name, bucket, account, new, old, failed, done: 0, lease: None, error: None, is_abandoned: false }
+        let (done, lease, error, is_abandoned, deferred) = Default::default();
+        CopyQueue { name, bucket, account, new, old, failed, done, lease, error, is_abandoned, deferred }
+    }
+
+    /// Returns the counters of the deferred versions.
+    pub fn deferred(&self) -> LaneCount {
+        self.deferred.unwrap_or_default()
+    }
+
+    /// Returns whether versions wait to be sent.
+    pub fn is_pending(&self) -> bool {
+        [self.new, self.old, self.deferred()].iter().any(|count| count.versions > 0)
     }
 
     /// Returns the counters of a lane that has entries.
@@ -449,6 +466,7 @@ impl CopyQueue {
         match lane {
             Lane::New => &mut self.new,
             Lane::Old => &mut self.old,
+            Lane::Deferred => self.deferred.get_or_insert_default(),
             Lane::Failed | Lane::Done | Lane::GivenUp => &mut self.failed,
         }
     }
@@ -511,8 +529,24 @@ choice! {
         1 => Stored(String),
         /// It will not take it, for this reason.
         2 => Refused(String),
-        /// An error that concerns this version, and may pass.
+        /// An error that concerns this version, and may pass. It is deferred, and fails at last.
         3 => Error(String),
+        /// It is deferred for this reason, however often.
+        4 => Later(String),
+        /// It is deferred because an earlier version of its key is.
+        5 => Behind,
+    }
+}
+
+impl CopyEnd {
+    /// Returns whether the version is not to be tried again.
+    pub fn is_final(&self) -> bool {
+        matches!(self, CopyEnd::Stored(_) | CopyEnd::Refused(_))
+    }
+
+    /// Returns what has gone wrong, if that may pass.
+    pub fn error(&self) -> Option<&str> {
+        if let CopyEnd::Error(reason) | CopyEnd::Later(reason) = self { Some(reason) } else { None }
     }
 }
 
@@ -522,7 +556,8 @@ impl ChangeCopies {
         let CopyChange::Report(report) = &self.change else { return self.queue.destination.check() };
         let fits = |result: &CopyResult| match &result.end {
             CopyEnd::Stored(id) => id.len() <= REMOTE_ID_BYTES_MAX,
-            CopyEnd::Refused(text) | CopyEnd::Error(text) => text.len() <= QUEUE_TEXT_BYTES_MAX,
+            CopyEnd::Refused(text) | CopyEnd::Error(text) | CopyEnd::Later(text) => text.len() <= QUEUE_TEXT_BYTES_MAX,
+            CopyEnd::Behind => true,
         };
         demand(report.results.len() <= COPIES_MAX && report.results.iter().all(fits), "results")?;
         demand(report.error.as_ref().is_none_or(|text| text.len() <= QUEUE_TEXT_BYTES_MAX), "error")?;

@@ -7,16 +7,25 @@ use super::transfer::{Miss, Transfer};
 use super::upload::with_document;
 use plinth_protocol::HybridTime;
 use plinth_protocol::replication::{Lane, REMOTE_ID_BYTES_MAX};
-use plinth_protocol::versions::VersionsQuery;
 use plinth_remote::{Answer, Method, RemoteError, Request, xml};
 
 /// Has `TIME.VERSION` of the source.
 const SOURCE_HEADER: &str = "x-amz-meta-plinth-source";
 const VERSION_HEADER: &str = "x-amz-version-id";
-/// Versions of a key that are read at a time.
-const VERSIONS_AT_A_TIME: u32 = 100;
 
 const OVERTAKEN: &str = "the destination has a newer version, and can't put an older one behind it";
+const ESCAPES: &str = "an endpoint that resolves the dots and slashes of the key would leave the bucket";
+
+/// Returns whether a key still names an object of its bucket where it is taken for the path of a file. The accounts of a
+/// target share one access key, so only the path keeps them apart.
+fn stays_in_bucket(key: &str) -> bool {
+    let depth = key.split(['/', '\\']).try_fold(0usize, |depth, segment| match segment {
+        ".." => depth.checked_sub(1),
+        "" | "." => Some(depth),
+        _ => Some(depth + 1),
+    });
+    depth.is_some_and(|depth| depth > 0)
+}
 
 /// Returns nothing for what does not exist.
 fn found(answer: Result<Answer, RemoteError>) -> Result<Option<Answer>, RemoteError> {
@@ -42,11 +51,18 @@ impl Transfer<'_> {
 
     /// Writes it, or changes the version that it has there. Returns the id of that.
     pub(super) async fn as_plain_write(&self, stored: Option<String>) -> Result<String, Miss> {
+        if !stays_in_bucket(self.key) {
+            return Err(Miss::Refused(ESCAPES.into()));
+        }
         let was_there = stored.is_some();
         if let Some(id) = stored
             && self.has_version(&id).await?
         {
             return self.change(&id).await.map(|()| id);
+        }
+        // A change of a replica does not take the replica along: newer versions may be there.
+        if self.is_replica && self.lane == Lane::New {
+            return Ok(String::new());
         }
         let current = match self.ask(self.request(Method::HEAD)).await {
             // Another marker would change nothing.
@@ -100,12 +116,9 @@ impl Transfer<'_> {
     /// Returns whether a newer version of the key is known to be there, or is the one that `current` names.
     async fn is_overtaken(&self, current: Option<&str>) -> Result<bool, Miss> {
         let name = &self.route.queue.name;
-        let (mut after, mut after_modified) = (None, None);
+        let mut before = None;
         loop {
-            let (bucket, prefix, limit) = (name.bucket, self.key.to_owned(), VERSIONS_AT_A_TIME);
-            let query =
-                VersionsQuery { bucket, prefix, delimiter: None, after, after_version: None, after_modified, limit };
-            let page = self.route.client.versions(query).await?;
+            let page = self.route.versions(self.key, before, true).await?;
             for entry in &page.entries {
                 if entry.key != self.key || entry.row.modified <= self.view.row.modified {
                     return Ok(false);
@@ -124,7 +137,7 @@ impl Transfer<'_> {
                 }
             }
             let Some(last) = page.entries.last().filter(|_| page.more) else { return Ok(false) };
-            (after, after_modified) = (Some(last.key.clone()), Some(last.row.modified));
+            before = Some(last.row.modified);
         }
     }
 
@@ -166,5 +179,16 @@ impl Transfer<'_> {
             };
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_key_leads_to_another_bucket_or_to_the_bucket_itself() {
+        assert!(["a", "a/", "/a", "a/../b", "a//./b", "...", "..a", "%2e%2e/a"].into_iter().all(stays_in_bucket));
+        assert!(!["../b/a", "a/../../b/a", "//../b/a", "..\\b\\a", "a/..", ".", "/"].into_iter().any(stays_in_bucket));
     }
 }

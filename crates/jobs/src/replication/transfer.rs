@@ -1,6 +1,7 @@
 //! Sends one version as it is now, and judges what goes wrong.
 
-use super::target::{META_TIMEOUT, SMALL_BYTES_MAX, Target};
+use super::allowance::SMALL_BYTES_MAX;
+use super::target::{META_TIMEOUT, Target};
 use plinth_client::Client;
 use plinth_protocol::encryption::Encryption;
 use plinth_protocol::events::QUEUE_TEXT_BYTES_MAX;
@@ -9,7 +10,8 @@ use plinth_protocol::meta::{ObjectQuery, ObjectView, Query, Reply};
 use plinth_protocol::replication::{
     ChangeTimes, CopyChange, CopyEntry, CopyQueue, Lane, Origin, Peer, REPLICA_HEADER, REPLICA_SUBRESOURCE, Replica,
 };
-use plinth_protocol::{Failure, FailureKind, GroupId, VersionId};
+use plinth_protocol::versions::{VersionsPage, VersionsQuery};
+use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, VersionId};
 use plinth_remote::{Method, RemoteError, Request, date_text, encode};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -31,6 +33,9 @@ const CODES_OF_TARGET: [&str; 10] = [
 const CODES_OF_TRY: [&str; 6] =
     ["PreconditionFailed", "ConditionalRequestConflict", "NoSuchUpload", "NoSuchKey", "BadDigest", "IncompleteBody"];
 
+/// Versions of a key that are read at a time.
+const VERSIONS_AT_A_TIME: u32 = 100;
+
 const FENCED: &str = "it was written before a failover or failback at the destination";
 
 /// Why a version is not at its destination.
@@ -38,6 +43,8 @@ const FENCED: &str = "it was written before a failover or failback at the destin
 pub(super) enum Miss {
     /// The target or this cluster is not ready. It stays pending, however long.
     Later(String),
+    /// An earlier version of its key is deferred.
+    Behind,
     /// It counts as a try of this version.
     Error(String),
     /// The exchange broke off, because of the link or of this version.
@@ -96,13 +103,47 @@ impl Route {
         Ok(self.client.change_copies(self.group, &self.queue.name, change, Instant::now() + META_TIMEOUT).await?.ok())
     }
 
+    /// Returns the next versions of a key, newest first, and perhaps some of other keys after them.
+    pub async fn versions(&self, key: &str, before: Option<HybridTime>, is_far: bool) -> Result<VersionsPage, Failure> {
+        let (bucket, prefix, after) = (self.queue.name.bucket, key.to_owned(), before.map(|_| key.to_owned()));
+        let (delimiter, after_version, limit) = (None, None, if is_far { VERSIONS_AT_A_TIME } else { 1 });
+        let query = VersionsQuery { bucket, prefix, delimiter, after, after_version, after_modified: before, limit };
+        self.client.versions(query).await
+    }
+
+    /// Returns whether a version of a key that is older than `modified`, and was queued by `since`, is deferred.
+    async fn is_behind(&self, key: &str, modified: HybridTime, since: HybridTime) -> Result<bool, Failure> {
+        let mut before = modified;
+        loop {
+            // Mostly the first one tells.
+            let page = self.versions(key, Some(before), before != modified).await?;
+            for entry in &page.entries {
+                match entry.row.replicated.as_ref().and_then(|all| all.copy(&self.queue.name.destination)) {
+                    _ if entry.key != key => return Ok(false),
+                    Some(copy) if copy.stored.is_some() => return Ok(false),
+                    Some(copy) if copy.lane == Lane::Deferred && copy.since <= since => return Ok(true),
+                    _ => before = entry.row.modified,
+                }
+            }
+            if !page.more || page.entries.is_empty() {
+                return Ok(false);
+            }
+        }
+    }
+
     /// Sends a version. Returns what it had, and its id at the destination if that is another; nothing if it is gone.
-    pub async fn send(&self, lane: Lane, entry: &CopyEntry) -> Result<Option<(ChangeTimes, String)>, Miss> {
+    ///
+    /// `is_clear` says that no earlier version of its key is deferred, and is set once that is known.
+    pub async fn send(
+        &self,
+        lane: Lane,
+        entry: &CopyEntry,
+        is_clear: &mut bool,
+    ) -> Result<Option<(ChangeTimes, String)>, Miss> {
         if self.peer.as_ref().is_some_and(|peer| peer.generation > entry.generation) {
             return Err(Miss::Refused(FENCED.into()));
         }
-        let permits = if entry.size_bytes <= SMALL_BYTES_MAX { &self.target.small } else { &self.target.large };
-        let _permit = permits.acquire().await;
+        let _room = self.target.allowance.enter(entry.size_bytes, lane == Lane::Deferred).await;
         let (bucket, key) = (self.queue.name.bucket, entry.key.clone());
         let query = Query::Object(ObjectQuery { bucket, key, body: true, version: Some(entry.version) });
         let view = match self.client.query(self.group, query, Instant::now() + META_TIMEOUT).await? {
@@ -114,7 +155,17 @@ impl Route {
             return Err(Miss::Refused("an object of SSE-C can't be replicated: only its owner has the key".into()));
         }
         let known = view.row.replicated.as_deref().cloned().unwrap_or_default();
-        let stored = known.copy(&self.queue.name.destination).and_then(|copy| copy.stored.clone());
+        // A round may have read the entry while it was under way.
+        let Some(copy) = known.copy(&self.queue.name.destination).filter(|copy| copy.lane == lane) else {
+            return Ok(None);
+        };
+        let stored = copy.stored.clone();
+        if stored.is_none() && !*is_clear {
+            if self.is_behind(&entry.key, view.row.modified, copy.since).await? {
+                return Err(Miss::Behind);
+            }
+            *is_clear = true;
+        }
         let is_replica = known.origin.is_some();
         let replica = Replica {
             // A key has one `null` version after the other, so that name can't be kept.
@@ -125,6 +176,7 @@ impl Route {
             here: String::new(),
             bypass: false,
         };
+        let lane = entry.from.unwrap_or(lane);
         let transfer = Transfer { route: self, key: &entry.key, view, replica, lane, is_replica };
         let sent = match stored {
             stored if self.peer.is_none() || stored.as_ref().is_some_and(|id| !id.is_empty()) => {
@@ -147,6 +199,7 @@ pub(super) struct Transfer<'a> {
     pub key: &'a str,
     pub view: ObjectView,
     pub replica: Replica,
+    /// The lane into which it was queued.
     pub lane: Lane,
     /// It has come from another location.
     pub is_replica: bool,

@@ -1,116 +1,75 @@
-//! One gateway's turn at one queue.
-//!
-//! It goes through the lanes in passes, each from their beginning. The entries of a key that one page has are a chain, which
-//! one task sends in order. A key that is under way or rests is passed over for the rest of the pass, so no later version
-//! of it overtakes an earlier one, and no other key waits for it.
+//! One gateway's turn at one queue: it reads the lanes, sends what `order` allows, and reports to the shard.
 
+use super::order::{Chain, Order, Rounds};
 use super::target::{META_TIMEOUT, Target};
 use super::transfer::{Miss, Route, short};
 use bytes::Bytes;
 use plinth_client::Client;
 use plinth_protocol::replication::{
-    COPIES_MAX, CopiesQuery, CopyChange, CopyEnd, CopyEntry, CopyQueue, CopyReport, CopyResult, Lane,
+    COPIES_MAX, CopiesPage, CopiesQuery, CopyChange, CopyEnd, CopyQueue, CopyReport, CopyResult, Lane,
 };
 use plinth_protocol::{Failure, GroupId};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Keys of one queue that are under way, or wait for their target's permits.
+/// Keys of one queue that are under way, or wait for their target's permits, beside the deferred ones.
 const KEYS_AT_A_TIME: usize = 256;
-/// Most keys that a pass skips, and most that rest. Beyond it no more pages are read.
-const SKIPPED_KEYS_MAX: usize = 1024;
+/// While the chains have so many entries, new chains have only one.
+const CHAINED_ENTRIES_MAX: usize = 2048;
 /// Pause between two looks at the lanes and at what has ended.
 const TICK: Duration = Duration::from_millis(25);
+/// The same while only deferred versions are left.
+const IDLE_TICK: Duration = Duration::from_millis(500);
 /// How long a report may wait if there is nothing to tell. It is less than a lease.
 const RENEW_EVERY: Duration = Duration::from_secs(3);
 /// How long a pass may go on before the next begins.
 const PASS_TIME_MAX: Duration = Duration::from_secs(5);
-/// How long a key rests after an error.
-const REST: Duration = Duration::from_secs(2);
+/// How often the target is asked how it is, while versions fail.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// How long an empty queue is watched.
 const IDLE_MAX: Duration = Duration::from_secs(2);
-
-/// The entries of one key, oldest first.
-type Chain = Vec<(Lane, CopyEntry)>;
-
-/// Which keys may be sent now.
-#[derive(Default)]
-struct Order {
-    /// Keys that have a chain, until its results are reported.
-    busy: BTreeSet<String>,
-    /// Keys of which this pass has left an entry out.
-    skipped: BTreeSet<String>,
-    resting: BTreeMap<String, Instant>,
-    /// Where this pass is in the two lanes.
-    after: [Option<Bytes>; 2],
-}
-
-impl Order {
-    fn begin_pass(&mut self, now: Instant) {
-        (self.skipped, self.after) = Default::default();
-        self.resting.retain(|_, until| *until > now);
-    }
-
-    /// Makes chains of at most `length_max` entries of a page.
-    fn take(&mut self, lane: Lane, entries: Vec<CopyEntry>, length_max: usize) -> Vec<Chain> {
-        let (mut chains, mut places) = (Vec::<Chain>::new(), BTreeMap::<String, usize>::new());
-        for entry in entries {
-            let key = entry.key.clone();
-            match places.get(&key) {
-                _ if self.skipped.contains(&key) => {}
-                Some(place) if chains[*place].len() < length_max => chains[*place].push((lane, entry)),
-                _ if self.busy.contains(&key) || self.resting.contains_key(&key) => drop(self.skipped.insert(key)),
-                _ => {
-                    self.busy.insert(key.clone());
-                    places.insert(key, chains.len());
-                    chains.push(vec![(lane, entry)]);
-                }
-            }
-        }
-        chains
-    }
-
-    /// Lets go of a key whose results are reported. The rest of a chain that has broken off comes in a later pass.
-    fn end(&mut self, key: String, is_whole: bool, now: Instant) {
-        self.busy.remove(&key);
-        if !is_whole {
-            self.resting.insert(key, now + REST);
-        }
-    }
-}
 
 /// What has become of a chain.
 struct Ended {
     key: String,
+    lane: Lane,
+    /// How many entries it had.
+    length: usize,
     results: Vec<CopyResult>,
-    /// Why it has broken off.
+    /// An entry has left the queue.
+    has_sent: bool,
+    /// None is deferred.
+    is_whole: bool,
+    /// Why it has broken off, unless that is an earlier version.
     error: Option<String>,
 }
 
-async fn send_chain(route: Arc<Route>, chain: Chain) -> Ended {
-    let mut ended = Ended { key: chain[0].1.key.clone(), results: Vec::new(), error: None };
-    for (lane, entry) in chain {
-        let (changed, end) = match route.send(lane, &entry).await {
+/// Sends a chain until an entry is deferred; the rest follows that. Unless `is_clear`, earlier versions may be deferred.
+async fn send_chain(route: Arc<Route>, chain: Chain, mut is_clear: bool) -> Ended {
+    let (key, lane, length) = (chain.key().to_owned(), chain.lane, chain.entries.len());
+    let mut ended = Ended { key, lane, length, results: Vec::new(), has_sent: false, is_whole: true, error: None };
+    for entry in chain.entries {
+        let sent = if ended.is_whole { route.send(lane, &entry, &mut is_clear).await } else { Err(Miss::Behind) };
+        let (changed, end) = match sent {
             Ok(Some((changed, id))) => (changed, CopyEnd::Stored(id)),
             Ok(None) => continue,
-            Err(Miss::Later(reason)) => return Ended { error: Some(short(reason)), ..ended },
-            Err(Miss::Error(reason) | Miss::Broken(reason)) => {
-                ended.error = Some(short(reason.clone()));
-                (Default::default(), CopyEnd::Error(short(reason)))
-            }
+            Err(Miss::Behind) if lane == Lane::Deferred => return Ended { is_whole: false, ..ended },
+            Err(Miss::Behind) => (Default::default(), CopyEnd::Behind),
+            Err(Miss::Later(reason)) => (Default::default(), CopyEnd::Later(short(reason))),
+            Err(Miss::Error(reason) | Miss::Broken(reason)) => (Default::default(), CopyEnd::Error(short(reason))),
             Err(Miss::Refused(reason)) => {
                 let (bucket, version) = (&route.queue.bucket, entry.version);
                 tracing::warn!(event = "replica_failed", bucket, %version, name = route.target.name, "not replicated");
                 (Default::default(), CopyEnd::Refused(short(reason)))
             }
         };
+        ended.has_sent |= end.is_final();
+        ended.is_whole &= end.is_final();
+        ended.error = ended.error.or(end.error().map(str::to_owned));
         ended.results.push(CopyResult { key: entry.key, version: entry.version, changed, end });
-        if ended.error.is_some() {
-            break;
-        }
     }
     ended
 }
@@ -118,19 +77,18 @@ async fn send_chain(route: Arc<Route>, chain: Chain) -> Ended {
 /// Sends what a queue has, until it is empty, the target fails, or another gateway has it.
 pub(super) async fn take(client: Client, target: Arc<Target>, location: String, group: GroupId, queue: CopyQueue) {
     let mut route = Route { client, target, location, group, queue, peer: None };
-    let Ok(Some(CopyQueue { lease: Some(lease), .. })) =
-        route.change(CopyChange::Lease(route.client.config().node)).await
-    else {
-        return;
-    };
+    let Ok(Some(leased)) = route.change(CopyChange::Lease(route.client.config().node)).await else { return };
+    let Some(fence) = leased.lease.as_ref().map(|lease| lease.fence) else { return };
     let ended = match route.target.probe(&route.queue.name.destination.bucket).await {
         Ok(peer) => {
             route.peer = peer;
-            Turn { route: Arc::new(route), fence: lease.fence, order: Order::default() }.run().await
+            let (route, order, rounds) = (Arc::new(route), Order::default(), Rounds::new(Instant::now()));
+            let (tasks, chains) = Default::default();
+            Turn { route, fence, queue: leased, order, rounds, tasks, chains, chained: 0 }.run().await
         }
         Err(error) => {
             tracing::warn!(event = "replication_waits", name = route.target.name, error, "a target takes nothing");
-            let report = CopyReport { fence: lease.fence, results: Vec::new(), error: Some(short(error)) };
+            let report = CopyReport { fence, results: Vec::new(), error: Some(short(error)) };
             route.change(CopyChange::Report(report)).await.map(drop)
         }
     };
@@ -142,132 +100,140 @@ pub(super) async fn take(client: Client, target: Arc<Target>, location: String, 
 struct Turn {
     route: Arc<Route>,
     fence: u64,
+    /// Its row after the last report. Only the holder of the lease defers versions.
+    queue: CopyQueue,
     order: Order,
+    rounds: Rounds,
+    tasks: JoinSet<Ended>,
+    /// Those of this pass that have no task yet.
+    chains: VecDeque<Chain>,
+    /// The entries of all chains that have a task.
+    chained: usize,
 }
 
 impl Turn {
     async fn run(mut self) -> Result<(), Failure> {
-        let (mut tasks, mut chains, mut error) = (JoinSet::new(), VecDeque::new(), None);
-        let [mut pass, mut reported, mut worked, mut probed] = [Instant::now(); 4];
+        let [mut pass, mut reported, mut worked, mut probe_at] = [Instant::now(); 4];
         loop {
             let mut ended = Vec::new();
-            while let Some(task) = tasks.try_join_next() {
+            while let Some(task) = self.tasks.try_join_next() {
                 // After a panic nobody knows which key is left busy.
-                let Ok(one): Result<Ended, _> = task else { return Ok(()) };
-                error = one.error.clone().or(error);
+                let Ok(one) = task else { return Ok(()) };
                 ended.push(one);
             }
-            let has_failed = ended.iter().any(|one| one.error.is_some());
+            // If the whole target fails, the versions keep their lanes and their tries.
+            if ended.iter().any(|one| one.error.is_some()) && Instant::now() >= probe_at {
+                if let Err(error) = self.route.target.probe(&self.route.queue.name.destination.bucket).await {
+                    ended.iter_mut().for_each(|one| one.results.retain(|result| result.end.is_final()));
+                    return self.report(ended, Some(short(error))).await.map(drop);
+                }
+                probe_at = Instant::now() + PROBE_EVERY;
+            }
             if !ended.is_empty() || reported.elapsed() > RENEW_EVERY {
                 if !self.report(ended, None).await? {
                     return Ok(());
                 }
                 reported = Instant::now();
             }
-            // Requests that hang end one after the other, so the turn would never end by itself.
-            if has_failed && probed.elapsed() > PASS_TIME_MAX {
-                if let Err(error) = self.route.target.probe(&self.route.queue.name.destination.bucket).await {
-                    return self.report(Vec::new(), Some(short(error))).await.map(drop);
-                }
-                probed = Instant::now();
-            }
-            let mut is_at_end = false;
-            if chains.is_empty() && tasks.len() < KEYS_AT_A_TIME {
-                if pass.elapsed() > PASS_TIME_MAX && self.order.resting.len() < SKIPPED_KEYS_MAX {
-                    pass = Instant::now();
-                    self.order.begin_pass(pass);
-                }
-                let page = self.next_page().await?;
-                is_at_end = page.is_none();
-                chains.extend(page.unwrap_or_default());
-            }
-            while let Some(chain) = (tasks.len() < KEYS_AT_A_TIME).then(|| chains.pop_front()).flatten() {
-                tasks.spawn(send_chain(self.route.clone(), chain));
-            }
-            if !tasks.is_empty() {
+            self.start_deferred().await?;
+            let is_at_end = self.start_next().await?;
+            if !self.tasks.is_empty() {
                 worked = Instant::now();
-            } else if is_at_end && (!self.order.resting.is_empty() || worked.elapsed() > IDLE_MAX) {
-                // The pause before the next turn grows while nothing gets through.
-                return self.report(Vec::new(), error.filter(|_| !self.order.resting.is_empty())).await.map(drop);
+            } else if is_at_end && self.rounds.is_in_vain() {
+                // Another gateway may be able to read them.
+                let error = self.queue.error.as_ref().map(|error| error.reason.clone());
+                return self.report(Vec::new(), error).await.map(drop);
+            } else if is_at_end && !self.has_deferred() && worked.elapsed() > IDLE_MAX {
+                return self.report(Vec::new(), None).await.map(drop);
             }
-            if is_at_end && self.order.resting.len() < SKIPPED_KEYS_MAX {
+            if is_at_end || self.chains.is_empty() && pass.elapsed() > PASS_TIME_MAX {
                 pass = Instant::now();
-                self.order.begin_pass(pass);
+                self.order.begin_pass();
             }
-            if is_at_end || tasks.len() >= KEYS_AT_A_TIME {
-                tokio::time::sleep(TICK).await;
+            if is_at_end || !self.has_room() {
+                tokio::time::sleep(if worked.elapsed() > IDLE_MAX { IDLE_TICK } else { TICK }).await;
             }
         }
     }
 
-    /// Returns the chains of the next page, new versions before old ones; nothing at the end of a pass.
-    async fn next_page(&mut self) -> Result<Option<Vec<Chain>>, Failure> {
-        let Route { client, group, queue, peer, .. } = &*self.route;
-        if self.order.skipped.len().max(self.order.resting.len()) >= SKIPPED_KEYS_MAX {
-            return Ok(None);
+    fn has_deferred(&self) -> bool {
+        self.queue.deferred().versions > 0
+    }
+
+    fn has_room(&self) -> bool {
+        self.tasks.len() - self.rounds.running < KEYS_AT_A_TIME
+    }
+
+    /// Where the target does not know versions again, each is reported before the next is sent: repeating one after its
+    /// successor would undo a delete.
+    fn length_max(&self) -> usize {
+        if self.route.peer.is_some() && self.chained < CHAINED_ENTRIES_MAX { COPIES_MAX } else { 1 }
+    }
+
+    fn start(&mut self, chain: Chain) {
+        self.chained += chain.entries.len();
+        self.tasks.spawn(send_chain(self.route.clone(), chain, !self.has_deferred()));
+    }
+
+    async fn page(&mut self, lane: Lane, after: Option<Bytes>) -> Result<CopiesPage, Failure> {
+        let Route { client, group, queue, .. } = &*self.route;
+        let query = CopiesQuery { queue: queue.name.clone(), lane, after };
+        client.copies(*group, query, Instant::now() + META_TIMEOUT).await
+    }
+
+    /// Starts the deferred chains that are due.
+    async fn start_deferred(&mut self) -> Result<(), Failure> {
+        if !self.has_deferred() {
+            self.rounds.handle_empty(Instant::now());
+        } else if self.rounds.wants_page(Instant::now(), &self.order) {
+            let page = self.page(Lane::Deferred, self.rounds.after.clone()).await?;
+            self.rounds.handle_page(Instant::now(), page.entries, page.last, self.length_max());
         }
+        while let Some(chain) = self.rounds.poll_chain(&mut self.order) {
+            self.start(chain);
+        }
+        Ok(())
+    }
+
+    /// Starts the next chains, new versions before old ones. Returns whether the pass has ended.
+    async fn start_next(&mut self) -> Result<bool, Failure> {
+        let mut is_at_end = self.chains.is_empty() && self.has_room();
         for (at, lane) in [Lane::New, Lane::Old].into_iter().enumerate() {
-            let query = CopiesQuery { queue: queue.name.clone(), lane, after: self.order.after[at].clone() };
-            let page = client.copies(*group, query, Instant::now() + META_TIMEOUT).await?;
-            if page.last.is_some() {
-                self.order.after[at] = page.last;
-                // Where the target does not know versions again, each is reported before the next is sent: repeating
-                // one after its successor would undo a delete.
-                return Ok(Some(self.order.take(lane, page.entries, if peer.is_some() { COPIES_MAX } else { 1 })));
+            if is_at_end && !self.order.is_full() {
+                let page = self.page(lane, self.order.after[at].clone()).await?;
+                if page.last.is_some() {
+                    (self.order.after[at], is_at_end) = (page.last, false);
+                    let length_max = self.length_max();
+                    self.chains.extend(self.order.take(lane, page.entries, length_max));
+                }
             }
         }
-        Ok(None)
+        while let Some(chain) = self.has_room().then(|| self.chains.pop_front()).flatten() {
+            self.start(chain);
+        }
+        Ok(is_at_end)
     }
 
-    /// Returns whether this gateway still has the lease.
-    async fn report(&mut self, mut ended: Vec<Ended>, error: Option<String>) -> Result<bool, Failure> {
+    /// Returns whether this gateway still has the lease. An error ends that with the last of the results.
+    async fn report(&mut self, mut ended: Vec<Ended>, mut error: Option<String>) -> Result<bool, Failure> {
         let mut results: Vec<CopyResult> = ended.iter_mut().flat_map(|one| std::mem::take(&mut one.results)).collect();
         loop {
             let rest = results.split_off(results.len().min(COPIES_MAX));
-            let report = CopyReport { fence: self.fence, results, error: error.clone() };
-            if self.route.change(CopyChange::Report(report)).await?.is_none() {
-                return Ok(false);
-            }
+            let report = CopyReport { fence: self.fence, results, error: error.take_if(|_| rest.is_empty()) };
+            let Some(queue) = self.route.change(CopyChange::Report(report)).await? else { return Ok(false) };
+            self.queue = queue;
             if rest.is_empty() {
                 break;
             }
             results = rest;
         }
-        ended.into_iter().for_each(|one| self.order.end(one.key, one.error.is_none(), Instant::now()));
+        for one in ended {
+            self.chained -= one.length;
+            self.order.end(&one.key);
+            if one.lane == Lane::Deferred {
+                self.rounds.handle_end(Instant::now(), &one.key, one.has_sent, one.is_whole);
+            }
+        }
         Ok(true)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use plinth_protocol::VersionId;
-
-    /// Gives a page whose entries are a letter each, and returns its chains.
-    fn take(order: &mut Order, page: &str, length_max: usize) -> Vec<String> {
-        let entry = |key: char| CopyEntry {
-            key: key.into(),
-            version: VersionId(1),
-            size_bytes: 0,
-            generation: 0,
-            tries: 0,
-            reason: None,
-        };
-        let chains = order.take(Lane::New, page.chars().map(entry).collect(), length_max);
-        chains.into_iter().map(|chain| chain.into_iter().map(|(_, entry)| entry.key).collect()).collect()
-    }
-
-    #[test]
-    fn no_version_overtakes_an_earlier_one_of_its_key_and_no_other_key_waits() {
-        let (mut order, now) = (Order::default(), Instant::now());
-        assert_eq!(take(&mut order, "abaca", 2), ["aa", "b", "c"]);
-        assert_eq!(take(&mut order, "bd", 2), ["d"]);
-        ["a", "b"].into_iter().for_each(|key| order.end(key.into(), true, now));
-        order.end("c".into(), false, now);
-        assert_eq!(take(&mut order, "abce", 2), ["e"], "each of them has left an entry behind");
-        order.begin_pass(now);
-        assert_eq!(take(&mut order, "cabdabc", 2), ["aa", "bb"]);
-        order.begin_pass(now + REST);
-        assert_eq!(take(&mut order, "cc", 2), ["cc"]);
     }
 }

@@ -217,7 +217,8 @@ impl Transfer<'_> {
             let (mut reader, failure) = (self.open(piece, key), failure.clone());
             let note = move |read: Result<Bytes, Failure>| read.map_err(|why| failure.get_or_init(|| why).to_string());
             let pieces = stream::poll_fn(move |context| reader.poll_next(context).map(|read| read.map(&note)));
-            request = request.stream(piece.bytes.end - piece.bytes.start, pieces);
+            let size_bytes = piece.bytes.end - piece.bytes.start;
+            request = request.stream(size_bytes, self.route.target.allowance.pace(size_bytes, pieces).await);
         }
         let answer = self.route.target.remote.call_once(request).await;
         failure.get().map_or(Ok(answer), |failure| Err(failure.clone().into()))

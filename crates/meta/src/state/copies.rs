@@ -6,7 +6,8 @@
 //! | 229, the same, lane 1, time of entry 8, key of the object, its version's time 8 | `CopyEntry` |
 //!
 //! Numbers are big-endian. A version's row names lane and time of each of its entries, so they are found without a search.
-//! An entry has no content: the sender reads the version as it is then.
+//! An entry has no content: the sender reads the version as it is then. A deferred one keeps its time of entry, so the
+//! lag counts it, and the deferred versions of a key keep their order.
 
 use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use super::history::{self, Version};
@@ -15,7 +16,7 @@ use super::store::{Family, KeyRange, View};
 use super::{StateError, keys, outbox, rows};
 use bytes::Bytes;
 use plinth_protocol::bucket::BucketRules;
-use plinth_protocol::events::{QUEUE_LEASE_MS, QueueLease};
+use plinth_protocol::events::{QUEUE_LEASE_MS, QueueError, QueueLease};
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectChange, Outcome, RefusalKind};
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::replication::*;
@@ -146,21 +147,58 @@ impl<V: View> Apply<'_, V> {
         let (destination, stored) = (name.destination.clone(), old.and_then(|old| old.stored));
         let copy = RemoteCopy { destination, lane, since: self.now, stored };
         let rules = self.rules(name.bucket)?;
-        if let Some(replication) = rules.replication.as_deref().filter(|_| lane.is_queued()) {
+        let generation = rules.standing.as_ref().map_or(0, |standing| standing.generation);
+        let (version, size_bytes) = (row.version_id(), row.size_bytes);
+        let entry = CopyEntry { key: key.to_owned(), version, size_bytes, generation, tries: 0, reason, from: None };
+        self.enter_lane(name, row, copy, &entry)
+    }
+
+    /// Gives a version that has no entry a place, and an entry if that lane has any. The caller writes the row.
+    fn enter_lane(
+        &mut self,
+        name: &CopyQueueName,
+        row: &mut ObjectRow,
+        copy: RemoteCopy,
+        entry: &CopyEntry,
+    ) -> Result<(), StateError> {
+        let rules = self.rules(name.bucket)?;
+        if let Some(replication) = rules.replication.as_deref().filter(|_| copy.lane.is_queued()) {
             let mut queue = self.copy_queue(name)?.unwrap_or_else(|| CopyQueue::new(name.clone(), replication));
-            let count = queue.lane(lane);
+            let count = queue.lane(copy.lane);
             count_up(&mut count.versions, 1);
-            count_up(&mut count.bytes, row.size_bytes);
-            count.since.get_or_insert(self.now);
-            let generation = rules.standing.as_ref().map_or(0, |standing| standing.generation);
-            let (version, size_bytes) = (row.version_id(), row.size_bytes);
-            let entry = CopyEntry { key: key.to_owned(), version, size_bytes, generation, tries: 0, reason };
-            self.put(Family::Outbox, entry_key(name, &copy, key, row), &entry);
+            count_up(&mut count.bytes, entry.size_bytes);
+            count.since = Some(count.since.map_or(copy.since, |since| since.min(copy.since)));
+            self.put(Family::Outbox, entry_key(name, &copy, &entry.key, row), entry);
             self.put(Family::Outbox, name_key(QUEUE, name), &queue);
         }
         let copies = &mut row.replicated.get_or_insert_default().copies;
         copies.retain(|other| other.destination != name.destination);
         copies.push(copy);
+        Ok(())
+    }
+
+    /// Takes a version that waits out of the way of the others, or fails it. The caller writes the row.
+    fn defer_copy(
+        &mut self,
+        name: &CopyQueueName,
+        key: &str,
+        row: &mut ObjectRow,
+        end: &CopyEnd,
+    ) -> Result<(), StateError> {
+        let Some(copy) = copy_of(row, &name.destination).cloned() else { return Ok(()) };
+        let (place, reason) = (entry_key(name, &copy, key, row), end.error().map(str::to_owned));
+        let entry = self.read::<CopyEntry>(Family::Outbox, &place)?.map(|entry| {
+            let tries = entry.tries + u32::from(matches!(end, CopyEnd::Error(_)));
+            CopyEntry { tries, reason: reason.clone(), from: entry.from.or(Some(copy.lane)), ..entry }
+        });
+        match entry.filter(|entry| entry.tries < COPY_TRIES_MAX) {
+            None => self.move_copy(name, key, row, Lane::Failed, reason)?,
+            Some(entry) if copy.lane == Lane::Deferred => self.put(Family::Outbox, place, &entry),
+            Some(entry) => {
+                self.remove_entry(name, copy.lane, place)?;
+                self.enter_lane(name, row, RemoteCopy { lane: Lane::Deferred, ..copy }, &entry)?;
+            }
+        }
         Ok(())
     }
 
@@ -241,7 +279,8 @@ impl<V: View> Apply<'_, V> {
             CopyChange::Retry(before) => self.empty_lane(&mut queue, Lane::Failed, *before, Some(Lane::Old))?,
             CopyChange::GiveUp(before) => self.empty_lane(&mut queue, Lane::Failed, *before, Some(Lane::GivenUp))?,
             CopyChange::Clear => {
-                match [Lane::New, Lane::Old, Lane::Failed].into_iter().find(|lane| queue.lane(*lane).since.is_some()) {
+                let lanes = [Lane::New, Lane::Old, Lane::Failed, Lane::Deferred];
+                match lanes.into_iter().find(|lane| queue.lane(*lane).since.is_some()) {
                     Some(lane) => self.empty_lane(&mut queue, lane, HybridTime(u64::MAX), None)?,
                     None => self.batch.delete(Family::Outbox, name_key(QUEUE, name)),
                 }
@@ -262,7 +301,10 @@ impl<V: View> Apply<'_, V> {
             // Another gateway may reach the target.
             Some(reason) => (queue.error, queue.lease) = (Some(outbox::next_error(before, reason, self.now)), None),
             None => {
-                queue.error = before.filter(|_| report.results.iter().all(|it| matches!(it.end, CopyEnd::Error(_))))
+                // It tells operators why versions are deferred, and holds nothing up.
+                let reason = report.results.iter().find_map(|result| result.end.error());
+                let new = reason.map(|reason| QueueError { reason: reason.into(), tries: 0, retry_at: self.now });
+                queue.error = new.or(before);
             }
         }
         self.put(Family::Outbox, name_key(QUEUE, &queue.name), &queue);
@@ -270,15 +312,23 @@ impl<V: View> Apply<'_, V> {
         for result in report.results.iter().take(COPIES_MAX).rev() {
             self.take_result(&queue.name, result)?;
         }
+        let Some(mut queue) = self.copy_queue(&queue.name)? else { return Ok(Ok(())) };
+        let has_recovered = !queue.is_pending() || report.results.iter().any(|result| result.end.is_final());
+        if has_recovered && report.error.is_none() && queue.error.is_some() {
+            let is_deferring = queue.deferred().versions > 0;
+            queue.error = queue.error.filter(|_| is_deferring).map(|error| QueueError { tries: 0, ..error });
+            self.put(Family::Outbox, name_key(QUEUE, &queue.name), &queue);
+        }
         Ok(Ok(()))
     }
 
     fn take_result(&mut self, name: &CopyQueueName, result: &CopyResult) -> Result<(), StateError> {
         let key = &result.key;
         let Some(mut version) = history::find(self, name.bucket, key, Some(result.version))? else { return Ok(()) };
-        let waits = |copy: &&RemoteCopy| matches!(copy.lane, Lane::New | Lane::Old);
-        let Some(copy) = copy_of(&version.row, &name.destination).filter(waits) else { return Ok(()) };
-        let (place, row) = (entry_key(name, copy, key, &version.row), &mut version.row);
+        let (row, waits) = (&mut version.row, [Lane::New, Lane::Old, Lane::Deferred]);
+        if !copy_of(row, &name.destination).is_some_and(|copy| waits.contains(&copy.lane)) {
+            return Ok(());
+        }
         match &result.end {
             CopyEnd::Stored(id) => {
                 let replicated = row.replicated.get_or_insert_default();
@@ -289,12 +339,7 @@ impl<V: View> Apply<'_, V> {
                 }
             }
             CopyEnd::Refused(reason) => self.move_copy(name, key, row, Lane::Failed, Some(reason.clone()))?,
-            CopyEnd::Error(reason) => match self.read::<CopyEntry>(Family::Outbox, &place)? {
-                Some(entry) if entry.tries + 1 < COPY_TRIES_MAX => {
-                    self.put(Family::Outbox, place, &CopyEntry { tries: entry.tries + 1, ..entry });
-                }
-                _ => self.move_copy(name, key, row, Lane::Failed, Some(reason.clone()))?,
-            },
+            CopyEnd::Error(_) | CopyEnd::Later(_) | CopyEnd::Behind => self.defer_copy(name, key, row, &result.end)?,
         }
         self.rewrite_version(name.bucket, key, &version);
         Ok(())

@@ -122,30 +122,40 @@ async fn queues_of(operator: &Operator, row: &BucketRow) -> Result<Vec<(GroupId,
     Ok(queues)
 }
 
-async fn show(operator: &Operator, row: &BucketRow) -> Result<Report, Error> {
-    let backlogs = backlogs_of(row, &replication::ask(&operator.client, deadline()).await?);
-    let mut failed = Vec::new();
+/// Returns the first entries of a lane of each queue: destination, key, version and reason.
+async fn first_entries(operator: &Operator, row: &BucketRow, lane: Lane) -> Result<Vec<Vec<String>>, Error> {
+    let mut lines = Vec::new();
     for (group, queue) in queues_of(operator, row).await? {
-        let query = CopiesQuery { queue: queue.name.clone(), lane: Lane::Failed, after: None };
+        let query = CopiesQuery { queue: queue.name.clone(), lane, after: None };
         for entry in operator.client.copies(group, query, deadline()).await?.entries {
             let version = if entry.version == VersionId::NULL { "null".into() } else { entry.version.to_string() };
-            failed.push(vec![queue.name.destination.to_string(), entry.key, version, entry.reason.unwrap_or_default()]);
+            let reason = entry.reason.unwrap_or_else(|| "an earlier version of the key waits".into());
+            lines.push(vec![queue.name.destination.to_string(), entry.key, version, reason]);
         }
     }
+    Ok(lines)
+}
+
+async fn show(operator: &Operator, row: &BucketRow) -> Result<Report, Error> {
+    let backlogs = backlogs_of(row, &replication::ask(&operator.client, deadline()).await?);
+    let failed = first_entries(operator, row, Lane::Failed).await?;
+    let deferred = first_entries(operator, row, Lane::Deferred).await?;
     let Standing { generation, is_standby, .. } = row.rules().standing();
     let (takes, resyncs) = (if is_standby { "only replicas" } else { "writes" }, row.rules().resync.is_some());
     let mut text = format!("{} takes {takes}, in generation {generation}.\n\n{}", row.name, backlog_table(&backlogs));
     if resyncs {
         text += "\nMore versions are to be queued: plinth job watch resync\n";
     }
-    if !failed.is_empty() {
-        text += &format!("\n{}", table(&["DESTINATION", "KEY", "VERSION", "FAILED BECAUSE"], &failed));
+    for (lines, heading) in [(&deferred, "DEFERRED BECAUSE"), (&failed, "FAILED BECAUSE")] {
+        if !lines.is_empty() {
+            text += &format!("\n{}", table(&["DESTINATION", "KEY", "VERSION", heading], lines));
+        }
     }
     let named = |cells: &Vec<String>| json!({"destination": cells[0], "key": cells[1], "version": cells[2], "reason": cells[3]});
-    let failed: Vec<_> = failed.iter().map(named).collect();
+    let [deferred, failed] = [deferred, failed].map(|lines| Vec::from_iter(lines.iter().map(named)));
     let value = json!({
         "bucket": row.name, "standby": is_standby, "generation": generation, "resync": resyncs,
-        "destinations": backlogs, "failed": failed,
+        "destinations": backlogs, "deferred": deferred, "failed": failed,
     });
     Ok(Report::done("Replication", value, text))
 }

@@ -125,8 +125,8 @@ fn queues(samples: &mut Samples, of: &Replication) {
         is_abandoned: true,
         ..CopyQueue::new(name.clone(), of)
     };
-    let entry =
-        CopyEntry { key: "k".into(), version, size_bytes: 9, generation: 9, tries: 1, reason: Some("403".into()) };
+    let reason = Some("403".into());
+    let entry = CopyEntry { key: "k".into(), version, size_bytes: 9, generation: 9, tries: 1, reason, from: None };
     let result = CopyResult { key: "k".into(), version, changed: CHANGED, end: CopyEnd::Stored(String::new()) };
     let report = CopyReport { fence: 77, results: vec![result.clone()], error: Some("503".into()) };
     let change = ChangeCopies { queue: name.clone(), change: CopyChange::Clear };
@@ -138,7 +138,9 @@ fn queues(samples: &mut Samples, of: &Replication) {
     samples.record([name]);
     samples.record([count]);
     samples.record([queue.clone()]);
-    samples.record([entry]);
+    samples.grown("with deferred versions", CopyQueue { deferred: Some(count), ..queue.clone() });
+    samples.record([entry.clone()]);
+    samples.grown("deferred", CopyEntry { from: Some(Lane::New), ..entry });
     samples.record([result]);
     samples.record([report.clone()]);
     samples.record([change.clone()]);
@@ -148,6 +150,7 @@ fn queues(samples: &mut Samples, of: &Replication) {
     samples.record([lane.clone()]);
     samples.record([page.clone()]);
     samples.choice([CopyEnd::Stored("id".into()), CopyEnd::Refused("403".into()), CopyEnd::Error("500".into())]);
+    samples.choice([CopyEnd::Later("503".into()), CopyEnd::Behind]);
     samples.choice([CopyChange::Lease(NodeId(4)), CopyChange::Report(report), CopyChange::Retry(TIME)]);
     samples.choice([CopyChange::GiveUp(TIME), CopyChange::Clear]);
     samples.families([JobCommand::ChangeCopies(change), JobCommand::QueueCopies(add)].map(Command::Job));

@@ -2,7 +2,7 @@
 
 use crate::callers::with_md5;
 use crate::client::{ACCESS_KEY, Answer, Request, SECRET, Server, request};
-use plinth_jobs::replication::{Target, replicate};
+use plinth_jobs::replication::{Limits, Target, replicate};
 use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::replication::BucketGrants;
 use plinth_protocol::versions::VersionsQuery;
@@ -60,7 +60,13 @@ async fn a_configuration_needs_versioning_and_a_bucket_that_operators_have_given
     server.send(configuration(&server, "south", "copy")).await.expect_error(400, "InvalidRequest");
     server.send(versioning("bucket", "Enabled")).await.expect_status(200);
     let actions = ["s3:PutReplicationConfiguration", "s3:GetReplicationConfiguration"];
-    let user = server.user_with("account-1", "u", json!({"Effect": "Allow", "Action": actions, "Resource": "*"})).await;
+    let allowed = json!({"Effect": "Allow", "Action": actions, "Resource": "*"});
+    let user = server.user_with("account-1", "u", allowed.clone()).await;
+    let passes =
+        |role| json!({"Effect": "Allow", "Action": "iam:PassRole", "Resource": format!("arn:aws:iam::*:role/{role}")});
+    server.set_user("account-1", "u", json!([allowed, passes("west")])).await;
+    server.send_as(&user, configuration(&server, "south", "copy")).await.expect_error(403, "AccessDenied");
+    server.set_user("account-1", "u", json!([allowed, passes("south")])).await;
     server.send_as(&user, configuration(&server, "south", "copy")).await.expect_status(200);
     let stated = server.send_as(&user, get()).await.expect_status(200).text();
     assert!(stated.contains(&rule(&server, "copy").replace(&server.own(""), "")), "{stated}");
@@ -146,7 +152,8 @@ async fn versions_arrive_with_their_ids_times_and_headers_and_a_refused_one_stop
     server.send(request("PUT", "/bucket/gone").body("again")).await.expect_status(200);
     let settings = Settings::new(&format!("http://{}", server.address), ACCESS_KEY, SECRET);
     let own = BucketGrants([(server.own("account-1"), vec!["*".into()])].into());
-    let target = Target::new("south", Remote::open(&settings, Arc::new(wall_clock_ms)).unwrap(), own);
+    let remote = Remote::open(&settings, Arc::new(wall_clock_ms)).unwrap();
+    let target = Target::new("south", remote, own, Limits::default()).unwrap();
     let sender = tokio::spawn(replicate(server.client.clone(), vec![target], "north".into()));
     for key in ["gone", "empty", odd, "large"] {
         let source = sent(&server, key).await;
@@ -191,7 +198,8 @@ async fn a_linked_object_is_sent_whole_and_a_snapshot_does_not_show_a_late_repli
 
     let settings = Settings::new(&format!("http://{}", server.address), ACCESS_KEY, SECRET);
     let own = BucketGrants([(server.own("account-1"), vec!["*".into()])].into());
-    let target = Target::new("south", Remote::open(&settings, Arc::new(wall_clock_ms)).unwrap(), own);
+    let remote = Remote::open(&settings, Arc::new(wall_clock_ms)).unwrap();
+    let target = Target::new("south", remote, own, Limits::default()).unwrap();
     let sender = tokio::spawn(replicate(server.client.clone(), vec![target], "north".into()));
     assert_eq!(sent(&server, "k").await.header("x-amz-replication-status"), Some("COMPLETED"));
     assert!(server.send(request("GET", "/copy/k")).await.body == [7; 9000]);

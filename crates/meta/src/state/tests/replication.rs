@@ -154,9 +154,10 @@ fn a_failed_version_leaves_the_way_and_is_not_expired_until_it_is_given_up() {
     };
     assert_eq!(expire(&mut shard), Outcome::Changed(0));
     end_first(&mut shard, Lane::New, CopyEnd::Refused("403".into()));
-    for _ in 0..COPY_TRIES_MAX {
-        assert_eq!(keys(&shard, Lane::New), "bc");
-        end_first(&mut shard, Lane::New, CopyEnd::Error("500".into()));
+    end_first(&mut shard, Lane::New, CopyEnd::Error("500".into()));
+    for _ in 1..COPY_TRIES_MAX {
+        assert_eq!([Lane::New, Lane::Deferred].map(|lane| keys(&shard, lane)), ["c", "b"]);
+        end_first(&mut shard, Lane::Deferred, CopyEnd::Error("500".into()));
     }
     assert_eq!((keys(&shard, Lane::Failed), status(&shard, "a")), ("ab".into(), Some("FAILED")));
     assert_eq!(expire(&mut shard), Outcome::Changed(0));
@@ -166,6 +167,36 @@ fn a_failed_version_leaves_the_way_and_is_not_expired_until_it_is_given_up() {
     change(&mut shard, CopyChange::GiveUp(HybridTime(u64::MAX)));
     assert_eq!(expire(&mut shard), Outcome::Changed(1));
     assert_eq!(keys(&shard, Lane::New), "c", "the marker of a lifecycle rule stays here");
+}
+
+#[test]
+fn a_deferred_version_stays_pending_and_keeps_its_time_and_its_generation() {
+    let mut shard = replicating();
+    let made = ["a", "b", "c", "d"].map(|key| object_row(put(&mut shard, key)));
+    let standing = Some(Box::new(Standing { generation: 5, ..Standing::default() }));
+    learn(&mut shard, 2, BucketRules { standing, ..rules() });
+    end_first(&mut shard, Lane::New, CopyEnd::Later("503".into()));
+    end_first(&mut shard, Lane::New, CopyEnd::Behind);
+    (0..2 * COPY_TRIES_MAX).for_each(|_| end_first(&mut shard, Lane::Deferred, CopyEnd::Later("503".into())));
+    end_first(&mut shard, Lane::New, CopyEnd::Stored(String::new()));
+    let deferred = entries(&shard, Lane::Deferred).into_iter().map(|it| (it.key, it.generation, it.from));
+    assert_eq!(Vec::from_iter(deferred), ["a", "b"].map(|key| (key.to_owned(), 0, Some(Lane::New))));
+    let state = |shard: &mut Shard| {
+        let Outcome::CopyQueue(queue) = change(shard, CopyChange::Lease(NodeId(1))) else { panic!("it is held up") };
+        (queue.deferred().since, queue.error.map(|error| error.reason))
+    };
+    assert_eq!(
+        (state(&mut shard), status(&shard, "a")),
+        ((Some(made[0].modified), Some("503".into())), Some("PENDING"))
+    );
+    remove(&mut shard, "a", made[0].version);
+    assert_eq!(state(&mut shard).0, Some(made[1].modified));
+    end_first(&mut shard, Lane::Deferred, CopyEnd::Stored(String::new()));
+    assert_eq!((state(&mut shard), status(&shard, "b")), ((None, None), Some("COMPLETED")));
+    end_first(&mut shard, Lane::New, CopyEnd::Behind);
+    learn(&mut shard, 3, BucketRules { replication: None, ..rules() });
+    (0..2).for_each(|_| drop(change(&mut shard, CopyChange::Clear)));
+    assert_eq!((shard.rows(Family::Outbox), status(&shard, "d")), (0, None));
 }
 
 #[test]

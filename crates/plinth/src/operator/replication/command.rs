@@ -11,7 +11,7 @@ pub enum ReplicationCommand {
     ///
     /// Example: plinth replication list
     List,
-    /// Shows whether a bucket takes writes, its backlogs, and the first versions that have failed.
+    /// Shows whether a bucket takes writes, its backlogs, and the first versions that are deferred or have failed.
     ///
     /// Example: plinth replication show orders
     Show {
