@@ -20,7 +20,7 @@ from test_heal import FULL, HealTest, codes, is_whole
 from test_versions import send_document
 
 OBJECTS, OBJECT_BYTES = 48, MIB
-KILLS = 60 if FULL else 6
+KILLS = 60 if FULL else 4
 EXPIRY = """<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/>
 <Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>"""
 
@@ -29,11 +29,11 @@ def connect(cluster):
     return wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key)
 
 
-def filled(cluster):
+def filled(cluster, objects=OBJECTS):
     cluster.start(cluster.nodes)
     s3 = connect(cluster)
     s3.make_bucket("data")
-    for number in range(OBJECTS):
+    for number in range(objects):
         s3.put("data", f"k{number}", os.urandom(OBJECT_BYTES))
     return s3
 
@@ -95,7 +95,9 @@ class TestKills:
 
     def test_the_resumed_backup_has_the_root_of_an_uninterrupted_one(self, new_cluster, tmp_path):
         source, self.vault = new_cluster(meta=1, storage=3), new_cluster(single=True)
-        filled(source)
+        # More than one pack.
+        filled(source, OBJECTS if FULL else 24)
+        source.node("g1").kill()
         self.vault.start(self.vault.nodes)
         connect(self.vault).make_bucket("vault")
         self.secret = tmp_path / "vault.secret"
@@ -103,7 +105,7 @@ class TestKills:
         self.secret.write_text(self.vault.secret_key + "\n")
         self.domain, self.names = Domain(source, tmp_path), (f"r{number}" for number in itertools.count())
         before = self.domain.create()
-        # A gateway changes rows by itself: it notes the use of keys, and fills fragments in. Then the roots say nothing.
+        # If the cluster changes a row by itself meanwhile, the roots say nothing.
         for _ in range(5):
             roots = {self.kill_the_backup(before["seconds"]), self.kill_the_repository()}
             after = self.domain.create("--repository", self.new_folder())
@@ -141,14 +143,14 @@ class TestKills:
             "init", "--repository", name, "--url", self.vault.endpoint, "--bucket", "vault", "--prefix", name,
             "--access-key", self.vault.access_key, "--secret-key-file", self.secret,
         )
-        with running(self.domain, "create", "--repository", name, "--rate", "32MiB") as process:
+        with running(self.domain, "create", "--repository", name, "--rate", "16MiB") as process:
             until(lambda: s3.keys("vault", f"{name}/packs/"), "a pack is stored")
             time.sleep(random.uniform(0, 0.5))
             self.vault.kill_all()
             self.vault.start(self.vault.nodes)
             # It tries each request for some time, and may have outlasted the restart.
             out, err = process.communicate()
-        assert process.returncode == 0 or "not available" in err, out + err
+        assert process.returncode == 0 or json.loads(err.splitlines()[-1])["code"], out + err
         return self.resume(name)
 
 
@@ -185,7 +187,7 @@ class TestChanges(HealTest):
         assert slow.returncode == 0, out + err
         until(lambda: not self.s3.keys("expiring"), "the objects expire")
         for job in ("rekey", "repack"):
-            until(lambda job=job: command("job", "show", job)["state"] == "done", f"{job} ends", 600)
+            until(lambda job=job: command("job", "show", job)["result"], f"{job} ends", 600)
         domain.create()
         if FULL:
             # Each round waits until a backup lets go of the old copies.

@@ -15,7 +15,7 @@ use plinth_protocol::{Failure, FailureKind, HybridTime, StripeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 /// Bytes of the stripes that are being read, or wait for the repository. One stripe may be larger.
@@ -252,6 +252,10 @@ impl<'a> Copier<'a> {
         key: Option<StripeKey>,
     ) -> Result<(), PullError> {
         let weight = stripe.payload_bytes.clamp(STRIPE_BYTES_MIN, BYTES_UNDER_WAY_MAX);
+        // Under a rate limit, reads end long before the budget does. What waits here is lost by a kill.
+        while let Some(ended) = self.reads.try_join_next() {
+            self.handle_read(ended).await?;
+        }
         while self.bytes_under_way + weight > BYTES_UNDER_WAY_MAX {
             self.store_next().await?;
         }
@@ -267,6 +271,10 @@ impl<'a> Copier<'a> {
     /// Waits for a read, and stores its stripe.
     async fn store_next(&mut self) -> Result<(), PullError> {
         let Some(ended) = self.reads.join_next().await else { return Ok(()) };
+        self.handle_read(ended).await
+    }
+
+    async fn handle_read(&mut self, ended: Result<Read, JoinError>) -> Result<(), PullError> {
         let Read { id, name, weight, stripe } =
             ended.map_err(|error| Failure::new(FailureKind::Internal, error.to_string()))?;
         match stripe? {
