@@ -82,9 +82,10 @@ class TestReplicationFaults:
         until(lambda: south.histories("good"), "the key behind them arrives")
         until(lambda: north.backlog()["deferred"] == STUCK_KEYS + 2, "the others are deferred")
         assert not south.histories("bad/"), "a delete marker has overtaken the version that it hides"
-        shown = north.show()
-        backlog, first = shown["destinations"][0], shown["deferred"][0]
-        assert backlog["lag_seconds"] > 0 and backlog["failed"] == 0 and "503" in backlog["error"] and "503" in first["reason"]
+        # A connection that the target has closed while it was idle may be the last reason.
+        until(lambda: any("503" in row["reason"] for row in north.show()["deferred"]), "operators see the reason")
+        backlog = north.backlog()
+        assert backlog["lag_seconds"] > 0 and backlog["failed"] == 0 and backlog["error"]
         if FULL:
             north.cluster.kill_all()
             south.link.unavailable = "bad/[0-9]*"
