@@ -100,7 +100,7 @@ class TestReplicationFaults:
         north, south = two_ways(new_cluster)
         north.replicate_to(south)
         south.link.is_cut = True
-        put_all(north, [f"stored/{number}" for number in range(1500)], bytes(200_000))
+        put_all(north, [f"stored/{number}" for number in range(1500)], bytes(70_000))
         north.put("inline", b"v")
         for node in north.cluster.of_role("storage") + north.cluster.of_role("gateway"):
             node.kill()
@@ -170,7 +170,7 @@ class TestReplicationFaults:
         assert sorted(row["key"] for row in north.show()["failed"]) == ["expired", "expired-with-its-marker"]
 
     def test_a_tenant_writes_only_the_buckets_of_its_account_and_no_faster_than_allowed(self, new_cluster):
-        north, south = to_plain(new_cluster, f"bytes_per_second_max = {4 * MIB}")
+        north, south = to_plain(new_cluster, f"bytes_per_second_max = {MIB}")
         north.cluster.command("account", "create", "guest")
         key = north.cluster.command("key", "create", "--account", "guest")
         guest = pytest.importorskip("boto3").client(
@@ -193,8 +193,9 @@ class TestReplicationFaults:
                 guest.put_bucket_replication(Bucket=bucket, ReplicationConfiguration=configuration)
         north.replicate_to(south)
         began = time.monotonic()
-        put_all(north, [f"small/{number}" for number in range(4)], bytes(MIB))
-        put_all(north, ["large", "../other/key"], bytes(4 * MIB))
+        put_all(north, [f"small/{number}" for number in range(4)], bytes(MIB // 8))
+        north.put("large", bytes(3 * MIB // 2))
+        put_all(north, ["../other/key"], b"v")
         north.settle()
         assert time.monotonic() - began > 1.8
         assert [row["key"] for row in north.show()["failed"]] == ["../other/key"] and len(south.histories()) == 5
