@@ -1,8 +1,10 @@
-"""Backups are restored with real processes: a deleted bucket, a lost cluster, and a drill."""
+"""Backups are restored with real processes: a deleted bucket, lost disks, a lost cluster, and a drill."""
 
 import json
+import os
 import random
 import shutil
+import time
 
 import pytest
 
@@ -11,6 +13,7 @@ from backups import Domain
 from polling import until
 
 SIZES = [0, 100, 5000, 70_000, 300_000]
+KILLS = 30 if os.environ.get("PLINTH_FULL") == "1" else 2
 
 
 def started(cluster):
@@ -106,3 +109,57 @@ class TestRestore:
             wire.S3(new.endpoint, old.access_key, "wrong").get("photos", "parts")
         assert "in use" in domain.restore(new, "cluster", wanted=6)["message"]
         assert not list(tmp_path.rglob("plinth-work-*"))
+
+    def test_lost_disks_get_their_objects_back_and_later_writes_stay(self, new_cluster, tmp_path):
+        cluster = new_cluster(meta=1, storage=3)
+        s3, domain = started(cluster), Domain(cluster, tmp_path)
+        objects = fill(s3, "photos", 10)
+        domain.create()
+        for key in ("d1/4", "later"):
+            objects[key] = b"written after the backup"
+            s3.put("photos", key, objects[key])
+        nodes = cluster.of_role("storage")
+        for node in nodes:
+            node.kill()
+        for node in nodes:
+            shutil.rmtree(node.folder / "d0")
+            (node.folder / "d0").mkdir()
+            node.start()
+        until(lambda: all(cluster.command("disk", "show", f"{node.name}/d0")["state"] == "DOWN" for node in nodes), "the loss")
+        for node in nodes:
+            until(node.readiness, "the node answers")
+            cluster.command("disk", "add", "--create", node.name, node.folder / "new")
+        until(lambda: [disk["state"] for disk in cluster.command("disk", "list")["items"]].count("UP") == 3, "the new disks")
+        cluster.command("layout", "plan", "--skip-down", "--apply")
+
+        done = domain.restore(cluster, "cluster", "--only-lost")
+        assert (done["repaired"], done["unrepaired"], done["written"]) == (6, 0, 0)
+        assert contents(s3, "photos") == objects
+        assert cluster.command("repair", "queue", "--below", 0)["items"] == []
+
+    def test_a_restore_ends_whichever_of_it_and_the_nodes_of_its_target_are_killed(self, new_cluster, tmp_path):
+        old, new = new_cluster(single=True), new_cluster(meta=1, storage=3)
+        s3, domain = started(old), Domain(old, tmp_path)
+        objects = fill(s3, "photos", 10 * KILLS)
+        domain.create()
+        old.kill_all()
+        own, seed = started(new), int(os.environ.get("PLINTH_SEED", random.getrandbits(32)))
+        chance, to = random.Random(seed), domain.to(new)
+        print(f"    PLINTH_SEED={seed}", flush=True)
+        # Not a cluster: that is restored only once, and a try may end before it is killed.
+        for _ in range(KILLS):
+            restore = domain.start("restore", "bucket", "photos", "--confirm", "photos", "--rate", "2MiB", "--no-read-first", *to)
+            try:
+                time.sleep(chance.uniform(0, 1))
+                victims = chance.sample(new.of_role("meta") + new.of_role("storage"), chance.randint(0, 4))
+                for node in victims:
+                    node.kill()
+                new.start(victims)
+                time.sleep(chance.uniform(0, 0.5))
+            finally:
+                restore.kill()
+                restore.communicate()
+        new.wait_ready()
+        domain.restore(new, "bucket", "photos", "--confirm", "photos")
+        assert contents(own, "photos") == objects
+        assert b"<UploadId>" not in own.request("GET", "/photos", {"uploads": ""})[2]

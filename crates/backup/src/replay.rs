@@ -3,27 +3,35 @@
 //! Each group takes all entries up to the same hybrid time. So each key has a prefix of its history, and what a client has
 //! done after it saw something is never there without that. The rows are read by the queries of the metadata itself.
 
+mod places;
+
 use crate::contents::{BlobId, Changes, Contents, GroupContents, Rows};
 use crate::repository::{Manifest, Reader};
 use crate::restore_error::{RestoreError, Result, damaged, failed};
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use plinth_meta::state::{self, Batch, Database, Family, Machine, StateError, Store};
-use plinth_protocol::archive::{ArchivedEntry, RowChange};
+use places::Places;
+use plinth_meta::state::{self, Batch, Database, Family, Machine, StateError, Store, keys, rows};
+use plinth_protocol::archive::{ArchivedEntry, RowChange, RowsQuery};
 use plinth_protocol::bucket::{BucketDocument, DocumentName, DocumentsQuery};
 use plinth_protocol::encryption::{KekRing, KekScope};
-use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, ObjectQuery, PartsQuery, Query, RefusalKind, Reply};
+use plinth_protocol::meta::{
+    BucketsQuery, LIST_ENTRIES_MAX, ObjectQuery, PartsQuery, Query, RefusalKind, Reply, Tombstone,
+};
 use plinth_protocol::object::{BucketRow, BucketState, ObjectBody, ObjectRow, PartRow};
 use plinth_protocol::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM, GroupId, HybridTime};
+use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, VersionId};
 use plinth_remote::date_text;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Blobs of rows or changes that are fetched ahead.
 const BLOBS_AHEAD: usize = 8;
 
 /// Opens an empty database for the rows of a group.
 pub type Scratch = dyn Fn(GroupId) -> std::result::Result<Database, StateError> + Send + Sync;
+
+/// Returns the keys of a bucket that are going to be read; nothing if none is.
+pub type Needed<'a> = dyn Fn(&BucketRow) -> Option<Keys> + Sync + 'a;
 
 /// The keys of a bucket that are meant.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -124,7 +132,61 @@ pub(crate) async fn each_entry(
     }
 }
 
-fn write(database: &Database, changes: Vec<RowChange>) -> Result<()> {
+/// Returns where the rows of the needed keys stand in a shard; nothing if all keys are needed.
+fn places_of(buckets: &[BucketRow], needed: &Needed<'_>) -> Option<Places> {
+    if buckets.iter().all(|bucket| needed(bucket) == Some(Keys::default())) {
+        return None;
+    }
+    let parents: BTreeMap<_, _> =
+        buckets.iter().filter_map(|it| Some((it.bucket, it.rules().origin?.parent))).collect();
+    let mut places = Places::of_every_shard();
+    for (bucket, keys) in buckets.iter().filter_map(|bucket| Some((bucket, needed(bucket)?))) {
+        // A clone links to versions of the same keys in the buckets that it descends from.
+        let line = std::iter::successors(Some(bucket.bucket), |child| parents.get(child).copied());
+        for id in line.take(parents.len() + 1) {
+            places.add_keys(id, &keys.prefix, keys.is_exact, bucket.rules().atomic);
+        }
+    }
+    Some(places)
+}
+
+/// Replays the rows of a group that stand in some places, or without those all of them.
+async fn replay(
+    reader: &Reader,
+    contents: &GroupContents,
+    at: HybridTime,
+    scratch: &Scratch,
+    places: Option<&Places>,
+) -> Result<state::Reader<Database>> {
+    let machine = scratch(contents.group).and_then(|database| Machine::open(database, contents.group));
+    let machine = machine.map_err(scratch_error)?;
+    let ids = match places {
+        Some(places) => {
+            let mut search = places.search(contents.rows.len());
+            while let Some(number) = search.poll_page() {
+                let page = blobs::<Rows>(reader, &contents.rows[number..=number]).try_next().await?;
+                let last = page.and_then(|mut page| page.rows.pop());
+                search.handle_page(number, last.map(|last| (last.family, last.key.to_vec())));
+            }
+            search.pages().map(|number| contents.rows[number]).collect()
+        }
+        None => contents.rows.clone(),
+    };
+    let mut pages = blobs::<Rows>(reader, &ids);
+    while let Some(page) = pages.try_next().await? {
+        write(machine.store(), page.rows, places)?;
+    }
+    each_entry(reader, contents, at, |entry| write(machine.store(), entry.changes, places)).await?;
+    Ok(machine.reader())
+}
+
+fn write(database: &Database, mut changes: Vec<RowChange>, places: Option<&Places>) -> Result<()> {
+    // A family that is not known here is refused below.
+    let is_known = |row: &RowChange| usize::from(row.family) < Family::ALL.len();
+    changes.retain(|row| !is_known(row) || places.is_none_or(|places| places.contains(row.family, &row.key)));
+    if changes.is_empty() {
+        return Ok(());
+    }
     let mut batch = Batch::new();
     for RowChange { family, key, value } in changes {
         let unknown = || failed(FailureKind::Invalid, "the backup has rows of a newer version: use a newer plinth");
@@ -168,23 +230,23 @@ pub struct Replayed {
 }
 
 impl Replayed {
-    /// Replays a backup up to a time, which is within its window.
-    pub async fn load(reader: &Reader, backup: &Manifest, at: HybridTime, scratch: &Scratch) -> Result<Replayed> {
-        let (mut system, mut shards) = (None, Vec::new());
-        for contents in &backup.contents.groups {
-            let machine = scratch(contents.group).and_then(|database| Machine::open(database, contents.group));
-            let machine = machine.map_err(scratch_error)?;
-            let mut pages = blobs::<Rows>(reader, &contents.rows);
-            while let Some(page) = pages.try_next().await? {
-                write(machine.store(), page.rows)?;
-            }
-            each_entry(reader, contents, at, |entry| write(machine.store(), entry.changes)).await?;
-            match contents.group {
-                GROUP_SYSTEM => system = Some(machine.reader()),
-                _ => shards.push(machine.reader()),
-            }
+    /// Replays a backup up to a time, which is within its window. Of the objects, only those that are needed may be asked for.
+    pub async fn load(
+        reader: &Reader,
+        backup: &Manifest,
+        at: HybridTime,
+        scratch: &Scratch,
+        needed: &Needed<'_>,
+    ) -> Result<Replayed> {
+        let groups = &backup.contents.groups;
+        let system =
+            groups.iter().find(|it| it.group == GROUP_SYSTEM).ok_or_else(|| damaged("it lacks the system group"))?;
+        let mut replayed = Replayed { system: replay(reader, system, at, scratch, None).await?, shards: Vec::new() };
+        let places = places_of(&replayed.buckets()?, needed);
+        for shard in groups.iter().filter(|it| it.group != GROUP_SYSTEM) {
+            replayed.shards.push(replay(reader, shard, at, scratch, places.as_ref()).await?);
         }
-        Ok(Replayed { system: system.ok_or_else(|| damaged("it lacks the system group"))?, shards })
+        Ok(replayed)
     }
 
     /// Answers a query of the system group.
@@ -256,6 +318,13 @@ impl Replayed {
             limit,
         };
         Versions { rows: self, keys: keys.clone(), query, shard: 0, page: Vec::new().into_iter(), more: true }
+    }
+
+    /// Returns the tombstones of all buckets that last beyond a time.
+    pub fn tombstones(&self, beyond: HybridTime) -> Tombstones<'_> {
+        let start =
+            RowsQuery { after: Some((Family::Versions as u8, keys::gone(beyond.next(), &[]).into())), last: None };
+        Tombstones { shards: &self.shards, next: Some(start.clone()), start, page: Vec::new().into_iter() }
     }
 
     /// Returns whether a key has a current object.
@@ -332,6 +401,45 @@ impl Versions<'_> {
     }
 }
 
+/// Tombstones, shard by shard.
+pub struct Tombstones<'a> {
+    /// The one that is being read, and those after it.
+    shards: &'a [state::Reader<Database>],
+    start: RowsQuery,
+    /// Absent if the shard has no other page.
+    next: Option<RowsQuery>,
+    page: std::vec::IntoIter<RowChange>,
+}
+
+impl Tombstones<'_> {
+    /// Returns the next one with its bucket; nothing at the end.
+    pub fn take(&mut self) -> Result<Option<(BucketId, Tombstone)>> {
+        while let Some((shard, others)) = self.shards.split_first() {
+            match (self.page.next(), self.next.clone()) {
+                (Some(row), _) if row.family == Family::Versions as u8 && row.key.first() == Some(&keys::GONE) => {
+                    return tombstone(&row).map(Some).ok_or_else(unexpected);
+                }
+                (None, Some(query)) => {
+                    let Reply::Rows(page) = ask(shard, &Query::Rows(query))? else { return Err(unexpected()) };
+                    let last = page.rows.last().filter(|_| page.more);
+                    self.next = last.map(|last| RowsQuery { after: Some((last.family, last.key.clone())), last: None });
+                    self.page = page.rows.into_iter();
+                }
+                _ => (self.shards, self.next, self.page) = (others, Some(self.start.clone()), Vec::new().into_iter()),
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn tombstone(row: &RowChange) -> Option<(BucketId, Tombstone)> {
+    let until = HybridTime(u64::from_be_bytes(*keys::untagged(&row.key).first_chunk()?));
+    let place = keys::parse_gone(&row.key).and_then(keys::parse).ok()?;
+    let version = keys::parse_body_id(place.suffix).ok()?.unwrap_or(VersionId::NULL);
+    let rows::GoneVersion { modified } = rows::decode(Family::Versions, row.value.as_ref()?).ok()?;
+    Some((place.bucket, Tombstone { key: place.key, version, modified, until }))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -342,7 +450,7 @@ mod tests {
         store.stall(3);
         let (database, key) = (Database::Memory(store), b"key");
         let row = RowChange { family: Family::Objects as u8, key: key.to_vec().into(), value: Some("row".into()) };
-        write(&database, vec![row]).unwrap();
+        write(&database, vec![row], None).unwrap();
         assert_eq!(state::View::get(&database.view(), Family::Objects, key).unwrap().unwrap(), b"row");
     }
 

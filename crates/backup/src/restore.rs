@@ -8,11 +8,14 @@
 //! | `plan`, `deletion` | which time, which buckets, and what must be confirmed |
 //! | `check` | what can be known of a backup before the target is touched |
 //! | `accounts`, `buckets`, `objects` | the writing, in this order; the rules of buckets that act come last |
+//! | `lost` | living versions whose data can't be read |
+//! | `tombstones` | deleted versions that replication must not bring back |
 
 mod accounts;
 mod buckets;
 mod check;
 mod deletion;
+mod lost;
 mod objects;
 mod order;
 mod plan;
@@ -20,6 +23,7 @@ mod prepared;
 mod run;
 mod source;
 mod target;
+mod tombstones;
 
 pub use crate::restore_error::RestoreError;
 pub use order::{Count, Forecast, Order, Progress, Scope, When};

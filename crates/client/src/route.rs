@@ -437,6 +437,7 @@ fn writer_of(command: &Command) -> Option<WriterId> {
         Command::Object(ObjectCommand::PutPart(put)) => &put.part.body,
         Command::Job(plinth_protocol::meta::JobCommand::Repack(repack)) => &repack.body,
         Command::Job(plinth_protocol::meta::JobCommand::Reseal(reseal)) => &reseal.content.body,
+        Command::Import(ImportCommand::ReplaceLost(repack)) => &repack.body,
         Command::Import(ImportCommand::ImportPart(import)) => &import.part.body,
         Command::Import(ImportCommand::Import(import)) => {
             let bodies = import.versions.iter().filter_map(|version| version.body.as_ref());

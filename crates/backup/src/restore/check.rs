@@ -100,7 +100,7 @@ impl Restore {
     }
 
     async fn check_bucket(&self, selection: &Selection) -> Result<Arc<Tally>> {
-        let (tally, reads) = (Arc::<Tally>::default(), self.order.reads_first);
+        let (tally, reads) = (Arc::<Tally>::default(), self.order.reads_first && !self.order.only_lost);
         let check = |batch: Vec<Version>| {
             let (source, tally, progress) = (self.source.clone(), tally.clone(), self.progress.clone());
             async move {

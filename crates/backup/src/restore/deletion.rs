@@ -13,39 +13,75 @@ use plinth_protocol::archive::{ArchivedEntry, RowChange};
 use plinth_protocol::object::{BucketRow, ObjectRow};
 use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime};
 
+/// Most buckets of one name that are looked at.
+const NAMESAKES_MAX: usize = 8;
+
+/// What one entry has done to some keys. A large one is archived in pieces of the same time.
+#[derive(Default, Clone, Copy)]
+struct Effect {
+    /// It has made a current object.
+    makes: bool,
+    /// It has written the row of a version or of a delete marker, which may have been there before.
+    touches: bool,
+    /// It has imported versions into the bucket. Those keep their old times.
+    imports: bool,
+    deletes: bool,
+}
+
 /// What one group's entries have done to some keys.
 #[derive(Default)]
 struct Fate {
     written: Option<HybridTime>,
     /// The first deletion after the last write.
     deleted: Option<HybridTime>,
+    /// The entry that is being read.
+    last: Option<(HybridTime, Effect)>,
 }
 
 impl Fate {
+    /// Deletions count only after `since`.
     fn handle_entry(&mut self, entry: &ArchivedEntry, bucket: BucketId, wanted: &Keys, since: HybridTime) {
-        let (mut writes, mut deletes) = (false, false);
+        let mut effect = self.last.filter(|(time, _)| *time == entry.time).map(|(_, it)| it).unwrap_or_default();
+        let is_wanted =
+            |place: &[u8]| keys::parse(place).is_ok_and(|it| it.bucket == bucket && wanted.contains(&it.key));
+        let counters = keys::open_bucket(bucket);
         for RowChange { family, key, value } in &entry.changes {
-            let is_current = *family == Family::Objects as u8;
-            let is_wanted = || keys::parse(key).is_ok_and(|it| it.bucket == bucket && wanted.contains(&it.key));
-            if !(is_current || *family == Family::Bodies as u8) || !is_wanted() {
-                continue;
+            match (Family::ALL.get(usize::from(*family)), value) {
+                (Some(Family::Objects), Some(row)) if is_wanted(key) => {
+                    // A row is written also when its tags change, or when it becomes current again.
+                    let row = rows::decode::<ObjectRow>(Family::Objects, row);
+                    effect.makes |= row.is_ok_and(|row| row.shown_from() >= entry.time);
+                    effect.touches = true;
+                }
+                (Some(Family::Versions), Some(_)) if key.first() == Some(&keys::HISTORY) => {
+                    effect.touches |= is_wanted(keys::untagged(key));
+                }
+                (Some(Family::Objects | Family::Bodies), None) => {
+                    effect.deletes |= entry.time > since && is_wanted(key)
+                }
+                (Some(Family::State), Some(row)) if *key == counters => {
+                    let row = rows::decode::<rows::OpenBucketRow>(Family::State, row);
+                    effect.imports |= row.is_ok_and(|row| row.imported_at == Some(entry.time));
+                }
+                _ => {}
             }
-            // A row is written also when its tags change, or when it becomes current again.
-            let is_new =
-                |row| rows::decode::<ObjectRow>(Family::Objects, row).is_ok_and(|it| it.shown_from() >= entry.time);
-            writes |= is_current && value.as_deref().is_some_and(is_new);
-            deletes |= value.is_none();
         }
-        if writes {
-            *self = Fate { written: Some(entry.time), deleted: None };
-        } else if deletes && entry.time > since {
+        self.last = Some((entry.time, effect));
+        if effect.makes || effect.touches && effect.imports {
+            (self.written, self.deleted) = (Some(entry.time), None);
+        } else if effect.deletes {
             self.deleted.get_or_insert(entry.time);
         }
     }
 }
 
-/// Returns the last bucket of a name that a backup knows, and when it was deleted.
-async fn last_bucket(reader: &Reader, backup: &Manifest, name: &str) -> Result<Option<(BucketId, Option<HybridTime>)>> {
+/// Returns the last bucket of a name that a backup knows, and when it was deleted. Those in `skipped` do not count.
+async fn last_bucket(
+    reader: &Reader,
+    backup: &Manifest,
+    name: &str,
+    skipped: &[BucketId],
+) -> Result<Option<(BucketId, Option<HybridTime>)>> {
     let Some(system) = backup.contents.groups.iter().find(|it| it.group == GROUP_SYSTEM) else { return Ok(None) };
     let (place, mut found) = (keys::bucket_name(name), None);
     let mut note = |changes: &[RowChange], time: Option<HybridTime>| {
@@ -53,9 +89,10 @@ async fn last_bucket(reader: &Reader, backup: &Manifest, name: &str) -> Result<O
             found = match &change.value {
                 Some(row) => {
                     let row = rows::decode::<BucketRow>(Family::Registry, row);
-                    Some((row.map_err(|error| damaged(error.to_string()))?.bucket, None))
+                    let bucket = row.map_err(|error| damaged(error.to_string()))?.bucket;
+                    if skipped.contains(&bucket) { found } else { Some((bucket, None)) }
                 }
-                None => found.map(|(bucket, _)| (bucket, time)),
+                None => found.map(|(bucket, deleted): (_, Option<_>)| (bucket, deleted.or(time))),
             };
         }
         Ok(())
@@ -76,7 +113,29 @@ pub(super) async fn before_deletion(
     name: &str,
     wanted: &Keys,
 ) -> Result<Option<HybridTime>> {
-    let (mut known, mut best, mut has_seen_deletion, mut read_from) = (None, None, false, HybridTime(u64::MAX));
+    // Whoever misses a bucket often makes it again first. So one in which nothing has happened gives way to the one before.
+    let (mut skipped, mut newest) = (Vec::new(), None);
+    while skipped.len() < NAMESAKES_MAX {
+        let Some((bucket, time, was_used)) = search(repository, backups, name, wanted, &skipped).await? else { break };
+        if was_used {
+            return Ok(Some(time));
+        }
+        newest.get_or_insert(time);
+        skipped.push(bucket);
+    }
+    Ok(newest)
+}
+
+/// The same for the last bucket of the name that is not in `skipped`. Also returns that, and whether the keys were written or
+/// deleted in it.
+async fn search(
+    repository: &Repository,
+    backups: &[Manifest],
+    name: &str,
+    wanted: &Keys,
+    skipped: &[BucketId],
+) -> Result<Option<(BucketId, HybridTime, bool)>> {
+    let (mut known, mut best, mut was_used, mut read_from) = (None, None, false, HybridTime(u64::MAX));
     for backup in backups.iter().rev() {
         let (earliest, latest) = (backup.contents.earliest, backup.contents.latest);
         // A later backup has had the same changes.
@@ -85,7 +144,7 @@ pub(super) async fn before_deletion(
         }
         read_from = earliest;
         let reader = repository.reader(backup).await?;
-        let found = last_bucket(&reader, backup, name).await?;
+        let found = last_bucket(&reader, backup, name, skipped).await?;
         let Some((bucket, removed)) = found.filter(|(id, _)| *known.get_or_insert(*id) == *id) else { continue };
         let mut fates = Vec::new();
         for shard in backup.contents.groups.iter().filter(|it| it.group != GROUP_SYSTEM) {
@@ -99,14 +158,14 @@ pub(super) async fn before_deletion(
         }
         let written = fates.iter().filter_map(|fate| fate.written).max();
         let deleted = fates.iter().filter_map(|fate| fate.deleted).min();
-        if deleted.is_some() || !has_seen_deletion {
+        if deleted.is_some() || !was_used {
             let end = deleted.or(removed).map_or(latest, |time| HybridTime(time.0 - 1));
             best = Some(end.max(written.unwrap_or(end)));
         }
-        has_seen_deletion |= deleted.is_some();
+        was_used |= deleted.or(written).is_some();
         if written.is_some() {
             break;
         }
     }
-    Ok(best)
+    Ok(known.zip(best).map(|(bucket, time)| (bucket, time, was_used)))
 }

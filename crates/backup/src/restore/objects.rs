@@ -6,30 +6,27 @@ use super::order::{Count, Progress};
 use super::plan::derived_id;
 use super::prepared::{BucketPlan, Restore};
 use super::source::Source;
-use super::target::{accepted, ask, commit, unexpected};
+use super::target::{TRIES_MAX, ask, commit, decided, unexpected, with_tries};
 use crate::replay::Version;
-use crate::restore_error::{RestoreError, Result, failed};
+use crate::restore_error::{Result, failed};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use md5::{Digest, Md5};
 use plinth_client::Client;
 use plinth_protocol::encryption::{Envelope, KekScope};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, BucketRow, Etag, Home, ObjectBody, ObjectRow, PART_NUMBER_MAX, PartRow};
+use plinth_protocol::replication::Replicated;
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{FailureKind, GroupId, HybridTime, RequestId, UploadId, VersionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Versions of one batch that are written at a time, and parts of one version.
 const VERSIONS_AT_A_TIME: usize = 16;
 const PARTS_AT_A_TIME: usize = 4;
 /// Bytes of one commit, unless it has only one version.
 const COMMIT_BYTES_MAX: usize = 256 << 10;
-/// How often a batch is tried, and the pause after the first try, which doubles.
-const TRIES_MAX: u32 = 6;
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
 
 /// Writes versions into one bucket.
 struct Copier {
@@ -45,6 +42,8 @@ struct Copier {
     may_have_some: bool,
     /// No version may get a time that a snapshot shows.
     has_snapshots: bool,
+    /// It is its source for other locations.
+    is_original: bool,
     lost: Arc<BTreeSet<(String, HybridTime)>>,
 }
 
@@ -58,34 +57,24 @@ impl Restore {
     ) -> Result<()> {
         let (source, target, progress) = (self.source.clone(), self.target.clone(), self.progress.clone());
         let (may_have_some, lost) = (plan.living.is_some(), plan.lost.get().cloned().unwrap_or_default());
-        let has_snapshots = plan.has_snapshots;
-        let copier =
-            Arc::new(Copier { source, target, progress, bucket, began, over, may_have_some, has_snapshots, lost });
+        let (has_snapshots, is_original) = (plan.has_snapshots, !plan.is_copy());
+        let copier = Arc::new(Copier {
+            source,
+            target,
+            progress,
+            bucket,
+            began,
+            over,
+            may_have_some,
+            has_snapshots,
+            is_original,
+            lost,
+        });
         self.source.each_batch(&plan.selection, |batch| copier.clone().copy(batch)).await?;
         match over.filter(|_| !self.order.keeps_new) {
             Some(before) => copier.remove_newer(plan, before).await,
             None => Ok(()),
         }
-    }
-}
-
-/// Returns whether the same work may succeed if it is done again.
-fn is_passing(error: &RestoreError) -> bool {
-    use FailureKind::{Busy, Fenced, NotLeader, Unavailable, Unknown};
-    match error {
-        RestoreError::Failed(failure) => matches!(failure.kind, Busy | Fenced | NotLeader | Unavailable | Unknown),
-        RestoreError::Repository(error) => matches!(error, crate::repository::RepositoryError::Unavailable(_)),
-        RestoreError::Damaged(_) => false,
-    }
-}
-
-fn decided(outcome: Outcome) -> Result<Outcome> {
-    use RefusalKind::{AlreadyExists, BucketFrozen, StaleEpoch};
-    match outcome {
-        Outcome::Refused(refusal) if matches!(refusal.kind, AlreadyExists | BucketFrozen | StaleEpoch) => {
-            Err(failed(FailureKind::Busy, refusal.text))
-        }
-        other => accepted(other),
     }
 }
 
@@ -99,14 +88,7 @@ impl Copier {
     }
 
     async fn copy(self: Arc<Self>, batch: Vec<Version>) -> Result<()> {
-        let mut tries = 0;
-        while let Err(error) = self.try_batch(&batch, tries).await {
-            if !is_passing(&error) || tries + 1 == TRIES_MAX {
-                return Err(error);
-            }
-            tokio::time::sleep(self.target.jitter(FIRST_PAUSE * (1 << tries))).await;
-            tries += 1;
-        }
+        with_tries(&self.target, |tries| self.try_batch(&batch, tries)).await?;
         self.progress.done.add(batch.len() as u64);
         Ok(())
     }
@@ -153,8 +135,8 @@ impl Copier {
         Ok(written)
     }
 
-    /// Returns the row that a version gets. All that is not named here is dropped: where its bytes stood, its link to another version, and how it stood with
-    /// the destinations of replication.
+    /// Returns the row that a version gets. All that is not named here is dropped: where its bytes stood, its link to another version,
+    /// and how it stood with the destinations of replication.
     fn row_of(&self, Version { key, row: old, .. }: &Version, is_new: bool, tries: u32) -> ObjectRow {
         // The same in a restore that resumes, so that it finds the parts which it has written. The last tries take
         // another one, in case that it is taken.
@@ -164,7 +146,11 @@ impl Copier {
         let version = if is_new { Some(free()) } else { old.version }.filter(|_| self.has_versions());
         let home = self.bucket.rules().atomic.then(|| Box::new(Home { key: None, id: free() }));
         let id = || home.as_ref().map(|home| home.id).or(version).unwrap_or_else(free);
+        // Another location may have it. So it leaves a tombstone, and an older change of its tags or lock does not win.
+        let replicated = old.replicated.as_deref().filter(|_| self.is_original && self.has_versions() && !is_new);
         ObjectRow {
+            replicated: replicated.map(|all| Box::new(Replicated { copies: Vec::new(), ..all.clone() })),
+            arrived: old.arrived.filter(|_| replicated.is_some_and(|all| all.origin.is_some())),
             checksum: old.checksum.clone(),
             upload: old.upload.map(|_| UploadId(id().0)),
             acl: old.acl.clone(),
@@ -206,17 +192,7 @@ impl Copier {
     /// Makes new stripes of those of a body. Bytes in a row stay as they are.
     async fn store(&self, owner: Owner, body: &Body, envelope: Option<&Envelope>, is_compressed: bool) -> Result<Body> {
         let Body::Stripes(stripes) = body else { return Ok(body.clone()) };
-        let key = match envelope.filter(|envelope| envelope.customer.is_none()) {
-            Some(envelope) => Some(self.target.open_key(owner.bucket, envelope, None).await?),
-            None => None,
-        };
-        let mut writer = self.target.write_stored(owner, stripes, key.as_ref(), is_compressed)?;
-        let _room = self.source.room_for(stripes).await;
-        for stripe in stripes {
-            writer.write(&self.source.stripe(stripe).await?).await?;
-            self.progress.bytes.add(stripe.payload_bytes);
-        }
-        Ok(writer.finish().await?)
+        self.source.store(&self.target, &self.progress, owner, stripes, envelope, is_compressed).await
     }
 
     /// Writes the parts that the upload lacks; returns the MD5 over all.

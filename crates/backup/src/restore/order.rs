@@ -3,6 +3,7 @@
 use crate::replay::Keys;
 use crate::repository::BackupId;
 use plinth_protocol::HybridTime;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// What is restored.
@@ -55,6 +56,8 @@ pub struct Order {
     pub confirm: Option<String>,
     /// Living keys and identities stay although the backup lacks them.
     pub keeps_new: bool,
+    /// Only the data that living versions have lost is written. Nothing that clients see changes, so nothing is confirmed.
+    pub only_lost: bool,
     /// Every needed stripe is read and verified before the target is touched.
     pub reads_first: bool,
     /// The number of versions and access keys that the operator knows to be lost.
@@ -74,6 +77,7 @@ impl Order {
             backup: None,
             confirm: None,
             keeps_new: false,
+            only_lost: false,
             reads_first: true,
             accepted_loss: 0,
             bytes_per_s: None,
@@ -102,6 +106,14 @@ impl Count {
 pub struct Progress {
     /// Versions of the backup that have been checked.
     pub checked: Count,
+    /// Versions for which the target has been searched for lost data.
+    pub searched: Count,
+    /// Living versions whose lost data was written again.
+    pub repaired: Count,
+    /// Living versions whose data is lost, and that this backup can't repair.
+    pub unrepaired: Count,
+    /// Some of them, each with the reason.
+    pub unrepaired_names: Mutex<Vec<String>>,
     /// Versions that the target has by now, or does not need.
     pub done: Count,
     /// Versions that were written.

@@ -46,8 +46,14 @@ fn subject(scope: &Scope) -> String {
     }
 }
 
-fn order_id(backup: &Manifest, scope: &Scope) -> u128 {
-    let (cluster, subject) = (backup.contents.cluster.0.to_le_bytes(), subject(scope));
+/// Returns the id of a restore. It tells how the time was named, since `now` means another one after the next backup.
+fn order_id(backup: &Manifest, scope: &Scope, when: When) -> u128 {
+    let time = match when {
+        When::Unsaid | When::At(_) => "",
+        When::Latest => " to now",
+        When::BeforeDeletes => " to before deletes",
+    };
+    let (cluster, subject) = (backup.contents.cluster.0.to_le_bytes(), subject(scope) + time);
     let Scope::Bucket { keys, new_name, new_owner, .. } = scope else {
         return derived_id(&[&cluster, subject.as_bytes()]);
     };
@@ -84,6 +90,15 @@ fn is_gone(rows: &Replayed, scope: &Scope) -> Result<bool> {
     Ok(true)
 }
 
+/// Returns the keys of a bucket whose rows a scope needs.
+fn needed_keys(scope: &Scope, bucket: &BucketRow) -> Option<Keys> {
+    match scope {
+        Scope::Cluster { .. } => Some(Keys::default()),
+        Scope::Account(name) => (bucket.owner == *name).then(Keys::default),
+        Scope::Bucket { name, keys, .. } => (bucket.name == *name).then(|| keys.clone().unwrap_or_default()),
+    }
+}
+
 /// Replays the time that an order means.
 async fn replay(
     repository: &Repository,
@@ -95,7 +110,7 @@ async fn replay(
     loop {
         let (backup, time) = choose(backups, at)?;
         let reader = repository.reader(backup).await?;
-        let rows = Replayed::load(&reader, backup, time, scratch).await?;
+        let rows = Replayed::load(&reader, backup, time, scratch, &|row| needed_keys(&order.scope, row)).await?;
         if at.is_some() || order.when != When::Unsaid || !is_gone(&rows, &order.scope)? {
             return Ok((backup.clone(), time, Source::new(rows, reader, order.bytes_per_s)));
         }
@@ -117,13 +132,19 @@ pub(super) async fn plan(
         Some(id) => vec![repository.backup(id).await?],
         None => repository.backups().await?,
     };
-    let id = order_id(choose(&backups, None)?.0, &order.scope);
+    let newest = choose(&backups, None)?.0;
+    let id = order_id(newest, &order.scope, order.when);
+    let ids = [When::Unsaid, When::Latest, When::BeforeDeletes].map(|when| order_id(newest, &order.scope, when));
     let Reply::Restores(known) = ask(target, GROUP_SYSTEM, Query::Restores).await? else { return Err(unexpected()) };
-    let unfinished = known.into_iter().find(|row| row.id == id && row.ended.is_none());
-    if let Some(row) = unfinished.as_ref().filter(|_| order.when == When::Unsaid) {
-        order.when = When::At(row.at);
+    let has_succeeded = known.iter().any(|row| row.succeeds.is_some());
+    let unfinished = known.into_iter().find(|row| ids.contains(&row.id) && row.ended.is_none() && !order.only_lost);
+    match (&unfinished, order.when) {
+        (Some(row), When::Unsaid) => order.when = When::At(row.at),
+        (Some(row), When::Latest | When::BeforeDeletes) if row.id == id => order.when = When::At(row.at),
+        _ => {}
     }
     let (backup, at, source) = replay(repository, &backups, scratch, &order).await?;
+    let superseded = unfinished.as_ref().filter(|row| row.at != at).map(|row| row.id);
     let resumed = unfinished.filter(|row| row.at == at);
     let forecast = Forecast { resumes: resumed.is_some(), ..Forecast::default() };
     let record = resumed.unwrap_or_else(|| RestoreRow {
@@ -139,12 +160,25 @@ pub(super) async fn plan(
     });
     let (repository, target, source) = (repository.clone(), target.clone(), Arc::new(source));
     let (buckets, accounts) = (Vec::new(), Vec::new());
-    let mut restore =
-        Restore { backup, at, forecast, source, buckets, accounts, order, record, repository, target, progress };
-    if matches!(restore.order.scope, Scope::Cluster { .. }) && !restore.forecast.resumes {
-        restore.check_empty().await?;
+    let mut restore = Restore {
+        backup,
+        at,
+        forecast,
+        source,
+        buckets,
+        accounts,
+        order,
+        record,
+        superseded,
+        repository,
+        target,
+        progress,
+    };
+    let only_lost = restore.order.only_lost;
+    if matches!(restore.order.scope, Scope::Cluster { .. }) && !restore.forecast.resumes && !only_lost {
+        restore.check_empty(has_succeeded).await?;
     }
-    let accesses = restore.plan_accounts().await?;
+    let accesses = if only_lost { Vec::new() } else { restore.plan_accounts().await? };
     restore.plan_buckets(accesses).await?;
     Ok(restore)
 }
@@ -154,11 +188,11 @@ impl Restore {
         failed(FailureKind::NotFound, format!("there was no {what} at {}; see --at", date_text(self.at.millis())))
     }
 
-    async fn check_empty(&self) -> Result<()> {
+    async fn check_empty(&self, has_succeeded: bool) -> Result<()> {
         let buckets = self.target.buckets(BucketsQuery { prefix: String::new(), after: None, limit: 1, account: None });
         let (buckets, directory, map) = (buckets.await?, self.target.directory_now().await?, self.target.map());
         let has_accounts = directory.accounts().any(|account| &*account.name != ACCOUNT_ROOT);
-        if map.cluster == self.backup.contents.cluster || has_accounts || !buckets.buckets.is_empty() {
+        if map.cluster == self.backup.contents.cluster || has_succeeded || has_accounts || !buckets.buckets.is_empty() {
             let advice = "a cluster is restored into one that was just founded. To resume, give the same --at or none";
             return Err(failed(FailureKind::Conflict, format!("{} is in use: {advice}", map.name)));
         }
@@ -199,17 +233,22 @@ impl Restore {
                 has_snapshots: false,
                 lost: OnceLock::new(),
             };
+            if self.order.only_lost {
+                plan.living = self.target.bucket_now(&plan.name).await?.as_deref().cloned();
+                self.buckets.extend(plan.living.is_some().then_some(plan));
+                continue;
+            }
             self.look_at_target(&mut plan).await?;
             if !plan.is_copy() && plan.source.documents.contains(&DocumentKind::Lifecycle) {
                 let text =
                     "has lifecycle rules: unless they are changed, they expire what is old enough at their next run";
                 self.forecast.notes.push(format!("{} {text}", plan.name));
             }
-            if plan.is_over {
-                let text = "has are not read: if their data is lost, restore with --as";
-                self.forecast.notes.push(format!("the versions that {} still {text}", plan.name));
-            }
             self.buckets.push(plan);
+        }
+        if self.order.only_lost && self.buckets.is_empty() {
+            let text = format!("{} has none of these buckets, so there is nothing to repair", self.target.map().name);
+            return Err(failed(FailureKind::NotFound, text));
         }
         self.forecast.buckets = self.buckets.len() as u64;
         Ok(())
@@ -263,11 +302,15 @@ impl Restore {
         if plan.is_over {
             self.forecast.over = Some(match &self.order.scope {
                 Scope::Account(account) => account.clone(),
-                _ => name.clone(),
+                // Clients have made it between two tries, and there may be several.
+                Scope::Cluster { .. } => self.target.map().name.clone(),
+                Scope::Bucket { .. } => name.clone(),
             });
         }
         if plan.is_over && living.rules().standing().is_standby {
-            return conflict(format!("the living bucket {name} is a standby, and takes only replicas: use --as"));
+            return conflict(format!(
+                "the living bucket {name} is a standby, and takes only replicas: use --as, or --only-lost"
+            ));
         }
         plan.has_snapshots = plan.is_over && self.has_snapshots(&living).await?;
         if plan.has_snapshots {

@@ -24,6 +24,8 @@ pub struct Restore {
     pub(super) accounts: Vec<AccountPlan>,
     pub(super) order: Order,
     pub(super) record: RestoreRow,
+    /// An unfinished restore of the same things to another time.
+    pub(super) superseded: Option<u128>,
     pub(super) repository: Repository,
     pub(super) target: Client,
     pub(super) progress: Arc<Progress>,

@@ -50,11 +50,18 @@ impl Restore {
     /// Writes. After a failure the same order goes on where this one has stopped.
     pub async fn run(&self) -> Result<()> {
         self.check_consent()?;
-        let (target, id) = (&self.target, self.record.id);
-        if !self.forecast.resumes {
-            // One to another time may be unfinished.
-            accepted(commit(target, GROUP_SYSTEM, ImportCommand::EndRestore(id)).await?)?;
+        if self.order.only_lost {
+            for plan in &self.buckets {
+                self.repair_objects(plan).await?;
+            }
+            return Ok(());
         }
+        let (target, id) = (&self.target, self.record.id);
+        if let Some(other) = self.superseded {
+            accepted(commit(target, GROUP_SYSTEM, ImportCommand::EndRestore(other)).await?)?;
+        }
+        // Before the record, whose time is then no earlier than that of any shard.
+        let now = self.target_time().await?;
         let begun = accepted(commit(target, GROUP_SYSTEM, ImportCommand::BeginRestore(self.record.clone())).await?)?;
         let record = match begun {
             Outcome::Restore(record) if record.at == self.at => record,
@@ -70,14 +77,20 @@ impl Restore {
             self.repository.record_successor(map.cluster, &map.name, self.backup.id).await?;
         }
         // What clients have written since the first try stays.
-        let began = if self.forecast.resumes { record.began } else { self.target_time().await? };
+        let began = if self.forecast.resumes { record.began } else { now };
         for account in &self.accounts {
             self.open_account(account).await?;
         }
+        let mut opened = Vec::new();
         for plan in &self.buckets {
             let bucket = self.open_bucket(plan, &record).await?;
+            opened.push((plan, bucket.bucket));
+            if plan.is_over {
+                self.repair_objects(plan).await?;
+            }
             self.copy_objects(plan, bucket, record.began, plan.is_over.then_some(began)).await?;
         }
+        self.copy_tombstones(opened).await?;
         for plan in &self.buckets {
             self.finish_bucket(plan).await?;
         }

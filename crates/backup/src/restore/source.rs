@@ -1,14 +1,15 @@
 //! A backup at one time, as the tasks of a restore share it.
 
+use super::order::Progress;
 use crate::contents::{BlobId, KekName};
 use crate::replay::{Keys, Replayed, Version};
 use crate::repository::{Reader, RepositoryError};
 use crate::restore_error::{RestoreError, Result, damaged, failed};
 use bytes::Bytes;
-use plinth_client::Kek;
-use plinth_protocol::encryption::KekScope;
+use plinth_client::{Client, Kek};
+use plinth_protocol::encryption::{Envelope, KekScope};
 use plinth_protocol::object::{Body, PartRow};
-use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, FailureKind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -94,6 +95,29 @@ impl Source {
             *next = start + Duration::from_secs_f64(stripe.payload_bytes as f64 / *rate as f64);
         }
         Ok(self.reader.get(BlobId::of_stripe(stripe)).await?)
+    }
+
+    /// Writes the bytes of some stripes into new ones of the target. `envelope` is the target's.
+    pub(super) async fn store(
+        &self,
+        target: &Client,
+        progress: &Progress,
+        owner: Owner,
+        stripes: &[StripeRef],
+        envelope: Option<&Envelope>,
+        is_compressed: bool,
+    ) -> Result<Body> {
+        let key = match envelope.filter(|envelope| envelope.customer.is_none()) {
+            Some(envelope) => Some(target.open_key(owner.bucket, envelope, None).await?),
+            None => None,
+        };
+        let mut writer = target.write_stored(owner, stripes, key.as_ref(), is_compressed)?;
+        let _room = self.room_for(stripes).await;
+        for stripe in stripes {
+            writer.write(&self.stripe(stripe).await?).await?;
+            progress.bytes.add(stripe.payload_bytes);
+        }
+        Ok(writer.finish().await?)
     }
 
     /// Returns the parts of a version, one by one; none unless it is made of parts.

@@ -63,7 +63,10 @@ pub fn row_operations(command: &Command) -> usize {
             let rows = |body: &Body| if let Body::Parts(spans) = body { spans.len() } else { owed(body) };
             import.versions.iter().map(|it| 2 * EACH + it.body.as_ref().map_or(0, |body| rows(&body.body))).sum()
         }
-        Command::Job(JobCommand::Repack(repack)) => EACH + 4 * repack.old.len(),
+        Command::Import(ImportCommand::ImportTombstones(import)) => EACH + 3 * import.tombstones.len(),
+        Command::Import(ImportCommand::ReplaceLost(repack)) | Command::Job(JobCommand::Repack(repack)) => {
+            EACH + 4 * repack.old.len()
+        }
         Command::Job(JobCommand::Reseal(reseal)) => EACH + 4 * reseal.content.body.stripes().len(),
         // More parts may be there than are listed: those are passed over.
         Command::Object(ObjectCommand::CompleteUpload(complete)) => EACH + UNLISTED_PARTS_USUAL + complete.parts.len(),
@@ -329,6 +332,11 @@ fn check_import(command: &ImportCommand) -> Checked {
         }
         ImportCommand::ImportPart(import) => {
             check_key(&import.key).and(check_part_number(import.number)).and(check_part(&import.part))
+        }
+        ImportCommand::ReplaceLost(repack) => check_owner(&repack.owner).and(repack.body.check(repack.size_bytes)),
+        ImportCommand::ImportTombstones(import) => {
+            check_that(import.tombstones.len() <= IMPORTS_MAX, "tombstones")?;
+            import.tombstones.iter().try_for_each(|tombstone| check_key(&tombstone.key))
         }
         ImportCommand::BeginRestore(row) => {
             check_that(row.source_name.len().max(row.subject.len()) <= RESTORE_TEXT_BYTES_MAX, "subject")?;

@@ -43,6 +43,7 @@ impl<V: View> Apply<'_, V> {
                     gate: keys.gate,
                     snapshot_at: None,
                     ahead: None,
+                    imported_at: None,
                 };
                 self.set_bucket(bucket, Some(row))?;
                 self.batch.delete(Family::State, keys::closed_bucket(bucket));

@@ -180,6 +180,8 @@ commands! { apply, request:
     Import(ImportCommand) {
         Import(import) => Shards, &[Role::Restore], 8, apply.import(import);
         ImportPart(import) => Shards, &[Role::Restore], 8, apply.import_part(request, import);
+        ReplaceLost(repack) => Shards, &[Role::Restore], 8, apply.replace_lost(repack);
+        ImportTombstones(import) => Shards, &[Role::Restore], 8, apply.import_tombstones(import);
         BeginRestore(row) => System, &[Role::Restore], 8, apply.begin_restore(row);
         EndRestore(id) => System, &[Role::Restore], 8, apply.end_restore(*id);
     }

@@ -1,7 +1,7 @@
 //! What a restore writes: versions with their own ids and times, and the record of the restore (decision 116).
 
 use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
-use super::history::{self, Rows};
+use super::history::{self, Rows, Version};
 use super::holder::Holder;
 use super::objects::Stored;
 use super::quotas::Change;
@@ -13,9 +13,11 @@ use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::encryption::Envelope;
 use plinth_protocol::lock::ObjectLock;
 use plinth_protocol::meta::{
-    IMPORTS_MAX, Import, ImportPart, Imported, ImportedVersion, Outcome, RESTORES_MAX, RefusalKind, RestoreRow,
+    IMPORTS_MAX, Import, ImportPart, ImportTombstones, Imported, ImportedVersion, Outcome, RESTORES_MAX, RefusalKind,
+    RestoreRow, Tombstone,
 };
-use plinth_protocol::object::{Body, ObjectBody, ObjectRow, PartRow, PartSpan, StoredHeaders, UploadRow};
+use plinth_protocol::object::{Body, Etag, ObjectBody, ObjectRow, PartRow, PartSpan, StoredHeaders, UploadRow};
+use plinth_protocol::replication::TOMBSTONE_MS;
 use plinth_protocol::{BucketId, Epoch, HybridTime, RequestId, UploadId, VersionId};
 
 /// By how much the epoch of a successor exceeds that of its source, which may have gone on after its last backup.
@@ -37,10 +39,12 @@ pub(super) fn restores(rows: &impl Rows) -> Result<Vec<RestoreRow>, StateError> 
 
 /// Returns whether a bucket with these rules can have the row.
 fn fits(rules: &BucketRules, ImportedVersion { row, body, over, .. }: &ImportedVersion) -> bool {
-    if row.link.is_some() || row.replicated.is_some() {
+    let has_versions = rules.versioning.is_some();
+    // A new version is no replica, and a destination would need an entry in its queue.
+    let may_be_replicated = has_versions && over.is_none();
+    if row.link.is_some() || row.replicated.as_ref().is_some_and(|all| !may_be_replicated || !all.copies.is_empty()) {
         return false;
     }
-    let has_versions = rules.versioning.is_some();
     let is_named = match has_versions {
         true => row.version != Some(VersionId::NULL) && (over.is_none() || row.version.is_some()),
         false => row.version.is_none(),
@@ -81,6 +85,9 @@ impl<V: View> Apply<'_, V> {
             let result = self.import_version(import.bucket, version)?;
             if result != Imported::Written {
                 self.discard_import(import.bucket, version)?;
+            } else if !(version.row.marker && version.over.is_some()) {
+                let now = self.now;
+                decided!(self.bucket(import.bucket)).record.imported_at = Some(now);
             }
             results.push(result);
         }
@@ -106,7 +113,12 @@ impl<V: View> Apply<'_, V> {
         if self.is_taken(bucket, key, &row, &place)? {
             return Ok(Imported::Stale);
         }
-        let Some(body) = &version.body else { return self.import_marker(bucket, key, &row, place, &rules) };
+        let is_current = matches!(place, Place::Latest(_)) && !row.marker;
+        let Some(body) = &version.body else {
+            self.import_marker(bucket, key, &row, place, &rules)?;
+            self.keep_arrival(bucket, key, Version { row, is_current });
+            return Ok(Imported::Written);
+        };
         let Ok(moved) = self.since_moves(&body.body)? else { return Ok(Imported::Stale) };
         let moved = moved.map(|moved| ObjectBody { body: moved, ..body.clone() });
         let body = moved.as_ref().unwrap_or(body);
@@ -135,7 +147,30 @@ impl<V: View> Apply<'_, V> {
             }
         }
         self.owe_fragments(holder, &body.body);
+        self.keep_arrival(bucket, key, Version { row, is_current });
         Ok(Imported::Written)
+    }
+
+    /// Gives a replica that has just been stored the time of its first arrival back. Recoveries and lifecycle rules go by that.
+    fn keep_arrival(&mut self, bucket: BucketId, key: &str, version: Version) {
+        if version.row.replicated.as_ref().is_some_and(|all| all.origin.is_some()) {
+            let (family, place) = version.place(bucket, key);
+            self.put(family, place, &version.row);
+        }
+    }
+
+    pub(super) fn import_tombstones(&mut self, import: &ImportTombstones) -> Result<Outcome, StateError> {
+        decided!(self.bucket(import.bucket));
+        let has_versions = self.rules(import.bucket)?.versioning.is_some();
+        for &Tombstone { ref key, version, modified, until } in import.tombstones.iter().take(IMPORTS_MAX) {
+            let is_due = has_versions && version != VersionId::NULL && until > self.now;
+            if is_due && history::indexed(self, import.bucket, key, version)?.is_none() {
+                let row = ObjectRow::new(0, Etag { md5: [0; 16], parts: None }, modified, RequestId(0));
+                let until = until.min(self.now.after(TOMBSTONE_MS));
+                self.keep_position(import.bucket, key, &ObjectRow { version: Some(version), ..row }, until);
+            }
+        }
+        Ok(Outcome::Done)
     }
 
     /// Returns where a version goes; nothing if its key does not need it.
@@ -190,7 +225,7 @@ impl<V: View> Apply<'_, V> {
         row: &ObjectRow,
         place: Place,
         rules: &BucketRules,
-    ) -> Result<Imported, StateError> {
+    ) -> Result<(), StateError> {
         let mut destroyed = None;
         if let Place::Latest(succession) = place {
             destroyed = succession.destroyed.as_ref().map(|version| version.row.clone());
@@ -203,7 +238,7 @@ impl<V: View> Apply<'_, V> {
             self.put_history(bucket, key, row)?;
             self.count_marker(bucket, count_up)?;
         }
-        Ok(Imported::Written)
+        Ok(())
     }
 
     /// Returns the lock of a version. One that comes back keeps what it had; a new one is locked as any write is.

@@ -23,6 +23,15 @@ fn keeps_redundancy(old: &[StripeRef], new: &[StripeRef]) -> bool {
 
 impl<V: View> Apply<'_, V> {
     pub(super) fn repack(&mut self, repack: &Repack) -> Result<Outcome, StateError> {
+        self.replace_stripes(repack, false)
+    }
+
+    /// The same for stripes that can't be read. Any redundancy is more than they have.
+    pub(super) fn replace_lost(&mut self, repack: &Repack) -> Result<Outcome, StateError> {
+        self.replace_stripes(repack, true)
+    }
+
+    fn replace_stripes(&mut self, repack: &Repack, is_lost: bool) -> Result<Outcome, StateError> {
         let new = repack.body.stripes();
         if new.is_empty() || new.iter().any(|stripe| stripe.pack_offset.is_some()) {
             return Ok(refuse(RefusalKind::Invalid, "a repack needs stripes of its own"));
@@ -32,8 +41,8 @@ impl<V: View> Apply<'_, V> {
         }
         let holder = Holder::named(&repack.owner);
         match holder.part {
-            None => self.exchange(Family::Bodies, holder, repack, |row: &mut ObjectBody| &mut row.body),
-            Some(_) => self.exchange(Family::Parts, holder, repack, |row: &mut PartRow| &mut row.body),
+            None => self.exchange(Family::Bodies, holder, repack, is_lost, |row: &mut ObjectBody| &mut row.body),
+            Some(_) => self.exchange(Family::Parts, holder, repack, is_lost, |row: &mut PartRow| &mut row.body),
         }
     }
 
@@ -42,6 +51,7 @@ impl<V: View> Apply<'_, V> {
         family: Family,
         holder: Holder<'_>,
         repack: &Repack,
+        is_lost: bool,
         body_of: fn(&mut T) -> &mut Body,
     ) -> Result<Outcome, StateError> {
         let row: Option<Kept<T>> = self.read_kept(family, &holder.row())?;
@@ -55,7 +65,11 @@ impl<V: View> Apply<'_, V> {
         let is_same = old.stripes().iter().map(|stripe| &stripe.stripe).eq(&repack.old)
             && old.stripes().iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add) == repack.size_bytes
             && repack.body.stripes().iter().all(|stripe| stripe.sealing == sealing);
-        let Some(new) = self.rewritten(old, &repack.body)?.filter(|_| is_same) else {
+        let new = match is_lost {
+            true => self.since_moves(&repack.body)?.ok().map(|moved| moved.unwrap_or_else(|| repack.body.clone())),
+            false => self.rewritten(old, &repack.body)?,
+        };
+        let Some(new) = new.filter(|_| is_same) else {
             return self.discard_rewritten(holder, &repack.body);
         };
         self.free(holder, body_of(&mut row.record))?;

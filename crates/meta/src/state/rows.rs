@@ -296,6 +296,9 @@ record! {
         140 => snapshot_at: Option<HybridTime>,
         /// The latest time of the versions that have come with a time in the future.
         141 => ahead: Option<HybridTime>,
+        /// The time of the last entry in which a restore has written a version. The row of that has its old time, so only this
+        /// tells a later restore that the entry has made it.
+        360 -> imported_at: Option<HybridTime>,
     }
 }
 

@@ -290,7 +290,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Remembers where a deleted version stood, until the safe point has passed a time: a listing may go on after it. One that
     /// goes on after a deleted latest version needs no help.
-    fn keep_position(&mut self, bucket: BucketId, key: &str, row: &ObjectRow, until: HybridTime) {
+    pub(super) fn keep_position(&mut self, bucket: BucketId, key: &str, row: &ObjectRow, until: HybridTime) {
         let body = keys::body(bucket, key, row.version);
         self.put(Family::Versions, keys::gone(until, &body), &GoneVersion { modified: row.modified });
         self.put(Family::Versions, keys::index(&body), &VersionRow { stripes: false, gone: true, ..index_row(row) });

@@ -40,7 +40,7 @@ pub struct RestoreArgs {
     /// write [default: now, or before-deletes for what is gone by then].
     #[arg(long, global = true, value_name = "TIME", value_parser = when)]
     at: Option<When>,
-    /// Uses only this backup [default: the newest one that covers the time].
+    /// Uses only this backup [default: the oldest one that covers the time].
     #[arg(long, global = true, value_name = "ID")]
     backup: Option<BackupId>,
     /// Writes over the living bucket or account of this name. Without versions, what has changed since is destroyed.
@@ -49,6 +49,9 @@ pub struct RestoreArgs {
     /// Leaves the living objects and identities that did not exist at that time.
     #[arg(long, global = true)]
     keep_new: bool,
+    /// Only writes the data that living versions have lost with their disks. Nothing is set back, and nothing needs --confirm.
+    #[arg(long, global = true, conflicts_with_all = ["confirm", "keep_new"])]
+    only_lost: bool,
     /// Does not read the stripes before the target is touched. Damage to them then stops the restore half-way.
     #[arg(long, global = true)]
     no_read_first: bool,
@@ -58,7 +61,7 @@ pub struct RestoreArgs {
     /// Most bytes a second that are read from the repository, such as 100MiB.
     #[arg(long, global = true, value_name = "BYTES", value_parser = bytes_a_second)]
     rate: Option<u64>,
-    /// Where the rows are replayed. It needs as much space as the source's metadata [default: the settings' state folder].
+    /// Where the rows are replayed. It needs space for the metadata of what is restored [default: the settings' state folder].
     #[arg(long, global = true, value_name = "DIR")]
     work: Option<PathBuf>,
     /// Checks the backup, says what would be restored, and changes nothing.
@@ -161,6 +164,7 @@ impl RestoreArgs {
             backup: self.backup,
             confirm: self.confirm.clone(),
             keeps_new: self.keep_new,
+            only_lost: self.only_lost,
             reads_first: !self.no_read_first,
             accepted_loss: self.accept_data_loss,
             bytes_per_s: self.rate,
@@ -214,14 +218,19 @@ pub async fn run(domain: &Domain, args: &RestoreArgs) -> Result<Report, Error> {
         restore.check_consent().map_err(restore_error)?;
         let line = || {
             let (done, all, bytes) = (progress.done.get(), restore.forecast.versions, bytes_text(progress.bytes.get()));
-            format!("restoring to {}: {done} of {all} versions, {bytes} written", exact_text(restore.at))
+            match progress.searched.get() {
+                searched if searched > done => {
+                    format!("looking for lost data: {searched} of {all} versions, {bytes} written")
+                }
+                _ => format!("restoring to {}: {done} of {all} versions, {bytes} written", exact_text(restore.at)),
+            }
         };
         let resume =
             |error: Error| Error::new(error.code, format!("{}. The same command resumes the restore", error.text));
         watched(restore.run(), line).await.map_err(resume)?;
     }
     let rpo_s = began_ms.saturating_sub(restore.at.millis()) as f64 / 1000.0;
-    let mut report = report(&restore, &target.map().name, (!args.dry_run).then_some(&*progress));
+    let mut report = report(&restore, &target.map().name, args.only_lost, (!args.dry_run).then_some(&*progress));
     let rto_s = began.elapsed().as_millis() as f64 / 1000.0;
     (report.value["rpo_seconds"], report.value["rto_seconds"]) =
         (json!(rpo_s), json!((!args.dry_run).then_some(rto_s)));
@@ -232,18 +241,21 @@ pub async fn run(domain: &Domain, args: &RestoreArgs) -> Result<Report, Error> {
 }
 
 /// Tells what has been done, or without `progress` what would be.
-fn report(restore: &Restore, target: &str, progress: Option<&Progress>) -> Report {
+fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Progress>) -> Report {
     let Forecast { accounts, buckets, versions, bytes, lost, lost_names, notes, over, resumes } = &restore.forecast;
     let (at, backup, source) = (exact_text(restore.at), restore.backup.id, &restore.backup.contents.cluster_name);
     let verb = match (progress, resumes) {
+        (None, _) if only_lost => "Would look for lost data of",
+        (Some(_), _) if only_lost => "Looked for lost data of",
         (None, _) => "Would restore",
         (Some(_), true) => "Resumed and restored",
         (Some(_), false) => "Restored",
     };
     let mut text = format!(
-        "{verb} {accounts} accounts, {buckets} buckets, {versions} versions ({}) into {target}\n\
+        "{verb} {accounts} accounts, {buckets} buckets, {versions} versions ({}) {} {target}\n\
          as {source} had them at {at} (backup {backup}).\n",
-        bytes_text(*bytes)
+        bytes_text(*bytes),
+        if only_lost { "in" } else { "into" }
     );
     let mut value = json!({"source": source, "target": target, "backup": backup.to_string(), "at": at, "accounts": accounts,
         "buckets": buckets, "versions": versions, "bytes": bytes, "lost": lost, "lost_names": lost_names, "notes": notes,
@@ -259,12 +271,28 @@ fn report(restore: &Restore, target: &str, progress: Option<&Progress>) -> Repor
     }
     text.extend(notes.iter().map(|note| format!("note: {note}\n")));
     text.extend((*lost > 0).then(|| format!("LOST: {lost}, among them:\n  {}\n", lost_names.join("\n  "))));
-    let exit = match (*lost, progress) {
+    let unrepaired = progress.map_or(0, |progress| report_repairs(progress, &mut value, &mut text));
+    let exit = match (*lost + unrepaired, progress) {
         (0, _) => Exit::Done,
         (_, Some(_)) => Exit::Partial,
         (_, None) => Exit::Problem,
     };
     Report { exit, ..Report::done("Restore", value, text) }
+}
+
+/// Adds what has become of living versions whose data was lost; returns how many of them still lack it.
+fn report_repairs(progress: &Progress, value: &mut serde_json::Value, text: &mut String) -> u64 {
+    let (repaired, unrepaired) = (progress.repaired.get(), progress.unrepaired.get());
+    let names = progress.unrepaired_names.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    (value["repaired"], value["unrepaired"], value["unrepaired_names"]) =
+        (json!(repaired), json!(unrepaired), json!(*names));
+    text.extend(
+        (repaired > 0).then(|| format!("{repaired} living versions had lost their data, and have it again.\n")),
+    );
+    text.extend(
+        (unrepaired > 0).then(|| format!("NOT REPAIRED: {unrepaired}, among them:\n  {}\n", names.join("\n  "))),
+    );
+    unrepaired
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Commands of a restore: it writes versions that were made elsewhere, or earlier (decision 116).
 
+use super::Repack;
 use crate::encryption::Envelope;
-use crate::ids::{BucketId, ClusterId, Epoch, HybridTime, UploadId};
+use crate::ids::{BucketId, ClusterId, Epoch, HybridTime, UploadId, VersionId};
 use crate::object::{ObjectBody, ObjectRow, PartRow};
 use crate::{choice, numbered, record};
 
@@ -21,6 +22,30 @@ choice! {
         /// Records a restore, unless one with its id is unfinished. The outcome is `Restore`: the one that counts.
         362 => BeginRestore(RestoreRow),
         363 => EndRestore(u128),
+        /// Gives a row whose stripes are lost the same bytes from a backup. Unlike a repack it takes any redundancy that a write may
+        /// have. The outcome is `Changed`: 0 if the row has other stripes by now.
+        364 => ReplaceLost(Repack),
+        365 => ImportTombstones(ImportTombstones),
+    }
+}
+
+record! {
+    /// At most [`IMPORTS_MAX`] deleted versions of keys in one shard. Those that a key has, or remembers, are passed over.
+    pub struct ImportTombstones {
+        1 => bucket: BucketId,
+        2 => tombstones: Vec<Tombstone>,
+    }
+}
+
+record! {
+    /// A deleted version that replication must not bring back.
+    pub struct Tombstone {
+        1 => key: String,
+        2 => version: VersionId,
+        /// The time of the version.
+        3 => modified: HybridTime,
+        /// When it is forgotten.
+        4 => until: HybridTime,
     }
 }
 
@@ -36,7 +61,7 @@ record! {
     /// A version whose bytes are durable, or a delete marker.
     pub struct ImportedVersion {
         1 => key: String,
-        /// As it will be stored. In an atomic bucket it has a home without a key.
+        /// As it will be stored. In an atomic bucket it has a home without a key. It names no destination of replication.
         2 => row: ObjectRow,
         /// Absent for a delete marker. Parts have come by [`ImportPart`].
         3 => body: Option<ObjectBody>,

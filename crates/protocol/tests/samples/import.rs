@@ -4,7 +4,9 @@ use super::Samples;
 use super::encryption::envelope;
 use super::object::*;
 use plinth_protocol::meta::*;
-use plinth_protocol::{ClusterId, Epoch};
+use plinth_protocol::object::Body;
+use plinth_protocol::stripe::Owner;
+use plinth_protocol::{ClusterId, Epoch, StripeId, VersionId};
 
 pub fn samples(samples: &mut Samples) {
     let version = ImportedVersion {
@@ -43,4 +45,13 @@ pub fn samples(samples: &mut Samples) {
     samples.choice([Outcome::Imported(vec![Imported::Written]), Outcome::Restore(Box::new(restore.clone()))]);
     samples.choice([Query::Restores]);
     samples.choice([Reply::Restores(vec![restore])]);
+
+    let owner = Owner { bucket: BUCKET, key: key(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
+    let lost = Repack { owner, old: vec![StripeId(9)], size_bytes: 0, body: Body::Stripes(vec![]) };
+    let tombstone = Tombstone { key: key(), version: VersionId(0x7b), modified: TIME, until: TIME.after(3) };
+    let tombstones = ImportTombstones { bucket: BUCKET, tombstones: vec![tombstone.clone()] };
+    samples.record([tombstone]);
+    samples.record([tombstones.clone()]);
+    samples
+        .families([ImportCommand::ReplaceLost(lost), ImportCommand::ImportTombstones(tombstones)].map(Command::from));
 }

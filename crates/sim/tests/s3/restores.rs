@@ -1,5 +1,8 @@
 //! Restores and drills: what comes back is, over S3, what was there.
 
+mod again;
+mod lost;
+mod rules;
 #[path = "../objects/mod.rs"]
 mod without_gateway;
 
@@ -20,10 +23,12 @@ use plinth_iam::kms::SecretKey;
 use plinth_meta::state::{Database, MemoryStore, StateError};
 use plinth_protocol::encryption::KekScope;
 use plinth_protocol::iam::{AccountRow, Edit, Entity};
-use plinth_protocol::meta::{MetaRequest, Query, Reply};
+use plinth_protocol::meta::{MetaRequest, ObjectQuery, Query, Reply};
+use plinth_protocol::object::BucketRow;
 use plinth_protocol::quota::Quota;
 use plinth_protocol::snapshot::OriginKind;
 use plinth_protocol::stripe::{Code, Owner};
+use plinth_protocol::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::wire::Wire as _;
 use plinth_protocol::{ClusterId, Failure, GroupId, HybridTime, Method, Role};
 use plinth_sim::Shape;
@@ -43,6 +48,10 @@ const NEW: Shape = Shape { metas: 1, storages: 4, code: Code::new(3, 1), fragmen
 
 fn scratch(_: GroupId) -> Result<Database, StateError> {
     Ok(Database::Memory(MemoryStore::new()))
+}
+
+fn soon() -> Instant {
+    Instant::now() + Duration::from_secs(30)
 }
 
 fn content(size: usize) -> Vec<u8> {
@@ -91,6 +100,10 @@ impl Backed {
     fn bucket(&self, name: &str, new_name: Option<&str>, keys: Option<Keys>) -> Order {
         let (name, new_name) = (self.s3.own(name), new_name.map(|name| self.s3.own(name)));
         Order::new(Scope::Bucket { name, keys, new_name, new_owner: None })
+    }
+
+    fn over(&self, name: &str) -> Order {
+        Order { confirm: Some(self.s3.own(name)), ..self.bucket(name, None, None) }
     }
 
     /// Returns a time after all that has been done, and before all that follows.
@@ -161,6 +174,26 @@ impl Server {
         self.client.buckets(query).await.unwrap().buckets.into_iter().map(|row| row.name).collect()
     }
 
+    async fn row(&self, bucket: &str) -> BucketRow {
+        BucketRow::clone(&self.client.bucket_now(&self.own(bucket)).await.unwrap().unwrap())
+    }
+
+    /// Returns the rows of all versions.
+    async fn rows(&self, bucket: &str) -> Vec<VersionEntry> {
+        let (bucket, mut all) = (self.row(bucket).await.bucket, Vec::<VersionEntry>::new());
+        loop {
+            let (after, after_modified) = all.last().map(|last| (last.key.clone(), last.row.modified)).unzip();
+            let (prefix, limit) = (String::new(), 1000);
+            let query =
+                VersionsQuery { bucket, prefix, delimiter: None, after, after_version: None, after_modified, limit };
+            let page = self.client.versions(query).await.unwrap();
+            all.extend(page.entries);
+            if !page.more {
+                return all;
+            }
+        }
+    }
+
     async fn time(&self) -> HybridTime {
         let mut latest = None;
         for group in self.client.all_groups() {
@@ -219,10 +252,14 @@ impl Server {
         answer.elements("Key").into_iter().zip(answer.elements("ETag")).collect()
     }
 
-    async fn destroy(&self, bucket: &str) {
+    async fn empty(&self, bucket: &str) {
         for (key, id, _) in self.all_versions(bucket).await.1 {
             self.done(request("DELETE", &format!("/{bucket}/{key}?versionId={id}"))).await;
         }
+    }
+
+    async fn destroy(&self, bucket: &str) {
+        self.empty(bucket).await;
         self.done(request("DELETE", &format!("/{bucket}"))).await;
     }
 }
@@ -502,7 +539,7 @@ async fn a_restore_that_is_killed_after_any_commit_resumes_and_starts_no_rule_be
             assert_eq!(new.all_versions("history").await.1.len(), objects);
         }
         // It keeps to its time, although a later backup has come before it could record its succession.
-        if commits == 2 {
+        if commits == 1 {
             old.s3.store("/history/later", 1).await;
             old.back_up().await;
         }

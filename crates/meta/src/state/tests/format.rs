@@ -202,6 +202,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         gate: None,
         snapshot_at: None,
         ahead: None,
+        imported_at: None,
     };
     let timed = ShardRow { forgotten: Some(HybridTime(20)), expiry_held_ms: Some(21), ..shard.clone() };
     let moved =
@@ -788,6 +789,7 @@ fn rows_of_versions_keep_their_bytes() {
         gate: None,
         snapshot_at: None,
         ahead: None,
+        imported_at: None,
     };
     assert_golden(
         "meta_version_rows.hex",

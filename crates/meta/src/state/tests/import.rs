@@ -7,6 +7,7 @@ use super::*;
 use plinth_protocol::bucket::{BucketRules, Versioning};
 use plinth_protocol::lock::{LegalHold, LockRule, ObjectLock};
 use plinth_protocol::quota::Quota;
+use plinth_protocol::stripe::Owner;
 use rand::SeedableRng;
 use rand::seq::SliceRandom;
 
@@ -167,4 +168,25 @@ fn a_cluster_succeeds_one_other_and_raises_its_epoch_once() {
     }
     let Reply::Restores(known) = system.query(Query::Restores) else { panic!("no restores") };
     assert_eq!((known.len(), known[0].succeeds, known[1].id), (RESTORES_MAX, Some(Epoch(70)), 257));
+}
+
+#[test]
+fn lost_stripes_are_replaced_once_and_by_any_that_a_write_may_have() {
+    let mut shard = ruled_by(with_versioning(Versioning::Enabled));
+    import(&mut shard, &[version(1)]);
+    let (before, size_bytes) = (rows(&shard), version(1).row.size_bytes);
+    let replacement = |number| {
+        let (bucket, version) = (BUCKET, Some(VersionId(1)));
+        let owner = Owner { bucket, key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0, version };
+        let body = Body::Stripes(vec![StripeRef {
+            missing: Some(1),
+            ..put_version("k", number).body.body.stripes()[0].clone()
+        }]);
+        Repack { owner, old: vec![stripe(1, 1).stripe], size_bytes, body }
+    };
+    assert_eq!(shard.run(JobCommand::Repack(replacement(2)).into()), Outcome::Changed(0));
+    assert_eq!(shard.run(ImportCommand::ReplaceLost(replacement(3)).into()), Outcome::Changed(1));
+    assert_eq!(shard.run(ImportCommand::ReplaceLost(replacement(4)).into()), Outcome::Changed(0));
+    assert_eq!((rows(&shard), shard.stat().fill_ins), (before, 1));
+    assert_eq!(doomed(&mut shard), [2, 1, 4].map(|number| put_version("k", number).body.body.stripes()[0].stripe));
 }

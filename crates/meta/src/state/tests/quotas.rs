@@ -222,6 +222,7 @@ fn rows_of_quotas_keep_their_bytes() {
         gate: None,
         snapshot_at: None,
         ahead: None,
+        imported_at: None,
     };
     let account = AccountQuotaRow { quota, buckets: 1, used, elsewhere: used.plus(used), as_of: Some(HybridTime(7)) };
     let rows = [

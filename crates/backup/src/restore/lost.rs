@@ -1,0 +1,176 @@
+//! Living versions whose data is lost. Their rows get the same bytes from the backup, and nothing else of them changes.
+//!
+//! So ids, locks and snapshots stay, and a standby can be repaired too. A stripe counts as lost if it can't be read now: should its
+//! disks only be away, the row has the same bytes either way.
+
+use super::check::LOST_NAMES_MAX;
+use super::order::Progress;
+use super::prepared::{BucketPlan, Restore};
+use super::source::{Source, as_loss};
+use super::target::{ask, commit, decided, unexpected, with_tries};
+use crate::replay::Version;
+use crate::restore_error::{RestoreError, Result, failed};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use plinth_client::Client;
+use plinth_protocol::encryption::Envelope;
+use plinth_protocol::meta::{ImportCommand, ObjectQuery, ObjectView, Outcome, PartsQuery, Query, Repack, Reply};
+use plinth_protocol::object::{Body, Compression, ObjectBody, ObjectRow};
+use plinth_protocol::stripe::{Owner, StripeRef};
+use plinth_protocol::{BucketId, FailureKind, VersionId};
+use std::sync::{Arc, PoisonError};
+
+/// Versions of one batch that are read at a time.
+const VERSIONS_AT_A_TIME: usize = 8;
+
+/// Repairs the versions of one bucket.
+struct Repairer {
+    source: Arc<Source>,
+    target: Client,
+    progress: Arc<Progress>,
+    bucket: BucketId,
+    name: String,
+}
+
+/// The bytes of an object or of one part.
+#[derive(Clone, Copy)]
+struct Piece<'a> {
+    stripes: &'a [StripeRef],
+    envelope: Option<&'a Envelope>,
+    compression: Option<&'a Compression>,
+}
+
+impl<'a> Piece<'a> {
+    fn of(body: &'a Body, envelope: Option<&'a Envelope>, compression: Option<&'a Compression>) -> Self {
+        Piece { stripes: body.stripes(), envelope, compression }
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        self.stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add)
+    }
+
+    /// Returns whether the blocks of one can stand for those of the other.
+    fn is_stored_like(&self, other: &Piece<'_>) -> bool {
+        let sealing = |piece: &Piece<'_>| piece.stripes.first().map(|stripe| stripe.sealing);
+        (sealing(self), self.stored_bytes(), self.compression)
+            == (sealing(other), other.stored_bytes(), other.compression)
+    }
+}
+
+impl Restore {
+    /// Reads the selected versions in the living bucket, and writes those again that can't be read.
+    pub(super) async fn repair_objects(&self, plan: &BucketPlan) -> Result<()> {
+        let Some(living) = &plan.living else { return Ok(()) };
+        let (source, target, progress) = (self.source.clone(), self.target.clone(), self.progress.clone());
+        let repairer = Arc::new(Repairer { source, target, progress, bucket: living.bucket, name: plan.name.clone() });
+        self.source.each_batch(&plan.selection, |batch| repairer.clone().repair_batch(batch)).await
+    }
+}
+
+fn is_same_write(one: &ObjectRow, other: &ObjectRow) -> bool {
+    (one.request, one.size_bytes, &one.etag) == (other.request, other.size_bytes, &other.etag)
+}
+
+impl Repairer {
+    async fn repair_batch(self: Arc<Self>, batch: Vec<Version>) -> Result<()> {
+        let repairs: Vec<_> = batch.iter().map(|version| self.repair_copies(version)).collect();
+        stream::iter(repairs).buffer_unordered(VERSIONS_AT_A_TIME).try_collect::<()>().await?;
+        self.progress.searched.add(batch.len() as u64);
+        Ok(())
+    }
+
+    /// Repairs a version, and the current object if an earlier restore has made that of it.
+    async fn repair_copies(&self, version: &Version) -> Result<()> {
+        let has_stripes = |body: &&ObjectBody| matches!(body.body, Body::Stripes(_) | Body::Parts(_));
+        let Some(body) = version.body.as_ref().filter(has_stripes) else { return Ok(()) };
+        for id in [Some(version.row.version_id()), None].into_iter().take(1 + usize::from(version.is_latest)) {
+            match as_loss(with_tries(&self.target, |_| self.repair(version, body, id)).await)? {
+                Ok(is_repaired) => self.progress.repaired.add(is_repaired.into()),
+                Err(reason) => self.note_unrepaired(&version.key, &reason),
+            }
+        }
+        Ok(())
+    }
+
+    fn note_unrepaired(&self, key: &str, reason: &str) {
+        self.progress.unrepaired.add(1);
+        let mut names = self.progress.unrepaired_names.lock().unwrap_or_else(PoisonError::into_inner);
+        if names.len() < LOST_NAMES_MAX {
+            names.push(format!("{}/{key}: {reason}", self.name));
+        }
+    }
+
+    /// Returns whether the living version of an id had lost something. Without an id: the current one, unless it is `version`.
+    async fn repair(&self, version: &Version, saved: &ObjectBody, id: Option<VersionId>) -> Result<bool> {
+        let query = ObjectQuery { bucket: self.bucket, key: version.key.clone(), body: true, version: id };
+        let group = self.target.group_of(self.bucket, &version.key);
+        let Reply::Object(ObjectView { row, body }) = ask(&self.target, group, Query::Object(query)).await? else {
+            return Ok(false);
+        };
+        if !is_same_write(&row, &version.row) || id.is_none() && row.version == version.row.version {
+            return Ok(false);
+        }
+        let (body, bucket, key) =
+            (body.ok_or_else(unexpected)?, row.home_bucket(self.bucket), row.home_key(&version.key));
+        let owner = Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
+        let Some(upload) = row.upload else {
+            let id = row.link.as_ref().map_or(row.body_id(), |link| Some(link.version));
+            let owner = Owner { version: id.filter(|id| *id != VersionId::NULL), ..owner };
+            let living = Piece::of(&body.body, body.envelope.as_deref(), body.compression.as_deref());
+            return self.replace(owner, living, Piece::of(&saved.body, None, saved.compression.as_deref())).await;
+        };
+        let (mut parts, mut is_repaired) = (self.source.parts(version), false);
+        while let Some((from, saved)) = parts.next().transpose()? {
+            let query = Query::Parts(PartsQuery { bucket, key: key.into(), upload, from, limit: 1 });
+            // It may have been deleted meanwhile.
+            let Reply::Parts(page) = ask(&self.target, group, query).await? else { break };
+            let Some((_, part)) = page.parts.first().filter(|(number, it)| (*number, it.md5) == (from, saved.md5))
+            else {
+                continue;
+            };
+            let envelope = part.envelope.as_deref().or(body.envelope.as_deref());
+            let living = Piece::of(&part.body, envelope, part.compression.as_deref());
+            let owner = Owner { upload: Some(upload), part: Some(from), ..owner.clone() };
+            is_repaired |=
+                self.replace(owner, living, Piece::of(&saved.body, None, saved.compression.as_deref())).await?;
+        }
+        Ok(is_repaired)
+    }
+
+    async fn is_readable(&self, stripes: &[StripeRef]) -> Result<bool> {
+        let _room = self.source.room_for(stripes).await;
+        for stripe in stripes {
+            match self.target.read_stripe(stripe).await {
+                Ok(_) => {}
+                Err(failure) if matches!(failure.kind, FailureKind::Busy | FailureKind::Denied) => {
+                    return Err(failure.into());
+                }
+                Err(_) => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Gives a row the backup's bytes unless its own can be read; returns whether it has.
+    async fn replace(&self, owner: Owner, living: Piece<'_>, saved: Piece<'_>) -> Result<bool> {
+        if self.is_readable(living.stripes).await? {
+            return Ok(false);
+        }
+        if !living.is_stored_like(&saved) {
+            let text = "it was encrypted anew since that time: name another time, or restore it with --as";
+            return Err(RestoreError::Damaged(text.into()));
+        }
+        let (target, is_compressed) = (&self.target, saved.compression.is_some());
+        let body =
+            self.source.store(target, &self.progress, owner.clone(), saved.stripes, living.envelope, is_compressed);
+        let (body, group) = (body.await?, target.group_of(owner.bucket, &owner.key));
+        let old = living.stripes.iter().map(|stripe| stripe.stripe).collect();
+        let repack = Repack { owner, old, size_bytes: living.stored_bytes(), body };
+        match decided(commit(target, group, ImportCommand::ReplaceLost(repack)).await?)? {
+            Outcome::Changed(0) => {
+                Err(failed(FailureKind::Busy, "a version or its disks keep changing while it is repaired"))
+            }
+            Outcome::Changed(_) => Ok(true),
+            _ => Err(unexpected()),
+        }
+    }
+}

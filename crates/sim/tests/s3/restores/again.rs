@@ -1,0 +1,133 @@
+//! Restores that follow other restores: finished ones, and ones that were killed.
+
+use super::*;
+use plinth_protocol::meta::{Command, ImportCommand};
+use std::sync::atomic::AtomicBool;
+
+/// The link of a process that is killed when a command has taken effect.
+struct KilledAfter {
+    link: Arc<dyn Link>,
+    is_last: fn(&ImportCommand) -> bool,
+    is_dead: AtomicBool,
+    killed: Arc<Notify>,
+}
+
+impl Link for KilledAfter {
+    fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<plinth_transport::Reply, Failure>> {
+        Box::pin(async move {
+            let is_last = match MetaRequest::decode(&call.header).ok().filter(|_| call.method == Method::Meta) {
+                Some(MetaRequest::Mutate(it)) => matches!(&it.command, Command::Import(it) if (self.is_last)(it)),
+                _ => false,
+            };
+            if !self.is_dead.load(Ordering::SeqCst) {
+                let reply = self.link.call(peer, call).await;
+                if !is_last || reply.is_err() {
+                    return reply;
+                }
+                self.is_dead.store(true, Ordering::SeqCst);
+                self.killed.notify_one();
+            }
+            std::future::pending().await
+        })
+    }
+}
+
+impl Backed {
+    async fn restore_until(&self, order: Order, is_last: fn(&ImportCommand) -> bool) {
+        let killed = Arc::new(Notify::new());
+        let mortal = |link| {
+            Arc::new(KilledAfter { link, is_last, is_dead: false.into(), killed: killed.clone() }) as Arc<dyn Link>
+        };
+        let client = self.s3.wire.granted(Role::Restore, mortal).await;
+        tokio::select! {
+            done = self.restore_by(&client, order) => panic!("it was not killed: {done:?}"),
+            () = killed.notified() => {}
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_resumed_restore_keeps_what_clients_wrote_meanwhile() {
+    let old = Backed::start().await;
+    let s3 = &old.s3;
+    for (bucket, has_versions) in [("plain", false), ("kept", true)] {
+        s3.done(request("PUT", &format!("/{bucket}"))).await;
+        if has_versions {
+            s3.keep_versions(bucket, "Enabled").await;
+        }
+        let store = async |keys: [&str; 2], size| {
+            for key in keys {
+                s3.store(&format!("/{bucket}/{key}"), size).await;
+            }
+        };
+        store(["harmed", "rewritten"], 1).await;
+        old.back_up().await;
+        store(["harmed", "ransom"], 2).await;
+        old.mark().await;
+        old.restore_until(old.over(bucket), |command| matches!(command, ImportCommand::BeginRestore(_))).await;
+        old.mark().await;
+        store(["rewritten", "new"], 3).await;
+        old.mark().await;
+        old.restore(s3, old.over(bucket)).await.unwrap();
+        let listed = s3.done(request("GET", &format!("/{bucket}?list-type=2"))).await;
+        assert_eq!(listed.elements("Key"), ["harmed", "new", "rewritten"]);
+        assert_eq!(listed.elements("Size"), ["1", "3", "3"]);
+    }
+}
+
+#[tokio::test]
+async fn a_bucket_that_a_restore_has_filled_comes_back_as_it_was_before_it_was_emptied_again() {
+    let old = Backed::start().await;
+    let s3 = &old.s3;
+    fill_history(s3).await;
+    old.back_up().await;
+    let first = old.mark().await;
+    s3.store("/history/unwanted", 1).await;
+    s3.empty("history").await;
+    old.back_up().await;
+    old.restore(s3, Order { when: When::At(first), ..old.over("history") }).await.unwrap();
+    let wanted = s3.objects("history").await;
+    assert!(!wanted[0].contains("unwanted"));
+    s3.empty("history").await;
+    old.back_up().await;
+    old.restore(s3, old.over("history")).await.unwrap();
+    assert_same(&s3.objects("history").await, &wanted);
+}
+
+#[tokio::test]
+async fn a_deleted_bucket_comes_back_although_an_empty_one_has_taken_its_name() {
+    let old = Backed::start().await;
+    let s3 = &old.s3;
+    fill_history(s3).await;
+    old.back_up().await;
+    let wanted = s3.objects("history").await;
+    s3.destroy("history").await;
+    s3.done(request("PUT", "/history")).await;
+    s3.keep_versions("history", "Enabled").await;
+    old.back_up().await;
+    old.restore(s3, old.over("history")).await.unwrap();
+    assert_same(&s3.objects("history").await, &wanted);
+}
+
+#[tokio::test]
+async fn the_same_command_resumes_although_its_time_means_another_one_by_now() {
+    let old = Backed::start().await;
+    let s3 = &old.s3;
+    old.back_up().await;
+    fill_history(s3).await;
+    s3.store("/history/last", 1).await;
+    let wanted = s3.objects("history").await;
+    old.back_up().await;
+    let copy = Order { when: When::Latest, ..old.bucket("history", Some("copy"), None) };
+    old.restore_until(copy.clone(), |command| matches!(command, ImportCommand::ImportPart(_))).await;
+    s3.destroy("history").await;
+    old.back_up().await;
+    old.restore(s3, copy).await.unwrap();
+    assert_same(&s3.objects("copy").await, &wanted);
+
+    let order = Order { when: When::BeforeDeletes, ..old.bucket("history", None, None) };
+    old.restore_until(order.clone(), |command| matches!(command, ImportCommand::Import(_))).await;
+    old.back_up().await;
+    old.restore(s3, order).await.unwrap();
+    assert_same(&s3.objects("history").await, &wanted);
+}
