@@ -2,6 +2,7 @@
 
 mod again;
 mod lost;
+mod repositories;
 mod rules;
 #[path = "../objects/mod.rs"]
 mod without_gateway;
