@@ -89,10 +89,12 @@ impl RowReader {
 
     fn remember(&mut self, bucket: BucketId, envelope: Option<Box<Envelope>>) {
         let Some(envelope) = envelope.filter(|_| self.shared_bytes < SHARED_BYTES_MAX) else { return };
-        let choice = envelope.kms.as_ref().map_or(0, |kms| size_of_val(&**kms) + kms.key_id.len() + kms.context.len());
-        if self.shared.insert((bucket, envelope.key), *envelope).is_none() {
-            self.shared_bytes += 2 * size_of::<Envelope>() + choice;
-        }
+        let bytes = |envelope: &Envelope| {
+            let choice = envelope.kms.as_ref().map(|kms| size_of_val(&**kms) + kms.key_id.len() + kms.context.len());
+            2 * size_of::<Envelope>() + choice.unwrap_or(0)
+        };
+        self.shared_bytes += bytes(&envelope);
+        self.shared_bytes -= self.shared.insert((bucket, envelope.key), *envelope).as_ref().map_or(0, bytes);
     }
 }
 

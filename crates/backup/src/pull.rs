@@ -77,11 +77,11 @@ pub async fn pull_with_progress(
     let pulled = Box::pin(pull.run()).await;
     let failure = match &pulled {
         Ok(pulled) => match pulled.manifest.contents.unreadable.len() {
-            0 => pulled
-                .progress
-                .altered_on
-                .map(|disk| format!("it is complete, but disk {disk} has sent altered fragments")),
-            count => Some(format!("it lacks {count} stripes that the cluster could not read")),
+            0 => pulled.progress.alterations().map(|altered| format!("it is complete, but {altered}")),
+            count => {
+                let altered = pulled.progress.alterations().map_or(String::new(), |altered| format!(", and {altered}"));
+                Some(format!("it lacks {count} stripes that the cluster could not read{altered}"))
+            }
         },
         // The source is not to learn where the repository is.
         Err(PullError::Repository(_)) => Some("its repository has failed, or has refused it".into()),

@@ -47,7 +47,9 @@ pub struct CheckedStripe {
     pub payload: Bytes,
     /// False if there was neither a key nor a spare fragment.
     pub is_checked: bool,
-    /// The disk of a fragment that was altered, and has been left out.
+    /// Some disk has sent altered bytes.
+    pub was_altered: bool,
+    /// That disk, unless it has sent the right bytes when it was asked again.
     pub altered_on: Option<DiskId>,
     /// All that was read for it.
     pub read_bytes: u64,
@@ -95,16 +97,21 @@ fn join(stripe: &StripeRef, fragments: &[&(u8, Bytes)]) -> Option<Vec<u8>> {
     Some(payload)
 }
 
-/// Leaves one fragment out, or two, until the rest passes. Returns the payload, and one that was left out.
-fn join_without_altered(stripe: &StripeRef, fragments: &Fragments, key: Option<&StripeKey>) -> Option<(Vec<u8>, u8)> {
+/// Leaves no fragment out, or one, or two, until the rest passes. Returns the payload, and one that had to be left out.
+fn join_without_altered(
+    stripe: &StripeRef,
+    fragments: &Fragments,
+    key: Option<&StripeKey>,
+) -> Option<(Vec<u8>, Option<u8>)> {
     let indexes = || fragments.iter().map(|it| it.0);
     let pairs = indexes().flat_map(|one| indexes().filter(move |other| one < *other).map(move |other| [one, other]));
-    indexes().map(|one| [one; 2]).chain(pairs).find_map(|out| {
+    let singles = indexes().map(|one| vec![one]);
+    [vec![]].into_iter().chain(singles).chain(pairs.map(Vec::from)).find_map(|out| {
         let rest: Vec<_> = fragments.iter().filter(|it| !out.contains(&it.0)).collect();
         // Without a spare, any fragments agree.
         let can_tell = key.is_some() || rest.len() > stripe.data_count().into();
         let payload = can_tell.then(|| join(stripe, &rest))??;
-        key.is_none_or(|key| key.opens(stripe, &payload)).then_some((payload, out[0]))
+        key.is_none_or(|key| key.opens(stripe, &payload)).then_some((payload, out.first().copied()))
     })
 }
 
@@ -133,7 +140,7 @@ impl Client {
         };
         if let Some(payload) = first {
             let is_checked = key.is_some() || fragments.len() > needed;
-            return Ok(CheckedStripe { payload, is_checked, altered_on: None, read_bytes });
+            return Ok(CheckedStripe { payload, is_checked, was_altered: false, altered_on: None, read_bytes });
         }
         read_bytes += self.read_fragments(stripe, &mut unread, stripe.code.width(), &mut fragments).await;
         self.inner.counters.seals_broken.add(1);
@@ -141,8 +148,8 @@ impl Client {
         let (payload, index) =
             join_without_altered(stripe, &fragments, key).ok_or_else(|| Failure::new(FailureKind::Corrupt, text))?;
         tracing::error!(event = "seal_broken", stripe = %stripe.stripe, index, "frames with a right checksum were altered");
-        let altered_on = self.view().fragment_location(stripe, index).map(|location| location.disk);
-        Ok(CheckedStripe { payload: payload.into(), is_checked: true, altered_on, read_bytes })
+        let altered_on = index.and_then(|index| Some(self.view().fragment_location(stripe, index)?.disk));
+        Ok(CheckedStripe { payload: payload.into(), is_checked: true, was_altered: true, altered_on, read_bytes })
     }
 
     /// Reads further fragments, each from its own disk, until there are so many or no more. Returns their bytes.

@@ -268,6 +268,14 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
+    /// Waits until the stripes that were in doubt have been compared.
+    pub(super) async fn end_comparisons(&mut self) -> Result<(), PullError> {
+        while self.under_way.iter().any(|name| self.compared.contains(name)) {
+            self.store_next().await?;
+        }
+        Ok(())
+    }
+
     /// Waits for a read, and stores its stripe.
     async fn store_next(&mut self) -> Result<(), PullError> {
         let Some(ended) = self.reads.join_next().await else { return Ok(()) };
@@ -295,10 +303,10 @@ impl<'a> Copier<'a> {
     }
 
     async fn store(&mut self, id: StripeId, name: StripeName, read: CheckedStripe) -> Result<(), RepositoryError> {
-        let CheckedStripe { payload, is_checked, altered_on, read_bytes } = read;
+        let CheckedStripe { payload, is_checked, was_altered, altered_on, read_bytes } = read;
         self.progress.send_modify(|done| {
             done.read_bytes += read_bytes;
-            done.altered_stripes += u64::from(altered_on.is_some());
+            done.altered_stripes += u64::from(was_altered);
             done.altered_on = altered_on.or(done.altered_on);
         });
         if let Some(hash) = self.writer.found_hash(BlobId::Stripe(name)) {

@@ -48,6 +48,14 @@ pub struct Progress {
     pub altered_on: Option<DiskId>,
 }
 
+impl Progress {
+    /// Says which disk has sent altered fragments, if any has.
+    pub fn alterations(&self) -> Option<String> {
+        let disk = self.altered_on.map_or("some disk".into(), |disk| format!("disk {disk}"));
+        (self.altered_stripes > 0).then(|| format!("{disk} has sent altered fragments"))
+    }
+}
+
 /// A backup that is durable.
 #[derive(Debug, Clone)]
 pub struct Pulled {

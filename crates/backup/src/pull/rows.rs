@@ -110,6 +110,8 @@ impl RowCopy<'_, '_> {
 
     async fn put(&mut self, run: Option<Vec<RowChange>>) -> Result<(), PullError> {
         if let Some(rows) = run {
+            // A later backup believes the stripes of a run that it finds, even if this one fails.
+            self.copier.end_comparisons().await?;
             self.blobs.push(self.copier.writer.put_content(Rows { rows }.to_bytes()).await?);
         }
         Ok(())

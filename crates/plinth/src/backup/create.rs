@@ -168,11 +168,9 @@ fn report(pulled: &Pulled, took: Duration) -> Report {
         let count = done.unchecked_stripes;
         text.push_str(&format!("{count} stripes had neither a key nor a spare fragment to check them by.\n"));
     }
-    if let Some(disk) = done.altered_on {
+    if let Some(altered) = done.alterations() {
         let count = done.altered_stripes;
-        text.push_str(&format!(
-            "{count} stripes had ALTERED fragments, the last on disk {disk}. They were rebuilt from the others.\n"
-        ));
+        text.push_str(&format!("ALTERED: {altered}. Stripes that were rebuilt from the others: {count}.\n"));
     }
     let lost = contents.unreadable.len();
     if lost > 0 {

@@ -144,6 +144,18 @@ async fn altered_fragments_are_rebuilt_from_the_others_or_their_stripe_is_noted_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disk_that_lies_only_once_gets_no_other_disk_blamed() {
+    let test = Test::start(GrantLimits::default()).await;
+    test.object(bucket(&test.gateway).await, "sealed", Some(Protection::Bucket)).await;
+    test.tap.alter(&[1]);
+    test.tap.relent();
+    let progress = test.pull().await.progress;
+    assert!(progress.altered_stripes > 0 && progress.altered_on.is_none(), "{progress:?}");
+    assert_eq!(test.verify().await, (vec![], Opened { stripes: 2, unopened: 0 }));
+    test.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stripe_whose_id_was_claimed_in_advance_does_not_stand_in() {
     let test = Test::start(GrantLimits::default()).await;
     let bucket = bucket(&test.gateway).await;

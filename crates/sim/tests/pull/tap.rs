@@ -3,15 +3,18 @@
 use plinth_protocol::frame::{FRAME_BYTES, write_trailer};
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, Method};
+use plinth_protocol::{Failure, FragmentId, Method};
 use plinth_transport::{BoxFuture, Call, Link, Peer, Reply};
-use std::sync::Arc;
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 #[derive(Default)]
 pub struct Tap {
     bytes: AtomicU64,
     altered: AtomicU64,
+    /// The reads that have been altered, if each is only once.
+    once: Mutex<Option<HashSet<FragmentId>>>,
 }
 
 struct Tapped(Arc<Tap>, Arc<dyn Link>);
@@ -30,6 +33,11 @@ impl Tap {
     pub fn alter(&self, indexes: &[u8]) {
         self.altered.store(indexes.iter().map(|index| 1 << index).sum(), Ordering::Relaxed);
     }
+
+    /// From now on, a fragment is right when it is read again.
+    pub fn relent(&self) {
+        *self.once.lock().unwrap() = Some(HashSet::new());
+    }
 }
 
 impl Link for Tapped {
@@ -41,6 +49,7 @@ impl Link for Tapped {
             if method == Method::Storage
                 && let StorageAction::Read(read) = StorageRequest::decode(&header).unwrap().action
                 && self.0.altered.load(Ordering::Relaxed) >> read.fragment.index & 1 == 1
+                && self.0.once.lock().unwrap().as_mut().is_none_or(|seen| seen.insert(read.fragment))
             {
                 let mut frames = reply.payload.to_vec();
                 for (frame, number) in frames.chunks_mut(FRAME_BYTES).zip(read.first..) {
