@@ -2,7 +2,9 @@
 
 import os
 import pathlib
+import re
 import shlex
+import shutil
 import subprocess
 import time
 
@@ -73,10 +75,34 @@ class TestPage:
         follow(["plinth backup create"], old, tmp_path)
         old.kill_all()
         new = started(new_cluster(single=True), "VN/saigon")
+        shutil.copy(next(tmp_path.rglob("backup.key")), tmp_path / "paper.key")
         follow(page.pop("Lose a location"), new, tmp_path)
         s3 = wire.S3(new.endpoint, old.access_key, old.secret_key)
         assert {key: s3.get("photos", key) for key in s3.keys("photos")} == objects
         assert not page, "sections whose commands have not run"
+
+    def test_slips_of_a_tired_operator_are_refused_with_advice(self, new_cluster, tmp_path):
+        cluster = started(new_cluster(single=True))
+        s3, domain = wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key), Domain(cluster, tmp_path)
+        domain.create()
+        s3.make_bucket("photos")
+        s3.put("photos", "old", b"wanted")
+        domain.create()
+        s3.delete("photos", "old")
+        s3.request("DELETE", "/photos")
+        s3.make_bucket("photos")
+        s3.put("photos", "new", b"written by an application that made its bucket again")
+        domain.create()
+        refusal = domain.restore(cluster, "bucket", "photos", "--confirm", "photos", wanted=6)["message"]
+        at = re.search(r"an earlier bucket photos was deleted: --at (\S+)", refusal)[1]
+        domain.restore(cluster, "bucket", "photos", "--confirm", "photos", "--keep-new", "--at", at)
+        assert s3.keys("photos") == ["new", "old"]
+        assert "plinth backup grant" in domain.run("restore", "bucket", "photos", "--to", tmp_path, wanted=2)["message"]
+
+        domain.settings = tmp_path / "spare" / "backup.toml"
+        domain.run("init", "--folder", tmp_path / "repositroy", "--key-file", tmp_path / "backup.key", wanted=5)
+        domain.run("init", "--folder", tmp_path / "other", "--source", tmp_path / "absent.toml", wanted=2)
+        assert not domain.settings.exists()
 
     def test_data_does_not_leave_the_allowed_places(self, new_cluster, tmp_path):
         home, abroad = started(new_cluster(single=True), "VN/hanoi", "VN"), started(new_cluster(single=True), "SG")

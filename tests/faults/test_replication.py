@@ -132,6 +132,7 @@ class TestReplication:
         assert "R732" in north.warnings()
 
         south.settle()
+        south.cluster.command("replication", "failback", BUCKET, "--to", "nroth", wanted=6)
         south.cluster.command("replication", "failback", BUCKET, "--to", "north")
         assert not south.takes_writes() and {row[1] for row in at_south} <= {row[1] for row in north.versions()}
         until(north.takes_writes, "the writes are back")

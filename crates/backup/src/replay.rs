@@ -77,8 +77,9 @@ pub fn choose(backups: &[Manifest], at: Option<HybridTime>) -> Result<(&Manifest
     });
     found.map(|backup| (backup, at)).ok_or_else(|| {
         let all = windows(backups.iter().map(|backup| (backup.contents.earliest, backup.contents.latest)).collect());
-        let text =
-            format!("no backup covers {}; the repository can restore {}", date_text(at.millis()), all.join(", "));
+        let (time, advice) =
+            (date_text(at.millis()), if at > latest { ". For later times: plinth backup create" } else { "" });
+        let text = format!("no backup covers {time}; the repository can restore {}{advice}", all.join(", "));
         failed(FailureKind::NotFound, text)
     })
 }

@@ -198,7 +198,10 @@ pub(crate) fn warnings(backlogs: &[Backlog]) -> impl Iterator<Item = (&'static s
     };
     let late = backlogs.iter().filter(is_late).max_by_key(|of| of.lag_seconds).map(|of| {
         let Backlog { bucket, destination, lag_seconds, pending, .. } = of;
-        let text = format!("{destination} is {lag_seconds} s behind {bucket}: {pending} versions are only here");
+        let text = format!(
+            "{destination} is {lag_seconds} s behind {bucket}, and lacks {}",
+            crate::wording::count_text(*pending, "version")
+        );
         ("R731", (text, "replication list".into()))
     });
     let failed = backlogs.iter().filter(|of| of.failed > 0).max_by_key(|of| of.failed).map(|of| {

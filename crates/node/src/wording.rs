@@ -14,6 +14,11 @@ pub fn bytes_text(bytes: u64) -> String {
     if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }
 
+/// Returns a count with its noun, whose plural ends in s: `1 bucket`, `2 buckets`.
+pub fn count_text(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// Returns a time for scripts and people: RFC 3339 in UTC, whole seconds.
 pub fn time_text(milliseconds: u64) -> String {
     let moment = time::OffsetDateTime::from_unix_timestamp((milliseconds / 1000) as i64)

@@ -52,7 +52,7 @@ pub async fn operator(
 /// Fails if a folder that is to be new holds something.
 pub fn check_empty(folder: &Path) -> Result<(), Error> {
     match files::list(folder).is_ok_and(|entries| !entries.is_empty()) {
-        true => Err(Error::new(ErrorCode::Occupied, format!("{} is not empty", folder.display()))),
+        true => Err(Error::new(ErrorCode::Occupied, format!("{} is not empty: name a new folder", folder.display()))),
         false => Ok(()),
     }
 }

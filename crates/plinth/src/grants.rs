@@ -5,7 +5,7 @@ use crate::operator::client::Operator;
 use crate::operator::durability::command::time_span;
 use crate::operator::quota::command::{Limit, size};
 use crate::operator::{OutputFormat, Report, certificates};
-use crate::profile::Profile;
+use crate::profile::{PROFILE_FILE, Profile};
 use clap::Args;
 use plinth_client::{Client, ClientConfig};
 use plinth_node::admission::grant_id;
@@ -120,10 +120,10 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
         }
         _ => format!(
             "{name} may READ ALL DATA. The keys that open it, and the secrets of access keys, go to {}.\n\
-             It must begin anew after {} s without a backup, or when {} \
+             It must begin anew after {} without a backup, or when {} \
              of deleted data or {} of the archive wait for it in one group.\n",
             bound.as_ref().map_or("WHOEVER MAKES ITS FIRST BACKUP".into(), |key| format!("the recipient {key}")),
-            limits.hold_ms / 1000,
+            plinth_node::disk_loss::span_text(limits.hold_ms / 1000),
             bytes_text(limits.hold_bytes),
             bytes_text(limits.archive_bytes)
         ),
@@ -169,17 +169,31 @@ async fn end(operator: &Operator, name: &str) -> Result<Report, Error> {
     Ok(Report::done("BackupGrant", json!({"name": name, "revoked": true}), text))
 }
 
+/// Fails unless a grant's profile can be read.
+pub fn check_profile(file: &Path) -> Result<(), Error> {
+    let advice = format!("name the {PROFILE_FILE} in the folder that plinth backup grant has written");
+    let unread = |error| Error::new(ErrorCode::NoProfile, format!("{}: {error}; {advice}", file.display()));
+    plinth_node::files::read_text(file).map(drop).map_err(unread)
+}
+
 /// Connects with the profile that `plinth backup grant` has made for this role, and renews its certificate when that is due.
 pub async fn connect(file: &Path, role: Role) -> Result<Client, Error> {
+    check_profile(file)?;
     let session = Session::open(file, false, OutputFormat::Table)?;
+    let flag = if role == Role::Restore { " --restore" } else { "" };
+    let advice = format!("make one: plinth backup grant NAME{flag} --dir NEW_DIR");
     if session.roles() != [role] {
-        let flag = if role == Role::Restore { " --restore" } else { "" };
-        let text = format!("{} is no {role} grant; make one: plinth backup grant NAME{flag} --dir DIR", file.display());
-        return Err(Error::new(ErrorCode::Secrets, text));
+        return Err(Error::new(ErrorCode::Secrets, format!("{} is no {role} grant; {advice}", file.display())));
     }
     let Operator { client, link, .. } = &session.operator;
     let config = ClientConfig { connect_timeout: CONNECT_TIME_MAX, ..client.config().clone() };
-    let client = Client::connect(config, link.clone()).await?;
+    let client = Client::connect(config, link.clone()).await.map_err(|failure| {
+        let revoked = format!("the grant of {} is revoked; {advice}", file.display());
+        match failure.text.contains("certificate is revoked") {
+            true => Error::new(ErrorCode::CertificateRefused, revoked),
+            false => failure.into(),
+        }
+    })?;
     session.close_with(&client).await;
     Ok(client)
 }

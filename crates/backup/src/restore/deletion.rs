@@ -126,6 +126,19 @@ pub(super) async fn before_deletion(
     Ok(newest)
 }
 
+/// The same for the bucket that had the name before another one, if anything was written or deleted in it.
+pub(super) async fn before_namesake(
+    repository: &Repository,
+    backups: &[Manifest],
+    later: &BucketRow,
+) -> Result<Option<HybridTime>> {
+    if backups.iter().all(|backup| backup.contents.earliest >= later.created) {
+        return Ok(None);
+    }
+    let found = search(repository, backups, &later.name, &Keys::default(), &[later.bucket]).await?;
+    Ok(found.filter(|(_, time, was_used)| *was_used && *time < later.created).map(|(_, time, _)| time))
+}
+
 /// The same for the last bucket of the name that is not in `skipped`. Also returns that, and whether the keys were written or
 /// deleted in it.
 async fn search(

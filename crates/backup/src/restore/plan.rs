@@ -1,6 +1,6 @@
 //! Deciding what a restore does: its time, its accounts and buckets, and what it writes over.
 
-use super::deletion::before_deletion;
+use super::deletion::{before_deletion, before_namesake};
 use super::order::{Forecast, Order, Progress, Scope, When};
 use super::prepared::{BucketPlan, Restore};
 use super::source::{Selection, Source};
@@ -180,6 +180,7 @@ pub(super) async fn plan(
     }
     let accesses = if only_lost { Vec::new() } else { restore.plan_accounts().await? };
     restore.plan_buckets(accesses).await?;
+    restore.note_other_times(&backups).await?;
     Ok(restore)
 }
 
@@ -188,12 +189,36 @@ impl Restore {
         failed(FailureKind::NotFound, format!("there was no {what} at {}; see --at", date_text(self.at.millis())))
     }
 
+    /// Notes what an operator who has named no time may have meant instead.
+    async fn note_other_times(&mut self, backups: &[Manifest]) -> Result<()> {
+        let (Scope::Bucket { .. }, [plan]) = (&self.order.scope, &self.buckets[..]) else { return Ok(()) };
+        if matches!(self.order.when, When::At(_)) || self.order.only_lost {
+            return Ok(());
+        }
+        if let Some(time) = before_namesake(&self.repository, backups, &plan.source).await? {
+            // `--at` takes all of a millisecond, and the deletions may have begun in this one.
+            let (name, at) = (&plan.source.name, date_text(time.millis() - 1));
+            self.forecast.notes.push(format!("an earlier bucket {name} was deleted: --at {at} restores that one"));
+        }
+        let contents = &self.backup.contents;
+        if (self.at, self.target.map().cluster) == (contents.latest, contents.cluster) {
+            let text = "this is the end of the newest backup; plinth backup create saves what has happened since";
+            self.forecast.notes.push(text.into());
+        }
+        Ok(())
+    }
+
     async fn check_empty(&self, has_succeeded: bool) -> Result<()> {
         let buckets = self.target.buckets(BucketsQuery { prefix: String::new(), after: None, limit: 1, account: None });
         let (buckets, directory, map) = (buckets.await?, self.target.directory_now().await?, self.target.map());
         let has_accounts = directory.accounts().any(|account| &*account.name != ACCOUNT_ROOT);
         if map.cluster == self.backup.contents.cluster || has_succeeded || has_accounts || !buckets.buckets.is_empty() {
-            let advice = "a cluster is restored into one that was just founded. To resume, give the same --at or none";
+            let advice = match has_succeeded {
+                true => {
+                    "a cluster has been restored into it. If that has not ended, it resumes with the same --at or none"
+                }
+                false => "a cluster is restored into one that was just founded",
+            };
             return Err(failed(FailureKind::Conflict, format!("{} is in use: {advice}", map.name)));
         }
         Ok(())

@@ -6,7 +6,7 @@ use crate::operator::Report;
 use clap::Args;
 use plinth_backup::repository::{PublicKey, Repository, RepositoryError, recipient_of};
 use plinth_iam::kms::SecretKey;
-use plinth_node::error::{Error, file_error};
+use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -99,11 +99,13 @@ impl InitArgs {
         if !files::exists(file) {
             let key_file = absolute(&self.key_file)?.unwrap_or_else(|| "backup.key".into());
             let source = absolute(&self.source)?;
+            source.as_deref().map(crate::grants::check_profile).transpose()?;
             let (state, repositories) = ("backup-state".into(), Vec::new());
             return toml_text(&Settings { key_file, source, state, allowed_places: None, repositories });
         }
         if self.source.is_some() || self.key_file.is_some() {
-            return Err(invalid(format!("{} exists: set source and key_file there", file.display())));
+            let advice = "change them there, or name new settings by --settings FILE, as another cluster needs";
+            return Err(invalid(format!("{} has its source and key_file already: {advice}", file.display())));
         }
         files::read_text(file).map_err(|error| file_error(file, error))
     }
@@ -132,6 +134,11 @@ pub(super) async fn run(
     let (target, options) = (section.target()?, domain.options(&section));
     let is_new = match Repository::open_with(target.clone(), &domain.key, options.clone()).await {
         Ok(_) => false,
+        // Who brings a key and no source looks for backups, and has mistyped their place.
+        Err(RepositoryError::NotFound(_)) if args.key_file.is_some() && args.source.is_none() => {
+            let text = format!("there is no repository at {}; to make one, give --source too", section.location());
+            return Err(Error::new(ErrorCode::NoBackup, text));
+        }
         Err(RepositoryError::NotFound(_)) => true,
         Err(error) => return Err(domain.opening_error(&section, error)),
     };

@@ -49,9 +49,11 @@ pub(super) async fn list(domain: &Domain) -> Result<Report, Error> {
     let repository = domain.repository().await?;
     let state = repository.state().await.map_err(repository_error)?;
     let row = |backup: &Summary| {
-        let times = [backup.created_ms, backup.earliest.millis(), backup.latest.millis()].map(time_text);
-        let lock = backup.lock_ms.map_or("-".into(), time_text);
-        [backup.id.to_string()].into_iter().chain(times).chain([bytes_text(backup.bytes), lock]).collect()
+        // Both as `--at` takes them, unless the backup covers no whole millisecond.
+        let (earliest, latest) = (backup.earliest.millis(), backup.latest.millis().saturating_sub(1));
+        let window = [earliest, latest.max(earliest)].map(plinth_remote::date_text);
+        let (size, lock) = (bytes_text(backup.bytes), backup.lock_ms.map_or("-".into(), time_text));
+        [[backup.id.to_string(), time_text(backup.created_ms)], window, [size, lock]].concat()
     };
     let rows: Vec<Vec<String>> = state.backups.iter().map(row).collect();
     let mut text = table(&["BACKUP", "CREATED", "RESTORES FROM", "TO", "SIZE", "LOCKED UNTIL"], &rows);

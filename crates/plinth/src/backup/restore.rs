@@ -12,8 +12,8 @@ use plinth_node::clock::wall_clock_ms;
 use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::residency::LocationSection;
 use plinth_node::residency::check_egress;
-use plinth_node::wording::{bytes_text, time_text};
-use plinth_protocol::{HybridTime, Role};
+use plinth_node::wording::{bytes_text, count_text, time_text};
+use plinth_protocol::{ClusterId, HybridTime, Role};
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -133,7 +133,8 @@ fn when(text: &str) -> Result<When, &'static str> {
         _ => OffsetDateTime::parse(text, &Rfc3339).map(|time| time.unix_timestamp_nanos() / 1_000_000),
     };
     let milliseconds = milliseconds.ok().and_then(|ms| u64::try_from(ms).ok());
-    let milliseconds = milliseconds.ok_or("a time is now, before-deletes, or written as 2031-05-04T09:30:00Z")?;
+    let forms = "a time is now, before-deletes, or a date and time with its zone: 2031-05-04T09:30:00Z, 2031-05-04T16:30:00+07:00";
+    let milliseconds = milliseconds.ok_or(forms)?;
     // With all of that millisecond: within one, the times of two shards have no order.
     Ok(When::At(HybridTime(HybridTime::from_millis(milliseconds + 1).0 - 1)))
 }
@@ -215,6 +216,7 @@ pub async fn run(domain: &Domain, args: &RestoreArgs) -> Result<Report, Error> {
         check_egress(source, &cluster, target.location().await?.place.as_deref())?;
     }
     if !args.dry_run {
+        check_time_is_meant(args, &restore, target.map().cluster)?;
         restore.check_consent().map_err(restore_error)?;
         let line = || {
             let (done, all, bytes) = (progress.done.get(), restore.forecast.versions, bytes_text(progress.bytes.get()));
@@ -240,6 +242,21 @@ pub async fn run(domain: &Domain, args: &RestoreArgs) -> Result<Report, Error> {
     Ok(report)
 }
 
+/// Refuses to write the end of the newest backup over a bucket of its own cluster unless `--at` says so: the backup may well
+/// have the damage that the operator wants to undo.
+fn check_time_is_meant(args: &RestoreArgs, restore: &Restore, target: ClusterId) -> Result<(), Error> {
+    let (Forecast { over, resumes, notes, .. }, contents) = (&restore.forecast, &restore.backup.contents);
+    let is_said = args.at.is_some() || args.backup.is_some() || *resumes || restore.at != contents.latest;
+    let Some(name) = over.as_ref().filter(|_| !is_said && contents.cluster == target) else { return Ok(()) };
+    let notes: String = notes.iter().map(|note| format!("\nnote: {note}")).collect();
+    let text = format!(
+        "{name} exists: say to which time it goes back, by --at TIME, --at before-deletes or --at now ({}). Restore over it with \
+         --confirm {name}, or beside it with --as NAME{notes}",
+        exact_text(restore.at)
+    );
+    Err(Error::new(ErrorCode::Conflict, text))
+}
+
 /// Tells what has been done, or without `progress` what would be.
 fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Progress>) -> Report {
     let Forecast { accounts, buckets, versions, bytes, lost, lost_names, notes, over, resumes } = &restore.forecast;
@@ -252,8 +269,11 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
         (Some(_), false) => "Restored",
     };
     let mut text = format!(
-        "{verb} {accounts} accounts, {buckets} buckets, {versions} versions ({}) {} {target}\n\
+        "{verb} {}, {}, {} ({}) {} {target}\n\
          as {source} had them at {at} (backup {backup}).\n",
+        count_text(*accounts, "account"),
+        count_text(*buckets, "bucket"),
+        count_text(*versions, "version"),
         bytes_text(*bytes),
         if only_lost { "in" } else { "into" }
     );
@@ -263,10 +283,13 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
     match (progress, over) {
         (Some(Progress { written, removed, .. }), _) => {
             (value["written"], value["removed"]) = (json!(written.get()), json!(removed.get()));
-            text +=
-                &format!("{} versions written, {} newer objects deleted or marked.\n", written.get(), removed.get());
+            let (written, removed) = (count_text(written.get(), "version"), count_text(removed.get(), "newer object"));
+            text += &format!("{written} written, {removed} deleted or marked.\n");
         }
-        (None, Some(name)) => text += &format!("It writes over what lives, and needs --confirm {name}.\n"),
+        (None, Some(name)) => {
+            text += &format!("It writes over what lives, and needs --confirm {name}. ");
+            text += "Objects that were added since are deleted or marked, unless --keep-new is given.\n";
+        }
         (None, None) => {}
     }
     text.extend(notes.iter().map(|note| format!("note: {note}\n")));

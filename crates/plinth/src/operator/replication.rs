@@ -48,7 +48,9 @@ pub async fn run(operator: &Operator, command: &ReplicationCommand) -> Result<Re
             let text = format!("{bucket} takes writes here, in generation {generation}. Earlier ones are refused.\n");
             Ok(Report::done("ReplicationFailover", json!({ "bucket": bucket, "generation": generation }), text))
         }
-        ReplicationCommand::Failback { bucket, to, wait, both } => failback(operator, bucket, to, *wait, *both).await,
+        ReplicationCommand::Failback { bucket, to, location, wait, both } => {
+            failback(operator, bucket, (to, location.as_ref().unwrap_or(to)), *wait, *both).await
+        }
     }
 }
 
@@ -176,7 +178,13 @@ async fn retry(operator: &Operator, row: &BucketRow, give_up: bool) -> Result<Re
     Ok(Report::done("ReplicationRetry", json!({ "versions": versions, "give_up": give_up }), text))
 }
 
-async fn failback(operator: &Operator, bucket: &str, to: &str, wait: Duration, both: bool) -> Result<Report, Error> {
+async fn failback(
+    operator: &Operator,
+    bucket: &str,
+    (target, to): (&str, &str),
+    wait: Duration,
+    both: bool,
+) -> Result<Report, Error> {
     let (mut row, end) = (find(operator, bucket).await?, Instant::now() + wait);
     let conflict = |text: String| Error::new(ErrorCode::Conflict, text);
     let (old, rules) = (row.rules().standing(), row.rules().replication.iter().flat_map(|all| &all.rules));
@@ -188,8 +196,9 @@ async fn failback(operator: &Operator, bucket: &str, to: &str, wait: Duration, b
     if old.is_standby && old.since.is_none() {
         return Err(conflict(format!("{bucket} is a standby here: run the failback where it takes writes")));
     }
-    if !rules.clone().any(|rule| rule.enabled && rule.replicates_markers()) {
-        return Err(conflict(format!("{bucket} needs an enabled rule that replicates to {to}, with delete markers")));
+    if !rules.clone().any(|rule| rule.enabled && rule.replicates_markers() && rule.destination.target == target) {
+        let text = format!("{bucket} has no enabled rule that replicates to the target {target}, with delete markers");
+        return Err(conflict(format!("{text}; see plinth replication show {bucket}")));
     }
     // The rules may be younger than the failover.
     if let Some(since) = old.since {
@@ -198,6 +207,7 @@ async fn failback(operator: &Operator, bucket: &str, to: &str, wait: Duration, b
     }
     while row.rules().resync.is_some() {
         if Instant::now() >= end {
+            pending(operator, &row).await?;
             return Err(conflict("versions are still being queued: see plinth job watch resync, and try again".into()));
         }
         tokio::time::sleep(POLL_EVERY).await;

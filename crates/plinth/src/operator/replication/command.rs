@@ -48,9 +48,12 @@ pub enum ReplicationCommand {
     Failback {
         /// The bucket's name here.
         bucket: String,
-        /// The location.name of the other cluster.
-        #[arg(long, value_name = "LOCATION")]
+        /// The target that gets the writes.
+        #[arg(long, value_name = "TARGET")]
         to: String,
+        /// The location.name of that cluster [default: the target's name].
+        #[arg(long, value_name = "NAME")]
+        location: Option<String>,
         /// How long to wait for the backlog, such as 30s or 10m. After that the bucket takes writes again.
         #[arg(long, value_name = "TIME", value_parser = time_span, default_value = "2m")]
         wait: Duration,
