@@ -138,6 +138,17 @@ fn archive_and_safe_point_wait_for_the_slowest_domain() {
 }
 
 #[test]
+fn deletes_wait_for_a_domain_before_the_shard_has_a_safe_point() {
+    let mut shard = ruled();
+    follow(&mut shard, VAULT, GrantLimits::default());
+    (0..2).for_each(|number| put(&mut shard, "k", number));
+    assert!(shard.doomed().is_empty());
+    shard.now_ms += 1;
+    catch_up(&mut shard, VAULT);
+    assert_eq!(shard.doomed().len(), 1);
+}
+
+#[test]
 fn domain_beyond_any_of_its_limits_is_dropped_and_holds_nothing() {
     let wide = GrantLimits::default();
     let in_time = GrantLimits { hold_ms: 2 * RETENTION_MS, ..wide };
