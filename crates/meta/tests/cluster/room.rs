@@ -130,6 +130,7 @@ async fn database_that_found_no_space_is_opened_again_without_a_restart() {
         log_segment_bytes: 1 << 20,
         log_segments_max: 200,
         flush_bytes: 8 << 20,
+        flush_entries: 400,
         log_keep_bytes: 4096,
         ..quick_limits()
     };
@@ -157,6 +158,13 @@ async fn database_that_found_no_space_is_opened_again_without_a_restart() {
     cluster.await_purge(NodeId(1), 200).await;
     disks[0].fill(0);
     kept.extend(fill("after", 2_000).await);
+    // A log that was purged promptly has few segments, and has refused those. Deletes pass, and bring a flush about too.
+    for number in 0..400 {
+        let request = MetaRequest::Mutate(cluster.mutation(SHARD, delete(&format!("absent{number}"))));
+        if cluster.ask(NodeId(1), request, Duration::from_secs(2)).await.is_err() {
+            break;
+        }
+    }
     let found_none = until(|| async {
         let condition = cluster.status(NodeId(1), SHARD).await?.condition?;
         condition.contains("database found no space").then_some(())
