@@ -75,7 +75,7 @@ class TestPage:
         follow(["plinth backup create"], old, tmp_path)
         old.kill_all()
         new = started(new_cluster(single=True), "VN/saigon")
-        shutil.copy(next(tmp_path.rglob("backup.key")), tmp_path / "paper.key")
+        shutil.copy(tmp_path / ".config/plinth/backup.key", tmp_path / "paper.key")
         follow(page.pop("Lose a location"), new, tmp_path)
         s3 = wire.S3(new.endpoint, old.access_key, old.secret_key)
         assert {key: s3.get("photos", key) for key in s3.keys("photos")} == objects
