@@ -56,13 +56,14 @@ const FILE_LINES_MAX: usize = 1000;
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// The only files that may say `unsafe`, each with what it needs it for.
-const UNSAFE_FILES: [(&str, &str); 6] = [
+const UNSAFE_FILES: [(&str, &str); 7] = [
     ("crates/memory/src/buffer.rs", "block-aligned memory"),
     ("crates/gateway/src/hashing/lanes.rs", "a function compiled for processor features that were asked for"),
     ("crates/journal/src/uring.rs", "buffers that the kernel reads and writes"),
     ("crates/plinth/src/process.rs", "limits of the process that no crate in use wraps"),
     ("crates/meta/src/state/rocks.rs", "RocksDB calls that its crate does not wrap"),
     ("crates/sim/src/command/entropy.rs", "the same random bytes for each simulated run"),
+    ("chaos/src/kernel.rs", "mounts, namespaces, signals and ioctls of the chaos tool"),
 ];
 
 /// Lines above an `unsafe` among which its `// SAFETY:` must stand.
