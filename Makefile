@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak clients warehouse rust-clients faults bench chaos fmt fmt-check lint lint-scripts deny doc \
+.PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak clients warehouse rust-clients faults faults-long bench chaos plinth-chaos fmt fmt-check lint lint-scripts deny doc \
 	build-packages test-packages client-tools env test-programs
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
 .NOTPARALLEL:
@@ -46,7 +46,7 @@ SHARDS_OF_CLIENTS := 4
 # The tests with real processes run these: built with debug assertions, as the Rust tests are, and together with them.
 # With RELEASE=1 their clusters run the program that ships instead.
 TESTED := $(if $(RELEASE),$(PLINTH),$(CARGO_TARGET_DIR)/debug/plinth)
-PROGRAMS := --bin plinth --bin plinth-history --bin plinth-sim
+PROGRAMS := --bin plinth --bin plinth-chaos --bin plinth-history --bin plinth-sim
 # For pytest, ARGS are parts of tests' names; what begins with a dash is an option of its own.
 EMPTY :=
 PARTS = $(subst $(EMPTY) $(EMPTY), or ,$(strip $(filter-out -%,$(ARGS))))
@@ -138,7 +138,16 @@ bench: plinth ## The bench table against a real cluster; writes bench/RESULTS.md
 	$(CARGO) build --release -p plinth-bench -j $(JOBS)
 	$(CARGO_TARGET_DIR)/release/plinth-bench table --plinth $(PLINTH) $(ARGS)
 
-chaos: programs $(VENV)/ready ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
+plinth-chaos: build-packages ## Build the chaos tool for use elsewhere (docs/chaos.md)
+	$(CARGO) build --release -p plinth-chaos -j $(JOBS)
+	@echo "The programs are in $(CARGO_TARGET_DIR)/release."
+
+chaos: programs ## As root: twelve scenarios with real partitions and power cuts (ARGS='--tag release', ARGS='--scenario NAME')
+	@tests/debian-packages e2fsprogs iproute2 nftables
+	$(if $(ARGS),,$(CARGO) test --workspace --test net --test disk -j $(JOBS) -- --ignored)
+	$(CARGO_TARGET_DIR)/debug/plinth-chaos run --binary $(TESTED) --report $(CARGO_TARGET_DIR)/chaos-reports $(or $(ARGS),--tag ci)
+
+faults-long: programs $(VENV)/ready ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
 	PLINTH_FAULT_SECONDS=$${PLINTH_FAULT_SECONDS:-120} $(PYTEST) tests/faults
 
 fmt: ## Format the Rust code

@@ -1,7 +1,5 @@
-//! The program `plinth-chaos`.
+//! `plinth-chaos`: see `docs/chaos.md`.
 
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    plinth_chaos::child::intercept().unwrap_or(ExitCode::from(4))
+fn main() -> std::process::ExitCode {
+    plinth_chaos::child::intercept().unwrap_or_else(plinth_chaos::main)
 }

@@ -4,9 +4,9 @@ import os
 
 import pytest
 
-# Seconds that each fault lasts; the ordinary run is short, `make chaos` takes longer ones.
+# Seconds that each fault lasts; the ordinary run is short, `make faults-long` takes longer ones.
 FAULT_SECONDS = float(os.environ.get("PLINTH_FAULT_SECONDS", "4"))
-# What takes minutes: `make chaos` and `make faults PLINTH_FULL=1` run it.
+# What takes minutes: `make faults-long` and `make faults PLINTH_FULL=1` run it.
 takes_minutes = pytest.mark.skipif(
     FAULT_SECONDS < 60 and os.environ.get("PLINTH_FULL") != "1", reason="takes minutes: make faults PLINTH_FULL=1"
 )

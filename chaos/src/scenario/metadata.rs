@@ -1,0 +1,119 @@
+//! Voters forget, are lost, come and go.
+
+use crate::cluster::Role;
+use crate::driver::founding::copy_folder;
+use crate::error::Result;
+use crate::fault::Fault;
+use crate::operator::each;
+use crate::run::Run;
+use std::collections::BTreeSet;
+use std::fs;
+
+fn add_voter(run: &mut Run) -> Result<()> {
+    let new = run.join(Role::Meta)?;
+    run.order(&["raft", "add", &new]).map(drop)
+}
+
+fn remove_voter(run: &mut Run, voter: &str) -> Result<()> {
+    run.order(&["raft", "remove", voter])?;
+    run.abandon(voter)?;
+    run.order(&["node", "remove", voter]).map(drop)
+}
+
+/// Does what `docs/operations/repair.md` says.
+pub(super) fn replace_voter(run: &mut Run, voter: &str) -> Result<()> {
+    remove_voter(run, voter)?;
+    add_voter(run)?;
+    run.settle().map(drop)
+}
+
+/// With the leader away, the voter that has forgotten would complete a majority. It must not.
+fn stays_out(run: &mut Run, voter: &str) -> Result<()> {
+    run.expect(&format!("{voter} is refused"), |run| run.reports("M110"))?;
+    run.writes_resume(run.now())?;
+    let leader = run.leader()?.0;
+    let (since, until) = run.suffer(Fault::Kill(vec![leader]), run.share(4).max(5.0))?;
+    let taken = run.requests().begun(since, until).that(|one| one.verb.writes() && one.ended < until).succeeded();
+    if taken > 0 {
+        return Err(crate::error::Error::Broken(format!("{taken} writes were taken with {voter} in the majority")));
+    }
+    run.writes_resume(until)?;
+    replace_voter(run, voter)
+}
+
+pub(super) fn rollback(run: &mut Run) -> Result<()> {
+    let voter = run.pick(Role::Meta);
+    let store = run.cluster.store(&voter)?;
+    let old = store.with_file_name("old");
+    run.while_stopped(&[&voter], |_| copy_folder(&store, &old))?;
+    run.settle()?;
+    run.hold(run.share(4))?;
+    run.while_stopped(&[&voter], |_| Ok(fs::remove_dir_all(&store).and_then(|()| fs::rename(&old, &store))?))?;
+    stays_out(run, &voter)
+}
+
+pub(super) fn wipe(run: &mut Run) -> Result<()> {
+    let voter = run.leader()?.0;
+    run.while_stopped(&[&voter], |run| Ok(fs::remove_dir_all(run.cluster.store(&voter)?)?))?;
+    stays_out(run, &voter)
+}
+
+pub(super) fn majority_loss(run: &mut Run) -> Result<()> {
+    // What only the lost voters knew is lost by design, so the one that is left must have everything.
+    run.clients = None;
+    let survivor = run.leader()?.0;
+    run.settle()?;
+    run.promise("all voters have applied the same", |run| {
+        let groups = run.operator.ask(&["raft", "status"]).ok()?;
+        let places = each(&groups["items"]).map(|row| (row["group"].as_u64(), row["applied"].as_u64()));
+        let places: BTreeSet<_> = places.filter(|(group, _)| *group != Some(0)).collect();
+        (places.len() == 1).then_some(())
+    })?;
+    let mut lost = run.cluster.of_role(Role::Meta);
+    lost.retain(|voter| *voter != survivor);
+    let dead = run.inject(Fault::Kill(lost.clone()))?;
+    lost.iter().try_for_each(|voter| run.abandon(voter))?;
+    run.start_load()?;
+    run.see("the metadata nodes have no majority", |run| run.reports("M106"))?;
+    let (config, name) = (run.cluster.node_folder(&survivor).join("plinth.toml"), run.cluster.name.clone());
+    let words = ["raft", "recover", "--config", &config.to_string_lossy(), "--confirm", &name];
+    run.while_stopped(&[&survivor], |run| run.order(&words))?;
+    let recovered = run.heal(dead)?;
+    let resumed = run.writes_resume(recovered)?;
+    run.measure_times("recovered from one voter, until a PUT succeeds", &[resumed], None);
+    run.expect("deleted data is kept until the recovery is confirmed", |run| run.reports("M114"))?;
+    for voter in &lost {
+        add_voter(run)?;
+        run.order(&["node", "remove", voter])?;
+    }
+    run.order(&["clock", "confirm"]).map(drop)
+}
+
+pub(super) fn membership_churn(run: &mut Run) -> Result<()> {
+    // The third stays: the operator's profile knows only the first voters.
+    let first = run.cluster.of_role(Role::Meta);
+    for leaving in &first[..2] {
+        let new = run.join(Role::Meta)?;
+        run.all_ready()?;
+        let away = vec![run.leader()?.0];
+        let cut = run.inject(Fault::Partition(away.clone(), run.all_but(&away), true))?;
+        // It may be refused, or break off halfway. Either must leave a cluster in which it can be repeated.
+        let added = run.operator.ask(&["raft", "add", &new]);
+        run.note(added.map_or_else(|error| error.to_string(), |_| format!("{new} is added during the partition")));
+        run.hold(3.0)?;
+        run.heal(cut)?;
+        run.order(&["raft", "add", &new])?;
+        let away = vec![leaving.clone()];
+        let cut = run.inject(Fault::Partition(away.clone(), run.all_but(&away), true))?;
+        run.order(&["raft", "remove", leaving])?;
+        run.hold(3.0)?;
+        // It comes back without knowing that it was removed.
+        run.heal(cut)?;
+        run.hold(3.0)?;
+        run.writes_resume(run.now())?;
+        run.abandon(leaving)?;
+        run.order(&["node", "remove", leaving])?;
+        run.settle()?;
+    }
+    Ok(())
+}

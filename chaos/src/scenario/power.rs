@@ -1,0 +1,172 @@
+//! Drives lose power, fail, lie and slow down.
+
+use super::storage::replace_disk;
+use crate::cluster::Role;
+use crate::disk::{self, Grade, Survivors};
+use crate::error::Result;
+use crate::fault::Fault;
+use crate::measure::Requests;
+use crate::run::Run;
+use rand::RngExt;
+use std::time::Duration;
+
+/// With nine disks, 63 restarts.
+const CUTS_MIN: usize = 7;
+/// Flushes that take this long are still under way at the cut, which so finds the nodes' writes in the drives' caches.
+const STALLED_FLUSH: disk::Fault = disk::Fault::SlowFlush(Duration::from_secs(2));
+const SURVIVORS: [Survivors; 3] = [Survivors::None, Survivors::Sectors, Survivors::Blocks];
+
+fn drive(run: &mut Run, node: &str, fault: disk::Fault, share: f64) -> Fault {
+    Fault::Drive(vec![node.to_string()], fault, share, run.seed())
+}
+
+/// Cuts the power of nodes under load, and returns when it came back. The flushes of `stalled` hang just before.
+///
+/// With storage nodes stalled, a write that is acknowledged early is lost. With metadata nodes, a commit is.
+fn cut(run: &mut Run, nodes: Vec<String>, grade: Grade, stalled: Vec<String>) -> Result<f64> {
+    let (seed, seconds) = (run.seed(), run.rng.random_range(1.0..2.5));
+    run.hold(seconds)?;
+    let slow =
+        (!stalled.is_empty()).then(|| run.inject(Fault::Drive(stalled, STALLED_FLUSH, 1.0, seed))).transpose()?;
+    run.hold(0.4)?;
+    let off = run.inject(Fault::PowerCut(nodes, grade, seed))?;
+    slow.map(|slow| run.heal(slow)).transpose()?;
+    run.heal(off)
+}
+
+pub(super) fn cut_all(run: &mut Run) -> Result<()> {
+    // The outage is the plan, not a reason to abort.
+    run.watch = None;
+    let (mut serving, mut round) = (Vec::new(), 0);
+    while run.goes_on(round, CUTS_MIN) {
+        // Every fourth cut comes without warning.
+        let stalled = [Some(Role::Storage), Some(Role::Meta), Some(Role::Storage), None][round % 4];
+        let stalled = stalled.map(|role| run.cluster.of_role(role)).unwrap_or_default();
+        let on = cut(run, run.cluster.names(), Grade::DriveCache(SURVIVORS[round % 3]), stalled)?;
+        serving.push(run.writes_resume(on)?);
+        run.all_ready()?;
+        round += 1;
+    }
+    run.measure_times("power back everywhere, until a PUT succeeds", &serving, Some(30.0));
+    Ok(())
+}
+
+pub(super) fn cut_one(run: &mut Run) -> Result<()> {
+    let (mut serving, mut round) = (Vec::new(), 0);
+    while run.goes_on(round, 4) {
+        let node = if round % 2 == 0 { run.leader()?.0 } else { run.pick(Role::Storage) };
+        let grade = if round % 4 < 2 { Grade::PageCache } else { Grade::DriveCache(SURVIVORS[round % 3]) };
+        let on = cut(run, vec![node.clone()], grade, vec![node])?;
+        serving.push(run.all_ready()? - on);
+        run.settle()?;
+        round += 1;
+    }
+    run.measure_times("power back on one node, until it serves", &serving, Some(30.0));
+    Ok(())
+}
+
+/// Restarts a machine whose file system has given up. Whatever its drive had not flushed is lost.
+fn reboot(run: &mut Run, node: &str) -> Result<()> {
+    let seed = run.seed();
+    run.suffer(Fault::PowerCut(vec![node.to_string()], Grade::DriveCache(Survivors::None), seed), 0.0).map(drop)
+}
+
+pub(super) fn fsync_eio(run: &mut Run) -> Result<()> {
+    let node = run.pick(Role::Storage);
+    let (disk, fault) = (format!("{node}/d0"), drive(run, &node, disk::Fault::FlushError, 1.0));
+    let failing = run.inject(fault)?;
+    let is_out = |run: &Run| run.state("disk", &disk).is_some_and(|state| ["DOWN", "FAILED"].contains(&&*state));
+    let fenced = run.expect(&format!("{disk} is out of service"), is_out)? - failing.since;
+    run.measure_times("flushes fail, until the status shows the disk out of service", &[fenced], None);
+    run.writes_resume(run.now())?;
+    run.hold(run.share(6))?;
+    run.heal(failing)?;
+    reboot(run, &node)?;
+    back_in_service(run, &node)?;
+
+    let leader = run.leader()?.0;
+    run.may_exit.insert(leader.clone());
+    let fault = drive(run, &leader, disk::Fault::FlushError, 1.0);
+    let failing = run.inject(fault)?;
+    run.expect("another voter leads", |run| run.leader_now().is_some_and(|(now, _)| now != leader))?;
+    let resumed = run.writes_resume(failing.since)?;
+    run.measure_times("the leader's flushes fail, until the next PUT succeeds", &[resumed], Some(4.0));
+    run.hold(run.share(6))?;
+    run.heal(failing)?;
+    reboot(run, &leader)
+}
+
+/// Takes a disk back that was given up for its errors.
+fn back_in_service(run: &mut Run, node: &str) -> Result<()> {
+    let disk = format!("{node}/d0");
+    run.expect(&format!("{disk} serves again"), |run| match run.state("disk", &disk).as_deref() {
+        Some("FAILED") => run.operator.ask(&["disk", "return", &disk]).is_ok(),
+        state => state == Some("UP"),
+    })?;
+    run.settle().map(drop)
+}
+
+pub(super) fn slow_disk(run: &mut Run) -> Result<()> {
+    let (node, slow) = (run.pick(Role::Storage), disk::Fault::Slow(Duration::from_secs(1)));
+    let (disk, fault) = (format!("{node}/d0"), drive(run, &node, slow, 1.0));
+    let held = run.inject(fault)?;
+    let (since, mut flagged) = (held.since, None);
+    while run.now() < since + run.share(2).max(15.0) {
+        run.hold(1.0)?;
+        if flagged.is_none() && run.state("disk", &disk).is_some_and(|state| state != "UP") {
+            flagged = Some(run.now() - since);
+        }
+    }
+    let until = run.heal(held)?;
+    run.settle()?;
+    run.measure_p99("disk 1 s slower, p99 of GET", Requests::stored_gets, (since, until), 2.0);
+    let measured = flagged.map_or(format!("not within {:.0} s", until - since), |seconds| format!("{seconds:.1} s"));
+    let met = Some(flagged.is_some_and(|seconds| seconds <= 10.0));
+    run.measure("disk 1 s slower, until the status flags it", measured, "≤ 10 s", met);
+    let fault = drive(run, &node, slow, 0.1);
+    let bursts = run.suffer(fault, run.share(2))?;
+    run.settle()?;
+    run.measure_p99("disk 1 s slower at times, p99 of GET", Requests::stored_gets, bursts, 2.0);
+    Ok(())
+}
+
+pub(super) fn disk_errors(run: &mut Run) -> Result<()> {
+    let node = run.pick(Role::Storage);
+    for (fault, what) in [(disk::Fault::ReadError, "fail"), (disk::Fault::CorruptRead, "have a flipped bit")] {
+        let fault = drive(run, &node, fault, 0.5);
+        let (since, until) = run.suffer(fault, run.share(3))?;
+        run.rebuild()?;
+        let whole = run.settle()? - until;
+        let reads = run.requests().begun(since, until).stored_gets();
+        let failed = run.requests().begun(since, until).that(|one| !one.verb.writes() && !one.ok).0.len();
+        let measured = format!("{} GETs succeed, {failed} fail; whole {whole:.1} s later", reads.succeeded());
+        let met = Some(failed == 0 && whole <= 60.0);
+        run.measure(&format!("half the reads of a drive {what}"), measured, "none fails, ≤ 60 s", met);
+    }
+    Ok(())
+}
+
+pub(super) fn lying_flush(run: &mut Run) -> Result<()> {
+    let node = run.pick(Role::Storage);
+    let fault = drive(run, &node, disk::Fault::LyingFlush, 1.0);
+    let lying = run.inject(fault)?;
+    run.hold(run.share(4))?;
+    let seed = run.seed();
+    let off = run.inject(Fault::PowerCut(vec![node.clone()], Grade::DriveCache(Survivors::Blocks), seed))?;
+    run.heal(lying)?;
+    run.heal(off)?;
+    run.see("the cut has lost writes that the drive had called flushed", |run| {
+        run.proofs.iter().any(|proof| proof.writes_volatile > 0)
+    })?;
+    let (disk, machine) = (format!("{node}/d0"), run.cluster.node(&node)?.clone());
+    let serves = run.promise("the disk serves, or the status says why not", |run| match machine.readiness()? {
+        true => Some(true),
+        false => run.operator.row("disk", &disk)?["reason"].as_str().filter(|_| run.reports("S206")).map(|_| false),
+    })?;
+    run.note(format!("{disk} {}", if serves { "serves again" } else { "is refused" }));
+    if !serves {
+        replace_disk(run, &node)?;
+    }
+    run.settle()?;
+    run.rebuild().map(drop)
+}

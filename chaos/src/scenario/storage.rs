@@ -1,0 +1,278 @@
+//! Disks are lost, come back, rot, fill up and move.
+
+use super::metadata::replace_voter;
+use crate::cluster::Role;
+use crate::corrupt::{Part, corrupt};
+use crate::driver::founding::{Shape, copy_folder};
+use crate::error::{Error, Result};
+use crate::fault::Fault;
+use crate::operator::text;
+use crate::run::Run;
+use crate::workload::Client;
+use std::fs;
+
+/// Objects that a scenario follows through its faults.
+const MARKED: usize = 24;
+/// Large enough to be split over the disks.
+const MARKED_BYTES: u32 = 400_000;
+/// Longer than the retention period of a local cluster.
+const DESTROYED_AFTER_SECONDS: f64 = 15.0;
+const FILLER_BYTES: u32 = 6 << 20;
+
+fn write_marked(run: &mut Run, prefix: &str) -> Result<Client> {
+    let mut client = run.client();
+    for index in 0..MARKED {
+        run.promise("an object is written", |_| client.put(&format!("{prefix}/{index}"), MARKED_BYTES))?;
+    }
+    Ok(client)
+}
+
+/// Deletes a third of the objects, and overwrites a third.
+fn change_marked(run: &mut Run, client: &mut Client, prefix: &str) -> Result<()> {
+    for index in (0..MARKED).step_by(3) {
+        run.promise("an object is deleted", |_| client.delete(&format!("{prefix}/{index}")))?;
+        run.promise("an object is overwritten", |_| client.put(&format!("{prefix}/{}", index + 1), MARKED_BYTES))?;
+    }
+    run.note(format!("objects below {prefix}/ are deleted and overwritten"));
+    Ok(())
+}
+
+fn read_marked(run: &mut Run, client: &mut Client, prefix: &str) -> Result<()> {
+    (0..MARKED)
+        .try_for_each(|index| run.promise("an object is read", |_| client.get(&format!("{prefix}/{index}")).map(drop)))
+}
+
+/// The node runs on with an empty folder where its disk was.
+fn lose_disk(run: &mut Run, node: &str) -> Result<()> {
+    let (dead, store) = (run.inject(Fault::Kill(vec![node.to_string()]))?, run.cluster.store(node)?);
+    fs::remove_dir_all(&store)?;
+    fs::create_dir(&store)?;
+    run.heal(dead)?;
+    run.see(&format!("the disk of {node} is missing"), |run| run.reports("D201"))
+}
+
+/// Does what `docs/operations/repair.md` says.
+pub(super) fn replace_disk(run: &mut Run, node: &str) -> Result<()> {
+    let new = run.cluster.store(node)?.with_file_name("new");
+    run.order(&["disk", "add", "--create", node, &new.to_string_lossy()])?;
+    run.order(&["disk", "replace", &format!("{node}/d0")]).map(drop)
+}
+
+pub(super) fn disk_replace(run: &mut Run) -> Result<()> {
+    write_marked(run, "marked")?;
+    run.hold(run.share(4))?;
+    let node = run.pick(Role::Storage);
+    lose_disk(run, &node)?;
+    replace_disk(run, &node)?;
+    let ordered = run.now();
+    let healed = run.settle()? - ordered;
+    run.measure_times("disk replaced, until nothing is owed", &[healed], Some(600.0));
+    // Only a stripe that is whole bears two losses, and one that is being written may not be.
+    run.clients = None;
+    run.settle()?;
+    let mut others = run.cluster.of_role(Role::Storage);
+    others.retain(|other| *other != node);
+    others.truncate(2);
+    let dead = run.inject(Fault::Kill(others))?;
+    let keys = run.read_back()?;
+    run.note(format!("{keys} keys are read without two storage nodes"));
+    run.heal(dead)?;
+    run.start_load()
+}
+
+pub(super) fn repair_race(run: &mut Run) -> Result<()> {
+    let mut client = write_marked(run, "marked")?;
+    run.settle()?;
+    run.order(&["job", "throttle", "repair", "64KiB"])?;
+    let node = run.pick(Role::Storage);
+    lose_disk(run, &node)?;
+    replace_disk(run, &node)?;
+    let owes = |run: &Run| run.operator.status().is_ok_and(|status| status["owed_stripes"].as_u64() > Some(0));
+    run.see("the repair is under way", owes)?;
+    change_marked(run, &mut client, "marked")?;
+    let victims = vec![run.pick_but(Role::Storage, &node), run.leader()?.0, run.pick(Role::Gateway)];
+    run.suffer(Fault::Kill(victims), 2.0)?;
+    run.all_ready()?;
+    run.order(&["layout", "plan", "--code", "4+2", "--repack", "--apply"])?;
+    run.see("the repair is still under way", owes)?;
+    run.order(&["job", "throttle", "repair", "none"])?;
+    change_marked(run, &mut client, "marked")?;
+    job_is_done(run, "repack")
+}
+
+fn job_is_done(run: &mut Run, job: &str) -> Result<()> {
+    let shown = run.promise(&format!("the {job} ends"), |run| {
+        run.operator.ask(&["job", "show", job]).ok().filter(|shown| !shown["result"].is_null())
+    })?;
+    if shown["state"] != "done" {
+        return Err(Error::Broken(format!("the {job} has ended as {}: {}", shown["state"], shown["result"])));
+    }
+    run.note(format!("the {job} is done"));
+    Ok(())
+}
+
+fn is_refused(run: &Run, node: &str, why: &str) -> bool {
+    let row = run.operator.row("disk", &format!("{node}/d0"));
+    row.is_some_and(|row| row["state"] != "UP" && row["reason"].as_str().is_some_and(|reason| reason.contains(why)))
+}
+
+pub(super) fn stale_disk_returns(run: &mut Run) -> Result<()> {
+    let mut client = write_marked(run, "image")?;
+    let node = run.pick(Role::Storage);
+    let store = run.cluster.store(&node)?;
+    let (old, newest) = (store.with_file_name("old"), store.with_file_name("newest"));
+    run.while_stopped(&[&node], |_| copy_folder(&store, &old))?;
+    run.settle()?;
+    change_marked(run, &mut client, "image")?;
+    run.while_stopped(&[&node], |_| Ok(fs::rename(&store, &newest).and_then(|()| fs::rename(&old, &store))?))?;
+    run.expect("the old image is refused", |run| is_refused(run, &node, "old image"))?;
+    read_marked(run, &mut client, "image")?;
+    run.while_stopped(&[&node], |_| Ok(fs::remove_dir_all(&store).and_then(|()| fs::rename(&newest, &store))?))?;
+    run.settle()?;
+
+    let (mut client, disk) = (write_marked(run, "away")?, format!("{node}/d0"));
+    let away = run.inject(Fault::Kill(vec![node.clone()]))?;
+    change_marked(run, &mut client, "away")?;
+    run.order(&["disk", "replace", &disk])?;
+    run.hold(DESTROYED_AFTER_SECONDS)?;
+    run.heal(away)?;
+    run.order(&["disk", "return", &disk])?;
+    run.settle()?;
+    read_marked(run, &mut client, "away")
+}
+
+pub(super) fn disk_identity(run: &mut Run) -> Result<()> {
+    let one = run.pick(Role::Storage);
+    let other = run.pick_but(Role::Storage, &one);
+    let (first, second) = (run.cluster.store(&one)?, run.cluster.store(&other)?);
+    let aside = first.with_file_name("aside");
+    let swap = |_: &mut Run| {
+        [(&first, &aside), (&second, &first), (&aside, &second)]
+            .iter()
+            .try_for_each(|(from, to)| Ok(fs::rename(from, to)?))
+    };
+    let serves_not = |run: &Run, node: &str| {
+        run.cluster.node(node).is_ok_and(|node| node.readiness() == Some(false)) && is_refused(run, node, "")
+    };
+    run.while_stopped(&[&one, &other], swap)?;
+    run.expect("both disks are refused", |run| serves_not(run, &one) && serves_not(run, &other))?;
+    run.hold(run.share(6))?;
+    run.while_stopped(&[&one, &other], swap)?;
+    run.settle()?;
+    run.while_stopped(&[&one, &other], |_| {
+        fs::rename(&second, &aside).map_err(Error::from).and_then(|()| copy_folder(&first, &second))
+    })?;
+    run.expect("the copy is refused, and the original serves", |run| {
+        serves_not(run, &other) && run.state("disk", &format!("{one}/d0")).as_deref() == Some("UP")
+    })?;
+    run.hold(run.share(6))?;
+    run.while_stopped(&[&other], |_| Ok(fs::remove_dir_all(&second).and_then(|()| fs::rename(&aside, &second))?))
+}
+
+fn damage(run: &mut Run, node: &str, part: Part) -> Result<()> {
+    run.while_stopped(&[node], |run| {
+        let done = corrupt(&run.cluster.store(node)?, part, run.seed())?;
+        if !run.fsck_names(node, part.name_in_plinth())? {
+            return Err(Error::Unproved(format!("plinth fsck does not name the damage on {node}: {done}")));
+        }
+        run.see(&format!("plinth fsck names the damage on {node}: {done}"), |_| true)
+    })
+}
+
+pub(super) fn bitrot(run: &mut Run) -> Result<()> {
+    write_marked(run, "marked")?;
+    let (storage, mut times) = (run.cluster.of_role(Role::Storage), Vec::new());
+    let voter = run.pick(Role::Meta);
+    for (node, part) in
+        [(&storage[0], Part::Data), (&storage[1], Part::Index), (&storage[2], Part::Superblock), (&voter, Part::Sst)]
+    {
+        run.settle()?;
+        damage(run, node, part)?;
+        let (name, since) = (part.name_in_plinth(), run.now());
+        let counts = |run: &Run, result: &str| {
+            run.operator.status().is_ok_and(|status| status["scrub"][result][name].as_u64() > Some(0))
+        };
+        run.expect(&format!("the damaged {name} is found"), |run| counts(run, "found"))?;
+        // Disks are asked for their damage only once a minute.
+        if part == Part::Data {
+            run.rebuild()?;
+        }
+        times.push(run.expect(&format!("the damaged {name} is repaired"), |run| counts(run, "repaired"))? - since);
+    }
+    run.measure_times("bit-rot, from the start of the node until it is repaired", &times, Some(60.0));
+    run.settle()?;
+    let voter = run.pick(Role::Meta);
+    run.may_exit.insert(voter.clone());
+    damage(run, &voter, Part::Raftlog)?;
+    let log = run.cluster.log(&voter);
+    let logged = fs::metadata(&log)?.len() as usize;
+    run.expect(&format!("{voter} refuses to start with its damaged log"), |run| {
+        let says_so = fs::read(&log).is_ok_and(|all| String::from_utf8_lossy(&all[logged..]).contains("damage"));
+        says_so && run.cluster.node(&voter).is_ok_and(|node| node.readiness().is_none())
+    })?;
+    replace_voter(run, &voter)?;
+    run.rebuild().map(drop)
+}
+
+pub(super) fn small_disks(shape: &mut Shape) {
+    (shape.images, shape.segment_mib, shape.capacity_mib) = (true, 16, 144);
+}
+
+pub(super) fn disk_full(run: &mut Run) -> Result<()> {
+    let (mut client, mut fillers) = (run.client(), 0);
+    let key = |index: usize| format!("filler/{index}");
+    run.see("the disks take no more objects", |run| {
+        while client.put(&key(fillers), FILLER_BYTES).is_some() {
+            fillers += 1;
+        }
+        run.reports("D204")
+    })?;
+    let disks = run.operator.ask(&["disk", "list"])?;
+    let fill = crate::operator::each(&disks["items"])
+        .filter_map(|disk| Some(100.0 * disk["used_bytes"].as_f64()? / disk["size_bytes"].as_f64()?))
+        .fold(0.0, f64::max);
+    run.measure("disks full, the fullest one", format!("{fill:.0} %"), "≤ 85 %", Some(fill <= 85.5));
+    run.promise("a full cluster reads", |_| client.get(&key(0)))?;
+    (0..=fillers)
+        .try_for_each(|index| run.promise("a full cluster deletes", |_| client.delete(&key(index)).map(drop)))?;
+    let deleted = run.now();
+    run.note(format!("{fillers} large objects are deleted"));
+    let back = run.expect("a large object is taken again", |_| client.put("after", FILLER_BYTES).is_some())? - deleted;
+    run.measure_times("objects deleted, until writes go on (10 s of that are retention)", &[back], None);
+    run.settle()?;
+
+    let full = run.inject(Fault::Full(run.cluster.of_role(Role::Meta), 64 << 20))?;
+    run.see("the metadata nodes refuse uploads", |run| run.reports("M105") && client.put("refused", 100).is_none())?;
+    run.promise("full metadata nodes read", |_| client.get("after"))?;
+    run.promise("full metadata nodes delete", |_| client.delete("after"))?;
+    let freed = run.heal(full)?;
+    let back = run.writes_resume(freed)?;
+    run.measure_times("space freed on the metadata nodes, until writes go on", &[back], None);
+    Ok(())
+}
+
+pub(super) fn rebalance_storm(run: &mut Run) -> Result<()> {
+    let mut client = write_marked(run, "marked")?;
+    let mut old = run.cluster.of_role(Role::Storage);
+    for _ in 0..3 {
+        run.join(Role::Storage)?;
+    }
+    run.settle()?;
+    let plan = run.order(&["layout", "plan", "--rebalance", "--apply"])?;
+    run.note(text(&plan["message"]));
+    change_marked(run, &mut client, "marked")?;
+    run.suffer(Fault::Kill(old.split_off(old.len() - 1)), 3.0)?;
+    job_is_done(run, "rebalance")?;
+    for node in &old[..2] {
+        run.order(&["node", "drain", node])?;
+    }
+    let leader = run.leader()?.0;
+    run.suffer(Fault::Kill(vec![old[0].clone(), leader]), 3.0)?;
+    for node in &old[..2] {
+        let disk = format!("{node}/d0");
+        run.expect(&format!("{disk} is empty"), |run| run.state("disk", &disk).as_deref() == Some("RETIRED"))?;
+        run.abandon(node)?;
+        run.order(&["node", "remove", node])?;
+    }
+    Ok(())
+}
