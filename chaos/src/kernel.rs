@@ -53,7 +53,16 @@ pub(crate) fn signal(process: u32, signal: c_int) -> io::Result<()> {
     // Zero and negative numbers would name groups of processes.
     let process = i32::try_from(process).ok().filter(|id| *id > 1).ok_or(io::ErrorKind::InvalidInput)?;
     // SAFETY: it takes integers only.
-    let result = unsafe { libc::kill(process, signal) };
+    signalled(unsafe { libc::kill(process, signal) })
+}
+
+/// Sends SIGSTOP to one thread. That it has ended is no error.
+pub(crate) fn stop_thread(process: u32, thread: u32) -> io::Result<()> {
+    // SAFETY: it takes integers only, and refuses those that name no single thread.
+    signalled(unsafe { libc::syscall(libc::SYS_tgkill, process, thread, libc::SIGSTOP) } as c_int)
+}
+
+fn signalled(result: c_int) -> io::Result<()> {
     let has_ended = result < 0 && io::Error::last_os_error().raw_os_error() == Some(libc::ESRCH);
     if has_ended { Ok(()) } else { checked("kill", result).map(drop) }
 }

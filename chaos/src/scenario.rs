@@ -196,6 +196,15 @@ const SCENARIOS: &[Scenario] = &[
         shape: images,
     },
     Scenario {
+        name: "power-cut-recovery",
+        play: power::cut_recovery,
+        does: "cuts the power of all nodes, and four times more while they start",
+        proves: "a recovery may itself be cut short",
+        needs: Needs::Images,
+        tags: &[Tag::Power],
+        shape: images,
+    },
+    Scenario {
         name: "node-loss",
         play: processes::node_loss,
         does: "keeps one storage node dead, then one paused",

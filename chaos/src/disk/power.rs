@@ -6,6 +6,7 @@ use super::volume::{Disk, each};
 use crate::footprint::{self, absent_is_fine, failed};
 use crate::kernel;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -20,7 +21,7 @@ const PROOF_FILE: &str = "chaos-proof";
 const RECORD_FILE: &str = "power.json";
 
 const BLOCK_BYTES: usize = 4096;
-const SIGNAL_TIMEOUT: Duration = Duration::from_secs(60);
+const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a power cut takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -198,47 +199,36 @@ fn write_record(disk: &Disk, record: &Record) -> io::Result<()> {
 }
 
 /// Returns when no thread of the processes can run their code again.
+///
+/// Each thread gets a signal of its own, and stops before it next leaves the kernel. So there is no need to wait until
+/// they have: on a busy machine that takes long enough for every flush under way to complete.
 fn freeze(processes: &[u32]) -> io::Result<()> {
-    processes.iter().try_for_each(|process| kernel::signal(*process, libc::SIGSTOP))?;
-    footprint::wait_until("the processes have stopped", SIGNAL_TIMEOUT, || {
-        Ok(processes.iter().all(|process| is_frozen(&thread_states(*process))))
-    })
-}
-
-/// Once one thread has stopped, every other stops before it leaves the kernel. To wait for those that are in a
-/// flush would let that flush complete.
-fn is_frozen(states: &[char]) -> bool {
-    has_ended(states) || states.iter().any(|state| "Tt".contains(*state)) && !states.contains(&'R')
+    let mut signalled = BTreeSet::new();
+    loop {
+        let all = processes.iter().flat_map(|process| threads(*process).into_iter().map(|thread| (*process, thread)));
+        let new: Vec<(u32, u32)> = all.filter(|thread| signalled.insert(*thread)).collect();
+        if new.is_empty() {
+            return Ok(());
+        }
+        new.into_iter().try_for_each(|(process, thread)| kernel::stop_thread(process, thread))?;
+    }
 }
 
 fn kill(processes: &[u32]) -> io::Result<()> {
     processes.iter().try_for_each(|process| kernel::signal(*process, libc::SIGKILL))?;
-    footprint::wait_until("the processes have ended", SIGNAL_TIMEOUT, || {
-        Ok(processes.iter().all(|process| has_ended(&thread_states(*process))))
+    footprint::wait_until("the processes have ended", KILL_TIMEOUT, || {
+        Ok(processes.iter().all(|process| has_ended(*process)))
     })
 }
 
-fn has_ended(states: &[char]) -> bool {
-    states.iter().all(|state| "ZX".contains(*state))
+fn has_ended(process: u32) -> bool {
+    threads(process).into_iter().all(|thread| {
+        let status = fs::read_to_string(format!("/proc/{process}/task/{thread}/stat")).unwrap_or_default();
+        status.rsplit_once(") ").is_none_or(|(_, state)| state.starts_with(['Z', 'X']))
+    })
 }
 
-fn thread_states(process: u32) -> Vec<char> {
-    let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
-    let states = threads.filter_map(|thread| {
-        let status = fs::read_to_string(thread.path().join("stat")).ok()?;
-        status.rsplit_once(") ")?.1.chars().next()
-    });
-    states.collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_process_is_frozen_once_its_stop_has_begun_and_no_thread_runs() {
-        let frozen = |states: &str| is_frozen(&states.chars().collect::<Vec<_>>());
-        assert!(["T", "TD", "Z", ""].into_iter().all(frozen));
-        assert!(!["D", "DS", "TR", "ZS"].into_iter().any(frozen));
-    }
+fn threads(process: u32) -> Vec<u32> {
+    let entries = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }

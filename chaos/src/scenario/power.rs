@@ -14,6 +14,9 @@ use std::time::Duration;
 const CUTS_MIN: usize = 7;
 /// Flushes that take this long are still under way at the cut, which so finds the nodes' writes in the drives' caches.
 const STALLED_FLUSH: disk::Fault = disk::Fault::SlowFlush(Duration::from_secs(2));
+/// Cuts that follow each other before the cluster may serve again.
+const RECOVERY_CUTS: usize = 4;
+const RECOVERY_FLUSH: disk::Fault = disk::Fault::SlowFlush(Duration::from_millis(100));
 const SURVIVORS: [Survivors; 3] = [Survivors::None, Survivors::Sectors, Survivors::Blocks];
 
 fn drive(run: &mut Run, node: &str, fault: disk::Fault, share: f64) -> Fault {
@@ -48,6 +51,30 @@ pub(super) fn cut_all(run: &mut Run) -> Result<()> {
         round += 1;
     }
     run.measure_times("power back everywhere, until a PUT succeeds", &serving, Some(30.0));
+    Ok(())
+}
+
+pub(super) fn cut_recovery(run: &mut Run) -> Result<()> {
+    run.watch = None;
+    let (mut with_disks, mut round) = (run.cluster.of_role(Role::Meta), 0);
+    with_disks.extend(run.cluster.of_role(Role::Storage));
+    while run.goes_on(round, 2) {
+        let stalled = run.cluster.of_role([Role::Storage, Role::Meta][round % 2]);
+        let mut on = cut(run, run.cluster.names(), Grade::DriveCache(Survivors::Sectors), stalled)?;
+        for again in 0..RECOVERY_CUTS {
+            // A start takes a few flushes. Slow ones give the cut a chance to fall between any two of them.
+            let (seed, seconds) = (run.seed(), run.rng.random_range(0.0..2.0));
+            let slow = run.inject(Fault::Drive(with_disks.clone(), RECOVERY_FLUSH, 1.0, seed))?;
+            run.hold(seconds)?;
+            let grade = Grade::DriveCache(SURVIVORS[(round + again) % 3]);
+            let off = run.inject(Fault::PowerCut(run.cluster.names(), grade, seed))?;
+            run.heal(slow)?;
+            on = run.heal(off)?;
+        }
+        run.writes_resume(on)?;
+        run.all_ready()?;
+        round += 1;
+    }
     Ok(())
 }
 
