@@ -186,6 +186,8 @@ class TestKms:
         cluster.join("m2", "meta")
         assert sorted(file.parent.parent.name for file in cluster.folder.rglob("root.key")) == ["m1", "m2"]
         cluster.command("raft", "add", "m2")
+        remembered = cluster.node("g1").folder / "data" / "voters"
+        until(lambda: remembered.read_text().count("@") == 2, "the gateway remembers the new voter")
         cluster.command("raft", "remove", "m1")
         cluster.node("m1").kill()
         shutil.rmtree(cluster.node("m1").folder)
