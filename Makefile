@@ -143,8 +143,10 @@ plinth-chaos: build-packages ## Build the chaos tool for use elsewhere (docs/cha
 	@echo "The programs are in $(CARGO_TARGET_DIR)/release."
 
 chaos: programs ## As root: twelve scenarios with real partitions and power cuts (ARGS='--tag release', ARGS='--scenario NAME')
-	@tests/debian-packages e2fsprogs iproute2 nftables
-	$(if $(ARGS),,$(CARGO) test --workspace --test net --test disk -j $(JOBS) -- --ignored)
+	@tests/debian-packages e2fsprogs iproute2 nftables openssh-client
+	@tests/debian-unpack $(CLIENT_TOOLS)/ssh openssh-server
+	$(if $(ARGS),,PLINTH=$(TESTED) PLINTH_SSHD=$(CLIENT_TOOLS)/ssh/files/usr/sbin/sshd \
+		$(CARGO) test --workspace --test net --test disk --test tool -j $(JOBS) -- --ignored --test-threads 1)
 	$(CARGO_TARGET_DIR)/debug/plinth-chaos run --binary $(TESTED) --report $(CARGO_TARGET_DIR)/chaos-reports $(or $(ARGS),--tag ci)
 
 faults-long: programs $(VENV)/ready ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told

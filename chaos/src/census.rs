@@ -1,5 +1,6 @@
 //! Counts what the disks really hold. That a GET works proves no redundancy.
 
+use crate::clock::poll;
 use crate::cluster::{Cluster, Role};
 use crate::driver::Driver;
 use crate::error::{Error, Result};
@@ -11,6 +12,8 @@ use std::time::Duration;
 
 /// How long the nodes may stay stopped for a count.
 const STOPPED_MAX: Duration = Duration::from_secs(3600);
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(120);
 
 /// The result of a census.
 #[derive(Debug)]
@@ -58,18 +61,26 @@ pub(crate) fn offline(cluster: &Cluster, driver: &mut dyn Driver) -> Result<Coun
     let stores: Vec<PathBuf> = meta.iter().map(|node| cluster.store(node)).collect::<Result<_>>()?;
     let mut disks = Vec::new();
     for disk in each(&operator.ask(&["disk", "list"])?["items"]).filter(|disk| disk["state"] == "UP") {
-        disks.push(text(&operator.ask(&["disk", "show", &text(&disk["name"])])?["path"]));
+        // Only its node knows the path.
+        let name = text(&disk["name"]);
+        let path =
+            poll(ANSWER_WITHIN, || Some(operator.ask(&["disk", "show", &name]).ok()?["path"].as_str()?.to_string()));
+        disks.push(path.ok_or_else(|| Error::Unproved(format!("the cluster does not tell where {name} is")))?);
     }
     for nodes in [cluster.of_role(Role::Gateway), cluster.of_role(Role::Storage), meta] {
         driver.inject(&Fault::Stop(nodes), STOPPED_MAX)?;
     }
     let (mut problems, mut lists, mut newest) = (Vec::new(), Vec::new(), (0, String::new()));
+    let mut damaged = 0;
     let stores = stores.iter().map(|store| (store.to_string_lossy().into_owned(), "--stripes"));
     for (index, (path, option)) in stores.chain(disks.into_iter().map(|path| (path, "--fragments"))).enumerate() {
         let list = cluster.folder.join(format!("census-{index}")).to_string_lossy().into_owned();
         crate::footprint::absent_is_fine(std::fs::remove_file(&list))?;
         let checked = operator.ask(&["fsck", &path, option, &list])?;
-        problems.extend(each(&checked["problems"]).map(|problem| format!("fsck {path}: {problem}")));
+        // The comparison judges fragments: one that no object owns is never repaired, and need not be.
+        damaged += checked["damaged_fragments"].as_u64().unwrap_or(0);
+        let others = each(&checked["problems"]).filter(|problem| problem["part"] != "fragment");
+        problems.extend(others.map(|problem| format!("fsck {path}: {problem}")));
         match option {
             "--fragments" => lists.push(list),
             // The replica that has applied the most.
@@ -82,7 +93,7 @@ pub(crate) fn offline(cluster: &Cluster, driver: &mut dyn Driver) -> Result<Coun
     let mut words = vec!["census", "compare", "--stripes", &newest.1];
     words.extend(lists.iter().map(String::as_str));
     let count = Count::of(&operator.ask(&words)?)?;
-    Ok(Count { text: format!("fsck finds nothing; {}", count.text), ..count })
+    Ok(Count { text: format!("fsck finds {damaged} damaged fragments, and no other damage; {}", count.text), ..count })
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ use std::time::Duration;
 const CLUSTER_FOLDER: &str = "chaos-cluster";
 /// How long a command other than `run` may keep a node stopped or hold the lock, and waits for a new cluster.
 const COMMAND_WITHIN: Duration = Duration::from_secs(600);
+const NODES_BACK_WITHIN: Duration = Duration::from_secs(60);
 
 /// Runs faults against real Plinth clusters under load, and judges what clients saw.
 ///
@@ -217,6 +218,7 @@ fn perform(command: Command) -> Result<u8> {
             let done = corrupt(&store, what, seed);
             driver.heal(stopped)?;
             println!("{}", done?);
+            await_nodes(&cluster);
         }
         Command::Explain { report, finding } => {
             let (report, folder) = Report::read(&report)?;
@@ -260,6 +262,15 @@ fn run_all(scenarios: &[&Scenario], options: &Options, output: &Output) -> Resul
     Ok(worst.exit_code())
 }
 
+/// Gives nodes that were started the time to serve, so that the next command finds them. A damaged one may never.
+fn await_nodes(cluster: &Cluster) {
+    let is_steady = || Operator::of(cluster).status().is_ok_and(|status| safety::unsteady(&status, &[]).is_none());
+    let is_back = || cluster.nodes.iter().all(|node| node.readiness() == Some(true)) && is_steady();
+    if clock::poll(NODES_BACK_WITHIN, || is_back().then_some(())).is_none() {
+        println!("The cluster is not healthy after {NODES_BACK_WITHIN:?}: see plinth-chaos status");
+    }
+}
+
 fn down(folder: &Path) -> Result<()> {
     let was_there = folder.exists();
     Local(folder.to_path_buf()).down()?;
@@ -277,9 +288,7 @@ fn heal(cluster: &Cluster) -> Result<()> {
     // Faults first: the rest needs a cluster that works.
     driver::open(cluster)?.heal_all()?;
     println!("No fault is in force.");
-    clock::poll(Duration::from_secs(60), || {
-        Operator::of(cluster).status().ok().filter(|status| status["writes"] == true)
-    });
+    await_nodes(cluster);
     safety::check_allowed(cluster)?;
     let mut tenant = Tenant::enter(cluster, COMMAND_WITHIN)?;
     tenant.evict_others()?;
@@ -321,7 +330,9 @@ fn count(cluster: &Cluster, deep: bool) -> Result<u8> {
     let mut driver = driver::open(cluster)?;
     let count = if deep {
         let count = census::offline(cluster, driver.as_mut());
-        driver.heal_all().and(count)?
+        driver.heal_all()?;
+        await_nodes(cluster);
+        count?
     } else {
         census::online(&Operator::of(cluster))?
     };

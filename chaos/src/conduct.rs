@@ -92,6 +92,7 @@ pub(crate) fn conduct(scenario: &Scenario, mut options: Options, call: &Call) ->
         watch: None,
         clients: None,
         clients_made: 0,
+        was_paused: false,
         began: 0.0,
         seen: 0,
         proofs: Vec::new(),
@@ -219,7 +220,9 @@ fn describe_load(run: &mut Run, healed: f64) {
     run.measure("success during the scenario", format!("{with} with SDK retries, {without} without"), "", None);
     let [writes, reads] =
         [true, false].map(|writes| all.that(|one| one.verb.writes() == writes).gap(run.began, healed));
-    run.measure("longest time without success", format!("writes {writes:.2} s, reads {reads:.2} s"), "", None);
+    if !run.was_paused {
+        run.measure("longest time without success", format!("writes {writes:.2} s, reads {reads:.2} s"), "", None);
+    }
     let p99 = [before, during, all.begun(healed, f64::MAX)].map(|part| part.latency_ms(0.99));
     let p99 = p99.map(|ms| ms.map_or("-".into(), |ms| format!("{ms:.0} ms")));
     run.measure("p99 before, during, after", p99.join(", "), "", None);
@@ -324,6 +327,7 @@ fn check_power_cuts(run: &mut Run) -> Result<()> {
     let survived = run.proofs.iter().filter(|proof| proof.flushed_survived).count();
     let vanished = run.proofs.iter().filter(|proof| proof.unflushed_vanished).count();
     let volatile: u64 = run.proofs.iter().map(|proof| proof.writes_volatile).sum();
+    let lost: u64 = run.proofs.iter().map(|proof| proof.loss.dropped + proof.loss.torn).sum();
     let line = format!(
         "{cuts} restarts of a disk: the flushed block survived {survived}, the unflushed one vanished in {vanished}; \
          {volatile} writes of the nodes were in the drives' caches"
@@ -331,7 +335,9 @@ fn check_power_cuts(run: &mut Run) -> Result<()> {
     run.report.checks.push(("power cuts".into(), line));
     match () {
         () if survived < cuts => Err(Error::Broken("a block that was flushed did not survive a power cut".into())),
-        () if vanished == 0 => Err(Error::Unproved("no power cut has lost a block that was not flushed".into())),
+        () if vanished == 0 && lost == 0 => {
+            Err(Error::Unproved("no power cut has lost a block that was not flushed".into()))
+        }
         () => Ok(()),
     }
 }

@@ -21,6 +21,11 @@ pub(crate) trait Driver {
     /// Begins a fault that ends after `lasts` at the latest, and returns its number.
     fn inject(&mut self, fault: &Fault, lasts: Duration) -> Result<u64>;
 
+    /// Returns how many packets or requests a fault has hit so far, if the driver can tell.
+    fn hits(&self, _number: u64) -> Option<u64> {
+        None
+    }
+
     /// Ends a fault. One that has expired is no error.
     fn heal(&mut self, number: u64) -> Result<Healed>;
 

@@ -80,7 +80,8 @@ impl fmt::Display for Fault {
             Fault::Partition(one, other, true) => write!(out, "cut {} from {}", list(one), list(other)),
             Fault::Partition(from, to, false) => write!(out, "drop from {} to {}", list(from), list(to)),
             Fault::Packets(one, other, impairment, _) => {
-                write!(out, "packets {} between {} and {}", impairment_text(impairment), list(one), list(other))
+                let others = if one == other { String::new() } else { format!(" and {}", list(other)) };
+                write!(out, "packets {} between {}{others}", impairment_text(impairment), list(one))
             }
             Fault::Drive(nodes, fault, share, _) => {
                 write!(out, "{fault:?} for {:.0} % of the requests to the drive of {}", share * 100.0, list(nodes))

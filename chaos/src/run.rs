@@ -53,6 +53,7 @@ pub(crate) struct Run {
     pub(crate) watch: Option<Watch>,
     pub(crate) clients: Option<Clients>,
     pub(crate) clients_made: u32,
+    pub(crate) was_paused: bool,
     /// When the load was steady and the scenario began.
     pub(crate) began: f64,
     /// Faults that a probe has seen.
@@ -124,8 +125,9 @@ impl Run {
         Ok(Held { number, span, since })
     }
 
-    /// Heals a fault, and returns when that began.
+    /// Heals a fault once it has hit something, and returns when that began.
     pub(crate) fn heal(&mut self, held: Held) -> Result<f64> {
+        self.wait(|run| (run.driver.hits(held.number) != Some(0)).then_some(()))?;
         let began = self.now();
         let healed = self.driver.heal(held.number)?;
         let Span { what, ended, .. } = &mut self.report.faults[held.span];
@@ -325,6 +327,12 @@ impl Run {
     pub(crate) fn start_load(&mut self) -> Result<()> {
         self.clients = Some(self.more_load(&self.options.load.clone())?);
         Ok(())
+    }
+
+    /// Stops the load until it is started again.
+    pub(crate) fn pause_load(&mut self) {
+        (self.clients, self.was_paused) = (None, true);
+        self.note("the load pauses");
     }
 
     /// Returns a client for the scenario's own requests. They are in the history, and not measured.

@@ -31,8 +31,11 @@ pub(crate) fn check_allowed(cluster: &Cluster) -> Result<()> {
     if name != cluster.name {
         return Err(Error::Refused(format!("the profile leads to the cluster {name}, not to {}", cluster.name)));
     }
-    if !each(&operator.ask(&["account", "list"]).map_err(unreachable)?["items"]).any(|row| row["name"] == ACCOUNT) {
-        let remedy = format!("If it may lose service and data: plinth account create {ACCOUNT}");
+    let accounts = operator.ask(&["account", "list"]).map_err(unreachable)?;
+    let account = each(&accounts["items"]).find(|row| row["name"] == ACCOUNT);
+    if account.is_none_or(|row| row["state"] != "ACTIVE") {
+        let verb = if account.is_some() { "resume" } else { "create" };
+        let remedy = format!("If it may lose service and data: plinth account {verb} {ACCOUNT}");
         return Err(Error::Refused(format!("the cluster {name} does not allow chaos. {remedy}")));
     }
     Ok(())

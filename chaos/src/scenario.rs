@@ -43,7 +43,7 @@ enum Needs {
     Local,
     /// A local cluster whose disks are images.
     Images,
-    /// It changes the cluster for good, so it makes one.
+    /// It changes the cluster for good, or needs a special one, and so makes it.
     Own,
 }
 
@@ -238,7 +238,7 @@ const SCENARIOS: &[Scenario] = &[
         proves: "what a drive has lied about is found and rebuilt",
         needs: Needs::Own,
         tags: &[Tag::Disk, Tag::Power],
-        shape: images,
+        shape: |shape| (shape.images, shape.scrub_seconds) = (true, Some(5)),
     },
     Scenario {
         name: "disk-identity",
@@ -308,9 +308,9 @@ const SCENARIOS: &[Scenario] = &[
         play: processes::clock_chaos,
         does: "restarts one node at a time with a clock that is minutes to a day off",
         proves: "clocks decide nothing",
-        needs: Needs::Local,
+        needs: Needs::Own,
         tags: &[],
-        shape: usual,
+        shape: |shape| shape.loopback = true,
     },
     Scenario {
         name: "resources-out",
@@ -406,7 +406,7 @@ pub(crate) fn list(tag: Option<Tag>) -> String {
         let _ = writeln!(text, "{name:<22}{:<8}{proves}\n{:32}{does}", needs.word(), "");
     }
     text + "\nEach runs without --against. With it, NEEDS is the least: admin, ssh, local, images (a local cluster with\n\
-            such disks); own changes a cluster for good, and so makes one.\n"
+            such disks); own always makes a cluster.\n"
 }
 
 impl Scenario {

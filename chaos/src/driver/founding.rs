@@ -26,6 +26,9 @@ pub(crate) struct Shape {
     pub(crate) shards: u32,
     /// Whether disks are images that can be given faults, or plain folders.
     pub(crate) images: bool,
+    /// Whether all nodes share the clients' loopback interface. Only then does Plinth take a wrong clock, and then no
+    /// fault of the network reaches them.
+    pub(crate) loopback: bool,
     pub(crate) segment_mib: u64,
     pub(crate) capacity_mib: u64,
     /// Short, so that garbage collection runs during the faults.
@@ -45,6 +48,7 @@ impl Shape {
             gateways: 2,
             shards: 1,
             images: false,
+            loopback: false,
             segment_mib: 16,
             capacity_mib: 8192,
             retention_seconds: 10,
@@ -123,7 +127,7 @@ pub(super) fn found(folder: &Path, shape: &Shape) -> Result<(Cluster, Network, O
     for (name, role) in names {
         let row = each(&facts["nodes"]).find(|row| row["name"] == name.as_str());
         let row = row.ok_or_else(|| Error::Tool(format!("plinth init has made no node {name}")))?;
-        let address = network.address(&name)?;
+        let address = if shape.loopback { std::net::Ipv4Addr::LOCALHOST } else { network.address(&name)? };
         let [_, health, s3] = ["address", "health", "s3"].map(|field| {
             let port = row[field].as_str()?.rsplit_once(':')?.1;
             moves.push((format!("127.0.0.1:{port}\""), format!("{address}:{port}\"")));

@@ -24,6 +24,7 @@ const WAITING_MAX: usize = 16;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Order {
     Inject(Fault, Duration),
+    Hits(u64),
     Heal(u64),
     HealAll,
     Faults,
@@ -45,6 +46,7 @@ pub(super) fn socket_in(folder: &File) -> PathBuf {
 pub(crate) fn keep(folder: &Path, shape: Shape, stays: bool) -> Result<()> {
     let mut supervisor = Supervisor::found(folder, shape)?;
     let listener = UnixListener::bind(socket_in(&File::open(&supervisor.cluster.folder)?))?;
+    std::fs::write(supervisor.cluster.folder.join("keeper.pid"), format!("{}\n", std::process::id()))?;
     let (connections, waiting) = mpsc::sync_channel(WAITING_MAX);
     if !stays {
         let end = connections.clone();
@@ -91,6 +93,7 @@ fn obey(supervisor: &mut Supervisor, order: Order) -> Result<Value> {
     supervisor.tick()?;
     let answer = match order {
         Order::Inject(fault, lasts) => json!(supervisor.inject(fault, lasts)?),
+        Order::Hits(number) => json!(supervisor.hits_so_far(number)),
         Order::Heal(number) => json!(supervisor.heal(number)?),
         Order::HealAll => json!(supervisor.heal_all()?),
         Order::Faults => json!(supervisor.faults()),

@@ -50,6 +50,10 @@ impl Driver for Local {
         self.order(&Order::Inject(fault.clone(), lasts))
     }
 
+    fn hits(&self, number: u64) -> Option<u64> {
+        self.order(&Order::Hits(number)).ok()?
+    }
+
     fn heal(&mut self, number: u64) -> Result<Healed> {
         self.order(&Order::Heal(number))
     }

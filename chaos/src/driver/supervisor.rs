@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::disk::{Disks, Rule};
 use crate::error::{Doing, Error, Result};
 use crate::fault::{Fault, Healed};
-use crate::net::{Link, Network};
+use crate::net::{CLIENT, Link, Network};
 use crate::{footprint, kernel};
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -85,7 +85,9 @@ impl Supervisor {
     fn start(&mut self, node: String) -> Result<()> {
         let folder = self.cluster.node_folder(&node);
         let log = OpenOptions::new().create(true).append(true).open(self.cluster.log(&node))?;
-        let mut command = self.network.command(&node, folder.join("plinth"))?;
+        // The removal of the network does not kill what runs beside the clients.
+        let mut command = self.network.command(if self.shape.loopback { CLIENT } else { &node }, "setpriv")?;
+        command.args(["--pdeathsig", "KILL", "--"]).arg(folder.join("plinth"));
         command.args(["server", "--config"]).arg(folder.join("plinth.toml")).envs(self.shape.environment());
         for held in self.faults.values() {
             if let Fault::Clock(name, ms) = &held.fault
@@ -171,7 +173,7 @@ impl Supervisor {
 
     fn order(&self, words: &[&str]) -> Result<()> {
         let operator = crate::operator::Operator::of(&self.cluster);
-        self.network.within(crate::net::CLIENT, || Ok(operator.ask(words)))?.map(drop)
+        self.network.within(CLIENT, || Ok(operator.ask(words)))?.map(drop)
     }
 
     fn disturb(&self, fault: &Fault, lasts: Duration) -> std::io::Result<()> {
@@ -207,12 +209,14 @@ impl Supervisor {
         })
     }
 
+    pub(super) fn hits_so_far(&self, number: u64) -> Option<u64> {
+        let held = self.faults.get(&number)?;
+        Some(self.hits(&held.fault).ok()??.saturating_sub(held.hits_before?))
+    }
+
     pub(super) fn heal(&mut self, number: u64) -> Result<Healed> {
-        let Some(InForce { fault, hits_before, .. }) = self.faults.remove(&number) else {
-            return Ok(Healed::default());
-        };
-        let hits = self.hits(&fault).unwrap_or_default().zip(hits_before);
-        let mut healed = Healed { hits: hits.map(|(now, before)| now.saturating_sub(before)), proofs: Vec::new() };
+        let mut healed = Healed { hits: self.hits_so_far(number), proofs: Vec::new() };
+        let Some(InForce { fault, .. }) = self.faults.remove(&number) else { return Ok(healed) };
         match &fault {
             Fault::Kill(_) | Fault::Stop(_) => {}
             Fault::Pause(node) => self.pid(node).map_or(Ok(()), |pid| kernel::signal(pid, libc::SIGCONT))?,

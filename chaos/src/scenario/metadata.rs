@@ -60,7 +60,7 @@ pub(super) fn wipe(run: &mut Run) -> Result<()> {
 
 pub(super) fn majority_loss(run: &mut Run) -> Result<()> {
     // What only the lost voters knew is lost by design, so the one that is left must have everything.
-    run.clients = None;
+    run.pause_load();
     let survivor = run.leader()?.0;
     run.settle()?;
     run.promise("all voters have applied the same", |run| {

@@ -183,7 +183,7 @@ pub(super) fn lying_flush(run: &mut Run) -> Result<()> {
     run.heal(lying)?;
     run.heal(off)?;
     run.see("the cut has lost writes that the drive had called flushed", |run| {
-        run.proofs.iter().any(|proof| proof.writes_volatile > 0)
+        run.proofs.iter().any(|proof| proof.loss.dropped + proof.loss.torn > 1)
     })?;
     let (disk, machine) = (format!("{node}/d0"), run.cluster.node(&node)?.clone());
     let serves = run.promise("the disk serves, or the status says why not", |run| match machine.readiness()? {
@@ -194,6 +194,12 @@ pub(super) fn lying_flush(run: &mut Run) -> Result<()> {
     if !serves {
         replace_disk(run, &node)?;
     }
-    run.settle()?;
+    // A fragment whose head has survived looks whole until it is read.
+    let since = run.settle()?;
+    run.expect("the scrub has read everything again", |run| {
+        let oldest =
+            run.operator.status().ok().and_then(|status| status["scrub"]["oldest_unverified_seconds"].as_f64());
+        oldest.is_some_and(|oldest| oldest + 2.0 < run.now() - since)
+    })?;
     run.rebuild().map(drop)
 }

@@ -6,7 +6,7 @@ use crate::corrupt::{Part, corrupt};
 use crate::driver::founding::{Shape, copy_folder};
 use crate::error::{Error, Result};
 use crate::fault::Fault;
-use crate::operator::text;
+use crate::operator::{each, summary};
 use crate::run::Run;
 use crate::workload::Client;
 use std::fs;
@@ -68,7 +68,7 @@ pub(super) fn disk_replace(run: &mut Run) -> Result<()> {
     let healed = run.settle()? - ordered;
     run.measure_times("disk replaced, until nothing is owed", &[healed], Some(600.0));
     // Only a stripe that is whole bears two losses, and one that is being written may not be.
-    run.clients = None;
+    run.pause_load();
     run.settle()?;
     let mut others = run.cluster.of_role(Role::Storage);
     others.retain(|other| *other != node);
@@ -152,7 +152,10 @@ pub(super) fn disk_identity(run: &mut Run) -> Result<()> {
             .try_for_each(|(from, to)| Ok(fs::rename(from, to)?))
     };
     let serves_not = |run: &Run, node: &str| {
-        run.cluster.node(node).is_ok_and(|node| node.readiness() == Some(false)) && is_refused(run, node, "")
+        let said = run.operator.status().map(|status| summary(&status)).unwrap_or_default();
+        let is_told =
+            |reason: &str| reason.contains(&format!("{node} says")) && reason.contains("a disk of another node");
+        said.split(';').any(is_told) && run.state("disk", &format!("{node}/d0")).as_deref() == Some("DOWN")
     };
     run.while_stopped(&[&one, &other], swap)?;
     run.expect("both disks are refused", |run| serves_not(run, &one) && serves_not(run, &other))?;
@@ -228,10 +231,13 @@ pub(super) fn disk_full(run: &mut Run) -> Result<()> {
         run.reports("D204")
     })?;
     let disks = run.operator.ask(&["disk", "list"])?;
-    let fill = crate::operator::each(&disks["items"])
-        .filter_map(|disk| Some(100.0 * disk["used_bytes"].as_f64()? / disk["size_bytes"].as_f64()?))
-        .fold(0.0, f64::max);
-    run.measure("disks full, the fullest one", format!("{fill:.0} %"), "≤ 85 %", Some(fill <= 85.5));
+    let [used, stop] = ["used_bytes", "write_stop_bytes"].map(|field| {
+        let shares =
+            each(&disks["items"]).filter_map(|disk| Some(disk[field].as_f64()? / disk["size_bytes"].as_f64()?));
+        100.0 * shares.fold(0.0, f64::max)
+    });
+    // A disk of few segments stops before 85 %.
+    run.measure("writes stop, the fullest disk", format!("{used:.1} %"), &format!("≤ {stop:.1} %"), Some(used <= stop));
     run.promise("a full cluster reads", |_| client.get(&key(0)))?;
     (0..=fillers)
         .try_for_each(|index| run.promise("a full cluster deletes", |_| client.delete(&key(index)).map(drop)))?;
@@ -258,8 +264,7 @@ pub(super) fn rebalance_storm(run: &mut Run) -> Result<()> {
         run.join(Role::Storage)?;
     }
     run.settle()?;
-    let plan = run.order(&["layout", "plan", "--rebalance", "--apply"])?;
-    run.note(text(&plan["message"]));
+    run.order(&["layout", "plan", "--rebalance", "--apply"])?;
     change_marked(run, &mut client, "marked")?;
     run.suffer(Fault::Kill(old.split_off(old.len() - 1)), 3.0)?;
     job_is_done(run, "rebalance")?;
