@@ -192,6 +192,9 @@ fn perform(command: Command) -> Result<u8> {
         Command::Run { scenario, tag, options, output } => {
             let mut chosen = scenario.iter().map(|name| scenario::named(name)).collect::<Result<Vec<_>>>()?;
             chosen.extend(tag.into_iter().flat_map(scenario::tagged));
+            if chosen.is_empty() {
+                return Err(Error::Unproved("no scenario has this tag: see plinth-chaos list".into()));
+            }
             return run_all(&chosen, &options, &output);
         }
         Command::Replay { from, binary, output } => {

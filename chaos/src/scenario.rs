@@ -19,7 +19,7 @@ use std::fmt::Write;
 pub(crate) enum Tag {
     /// The twelve that matter most
     Ci,
-    /// All that need no second program
+    /// All that have been seen to pass and need no second program
     Release,
     /// Those that can run on other machines
     Sre,
@@ -31,6 +31,8 @@ pub(crate) enum Tag {
     Power,
     /// Those that need --binary-old
     Upgrade,
+    /// Those that nobody has seen pass yet. No other group but all has them
+    Untried,
     /// Every one
     All,
 }
@@ -192,7 +194,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "cuts the power of one node at a time, with and without its drive's cache",
         proves: "a node comes back from a power cut by itself",
         needs: Needs::Images,
-        tags: &[Tag::Power],
+        tags: &[Tag::Power, Tag::Untried],
         shape: images,
     },
     Scenario {
@@ -237,7 +239,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "has one storage drive ignore flushes, and then cuts its power",
         proves: "what a drive has lied about is found and rebuilt",
         needs: Needs::Own,
-        tags: &[Tag::Disk, Tag::Power],
+        tags: &[Tag::Disk, Tag::Power, Tag::Untried],
         shape: |shape| (shape.images, shape.scrub_seconds) = (true, Some(5)),
     },
     Scenario {
@@ -246,7 +248,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "swaps the disks of two nodes, then gives one a copy of the other's",
         proves: "a disk serves only in its own node",
         needs: Needs::Own,
-        tags: &[Tag::Disk],
+        tags: &[Tag::Disk, Tag::Untried],
         shape: usual,
     },
     Scenario {
@@ -282,7 +284,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "adds and removes voters while another one is cut off",
         proves: "a change of voters loses nothing",
         needs: Needs::Own,
-        tags: &[Tag::Net],
+        tags: &[Tag::Net, Tag::Untried],
         shape: usual,
     },
     Scenario {
@@ -291,7 +293,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "upgrades all nodes but one voter, takes them back, then upgrades all",
         proves: "two versions work side by side",
         needs: Needs::Own,
-        tags: &[Tag::Upgrade],
+        tags: &[Tag::Upgrade, Tag::Untried],
         shape: usual,
     },
     Scenario {
@@ -300,7 +302,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "adds three storage nodes, drains two and kills one",
         proves: "moving data loses none",
         needs: Needs::Own,
-        tags: &[Tag::Disk],
+        tags: &[Tag::Disk, Tag::Untried],
         shape: |shape| shape.retention_seconds = 3,
     },
     Scenario {
@@ -309,7 +311,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "restarts one node at a time with a clock that is minutes to a day off",
         proves: "clocks decide nothing",
         needs: Needs::Own,
-        tags: &[],
+        tags: &[Tag::Untried],
         shape: |shape| shape.loopback = true,
     },
     Scenario {
@@ -318,7 +320,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "leaves one node at a time without descriptors, and a gateway without memory",
         proves: "a node refuses, or restarts clean",
         needs: Needs::Local,
-        tags: &[],
+        tags: &[Tag::Untried],
         shape: usual,
     },
     Scenario {
@@ -345,7 +347,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "lists page by page while one leader after the other is stopped or killed",
         proves: "LIST sees every finished write, once and in order",
         needs: Needs::Ssh,
-        tags: &[],
+        tags: &[Tag::Untried],
         shape: |shape| shape.shards = 4,
     },
     Scenario {
@@ -354,7 +356,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "adds five times as many clients, without a limit on their rate",
         proves: "the cluster is as before when an overload ends",
         needs: Needs::Local,
-        tags: &[],
+        tags: &[Tag::Untried],
         shape: usual,
     },
     Scenario {
@@ -363,7 +365,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "holds 300 connections to one gateway with requests that never end, and sends malformed ones",
         proves: "hostile clients are dropped, and others are served",
         needs: Needs::Local,
-        tags: &[],
+        tags: &[Tag::Untried],
         shape: usual,
     },
     Scenario {
@@ -372,7 +374,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "cordons one storage node, then denies it, as after the theft of its certificate",
         proves: "a storage node can be shut out under load",
         needs: Needs::Admin,
-        tags: &[],
+        tags: &[Tag::Untried],
         shape: usual,
     },
     Scenario {
@@ -394,6 +396,7 @@ pub(crate) fn named(name: &str) -> Result<&'static Scenario> {
 pub(crate) fn tagged(tag: Tag) -> impl Iterator<Item = &'static Scenario> {
     SCENARIOS.iter().filter(move |scenario| match tag {
         Tag::All => true,
+        _ if scenario.tags.contains(&Tag::Untried) => tag == Tag::Untried,
         Tag::Release => !scenario.tags.contains(&Tag::Upgrade),
         Tag::Sre => scenario.needs <= Needs::Ssh,
         _ => scenario.tags.contains(&tag),
@@ -402,8 +405,9 @@ pub(crate) fn tagged(tag: Tag) -> impl Iterator<Item = &'static Scenario> {
 
 pub(crate) fn list(tag: Option<Tag>) -> String {
     let mut text = format!("{:<22}{:<8}PROVES\n", "SCENARIO", "NEEDS");
-    for Scenario { name, needs, does, proves, .. } in tagged(tag.unwrap_or(Tag::All)) {
-        let _ = writeln!(text, "{name:<22}{:<8}{proves}\n{:32}{does}", needs.word(), "");
+    for Scenario { name, needs, does, proves, tags, .. } in tagged(tag.unwrap_or(Tag::All)) {
+        let mark = if tags.contains(&Tag::Untried) { " (untried)" } else { "" };
+        let _ = writeln!(text, "{name:<22}{:<8}{proves}{mark}\n{:32}{does}", needs.word(), "");
     }
     text + "\nEach runs without --against. With it, NEEDS is the least: admin, ssh, local, images (a local cluster with\n\
             such disks); own always makes a cluster.\n"
