@@ -129,8 +129,7 @@ async fn database_that_found_no_space_is_opened_again_without_a_restart() {
         room_bytes_min: 0,
         log_segment_bytes: 1 << 20,
         log_segments_max: 200,
-        flush_bytes: 8 << 20,
-        flush_entries: 400,
+        flush_bytes: 64 << 20,
         log_keep_bytes: 4096,
         ..quick_limits()
     };
@@ -138,7 +137,7 @@ async fn database_that_found_no_space_is_opened_again_without_a_restart() {
     let Some(disks) = small_disks(&cluster, 1, 400) else { return };
     cluster.start(NodeId(1)).await.unwrap();
     cluster.open_bucket().await;
-    // Enough for many segments, so that the log has room on a file system without any.
+    // The log is not purged before 64 MiB. So it has segments for its reserve, and for more than a write buffer beside that.
     let fill = |name: &'static str, count: u64| {
         let cluster = cluster.clone();
         async move {
@@ -154,17 +153,10 @@ async fn database_that_found_no_space_is_opened_again_without_a_restart() {
             written
         }
     };
-    let mut kept = fill("before", 600).await;
+    let mut kept = fill("before", 1_200).await;
     cluster.await_purge(NodeId(1), 200).await;
     disks[0].fill(0);
     kept.extend(fill("after", 2_000).await);
-    // A log that was purged promptly has few segments, and has refused those. Deletes pass, and bring a flush about too.
-    for number in 0..400 {
-        let request = MetaRequest::Mutate(cluster.mutation(SHARD, delete(&format!("absent{number}"))));
-        if cluster.ask(NodeId(1), request, Duration::from_secs(2)).await.is_err() {
-            break;
-        }
-    }
     let found_none = until(|| async {
         let condition = cluster.status(NodeId(1), SHARD).await?.condition?;
         condition.contains("database found no space").then_some(())
