@@ -327,7 +327,6 @@ fn check_power_cuts(run: &mut Run) -> Result<()> {
     let survived = run.proofs.iter().filter(|proof| proof.flushed_survived).count();
     let vanished = run.proofs.iter().filter(|proof| proof.unflushed_vanished).count();
     let volatile: u64 = run.proofs.iter().map(|proof| proof.writes_volatile).sum();
-    let lost: u64 = run.proofs.iter().map(|proof| proof.loss.dropped + proof.loss.torn).sum();
     let line = format!(
         "{cuts} restarts of a disk: the flushed block survived {survived}, the unflushed one vanished in {vanished}; \
          {volatile} writes of the nodes were in the drives' caches"
@@ -335,9 +334,7 @@ fn check_power_cuts(run: &mut Run) -> Result<()> {
     run.report.checks.push(("power cuts".into(), line));
     match () {
         () if survived < cuts => Err(Error::Broken("a block that was flushed did not survive a power cut".into())),
-        () if vanished == 0 && lost == 0 => {
-            Err(Error::Unproved("no power cut has lost a block that was not flushed".into()))
-        }
+        () if vanished == 0 => Err(Error::Unproved("no power cut has lost a block that was not flushed".into())),
         () => Ok(()),
     }
 }
