@@ -4,7 +4,7 @@
 //! stores had. `plinth_tests::catches` runs a suite with it and requires that the suite fails.
 //!
 //! Only builds with debug assertions have the faults: what ships has none of this. A fault is switched on for one
-//! thread, so that tests beside it are not affected.
+//! thread, so that tests beside it are not affected, or for a whole node of a real cluster.
 
 macro_rules! faults {
     ($($(#[doc = $text:literal])+ $name:ident,)+) => {
@@ -103,10 +103,30 @@ faults! {
     LeakBytesInFlight,
 }
 
+impl std::str::FromStr for InjectedFault {
+    /// The list of all faults.
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        Self::ALL.iter().copied().find(|fault| format!("{fault:?}") == name).ok_or_else(|| {
+            let all: Vec<String> = Self::ALL.iter().map(|fault| format!("{fault:?}: {}", fault.sentence())).collect();
+            format!("the faults are\n{}", all.join("\n"))
+        })
+    }
+}
+
+impl InjectedFault {
+    /// Whether this build has the faults.
+    pub const ARE_BUILT: bool = cfg!(debug_assertions);
+}
+
 #[cfg(debug_assertions)]
 mod switch {
     use super::InjectedFault;
     use std::cell::Cell;
+    use std::sync::OnceLock;
+
+    static EVERYWHERE: OnceLock<InjectedFault> = OnceLock::new();
 
     thread_local! {
         static INJECTED: Cell<Option<InjectedFault>> = const { Cell::new(None) };
@@ -114,10 +134,15 @@ mod switch {
 
     /// Returns whether this fault is switched on.
     pub fn injected(fault: InjectedFault) -> bool {
-        INJECTED.get() == Some(fault)
+        INJECTED.get() == Some(fault) || EVERYWHERE.get() == Some(&fault)
     }
 
     impl InjectedFault {
+        /// Switches the fault on for all threads, until the process ends. Only the first call counts.
+        pub fn inject_everywhere(self) {
+            EVERYWHERE.get_or_init(|| self);
+        }
+
         /// Runs work on this thread with the fault switched on.
         pub fn inject<R>(self, work: impl FnOnce() -> R) -> R {
             struct Reset;
@@ -150,5 +175,10 @@ impl InjectedFault {
     /// Always.
     pub fn inject<R>(self, _: impl FnOnce() -> R) -> R {
         panic!("this build cannot inject {self:?}: it has no debug assertions")
+    }
+
+    /// Panics, as [`InjectedFault::inject`] does.
+    pub fn inject_everywhere(self) {
+        self.inject(|| ());
     }
 }

@@ -1,7 +1,11 @@
 //! The wall clock: the one place of the product that reads it.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
+
+/// How often `test.clock_file` is read.
+const FOLLOW_EVERY: Duration = Duration::from_millis(100);
 
 /// By how many milliseconds the wall clock is wrong on purpose; 0 outside tests (`config::TestSection`).
 static CLOCK_OFFSET_MS: AtomicI64 = AtomicI64::new(0);
@@ -26,6 +30,24 @@ pub fn shift_wall_clock(offset_ms: i64) {
             "test.clock_offset_ms is set: this node's wall clock is wrong on purpose"
         );
     }
+}
+
+/// Keeps the process's wall clock wrong by the milliseconds that a file holds, and says so. While the file holds no
+/// number, the last one stays.
+pub(crate) fn follow_offset(file: PathBuf) {
+    tracing::error!(event = "test_clock", "test.clock_file is set: this node's wall clock is wrong on purpose");
+    let read = move || {
+        if let Some(offset_ms) = crate::files::read_text(&file).ok().and_then(|text| text.trim().parse().ok()) {
+            CLOCK_OFFSET_MS.store(offset_ms, Ordering::Relaxed);
+        }
+    };
+    read();
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(FOLLOW_EVERY).await;
+            read();
+        }
+    });
 }
 
 /// Returns the wall clock in milliseconds since 1970.

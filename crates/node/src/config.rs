@@ -526,8 +526,8 @@ impl Config {
         let peers = self.cluster.meta.iter().filter_map(|peer| parse_meta_peer(peer)).map(|(_, address)| address);
         let own = sockets.iter().map(|(_, address)| address.to_string()).chain(self.transport.advertise.clone());
         let mut addresses = peers.chain(own);
-        if !self.test.is_default() && !addresses.all(|address| is_loopback(&address)) {
-            return fail("test.*: deliberate faults are for clusters on the loopback alone; remove the section");
+        if let Err(text) = self.test.check(addresses.all(|address| is_loopback(&address))) {
+            return fail(&text);
         }
         if let Err(text) = crate::logging::levels::check(&self.log.level) {
             return fail(&text);
@@ -729,7 +729,9 @@ pub fn default_text() -> String {
     let text = toml::to_string_pretty(&config).expect("the configuration's types all have a TOML form");
     // Left out of the files that `plinth init` writes.
     let s3 = toml::to_string_pretty(&config.s3).expect("the section has a TOML form");
-    format!("{text}\n[s3]\n{s3}\n[test]\nclock_offset_ms = 0\nlifecycle_day_seconds = 0\nkey_day_seconds = 0\n")
+    let test = "clock_offset_ms = 0\nclock_file = \"\"\nlifecycle_day_seconds = 0\nkey_day_seconds = 0\n\
+                garbage_day_seconds = 0\nshort_log = false\ninject = \"\"";
+    format!("{text}\n[s3]\n{s3}\n[test]\n{test}\n")
 }
 
 fn toml_files(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {

@@ -2,7 +2,7 @@
 
 use crate::admission::Admission;
 use crate::announce::Announcer;
-use crate::clock::{shift_wall_clock, wall_clock};
+use crate::clock::wall_clock;
 use crate::config::{Config, RoleName, parse_meta_peer};
 use crate::connect::{client_config, wire_link};
 use crate::disks::{self, Memory, OwnControl, ReportOrder, Reporter};
@@ -162,7 +162,7 @@ pub fn meta_config(config: &Config, identity: &Identity, voters: &Voters, env: E
         limits: MetaLimits {
             retention_ms: config.meta.retention_seconds.saturating_mul(1000),
             scrub_ms: config.scrub.every_seconds.saturating_mul(1000),
-            ..MetaLimits::default()
+            ..config.test.meta_limits()
         },
     })
 }
@@ -176,7 +176,7 @@ impl Node {
         env: Env,
     ) -> BoxFuture<'static, Result<Node, Error>> {
         Box::pin(async move {
-            shift_wall_clock(config.test.clock_offset_ms);
+            config.test.apply();
             let secrets = Secrets::load(&config).map_err(|error| Error::new(ErrorCode::Secrets, error.to_string()))?;
             let identity = secrets.identity.clone();
             crate::logging::names::learn_one(identity.node.0, &config.node.name);

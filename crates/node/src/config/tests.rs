@@ -131,3 +131,11 @@ fn later_files_win() {
     crate::files::write_public(&folder.path().join("conf.d/10.toml"), b"[log]\nlevel = \"debug\"\n").unwrap();
     assert_eq!(Config::load(&file, &[]).unwrap().log.level, "debug");
 }
+
+#[test]
+fn an_injected_fault_must_have_a_known_name() {
+    let (_folder, file) = write(&default_text().replacen("127.0.0.1:9002", "0.0.0.0:9002", 1));
+    let load = |name: &str| Config::load(&file, &[("PLINTH__TEST__INJECT".to_string(), name.to_string())]);
+    assert_eq!(load("SkipSync").unwrap().test.inject, "SkipSync");
+    assert!(load("SkipSink").unwrap_err().to_string().contains("SkipSync: "));
+}

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 use summary::{EXIT_NOT_PROVED, Summary, cpu_ms};
-use variant::{Variant, injected_fault};
+use variant::Variant;
 
 /// After how much processor time a run of a swarm counts as one that never ends: most take three seconds.
 const RUN_ENDS_WITHIN: Duration = Duration::from_secs(180);
@@ -38,7 +38,7 @@ enum Command {
         /// The seed of the failing plan.
         seed: u64,
         /// The bug of ours that makes it fail, if any.
-        #[arg(long, value_name = "FAULT", value_parser = injected_fault)]
+        #[arg(long, value_name = "FAULT")]
         inject: Option<InjectedFault>,
     },
     /// Injects bugs of ours, one after the other, and fails where no run notices.

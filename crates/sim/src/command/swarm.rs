@@ -55,7 +55,7 @@ pub(crate) struct SwarmArguments {
     #[arg(long)]
     twice: bool,
     /// Switches on a bug of ours in all runs; a wrong name lists them all.
-    #[arg(long, value_name = "FAULT", value_parser = super::variant::injected_fault)]
+    #[arg(long, value_name = "FAULT")]
     inject: Option<InjectedFault>,
     /// Adds the totals to this file, one line of JSON, and prints the sums of all its lines.
     #[arg(long)]

@@ -20,17 +20,8 @@ pub(crate) struct Variant {
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) keys: Option<u64>,
     /// Switches on a bug of ours, to see whether the invariants notice it; a wrong name lists them all.
-    #[arg(long, value_name = "FAULT", value_parser = injected_fault)]
+    #[arg(long, value_name = "FAULT")]
     pub(crate) inject: Option<InjectedFault>,
-}
-
-pub(super) fn injected_fault(name: &str) -> Result<InjectedFault, String> {
-    let known = InjectedFault::ALL.iter().find(|fault| format!("{fault:?}") == name);
-    known.copied().ok_or_else(|| {
-        let all: Vec<String> =
-            InjectedFault::ALL.iter().map(|fault| format!("{fault:?}: {}", fault.sentence())).collect();
-        format!("the faults are\n{}", all.join("\n"))
-    })
 }
 
 impl Variant {
