@@ -167,13 +167,12 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
         found.warn(code, text, next);
     }
     if (FEATURE_LEVEL_FIVE..FEATURE_LEVEL).contains(&collected.map.feature_level) {
-        let text =
-            "some nodes run an older version, or are down: buckets cannot be configured, and objects have no tags";
-        found.warn(
-            "M113",
-            text.into(),
-            "upgrade and start all nodes; one that is gone for good: plinth node remove".into(),
+        let level = collected.map.feature_level;
+        let text = format!(
+            "some nodes run an older version, or are down: the cluster stays at feature level {level}, without what \
+             level {FEATURE_LEVEL} adds"
         );
+        found.warn("M113", text, "upgrade and start all nodes; one that is gone for good: plinth node remove".into());
     } else if collected.map.feature_level < FEATURE_LEVEL {
         let text = "some metadata nodes run an older version: no bucket is created or deleted through upgraded gateways, \
                     no node joins, no certificate is renewed";

@@ -219,11 +219,12 @@ record! {
 /// | 5 | 0.1.0 of December 2026 (0425011) | the IAM directory, ACLs of objects, quotas |
 /// | 6 | 0.1.0 of December 2026 (cea1ced) | configurations of buckets, versions, object lock, tags, events, appends, transactions |
 /// | 7 | 0.1.0 of December 2026 (ccd0506) | envelopes, KEKs with their rotation and destruction, compression |
-/// | 8 | this version | the archive for backups, restored versions, replication |
+/// | 8 | 0.1.0 of December 2026 (824b60b) | the archive for backups, restored versions, replication |
+/// | 9 | this version | cordons and denials that end by themselves |
 ///
 /// A cluster is at the level that its map names. The leader of the system group raises it once every voter has told that
 /// it knows the next one; from level 6 on, every node. Until then nobody sends what an older voter could not read, or would apply otherwise.
-pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_EIGHT;
+pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_NINE;
 /// The second level.
 pub const FEATURE_LEVEL_TWO: u32 = 2;
 /// The third level.
@@ -238,6 +239,8 @@ pub const FEATURE_LEVEL_SIX: u32 = 6;
 pub const FEATURE_LEVEL_SEVEN: u32 = 7;
 /// The eighth level.
 pub const FEATURE_LEVEL_EIGHT: u32 = 8;
+/// The ninth level.
+pub const FEATURE_LEVEL_NINE: u32 = 9;
 
 record! {
     /// The first place that a shard owns.

@@ -245,6 +245,7 @@ async fn maintain(inner: &Arc<Inner>, leadership: &mut Leadership) {
         leadership.pinged = Some(Instant::now());
         if let Some(map) = ping_nodes(inner, &mut leadership.failure_detector).await {
             super::states::end_ejections(inner, &map).await;
+            super::states::end_restrictions(inner, &map).await;
             lost_disks::tend(inner, &map, &mut leadership.lost_disks).await;
             if let Err(failure) = super::rebalancing::tend(inner, &map).await {
                 tracing::debug!(%failure, "next round of the rebalance not begun yet; retrying");

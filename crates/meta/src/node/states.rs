@@ -1,4 +1,4 @@
-//! How the leader of the system group changes the states of disks and nodes, and ends the marks of slow disks.
+//! How the leader of the system group changes the states of disks and nodes, and ends what lasts only for a time.
 
 use super::voter::Inner;
 use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_FOUR, State};
@@ -43,6 +43,26 @@ pub(super) async fn end_ejections(inner: &Inner, map: &ClusterMap) {
             }
             Ok(_) => {}
             Err(failure) => return tracing::debug!(name = disk.name, %failure, "mark not ended yet; retrying"),
+        }
+    }
+}
+
+/// Proposes to end the cordons and denials that are due. Apply checks that again: an order may come in between.
+pub(super) async fn end_restrictions(inner: &Inner, map: &ClusterMap) {
+    let Ok(system) = inner.group(GROUP_SYSTEM) else { return };
+    for node in map.nodes.iter().map(|node| node.node) {
+        let Ok(Reply::State(note)) = system.raft.shard().reader().query(&Query::State(Member::Node(node))) else {
+            continue;
+        };
+        if ![note.cordon_ends, note.denial_ends].into_iter().flatten().any(|ends| ends <= system.proposer.now(None)) {
+            continue;
+        }
+        match inner.command(GROUP_SYSTEM, ClusterCommand::EndRestrictions(node).into(), CHANGE_TIME_MAX).await {
+            Ok(Outcome::Changed(1..)) => {
+                tracing::info!(event = "restriction_ended", %node, "the time of a cordon or a denial is over")
+            }
+            Ok(_) => {}
+            Err(failure) => return tracing::debug!(%node, %failure, "restriction not ended yet; retrying"),
         }
     }
 }

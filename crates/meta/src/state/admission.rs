@@ -15,7 +15,7 @@ use plinth_protocol::meta::{
     CompleteUpload, Condemn, CopyStep, CreateBucket, FINISHED_DELETES_MAX, FilledIn, Founding, IMPORTS_MAX, IamCommand,
     ImportCommand, ImportedVersion, JOB_CURSOR_BYTES_MAX, JobCommand, KeyCommand, LEAVING_DISKS_MAX, MOVED_GROUPS_MAX,
     Mutation, OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand, REASON_BYTES_MAX, RESTORE_TEXT_BYTES_MAX,
-    RegisterNode, RenameStep, STEPS_MAX, SetDiskState, Step,
+    RESTRICTION_MS_MAX, RegisterNode, RenameStep, STEPS_MAX, SetDiskState, Step,
 };
 use plinth_protocol::object::{
     ACL_BYTES_MAX, ACL_GRANTS_MAX, Body, Compression, INITIATOR_BYTES_MAX, OBJECT_TAGS_MAX, PART_NUMBER_MAX, PartRow,
@@ -159,6 +159,11 @@ fn check_command(command: &Command) -> Checked {
         }
         Command::Cluster(ClusterCommand::DecideState(set)) => check_reason(&set.reason),
         Command::Cluster(ClusterCommand::Cordon(order)) => order.reason.as_deref().map_or(Ok(()), check_reason),
+        Command::Cluster(ClusterCommand::Restrict(order)) => {
+            check_that((1..=RESTRICTION_MS_MAX).contains(&order.lasts_ms), "lasts_ms")?;
+            order.cordon.as_deref().map_or(Ok(()), check_reason)
+        }
+        Command::Cluster(ClusterCommand::EndRestrictions(_)) => Ok(()),
         Command::Cluster(ClusterCommand::HintDisk(_) | ClusterCommand::EndEjection(_)) => Ok(()),
         Command::Cluster(ClusterCommand::RegisterDisk(disk)) => check_disk(disk),
         Command::Cluster(ClusterCommand::SetDiskState(set)) => check_report(set),

@@ -99,6 +99,7 @@ impl<V: View> Apply<'_, V> {
                 return Ok(refuse(RefusalKind::Invalid, text));
             }
         }
+        self.forget_end_of_denial(deny.node)?;
         if header.record.denied.len() != was {
             self.bump_epoch(header);
         }

@@ -139,6 +139,8 @@ commands! { apply, request:
         HintDisk(hint) => System, GATEWAYS, 4, apply.hint_disk(hint);
         EndEjection(disk) => System, NOBODY, 4, apply.end_ejection(*disk);
         Cordon(order) => System, OPERATORS, 4, apply.cordon(order);
+        Restrict(order) => System, OPERATORS, 9, apply.restrict(order);
+        EndRestrictions(node) => System, NOBODY, 9, apply.end_restrictions(*node);
         SetVoters(set) => System, NOBODY, 1, apply.set_voters(set);
         CreatePlan(plan) => System, NOBODY, 4, apply.create_plan(plan);
         CommitPlan(commit) => System, NOBODY, 4, apply.commit_plan(commit);

@@ -78,6 +78,7 @@ impl<V: View> Apply<'_, V> {
     fn give_voter_up(&mut self, map: &mut MapHeader, node: NodeId) -> Result<(), StateError> {
         let never = VoterRecord { node, log: LOST_LOG, boot: u64::MAX, floor: u64::MAX };
         self.put(Family::Registry, keys::voter(node), &never);
+        self.forget_end_of_denial(node)?;
         let key = keys::node(node);
         match self.read_kept::<NodeRow>(Family::Registry, &key)? {
             Some(mut row) if row.record.node.roles == [Role::Meta] => {

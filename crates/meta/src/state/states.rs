@@ -9,7 +9,8 @@ use super::store::{Family, View};
 use super::{StateError, keys};
 use plinth_protocol::map::{DiskMark, DiskRecord, FEATURE_LEVEL_FOUR, NodeRecord, State};
 use plinth_protocol::meta::{
-    Cause, Cordon, DecideState, DiskHint, Ejection, Member, Outcome, RefusalKind, SetDiskState, SetNodeState, StateNote,
+    Cause, Cordon, DecideState, DenyNode, DiskHint, Ejection, Member, Outcome, RefusalKind, Restrict, SetDiskState,
+    SetNodeState, StateNote,
 };
 use plinth_protocol::{DiskId, NodeId};
 
@@ -156,6 +157,9 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::NoSuchNode, format!("{} is not registered", order.node)));
         }
         let mut note = self.state_note(Member::Node(order.node))?;
+        if note.record.cordon_ends.take().is_some() {
+            self.rewrite(keys::state_note(Member::Node(order.node)), &note);
+        }
         if note.record.cordon.is_some() == order.reason.is_some() {
             return Ok(Outcome::Changed(0));
         }
@@ -171,5 +175,55 @@ impl<V: View> Apply<'_, V> {
         }
         self.bump_epoch(header);
         Ok(Outcome::Changed(1))
+    }
+
+    /// Has a denial last until another order, or says that there is none.
+    pub(super) fn forget_end_of_denial(&mut self, node: NodeId) -> Result<(), StateError> {
+        let mut note = self.state_note(Member::Node(node))?;
+        if note.record.denial_ends.take().is_some() {
+            self.rewrite(keys::state_note(Member::Node(node)), &note);
+        }
+        Ok(())
+    }
+
+    /// Cordons or denies a node for a time. An order that is in force is never cut short: its node may be stolen.
+    pub(super) fn restrict(&mut self, order: &Restrict) -> Result<Outcome, StateError> {
+        let (header, node) = (decided!(self.header()), order.node);
+        let before = self.state_note(Member::Node(node))?.record;
+        let (is_in_force, ends, undo) = match order.cordon {
+            Some(_) => (before.cordon.is_some(), before.cordon_ends, "uncordon"),
+            None => (header.record.denied.contains(&node), before.denial_ends, "undeny"),
+        };
+        if is_in_force && ends.is_none() {
+            return Ok(refuse(
+                RefusalKind::Invalid,
+                format!("such an order without an end is in force: {undo} it first"),
+            ));
+        }
+        let outcome = match &order.cordon {
+            Some(reason) => self.cordon(&Cordon { node, reason: Some(reason.clone()) })?,
+            None => self.deny_node(&DenyNode { node, denied: true })?,
+        };
+        if matches!(outcome, Outcome::Refused(_)) {
+            return Ok(outcome);
+        }
+        let mut note = self.state_note(Member::Node(node))?;
+        let end = if order.cordon.is_some() { &mut note.record.cordon_ends } else { &mut note.record.denial_ends };
+        *end = ends.max(Some(self.now.after(order.lasts_ms)));
+        self.rewrite(keys::state_note(Member::Node(node)), &note);
+        Ok(Outcome::Done)
+    }
+
+    /// Ends the cordon and the denial of a node whose time is over. Answers how many have ended.
+    pub(super) fn end_restrictions(&mut self, node: NodeId) -> Result<Outcome, StateError> {
+        let note = self.state_note(Member::Node(node))?.record;
+        let [cordon, denial] = [note.cordon_ends, note.denial_ends].map(|ends| ends.is_some_and(|at| at <= self.now));
+        if cordon {
+            self.cordon(&Cordon { node, reason: None })?;
+        }
+        if denial {
+            self.deny_node(&DenyNode { node, denied: false })?;
+        }
+        Ok(Outcome::Changed(u64::from(cordon) + u64::from(denial)))
     }
 }

@@ -149,16 +149,26 @@ async fn revoke(operator: &Operator, serial: &str) -> Result<Report, Error> {
 }
 
 /// Puts a node on the deny list or takes it off.
-pub(crate) async fn node_deny(operator: &Operator, name: &str, denied: bool) -> Result<Report, Error> {
+pub(crate) async fn node_deny(
+    operator: &Operator,
+    name: &str,
+    denied: bool,
+    lasts: Option<std::time::Duration>,
+) -> Result<Report, Error> {
     let map = operator.map().await?;
     let node = find_node(&map, name)?;
     if operator.demo {
         return Err(Error::new(ErrorCode::FixedInDemo, "a demo's nodes reach each other without certificates"));
     }
-    operator.change(Change::Cluster(ClusterChange::DenyNode(DenyNode { node: node.node, denied }))).await?;
+    let order = match lasts {
+        Some(lasts) => super::nodes::restriction(&map, node.node, None, lasts)?,
+        None => ClusterChange::DenyNode(DenyNode { node: node.node, denied }),
+    };
+    operator.change(Change::Cluster(order)).await?;
+    let time = lasts.map(|lasts| format!(" for {} s", lasts.as_secs())).unwrap_or_default();
     let text = match denied {
         true => format!(
-            "{name} is denied: the others refuse it and close its connections within seconds\n  next: plinth node undeny {name}, once it is to be trusted again"
+            "{name} is denied{time}: the others refuse it and close its connections within seconds\n  next: plinth node undeny {name}, once it is to be trusted again"
         ),
         false => format!("{name} may connect again"),
     };

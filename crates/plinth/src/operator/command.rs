@@ -204,6 +204,9 @@ pub enum NodeCommand {
         /// Why; `node show` tells it.
         #[arg(long, default_value = "")]
         reason: String,
+        /// The cluster ends the cordon by itself after this time, such as 90s or 2h; at most 30d.
+        #[arg(long = "for", value_name = "TIME", value_parser = restriction_time)]
+        lasts: Option<Duration>,
     },
     /// Has a cordoned node take new stripes again.
     Uncordon {
@@ -241,6 +244,9 @@ pub enum NodeCommand {
     Deny {
         /// The node's name.
         name: String,
+        /// The cluster admits the node again by itself after this time, such as 90s or 2h: for drills.
+        #[arg(long = "for", value_name = "TIME", value_parser = restriction_time)]
+        lasts: Option<Duration>,
     },
     /// Admits a denied node again.
     Undeny {
@@ -380,6 +386,11 @@ pub enum DiskCommand {
         /// The disk's name, as `disk list` shows it.
         name: String,
     },
+}
+
+fn restriction_time(text: &str) -> Result<Duration, &'static str> {
+    let allowed = Duration::from_secs(1)..=Duration::from_millis(plinth_protocol::meta::RESTRICTION_MS_MAX);
+    Some(time_span(text)?).filter(|time| allowed.contains(time)).ok_or("wanted a time from 1s to 30d")
 }
 
 fn scrub_part(text: &str) -> Result<ScrubPart, &'static str> {

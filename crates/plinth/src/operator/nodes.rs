@@ -7,10 +7,11 @@ use crate::operator::report::Report;
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::view;
 use plinth_node::wording::{state_text, time_text};
-use plinth_protocol::map::{ClusterMap, DiskMark, FEATURE_LEVEL_FOUR};
-use plinth_protocol::meta::{Cause, ClusterCommand, Cordon, Member, Query, Reply, StateNote};
-use plinth_protocol::{DiskId, GROUP_SYSTEM, Role};
+use plinth_protocol::map::{ClusterMap, DiskMark, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_NINE};
+use plinth_protocol::meta::{Cause, ClusterCommand, Cordon, Member, Query, Reply, Restrict, StateNote};
+use plinth_protocol::{DiskId, GROUP_SYSTEM, NodeId, Role};
 use serde_json::json;
+use std::time::Duration;
 
 /// Returns what the system group knows of a state; nothing if it can't be asked.
 pub(crate) async fn note(operator: &Operator, look: &Look, member: Member) -> StateNote {
@@ -55,19 +56,43 @@ pub(crate) async fn show(operator: &Operator, name: &str) -> Result<Report, Erro
         ("STATE", format!("{} {}", listed.state, changed.as_ref().map(since).unwrap_or_default())),
         ("MAY STOP", format!("{}{}", if listed.safe_to_stop { "" } else { "no: " }, listed.reason)),
     ];
-    lines.extend(note.cordon.as_ref().map(|cordon| ("CORDONED", since(cordon))));
+    let [cordon_ends, denial_ends] = [note.cordon_ends, note.denial_ends].map(|at| Some(time_text(at?.millis())));
+    let until = cordon_ends.as_ref().map(|at| format!("until {at}, ")).unwrap_or_default();
+    lines.extend(note.cordon.as_ref().map(|cordon| ("CORDONED", until + &since(cordon))));
+    lines.extend(denial_ends.iter().map(|at| ("DENIED", format!("until {at}"))));
     lines.extend(disks.iter().map(|disk| ("DISK", format!("{} {}", disk.name, disk.state))));
     lines.extend(problems.iter().map(|problem| ("PROBLEM", problem.clone())));
     let text = lines.iter().map(|(subject, text)| format!("{subject:<10} {}\n", text.trim_end())).collect();
     let cause = |cause: Cause| json!({"at": time_text(cause.at.millis()), "reason": cause.reason});
     let value = json!({"node": listed, "changed": changed.map(cause), "cordon": note.cordon.map(cause), "disks": disks,
-        "problems": problems});
+        "problems": problems, "cordon_ends": cordon_ends, "denial_ends": denial_ends});
     let (value, text) = mark(&look, value, text);
     Ok(Report::done("Node", value, text))
 }
 
+/// Returns the order to cordon a node for a time; without a reason, to deny it.
+pub(crate) fn restriction(
+    map: &ClusterMap,
+    node: NodeId,
+    cordon: Option<String>,
+    lasts: Duration,
+) -> Result<ClusterCommand, Error> {
+    if map.feature_level < FEATURE_LEVEL_NINE {
+        return Err(Error::new(
+            ErrorCode::Conflict,
+            "some nodes run an older version, which lacks --for: upgrade them first",
+        ));
+    }
+    Ok(ClusterCommand::Restrict(Restrict { node, cordon, lasts_ms: lasts.as_millis() as u64 }))
+}
+
 /// Cordons a node for a reason; without one, ends its cordon.
-pub(crate) async fn cordon(operator: &Operator, name: &str, why: Option<&str>) -> Result<Report, Error> {
+pub(crate) async fn cordon(
+    operator: &Operator,
+    name: &str,
+    why: Option<&str>,
+    lasts: Option<Duration>,
+) -> Result<Report, Error> {
     let map = operator.map().await?;
     require_upgraded(&map)?;
     let node = find_node(&map, name)?;
@@ -83,9 +108,16 @@ pub(crate) async fn cordon(operator: &Operator, name: &str, why: Option<&str>) -
     }
     let by = who(operator).await?;
     let reason = why.map(|why| if why.is_empty() { format!("by {by}") } else { format!("by {by}: {why}") });
-    operator.change(ClusterCommand::Cordon(Cordon { node: node.node, reason }).into()).await?;
+    let order = match lasts {
+        Some(lasts) => restriction(&map, node.node, reason, lasts)?,
+        None => ClusterCommand::Cordon(Cordon { node: node.node, reason }),
+    };
+    operator.change(order.into()).await?;
+    let time = lasts.map(|lasts| format!(" for {} s", lasts.as_secs())).unwrap_or_default();
     let text = match why {
-        Some(_) => format!("{name} is cordoned: new stripes avoid its disks. To end that: plinth node uncordon {name}"),
+        Some(_) => {
+            format!("{name} is cordoned{time}: new stripes avoid its disks. To end that: plinth node uncordon {name}")
+        }
         None => format!("{name} takes new stripes"),
     };
     Ok(Report::done("NodeChange", json!({"node": name, "cordoned": why.is_some(), "message": text}), text))

@@ -33,12 +33,14 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
         Command::Node(NodeCommand::List) => node_list(operator).await,
         Command::Node(NodeCommand::Stop { name }) => demo_node(operator, AdminRequest::StopNode(name.clone())).await,
         Command::Node(NodeCommand::Start { name }) => demo_node(operator, AdminRequest::StartNode(name.clone())).await,
-        Command::Node(NodeCommand::Deny { name }) => certificates::node_deny(operator, name, true).await,
-        Command::Node(NodeCommand::Undeny { name }) => certificates::node_deny(operator, name, false).await,
+        Command::Node(NodeCommand::Deny { name, lasts }) => certificates::node_deny(operator, name, true, *lasts).await,
+        Command::Node(NodeCommand::Undeny { name }) => certificates::node_deny(operator, name, false, None).await,
         Command::Node(NodeCommand::StopCheck { names }) => stripes::stop_check(operator, names).await,
         Command::Node(NodeCommand::Show { name }) => nodes::show(operator, name).await,
-        Command::Node(NodeCommand::Cordon { name, reason }) => nodes::cordon(operator, name, Some(reason)).await,
-        Command::Node(NodeCommand::Uncordon { name }) => nodes::cordon(operator, name, None).await,
+        Command::Node(NodeCommand::Cordon { name, reason, lasts }) => {
+            nodes::cordon(operator, name, Some(reason), *lasts).await
+        }
+        Command::Node(NodeCommand::Uncordon { name }) => nodes::cordon(operator, name, None, None).await,
         Command::Repair(RepairCommand::Queue { below, limit }) => stripes::queue(operator, *below, *limit).await,
         Command::Node(NodeCommand::Drain(args)) => disks::drain(operator, args).await,
         Command::Node(NodeCommand::Remove { name }) => disks::node_remove(operator, name).await,

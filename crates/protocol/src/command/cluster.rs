@@ -2,7 +2,7 @@
 
 use super::iam::AccessKeyRow;
 use super::layout::{LayoutPlan, PlanApproval, check_that};
-use super::state::{Cordon, DecideState, DiskHint};
+use super::state::{Cordon, DecideState, DiskHint, Restrict};
 use crate::admission::{AdmitNode, CertificateRow, ConsumeJoinToken, DenyNode, JoinTokenRow, RegisterNode};
 use crate::ids::{DiskId, Epoch, HybridTime, Incarnation, NodeId, PgId, WriterId};
 use crate::job::JOB_TEXT_BYTES_MAX;
@@ -79,6 +79,10 @@ choice! {
         /// Ends such a mark if its time is over.
         172 => EndEjection(DiskId),
         173 => Cordon(Cordon),
+        /// Cordons or denies a node for a time, or for longer than before. Refused where that would end an order which has no end.
+        174 => Restrict(Restrict),
+        /// Ends a node's cordon and denial if their time is over.
+        175 => EndRestrictions(NodeId),
     }
 }
 

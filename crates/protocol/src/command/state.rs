@@ -45,6 +45,20 @@ record! {
     }
 }
 
+/// The longest time of a [`Restrict`]: 30 days.
+pub const RESTRICTION_MS_MAX: u64 = 30 * 24 * 3_600_000;
+
+record! {
+    /// An operator's order to cordon or deny a node for a time. A [`Cordon`] or a `DenyNode` takes its place.
+    pub struct Restrict {
+        1 => node: NodeId,
+        /// Who orders a cordon and why; absent for a denial.
+        2 => cordon: Option<String>,
+        /// From 1 to [`RESTRICTION_MS_MAX`].
+        3 => lasts_ms: u64,
+    }
+}
+
 record! {
     /// When something happened, in the time of the system group, and why.
     pub struct Cause {
@@ -74,6 +88,10 @@ record! {
         2 -> cordon: Option<Cause>,
         /// Of a disk; kept after the mark has ended.
         3 -> ejection: Option<Ejection>,
+        /// When the node's cordon ends by itself.
+        4 -> cordon_ends: Option<HybridTime>,
+        /// When the node's denial ends by itself.
+        5 -> denial_ends: Option<HybridTime>,
     }
 }
 

@@ -15,8 +15,9 @@ pub fn samples(samples: &mut Samples) {
     let cordon = Cordon { node, reason: Some("mai: new fans".into()) };
     let cause = Cause { at: TIME, reason: "by order".into() };
     let ejection = Ejection { mark: DiskMark::Slow, hold_ms: 30_000, until: TIME };
-    let note =
-        StateNote { changed: Some(cause.clone()), cordon: Some(cause.clone()), ejection: Some(ejection.clone()) };
+    let (changed, cordoned) = (Some(cause.clone()), Some(cause.clone()));
+    let note = StateNote { changed, cordon: cordoned, ejection: Some(ejection.clone()), ..StateNote::default() };
+    let restrict = Restrict { node, cordon: Some("mai: new fans".into()), lasts_ms: 120_000 };
     let retire = RetireOrder { disk, dry_run: true };
     let [mount_point, device, model, serial] = ["/disks/0", "/dev/sdb1", "ST16", "ZR5"].map(|text| Some(text.into()));
     let place = DiskPlace { path: "/disks/0/plinth".into(), mount_point, device, model, serial };
@@ -27,7 +28,8 @@ pub fn samples(samples: &mut Samples) {
     samples.record([cordon.clone()]);
     samples.record([cause]);
     samples.record([ejection]);
-    samples.record([note.clone()]);
+    samples.record([note.clone(), StateNote { cordon_ends: Some(TIME), denial_ends: Some(TIME), ..note.clone() }]);
+    samples.record([restrict.clone()]);
     samples.record([retire.clone()]);
     samples.record([place.clone()]);
     samples.record([PACE]);
@@ -36,6 +38,8 @@ pub fn samples(samples: &mut Samples) {
         ClusterCommand::HintDisk(hint),
         ClusterCommand::EndEjection(disk),
         ClusterCommand::Cordon(cordon),
+        ClusterCommand::Restrict(restrict),
+        ClusterCommand::EndRestrictions(node),
     ];
     samples.families(commands.map(Command::Cluster));
     samples.choice([Query::State(Member::Node(node))]);

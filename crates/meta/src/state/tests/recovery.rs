@@ -99,3 +99,14 @@ fn after_a_recovery_nothing_is_destroyed_until_it_is_confirmed() {
     assert_eq!(shard.run(Command::Cluster(ClusterCommand::ConfirmTime)), Outcome::Done);
     assert_eq!((shard.due_rows().len(), shard.stat().recovered), (2, None));
 }
+
+#[test]
+fn a_lost_voter_stays_denied_when_the_time_of_an_earlier_denial_is_over() {
+    let (mut system, node) = (system_of_three(), NodeId(3));
+    let restrict = Restrict { node, cordon: None, lasts_ms: 1_000 };
+    assert_eq!(system.run(ClusterCommand::Restrict(restrict).into()), Outcome::Done);
+    assert_eq!(system.run(recover()), Outcome::Done);
+    system.now_ms += 2_000;
+    system.run(ClusterCommand::EndRestrictions(node).into());
+    assert_eq!(map(&system).denied_nodes, [node]);
+}

@@ -86,6 +86,45 @@ fn a_cordon_covers_new_disks_and_no_node_changes_marks() {
     assert_eq!(marks_after(&mut system, 0), [DiskMark::Slow]);
 }
 
+fn restrict(cordon: Option<&str>, lasts_ms: u64) -> Command {
+    ClusterCommand::Restrict(Restrict { node: NodeId(2), cordon: cordon.map(Into::into), lasts_ms }).into()
+}
+
+/// Returns whether node 2 is cordoned, and whether it is denied.
+fn restrictions_after(system: &mut Replica<MemoryStore>, seconds: u64) -> (bool, bool) {
+    system.now_ms += seconds * 1000;
+    system.run(ClusterCommand::EndRestrictions(NodeId(2)).into());
+    let Reply::State(note) = system.query(Query::State(Member::Node(NodeId(2)))) else { panic!("no note") };
+    (note.cordon.is_some(), map(system).denied_nodes.contains(&NodeId(2)))
+}
+
+#[test]
+fn a_cordon_and_a_denial_each_end_at_their_own_time() {
+    let mut system = system(9, 6);
+    assert_refused(system.run(restrict(None, 0)), RefusalKind::Invalid);
+    assert_eq!(system.run(restrict(Some("fans"), 10_000)), Outcome::Done);
+    assert_eq!(system.run(restrict(None, 20_000)), Outcome::Done);
+    assert_eq!(system.run(restrict(None, 1_000)), Outcome::Done, "it shortens nothing");
+    assert_eq!(restrictions_after(&mut system, 9), (true, true));
+    assert_eq!(restrictions_after(&mut system, 2), (false, true));
+    assert_eq!(restrictions_after(&mut system, 10), (false, false));
+}
+
+#[test]
+fn an_order_without_an_end_replaces_one_for_a_time_and_is_not_cut_short() {
+    let (mut system, node) = (system(9, 6), NodeId(2));
+    let for_ever = [
+        (Some("fans"), ClusterCommand::Cordon(Cordon { node, reason: Some("fans".into()) })),
+        (None, ClusterCommand::DenyNode(DenyNode { node, denied: true })),
+    ];
+    for (cordon, order) in for_ever {
+        assert_eq!(system.run(restrict(cordon, 10_000)), Outcome::Done);
+        system.run(order.into());
+        assert_refused(system.run(restrict(cordon, 10_000)), RefusalKind::Invalid);
+    }
+    assert_eq!(restrictions_after(&mut system, 60), (true, true));
+}
+
 #[test]
 fn states_keep_their_first_reason_and_retired_is_final() {
     for member in [Member::Disk(DISK), Member::Node(NodeId(1))] {
