@@ -15,6 +15,10 @@ use tokio::signal::unix::{SignalKind, signal};
 
 const WATCH_EVERY: Duration = Duration::from_secs(3);
 
+/// How long one look at the status may take, and how many in a row may fail.
+const STATUS_SECONDS_MAX: u32 = 10;
+const BLIND_LOOKS_MAX: u32 = 5;
+
 static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn is_interrupted() -> bool {
@@ -53,10 +57,16 @@ impl Watch {
         let (reason, (ends, ended)) = (Arc::new(OnceLock::new()), mpsc::channel());
         let (found, errors_max, spare_min) = (reason.clone(), options.abort_errors, options.abort_spare);
         std::thread::Builder::new().name("watch".into()).spawn(move || {
+            let mut blind = 0;
             while ended.recv_timeout(WATCH_EVERY) == Err(RecvTimeoutError::Timeout) {
                 let requests = Requests(lock(&recorder.samples).clone());
                 let errors = too_many_errors(&requests, recorder.clock.seconds(), errors_max);
-                if let Some(reason) = errors.or_else(|| below_floor(&operator.status().ok()?, spare_min)) {
+                let status = operator.ask_within(&["status"], STATUS_SECONDS_MAX).ok();
+                let status = status.filter(|status| status["stripes"].is_object());
+                blind = if status.is_some() { 0 } else { blind + 1 };
+                let unknown =
+                    (blind >= BLIND_LOOKS_MAX).then(|| "the cluster does not tell its redundancy".to_string());
+                if let Some(reason) = errors.or(unknown).or_else(|| below_floor(&status?, spare_min)) {
                     let _ = found.set(reason);
                 }
             }

@@ -54,13 +54,18 @@ pub(crate) fn online(operator: &Operator) -> Result<Count> {
 }
 
 /// Stops a local cluster, has `plinth fsck` read every byte of it, and compares the disks with the metadata. The nodes
-/// stay stopped until the driver heals.
-pub(crate) fn offline(cluster: &Cluster, driver: &mut dyn Driver) -> Result<Count> {
+/// stay stopped until the driver heals. On the disks `with_gaps`, a gap in the journal counts only if a fragment is missing.
+pub(crate) fn offline(cluster: &Cluster, driver: &mut dyn Driver, with_gaps: &[PathBuf]) -> Result<Count> {
     let operator = Operator::of(cluster);
     let meta = cluster.of_role(Role::Meta);
     let stores: Vec<PathBuf> = meta.iter().map(|node| cluster.store(node)).collect::<Result<_>>()?;
     let mut disks = Vec::new();
-    for disk in each(&operator.ask(&["disk", "list"])?["items"]).filter(|disk| disk["state"] == "UP") {
+    // A disk that was given up is not counted. One that is down for a moment must be.
+    let is = |disk: &Value, states: &[&str]| states.iter().any(|state| disk["state"] == *state);
+    let list = || operator.insist(&["disk", "list"]);
+    let all_there = || list().ok().filter(|all| !each(&all["items"]).any(|disk| is(disk, &["DOWN", "NODE DOWN"])));
+    let listed = poll(ANSWER_WITHIN, all_there).map_or_else(list, Ok)?;
+    for disk in each(&listed["items"]).filter(|disk| !is(disk, &["DOWN", "NODE DOWN", "FAILED", "RETIRED"])) {
         // Only its node knows the path.
         let name = text(&disk["name"]);
         let path =
@@ -79,7 +84,9 @@ pub(crate) fn offline(cluster: &Cluster, driver: &mut dyn Driver) -> Result<Coun
         let checked = operator.ask(&["fsck", &path, option, &list])?;
         // The comparison judges fragments: one that no object owns is never repaired, and need not be.
         damaged += checked["damaged_fragments"].as_u64().unwrap_or(0);
-        let others = each(&checked["problems"]).filter(|problem| problem["part"] != "fragment");
+        let has_gaps = with_gaps.contains(&PathBuf::from(&path));
+        let is_judged = |problem: &Value| problem["part"] == "fragment" || has_gaps && problem["part"] == "journal";
+        let others = each(&checked["problems"]).filter(|problem| !is_judged(problem));
         problems.extend(others.map(|problem| format!("fsck {path}: {problem}")));
         match option {
             "--fragments" => lists.push(list),
@@ -93,7 +100,7 @@ pub(crate) fn offline(cluster: &Cluster, driver: &mut dyn Driver) -> Result<Coun
     let mut words = vec!["census", "compare", "--stripes", &newest.1];
     words.extend(lists.iter().map(String::as_str));
     let count = Count::of(&operator.ask(&words)?)?;
-    Ok(Count { text: format!("fsck finds {damaged} damaged fragments, and no other damage; {}", count.text), ..count })
+    Ok(Count { text: format!("fsck finds {damaged} damaged fragments; {}", count.text), ..count })
 }
 
 #[cfg(test)]

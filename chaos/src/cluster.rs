@@ -4,6 +4,7 @@ use crate::error::{Doing, Error, Result};
 use crate::http;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ pub(crate) struct Cluster {
     /// The program and options by which `ssh` logs in.
     pub(crate) ssh: Option<Vec<String>>,
     /// Whether the disks are images that can be given faults.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) images: bool,
     #[serde(rename = "node")]
     pub(crate) nodes: Vec<Node>,
@@ -63,11 +64,22 @@ pub(crate) struct Node {
     pub(crate) login: Option<String>,
     /// Its unit of systemd.
     pub(crate) unit: Option<String>,
+    /// Where a disk of it is mounted that may be made read-only.
+    pub(crate) mount: Option<PathBuf>,
     /// Of a local node: the folder with its disk `d0` and its data folder `data`.
     pub(crate) data: Option<PathBuf>,
 }
 
 impl Node {
+    /// Takes a node's `plinth.toml`.
+    fn configured(config: &toml::Value) -> Option<Node> {
+        let text = |section: &str, key: &str| Some(config.get(section)?.get(key)?.as_str()?.to_string());
+        let roles: Vec<Role> = config.get("node")?.get("roles")?.clone().try_into().ok()?;
+        let (name, health) = (text("node", "name")?, text("observability", "listen")?);
+        let s3 = text("gateway", "listen").filter(|_| roles.contains(&Role::Gateway));
+        Some(Node { name, roles, health, s3, address: None, login: None, unit: None, mount: None, data: None })
+    }
+
     /// Whether the node says that it is ready; `None` if it does not answer.
     pub(crate) fn readiness(&self) -> Option<bool> {
         http::get(&self.health, "/health/ready", HEALTH_SILENCE_MAX).ok().map(|answer| answer.status == 200)
@@ -87,13 +99,25 @@ impl Cluster {
     /// Reads the file, or the one in a folder.
     pub(crate) fn read(path: &Path) -> Result<Cluster> {
         let file = if path.is_dir() { path.join(Self::FILE) } else { path.to_path_buf() };
+        if !file.exists() && path.join("admin/profile.toml").exists() {
+            return Err(Error::Tool(format!("{} has no {}: see plinth-chaos describe", path.display(), Self::FILE)));
+        }
         let what = format!("read {}", file.display());
         let file = file.canonicalize().doing(&what)?;
+        if file.metadata().doing(&what)?.mode() & 0o002 != 0 {
+            return Err(Error::Refused(format!(
+                "{} names programs to run, and everybody can write it",
+                file.display()
+            )));
+        }
         Self::parse(&std::fs::read_to_string(&file).doing(&what)?, file.parent().unwrap_or(&file)).doing(&what)
     }
 
     pub(crate) fn parse(text: &str, folder: &Path) -> std::result::Result<Cluster, String> {
         let mut cluster: Cluster = toml::from_str(text).map_err(|error| error.to_string())?;
+        if cluster.name.contains('/') || cluster.name.starts_with('.') {
+            return Err("`name` must not be a path".into());
+        }
         cluster.folder = folder.to_path_buf();
         cluster.profile = folder.join(&cluster.profile);
         // A name alone is looked up in PATH.
@@ -115,6 +139,24 @@ impl Cluster {
             return Err("no node is a gateway".into());
         }
         Ok(cluster)
+    }
+
+    /// Returns the file for the nodes that `plinth init cluster` has laid out below a folder.
+    pub(crate) fn describe(folder: &Path, name: String, plinth: PathBuf) -> Result<String> {
+        let folder = folder.canonicalize().doing(format!("read {}", folder.display()))?;
+        let mut nodes = Vec::new();
+        for file in crate::corrupt::files(&folder, "").iter().map(|node| node.join("plinth.toml")) {
+            let Ok(text) = std::fs::read_to_string(&file) else { continue };
+            let config: toml::Value = toml::from_str(&text).doing(format!("read {}", file.display()))?;
+            let node = Node::configured(&config).ok_or("it lacks the node's name, roles or addresses");
+            nodes.push(node.doing(format!("read {}", file.display()))?);
+        }
+        if nodes.is_empty() {
+            return Err(Error::Tool(format!("no folder in {} has a plinth.toml", folder.display())));
+        }
+        let (driver, profile) = (DriverName::Admin, folder.join("admin/profile.toml"));
+        let cluster = Cluster { name, driver, plinth, profile, region: None, ssh: None, images: false, nodes, folder };
+        toml::to_string(&cluster).doing("describe the cluster")
     }
 
     pub(crate) fn node(&self, name: &str) -> Result<&Node> {
@@ -171,6 +213,7 @@ mod tests {
             ("'admin'", "'ssh'", "needs `login`"),
             ("s3 = 'a:2'", "", "exactly if"),
             ("s3 =", "login = '-oProxyCommand=x'\ns3 =", "an option"),
+            ("'staging'", "'../../tmp'", "not be a path"),
             ("health", "helth", "unknown field"),
         ] {
             let error = Cluster::parse(&FILE.replace(old, new), Path::new("/c")).unwrap_err();

@@ -1,7 +1,7 @@
 //! The command line.
 
+use crate::bugs;
 use crate::cluster::{Cluster, DriverName};
-use crate::conduct::{Call, conduct};
 use crate::corrupt::{Part, corrupt};
 use crate::driver::founding::{Shape, locate};
 use crate::driver::local::{Local, Made};
@@ -11,8 +11,9 @@ use crate::operator::{Operator, summary};
 use crate::options::Options;
 use crate::report::{Report, Verdict, explain};
 use crate::safety::{self, Tenant};
-use crate::scenario::{self, Scenario, Tag};
-use crate::{abort, census, clock, driver, footprint};
+use crate::scenario::{self, Tag};
+use crate::series::{self, Output};
+use crate::{census, clock, driver, footprint};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use plinth_history::{Bounds, History};
 use std::path::{Path, PathBuf};
@@ -42,19 +43,6 @@ struct Against {
     against: PathBuf,
 }
 
-#[derive(Args)]
-struct Output {
-    /// The folder for reports. Each run makes a folder in it
-    #[arg(long, value_name = "FOLDER", default_value = "chaos-reports")]
-    report: PathBuf,
-    /// Acts on a cluster that is not local. Without it, only the plan is printed
-    #[arg(long)]
-    yes: bool,
-    /// Leaves the run's objects, and a cluster that it has made
-    #[arg(long)]
-    keep: bool,
-}
-
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum DiskKind {
     /// Images that can fail, lie and lose power
@@ -71,7 +59,7 @@ enum Command {
         #[arg(long)]
         tag: Option<Tag>,
     },
-    /// Runs scenarios, one after the other
+    /// Runs scenarios
     Run {
         /// The scenarios, by name
         #[arg(long, value_name = "NAME", value_delimiter = ',', required_unless_present = "tag")]
@@ -83,6 +71,26 @@ enum Command {
         options: Box<Options>,
         #[command(flatten)]
         output: Output,
+    },
+    /// Switches on one bug after the other, and fails unless a scenario notices each. Needs a `plinth` with debug assertions
+    Bugs {
+        /// Only these bugs
+        only: Vec<String>,
+        #[command(flatten)]
+        options: Box<Options>,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Prints a file for --against that describes a cluster made by `plinth init cluster`
+    Describe {
+        /// The folder that was given as --dir
+        folder: PathBuf,
+        /// The cluster's name. A run is refused if the cluster has another one
+        #[arg(long)]
+        name: String,
+        /// The program for operator's commands
+        #[arg(long, value_name = "PROGRAM", env = "PLINTH", default_value = "plinth")]
+        binary: PathBuf,
     },
     /// Makes a cluster on this machine, in network namespaces of its own, that stays until `down`
     Up {
@@ -141,9 +149,15 @@ enum Command {
         /// A file report.json, or its folder
         #[arg(value_name = "REPORT")]
         from: PathBuf,
-        /// Another program for the nodes, such as one with a fix
-        #[arg(long, value_name = "PROGRAM")]
-        binary: Option<PathBuf>,
+        /// The program of the nodes, such as one with a fix. A report never chooses what is run
+        #[arg(long, value_name = "PROGRAM", env = "PLINTH", default_value = "plinth")]
+        binary: PathBuf,
+        /// An earlier version of the program, for rolling-upgrade
+        #[arg(long, value_name = "PROGRAM", env = "PLINTH_OLD")]
+        binary_old: Option<PathBuf>,
+        /// The file that describes a cluster that runs. Without it, the run makes a cluster of its own
+        #[arg(long, value_name = "FILE")]
+        against: Option<PathBuf>,
         #[command(flatten)]
         output: Output,
     },
@@ -195,12 +209,14 @@ fn perform(command: Command) -> Result<u8> {
             if chosen.is_empty() {
                 return Err(Error::Unproved("no scenario has this tag: see plinth-chaos list".into()));
             }
-            return run_all(&chosen, &options, &output);
+            return series::run(&chosen, &options, &output);
         }
-        Command::Replay { from, binary, output } => {
-            let (Report { scenario, mut options, .. }, _) = Report::read(&from)?;
-            options.binary = binary.unwrap_or(options.binary);
-            return run_all(&[scenario::named(&scenario)?], &options, &output);
+        Command::Bugs { only, options, output } => return bugs::run(&only, &options, &output),
+        Command::Describe { folder, name, binary } => print!("{}", Cluster::describe(&folder, name, locate(&binary)?)?),
+        Command::Replay { from, binary, binary_old, against, output } => {
+            let (Report { scenario, options, .. }, _) = Report::read(&from)?;
+            let options = Options { binary, binary_old, against, ..options };
+            return series::run(&[scenario::named(&scenario)?], &options, &output);
         }
         Command::Up { folder, profile: (meta, storage, gateways), disks, binary } => {
             let shape =
@@ -234,37 +250,6 @@ fn perform(command: Command) -> Result<u8> {
     Ok(0)
 }
 
-fn run_all(scenarios: &[&Scenario], options: &Options, output: &Output) -> Result<u8> {
-    abort::catch_signals()?;
-    let (mut verdicts, mut worst) = (String::new(), Verdict::Pass);
-    for scenario in scenarios {
-        abort::check(None)?;
-        let (began, name) = (clock::Clock::start(), scenario.name);
-        let folder = output.report.join(format!("{name}-{}", began.began_unix_ms));
-        let call = Call { folder: &folder, yes: output.yes, keep: output.keep };
-        println!("== {name}, seed {}", options.seed);
-        // On a thread of its own, which may move into the cluster's network.
-        let done = std::thread::scope(|scope| scope.spawn(|| conduct(scenario, options.clone(), &call)).join());
-        let verdict = match done.unwrap_or_else(|_| Err(Error::Tool("the run has panicked".into()))) {
-            Ok(None) => continue,
-            Ok(Some(report)) => {
-                println!("{}\n", report.summary(&folder));
-                report.verdict
-            }
-            Err(error) => {
-                eprintln!("plinth-chaos: {error}");
-                Verdict::of(&error)
-            }
-        };
-        worst = worst.max(verdict);
-        verdicts += &format!("{name:<22} {:5.0} s  {}\n", began.seconds(), verdict.word());
-    }
-    if scenarios.len() > 1 {
-        print!("{verdicts}");
-    }
-    Ok(worst.exit_code())
-}
-
 /// Gives nodes that were started the time to serve, so that the next command finds them. A damaged one may never.
 fn await_nodes(cluster: &Cluster) {
     let is_steady = || Operator::of(cluster).status().is_ok_and(|status| safety::unsteady(&status, &[]).is_none());
@@ -290,7 +275,7 @@ fn down(folder: &Path) -> Result<()> {
 fn heal(cluster: &Cluster) -> Result<()> {
     // Faults first: the rest needs a cluster that works.
     driver::open(cluster)?.heal_all()?;
-    println!("No fault is in force.");
+    println!("The faults are ended. A cordon or a denial ends at its own time.");
     await_nodes(cluster);
     safety::check_allowed(cluster)?;
     let mut tenant = Tenant::enter(cluster, COMMAND_WITHIN)?;
@@ -332,7 +317,7 @@ fn count(cluster: &Cluster, deep: bool) -> Result<u8> {
     }
     let mut driver = driver::open(cluster)?;
     let count = if deep {
-        let count = census::offline(cluster, driver.as_mut());
+        let count = census::offline(cluster, driver.as_mut(), &[]);
         driver.heal_all()?;
         await_nodes(cluster);
         count?

@@ -19,12 +19,16 @@ use crate::scenario::Scenario;
 use crate::workload::Recorder;
 use plinth_history::{Bounds, History, Violation};
 use rand::SeedableRng;
+use std::io::Write;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// How long the load runs before the first fault. Figures "before" come from this time.
 const STEADY_SECONDS: f64 = 5.0;
+/// What nodes hold for requests. Without requests each is 0.
+const HELD_BYTES: [&str; 3] =
+    ["plinth_storage_in_flight_bytes", "plinth_client_write_bytes_held", "plinth_client_read_bytes_held"];
 /// What a run may take beyond three times its duration, for its key and its lock.
 const LOCK_MARGIN: Duration = Duration::from_secs(3600);
 
@@ -35,6 +39,21 @@ pub(crate) struct Call<'c> {
     pub(crate) yes: bool,
     /// Leave the run's own cluster running.
     pub(crate) keep: bool,
+    pub(crate) say: Say,
+}
+
+/// Where the lines of a run go: to the terminal, or to a text while other runs go on beside it.
+#[derive(Clone)]
+pub(crate) struct Say(pub(crate) Option<Arc<Mutex<String>>>);
+
+impl Say {
+    pub(crate) fn line(&self, text: &str) {
+        match &self.0 {
+            Some(kept) => lock(kept).extend([text, "\n"]),
+            // A closed output must not keep a run from healing.
+            None => drop(writeln!(std::io::stdout(), "{text}")),
+        }
+    }
 }
 
 /// Makes a run. There is no report if it was refused before it began, or was a dry run.
@@ -44,10 +63,11 @@ pub(crate) fn conduct(scenario: &Scenario, mut options: Options, call: &Call) ->
         None => {
             options.binary = locate(&options.binary)?;
             options.binary_old = options.binary_old.as_deref().map(locate).transpose()?;
-            let folder = std::env::temp_dir().join(format!("plinth-chaos-{}-{}", std::process::id(), unix_ms()));
+            let name = call.folder.file_name().unwrap_or_default().display();
+            let folder = std::env::temp_dir().join(format!("plinth-chaos-{}-{name}", std::process::id()));
             let made = Made::up(&folder, &scenario.shape(&options)?, call.keep, Duration::from_secs(options.patience))?;
             if call.keep {
-                println!("The cluster stays. To remove it: plinth-chaos down {}", folder.display());
+                call.say.line(&format!("The cluster stays. To remove it: plinth-chaos down {}", folder.display()));
             }
             (made.cluster.clone(), Some(made))
         }
@@ -62,7 +82,8 @@ pub(crate) fn conduct(scenario: &Scenario, mut options: Options, call: &Call) ->
     if let Some(fault) = driver.faults()?.first() {
         return Err(Error::Refused(format!("a fault is in force: {fault}. To end it: plinth-chaos heal")));
     }
-    let status = operator.status()?;
+    driver.check_machines()?;
+    let status = operator.insist(&["status"])?;
     if let Some(reason) = safety::unsteady(&status, &[]).filter(|_| options.against.is_some()) {
         return Err(Error::Refused(format!("the cluster is not steady: {reason}")));
     }
@@ -81,6 +102,8 @@ pub(crate) fn conduct(scenario: &Scenario, mut options: Options, call: &Call) ->
     let kind = format!("{:?}", cluster.driver).to_lowercase();
     let place = format!("cluster {} ({kind}), Plinth {}", cluster.name, text(&status["version"]));
     let mut run = Run {
+        say: call.say.clone(),
+        outlives: options.against.is_some() || call.keep,
         report: empty_report(scenario, &options, place, clock),
         rng: SeedableRng::seed_from_u64(options.seed),
         recorder: Arc::new(Recorder::new(clock, &bucket)),
@@ -97,6 +120,7 @@ pub(crate) fn conduct(scenario: &Scenario, mut options: Options, call: &Call) ->
         seen: 0,
         proofs: Vec::new(),
         may_exit: Default::default(),
+        with_gaps: Vec::new(),
         expected: Vec::new(),
     };
     perform(&mut run, scenario, tenant, call);
@@ -154,13 +178,16 @@ fn perform(run: &mut Run, scenario: &Scenario, tenant: Tenant, call: &Call) {
     }
     step(run, |run| judge(run, call.folder));
     let is_own = run.options.against.is_none();
+    if is_own && is_steady && !abort::is_interrupted() {
+        step(run, check_bounds);
+    }
     if is_own && is_steady && !call.keep && !abort::is_interrupted() {
         step(run, count_offline);
     }
     if run.cluster.driver == DriverName::Local {
         step(run, |run| check_nodes(run, call.folder));
     }
-    step(run, check_power_cuts);
+    step(run, |run| check_power_cuts(run, scenario));
     if is_played && run.seen == 0 {
         step(run, |_| Err(Error::Unproved("no probe has seen a fault".into())));
     }
@@ -176,9 +203,13 @@ fn warm_up(run: &mut Run) -> Result<()> {
         run.keeper().order::<Vec<(String, String)>>(&Order::TakeExits)?;
     }
     run.start_load()?;
-    run.hold(STEADY_SECONDS)?;
-    run.began = run.now();
-    let rate = run.requests().succeeded() as f64 / run.began;
+    let mut rate = -1.0;
+    while rate < f64::from(run.options.rate_min) && run.began < run.options.patience as f64 {
+        let since = run.now();
+        run.hold(STEADY_SECONDS)?;
+        run.began = run.now();
+        rate = run.requests().begun(since, run.began).succeeded() as f64 / (run.began - since);
+    }
     if rate < f64::from(run.options.rate_min) {
         let least = run.options.rate_min;
         return Err(Error::Unproved(format!("{rate:.0} requests a second before any fault; --rate-min is {least}")));
@@ -250,8 +281,17 @@ fn count_online(run: &mut Run) -> Result<()> {
     Ok(())
 }
 
+fn check_bounds(run: &mut Run) -> Result<()> {
+    for (node, gauge) in run.cluster.nodes.iter().flat_map(|node| HELD_BYTES.map(|gauge| (node, gauge))) {
+        let what = format!("{} holds no memory for requests that have ended ({gauge})", node.name);
+        run.promise(&what, |_| node.metric(gauge).filter(|bytes| *bytes == 0.0))?;
+    }
+    run.report.checks.push(("bounds".into(), "no node holds memory for requests that have ended".into()));
+    Ok(())
+}
+
 fn count_offline(run: &mut Run) -> Result<()> {
-    let count = census::offline(&run.cluster, run.driver.as_mut())?;
+    let count = census::offline(&run.cluster, run.driver.as_mut(), &run.with_gaps)?;
     run.report.checks.push(("offline".into(), count.text.clone()));
     match count {
         _ if count.is_damaged => Err(Error::Broken(format!("the stopped cluster is damaged: {}", count.text))),
@@ -305,8 +345,11 @@ fn check_nodes(run: &mut Run, folder: &Path) -> Result<()> {
     }
     let lines = logs::read_all(&kept, run.report.began_unix_ms);
     let exits: Vec<(String, String)> = run.keeper().order(&Order::TakeExits)?;
-    let errors = lines.iter().filter(|line| line.level == "error").count();
-    run.report.checks.push(("nodes".into(), format!("{} ended unasked; {errors} errors in their logs", exits.len())));
+    let errors: Vec<&logs::Line> = lines.iter().filter(|line| line.level == "error").collect();
+    let first = errors.iter().min_by(|one, other| one.at.total_cmp(&other.at));
+    let first = first.map(|line| format!(", the first of {}: {:.80}", line.node, line.text)).unwrap_or_default();
+    let line = format!("{} ended unasked; {} errors in their logs{first}", exits.len(), errors.len());
+    run.report.checks.push(("nodes".into(), line));
     let mut panicked = std::collections::BTreeSet::new();
     for line in lines.iter().filter(|line| line.is_panic() && panicked.insert(line.node.clone())) {
         let error = Error::Broken(format!("{} has panicked: {}", line.node, line.text));
@@ -319,7 +362,7 @@ fn check_nodes(run: &mut Run, folder: &Path) -> Result<()> {
 }
 
 /// A power cut that loses what was flushed, or never loses anything, tests nothing.
-fn check_power_cuts(run: &mut Run) -> Result<()> {
+fn check_power_cuts(run: &mut Run, scenario: &Scenario) -> Result<()> {
     let cuts = run.proofs.len();
     if cuts == 0 {
         return Ok(());
@@ -334,7 +377,9 @@ fn check_power_cuts(run: &mut Run) -> Result<()> {
     run.report.checks.push(("power cuts".into(), line));
     match () {
         () if survived < cuts => Err(Error::Broken("a block that was flushed did not survive a power cut".into())),
-        () if vanished == 0 => Err(Error::Unproved("no power cut has lost a block that was not flushed".into())),
+        () if vanished == 0 && scenario.is_about_power() => {
+            Err(Error::Unproved("no power cut has lost a block that was not flushed".into()))
+        }
         () => Ok(()),
     }
 }

@@ -46,7 +46,8 @@ impl Part {
     }
 }
 
-fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
+/// Returns the entries of a folder whose names end so.
+pub(crate) fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
     let all = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files: Vec<PathBuf> = all.filter(|path| path.to_string_lossy().ends_with(ending)).collect();
     files.sort();

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `local` | orders to the keeper, the process that runs the cluster | the keeper, the kernel, the disk's server |
 //! | `ssh` | a script on the node's machine | a timer on that machine |
-//! | `admin` | operator's commands | a timer on this machine |
+//! | `admin` | nothing: scenarios give operator's commands | the cluster |
 
 pub(crate) mod founding;
 pub(crate) mod keeper;
@@ -18,6 +18,11 @@ use crate::fault::{Fault, Healed};
 use std::time::Duration;
 
 pub(crate) trait Driver {
+    /// Refuses machines that are not those of the cluster.
+    fn check_machines(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Begins a fault that ends after `lasts` at the latest, and returns its number.
     fn inject(&mut self, fault: &Fault, lasts: Duration) -> Result<u64>;
 

@@ -16,8 +16,8 @@ pub(crate) enum Fault {
     Stop(Names),
     /// SIGSTOP.
     Pause(String),
-    /// The node is restarted with a wall clock that is off by so many milliseconds, and again at the end.
-    Clock(String, i64),
+    /// The node's wall clock jumps by so many milliseconds, then gains so many in each second, and jumps back at the end.
+    Clock(String, i64, i64),
     /// The node can open no more files or sockets.
     Descriptors(String),
     /// The node can map no more memory.
@@ -28,14 +28,14 @@ pub(crate) enum Fault {
     Packets(Names, Names, Impairment, u64),
     /// What the nodes' drives do with this share of requests; with a seed.
     Drive(Names, disk::Fault, f64, u64),
+    /// The same for the requests to the segments that a node has now. ext4's own blocks are spared.
+    Segments(String, disk::Fault, f64, u64),
+    /// The node is restarted with its disk read-only, and again at the end.
+    ReadOnly(String),
     /// The nodes' file systems have so many bytes left.
     Full(Names, u64),
     /// The nodes and their disks lose power; with a seed.
     PowerCut(Names, Grade, u64),
-    /// `plinth node cordon`.
-    Cordon(String),
-    /// `plinth node deny`.
-    Deny(String),
 }
 
 /// What a driver knows of a fault once it is healed.
@@ -74,7 +74,10 @@ impl fmt::Display for Fault {
             Fault::Kill(nodes) => write!(out, "kill -9 {}", list(nodes)),
             Fault::Stop(nodes) => write!(out, "stop {}", list(nodes)),
             Fault::Pause(node) => write!(out, "pause {node}"),
-            Fault::Clock(node, ms) => write!(out, "clock of {node} {:+} s", ms / 1000),
+            Fault::Clock(node, ms, 0) => write!(out, "clock of {node} {:+} s", ms / 1000),
+            Fault::Clock(node, ms, drift) => {
+                write!(out, "clock of {node} {:+} s, and {drift:+} ms a second", ms / 1000)
+            }
             Fault::Descriptors(node) => write!(out, "no descriptors for {node}"),
             Fault::Memory(node) => write!(out, "no memory for {node}"),
             Fault::Partition(one, other, true) => write!(out, "cut {} from {}", list(one), list(other)),
@@ -86,10 +89,12 @@ impl fmt::Display for Fault {
             Fault::Drive(nodes, fault, share, _) => {
                 write!(out, "{fault:?} for {:.0} % of the requests to the drive of {}", share * 100.0, list(nodes))
             }
+            Fault::Segments(node, fault, share, _) => {
+                write!(out, "{fault:?} for {:.0} % of the requests to the segments of {node}", share * 100.0)
+            }
+            Fault::ReadOnly(node) => write!(out, "disk of {node} read-only"),
             Fault::Full(nodes, left) => write!(out, "file system of {} full but for {left} bytes", list(nodes)),
             Fault::PowerCut(nodes, grade, _) => write!(out, "power cut {grade:?} of {}", list(nodes)),
-            Fault::Cordon(node) => write!(out, "cordon {node}"),
-            Fault::Deny(node) => write!(out, "deny {node}"),
         }
     }
 }

@@ -13,7 +13,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -47,7 +47,10 @@ pub enum Lifetime {
 
 /// Removes the network or the disks in `folder`, in whatever state they are. Does nothing to any other folder.
 pub fn remove(folder: &Path) -> io::Result<()> {
-    if folder.join(LOCK_FILE).exists() { remove_own(&fs::canonicalize(folder)?) } else { Ok(()) }
+    fs::canonicalize(folder)
+        .ok()
+        .filter(|folder| roots_lock(folder).is_some())
+        .map_or(Ok(()), |folder| remove_own(&folder))
 }
 
 /// Removes a folder that is known to be a run's, also if `rm -r` has taken the lock and left the mounts.
@@ -82,8 +85,8 @@ pub fn remove_abandoned() -> io::Result<Vec<PathBuf>> {
     let folders: BTreeSet<&Path> = ours.flat_map(|(path, _)| path.ancestors().skip(1).take(2)).collect();
     let mut removed = Vec::new();
     for folder in folders {
-        let Ok(lock) = File::open(folder.join(LOCK_FILE)) else { continue };
-        if is_roots(&lock, folder)? && lock.try_lock().is_ok() && ends_with_its_process(&lock)? {
+        let Some(lock) = roots_lock(folder) else { continue };
+        if lock.try_lock().is_ok() && ends_with_its_process(&lock)? {
             remove(folder)?;
             removed.push(folder.to_path_buf());
         }
@@ -91,10 +94,16 @@ pub fn remove_abandoned() -> io::Result<Vec<PathBuf>> {
     Ok(removed)
 }
 
-/// Another user must not be able to have a folder removed by putting a file into it.
-fn is_roots(lock: &File, folder: &Path) -> io::Result<bool> {
-    let (opened, named) = (lock.metadata()?, fs::symlink_metadata(folder.join(LOCK_FILE)));
-    Ok(opened.uid() == 0 && opened.nlink() == 1 && named.is_ok_and(|named| named.is_file()))
+/// Whether only root can put a file into a folder.
+fn is_roots(folder: &Path) -> bool {
+    fs::symlink_metadata(folder).is_ok_and(|folder| folder.is_dir() && folder.uid() == 0 && folder.mode() & 0o022 == 0)
+}
+
+/// Opens the lock of a folder that is a run's. Another user must not be able to have a folder removed by putting a file into it.
+fn roots_lock(folder: &Path) -> Option<File> {
+    let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+    let lock = is_roots(folder).then(|| File::options().read(true).custom_flags(flags).open(folder.join(LOCK_FILE)))?;
+    lock.ok().filter(|lock| lock.metadata().is_ok_and(|lock| lock.is_file() && lock.uid() == 0))
 }
 
 fn ends_with_its_process(lock: &File) -> io::Result<bool> {
@@ -136,7 +145,11 @@ impl Footprint {
         if !kernel::is_root() {
             return Err(failed("network namespaces and FUSE disks need root"));
         }
-        fs::create_dir_all(folder)?;
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        // Root will run programs from it.
+        if !is_roots(folder) {
+            return Err(failed(format!("{} is a link, or others than root can write to it", folder.display())));
+        }
         let folder = fs::canonicalize(folder)?;
         if fs::read_dir(&folder)?.next().is_some() {
             return Err(failed(format!("{} is not empty", folder.display())));
@@ -152,7 +165,7 @@ impl Footprint {
     }
 
     pub(crate) fn open(folder: &Path) -> io::Result<Footprint> {
-        if !folder.join(LOCK_FILE).exists() {
+        if roots_lock(&fs::canonicalize(folder)?).is_none() {
             return Err(failed(format!("{} holds no network and no disks", folder.display())));
         }
         Ok(Footprint { folder: fs::canonicalize(folder)?, lock: None })

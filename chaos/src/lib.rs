@@ -1,6 +1,7 @@
 //! Runs faults against real Plinth clusters under load, and judges what clients saw.
 //!
-//! - `command` is the command line, and `conduct` takes one run from the safety rules (`safety`) to its `report`.
+//! - `command` is the command line, which makes a `series` of runs. `conduct` takes one from the safety rules (`safety`) to
+//!   its `report`. `bugs` tests the scenarios themselves.
 //! - A `scenario` is a function of a `run`. It orders each `fault` from a `driver`.
 //! - The driver `local` makes its clusters of [`net`] and [`disk`], which go away again by [`footprint`].
 //! - The `workload` records a history, which `plinth-history` judges. `census` counts what the disks hold.
@@ -13,6 +14,7 @@
 
 mod abort;
 mod body;
+mod bugs;
 mod census;
 pub mod child;
 mod clock;
@@ -37,6 +39,7 @@ mod run;
 mod s3;
 mod safety;
 mod scenario;
+mod series;
 mod workload;
 
 pub use command::main;

@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 /// After this a command is ended. The longest ones read a whole disk.
-const COMMAND_SECONDS_MAX: &str = "900";
+const COMMAND_SECONDS_MAX: u32 = 900;
+/// Of a command that must work before a run can begin.
+const ATTEMPTS: usize = 3;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Operator {
@@ -43,8 +45,17 @@ impl Operator {
 
     /// Returns the answer of a command, also one whose exit code says that something is wrong with the cluster.
     pub(crate) fn ask(&self, words: &[&str]) -> Result<Value> {
+        self.ask_within(words, COMMAND_SECONDS_MAX)
+    }
+
+    /// The same with a few attempts.
+    pub(crate) fn insist(&self, words: &[&str]) -> Result<Value> {
+        (1..ATTEMPTS).fold(self.ask(words), |answer, _| answer.or_else(|_| self.ask(words)))
+    }
+
+    pub(crate) fn ask_within(&self, words: &[&str], seconds: u32) -> Result<Value> {
         let mut command = Command::new("timeout");
-        command.arg(COMMAND_SECONDS_MAX).arg(&self.plinth).args(["--output", "json"]).env_remove("PLINTH_PROFILE");
+        command.arg(seconds.to_string()).arg(&self.plinth).args(["--output", "json"]).env_remove("PLINTH_PROFILE");
         if let Some(profile) = &self.profile {
             command.arg("--profile").arg(profile);
         }

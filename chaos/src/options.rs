@@ -13,6 +13,10 @@ pub struct Options {
     /// How long faults go on, such as 60s or 30m. A scenario always finishes its steps
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = seconds)]
     pub duration: u64,
+    /// How many rounds a scenario makes at least, if it has rounds: power cuts, kills, partitions
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rounds: Option<u16>,
     /// The file that describes a cluster that runs. Without it, the run makes a cluster of its own
     #[arg(long, value_name = "FILE")]
     pub against: Option<PathBuf>,
@@ -49,6 +53,10 @@ pub struct Options {
     /// Deletes an acknowledged object without telling the history. The run must then fail: this tests the tool
     #[arg(long)]
     pub tamper: bool,
+    /// Switches on a bug in the nodes of a cluster that the run makes. It needs a `plinth` with debug assertions
+    #[arg(long, value_name = "BUG", conflicts_with = "against")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inject: Option<String>,
 }
 
 /// The kinds of faults that the scenario `random` draws from.

@@ -128,9 +128,16 @@ pub(crate) struct Report {
 type Table = (&'static str, &'static [&'static str], Vec<Vec<String>>);
 
 impl Report {
-    /// Reads the file, or the one in a folder. Returns the folder too.
+    /// Reads the file, the one beside a view, the one in a folder, or the newest one below it. Returns its folder too.
     pub(crate) fn read(path: &Path) -> Result<(Report, PathBuf)> {
-        let file = if path.is_dir() { path.join(FILE) } else { path.to_path_buf() };
+        let below = crate::corrupt::files(path, "").into_iter().map(|run| run.join(FILE));
+        let newest = below.filter_map(|file| Some((file.metadata().ok()?.modified().ok()?, file))).max();
+        let file = match newest {
+            _ if path.ends_with("report.html") || path.ends_with("report.md") => path.with_file_name(FILE),
+            _ if !path.is_dir() => path.to_path_buf(),
+            Some((_, file)) if !path.join(FILE).exists() => file,
+            _ => path.join(FILE),
+        };
         let what = format!("read {}", file.display());
         let json: serde_json::Value = serde_json::from_slice(&std::fs::read(&file).doing(&what)?).doing(&what)?;
         if json["format"] != FORMAT || json["version"] != VERSION {
@@ -156,7 +163,8 @@ impl Report {
 
     fn headline(&self) -> String {
         let Report { scenario, options, seconds, cluster, .. } = self;
-        format!("{scenario}, seed {}, {seconds:.0} s, {} clients, {cluster}", options.seed, options.load.clients)
+        let bug = options.inject.as_ref().map(|bug| format!(" with the bug {bug}")).unwrap_or_default();
+        format!("{scenario}{bug}, seed {}, {seconds:.0} s, {} clients, {cluster}", options.seed, options.load.clients)
     }
 
     fn findings_text(&self) -> String {

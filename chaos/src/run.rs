@@ -4,6 +4,7 @@ use crate::abort::{self, Watch};
 use crate::census::{self, Count};
 use crate::clock::{lock, poll};
 use crate::cluster::{Cluster, Node, Role};
+use crate::conduct::Say;
 use crate::disk::Proof;
 use crate::driver::keeper::Order;
 use crate::driver::local::Local;
@@ -21,26 +22,31 @@ use crate::workload::{Client, Clients, Load, Manner, Recorder};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Faults of a cluster that ends with the run need no early expiry.
 const OWN_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 const ABORT_CHECK_EVERY: Duration = Duration::from_millis(100);
+const STEP_ATTEMPTS: u32 = 10;
+/// Repair yields to clients. On a busy machine it may not catch up with them, so the load pauses after this time.
+const SETTLES_UNDER_LOAD_SECONDS: f64 = 20.0;
 /// Clients that read everything back.
 const READERS: usize = 8;
 
 /// A fault that is in force.
 #[must_use]
 pub(crate) struct Held {
-    number: u64,
+    pub(crate) number: u64,
     span: usize,
     /// When the driver had carried it out.
     pub(crate) since: f64,
 }
 
 pub(crate) struct Run {
+    pub(crate) say: Say,
+    /// Whether the cluster goes on when this process is dead.
+    pub(crate) outlives: bool,
     pub(crate) options: Options,
     pub(crate) cluster: Cluster,
     pub(crate) operator: Operator,
@@ -61,6 +67,8 @@ pub(crate) struct Run {
     pub(crate) proofs: Vec<Proof>,
     /// Nodes that the scenario's faults may make end by themselves.
     pub(crate) may_exit: BTreeSet<String>,
+    /// Disks, by their folders, whose drives have lied. Their journals keep gaps, which `plinth fsck` names.
+    pub(crate) with_gaps: Vec<std::path::PathBuf>,
     /// Codes of `plinth status` that don't make the cluster unsteady for now.
     pub(crate) expected: Vec<&'static str>,
 }
@@ -75,8 +83,7 @@ impl Run {
     }
 
     fn print(&self, text: &str) {
-        // A closed output must not keep the run from healing.
-        let _ = writeln!(std::io::stdout(), "{:9.3}  {text}", self.now());
+        self.say.line(&format!("{:9.3}  {text}", self.now()));
     }
 
     pub(crate) fn note(&mut self, text: impl Into<String>) {
@@ -87,7 +94,8 @@ impl Run {
 
     /// Whether a round with this number, from 0, is to be made: the first `least` always are.
     pub(crate) fn goes_on(&self, round: usize, least: usize) -> bool {
-        round < least || self.now() - self.began < self.options.duration as f64
+        round < least.max(self.options.rounds.unwrap_or(0).into())
+            || self.now() - self.began < self.options.duration as f64
     }
 
     /// Returns a part of the run's duration, for a fault that just lasts. It ends well before it would expire.
@@ -96,7 +104,7 @@ impl Run {
     }
 
     fn expiry(&self) -> Duration {
-        if self.options.against.is_some() { Duration::from_secs(self.options.expiry) } else { OWN_EXPIRY }
+        if self.outlives { Duration::from_secs(self.options.expiry) } else { OWN_EXPIRY }
     }
 
     /// Lets the load run.
@@ -125,13 +133,28 @@ impl Run {
         Ok(Held { number, span, since })
     }
 
+    /// Waits until a fault has hit something, if the driver can tell, or for the run's patience.
+    pub(crate) fn await_hit(&self, held: &Held) -> Result<()> {
+        self.wait(|run| (run.driver.hits(held.number) != Some(0)).then_some(())).map(drop)
+    }
+
+    /// Repeats a step that depends on timing until it says that it has met its moment. It gets its number, from 1.
+    pub(crate) fn try_until(&mut self, what: &str, mut step: impl FnMut(&mut Run, u32) -> Result<bool>) -> Result<()> {
+        for attempt in 1..=STEP_ATTEMPTS {
+            if step(self, attempt)? {
+                return self.see(what, |_| true);
+            }
+        }
+        Err(Error::Unproved(format!("not in {STEP_ATTEMPTS} attempts: {what}")))
+    }
+
     /// Heals a fault once it has hit something, and returns when that began.
     pub(crate) fn heal(&mut self, held: Held) -> Result<f64> {
-        self.wait(|run| (run.driver.hits(held.number) != Some(0)).then_some(()))?;
-        let began = self.now();
+        self.await_hit(&held)?;
+        let (began, expiry) = (self.now(), self.expiry().as_secs_f64());
         let healed = self.driver.heal(held.number)?;
         let Span { what, ended, .. } = &mut self.report.faults[held.span];
-        *ended = began.min(held.since + self.options.against.as_ref().map_or(f64::MAX, |_| self.options.expiry as f64));
+        *ended = began.min(held.since + expiry);
         let what = what.clone();
         self.proofs.extend(healed.proofs);
         match healed.hits {
@@ -143,6 +166,16 @@ impl Run {
             None => self.print("healed"),
         }
         Ok(began)
+    }
+
+    /// Has clients of the scenario be the fault while `work` runs. Returns when that began and ended.
+    pub(crate) fn during(&mut self, what: String, work: impl FnOnce(&mut Run) -> Result<()>) -> Result<(f64, f64)> {
+        let (began, span) = (self.now(), self.report.faults.len());
+        self.print(&format!("FAULT {what}"));
+        self.report.faults.push(Span { what, began, ended: f64::INFINITY });
+        work(self)?;
+        self.report.faults[span].ended = self.now();
+        Ok((began, self.now()))
     }
 
     /// Has a fault last for some seconds.
@@ -221,10 +254,24 @@ impl Run {
 
     /// Waits until the cluster is healthy and owes no fragment, and returns the time.
     pub(crate) fn settle(&mut self) -> Result<f64> {
+        const STEADY: &str = "the cluster is healthy and owes nothing";
         self.all_ready()?;
         let is_steady =
             |run: &Run| run.operator.status().is_ok_and(|status| unsteady(&status, &run.expected).is_none());
-        self.expect("the cluster is healthy and owes nothing", is_steady)
+        let until = self.now() + SETTLES_UNDER_LOAD_SECONDS;
+        let is_slow = |run: &Run| if is_steady(run) { Some(false) } else { (run.now() > until).then_some(true) };
+        let pauses = self.clients.is_some() && self.wait(is_slow)? != Some(false);
+        if pauses {
+            self.pause_load();
+        }
+        if self.clients.is_none() {
+            self.promise(STEADY, |run| is_steady(run).then_some(()))?;
+        }
+        self.note(STEADY);
+        if pauses {
+            self.start_load()?;
+        }
+        Ok(self.now())
     }
 
     /// Between two faults. A cluster that is not the run's own gets its full redundancy back first.
@@ -363,10 +410,15 @@ impl Run {
         Local(self.cluster.folder.clone())
     }
 
-    /// Admits a new node to the run's own cluster and starts it. Returns its name.
-    pub(crate) fn join(&mut self, role: Role) -> Result<String> {
+    /// Returns a machine of the run's own cluster that has no node.
+    pub(crate) fn spare(&self) -> Result<&'static str> {
         let name = founding::SPARES.into_iter().find(|name| !self.cluster.node_folder(name).exists());
-        let name = name.ok_or_else(|| Error::Tool("no machine is left for a new node".into()))?;
+        name.ok_or_else(|| Error::Tool("no machine is left for a new node".into()))
+    }
+
+    /// Admits a new node to the run's own cluster and starts it. Without a `domain` it is its own. Returns its name.
+    pub(crate) fn join(&mut self, role: Role, domain: Option<&str>) -> Result<String> {
+        let name = self.spare()?;
         let address = Network::open(&self.cluster.folder)?.address(name)?;
         let roles = if role == Role::Meta { "meta" } else { "storage" };
         let token = self.order(&["cluster", "token", "create", "--roles", roles])?;
@@ -374,7 +426,9 @@ impl Run {
         std::fs::write(&file, text(&token["token"]))?;
         let (meta, health) = (text(&token["meta"]), format!("{address}:9002"));
         let options = format!(
-            "join --meta {meta} --roles {roles} --name {name} --listen {address}:9001 --health {health} --segment-mib 16"
+            "join --meta {meta} --roles {roles} --name {name} --listen {address}:9001 --health {health} \
+             --segment-mib 16 --domain {}",
+            domain.unwrap_or(name)
         );
         let paths = ["--token-file", &file.to_string_lossy(), "--data", &folder.to_string_lossy()].map(String::from);
         let words: Vec<&str> = options.split(' ').chain(paths.iter().map(String::as_str)).collect();
@@ -382,8 +436,17 @@ impl Run {
         founding::install(&self.cluster, name, &self.cluster.plinth)?;
         self.keeper().order::<()>(&Order::Adopt(name.into()))?;
         let (name, address, data) = (name.to_string(), Some(address.into()), Some(folder));
-        let node =
-            Node { name: name.clone(), roles: vec![role], health, s3: None, address, login: None, unit: None, data };
+        let node = Node {
+            name: name.clone(),
+            roles: vec![role],
+            health,
+            s3: None,
+            address,
+            login: None,
+            unit: None,
+            mount: None,
+            data,
+        };
         self.cluster.nodes.push(node);
         self.note(format!("{name} has joined as {roles}"));
         Ok(name)
@@ -395,6 +458,12 @@ impl Run {
         self.cluster.nodes.retain(|other| other.name != node);
         self.note(format!("{node} is gone for good"));
         Ok(())
+    }
+
+    /// Makes a key of an account, which ends after an hour. Returns its id too.
+    pub(crate) fn new_key(&mut self, account: &str) -> Result<(String, Access)> {
+        let key = self.order(&["key", "create", "--account", account, "--expires-in", "1h"])?;
+        Ok((text(&key["access_key"]), Access::of(&self.cluster, &key)))
     }
 
     /// Whether `plinth fsck` names damage in a part of a stopped node.

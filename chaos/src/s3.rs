@@ -1,10 +1,14 @@
 //! Signed S3 requests to the gateways of a cluster: one attempt at a time.
 
 use crate::clock::poll;
+use crate::cluster::Cluster;
 use crate::error::{Error, Result};
-use crate::http::{Answer, Connection};
+use crate::http::{self, Answer, Connection};
+use crate::operator::text;
 use plinth_sigv4::{CanonicalRequest, Signer, UNSIGNED_PAYLOAD, canonical_query};
-use std::fmt::Write;
+use std::fmt::Write as _;
+use std::io::{BufReader, Write as _};
+use std::net::TcpStream;
 use std::time::Duration;
 
 /// How long a gateway may be silent before the outcome of a request counts as unknown.
@@ -65,6 +69,15 @@ pub(crate) struct Access {
     pub(crate) signer: Signer,
 }
 
+impl Access {
+    /// Takes the answer of `plinth key create`.
+    pub(crate) fn of(cluster: &Cluster, key: &serde_json::Value) -> Access {
+        let region = cluster.region.as_deref().unwrap_or("us-east-1");
+        let signer = Signer::new(&text(&key["access_key"]), &text(&key["secret_key"]), region);
+        Access { gateways: cluster.gateways(), signer }
+    }
+}
+
 /// A client with one connection. As behind a load balancer, a gateway that takes no connection is passed over.
 pub(crate) struct S3 {
     access: Access,
@@ -92,19 +105,22 @@ impl S3 {
     pub(crate) fn head(&mut self, request: &Request) -> String {
         let format = time::macros::format_description!("[year][month][day]T[hour][minute][second]Z");
         let timestamp = time::OffsetDateTime::now_utc().format(format).expect("every time has these fields");
+        let own = |name, usual| request.headers.iter().find(|header| header.0 == name).map_or(usual, |own| &*own.1);
+        let (timestamp, payload_hash) = (own("x-amz-date", &*timestamp), own("x-amz-content-sha256", UNSIGNED_PAYLOAD));
         let (host, query) = (self.address().to_string(), canonical_query(&request.query));
         let mut headers =
-            vec![("host", host.as_str()), ("x-amz-content-sha256", UNSIGNED_PAYLOAD), ("x-amz-date", &timestamp)];
+            vec![("host", host.as_str()), ("x-amz-content-sha256", payload_hash), ("x-amz-date", timestamp)];
         headers.extend(request.headers.iter().map(|(name, value)| (*name, value.as_str())));
         headers.sort_unstable();
+        headers.dedup();
         let Request { method, path, body, .. } = request;
         let authorization = self.access.signer.authorization(&CanonicalRequest {
             method,
             path,
             query: &query,
             headers: &headers,
-            payload_hash: UNSIGNED_PAYLOAD,
-            timestamp: &timestamp,
+            payload_hash,
+            timestamp,
         });
         let mark = if query.is_empty() { "" } else { "?" };
         let mut head = format!("{method} {path}{mark}{query} HTTP/1.1\r\nauthorization: {authorization}\r\n");
@@ -112,6 +128,15 @@ impl S3 {
             let _ = write!(head, "{name}: {value}\r\n");
         }
         head + &format!("content-length: {}\r\n\r\n", body.len())
+    }
+
+    /// Opens a connection of its own, and sends a request but for the last `unsent` bytes of its body.
+    pub(crate) fn begin(&mut self, request: &Request, unsent: usize) -> Result<TcpStream> {
+        let mut stream = http::connect(self.address(), SILENCE_MAX)?;
+        // A gateway that refuses may close before it has read the body. Its answer tells.
+        let _ =
+            stream.write_all(&[self.head(request).as_bytes(), &request.body[..request.body.len() - unsent]].concat());
+        Ok(stream)
     }
 
     fn connect(&mut self) -> std::result::Result<Connection, Silence> {
@@ -155,6 +180,11 @@ impl S3 {
         });
         answer.ok_or_else(|| Error::Tool(format!("{} {}: {last}", request.method, request.path)))
     }
+}
+
+/// Reads the answer to a request that was sent by [`S3::begin`].
+pub(crate) fn answer_on(stream: TcpStream) -> std::result::Result<Answer, Silence> {
+    http::read_answer(&mut BufReader::new(stream), false).map_err(|error| Silence::Lost(error.to_string()))
 }
 
 /// Returns the texts of all elements of a name. It is enough for the tool's own keys, which need no escapes.

@@ -9,7 +9,6 @@ use crate::error::{Error, Result};
 use crate::measure::Requests;
 use crate::operator::{Operator, each, summary, text};
 use crate::s3::{Access, Request, S3, code_of, elements};
-use plinth_sigv4::Signer;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -27,15 +26,18 @@ const ERRORS_SECONDS: f64 = 30.0;
 pub(crate) fn check_allowed(cluster: &Cluster) -> Result<()> {
     let operator = Operator::of(cluster);
     let unreachable = |error: Error| Error::Refused(format!("the cluster does not answer: {error}"));
-    let name = text(&operator.status().map_err(unreachable)?["cluster"]);
+    let name = text(&operator.insist(&["status"]).map_err(unreachable)?["cluster"]);
     if name != cluster.name {
         return Err(Error::Refused(format!("the profile leads to the cluster {name}, not to {}", cluster.name)));
     }
-    let accounts = operator.ask(&["account", "list"]).map_err(unreachable)?;
+    let accounts = operator.insist(&["account", "list"]).map_err(unreachable)?;
     let account = each(&accounts["items"]).find(|row| row["name"] == ACCOUNT);
     if account.is_none_or(|row| row["state"] != "ACTIVE") {
         let verb = if account.is_some() { "resume" } else { "create" };
-        let remedy = format!("If it may lose service and data: plinth account {verb} {ACCOUNT}");
+        let remedy = format!(
+            "If it may lose service and data: plinth --profile {} account {verb} {ACCOUNT}",
+            cluster.profile.display()
+        );
         return Err(Error::Refused(format!("the cluster {name} does not allow chaos. {remedy}")));
     }
     Ok(())
@@ -80,10 +82,8 @@ impl Tenant {
     pub(crate) fn enter(cluster: &Cluster, lasts: Duration) -> Result<Tenant> {
         let operator = Operator::of(cluster);
         let hours = format!("{}h", lasts.as_secs().div_ceil(3600));
-        let key = operator.ask(&["key", "create", "--account", ACCOUNT, "--expires-in", &hours])?;
-        let region = cluster.region.as_deref().unwrap_or("us-east-1");
-        let signer = Signer::new(&text(&key["access_key"]), &text(&key["secret_key"]), region);
-        let access = Access { gateways: cluster.gateways(), signer };
+        let key = operator.insist(&["key", "create", "--account", ACCOUNT, "--expires-in", &hours])?;
+        let access = Access::of(cluster, &key);
         let (s3, ends_unix_ms) = (S3::new(&access, 0), unix_ms() + lasts.as_millis() as u64);
         Ok(Tenant { access, operator, key: text(&key["access_key"]), ends_unix_ms, s3, holds_lock: false })
     }

@@ -6,9 +6,10 @@ mod network;
 mod power;
 mod processes;
 mod storage;
+mod tenants;
 
-use crate::cluster::{Cluster, DriverName, Role};
-use crate::driver::founding::Shape;
+use crate::cluster::{Cluster, DriverName, Node, Role};
+use crate::driver::founding::{INJECT, Shape};
 use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::run::Run;
@@ -19,7 +20,7 @@ use std::fmt::Write;
 pub(crate) enum Tag {
     /// The twelve that matter most
     Ci,
-    /// All that have been seen to pass and need no second program
+    /// All that need no second program
     Release,
     /// Those that can run on other machines
     Sre,
@@ -31,8 +32,6 @@ pub(crate) enum Tag {
     Power,
     /// Those that need --binary-old
     Upgrade,
-    /// Those that nobody has seen pass yet. No other group but all has them
-    Untried,
     /// Every one
     All,
 }
@@ -79,11 +78,20 @@ fn images(shape: &mut Shape) {
     shape.images = true;
 }
 
+fn quick_scrub(shape: &mut Shape) {
+    shape.set("SCRUB__EVERY_SECONDS", 5);
+}
+
+fn scrubbed_images(shape: &mut Shape) {
+    images(shape);
+    quick_scrub(shape);
+}
+
 const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "power-cut-all",
         play: power::cut_all,
-        does: "cuts the power of all nodes and their drives at once, at least 7 times",
+        does: "cuts the power of all nodes and their drives at once, until 60 drives have lost a block",
         proves: "what is acknowledged is durable",
         needs: Needs::Images,
         tags: &[Tag::Ci, Tag::Power],
@@ -101,7 +109,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "partition-leader",
         play: network::partition_leader,
-        does: "cuts the leader off: from all, in each direction alone, from one voter, and together with a gateway",
+        does: "cuts the leader off: from all, in each direction alone, from one voter, from both, from a gateway, and together with one",
         proves: "a minority decides nothing, and the majority goes on",
         needs: Needs::Ssh,
         tags: &[Tag::Ci, Tag::Net],
@@ -123,7 +131,7 @@ const SCENARIOS: &[Scenario] = &[
         proves: "damage is found and repaired, and never returned",
         needs: Needs::Own,
         tags: &[Tag::Ci, Tag::Disk],
-        shape: |shape| shape.scrub_seconds = Some(5),
+        shape: quick_scrub,
     },
     Scenario {
         name: "stale-disk-returns",
@@ -194,7 +202,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "cuts the power of one node at a time, with and without its drive's cache",
         proves: "a node comes back from a power cut by itself",
         needs: Needs::Images,
-        tags: &[Tag::Power, Tag::Untried],
+        tags: &[Tag::Power],
         shape: images,
     },
     Scenario {
@@ -218,7 +226,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "slow-disk",
         play: power::slow_disk,
-        does: "adds 1 s to every request of one drive, then to one in ten",
+        does: "adds 1 s to every request of one drive, then to one in ten, then to those of one region",
         proves: "one slow disk does not slow the cluster",
         needs: Needs::Images,
         tags: &[Tag::Disk],
@@ -234,13 +242,40 @@ const SCENARIOS: &[Scenario] = &[
         shape: images,
     },
     Scenario {
+        name: "disk-lies",
+        play: power::disk_lies,
+        does: "has one storage drive lose, tear and misplace writes, and misplace reads",
+        proves: "what a drive has written wrongly is never returned, and is rebuilt",
+        needs: Needs::Own,
+        tags: &[Tag::Disk],
+        shape: scrubbed_images,
+    },
+    Scenario {
+        name: "disk-vanishes",
+        play: power::disk_vanishes,
+        does: "has one storage drive fail its writes, then everything",
+        proves: "a disk that fails is taken out of service, and can come back",
+        needs: Needs::Own,
+        tags: &[Tag::Disk],
+        shape: images,
+    },
+    Scenario {
+        name: "read-only-disk",
+        play: storage::read_only_disk,
+        does: "restarts one storage node with its disk's file system read-only",
+        proves: "a disk that takes no writes is left out",
+        needs: Needs::Ssh,
+        tags: &[],
+        shape: usual,
+    },
+    Scenario {
         name: "lying-flush",
         play: power::lying_flush,
-        does: "has one storage drive ignore flushes, and then cuts its power",
+        does: "has one storage drive at a time ignore flushes, and then cuts its power",
         proves: "what a drive has lied about is found and rebuilt",
         needs: Needs::Own,
-        tags: &[Tag::Disk, Tag::Power, Tag::Untried],
-        shape: |shape| (shape.images, shape.scrub_seconds) = (true, Some(5)),
+        tags: &[Tag::Disk, Tag::Power],
+        shape: scrubbed_images,
     },
     Scenario {
         name: "disk-identity",
@@ -248,7 +283,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "swaps the disks of two nodes, then gives one a copy of the other's",
         proves: "a disk serves only in its own node",
         needs: Needs::Own,
-        tags: &[Tag::Disk, Tag::Untried],
+        tags: &[Tag::Disk],
         shape: usual,
     },
     Scenario {
@@ -279,12 +314,21 @@ const SCENARIOS: &[Scenario] = &[
         shape: usual,
     },
     Scenario {
+        name: "snapshot-interrupt",
+        play: metadata::snapshot_interrupt,
+        does: "kills a voter, its leader or its power while it receives a snapshot",
+        proves: "a snapshot is installed whole or not at all",
+        needs: Needs::Own,
+        tags: &[],
+        shape: metadata::short_log,
+    },
+    Scenario {
         name: "membership-churn",
         play: metadata::membership_churn,
         does: "adds and removes voters while another one is cut off",
         proves: "a change of voters loses nothing",
         needs: Needs::Own,
-        tags: &[Tag::Net, Tag::Untried],
+        tags: &[Tag::Net],
         shape: usual,
     },
     Scenario {
@@ -293,8 +337,17 @@ const SCENARIOS: &[Scenario] = &[
         does: "upgrades all nodes but one voter, takes them back, then upgrades all",
         proves: "two versions work side by side",
         needs: Needs::Own,
-        tags: &[Tag::Upgrade, Tag::Untried],
+        tags: &[Tag::Upgrade],
         shape: usual,
+    },
+    Scenario {
+        name: "rack-loss",
+        play: storage::rack_loss,
+        does: "kills three storage nodes of one rack, and then one elsewhere",
+        proves: "a rack holds one fragment of a stripe",
+        needs: Needs::Own,
+        tags: &[],
+        shape: |shape| shape.retention_seconds = 3,
     },
     Scenario {
         name: "rebalance-storm",
@@ -302,16 +355,16 @@ const SCENARIOS: &[Scenario] = &[
         does: "adds three storage nodes, drains two and kills one",
         proves: "moving data loses none",
         needs: Needs::Own,
-        tags: &[Tag::Disk, Tag::Untried],
+        tags: &[Tag::Disk],
         shape: |shape| shape.retention_seconds = 3,
     },
     Scenario {
         name: "clock-chaos",
         play: processes::clock_chaos,
-        does: "restarts one node at a time with a clock that is minutes to a day off",
+        does: "has the clock of one node at a time jump by minutes to a day, drift, or run backwards",
         proves: "clocks decide nothing",
         needs: Needs::Own,
-        tags: &[Tag::Untried],
+        tags: &[],
         shape: |shape| shape.loopback = true,
     },
     Scenario {
@@ -320,7 +373,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "leaves one node at a time without descriptors, and a gateway without memory",
         proves: "a node refuses, or restarts clean",
         needs: Needs::Local,
-        tags: &[Tag::Untried],
+        tags: &[],
         shape: usual,
     },
     Scenario {
@@ -347,16 +400,25 @@ const SCENARIOS: &[Scenario] = &[
         does: "lists page by page while one leader after the other is stopped or killed",
         proves: "LIST sees every finished write, once and in order",
         needs: Needs::Ssh,
-        tags: &[Tag::Untried],
+        tags: &[],
         shape: |shape| shape.shards = 4,
+    },
+    Scenario {
+        name: "crashed-uploads",
+        play: clients::crashed_uploads,
+        does: "kills a gateway under 1,000 PUTs, with days of one second, and ends one PUT very late",
+        proves: "what failed uploads leave is destroyed, and nothing else",
+        needs: Needs::Own,
+        tags: &[],
+        shape: clients::short_days,
     },
     Scenario {
         name: "overload-recover",
         play: clients::overload,
         does: "adds five times as many clients, without a limit on their rate",
         proves: "the cluster is as before when an overload ends",
-        needs: Needs::Local,
-        tags: &[Tag::Untried],
+        needs: Needs::Admin,
+        tags: &[],
         shape: usual,
     },
     Scenario {
@@ -364,8 +426,44 @@ const SCENARIOS: &[Scenario] = &[
         play: clients::slowloris,
         does: "holds 300 connections to one gateway with requests that never end, and sends malformed ones",
         proves: "hostile clients are dropped, and others are served",
+        needs: Needs::Admin,
+        tags: &[],
+        shape: usual,
+    },
+    Scenario {
+        name: "slow-reader",
+        play: tenants::slow_reader,
+        does: "deletes a large object that is being read, and reads on after the retention period",
+        proves: "a read that has begun comes to its end",
         needs: Needs::Local,
-        tags: &[Tag::Untried],
+        tags: &[],
+        shape: usual,
+    },
+    Scenario {
+        name: "noisy-tenant",
+        play: tenants::noisy_tenant,
+        does: "has another account flood the gateways, and leave 200 downloads unread",
+        proves: "one tenant can't stop another, or exhaust a gateway",
+        needs: Needs::Own,
+        tags: &[],
+        shape: usual,
+    },
+    Scenario {
+        name: "stolen-key",
+        play: tenants::stolen_key,
+        does: "uses a second access key on all gateways, and revokes it",
+        proves: "a revoked key works nowhere",
+        needs: Needs::Admin,
+        tags: &[],
+        shape: usual,
+    },
+    Scenario {
+        name: "stolen-certificate",
+        play: tenants::stolen_certificate,
+        does: "gives orders and starts a second node with a storage node's certificate, then follows the runbook",
+        proves: "a storage node's certificate opens nothing else, and can be shut out",
+        needs: Needs::Own,
+        tags: &[],
         shape: usual,
     },
     Scenario {
@@ -374,7 +472,7 @@ const SCENARIOS: &[Scenario] = &[
         does: "cordons one storage node, then denies it, as after the theft of its certificate",
         proves: "a storage node can be shut out under load",
         needs: Needs::Admin,
-        tags: &[Tag::Untried],
+        tags: &[],
         shape: usual,
     },
     Scenario {
@@ -396,7 +494,6 @@ pub(crate) fn named(name: &str) -> Result<&'static Scenario> {
 pub(crate) fn tagged(tag: Tag) -> impl Iterator<Item = &'static Scenario> {
     SCENARIOS.iter().filter(move |scenario| match tag {
         Tag::All => true,
-        _ if scenario.tags.contains(&Tag::Untried) => tag == Tag::Untried,
         Tag::Release => !scenario.tags.contains(&Tag::Upgrade),
         Tag::Sre => scenario.needs <= Needs::Ssh,
         _ => scenario.tags.contains(&tag),
@@ -405,9 +502,8 @@ pub(crate) fn tagged(tag: Tag) -> impl Iterator<Item = &'static Scenario> {
 
 pub(crate) fn list(tag: Option<Tag>) -> String {
     let mut text = format!("{:<22}{:<8}PROVES\n", "SCENARIO", "NEEDS");
-    for Scenario { name, needs, does, proves, tags, .. } in tagged(tag.unwrap_or(Tag::All)) {
-        let mark = if tags.contains(&Tag::Untried) { " (untried)" } else { "" };
-        let _ = writeln!(text, "{name:<22}{:<8}{proves}{mark}\n{:32}{does}", needs.word(), "");
+    for Scenario { name, needs, does, proves, .. } in tagged(tag.unwrap_or(Tag::All)) {
+        let _ = writeln!(text, "{name:<22}{:<8}{proves}\n{:32}{does}", needs.word(), "");
     }
     text + "\nEach runs without --against. With it, NEEDS is the least: admin, ssh, local, images (a local cluster with\n\
             such disks); own always makes a cluster.\n"
@@ -418,11 +514,19 @@ impl Scenario {
     pub(crate) fn shape(&self, options: &Options) -> Result<Shape> {
         let mut shape = Shape::new(&options.binary);
         (self.shape)(&mut shape);
+        if let Some(bug) = &options.inject {
+            shape.set(INJECT, bug);
+        }
         if self.tags.contains(&Tag::Upgrade) {
             let old = options.binary_old.clone();
             shape.binary = old.ok_or_else(|| Error::Refused(format!("{} needs --binary-old", self.name)))?;
         }
         Ok(shape)
+    }
+
+    /// Whether its power cuts are its subject, and not only a way to restart a machine.
+    pub(crate) fn is_about_power(&self) -> bool {
+        self.tags.contains(&Tag::Power)
     }
 
     /// Refuses a cluster that can't be given the faults, or can't be expected to bear them.
@@ -435,7 +539,9 @@ impl Scenario {
         };
         if has < self.needs {
             let (name, needs, has) = (self.name, self.needs.word(), has.word());
-            return Err(Error::Refused(format!("{name} needs `{needs}`, this cluster is `{has}`: omit --against")));
+            return Err(Error::Refused(format!(
+                "{name} needs `{needs}`, this cluster is `{has}`: see `driver` in docs/chaos.md, or omit --against"
+            )));
         }
         let count = |role| cluster.of_role(role).len();
         if count(Role::Meta) < 3 || count(Role::Storage) < 3 || count(Role::Gateway) < 2 {
@@ -449,6 +555,10 @@ impl Scenario {
     /// Returns what a dry run prints.
     pub(crate) fn plan(&self, cluster: &Cluster, options: &Options) -> String {
         let Options { duration, expiry, abort_errors, abort_spare, load, .. } = options;
+        let place = |node: &Node| match node.login.as_ref().filter(|_| cluster.driver == DriverName::Ssh) {
+            Some(login) => format!("{} (unit {} on {login})", node.name, node.unit.as_deref().unwrap_or("plinth")),
+            None => node.name.clone(),
+        };
         format!(
             "Dry run: nothing is changed. With --yes, on the cluster {}:\n\
              faults   {} {}\n\
@@ -459,7 +569,7 @@ impl Scenario {
             cluster.name,
             self.name,
             self.does,
-            cluster.names().join(" "),
+            cluster.nodes.iter().map(place).collect::<Vec<_>>().join(", "),
             load.clients,
             load.rate,
             crate::safety::ACCOUNT,

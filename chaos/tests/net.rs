@@ -1,4 +1,4 @@
-//! The network with real namespaces. These tests need root: `make chaos` runs them.
+//! The network with real namespaces. These tests need root: `make chaos-tool` runs them.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use plinth_chaos::footprint::{self, Lifetime};

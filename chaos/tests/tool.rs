@@ -1,5 +1,5 @@
 //! The program as an operator uses it, with real clusters. These tests need root, `plinth` in `PLINTH`, and one of them
-//! OpenSSH's server in `PLINTH_SSHD`: `make chaos` runs them.
+//! OpenSSH's server in `PLINTH_SSHD`: `make chaos-tool` runs them.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use std::fs;
@@ -90,13 +90,23 @@ fn a_mistake_in_the_arguments_is_no_verdict() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_folder_of_another_user_is_neither_used_nor_removed() {
+    let place = Place::new();
+    place.says("mkdir theirs; chown 65534 theirs; $C up theirs", 4, "others than root");
+    place.says("touch theirs/plinth-chaos.lock; $C down theirs", 3, "no cluster that this tool has made");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_lost_object_fails_the_run_and_is_explained() {
     let place = Place::new();
     let lost = "tampered: an acknowledged object was not there";
     place.says(&format!("$C run --scenario node-loss --duration 2s --tamper {LENIENT}"), 1, lost);
-    assert!(!place.has_remains());
-    place.says("$C explain chaos-reports/*", 0, "GET → 404");
+    until("all is gone", || !place.has_remains());
+    place.says("$C run --scenario node-loss --inject SkipSink", 4, "SkipSync: ");
+    place.says("$C explain chaos-reports", 0, "GET → 404");
     place.says("$C check chaos-reports/*/history.jsonl", 1, lost);
+    place.says("sed -i 's|\"binary\": .*|\"binary\": \"/bin/false\",|' chaos-reports/*/report.json", 0, "");
     place.says("$C replay chaos-reports/*", 1, lost);
 }
 
@@ -131,8 +141,9 @@ fn a_cluster_that_stays_is_protected() {
     place.says(&format!("{run} --duration 1h --expiry 1h --rate-min 1 --abort-spare 2 --keep"), 2, "aborted: ");
     place.says("$C corrupt --node s2 --what data", 0, "flipped");
     place.says("$C census --deep", 1, "fragments missing");
+    place.says("$C heal", 0, "are removed");
     steady();
-    place.says(&format!("{run} --rate-min 100000"), 2, "before any fault");
+    place.says(&format!("{run} --rate-min 100000 --patience 10s"), 2, "before any fault");
 
     steady();
     let killed = place.start_run(&format!("{run} --duration 1h --expiry 40s"));
@@ -158,6 +169,27 @@ fn a_cluster_that_stays_is_protected() {
     assert!(!place.path("chaos-cluster").exists());
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_plinth_init_is_described_and_must_allow_chaos() {
+    let (place, run) = (Place::new(), format!("$C run --against c.toml --scenario stolen-key --duration 1s {LENIENT}"));
+    // The nodes end with the namespaces.
+    let script = format!(
+        "ip link set lo up; $PLINTH init cluster --dir c --gateway 2 --name staging\n\
+         for node in c/*/plinth.toml; do $PLINTH server --config $node 2>/dev/null & done\n\
+         export PLINTH_PROFILE=c/admin/profile.toml\n\
+         timeout 120 sh -c 'until $PLINTH status --exit-status; do sleep 1; done'\n\
+         $C describe c --name staging >c.toml\n\
+         {run} --yes || echo exit $?\n\
+         $PLINTH account create chaos-allowed; {run}; {run} --yes"
+    );
+    fs::write(place.path("script"), script).unwrap();
+    place.says("unshare --net --pid --fork --kill-child sh -e script >out 2>&1 || cat out", 0, "");
+    let said = fs::read_to_string(place.path("out")).unwrap();
+    let places = ["does not allow chaos", "exit 3", "Dry run", "verdict    PASS"].map(|text| said.find(text));
+    assert!(places[0].is_some() && places.is_sorted(), "{said}");
+}
+
 /// Stands in for systemd: a unit is named as its node, and does not restart by itself.
 const SYSTEMCTL: &str = r#"#!/bin/sh -e
 for unit; do :; done
@@ -181,7 +213,8 @@ fn add_ssh(place: &Place) {
     );
     fs::write(place.path("sshd.conf"), server).unwrap();
     let machine = "mount -t tmpfs run /run; mkdir /run/sshd; install -D systemctl /run/bin/systemctl; \
-                   mount --bind passwd /etc/passwd; exec $PLINTH_SSHD -f $PWD/sshd.conf";
+                   mount --bind passwd /etc/passwd; mount --bind chaos-cluster/disks chaos-cluster/disks; \
+                   LD_LIBRARY_PATH=${PLINTH_SSHD%/sbin/sshd}/lib/x86_64-linux-gnu exec $PLINTH_SSHD -f $PWD/sshd.conf";
     let start = format!(
         "ssh-keygen -q -t ed25519 -N '' -f key\n\
          printf 'root:*:0:0::/run:/bin/sh\\nsshd:*:65533:65533::/run/sshd:/bin/false\\n' >passwd\n\
@@ -200,6 +233,7 @@ fn add_ssh(place: &Place) {
     for node in file["node"].as_array_mut().unwrap().iter_mut().filter_map(toml::Value::as_table_mut) {
         node.insert("login".into(), node["address"].clone());
         node.insert("unit".into(), node["name"].clone());
+        node.insert("mount".into(), cluster.join("disks").to_string_lossy().as_ref().into());
     }
     fs::write(place.path("ssh.toml"), file.to_string()).unwrap();
     fs::write(place.path("admin.toml"), file.to_string().replace("driver = \"ssh\"", "driver = \"admin\"")).unwrap();
@@ -224,11 +258,21 @@ fn faults_go_over_ssh_and_end_on_the_node() {
     let run = format!("{inside} run --against ssh.toml --duration 1s");
     place.says(&format!("{run} --scenario kill-loop"), 0, "Dry run");
     assert!(!place.path("chaos-reports").exists());
+    place.says("sed 's/^login = \"10.99.0.2\"/login = \"10.99.0.3\"/' ssh.toml >wrong.toml", 0, "");
+    place.says(&format!("{inside} run --against wrong.toml --scenario kill-loop --yes"), 3, "is not the machine of m1");
     place.says(&format!("{run} --scenario random --faults kill,stop,pause --seed 3 --yes {LENIENT}"), 0, "PASS");
     place.says(&format!("{run} --scenario partition-leader --yes {LENIENT}"), 0, "hits");
+    place.says(&format!("{run} --scenario read-only-disk --yes {LENIENT}"), 0, "out of service");
     let admin = format!("{inside} run --against admin.toml --duration 2s --yes {LENIENT}");
     place.says(&format!("{admin} --scenario kill-loop"), 3, "needs `ssh`");
     place.says(&format!("{admin} --scenario cordon-and-deny"), 0, "PASS");
+    let denied = || place.prints("chaos-cluster/plinth status", "N202");
+    let killed =
+        place.start_run(&format!("{inside} run --against admin.toml --scenario cordon-and-deny --expiry 20s --yes"));
+    until("the node is denied", denied);
+    kill(killed);
+    until("the cluster has ended the denial", || place.prints("chaos-cluster/plinth status", "HEALTH  OK"));
+    place.says(&format!("{inside} heal --against admin.toml"), 0, "are removed");
 
     let status = format!("{inside} status --against ssh.toml");
     let killed = place

@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, DriverName, Node, Role};
 use crate::disk::Disks;
 use crate::error::{Doing, Error, Result};
 use crate::footprint::{self, Lifetime};
-use crate::net::Network;
+use crate::net::{CLIENT, Network};
 use crate::operator::{Operator, each, text};
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const NAME: &str = "chaos";
+/// The setting that switches on a bug.
+pub(crate) const INJECT: &str = "TEST__INJECT";
 /// What a file system has beyond its disk's capacity. A metadata node wants 512 MiB free.
 const HEADROOM_MIB: u64 = 1024;
 
@@ -26,14 +28,15 @@ pub(crate) struct Shape {
     pub(crate) shards: u32,
     /// Whether disks are images that can be given faults, or plain folders.
     pub(crate) images: bool,
-    /// Whether all nodes share the clients' loopback interface. Only then does Plinth take a wrong clock, and then no
-    /// fault of the network reaches them.
+    /// Whether all nodes share the clients' loopback interface. Only then does Plinth take the settings `test`,
+    /// and then no fault of the network reaches them.
     pub(crate) loopback: bool,
     pub(crate) segment_mib: u64,
     pub(crate) capacity_mib: u64,
     /// Short, so that garbage collection runs during the faults.
     pub(crate) retention_seconds: u64,
-    pub(crate) scrub_seconds: Option<u64>,
+    /// Further settings of every node: names of environment variables without `PLINTH__`, and values.
+    pub(crate) settings: Vec<(String, String)>,
 }
 
 /// Machines without a node, for nodes that join.
@@ -52,18 +55,21 @@ impl Shape {
             segment_mib: 16,
             capacity_mib: 8192,
             retention_seconds: 10,
-            scrub_seconds: None,
+            settings: Vec::new(),
         }
     }
 
+    /// Adds a setting of every node.
+    pub(crate) fn set(&mut self, name: &str, value: impl ToString) -> &mut Shape {
+        self.settings.push((name.to_string(), value.to_string()));
+        self
+    }
+
     /// Returns the settings of every node on top of its configuration.
-    pub(super) fn environment(&self) -> Vec<(&'static str, String)> {
-        let mut settings = vec![
-            ("PLINTH__META__RETENTION_SECONDS", self.retention_seconds),
-            ("PLINTH__GATEWAY__DEFERRED_DELETE_SECONDS", self.retention_seconds),
-        ];
-        settings.extend(self.scrub_seconds.map(|seconds| ("PLINTH__SCRUB__EVERY_SECONDS", seconds)));
-        settings.into_iter().map(|(name, seconds)| (name, seconds.to_string())).collect()
+    pub(super) fn environment(&self) -> impl Iterator<Item = (String, String)> {
+        let retention = ["META__RETENTION_SECONDS", "GATEWAY__DEFERRED_DELETE_SECONDS"];
+        let retention = retention.map(|name| (name.to_string(), self.retention_seconds.to_string()));
+        retention.into_iter().chain(self.settings.clone()).map(|(name, value)| (format!("PLINTH__{name}"), value))
     }
 
     fn names(&self) -> Vec<(String, Role)> {
@@ -78,9 +84,11 @@ impl Shape {
 pub(crate) fn locate(program: &Path) -> Result<PathBuf> {
     let search = std::env::var_os("PATH").filter(|_| program.components().count() == 1);
     let mut places: Vec<PathBuf> = search.iter().flat_map(std::env::split_paths).map(|at| at.join(program)).collect();
-    places.push(program.to_path_buf());
+    places.extend((program.components().count() > 1).then(|| program.to_path_buf()));
     let found = places.iter().filter(|path| path.is_file()).find_map(|path| path.canonicalize().ok());
-    found.ok_or_else(|| Error::Tool(format!("there is no program {}: name it with --binary", program.display())))
+    found.ok_or_else(|| {
+        Error::Tool(format!("there is no program {}: --binary takes a path, or a name on the PATH", program.display()))
+    })
 }
 
 /// Has a node run this program from its next start on.
@@ -139,10 +147,35 @@ pub(super) fn found(folder: &Path, shape: &Shape) -> Result<(Cluster, Network, O
             None => Some(cluster.folder.join("disks").join(&name)),
         };
         let (health, address) = (health.unwrap_or_default(), Some(address.into()));
-        cluster.nodes.push(Node { name, roles: vec![role], health, s3, address, login: None, unit: None, data });
+        cluster.nodes.push(Node {
+            name,
+            roles: vec![role],
+            health,
+            s3,
+            address,
+            login: None,
+            unit: None,
+            mount: None,
+            data,
+        });
     }
     configure(&cluster, &moves)?;
+    check_settings(&cluster, shape, &network)?;
     Ok((cluster, network, disks))
+}
+
+/// Fails at once, and with the program's own words, if it does not have the bug that is to be switched on.
+fn check_settings(cluster: &Cluster, shape: &Shape, network: &Network) -> Result<()> {
+    let is_injected = shape.settings.iter().any(|(name, _)| name == INJECT);
+    let Some(node) = cluster.nodes.first().filter(|_| is_injected) else { return Ok(()) };
+    let mut check = network.command(CLIENT, &shape.binary)?;
+    check.args(["config", "check", "--config"]).arg(cluster.node_folder(&node.name).join("plinth.toml"));
+    let done = check.envs(shape.environment()).output().doing("run plinth")?;
+    if done.status.code() != Some(2) {
+        Ok(())
+    } else {
+        Err(Error::Tool(String::from_utf8_lossy(&done.stderr).into_owned()))
+    }
 }
 
 fn init(folder: &Path, shape: &Shape) -> Result<serde_json::Value> {

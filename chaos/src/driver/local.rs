@@ -101,6 +101,9 @@ impl Made {
     fn prepare(&self, within: Duration) -> Result<()> {
         let (cluster, operator, mut last) = (&self.cluster, Operator::of(&self.cluster), String::new());
         let steady = poll(within, || {
+            if crate::abort::is_interrupted() {
+                return Some(());
+            }
             let late = cluster.nodes.iter().find(|node| node.readiness() != Some(true));
             last = match late {
                 Some(node) => {
@@ -114,6 +117,7 @@ impl Made {
             };
             (last.is_empty() && operator.ask(&["account", "create", ACCOUNT]).is_ok()).then_some(())
         });
+        crate::abort::check(None)?;
         steady.ok_or_else(|| Error::Refused(format!("the new cluster is not healthy after {within:?}: {last}")))?;
         // The host has no route to the nodes.
         let [namespace, plinth, profile] = [&cluster.folder.join(CLIENT), &cluster.plinth, &cluster.profile]

@@ -1,7 +1,8 @@
-//! The drivers `ssh` and `admin`: a fault is a shell script, and so is its undoing.
+//! The driver `ssh`: a fault is a shell script, and so is its undoing. With the driver `admin` there is no login, and no fault.
 //!
 //! Before the fault begins, the script that undoes it is stored on the machine that it acts on, and a timer is started
-//! there that runs it. The stored scripts are the only record, so any process can list and heal the faults.
+//! there that runs it. The stored scripts are the only record, so any process can list and heal the faults. Scripts run
+//! under a lock on their folder, so that none is undone while it begins.
 
 use super::Driver;
 use crate::clock::unix_ms;
@@ -9,7 +10,9 @@ use crate::cluster::{Cluster, DriverName, Node};
 use crate::error::{Doing, Error, Result};
 use crate::fault::{Fault, Healed};
 use crate::footprint;
+use crate::operator::{Operator, text};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, ToSocketAddrs};
 use std::process::Command;
 use std::time::Duration;
 
@@ -18,17 +21,19 @@ const REMOTE_FOLDER: &str = "/run/plinth-chaos";
 const SSH: [&str; 5] = ["ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10"];
 const SCRIPT_SECONDS_MAX: &str = "180";
 
-/// Waits `$2` seconds or until the script `$1` is gone. Then runs it until it succeeds, for an hour at most.
+/// Runs the script `$0` if it is there, and removes it.
+const UNDO: &str = r#"flock -o . sh -c '[ ! -e "$0" ] || { sh -e "$0" && rm -f "$0"; }'"#;
+
+/// Waits `$2` seconds or until the script `$1` is gone. Then has `$3` run it until it succeeds, for an hour at most.
 const TIMER: &str = r#"left=$2
 while [ -e "$1" ] && [ "$left" -gt 0 ]; do sleep 1; left=$((left - 1)); done
 left=720
-while [ -e "$1" ] && [ "$left" -gt 0 ]; do sh -e "$1" && rm -f "$1" || sleep 5; left=$((left - 1)); done"#;
+while [ -e "$1" ] && [ "$left" -gt 0 ]; do eval "$3 $1" || sleep 5; left=$((left - 1)); done"#;
 
 /// One part of a fault.
 #[derive(Debug, PartialEq)]
 struct Step {
-    /// Where to log in; `None` is this machine.
-    login: Option<String>,
+    login: String,
     begin: String,
     /// It may run twice. If it prints a number, that counts the fault's hits.
     undo: String,
@@ -36,8 +41,10 @@ struct Step {
 
 pub(super) struct Scripts {
     cluster: Cluster,
+    /// Where the scripts lie on each machine.
+    folder: String,
     /// For each fault of this process, where its steps are and what they are called.
-    begun: BTreeMap<u64, Vec<(Option<String>, String)>>,
+    begun: BTreeMap<u64, Vec<(String, String)>>,
     number: u64,
 }
 
@@ -48,57 +55,65 @@ pub(super) fn quoted(text: &str) -> String {
 
 impl Scripts {
     pub(super) fn new(cluster: &Cluster) -> Scripts {
-        Scripts { cluster: cluster.clone(), begun: BTreeMap::new(), number: unix_ms() }
+        let folder = format!("{REMOTE_FOLDER}/{}", cluster.name);
+        Scripts { cluster: cluster.clone(), folder, begun: BTreeMap::new(), number: unix_ms() }
     }
 
-    fn run(&self, login: &Option<String>, script: &str) -> Result<String> {
+    fn run(&self, login: &str, script: &str) -> Result<String> {
         let mut command = Command::new("timeout");
-        command.arg(SCRIPT_SECONDS_MAX);
-        let mut folder = self.cluster.folder.join(".plinth-chaos").to_string_lossy().into_owned();
-        if let Some(login) = login {
-            command.args(self.cluster.ssh.clone().unwrap_or(SSH.map(String::from).to_vec())).arg(login);
-            folder = REMOTE_FOLDER.into();
-        }
-        let folder = quoted(&format!("{folder}/{}", self.cluster.name));
+        command.arg(SCRIPT_SECONDS_MAX).args(self.cluster.ssh.clone().unwrap_or(SSH.map(String::from).to_vec()));
+        let folder = quoted(&self.folder);
         // In braces, so that the shell has read all of it before a command can take its input.
         let script = format!("{{\numask 077\nmkdir -p {folder}\ncd {folder}\n{script}\n}} </dev/null\n");
-        let place = login.as_deref().unwrap_or("this machine");
-        footprint::run(command.args(["sh", "-e"]), &script).doing(format!("act on {place}"))
+        footprint::run(command.args([login, "sh", "-e"]), &script).doing(format!("act on {login}"))
     }
 
     /// Every place that may have faults.
-    fn logins(&self) -> BTreeSet<Option<String>> {
+    fn logins(&self) -> BTreeSet<String> {
         let remote = self.cluster.nodes.iter().filter(|_| self.cluster.driver == DriverName::Ssh);
-        remote.map(|node| node.login.clone()).chain([None]).collect()
+        remote.filter_map(|node| node.login.clone()).collect()
+    }
+
+    fn login(&self, node: &str) -> Result<String> {
+        Ok(self.cluster.node(node)?.login.clone().unwrap_or_default())
+    }
+
+    /// Returns the mount point of a node's disk, as a word of the shell, if it may be made read-only.
+    fn writable_mount(&self, node: &str) -> Result<String> {
+        let refusal = |why: &str| Error::Refused(format!("the `mount` of {node} {why}"));
+        let mount =
+            self.cluster.node(node)?.mount.as_ref().filter(|mount| mount.is_absolute() && mount.parent().is_some());
+        let mount = quoted(&mount.ok_or_else(|| refusal("must name a mount point other than /"))?.to_string_lossy());
+        let options = self.run(&self.login(node)?, &format!("findmnt -n -o VFS-OPTIONS -M {mount} | tail -n 1"))?;
+        if options.starts_with("rw") { Ok(mount) } else { Err(refusal("is not mounted for writing")) }
     }
 
     fn steps(&self, fault: &Fault, name: &str) -> Result<Vec<Step>> {
-        let order = |begin: &str, undo: &str, node: &str| {
-            let [plinth, profile] = [&self.cluster.plinth, &self.cluster.profile].map(|path| path.to_string_lossy());
-            let line =
-                |verb| format!("{} --profile {} node {verb} {} >&2", quoted(&plinth), quoted(&profile), quoted(node));
-            Ok(vec![Step { login: None, begin: line(begin), undo: line(undo) }])
-        };
         let systemctl = |nodes: &[String], begin: &str, undo: &str| {
             let step = |node: &Node| {
                 let unit = quoted(node.unit.as_deref().unwrap_or("plinth"));
-                let [begin, undo] = [begin, undo].map(|script| script.replace("UNIT", &unit));
-                Step { login: node.login.clone(), begin, undo }
+                let [begin, undo] = [begin, undo].map(|script| format!("unit={unit}\n{script}"));
+                Step { login: node.login.clone().unwrap_or_default(), begin, undo }
             };
             nodes.iter().map(|node| self.cluster.node(node).map(step)).collect()
         };
-        let (start, stop) = ("systemctl start UNIT", "systemctl stop UNIT");
+        let (start, stop) = (r#"systemctl start "$unit""#, r#"systemctl stop "$unit""#);
         match fault {
-            Fault::Cordon(node) => order("cordon", "uncordon", node),
-            Fault::Deny(node) => order("deny", "undeny", node),
             _ if self.cluster.driver != DriverName::Ssh => {
                 Err(Error::Refused(format!("the driver admin can't {fault}")))
             }
-            Fault::Kill(nodes) => systemctl(nodes, &format!("systemctl kill -s KILL UNIT\n{stop}"), start),
+            Fault::Kill(nodes) => systemctl(nodes, &format!("systemctl kill -s KILL \"$unit\"\n{stop}"), start),
             Fault::Stop(nodes) => systemctl(nodes, stop, start),
             Fault::Pause(node) => {
-                let undo = format!("systemctl kill -s CONT UNIT || {start}");
-                systemctl(std::slice::from_ref(node), "systemctl kill -s STOP UNIT", &undo)
+                let undo = format!("systemctl kill -s CONT \"$unit\" || {start}");
+                systemctl(std::slice::from_ref(node), r#"systemctl kill -s STOP "$unit""#, &undo)
+            }
+            Fault::ReadOnly(node) => {
+                let mount = self.writable_mount(node)?;
+                // The kernel refuses while anything else writes there.
+                let [begin, undo] =
+                    ["ro", "rw"].map(|how| format!("{stop}\nmount -o remount,bind,{how} {mount}\n{start}"));
+                systemctl(std::slice::from_ref(node), &begin, &undo)
             }
             Fault::Partition(from, to, is_mutual) => {
                 let back = if *is_mutual { self.drop_packets(to, from, &format!("{name}_back"))? } else { Vec::new() };
@@ -128,7 +143,7 @@ impl Scripts {
             let ruleset = format!("table {table} {{\ncounter hits {{}}\nchain input {{\n{chain}\n{rules}}}\n}}");
             let count = format!(r"nft list counter {table} hits | sed -n 's/.*packets \([0-9]*\).*/\1/p'");
             steps.push(Step {
-                login: self.cluster.node(receiver)?.login.clone(),
+                login: self.login(receiver)?,
                 begin: format!("printf '%s\\n' {} | nft -f -", quoted(&ruleset)),
                 undo: format!("{count}\nnft 'add table {table}; delete table {table}'"),
             });
@@ -138,19 +153,41 @@ impl Scripts {
 
     fn begin(&self, step: &Step, file: &str, what: &str, lasts: Duration) -> Result<()> {
         let store = format!("printf '%s\\n' {} {} > {file}", quoted(&format!("# {what}")), quoted(&step.undo));
-        let timer =
-            format!("setsid -f sh -c {} timer {file} {} >/dev/null 2>&1", quoted(TIMER), lasts.as_secs().max(1));
-        self.run(&step.login, &format!("{store}\n{timer}\n{}", step.begin)).map(drop)
+        let (timer, seconds, undo) = (quoted(TIMER), lasts.as_secs().max(1), quoted(UNDO));
+        let timer = format!("setsid -f sh -c {timer} timer {file} {seconds} {undo} >/dev/null 2>&1");
+        let begin = format!("flock -o . sh -ec {}", quoted(&format!("[ -e {file} ]\n{}", step.begin)));
+        self.run(&step.login, &format!("{store}\n{timer}\n{begin}")).map(drop)
     }
 
     /// Runs the stored scripts that match a pattern, and returns what they print.
-    fn undo(&self, login: &Option<String>, pattern: &str) -> Result<String> {
-        let one = r#"[ ! -e "$file" ] || { sh -e "$file" && rm -f "$file"; } || failed=1"#;
-        self.run(login, &format!("failed=0\nfor file in {pattern}; do {one}; done\nexit $failed"))
+    fn undo(&self, login: &str, pattern: &str) -> Result<String> {
+        self.run(
+            login,
+            &format!("failed=0\nfor file in {pattern}; do {UNDO} \"$file\" || failed=1; done\nexit $failed"),
+        )
     }
 }
 
 impl Driver for Scripts {
+    /// A machine must have the address under which the cluster knows its node.
+    fn check_machines(&self) -> Result<()> {
+        const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+        for node in self.cluster.nodes.iter().filter(|_| self.cluster.driver == DriverName::Ssh) {
+            let (name, login) = (&node.name, self.login(&node.name)?);
+            let listed = Operator::of(&self.cluster).row("node", name).map(|row| text(&row["address"]));
+            let listed = listed.ok_or_else(|| Error::Refused(format!("the cluster has no node {name}")))?;
+            let said = self.run(&login, &format!("cat {BOOT_ID}\nip -o address"))?;
+            let is_here = said.starts_with(&std::fs::read_to_string(BOOT_ID)?);
+            let own = said.lines().filter_map(|line| line.split_whitespace().nth(3)?.split('/').next()?.parse().ok());
+            let own: Vec<IpAddr> = own.collect();
+            let is_there = |ip: IpAddr| if ip.is_loopback() { is_here } else { own.contains(&ip) };
+            if !listed.to_socket_addrs().doing(format!("find {listed}"))?.any(|socket| is_there(socket.ip())) {
+                return Err(Error::Refused(format!("{login} is not the machine of {name}, which is at {listed}")));
+            }
+        }
+        Ok(())
+    }
+
     fn inject(&mut self, fault: &Fault, lasts: Duration) -> Result<u64> {
         self.number += 1;
         let name = format!("plinth_chaos_{}", self.number);
@@ -173,8 +210,7 @@ impl Driver for Scripts {
     }
 
     fn heal_all(&mut self) -> Result<()> {
-        // This machine last: operator's commands need the cluster.
-        let results: Vec<_> = self.logins().iter().rev().map(|login| self.undo(login, "*.undo")).collect();
+        let results: Vec<_> = self.logins().iter().map(|login| self.undo(login, "*.undo")).collect();
         results.into_iter().try_for_each(|result| result.map(drop))
     }
 
@@ -200,16 +236,23 @@ mod tests {
                 "[[node]]\nname='{name}'\nroles=['gateway']\nhealth='h'\ns3='s'\nlogin='{name}'\naddress='{address}'\n"
             )
         };
-        let head = format!("name='c'\ndriver='{driver}'\nplinth='plinth'\nprofile='p'\n");
-        Scripts::new(&Cluster::parse(&(head + &node("a", "10.0.0.1") + &node("b", second_address)), folder).unwrap())
+        // In place of a login, a shell on this machine.
+        let head = format!("name='c'\ndriver='{driver}'\nplinth='plinth'\nprofile='p'\nssh=['sh','-c','\"$@\"']\n");
+        let cluster = Cluster::parse(&(head + &node("a", "10.0.0.1") + &node("b", second_address)), folder).unwrap();
+        Scripts { folder: folder.join("scripts").to_string_lossy().into(), ..Scripts::new(&cluster) }
     }
 
     /// Begins a fault that is a file with a quote in its name.
     fn begin(folder: &Path, lasts: Duration) -> std::path::PathBuf {
         let file = folder.join("it's $broken");
         let word = quoted(&file.to_string_lossy());
-        let step = Step { login: None, begin: format!("touch {word}.began"), undo: format!("touch {word}") };
-        scripts("admin", "10.0.0.2", folder).begin(&step, "1.undo", "it's a fault", lasts).unwrap();
+        let step = Step {
+            login: "a".into(),
+            begin: format!("touch {word}.began"),
+            undo: format!("touch {word}"),
+            ends_itself: false,
+        };
+        scripts("ssh", "10.0.0.2", folder).begin(&step, "1.undo", "it's a fault", lasts).unwrap();
         assert!(folder.join("it's $broken.began").exists());
         file
     }
@@ -225,7 +268,7 @@ mod tests {
     fn another_process_can_list_and_heal_a_fault() {
         let folder = tempfile::tempdir().unwrap();
         let undone = begin(folder.path(), Duration::from_secs(600));
-        let mut other = scripts("admin", "10.0.0.2", folder.path());
+        let mut other = scripts("ssh", "10.0.0.2", folder.path());
         assert_eq!((other.faults().unwrap(), undone.exists()), (vec!["it's a fault".to_string()], false));
         other.heal_all().unwrap();
         assert_eq!((other.faults().unwrap(), undone.exists()), (Vec::new(), true));
@@ -236,7 +279,7 @@ mod tests {
         let fault = Fault::Partition(vec!["a".into()], vec!["b".into()], false);
         let steps = |driver, address| scripts(driver, address, Path::new("/")).steps(&fault, "t");
         let [step] = &steps("ssh", "10.0.0.2").unwrap()[..] else { panic!("one machine receives") };
-        assert!(step.login.as_deref() == Some("b") && step.begin.contains("ip saddr 10.0.0.1 ip daddr 10.0.0.2"));
+        assert!(step.login == "b" && step.begin.contains("ip saddr 10.0.0.1 ip daddr 10.0.0.2"));
         assert!(matches!(steps("ssh", "10.0.0.1"), Err(Error::Refused(_))));
         assert!(matches!(steps("admin", "10.0.0.2"), Err(Error::Refused(_))));
     }

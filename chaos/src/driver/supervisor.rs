@@ -9,6 +9,7 @@ use crate::net::{CLIENT, Link, Network};
 use crate::{footprint, kernel};
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -17,6 +18,8 @@ use std::time::{Duration, Instant};
 const RESTART_AFTER: Duration = Duration::from_secs(2);
 /// A gateway may need 25 s to finish its requests.
 const STOP_WITHIN: Duration = Duration::from_secs(90);
+/// In the folder of a node.
+const CLOCK_FILE: &str = "clock";
 /// Ends of nodes that are remembered.
 const EXITS_MAX: usize = 1000;
 
@@ -27,6 +30,7 @@ struct Process {
 
 struct InForce {
     fault: Fault,
+    began: Instant,
     ends: Instant,
     hits_before: Option<u64>,
 }
@@ -69,6 +73,11 @@ impl Supervisor {
         while let Some(number) = self.faults.iter().find(|(_, held)| held.ends <= now).map(|(number, _)| *number) {
             self.heal(number)?;
         }
+        for held in self.faults.values() {
+            if let Fault::Clock(node, ms, drift) = &held.fault {
+                self.set_clock(node, ms + (*drift as f64 * held.began.elapsed().as_secs_f64()) as i64)?;
+            }
+        }
         for (name, process) in &mut self.processes {
             if let Some(status) = process.child.as_mut().map(Child::try_wait).transpose()?.flatten() {
                 *process = Process { child: None, not_before: now + RESTART_AFTER };
@@ -89,16 +98,16 @@ impl Supervisor {
         let mut command = self.network.command(if self.shape.loopback { CLIENT } else { &node }, "setpriv")?;
         command.args(["--pdeathsig", "KILL", "--"]).arg(folder.join("plinth"));
         command.args(["server", "--config"]).arg(folder.join("plinth.toml")).envs(self.shape.environment());
-        for held in self.faults.values() {
-            if let Fault::Clock(name, ms) = &held.fault
-                && *name == node
-            {
-                command.env("PLINTH__TEST__CLOCK_OFFSET_MS", ms.to_string());
-            }
-        }
+        command.envs(self.shape.loopback.then(|| ("PLINTH__TEST__CLOCK_FILE", folder.join(CLOCK_FILE))));
         let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().doing("start a node")?;
         self.processes.insert(node, Process { child: Some(child), not_before: Instant::now() });
         Ok(())
+    }
+
+    fn set_clock(&self, node: &str, offset_ms: i64) -> Result<()> {
+        let folder = self.cluster.node_folder(node);
+        fs::write(folder.join("clock.new"), offset_ms.to_string())?;
+        Ok(fs::rename(folder.join("clock.new"), folder.join(CLOCK_FILE))?)
     }
 
     /// A child that is not reaped keeps its id, so a signal can't reach another process.
@@ -123,7 +132,10 @@ impl Supervisor {
                 self.exits.push((node.clone(), format!("killed {STOP_WITHIN:?} after SIGTERM")));
                 child.kill()?;
             }
-            child.wait()?;
+            let status = child.wait()?;
+            if status.signal().is_some_and(|fatal| ![signal, libc::SIGKILL].contains(&fatal)) {
+                self.exits.push((node.clone(), status.to_string()));
+            }
         }
         Ok(())
     }
@@ -140,12 +152,13 @@ impl Supervisor {
         let hits_before = self.hits(&fault)?;
         // First, so that a fault that fails halfway is healed too.
         self.injected += 1;
-        self.faults.insert(self.injected, InForce { fault: fault.clone(), ends: Instant::now() + lasts, hits_before });
+        let began = Instant::now();
+        self.faults.insert(self.injected, InForce { fault: fault.clone(), began, ends: began + lasts, hits_before });
         match &fault {
             Fault::Kill(nodes) => self.end(nodes, libc::SIGKILL)?,
             Fault::Stop(nodes) => self.end(nodes, libc::SIGTERM)?,
             Fault::Pause(node) => kernel::signal(self.running(node)?, libc::SIGSTOP)?,
-            Fault::Clock(node, _) => self.end(std::slice::from_ref(node), libc::SIGKILL)?,
+            Fault::Clock(node, ms, _) => self.set_clock(node, *ms)?,
             Fault::Descriptors(node) => limit(self.running(node)?, "nofile", Some(3))?,
             Fault::Memory(node) => limit(self.running(node)?, "as", Some(1))?,
             Fault::Partition(..) | Fault::Packets(..) => self.disturb(&fault, lasts)?,
@@ -154,6 +167,19 @@ impl Supervisor {
                 for node in nodes {
                     self.disks()?.inject(node, rule.clone())?;
                 }
+            }
+            Fault::Segments(node, fault, probability, seed) => {
+                let mut regions = Vec::new();
+                for segment in crate::corrupt::files(&self.cluster.store(node)?, ".seg") {
+                    regions.extend(self.disks()?.regions_of(&segment)?);
+                }
+                let (regions, probability, seed) = (Some(regions), *probability, *seed);
+                self.disks()?.inject(node, Rule { regions, probability, seed, ..Rule::new(*fault, lasts) })?;
+            }
+            Fault::ReadOnly(node) => {
+                self.end(std::slice::from_ref(node), libc::SIGTERM)?;
+                let store = self.cluster.store(node)?;
+                footprint::run(Command::new("mount").args(["--bind", "-o", "ro"]).arg(&store).arg(&store), "")?;
             }
             Fault::Full(nodes, left) => {
                 for node in nodes {
@@ -165,15 +191,8 @@ impl Supervisor {
                 self.disks()?.power_cut(&self.with_disks(nodes)?, &pids, *grade, *seed)?;
                 self.end(nodes, libc::SIGKILL)?;
             }
-            Fault::Cordon(node) => self.order(&["node", "cordon", node])?,
-            Fault::Deny(node) => self.order(&["node", "deny", node])?,
         }
         Ok(self.injected)
-    }
-
-    fn order(&self, words: &[&str]) -> Result<()> {
-        let operator = crate::operator::Operator::of(&self.cluster);
-        self.network.within(CLIENT, || Ok(operator.ask(words)))?.map(drop)
     }
 
     fn disturb(&self, fault: &Fault, lasts: Duration) -> std::io::Result<()> {
@@ -195,18 +214,21 @@ impl Supervisor {
                 let router = self.network.counters()?.router;
                 Some(router.lost + router.duplicated + router.reordered + router.corrupted)
             }
-            Fault::Drive(nodes, ..) => {
-                // A drive that has lost power has forgotten.
-                let disks = self.disks()?;
-                let counters = nodes.iter().map(|node| disks.counters(node).ok());
-                counters.map(|counters| counters.map(|seen| seen.errors + seen.lies + seen.delayed)).sum()
-            }
+            Fault::Drive(nodes, ..) => self.drive_hits(nodes)?,
+            Fault::Segments(node, ..) => self.drive_hits(std::slice::from_ref(node))?,
             Fault::Pause(node) => {
                 let state = self.pid(node).and_then(|pid| fs::read_to_string(format!("/proc/{pid}/status")).ok());
                 Some(u64::from(state.is_some_and(|state| state.contains("(stopped)"))))
             }
             _ => None,
         })
+    }
+
+    /// A drive that has lost power has forgotten.
+    fn drive_hits(&self, nodes: &[String]) -> Result<Option<u64>> {
+        let disks = self.disks()?;
+        let counters = nodes.iter().map(|node| disks.counters(node).ok());
+        Ok(counters.map(|counters| counters.map(|seen| seen.errors + seen.lies + seen.delayed)).sum())
     }
 
     pub(super) fn hits_so_far(&self, number: u64) -> Option<u64> {
@@ -220,19 +242,21 @@ impl Supervisor {
         match &fault {
             Fault::Kill(_) | Fault::Stop(_) => {}
             Fault::Pause(node) => self.pid(node).map_or(Ok(()), |pid| kernel::signal(pid, libc::SIGCONT))?,
-            Fault::Clock(node, _) => self.end(std::slice::from_ref(node), libc::SIGKILL)?,
+            Fault::Clock(node, ..) => self.set_clock(node, 0)?,
+            Fault::ReadOnly(node) => {
+                self.end(std::slice::from_ref(node), libc::SIGTERM)?;
+                kernel::unmount(&self.cluster.store(node)?, libc::MNT_DETACH)?;
+            }
             Fault::Descriptors(node) => self.pid(node).map_or(Ok(()), |pid| limit(pid, "nofile", None))?,
             Fault::Memory(node) => self.pid(node).map_or(Ok(()), |pid| limit(pid, "as", None))?,
             Fault::Partition(..) | Fault::Packets(..) => self.disturb(&fault, Duration::ZERO)?,
             // This ends the faults of all disks. No scenario needs one to outlast another.
-            Fault::Drive(..) | Fault::Full(..) => self.disks()?.heal()?,
+            Fault::Drive(..) | Fault::Segments(..) | Fault::Full(..) => self.disks()?.heal()?,
             Fault::PowerCut(nodes, ..) => {
                 let (disks, mut off) = (self.disks()?, self.with_disks(nodes)?);
                 off.retain(|disk| !disks.has_power(disk).unwrap_or(false));
                 healed.proofs = disks.power_on(&off)?;
             }
-            Fault::Cordon(node) => self.order(&["node", "uncordon", node])?,
-            Fault::Deny(node) => self.order(&["node", "undeny", node])?,
         }
         Ok(healed)
     }

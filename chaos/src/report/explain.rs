@@ -42,9 +42,10 @@ fn warnings(report: &Report, folder: &Path, from: f64, to: f64) -> String {
     if lines.is_empty() {
         return "  (the report has no logs: only the driver local collects them)\n".into();
     }
-    let mut kinds: BTreeMap<(&str, String), (&logs::Line, usize)> = BTreeMap::new();
+    let mut kinds: BTreeMap<String, (&logs::Line, usize)> = BTreeMap::new();
     for line in lines.iter().filter(|line| line.level != "info" && (from..=to).contains(&line.at)) {
-        kinds.entry((&line.node, line.kind())).or_insert((line, 0)).1 += 1;
+        let (first, count) = kinds.entry(line.kind()).or_insert((line, 0));
+        (*first, *count) = (if line.at < first.at { line } else { *first }, *count + 1);
     }
     let mut shown: Vec<(&logs::Line, usize)> = kinds.into_values().collect();
     // What is rare says more than what every fault causes.
@@ -54,7 +55,7 @@ fn warnings(report: &Report, folder: &Path, from: f64, to: f64) -> String {
     shown.sort_by(|one, other| one.0.at.total_cmp(&other.0.at));
     let mut text = String::new();
     for (line, count) in shown {
-        let times = if count > 1 { format!(" ({count} times)") } else { String::new() };
+        let times = if count > 1 { format!(" ({count} times on all nodes)") } else { String::new() };
         let _ = writeln!(text, "  {:9.3}  {}  {}  {}{times}", line.at, line.node, line.level, line.text);
     }
     if left_out > 0 {

@@ -1,46 +1,63 @@
 //! Requests that are cut at a chosen step, and clients that ask too much.
 
-use crate::body::Object;
 use crate::cluster::Role;
+use crate::driver::founding::Shape;
 use crate::error::{Error, Result};
 use crate::fault::Fault;
 use crate::http;
-use crate::run::Run;
-use crate::s3::{Request, Silence};
+use crate::run::{Held, Run};
+use crate::s3::{Request, Silence, answer_on};
 use crate::workload::{Load, PART_BYTES};
 use plinth_history::Verb;
 use rand::RngExt;
-use std::io::{BufReader, ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// More than one stripe, so that a part of the object is on the disks before the rest is sent.
 const STRIPES_BYTES: u32 = 13 << 20;
+/// At one crash.
+const CRASHED_PUTS: usize = 200;
 const SLOW_CONNECTIONS: usize = 300;
 
 /// Kills the first gateway when a PUT over an older object has sent all but `unsent` bytes, after `delay` seconds.
-fn cut_put(run: &mut Run, key: &str, size: u32, unsent: u32, delay: f64) -> Result<()> {
+/// A partition, `halt`, holds the PUT at a step inside the gateway. Returns whether it has taken effect.
+fn cut_put(run: &mut Run, key: &str, (size, unsent): (u32, u32), delay: f64, halt: Option<Fault>) -> Result<bool> {
     let (mut client, gateway) = (run.client(), run.cluster.of_role(Role::Gateway).remove(0));
+    client.s3.move_to(0);
     run.promise("an object is written", |_| client.put(key, 5000))?;
     client.s3.move_to(0);
-    let request = client.request("PUT", key).body(client.body(size));
-    let begun = client.begin(Verb::Put, key, Object::of(&request.body).input());
-    let mut stream = http::connect(client.s3.address(), run.patience())?;
-    let sent = [client.s3.head(&request).as_bytes(), &request.body[..(size - unsent) as usize]].concat();
-    let was_sent = stream.write_all(&sent).is_ok();
+    let (request, input) = client.draft(key, size, None);
+    let halt = halt.map(|fault| run.inject(fault)).transpose()?;
+    let begun = client.begin(Verb::Put, key, input);
+    let stream = client.s3.begin(&request, unsent as usize)?;
     run.hold(delay)?;
     let dead = run.inject(Fault::Kill(vec![gateway]))?;
-    let answer = http::read_answer(&mut BufReader::new(stream), false).map_err(|error| match unsent {
-        0 => Silence::Lost(error.to_string()),
+    let answer = answer_on(stream).map_err(|silence| match unsent {
+        0 => silence,
         // A body that never was whole must have no effect.
         _ => Silence::NotSent(format!("{unsent} bytes were never sent")),
     });
     let outcome = run.recorder.add(begun, &answer).outcome;
     let found = run.promise("the key is read by another gateway", |_| client.get(key))?;
     let which = if found.size == Some(size.into()) { "new" } else { "old" };
-    let early = if was_sent { "" } else { ", refused early" };
-    run.note(format!("PUT of {size} bytes, {unsent} not sent{early}: {outcome:?}; the key holds the {which} object"));
+    run.note(format!("PUT of {size} bytes, {unsent} not sent: {outcome:?}; the key holds the {which} object"));
+    halt.map(|halt| run.heal(halt)).transpose()?;
+    run.heal(dead)?;
+    run.recover().map(|_| which == "new")
+}
+
+/// Repeats a PUT with its client token at another gateway, after the key was overwritten. That must change nothing.
+fn repeat_put(run: &mut Run, key: &str) -> Result<()> {
+    let mut client = run.client();
+    let put = client.draft(key, 20_000, Some(&key.replace('/', "-")));
+    client.s3.move_to(0);
+    run.promise("an object is written", |_| client.send(key, &put).then_some(()))?;
+    let dead = run.inject(Fault::Kill(run.cluster.of_role(Role::Gateway)[..1].to_vec()))?;
+    run.promise("the object is overwritten", |_| client.put(key, 5000))?;
+    run.promise("the first PUT is answered again", |_| client.send(key, &put).then_some(()))?;
+    run.promise("the key is read", |_| client.get(key))?;
     run.heal(dead)?;
     run.recover().map(drop)
 }
@@ -67,25 +84,90 @@ fn cut_upload(run: &mut Run, key: &str, step: usize, delay: f64) -> Result<()> {
 }
 
 pub(super) fn gateway_crashes(run: &mut Run) -> Result<()> {
+    let [meta, storage, mut gateway] = [Role::Meta, Role::Storage, Role::Gateway].map(|role| run.cluster.of_role(role));
+    gateway.truncate(1);
+    // Where a node has several roles, a partition would hit them all.
+    let is_alone = run.cluster.nodes.iter().all(|node| node.roles.len() == 1);
+    let halt = |from: &[String], to: &[String]| is_alone.then(|| Fault::Partition(from.to_vec(), to.to_vec(), false));
     let mut round = 0;
-    while run.goes_on(round, 12) {
+    while run.goes_on(round, 15) {
         // About as long as a write takes here, so that some cuts come before its commit and some after.
         let usual = run.healthy().stored_puts().latency_ms(0.5).unwrap_or(10.0) / 1e3;
         let (key, soon) = (format!("cut/{round}"), usual * run.rng.random_range(0.4..1.2));
-        match round % 12 {
-            0 => cut_put(run, &key, 300_000, 300_000, 0.1)?,
-            1 => cut_put(run, &key, 300_000, 1, 0.2)?,
-            2 => cut_put(run, &key, STRIPES_BYTES, 1, 0.5)?,
-            3 => cut_put(run, &key, STRIPES_BYTES, 0, soon)?,
-            4 => cut_put(run, &key, 300_000, 0, 0.0)?,
-            5 => cut_put(run, &key, 300_000, 0, soon)?,
-            6 => cut_put(run, &key, 100, 0, soon)?,
-            step @ 7..11 => cut_upload(run, &key, step - 7, 0.0)?,
+        let mut put = |bytes, delay, halt| cut_put(run, &key, bytes, delay, halt).map(drop);
+        match round % 15 {
+            0 => put((300_000, 300_000), 0.1, None)?,
+            1 => put((300_000, 1), 0.2, None)?,
+            2 => put((STRIPES_BYTES, 1), 0.5, None)?,
+            3 => put((STRIPES_BYTES, 0), soon, None)?,
+            4 => put((100, 0), soon, None)?,
+            5 => put((300_000, 0), soon, None)?,
+            // Some fragments are durable; all are, and the commit is not sent; the commit is, and its answer is lost.
+            6 => put((20_000, 0), 0.3, halt(&gateway, &storage[..storage.len() / 2]))?,
+            7 => put((20_000, 0), 0.3, halt(&gateway, &meta))?,
+            8 => run.try_until("a gateway has died after its commit", |run, attempt| {
+                cut_put(run, &key, (20_000, 0), 0.3 * f64::from(attempt), halt(&meta, &gateway))
+            })?,
+            9 => repeat_put(run, &format!("token/{round}"))?,
+            step @ 10..14 => cut_upload(run, &key, step - 10, 0.0)?,
             _ => cut_upload(run, &key, 3, soon)?,
         }
         round += 1;
     }
     Ok(())
+}
+
+pub(super) fn short_days(shape: &mut Shape) {
+    (shape.loopback, shape.retention_seconds) = (true, 3);
+    shape.set("TEST__GARBAGE_DAY_SECONDS", 1);
+}
+
+/// Kills the first gateway while PUTs have stored their fragments, and wait for metadata nodes that never read them.
+fn crash_puts(run: &mut Run, round: usize) -> Result<()> {
+    let (mut client, mut dying) = (run.client(), run.cluster.of_role(Role::Meta));
+    client.s3.move_to(0);
+    run.promise("an object is written", |_| client.put("first", 5000))?;
+    client.s3.move_to(0);
+    let paused: Vec<Held> = dying.iter().map(|voter| run.inject(Fault::Pause(voter.clone()))).collect::<Result<_>>()?;
+    let mut streams = Vec::new();
+    for key in (0..CRASHED_PUTS).map(|index| format!("crashed/{round}/{index}")) {
+        let (request, input) = client.draft(&key, 5000, None);
+        streams.push((client.begin(Verb::Put, &key, input), client.s3.begin(&request, 0)?));
+    }
+    run.hold(1.0)?;
+    dying.push(run.cluster.of_role(Role::Gateway).remove(0));
+    let dead = run.inject(Fault::Kill(dying))?;
+    for (begun, stream) in streams {
+        run.recorder.add(begun, &answer_on(stream));
+    }
+    paused.into_iter().try_for_each(|held| run.driver.heal(held.number).map(drop))?;
+    run.heal(dead)?;
+    run.all_ready().map(drop)
+}
+
+pub(super) fn crashed_uploads(run: &mut Run) -> Result<()> {
+    run.pause_load();
+    (0..1000 / CRASHED_PUTS).try_for_each(|round| crash_puts(run, round))?;
+    // Its first stripe is stored now, and is condemned and destroyed with the others.
+    let mut client = run.client();
+    let (request, input) = client.draft("late", STRIPES_BYTES, None);
+    let (begun, mut late) = (client.begin(Verb::Put, "late", input), client.s3.begin(&request, 1)?);
+    let (since, mut condemned) = (run.now(), 0);
+    let destroyed = run.expect("nothing is left of the failed uploads", |run| {
+        let Ok(census) = run.operator.ask(&["census", "run", "--wait", "--any-orphans"]) else { return false };
+        condemned += census["condemned"].as_u64().unwrap_or(0);
+        let left = [&census["orphans"]["fragments"], &census["unpublished"]["fragments"], &census["deleted"]];
+        left.iter().all(|fragments| fragments.as_u64() == Some(0))
+    })?;
+    if condemned < CRASHED_PUTS as u64 {
+        return Err(Error::Unproved(format!("the crashes have left only {condemned} stripes")));
+    }
+    let measured = format!("{condemned} stripes condemned, none left after {:.0} s", destroyed - since);
+    run.measure("1,000 crashed PUTs, with days of 1 s", measured, "none left", Some(true));
+    let _ = late.write_all(&request.body[request.body.len() - 1..]);
+    let outcome = run.recorder.add(begun, &answer_on(late)).outcome;
+    run.note(format!("a PUT that ends after its first stripe was destroyed: {outcome:?}"));
+    run.start_load()
 }
 
 fn move_leaders(run: &mut Run) -> Result<()> {
@@ -126,16 +208,10 @@ pub(super) fn list_race(run: &mut Run) -> Result<()> {
 pub(super) fn overload(run: &mut Run) -> Result<()> {
     let usual = run.options.load.clone();
     let load = Load { clients: 5 * usual.clients, rate: u32::MAX, keys: 6 * usual.keys, ..usual };
-    let (since, crowd) = (run.now(), run.more_load(&load)?);
-    run.report.faults.push(crate::report::Span {
-        what: format!("{} more clients", load.clients),
-        began: since,
-        ended: f64::MAX,
-    });
-    run.hold(run.share(1))?;
-    drop(crowd);
-    let until = run.now();
-    run.report.faults.iter_mut().for_each(|span| span.ended = until);
+    let (since, until) = run.during(format!("{} more clients", load.clients), |run| {
+        let _crowd = run.more_load(&load)?;
+        run.hold(run.share(1))
+    })?;
     let (healthy, during) = (run.healthy(), run.requests().begun(since, until));
     if during.latency_ms(0.5) <= healthy.latency_ms(0.5) {
         return Err(Error::Unproved("requests were no slower with more clients".into()));
@@ -165,7 +241,14 @@ fn is_closed(mut stream: &TcpStream) -> bool {
 }
 
 pub(super) fn slowloris(run: &mut Run) -> Result<()> {
-    let (mut client, since, mut slow) = (run.client(), run.now(), Vec::new());
+    let (since, until) = run.during(format!("{SLOW_CONNECTIONS} requests that never end"), besiege)?;
+    run.measure_times("slow clients, until all are dropped", &[until - since], None);
+    run.measure_p99("slow clients, p99 of the others' PUT", crate::measure::Requests::stored_puts, (since, until), 2.0);
+    Ok(())
+}
+
+fn besiege(run: &mut Run) -> Result<()> {
+    let (mut client, mut slow) = (run.client(), Vec::new());
     client.s3.move_to(0);
     let address = client.s3.address().to_string();
     for index in 0..SLOW_CONNECTIONS {
@@ -176,14 +259,20 @@ pub(super) fn slowloris(run: &mut Run) -> Result<()> {
         stream.set_nonblocking(true)?;
         slow.push(stream);
     }
-    let what = format!("{SLOW_CONNECTIONS} requests that never end");
-    run.report.faults.push(crate::report::Span { what, began: since, ended: f64::MAX });
     run.see("the gateway holds the connections", |_| !slow.iter().all(is_closed))?;
     let bucket = format!("/{}", run.recorder.bucket);
     let laughs = r#"<!DOCTYPE d [<!ENTITY a "aaaaaaaaaa"><!ENTITY b "&a;&a;&a;&a;&a;">]><Tagging>&b;</Tagging>"#;
+    let streamed =
+        client.request("PUT", "slow/chunk").header("x-amz-content-sha256", "STREAMING-UNSIGNED-PAYLOAD-TRAILER");
     for (what, request) in [
         ("a head of 1 MiB", Request::new("GET", &bucket).header("x-padding", "x".repeat(1 << 20))),
         ("two lengths", client.request("PUT", "slow/lengths").header("content-length", 7).body("abc")),
+        ("a length and chunks", client.request("PUT", "slow/both").header("transfer-encoding", "chunked").body("abc")),
+        (
+            "a chunk that lies",
+            streamed.header("x-amz-decoded-content-length", 3).body("ffffffffff\r\nabc\r\n0\r\n\r\n"),
+        ),
+        ("a date of long ago", Request::new("GET", &bucket).header("x-amz-date", "20200101T000000Z")),
         ("XML entities", Request::new("PUT", &bucket).query("tagging", "").body(laughs)),
         ("deep XML", Request::new("PUT", &bucket).query("tagging", "").body("<a>".repeat(10_000))),
     ] {
@@ -194,9 +283,5 @@ pub(super) fn slowloris(run: &mut Run) -> Result<()> {
             Err(_) => run.note(format!("a request with {what} was dropped")),
         }
     }
-    let until = run.expect("the gateway has closed every slow connection", |_| slow.iter().all(is_closed))?;
-    run.report.faults.iter_mut().for_each(|span| span.ended = until);
-    run.measure_times("slow clients, until all are dropped", &[until - since], None);
-    run.measure_p99("slow clients, p99 of the others' PUT", crate::measure::Requests::stored_puts, (since, until), 2.0);
-    Ok(())
+    run.expect("the gateway has closed every slow connection", |_| slow.iter().all(is_closed)).map(drop)
 }

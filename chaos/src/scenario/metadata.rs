@@ -1,16 +1,22 @@
 //! Voters forget, are lost, come and go.
 
 use crate::cluster::Role;
-use crate::driver::founding::copy_folder;
+use crate::disk::{self, Grade, Survivors};
+use crate::driver::founding::{Shape, copy_folder};
 use crate::error::Result;
 use crate::fault::Fault;
 use crate::operator::each;
 use crate::run::Run;
+use rand::RngExt;
 use std::collections::BTreeSet;
 use std::fs;
+use std::time::Duration;
+
+/// Stretches the receiving of a small snapshot to a second or two.
+const SLOW_FLUSH: disk::Fault = disk::Fault::SlowFlush(Duration::from_millis(150));
 
 fn add_voter(run: &mut Run) -> Result<()> {
-    let new = run.join(Role::Meta)?;
+    let new = run.join(Role::Meta, None)?;
     run.order(&["raft", "add", &new]).map(drop)
 }
 
@@ -89,11 +95,59 @@ pub(super) fn majority_loss(run: &mut Run) -> Result<()> {
     run.order(&["clock", "confirm"]).map(drop)
 }
 
+pub(super) fn short_log(shape: &mut Shape) {
+    (shape.images, shape.loopback) = (true, true);
+    shape.set("TEST__SHORT_LOG", true);
+}
+
+pub(super) fn snapshot_interrupt(run: &mut Run) -> Result<()> {
+    let leader = run.leader()?.0;
+    let voter = run.pick_but(Role::Meta, &leader);
+    let (group, mut round) = (run.cluster.store(&voter)?.join("groups/1"), 0);
+    let incoming = || {
+        let names = fs::read_dir(&group).into_iter().flatten().flatten().map(|entry| entry.file_name());
+        names.filter(|name| name.to_string_lossy().starts_with("incoming.")).collect::<BTreeSet<_>>()
+    };
+    while run.goes_on(round, 6) {
+        // Long enough for the others to purge what it lacks.
+        let away = run.inject(Fault::Kill(vec![voter.clone()]))?;
+        run.writes_resume(away.since)?;
+        run.hold(7.0)?;
+        let (seed, old, leader) = (run.seed(), incoming(), run.leader()?.0);
+        let slow = run.inject(Fault::Drive(vec![voter.clone()], SLOW_FLUSH, 1.0, seed))?;
+        run.heal(away)?;
+        run.see(&format!("{voter} receives a snapshot"), |_| !incoming().is_subset(&old))?;
+        let seconds = if round < 3 { 0.0 } else { run.rng.random_range(0.0..2.0) };
+        run.hold(seconds)?;
+        let cut = run.inject(match round % 3 {
+            0 => Fault::Kill(vec![voter.clone()]),
+            1 => Fault::PowerCut(vec![voter.clone()], Grade::DriveCache(Survivors::Sectors), seed),
+            _ => Fault::Kill(vec![leader]),
+        })?;
+        run.heal(slow)?;
+        run.heal(cut)?;
+        run.settle()?;
+        round += 1;
+    }
+    // Only a leader's rows are read.
+    for _ in 0..30 {
+        let leader = run.leader()?.0;
+        if leader == voter {
+            let keys = run.read_back()?;
+            run.note(format!("{keys} keys are read while {voter} leads"));
+            return Ok(());
+        }
+        run.suffer(Fault::Kill(vec![leader]), 2.0)?;
+        run.settle()?;
+    }
+    Err(crate::error::Error::Unproved(format!("{voter} has never come to lead")))
+}
+
 pub(super) fn membership_churn(run: &mut Run) -> Result<()> {
     // The third stays: the operator's profile knows only the first voters.
     let first = run.cluster.of_role(Role::Meta);
     for leaving in &first[..2] {
-        let new = run.join(Role::Meta)?;
+        let new = run.join(Role::Meta, None)?;
         run.all_ready()?;
         let away = vec![run.leader()?.0];
         let cut = run.inject(Fault::Partition(away.clone(), run.all_but(&away), true))?;

@@ -1,11 +1,12 @@
 //! Nodes can't reach each other, or only badly.
 
-use crate::body::Object;
 use crate::cluster::Role;
 use crate::error::{Error, Result};
 use crate::fault::Fault;
 use crate::net::Impairment;
+use crate::operator::has_code;
 use crate::run::Run;
+use crate::s3::answer_on;
 use plinth_history::{Outcome, Verb};
 use std::time::Duration;
 
@@ -34,10 +35,51 @@ pub(super) fn partition_leader(run: &mut Run) -> Result<()> {
         round += 1;
     }
     run.measure_times("leader cut off, until the next PUT succeeds", &resumed, Some(4.0));
+    run.try_until("a commit has taken effect without its answer", lost_answer)?;
+    deposed_leader(run)?;
     minority(run)
 }
 
-/// The leader keeps a gateway, whose clients would be the ones to get stale answers.
+/// A gateway repeats a commit whose answer is lost, while another one overwrites the key. It must take effect once.
+/// Returns whether the commit came before the overwrite.
+fn lost_answer(run: &mut Run, attempt: u32) -> Result<bool> {
+    let key = &format!("repeated/{attempt}");
+    let (leader, gateways) = (run.leader()?.0, run.cluster.of_role(Role::Gateway));
+    // A gateway on the leader's own node can't be cut off from it.
+    let deaf = usize::from(gateways[0] == leader);
+    let (mut first, mut second) = (run.client(), run.client());
+    first.s3.move_to(deaf);
+    second.s3.move_to(1 - deaf);
+    let (request, input) = first.draft(key, 100, None);
+    let cut = run.inject(Fault::Partition(vec![leader], vec![gateways[deaf].clone()], false))?;
+    let (begun, stream) = (first.begin(Verb::Put, key, input), first.s3.begin(&request, 0)?);
+    run.hold(0.5)?;
+    let is_committed = run.promise("the key is read", |_| second.get(key))?.status == Some(200);
+    run.promise("the key is overwritten", |_| second.put(key, 100))?;
+    run.hold(2.0)?;
+    run.heal(cut)?;
+    run.recorder.add(begun, &answer_on(stream));
+    run.promise("the key is read", |_| second.get(key).map(|_| is_committed))
+}
+
+/// A gateway that only reads has no reason to leave a leader that the other voters have replaced.
+fn deposed_leader(run: &mut Run) -> Result<()> {
+    run.pause_load();
+    let (mut reader, mut writer, leader) = (run.client(), run.client(), run.leader()?.0);
+    reader.s3.move_to(0);
+    writer.s3.move_to(1);
+    run.promise("an object is written", |_| reader.put("deposed", 100))?;
+    let mut others = run.cluster.of_role(Role::Meta);
+    others.retain(|voter| *voter != leader);
+    let cut = run.inject(Fault::Partition(vec![leader], others, true))?;
+    run.promise("the key is overwritten", |_| writer.put("deposed", 100))?;
+    run.promise("the key is read", |_| reader.get("deposed"))?;
+    run.heal(cut)?;
+    run.start_load()?;
+    run.settle().map(drop)
+}
+
+/// The leader keeps a gateway, which must refuse its clients.
 fn minority(run: &mut Run) -> Result<()> {
     let mut side = vec![run.leader()?.0, run.cluster.of_role(Role::Gateway).remove(0)];
     side.dedup();
@@ -47,22 +89,25 @@ fn minority(run: &mut Run) -> Result<()> {
     }
     let mut client = run.client();
     let cut = run.inject(Fault::Partition(side.clone(), run.all_but(&side), true))?;
-    client.s3.move_to(0);
-    let request = client.request("PUT", "minority").body(client.body(100));
-    let begun = client.begin(Verb::Put, "minority", Object::of(&request.body).input());
-    let answer = client.s3.attempt(&request);
-    if run.recorder.add(begun, &answer).outcome == Outcome::Ok {
-        return Err(Error::Broken(format!("{} acknowledged a write without a majority", side.join(" and "))));
-    }
-    let waited = run.now() - cut.since;
-    let measured = match &answer {
-        Ok(answer) => format!("{} after {waited:.2} s", answer.status),
-        Err(_) => format!("no answer within {waited:.0} s"),
+    let mut probe = || {
+        client.s3.move_to(0);
+        let (request, input) = client.draft("minority", 100, None);
+        let (began, begun) = (run.now(), client.begin(Verb::Put, "minority", input));
+        let answer = client.s3.attempt(&request);
+        (run.recorder.add(begun, &answer).outcome, answer.ok().map(|answer| answer.status), run.now() - began)
     };
-    run.measure("a PUT on the minority's side", measured, "503 within 1 s", Some(answer.is_ok() && waited <= 1.0));
+    let answers = [probe(), probe()];
+    for (which, (outcome, status, seconds)) in ["the first PUT", "the next PUT"].into_iter().zip(answers) {
+        if outcome == Outcome::Ok {
+            return Err(Error::Broken(format!("{} acknowledged a write without a majority", side.join(" and "))));
+        }
+        let measured =
+            format!("{} after {seconds:.2} s", status.map_or("no answer".into(), |status| status.to_string()));
+        let met = Some(status == Some(503) && seconds <= 1.0);
+        run.measure(&format!("{which} on the minority's side"), measured, "503 within 1 s", met);
+    }
     run.note("the minority has not taken a write");
     run.writes_resume(cut.since)?;
-    run.hold(run.share(8).max(3.0))?;
     run.heal(cut).map(drop)
 }
 
@@ -93,14 +138,18 @@ pub(super) fn corrupt(run: &mut Run) -> Result<()> {
     impair(run, Impairment { corruption: 0.02, ..Impairment::default() }, 2)
 }
 
+/// The cluster ends both. The tool never does: that could undo an order that an operator has given meanwhile.
 pub(super) fn cordon_and_deny(run: &mut Run) -> Result<()> {
-    let node = run.pick(Role::Storage);
-    for (fault, code) in [(Fault::Cordon(node.clone()), "N203"), (Fault::Deny(node.clone()), "N202")] {
-        let out = run.inject(fault)?;
-        run.see(&format!("the status has {code}"), |run| run.reports(code))?;
-        run.hold(run.share(2))?;
-        run.writes_resume(run.now())?;
-        run.heal(out)?;
+    let (node, time) =
+        (run.pick(Role::Storage), format!("{:.0}s", run.share(2).max(10.0).min(run.options.expiry as f64)));
+    for (verb, code) in [("cordon", "N203"), ("deny", "N202")] {
+        run.during(format!("{verb} {node} for {time}, also if the run is aborted"), |run| {
+            run.order(&["node", verb, &node, "--for", &time])?;
+            run.see(&format!("the status has {code}"), |run| run.reports(code))?;
+            run.writes_resume(run.now())?;
+            let is_over = |run: &Run| run.operator.status().is_ok_and(|status| !has_code(&status, code));
+            run.expect("the cluster has ended it", is_over).map(drop)
+        })?;
         run.settle()?;
     }
     Ok(())

@@ -3,15 +3,16 @@
 use super::storage::replace_disk;
 use crate::cluster::Role;
 use crate::disk::{self, Grade, Survivors};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::fault::Fault;
 use crate::measure::Requests;
 use crate::run::Run;
 use rand::RngExt;
 use std::time::Duration;
 
-/// With nine disks, 63 restarts.
-const CUTS_MIN: usize = 7;
+/// Restarts of a disk after which the tool's unflushed block was gone. With nine disks that takes about nine cuts.
+const PROVEN_RESTARTS_MIN: usize = 60;
+const CUTS_MAX: usize = 40;
 /// Flushes that take this long are still under way at the cut, which so finds the nodes' writes in the drives' caches.
 const STALLED_FLUSH: disk::Fault = disk::Fault::SlowFlush(Duration::from_secs(2));
 /// Cuts that follow each other before the cluster may serve again.
@@ -31,7 +32,8 @@ fn cut(run: &mut Run, nodes: Vec<String>, grade: Grade, stalled: Vec<String>) ->
     run.hold(seconds)?;
     let slow =
         (!stalled.is_empty()).then(|| run.inject(Fault::Drive(stalled, STALLED_FLUSH, 1.0, seed))).transpose()?;
-    run.hold(0.4)?;
+    slow.iter().try_for_each(|slow| run.await_hit(slow))?;
+    run.hold(0.3)?;
     let off = run.inject(Fault::PowerCut(nodes, grade, seed))?;
     slow.map(|slow| run.heal(slow)).transpose()?;
     run.heal(off)
@@ -41,7 +43,8 @@ pub(super) fn cut_all(run: &mut Run) -> Result<()> {
     // The outage is the plan, not a reason to abort.
     run.watch = None;
     let (mut serving, mut round) = (Vec::new(), 0);
-    while run.goes_on(round, CUTS_MIN) {
+    let proven = |run: &Run| run.proofs.iter().filter(|proof| proof.unflushed_vanished).count();
+    while run.goes_on(round, 1) || proven(run) < PROVEN_RESTARTS_MIN && round < CUTS_MAX {
         // Every fourth cut comes without warning.
         let stalled = [Some(Role::Storage), Some(Role::Meta), Some(Role::Storage), None][round % 4];
         let stalled = stalled.map(|role| run.cluster.of_role(role)).unwrap_or_default();
@@ -51,6 +54,9 @@ pub(super) fn cut_all(run: &mut Run) -> Result<()> {
         round += 1;
     }
     run.measure_times("power back everywhere, until a PUT succeeds", &serving, Some(30.0));
+    if proven(run) < PROVEN_RESTARTS_MIN || run.proofs.iter().all(|proof| proof.writes_volatile == 0) {
+        return Err(Error::Unproved("too few cuts have found writes in the drives' caches".into()));
+    }
     Ok(())
 }
 
@@ -98,19 +104,23 @@ fn reboot(run: &mut Run, node: &str) -> Result<()> {
     run.suffer(Fault::PowerCut(vec![node.to_string()], Grade::DriveCache(Survivors::None), seed), 0.0).map(drop)
 }
 
-pub(super) fn fsync_eio(run: &mut Run) -> Result<()> {
-    let node = run.pick(Role::Storage);
-    let (disk, fault) = (format!("{node}/d0"), drive(run, &node, disk::Fault::FlushError, 1.0));
+/// Has a storage drive fail until its disk is out of service, and brings that back.
+fn fail_disk(run: &mut Run, node: &str, how: disk::Fault) -> Result<()> {
+    let (disk, fault) = (format!("{node}/d0"), drive(run, node, how, 1.0));
     let failing = run.inject(fault)?;
     let is_out = |run: &Run| run.state("disk", &disk).is_some_and(|state| ["DOWN", "FAILED"].contains(&&*state));
     let fenced = run.expect(&format!("{disk} is out of service"), is_out)? - failing.since;
-    run.measure_times("flushes fail, until the status shows the disk out of service", &[fenced], None);
+    run.measure_times(&format!("{how:?}, until the status shows the disk out of service"), &[fenced], None);
     run.writes_resume(run.now())?;
     run.hold(run.share(6))?;
     run.heal(failing)?;
-    reboot(run, &node)?;
-    back_in_service(run, &node)?;
+    reboot(run, node)?;
+    back_in_service(run, node)
+}
 
+pub(super) fn fsync_eio(run: &mut Run) -> Result<()> {
+    let node = run.pick(Role::Storage);
+    fail_disk(run, &node, disk::Fault::FlushError)?;
     let leader = run.leader()?.0;
     run.may_exit.insert(leader.clone());
     let fault = drive(run, &leader, disk::Fault::FlushError, 1.0);
@@ -154,6 +164,9 @@ pub(super) fn slow_disk(run: &mut Run) -> Result<()> {
     let bursts = run.suffer(fault, run.share(2))?;
     run.settle()?;
     run.measure_p99("disk 1 s slower at times, p99 of GET", Requests::stored_gets, bursts, 2.0);
+    let fault = Fault::Segments(node, slow, 1.0, run.seed());
+    let region = run.suffer(fault, run.share(4))?;
+    run.measure_p99("one region of a disk 1 s slower, p99 of GET", Requests::stored_gets, region, 2.0);
     Ok(())
 }
 
@@ -174,16 +187,24 @@ pub(super) fn disk_errors(run: &mut Run) -> Result<()> {
 }
 
 pub(super) fn lying_flush(run: &mut Run) -> Result<()> {
-    let node = run.pick(Role::Storage);
+    let torn = run.pick(Role::Storage);
+    let rolled_back = run.pick_but(Role::Storage, &torn);
+    lie_about_flushes(run, torn, Survivors::Blocks)?;
+    lie_about_flushes(run, rolled_back, Survivors::None)
+}
+
+fn lie_about_flushes(run: &mut Run, node: String, survivors: Survivors) -> Result<()> {
+    run.settle()?;
+    run.with_gaps.push(run.cluster.store(&node)?);
     let fault = drive(run, &node, disk::Fault::LyingFlush, 1.0);
     let lying = run.inject(fault)?;
     run.hold(run.share(4))?;
     let seed = run.seed();
-    let off = run.inject(Fault::PowerCut(vec![node.clone()], Grade::DriveCache(Survivors::Blocks), seed))?;
+    let off = run.inject(Fault::PowerCut(vec![node.clone()], Grade::DriveCache(survivors), seed))?;
     run.heal(lying)?;
     run.heal(off)?;
     run.see("the cut has lost writes that the drive had called flushed", |run| {
-        run.proofs.iter().any(|proof| proof.loss.dropped + proof.loss.torn > 1)
+        run.proofs.last().is_some_and(|proof| proof.loss.dropped + proof.loss.torn > 1)
     })?;
     let (disk, machine) = (format!("{node}/d0"), run.cluster.node(&node)?.clone());
     let serves = run.promise("the disk serves, or the status says why not", |run| match machine.readiness()? {
@@ -194,12 +215,39 @@ pub(super) fn lying_flush(run: &mut Run) -> Result<()> {
     if !serves {
         replace_disk(run, &node)?;
     }
-    // A fragment whose head has survived looks whole until it is read.
-    let since = run.settle()?;
+    scrub_and_rebuild(run)
+}
+
+/// A fragment whose head is right looks whole until it is read.
+fn scrub_and_rebuild(run: &mut Run) -> Result<()> {
+    let since = run.all_ready()?;
     run.expect("the scrub has read everything again", |run| {
         let oldest =
             run.operator.status().ok().and_then(|status| status["scrub"]["oldest_unverified_seconds"].as_f64());
         oldest.is_some_and(|oldest| oldest + 2.0 < run.now() - since)
     })?;
     run.rebuild().map(drop)
+}
+
+pub(super) fn disk_lies(run: &mut Run) -> Result<()> {
+    use disk::Fault::{LostWrite, MisdirectedRead, MisdirectedWrite, TornWrite};
+    let node = run.pick(Role::Storage);
+    for lie in [MisdirectedRead(-64), LostWrite, TornWrite, MisdirectedWrite(-64)] {
+        let fault = Fault::Segments(node.clone(), lie, 0.1, run.seed());
+        run.suffer(fault, run.share(8))?;
+    }
+    scrub_and_rebuild(run)?;
+    run.see("the scrub has found damage", |run| {
+        run.operator.status().is_ok_and(|status| status["scrub"]["found"]["fragment"].as_u64() > Some(0))
+    })?;
+    run.with_gaps.push(run.cluster.store(&node)?);
+    Ok(())
+}
+
+pub(super) fn disk_vanishes(run: &mut Run) -> Result<()> {
+    for fault in [disk::Fault::WriteError, disk::Fault::Dead] {
+        let node = run.pick(Role::Storage);
+        fail_disk(run, &node, fault)?;
+    }
+    Ok(())
 }

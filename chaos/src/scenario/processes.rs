@@ -2,14 +2,23 @@
 
 use crate::cluster::Role;
 use crate::driver::founding::install;
-use crate::error::Result;
+use crate::error::{Doing, Error, Result};
 use crate::fault::Fault;
 use crate::measure::{Requests, percentile};
+use crate::operator::Operator;
 use crate::options::Kind;
 use crate::run::Run;
+use crate::s3::{Request, S3};
 use rand::RngExt;
+use time::macros::format_description;
 
 const MINUTE_MS: i64 = 60_000;
+/// A node's clock, compared with the cluster's time.
+const CLOCK_OFFSET: &str = "plinth_clock_offset_seconds";
+/// For feature levels, an order that a cluster below them must refuse.
+const GATES: [(u64, &str); 1] = [(9, "node cordon NODE --for 1s")];
+/// Of requests with retries. No busy machine explains so many failures.
+const NOTICED_BELOW_PERCENT: f64 = 99.0;
 /// Far beyond the time-out of an election.
 const SURELY_SUPERSEDED_SECONDS: f64 = 5.0;
 
@@ -75,9 +84,15 @@ fn measure_restarts(run: &mut Run, situation: &str) -> Result<()> {
         let met = some.success_percent().map(|percent| percent >= least);
         run.measure(&format!("{situation}, {manner}"), some.success_text(), &format!("{least} %"), met);
     }
-    let stall = run.requests().gap(run.began, end);
-    run.measure_times(&format!("{situation}, longest stall"), &[stall], Some(0.25));
-    Ok(())
+    if !run.was_paused {
+        let stall = run.requests().gap(run.began, end);
+        run.measure_times(&format!("{situation}, longest stall"), &[stall], Some(0.25));
+    }
+    let repeated = all.that(|one| one.retries);
+    match repeated.success_percent() < Some(NOTICED_BELOW_PERCENT) {
+        true => Err(Error::Broken(format!("{situation}: only {} succeed with retries", repeated.success_text()))),
+        false => Ok(()),
+    }
 }
 
 pub(super) fn rolling_restart(run: &mut Run) -> Result<()> {
@@ -96,16 +111,33 @@ pub(super) fn rolling_upgrade(run: &mut Run) -> Result<()> {
     let last = run.pick(Role::Meta);
     let most = run.all_but(&[last]);
     run.expected = vec!["M113"];
+    let (newer, storage) = (Operator { plinth: new.clone(), ..run.operator.clone() }, run.pick(Role::Storage));
+    let [old_level, new_level] = [&run.operator, &newer].map(|operator| operator.ask(&["version"]));
+    let levels = (old_level?["feature_level"].as_u64(), new_level?["feature_level"].as_u64());
+    let gate = GATES.iter().find(|(level, _)| levels.0 < Some(*level) && Some(*level) <= levels.1);
+    let gate = gate.map(|(_, words)| words.replace("NODE", &storage));
+    let gate: Option<Vec<&str>> = gate.as_ref().map(|words| words.split(' ').collect());
     for (nodes, binary) in [(&most, &new), (&most, &old), (&all, &new)] {
         run.note(format!("nodes now get {}", binary.display()));
         for node in nodes {
             run.while_stopped(&[node], |run| install(&run.cluster, node, binary))?;
             run.settle()?;
         }
+        if let Some(words) = gate.as_ref().filter(|_| nodes != &all) {
+            match newer.ask(words) {
+                Err(refusal) if refusal.to_string().contains("older version") => run.note(refusal.to_string()),
+                other => {
+                    return Err(Error::Broken(format!("a new order was not refused by mixed versions: {other:?}")));
+                }
+            }
+        }
     }
     run.expected.clear();
-    (run.cluster.plinth, run.operator.plinth) = (new.clone(), new);
+    (run.cluster.plinth, run.operator) = (new, newer);
     run.settle()?;
+    if let Some(words) = gate {
+        run.order(&words)?;
+    }
     measure_restarts(run, "rolling upgrade")
 }
 
@@ -125,22 +157,53 @@ pub(super) fn node_loss(run: &mut Run) -> Result<()> {
     Ok(())
 }
 
+/// Writes an object that is locked for an hour, and returns the request that would destroy it.
+fn lock_an_object(run: &mut Run, s3: &mut S3) -> Result<Request> {
+    let until = time::OffsetDateTime::now_utc() + time::Duration::HOUR;
+    let until =
+        until.format(format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]Z")).doing("tell the time")?;
+    s3.insist(&Request::new("PUT", "/locked").header("x-amz-bucket-object-lock-enabled", true), run.patience())?;
+    let put = Request::new("PUT", "/locked/key").header("x-amz-object-lock-mode", "COMPLIANCE");
+    // The checksum of no bytes.
+    let put = put.header("x-amz-object-lock-retain-until-date", until).header("x-amz-checksum-crc32", "AAAAAA==");
+    let answer = s3.insist(&put, run.patience())?;
+    let version = answer.header("x-amz-version-id").ok_or_else(|| answer.text()).doing("lock an object")?;
+    Ok(Request::new("DELETE", "/locked/key").query("versionId", version))
+}
+
 pub(super) fn clock_chaos(run: &mut Run) -> Result<()> {
-    let (meta, storage, gateway) = (Role::Meta, Role::Storage, Role::Gateway);
-    for (role, minutes) in [(meta, 20), (meta, 25 * 60), (meta, -20), (storage, 25 * 60), (gateway, 4), (gateway, -4)] {
-        let name = run.pick(role);
+    let mut s3 = S3::new(&run.access, 0);
+    let destroy = lock_an_object(run, &mut s3)?;
+    // No role is the leader. The last clock runs backwards.
+    let (meta, storage, gateway) = (Some(Role::Meta), Some(Role::Storage), Some(Role::Gateway));
+    for (role, minutes, drift) in [
+        (None, 180, 0),
+        (meta, 25 * 60, 0),
+        (None, -20, 0),
+        (storage, 25 * 60, 0),
+        (gateway, 4, 0),
+        (gateway, -4, 0),
+        (None, 2, 500),
+        (None, -2, -2000),
+    ] {
+        let name = match role {
+            Some(role) => run.pick(role),
+            None => run.leader()?.0,
+        };
         let node = run.cluster.node(&name)?.clone();
-        let wrong = run.inject(Fault::Clock(name.clone(), minutes * MINUTE_MS))?;
-        run.see(&format!("{name} tells that its clock is off"), |_| {
-            node.metric("plinth_clock_offset_seconds").is_some_and(|off| (off / 60.0 - minutes as f64).abs() < 1.0)
-        })?;
-        // Elections, so that the wrong clock can come to lead.
-        let leader = run.leader()?.0;
-        if role == meta && leader != name {
-            run.suffer(Fault::Stop(vec![leader]), 1.0)?;
-        }
+        let wrong = run.inject(Fault::Clock(name.clone(), minutes * MINUTE_MS, drift))?;
+        run.hold(run.share(10).max(2.0))?;
         run.writes_resume(run.now())?;
-        run.hold(run.share(6))?;
+        let mut witnesses = run.cluster.nodes.iter().filter(|other| other.s3.is_some() && other.name != name);
+        if witnesses.any(|other| other.metric(CLOCK_OFFSET).is_some_and(|off| off.abs() > 60.0)) {
+            return Err(Error::Broken(format!("the cluster's time has followed the clock of {name}")));
+        }
+        if s3.insist(&destroy, run.patience())?.status < 300 {
+            return Err(Error::Broken("an object that is locked for an hour was destroyed".into()));
+        }
+        run.see(&format!("{name} tells that its clock is off"), |_| {
+            node.metric(CLOCK_OFFSET).is_some_and(|off| off / 60.0 / minutes as f64 > 0.5)
+        })?;
         run.heal(wrong)?;
         // A jump of the cluster's time would show here, as M111.
         run.settle()?;

@@ -54,7 +54,11 @@ fn lose_disk(run: &mut Run, node: &str) -> Result<()> {
 /// Does what `docs/operations/repair.md` says.
 pub(super) fn replace_disk(run: &mut Run, node: &str) -> Result<()> {
     let new = run.cluster.store(node)?.with_file_name("new");
-    run.order(&["disk", "add", "--create", node, &new.to_string_lossy()])?;
+    // An attempt whose answer came too late may have added it.
+    run.expect(&format!("{node} has a new disk"), |run| {
+        let added = run.operator.ask(&["disk", "add", "--create", node, &new.to_string_lossy()]);
+        added.err().is_none_or(|refusal| refusal.to_string().contains("in service already"))
+    })?;
     run.order(&["disk", "replace", &format!("{node}/d0")]).map(drop)
 }
 
@@ -192,6 +196,10 @@ pub(super) fn bitrot(run: &mut Run) -> Result<()> {
         run.settle()?;
         damage(run, node, part)?;
         let (name, since) = (part.name_in_plinth(), run.now());
+        if part == Part::Data {
+            run.all_ready()?;
+            run.read_back()?;
+        }
         let counts = |run: &Run, result: &str| {
             run.operator.status().is_ok_and(|status| status["scrub"][result][name].as_u64() > Some(0))
         };
@@ -230,7 +238,7 @@ pub(super) fn disk_full(run: &mut Run) -> Result<()> {
         }
         run.reports("D204")
     })?;
-    let disks = run.operator.ask(&["disk", "list"])?;
+    let disks = run.operator.insist(&["disk", "list"])?;
     let [used, stop] = ["used_bytes", "write_stop_bytes"].map(|field| {
         let shares =
             each(&disks["items"]).filter_map(|disk| Some(disk[field].as_f64()? / disk["size_bytes"].as_f64()?));
@@ -241,11 +249,16 @@ pub(super) fn disk_full(run: &mut Run) -> Result<()> {
     run.promise("a full cluster reads", |_| client.get(&key(0)))?;
     (0..=fillers)
         .try_for_each(|index| run.promise("a full cluster deletes", |_| client.delete(&key(index)).map(drop)))?;
+    // The load would fill the disks again.
+    run.pause_load();
     let deleted = run.now();
     run.note(format!("{fillers} large objects are deleted"));
     let back = run.expect("a large object is taken again", |_| client.put("after", FILLER_BYTES).is_some())? - deleted;
     run.measure_times("objects deleted, until writes go on (10 s of that are retention)", &[back], None);
     run.settle()?;
+    // From here on its objects stay with the metadata.
+    run.options.load.object_size = Some(100);
+    run.start_load()?;
 
     let full = run.inject(Fault::Full(run.cluster.of_role(Role::Meta), 64 << 20))?;
     run.see("the metadata nodes refuse uploads", |run| run.reports("M105") && client.put("refused", 100).is_none())?;
@@ -257,11 +270,46 @@ pub(super) fn disk_full(run: &mut Run) -> Result<()> {
     Ok(())
 }
 
+pub(super) fn read_only_disk(run: &mut Run) -> Result<()> {
+    let node = run.pick(Role::Storage);
+    let held = run.inject(Fault::ReadOnly(node.clone()))?;
+    run.see(&format!("{node} runs, and a disk of it is out of service"), |run| {
+        let is_out = |disk: &serde_json::Value| disk["node"] == node.as_str() && disk["state"] == "DOWN";
+        run.cluster.node(&node).is_ok_and(|node| node.readiness().is_some())
+            && run.operator.ask(&["disk", "list"]).is_ok_and(|disks| each(&disks["items"]).any(is_out))
+    })?;
+    run.hold(run.share(2))?;
+    run.writes_resume(run.now())?;
+    run.heal(held).map(drop)
+}
+
+pub(super) fn rack_loss(run: &mut Run) -> Result<()> {
+    write_marked(run, "marked")?;
+    // More nodes than the code bears losses. A founded node's domain has its name.
+    let first = run.pick(Role::Storage);
+    let elsewhere = run.pick_but(Role::Storage, &first);
+    let rack = vec![run.join(Role::Storage, Some(&first))?, run.join(Role::Storage, Some(&first))?, first];
+    run.settle()?;
+    run.order(&["layout", "plan", "--rebalance", "--apply"])?;
+    job_is_done(run, "rebalance")?;
+    write_marked(run, "later")?;
+    run.settle()?;
+    let dark = run.inject(Fault::Kill(rack))?;
+    let resumed = run.writes_resume(dark.since)?;
+    run.measure_times("rack lost, until the next PUT succeeds", &[resumed], None);
+    run.hold(run.share(3))?;
+    let dead = run.inject(Fault::Kill(vec![elsewhere]))?;
+    let keys = run.read_back()?;
+    run.note(format!("{keys} keys are read without a rack and one more node"));
+    run.heal(dead)?;
+    run.heal(dark).map(drop)
+}
+
 pub(super) fn rebalance_storm(run: &mut Run) -> Result<()> {
     let mut client = write_marked(run, "marked")?;
     let mut old = run.cluster.of_role(Role::Storage);
     for _ in 0..3 {
-        run.join(Role::Storage)?;
+        run.join(Role::Storage, None)?;
     }
     run.settle()?;
     run.order(&["layout", "plan", "--rebalance", "--apply"])?;

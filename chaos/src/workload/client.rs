@@ -64,6 +64,19 @@ impl Client {
         Name { run: self.recorder.clock.began_unix_ms, client: self.number, serial: self.serial, size }.body()
     }
 
+    /// Returns a PUT that the caller sends, and its record.
+    pub(crate) fn draft(&mut self, key: &str, size: u32, token: Option<&str>) -> (Request, Input) {
+        let mut request = self.request("PUT", key).body(self.body(size));
+        request.headers.extend(token.map(|token| ("x-amz-client-token", token.to_string())));
+        let input = Input { token: token.map(String::from), ..Object::of(&request.body).input() };
+        (request, input)
+    }
+
+    /// Sends such a PUT once, and returns whether it was answered with success.
+    pub(crate) fn send(&mut self, key: &str, (request, input): &(Request, Input)) -> bool {
+        self.call(Verb::Put, key, input.clone(), request.clone()).is_some()
+    }
+
     /// Returns the record of an attempt that begins now.
     pub(crate) fn begin(&self, verb: Verb, key: &str, input: Input) -> Operation {
         Operation {
