@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak clients warehouse rust-clients faults faults-long bench chaos plinth-chaos fmt fmt-check lint lint-scripts deny doc \
+.PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak sim-soak clients warehouse rust-clients faults faults-long bench chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos fmt fmt-check lint lint-scripts deny doc \
 	build-packages test-packages client-tools env test-programs
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
 .NOTPARALLEL:
@@ -29,6 +29,9 @@ DENY := $(TOOLS)/bin/cargo-deny
 PLINTH := $(CARGO_TARGET_DIR)/release/plinth
 TOTALS := $(CARGO_TARGET_DIR)/totals
 SIM := $(CARGO_TARGET_DIR)/debug/plinth-sim
+# The chaos tool's verdicts don't depend on times, so its scenarios can share the processors.
+CHAOS := tests/as-root $(CARGO_TARGET_DIR)/debug/plinth-chaos
+CHAOS_OPTIONS = --binary $(TESTED) --report $(CARGO_TARGET_DIR)/chaos-reports
 SEEDS ?= 300
 HOURS ?= 1
 # Which suite caught which injected fault.
@@ -64,8 +67,9 @@ plinth: build-packages ## Build what ships (the first time 11 to 14 minutes on 2
 	@[ -x $(PLINTH) ] || echo "First build: 7 to 10 more minutes on 2 cores."
 	$(CARGO) build --release -p plinth -j $(JOBS)
 
-# Each stage with its budget in minutes, as CONTRIBUTING.md has them; the one without only compiles.
-STAGES := fmt-check=1 test-programs= lint-scripts=1 lint=2 doc=1 deny=1 unit=6 sim=5 sim-faults=2 clients=7 faults=18
+# Each stage with its budget in minutes, as CONTRIBUTING.md has them; the one without only compiles. The fault tests
+# mostly wait, so the stages with a plus, whose results don't depend on time, use what they leave of the processors.
+STAGES := fmt-check=0.5 test-programs= lint-scripts=0.5 deny=0.5 unit=6 clients=9 faults=23 +lint +doc +sim +sim-faults chaos=5
 
 test: ## All that must pass: format, lints, licences, all tests; what each took
 	@python3 tests/stages.py $(TOTALS) $(STAGES)
@@ -91,7 +95,9 @@ sim-faults: programs ## See whether the simulator notices bugs of ours that it i
 sim-shrink: programs ## Find the smallest part of a failing run that still fails (SEED=7)
 	@$(SIM) shrink $(or $(SEED),$(error say which run: make sim-shrink SEED=7)) $(ARGS)
 
-soak: programs ## Simulate clusters with new seeds for HOURS=n, and add the totals to those of earlier runs
+soak: chaos-tool chaos-bugs chaos-all sim-soak ## What is too long for `make test`: all of the chaos tool, then sim-soak
+
+sim-soak: programs ## Simulate clusters with new seeds for HOURS=n, and add the totals to those of earlier runs
 	@$(SIM) swarm --first $$(date +%s%N) --hours $(HOURS) --results $(CARGO_TARGET_DIR)/soak.jsonl
 
 # With a test, so that cargo gives their dependencies the same features as for all tests, and builds them once.
@@ -142,12 +148,26 @@ plinth-chaos: build-packages ## Build the chaos tool for use elsewhere (docs/cha
 	$(CARGO) build --release -p plinth-chaos -j $(JOBS)
 	@echo "The programs are in $(CARGO_TARGET_DIR)/release."
 
-chaos: programs ## As root: twelve scenarios with real partitions and power cuts (ARGS='--tag release', ARGS='--scenario NAME')
-	@tests/debian-packages e2fsprogs iproute2 nftables openssh-client
+chaos: programs chaos-packages ## As root: twelve scenarios with real partitions and power cuts (ARGS='--scenario NAME' for others)
+	$(CHAOS) run $(CHAOS_OPTIONS) $(or $(ARGS),--tag ci --jobs 4 --duration 10s --patience 5m --rate-min 20)
+
+chaos-all: programs chaos-packages ## As root: every scenario, and 300 restarts after power cuts (PLINTH_OLD=PROGRAM adds an upgrade)
+	$(CHAOS) run $(CHAOS_OPTIONS) --tag release --jobs 2 --seed $$(date +%s) $(ARGS)
+	$(CHAOS) run $(CHAOS_OPTIONS) --scenario power-cut-all --rounds 34 --seed $$(date +%s) $(ARGS)
+	$(if $(PLINTH_OLD),$(CHAOS) run $(CHAOS_OPTIONS) --tag upgrade --binary-old $(PLINTH_OLD) $(ARGS),@echo 'PLINTH_OLD is not set: mixed versions are NOT run')
+
+chaos-bugs: programs chaos-packages ## As root: see whether the scenarios notice bugs of ours that are switched on
+	$(CHAOS) bugs $(CHAOS_OPTIONS) --jobs 3 --duration 10s --patience 60s $(ARGS)
+
+chaos-tool: programs chaos-packages ## As root: the tests of the chaos tool itself, of its disks, its network and its drivers
+	@tests/debian-packages openssh-client
 	@tests/debian-unpack $(CLIENT_TOOLS)/ssh openssh-server
-	$(if $(ARGS),,PLINTH=$(TESTED) PLINTH_SSHD=$(CLIENT_TOOLS)/ssh/files/usr/sbin/sshd \
-		$(CARGO) test --workspace --test net --test disk --test tool -j $(JOBS) -- --ignored --test-threads 1)
-	$(CARGO_TARGET_DIR)/debug/plinth-chaos run --binary $(TESTED) --report $(CARGO_TARGET_DIR)/chaos-reports $(or $(ARGS),--tag ci)
+	PLINTH=$(TESTED) PLINTH_SSHD=$(CLIENT_TOOLS)/ssh/files/usr/sbin/sshd \
+		$(CARGO) test --workspace --test net --test disk --test tool -j $(JOBS) \
+		--config "target.'cfg(unix)'.runner = '$(CURDIR)/tests/as-root'" -- --ignored --test-threads 2 $(ARGS)
+
+chaos-packages:
+	@tests/debian-packages e2fsprogs iproute2 nftables
 
 faults-long: programs $(VENV)/ready ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
 	PLINTH_FAULT_SECONDS=$${PLINTH_FAULT_SECONDS:-120} $(PYTEST) tests/faults

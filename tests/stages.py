@@ -1,16 +1,19 @@
 """Runs the stages of `make test` one after another until one fails; prints what each took, and what they counted.
 
 Usage: stages.py TOTALS STAGE=MINUTES ... A stage is a target of the Makefile; the minutes are its budget, none where it
-only compiles. TOTALS is the folder in which the stages leave their counts (totals.py).
+only compiles. A stage written +STAGE runs beside the last one without a plus, on the processor time that this leaves; what
+it needs beyond that stage's end counts as that stage's time. TOTALS is the folder in which the stages leave their counts (totals.py).
 """
 
 import pathlib
 import shutil
 import subprocess
 import sys
+import tempfile
 import time
 
 HERE = pathlib.Path(__file__).parent
+MAKE = ["make", "--no-print-directory"]
 
 
 def main():
@@ -19,11 +22,11 @@ def main():
     shutil.rmtree(totals, ignore_errors=True)
     rows, status = [], 0
     try:
-        for name, budget in (stage.split("=") for stage in stages):
+        for name, budget, beside in grouped(stages):
             began = time.monotonic()
             # Written down before it ends, so that an interrupted stage is in the table too.
-            rows.append([name, budget, None])
-            status = subprocess.run(["make", "--no-print-directory", name]).returncode
+            rows.append([", ".join([name, *beside]), budget, None])
+            status = run(name, beside)
             rows[-1][2] = time.monotonic() - began
             if status:
                 break
@@ -34,18 +37,45 @@ def main():
     return status or counted
 
 
+def grouped(stages):
+    """Returns name and budget of each stage, and the names of those that run beside it."""
+    groups = []
+    for stage in stages:
+        if stage.startswith("+"):
+            groups[-1][2].append(stage[1:])
+        else:
+            groups.append((*stage.split("="), []))
+    return groups
+
+
+def run(name, beside):
+    if not beside:
+        return subprocess.run([*MAKE, name]).returncode
+    # What is built is not looked at again, so that neither waits for the other's lock on the build folder.
+    make = [*MAKE, "--assume-old=programs"]
+    with tempfile.TemporaryFile() as output:
+        words = ["chrt", "--idle", "0", *make, *beside]
+        with subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as others:
+            status = subprocess.run([*make, name]).returncode
+            print(f"{name} has ended; beside it: {' '.join(beside)}", flush=True)
+        output.seek(0)
+        shutil.copyfileobj(output, sys.stdout.buffer)
+        sys.stdout.flush()
+    return status or others.returncode
+
+
 def print_table(rows, status):
-    print(f"\n  {'stage':14} {'took':>8}  {'budget':>8}")
+    print(f"\n  {'stage':36} {'took':>8}  {'budget':>8}")
     for name, budget, seconds in rows:
         took = "–" if seconds is None else f"{seconds:.0f} s"
         note = "  over its budget" if seconds and budget and seconds > 60 * float(budget) else ""
         if status and name == rows[-1][0]:
             note = "  FAILED"
-        print(f"  {name:14} {took:>8}  {budget + ' min' if budget else '–':>8}{note}")
+        print(f"  {name:36} {took:>8}  {budget + ' min' if budget else '–':>8}{note}")
     measured = [(seconds, float(budget)) for _, budget, seconds in rows if budget and seconds]
     if measured:
         seconds, minutes = (sum(column) for column in zip(*measured, strict=True))
-        print(f"  {'all but builds':14} {seconds:6.0f} s  {minutes:4.0f} min")
+        print(f"  {'all but builds':36} {seconds:6.0f} s  {minutes:4.0f} min")
     # What follows is another process's.
     print(flush=True)
 
