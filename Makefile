@@ -3,7 +3,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak clients warehouse rust-clients faults faults-long bench chaos plinth-chaos fmt fmt-check lint lint-scripts deny doc \
-	build-packages test-packages client-tools env test-programs
+	monitoring build-packages test-packages client-tools env test-programs
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
 .NOTPARALLEL:
 
@@ -148,6 +148,10 @@ chaos: programs ## As root: twelve scenarios with real partitions and power cuts
 	$(if $(ARGS),,PLINTH=$(TESTED) PLINTH_SSHD=$(CLIENT_TOOLS)/ssh/files/usr/sbin/sshd \
 		$(CARGO) test --workspace --test net --test disk --test tool -j $(JOBS) -- --ignored --test-threads 1)
 	$(CARGO_TARGET_DIR)/debug/plinth-chaos run --binary $(TESTED) --report $(CARGO_TARGET_DIR)/chaos-reports $(or $(ARGS),--tag ci)
+
+monitoring: $(if $(PROGRAM),,programs) $(VENV)/ready ## Alert rules, routes, dashboards and runbooks against a real Prometheus (PLINTH_FULL=1: provoke each alert)
+	@tests/debian-unpack $(CLIENT_TOOLS)/prometheus prometheus prometheus-alertmanager
+	$(PYTEST) $(if $(PROGRAM),--plinth=$(PROGRAM)) tests/deploy/test_monitoring*.py
 
 faults-long: programs $(VENV)/ready ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
 	PLINTH_FAULT_SECONDS=$${PLINTH_FAULT_SECONDS:-120} $(PYTEST) tests/faults
