@@ -149,6 +149,7 @@ chaos: programs ## As root: twelve scenarios with real partitions and power cuts
 		$(CARGO) test --workspace --test net --test disk --test tool -j $(JOBS) -- --ignored --test-threads 1)
 	$(CARGO_TARGET_DIR)/debug/plinth-chaos run --binary $(TESTED) --report $(CARGO_TARGET_DIR)/chaos-reports $(or $(ARGS),--tag ci)
 
+# With PROGRAM=FILE it tests that program, and builds none.
 monitoring: $(if $(PROGRAM),,programs) $(VENV)/ready ## Alert rules, routes, dashboards and runbooks against a real Prometheus (PLINTH_FULL=1: provoke each alert)
 	@tests/debian-unpack $(CLIENT_TOOLS)/prometheus prometheus prometheus-alertmanager
 	$(PYTEST) $(if $(PROGRAM),--plinth=$(PROGRAM)) tests/deploy/test_monitoring*.py

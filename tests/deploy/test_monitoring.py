@@ -180,8 +180,10 @@ class TestScraped(monitoring.WithPrograms):
         always = {"alert": "Always", "expr": 'up{instance="g1"}', "labels": {"cause": "test"}}
         began = time.time()
         with cluster, self.programs.prometheus(monitoring.targets_of(cluster), [*monitoring.rules().values(), always]) as prometheus:
-            until(lambda: prometheus.query("plinth_cluster_health") and prometheus.firing(), "the leader is scraped")
-            assert list(prometheus.firing()) == ["Always test"]
+            until(lambda: prometheus.query("plinth_stripes") and prometheus.firing(), "the leader is scraped")
+            # A busy machine makes commits slow.
+            pending = 'ALERTS{alertname=~"Plinth.+", cause!="commits"}'
+            until(lambda: not prometheus.query(pending), "no alert is even pending in a sound cluster")
             for alert in monitoring.runbooks():
                 monitoring.look(cluster, alert)
             self.use_everything(cluster, prometheus, tmp_path)
