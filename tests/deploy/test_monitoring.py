@@ -221,8 +221,13 @@ class TestScraped(monitoring.WithPrograms):
         until(lambda: prometheus.query("plinth_repair_remaining_seconds"), "the repair has a pace")
         cluster.command("job", "throttle", "repair", "none")
         cluster.join("s4", "storage")
+        # Otherwise a gateway may have finished the job before it is throttled.
+        for node in cluster.of_role("gateway"):
+            node.pause()
         cluster.command("layout", "plan", "--code", "2+2", "--repack", "--apply")
         cluster.command("job", "throttle", "repack", "100KiB")
+        for node in cluster.of_role("gateway"):
+            node.resume()
         until(lambda: prometheus.query("plinth_job_progress_ratio"), "the repack has begun")
 
     def assert_rules_select_something(self, prometheus):
