@@ -2,7 +2,8 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak sim-soak clients warehouse rust-clients faults faults-long bench chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos fmt fmt-check lint lint-scripts deny doc \
+.PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak sim-soak clients warehouse rust-clients faults faults-long bench \
+	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring deb packaging fmt fmt-check lint lint-scripts deny doc \
 	build-packages test-packages client-tools env test-programs
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
 .NOTPARALLEL:
@@ -168,6 +169,11 @@ chaos-tool: programs chaos-packages ## As root: the tests of the chaos tool itse
 
 chaos-packages:
 	@tests/debian-packages e2fsprogs iproute2 nftables
+
+# With PROGRAM=FILE it tests that program, and builds none.
+monitoring: $(if $(PROGRAM),,programs) $(VENV)/ready ## Alert rules, routes, dashboards and runbooks against a real Prometheus (PLINTH_FULL=1: provoke each alert)
+	@tests/debian-unpack $(CLIENT_TOOLS)/prometheus prometheus prometheus-alertmanager
+	$(PYTEST) $(if $(PROGRAM),--plinth=$(PROGRAM)) tests/deploy/test_monitoring*.py
 
 faults-long: programs $(VENV)/ready ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
 	PLINTH_FAULT_SECONDS=$${PLINTH_FAULT_SECONDS:-120} $(PYTEST) tests/faults
