@@ -1,0 +1,29 @@
+---
+# Required for the cluster:
+#   plinth_cluster   its name
+#   plinth_package   the .deb file, on the machine that runs Ansible
+# Required for each machine:
+#   plinth_address   the IP address at which other nodes and clients reach it
+#   plinth_nodes     its nodes, at most one of each role: m1 is a metadata node, s1 a storage node, g1 a gateway
+
+# Drives of the storage node, as /dev/disk/by-id/NAME. The first is mounted at /srv/plinth/NODE/d0, and so on: keep the order.
+plinth_disks: []
+# The cluster's name once more. Without it no drive is formatted.
+plinth_confirm: ""
+# Where health and metrics listen. They have no login.
+plinth_health_address: 127.0.0.1
+# More settings as TOML text, by role: meta, storage, gateway.
+plinth_settings: {}
+# More options for `plinth init cluster`, such as [--shards, "4"].
+plinth_init_options: []
+# Whether to link /usr/share/plinth/sysctl.conf into /etc/sysctl.d.
+plinth_sysctl: false
+# The machine that runs the operator's commands. Name another one with a metadata node while the first is down.
+plinth_operator_host: "{{ plinth_meta_hosts | first }}"
+# Codes of `plinth status` that don't hold up a playbook. M113: versions are mixed.
+plinth_accepted_codes: [M113]
+# How long to wait for a node to be ready, and for the cluster to be healthy.
+plinth_wait_seconds: 600
+# For collect_diag.
+plinth_diag_folder: "{{ lookup('ansible.builtin.env', 'PWD') }}/plinth-diag"
+plinth_diag_since: "-2h"

@@ -1,0 +1,9 @@
+---
+galaxy_info:
+  author: Plinth maintainers
+  description: The tasks of the collection's playbooks
+  license: Apache-2.0
+  min_ansible_version: "2.19"
+  platforms:
+    - name: Debian
+      versions: [bookworm]

@@ -1,0 +1,20 @@
+---
+# By the first letter of a node's name.
+plinth_roles:
+  m: {name: meta, port: 9011, health: 9012}
+  s: {name: storage, port: 9021, health: 9022}
+  g: {name: gateway, port: 9001, health: 9002}
+plinth_s3_port: 9000
+
+plinth_all_nodes: "{{ groups['plinth'] | map('extract', hostvars, 'plinth_nodes') | flatten }}"
+plinth_meta_hosts: >-
+  {{ groups['plinth'] | zip(groups['plinth'] | map('extract', hostvars, 'plinth_nodes') | map('select', 'match', 'm'))
+     | selectattr('1') | map('first') }}
+plinth_storage_node: "{{ plinth_nodes | select('match', 's') | first | default('') }}"
+plinth_mounts: "{{ range(plinth_disks | length) | map('string') | map('regex_replace', '^', '/srv/plinth/' ~ plinth_storage_node ~ '/d') }}"
+plinth_host: "{{ '[' ~ plinth_address ~ ']' if ':' in plinth_address else plinth_address }}"
+plinth_health_host: "{{ '[' ~ plinth_health_address ~ ']' if ':' in plinth_health_address else plinth_health_address }}"
+
+plinth_command: plinth --profile /etc/plinth/admin/profile.toml --output json
+# What `plinth init` makes stays here until every node has its folder, so that an interrupted run can go on.
+plinth_founding_folder: /var/lib/plinth/.founding
