@@ -149,6 +149,43 @@ chaos: programs ## As root: twelve scenarios with real partitions and power cuts
 		$(CARGO) test --workspace --test net --test disk --test tool -j $(JOBS) -- --ignored --test-threads 1)
 	$(CARGO_TARGET_DIR)/debug/plinth-chaos run --binary $(TESTED) --report $(CARGO_TARGET_DIR)/chaos-reports $(or $(ARGS),--tag ci)
 
+.PHONY: deb packaging
+CARGO_DEB_VERSION := 3.8.0
+CARGO_DEB_ROOT := $(CARGO_TARGET_DIR)/cargo-deb-$(CARGO_DEB_VERSION)
+CARGO_DEB := $(CARGO_DEB_ROOT)/bin/cargo-deb
+# The time of the commit, so that apt takes a later build for an upgrade.
+DEB_REVISION ?= $(or $(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y%m%d.%H%M%S 2>/dev/null),1)
+PACKAGING := $(CARGO_TARGET_DIR)/packaging
+# Packs the program $(1) into the folder $(2). cargo-deb takes it from release/ of a build folder, so it gets one of its own.
+pack = rm -rf $(2) && mkdir -p $(2)/build/release && cp $(1) $(2)/build/release/plinth \
+	&& CARGO_TARGET_DIR=$(2)/build $(CARGO_DEB) --package plinth --no-build --locked --strip --compress-system \
+		--deb-revision $(DEB_REVISION) --output $(2)/ $(3) && rm -r $(2)/build
+
+deb: plinth $(CARGO_DEB) ## Build the Debian package (docs/operations/installing.md)
+	@tests/debian-packages dpkg-dev xz-utils
+	@$(call pack,$(PLINTH),$(CARGO_TARGET_DIR)/debian)
+
+packaging: $(VENV)/ready $(PACKAGING)/venv/ready $(if $(PLINTH_FULL),programs $(CARGO_DEB)) ## Lint deploy/ (PLINTH_FULL=1, as root: install and run it on booted Debian roots)
+	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
+	@tests/debian-unpack $(CLIENT_TOOLS)/compose docker-compose
+	@tests/debian-unpack $(CLIENT_TOOLS)/systemd systemd
+ifdef PLINTH_FULL
+	@tests/debian-packages debootstrap dpkg-dev iproute2 lintian openssh-client procps
+	@$(call pack,$(TESTED),$(PACKAGING)/debian,--fast --compress-type gz)
+endif
+	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST) tests/deploy/test_packaging.py $(if $(PLINTH_FULL),tests/deploy/test_installing.py)
+
+$(PACKAGING)/venv/ready: tests/requirements-packaging.txt | test-packages
+	@echo "Installing Ansible and linters into $(@D)"
+	@python3 -m venv --clear $(@D)
+	@$(@D)/bin/pip install --quiet --disable-pip-version-check --no-deps --require-hashes --requirement $<
+	@touch $@
+
+$(CARGO_DEB):
+	@echo "Building cargo-deb $(CARGO_DEB_VERSION), once (about a minute)"
+	@CARGO_PROFILE_DEV_DEBUG=false $(CARGO) install --quiet --locked --debug --no-default-features cargo-deb@$(CARGO_DEB_VERSION) \
+		--root $(CARGO_DEB_ROOT) --target-dir $(CARGO_DEB_ROOT)/build -j $(JOBS) && rm -rf $(CARGO_DEB_ROOT)/build
+
 faults-long: programs $(VENV)/ready ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
 	PLINTH_FAULT_SECONDS=$${PLINTH_FAULT_SECONDS:-120} $(PYTEST) tests/faults
 

@@ -10,7 +10,7 @@ import pytest
 
 from cluster import Cluster
 
-TITLES = {"s3": "S3 clients", "faults": "Faults"}
+TITLES = {"s3": "S3 clients", "faults": "Faults", "deploy": "Deployment"}
 # Of a reason in a test's line; the whole of it is printed at the end.
 REASON_CHARACTERS_MAX = 240
 
