@@ -196,7 +196,8 @@ class TestByHand:
         third = machines[2]
         third.halt()
         third.boot()
-        assert len(processes(third)) == 3
+        # The machine may get its address after the nodes' first start, which then fails.
+        wait(lambda: len(processes(third)) == 3, "start of the nodes")
         wait(lambda: "is empty and held disk" in third.sh("journalctl --unit plinth@s3"), "complaint")
         assert third.sh("ls -A /srv/plinth/s3/d0") == ""
         assert read(third, self.key) == BODY
