@@ -175,7 +175,6 @@ monitoring: $(if $(PROGRAM),,programs) $(VENV)/ready ## Alert rules, routes, das
 	@tests/debian-unpack $(CLIENT_TOOLS)/prometheus prometheus prometheus-alertmanager
 	$(PYTEST) $(if $(PROGRAM),--plinth=$(PROGRAM)) tests/deploy/test_monitoring*.py
 
-.PHONY: deb packaging
 CARGO_DEB_VERSION := 3.8.0
 CARGO_DEB_ROOT := $(CARGO_TARGET_DIR)/cargo-deb-$(CARGO_DEB_VERSION)
 CARGO_DEB := $(CARGO_DEB_ROOT)/bin/cargo-deb
