@@ -339,7 +339,9 @@ mod tests {
         let lines: Vec<&str> = PAGE.lines().filter_map(|line| line.strip_prefix("# plinth-chaos ")).collect();
         assert!(lines.len() >= 10, "{lines:?}");
         for line in lines {
-            let parsed = Arguments::try_parse_from(["plinth-chaos"].into_iter().chain(line.split(' ')));
+            let parsed = Arguments::try_parse_from(
+                ["plinth-chaos"].into_iter().chain(line.split(' ').take_while(|word| *word != ">")),
+            );
             if let Command::Run { scenario, .. } = parsed.unwrap_or_else(|error| panic!("{line}: {error}")).command {
                 assert!(scenario.iter().all(|name| scenario::named(name).is_ok()), "{line}");
             }

@@ -99,12 +99,10 @@ pub(crate) fn conduct(scenario: &Scenario, mut options: Options, call: &Call) ->
         Err(error) => return tenant.leave(true).and(Err(error)),
     };
     let clock = Clock::start();
-    let kind = format!("{:?}", cluster.driver).to_lowercase();
-    let place = format!("cluster {} ({kind}), Plinth {}", cluster.name, text(&status["version"]));
     let mut run = Run {
         say: call.say.clone(),
         outlives: options.against.is_some() || call.keep,
-        report: empty_report(scenario, &options, place, clock),
+        report: empty_report(scenario, &options, &cluster, &text(&status["version"]), clock),
         rng: SeedableRng::seed_from_u64(options.seed),
         recorder: Arc::new(Recorder::new(clock, &bucket)),
         access: tenant.access.clone(),
@@ -129,13 +127,14 @@ pub(crate) fn conduct(scenario: &Scenario, mut options: Options, call: &Call) ->
     Ok(Some(run.report))
 }
 
-fn empty_report(scenario: &Scenario, options: &Options, cluster: String, clock: Clock) -> Report {
+fn empty_report(scenario: &Scenario, options: &Options, cluster: &Cluster, version: &str, clock: Clock) -> Report {
+    let kind = format!("{:?}", cluster.driver).to_lowercase();
     Report {
         format: report::FORMAT.into(),
         version: report::VERSION,
         scenario: scenario.name.into(),
         proves: scenario.proves.into(),
-        cluster,
+        cluster: format!("cluster {} ({kind}), Plinth {version}", cluster.name),
         options: options.clone(),
         began_unix_ms: clock.began_unix_ms,
         seconds: 0.0,

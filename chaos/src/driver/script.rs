@@ -246,12 +246,7 @@ mod tests {
     fn begin(folder: &Path, lasts: Duration) -> std::path::PathBuf {
         let file = folder.join("it's $broken");
         let word = quoted(&file.to_string_lossy());
-        let step = Step {
-            login: "a".into(),
-            begin: format!("touch {word}.began"),
-            undo: format!("touch {word}"),
-            ends_itself: false,
-        };
+        let step = Step { login: "a".into(), begin: format!("touch {word}.began"), undo: format!("touch {word}") };
         scripts("ssh", "10.0.0.2", folder).begin(&step, "1.undo", "it's a fault", lasts).unwrap();
         assert!(folder.join("it's $broken.began").exists());
         file

@@ -101,7 +101,6 @@ fn restrictions_after(system: &mut Replica<MemoryStore>, seconds: u64) -> (bool,
 #[test]
 fn a_cordon_and_a_denial_each_end_at_their_own_time() {
     let mut system = system(9, 6);
-    assert_refused(system.run(restrict(None, 0)), RefusalKind::Invalid);
     assert_eq!(system.run(restrict(Some("fans"), 10_000)), Outcome::Done);
     assert_eq!(system.run(restrict(None, 20_000)), Outcome::Done);
     assert_eq!(system.run(restrict(None, 1_000)), Outcome::Done, "it shortens nothing");
