@@ -15,6 +15,7 @@ import boto3
 import botocore.config
 import pytest
 import yaml
+
 from machines import DRIVE_BYTES, Machine, debian_root, network, run, wait
 
 PROJECT = pathlib.Path(__file__).parents[2]
