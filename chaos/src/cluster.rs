@@ -80,6 +80,11 @@ impl Node {
         Some(Node { name, roles, health, s3, address: None, login: None, unit: None, mount: None, data: None })
     }
 
+    /// Returns its unit of systemd. By default that is the package's.
+    pub(crate) fn unit(&self) -> String {
+        self.unit.clone().unwrap_or_else(|| format!("plinth@{}", self.name))
+    }
+
     /// Whether the node says that it is ready; `None` if it does not answer.
     pub(crate) fn readiness(&self) -> Option<bool> {
         http::get(&self.health, "/health/ready", HEALTH_SILENCE_MAX).ok().map(|answer| answer.status == 200)

@@ -12,16 +12,15 @@ use crate::logs;
 use crate::operator::{Operator, text};
 use crate::options::Options;
 use crate::report::{self, Finding, Report, Verdict};
-use crate::run::Run;
+use crate::run::{Run, Say};
 use crate::s3::S3;
 use crate::safety::{self, Tenant};
 use crate::scenario::Scenario;
 use crate::workload::Recorder;
 use plinth_history::{Bounds, History, Violation};
 use rand::SeedableRng;
-use std::io::Write;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the load runs before the first fault. Figures "before" come from this time.
@@ -40,20 +39,6 @@ pub(crate) struct Call<'c> {
     /// Leave the run's own cluster running.
     pub(crate) keep: bool,
     pub(crate) say: Say,
-}
-
-/// Where the lines of a run go: to the terminal, or to a text while other runs go on beside it.
-#[derive(Clone)]
-pub(crate) struct Say(pub(crate) Option<Arc<Mutex<String>>>);
-
-impl Say {
-    pub(crate) fn line(&self, text: &str) {
-        match &self.0 {
-            Some(kept) => lock(kept).extend([text, "\n"]),
-            // A closed output must not keep a run from healing.
-            None => drop(writeln!(std::io::stdout(), "{text}")),
-        }
-    }
 }
 
 /// Makes a run. There is no report if it was refused before it began, or was a dry run.

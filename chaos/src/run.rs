@@ -4,7 +4,6 @@ use crate::abort::{self, Watch};
 use crate::census::{self, Count};
 use crate::clock::{lock, poll};
 use crate::cluster::{Cluster, Node, Role};
-use crate::conduct::Say;
 use crate::disk::Proof;
 use crate::driver::keeper::Order;
 use crate::driver::local::Local;
@@ -22,7 +21,8 @@ use crate::workload::{Client, Clients, Load, Manner, Recorder};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::io::Write;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// Faults of a cluster that ends with the run need no early expiry.
@@ -34,10 +34,24 @@ const SETTLES_UNDER_LOAD_SECONDS: f64 = 20.0;
 /// Clients that read everything back.
 const READERS: usize = 8;
 
+/// Where the lines of a run go: to the terminal, or to a text while other runs go on beside it.
+#[derive(Clone)]
+pub(crate) struct Say(pub(crate) Option<Arc<Mutex<String>>>);
+
+impl Say {
+    pub(crate) fn line(&self, text: &str) {
+        match &self.0 {
+            Some(kept) => lock(kept).extend([text, "\n"]),
+            // A closed output must not keep a run from healing.
+            None => drop(writeln!(std::io::stdout(), "{text}")),
+        }
+    }
+}
+
 /// A fault that is in force.
 #[must_use]
 pub(crate) struct Held {
-    pub(crate) number: u64,
+    number: u64,
     span: usize,
     /// When the driver had carried it out.
     pub(crate) since: f64,
@@ -166,6 +180,12 @@ impl Run {
             None => self.print("healed"),
         }
         Ok(began)
+    }
+
+    /// Ends a fault that another one has overtaken, such as the pause of a node that was killed since.
+    pub(crate) fn dismiss(&mut self, held: Held) -> Result<()> {
+        self.report.faults[held.span].ended = self.now();
+        self.driver.heal(held.number).map(drop)
     }
 
     /// Has clients of the scenario be the fault while `work` runs. Returns when that began and ended.

@@ -556,7 +556,7 @@ impl Scenario {
     pub(crate) fn plan(&self, cluster: &Cluster, options: &Options) -> String {
         let Options { duration, expiry, abort_errors, abort_spare, load, .. } = options;
         let place = |node: &Node| match node.login.as_ref().filter(|_| cluster.driver == DriverName::Ssh) {
-            Some(login) => format!("{} (unit {} on {login})", node.name, node.unit.as_deref().unwrap_or("plinth")),
+            Some(login) => format!("{} (unit {} on {login})", node.name, node.unit()),
             None => node.name.clone(),
         };
         format!(

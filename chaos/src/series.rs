@@ -2,10 +2,11 @@
 
 use crate::abort;
 use crate::clock::{Clock, lock};
-use crate::conduct::{Call, Say, conduct};
+use crate::conduct::{Call, conduct};
 use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::report::{Report, Verdict};
+use crate::run::Say;
 use crate::scenario::Scenario;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

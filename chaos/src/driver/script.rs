@@ -91,7 +91,7 @@ impl Scripts {
     fn steps(&self, fault: &Fault, name: &str) -> Result<Vec<Step>> {
         let systemctl = |nodes: &[String], begin: &str, undo: &str| {
             let step = |node: &Node| {
-                let unit = quoted(node.unit.as_deref().unwrap_or("plinth"));
+                let unit = quoted(&node.unit());
                 let [begin, undo] = [begin, undo].map(|script| format!("unit={unit}\n{script}"));
                 Step { login: node.login.clone().unwrap_or_default(), begin, undo }
             };
@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn a_fault_ends_without_the_driver_that_began_it() {
         let folder = tempfile::tempdir().unwrap();
-        let undone = begin(folder.path(), Duration::from_secs(1));
+        let undone = begin(folder.path(), Duration::from_secs(10));
         assert!(poll(Duration::from_secs(120), || undone.exists().then_some(())).is_some());
     }
 

@@ -140,7 +140,7 @@ fn crash_puts(run: &mut Run, round: usize) -> Result<()> {
     for (begun, stream) in streams {
         run.recorder.add(begun, &answer_on(stream));
     }
-    paused.into_iter().try_for_each(|held| run.driver.heal(held.number).map(drop))?;
+    paused.into_iter().try_for_each(|held| run.dismiss(held))?;
     run.heal(dead)?;
     run.all_ready().map(drop)
 }
