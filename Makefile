@@ -70,7 +70,7 @@ plinth: build-packages ## Build what ships (the first time 11 to 14 minutes on 2
 
 # Each stage with its budget in minutes, as CONTRIBUTING.md has them; the one without only compiles. The fault tests
 # mostly wait, so the stages with a plus, whose results don't depend on time, use what they leave of the processors.
-STAGES := fmt-check=0.5 test-programs= lint-scripts=0.5 deny=0.5 unit=6 clients=9 faults=23 +lint +doc +sim +sim-faults chaos=5
+STAGES := fmt-check=0.5 test-programs= lint-scripts=0.5 deny=0.5 unit=6 clients=9 faults=23.5 +lint +doc +sim +sim-faults chaos=4.5
 
 test: ## All that must pass: format, lints, licences, all tests; what each took
 	@python3 tests/stages.py $(TOTALS) $(STAGES)
@@ -96,7 +96,9 @@ sim-faults: programs ## See whether the simulator notices bugs of ours that it i
 sim-shrink: programs ## Find the smallest part of a failing run that still fails (SEED=7)
 	@$(SIM) shrink $(or $(SEED),$(error say which run: make sim-shrink SEED=7)) $(ARGS)
 
-soak: chaos-tool chaos-bugs chaos-all sim-soak ## What is too long for `make test`: all of the chaos tool, then sim-soak
+soak: chaos-tool chaos-bugs chaos-all ## What is too long for `make test`: all of the chaos tool, the latency during a repair, sim-soak
+	@$(MAKE) --no-print-directory faults PLINTH_FULL=1 ARGS=RepairLatency
+	@$(MAKE) --no-print-directory sim-soak
 
 sim-soak: programs ## Simulate clusters with new seeds for HOURS=n, and add the totals to those of earlier runs
 	@$(SIM) swarm --first $$(date +%s%N) --hours $(HOURS) --results $(CARGO_TARGET_DIR)/soak.jsonl

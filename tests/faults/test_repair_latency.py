@@ -10,12 +10,14 @@ import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 import wire
 from faults import FaultTest
 from polling import until
 
 FULL = bool(os.environ.get("PLINTH_FULL"))
-PAIRS = 9 if FULL else 5
+PAIRS = 9
 # A median above the bound may be the machine's noise: it is taken over more pairs then, none of which is left out.
 PAIRS_MAX = 15
 # Enough for several pairs. If the repair ends before the last one, another disk is lost.
@@ -30,6 +32,7 @@ ORDER_SECONDS_MAX = 60
 P99_RATIO_MAX = 2.0
 
 
+@pytest.mark.skipif(not FULL, reason="it needs the processors to itself: make soak, or PLINTH_FULL=1")
 class TestRepairLatency(FaultTest):
     client = "latency of clients during a repair"
 
