@@ -54,7 +54,11 @@ pub(super) fn rollback(run: &mut Run) -> Result<()> {
     run.while_stopped(&[&voter], |_| copy_folder(&store, &old))?;
     run.settle()?;
     run.hold(run.share(4))?;
-    run.while_stopped(&[&voter], |_| Ok(fs::remove_dir_all(&store).and_then(|()| fs::rename(&old, &store))?))?;
+    run.while_stopped(&[&voter], |run| {
+        // A restore takes its time, in which the leader records how far the voter had got.
+        run.hold(4.0)?;
+        Ok(fs::remove_dir_all(&store).and_then(|()| fs::rename(&old, &store))?)
+    })?;
     stays_out(run, &voter)
 }
 

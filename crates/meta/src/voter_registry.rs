@@ -20,6 +20,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// After so long without a message of a voter, its last floor is recorded exactly.
+const RECORD_AFTER_SILENCE: Duration = Duration::from_secs(1);
+
 record! {
     /// Who sends a Raft message, and what its log has reached.
     pub struct VoterIdentity {
@@ -222,7 +225,10 @@ impl VoterRegistry {
     }
 
     /// Returns the records that group 0 should hold but does not: new voters and boots, and floors
-    /// that have moved by at least `floor_step`.
+    /// that have moved by at least `floor_step`, or at all if their voter has fallen silent.
+    ///
+    /// A silent voter may come back from an old image. Followers don't hear each other, so only the record tells them
+    /// how far its log had got.
     pub(crate) fn unrecorded(&self, floor_step: u64) -> Vec<VoterRecord> {
         let known = self.lock();
         let own = self.identity();
@@ -230,7 +236,11 @@ impl VoterRegistry {
             .chain(known.heard.values())
             .filter(|heard| match known.recorded.get(&heard.node) {
                 None => true,
-                Some(record) => heard.boot > record.boot || heard.floor >= record.floor.saturating_add(floor_step),
+                Some(record) => {
+                    let is_silent = known.contacts.silence(heard.node, Instant::now()) >= Some(RECORD_AFTER_SILENCE);
+                    let step = if is_silent { 1 } else { floor_step };
+                    heard.boot > record.boot || heard.floor >= record.floor.saturating_add(step)
+                }
             })
             .map(|heard| VoterRecord { node: heard.node, log: heard.log, boot: heard.boot, floor: heard.floor })
             .collect()
@@ -391,6 +401,20 @@ mod tests {
         assert!(voter_registry.unrecorded(100).is_empty());
         voter_registry.admit(&voter(7, 1, 1, 110)).unwrap();
         assert_eq!(voter_registry.unrecorded(100), vec![record(7, 1, 110)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_that_never_heard_a_voter_refuses_its_old_image() {
+        let (leader, follower) = (voter_registry(), voter_registry());
+        let own = VoterRecord { node: NodeId(1), log: 11, boot: 1, floor: 5 };
+        leader.set_recorded(vec![own, record(7, 2, 10)]);
+        leader.admit(&voter(7, 2, 1, 60)).unwrap();
+        assert!(leader.unrecorded(100).is_empty());
+        tokio::time::advance(RECORD_AFTER_SILENCE).await;
+        follower.set_recorded(leader.unrecorded(u64::MAX));
+        // The image is from before boot 2, and so starts under that number too.
+        assert!(follower.admit(&voter(7, 2, 2, 10)).unwrap_err().text.contains("rolled back"));
+        follower.admit(&voter(7, 3, 3, 60)).unwrap();
     }
 
     #[test]
