@@ -268,6 +268,8 @@ class TestSecrets:
     def test_an_upgraded_cluster_moves_from_its_wrapping_key_to_a_kms(self, plinth):
         with Cluster(os.environ["PLINTH_OLD"], meta=1, storage=1, kms=[]) as cluster:
             credentials, (gateway, meta, storage) = some_credentials(cluster, "old"), cluster.nodes
+            if not (gateway.folder / "wrapping.key").exists():
+                pytest.skip("the earlier version gives gateways no wrapping key")
             cluster.plinth = plinth
             for node in (gateway, meta, storage):
                 node.plinth = plinth
