@@ -170,8 +170,9 @@ class TestKms:
         assert_reads(cluster, "kept")
         assert status_of(connect(cluster), "GET", "/kept/late") == 404
         fill(cluster, "unused")
-        # It has every metadata node call the KMS.
-        cluster.command("kms", "show")
+        # It has every metadata node call the KMS. While one process logs in to a token of SoftHSM, another may not see it.
+        show = [cluster.plinth, "--profile", cluster.profile, "kms", "show"]
+        until(lambda: subprocess.run(show, capture_output=True).returncode == 0, "the KMS answers every node", seconds=30)
         until(lambda: "K701" not in codes(cluster), "each node has probed its KMS again", seconds=30)
         cluster.stop_all()
         assert files_with(cluster.folder, b"meanwhile"), "names are in clear: the search sees rows"

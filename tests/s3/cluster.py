@@ -216,7 +216,7 @@ class Cluster:
         command = [self.plinth, "--profile", self.profile, "--output", "json", *map(str, words)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60)
         if done.returncode != wanted:
-            raise ClusterError(f"plinth {' '.join(map(str, words))}: exit {done.returncode}, wanted {wanted}: {done.stderr}")
+            raise ClusterError(f"plinth {' '.join(map(str, words))}: exit {done.returncode}, wanted {wanted}: {done.stderr}{done.stdout}")
         return json.loads(done.stdout if wanted in (0, 8) else done.stderr)
 
     def leader_of(self, bucket, seconds=30):
