@@ -2,9 +2,10 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak sim-soak clients warehouse rust-clients faults faults-long bench \
-	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring deb packaging fmt fmt-check lint lint-scripts deny doc \
-	build-packages test-packages client-tools env test-programs
+.PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak sim-soak clients clients-ipv6 warehouse rust-clients faults \
+	faults-long bench chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring console deb packaging \
+	fmt fmt-check lint lint-scripts deny doc \
+	monitoring-rules monitoring-scrape monitoring-tools console-tools packaging-tools build-packages test-packages client-tools env test-programs
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
 .NOTPARALLEL:
 
@@ -66,7 +67,8 @@ demo: plinth ## Build, start a whole cluster in one process, prove it, print lin
 
 plinth: build-packages ## Build what ships (the first time 11 to 14 minutes on 2 cores)
 	@[ -x $(PLINTH) ] || echo "First build: 7 to 10 more minutes on 2 cores."
-	$(CARGO) build --release -p plinth -j $(JOBS)
+	@# Only here: with the commit in them, the programs of the tests would be built anew after each one.
+	PLINTH_COMMIT=$$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown) $(CARGO) build --release -p plinth -j $(JOBS)
 
 # Each stage with its budget in minutes, as CONTRIBUTING.md has them; the one without only compiles. The fault tests
 # mostly wait, so the stages with a plus, whose results don't depend on time, use what they leave of the processors.
@@ -76,7 +78,7 @@ test: ## All that must pass: format, lints, licences, all tests; what each took
 	@python3 tests/stages.py $(TOTALS) $(STAGES)
 
 # Compiled in a stage of its own, so that the times of the others are those of the tests.
-test-programs: build-packages rust-clients client-tools $(DENY)
+test-programs: build-packages rust-clients client-tools console-tools packaging-tools $(DENY)
 	$(CARGO) test --workspace --no-run -j $(JOBS)
 	@$(MAKE) --no-print-directory programs
 
@@ -114,9 +116,15 @@ clients: programs client-tools rust-clients ## Real S3 clients against a cluster
 	PLINTH_SHARDS=$${PLINTH_SHARDS:-$(SHARDS_OF_CLIENTS)} $(PYTEST) --rust-clients=$(RUST_CLIENTS) --totals=$(TOTALS)/clients.json \
 		-m 'not warehouse' tests/s3
 
+clients-ipv6: programs client-tools rust-clients ## As root: the same on ::1, in a network namespace without IPv4 (not part of `make test`)
+	@tests/debian-packages iproute2
+	tests/as-root tests/ipv6-only env PLINTH_SHARDS=$${PLINTH_SHARDS:-$(SHARDS_OF_CLIENTS)} PLINTH_FULL=$(PLINTH_FULL) \
+		$(PYTEST) --rust-clients=$(RUST_CLIENTS) -m 'not warehouse' tests/s3
+
 client-tools: $(VENV)/ready
 	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
 	@tests/debian-unpack $(CLIENT_TOOLS)/registry docker-registry
+	@tests/debian-unpack $(CLIENT_TOOLS)/xfs xfsprogs
 	@tests/debian-unpack $(CLIENT_TOOLS)/brokers nats-server rabbitmq-server
 	@tests/debian-unpack $(CLIENT_TOOLS)/postgresql postgresql pgbackrest
 	@$(call python-unpack,model)
@@ -172,10 +180,34 @@ chaos-tool: programs chaos-packages ## As root: the tests of the chaos tool itse
 chaos-packages:
 	@tests/debian-packages e2fsprogs iproute2 nftables
 
-# With PROGRAM=FILE it tests that program, and builds none.
-monitoring: $(if $(PROGRAM),,programs) $(VENV)/ready ## Alert rules, routes, dashboards and runbooks against a real Prometheus (PLINTH_FULL=1: provoke each alert)
+# With PROGRAM=FILE, `monitoring`, `console` and `packaging` test that program, and build none.
+UNDER_TEST = $(if $(PROGRAM),,programs)
+PYTEST_OF_PROGRAM = $(PYTEST) $(if $(PROGRAM),--plinth=$(PROGRAM))
+
+monitoring: $(UNDER_TEST) monitoring-tools ## Alert rules, routes, dashboards and runbooks against a real Prometheus (PLINTH_FULL=1: provoke each alert)
+	$(PYTEST_OF_PROGRAM) tests/deploy/test_monitoring*.py
+
+# Its two parts, for `make test`: only the second depends on time.
+monitoring-rules: programs monitoring-tools
+	$(PYTEST) -k 'not TestScraped' tests/deploy/test_monitoring*.py
+
+monitoring-scrape: programs monitoring-tools
+	$(PYTEST) -k TestScraped tests/deploy/test_monitoring.py
+
+monitoring-tools: $(VENV)/ready
 	@tests/debian-unpack $(CLIENT_TOOLS)/prometheus prometheus prometheus-alertmanager
-	$(PYTEST) $(if $(PROGRAM),--plinth=$(PROGRAM)) tests/deploy/test_monitoring*.py
+
+console: $(UNDER_TEST) console-tools ## The web console in a real browser, and its API, with real LDAP and OpenID Connect servers (PLINTH_FULL=1: 10,000 buckets, 300 nodes)
+	PYTHONPATH=$(CLIENT_TOOLS)/browser $(PYTEST_OF_PROGRAM) tests/console
+
+# dbconfig-no-thanks keeps Glewlwyd from pulling in a database client.
+console-tools: monitoring-tools
+	@tests/debian-unpack $(CLIENT_TOOLS)/chromium chromium-headless-shell fonts-dejavu-core
+	@tests/debian-unpack $(CLIENT_TOOLS)/slapd slapd
+	@tests/debian-unpack $(CLIENT_TOOLS)/glewlwyd glewlwyd dbconfig-no-thanks
+	@# For the Node.js that Playwright brings.
+	@tests/debian-packages libatomic1
+	@$(call python-unpack,browser)
 
 CARGO_DEB_VERSION := 3.8.0
 CARGO_DEB_ROOT := $(CARGO_TARGET_DIR)/cargo-deb-$(CARGO_DEB_VERSION)
@@ -185,6 +217,8 @@ DEB_REVISION ?= $(or $(shell TZ=UTC git log -1 --format=%cd --date=format-local:
 PACKAGING := $(CARGO_TARGET_DIR)/packaging
 # Packs the program $(1) into the folder $(2). cargo-deb takes it from release/ of a build folder, so it gets one of its own.
 pack = rm -rf $(2) && mkdir -p $(2)/build/release && cp $(1) $(2)/build/release/plinth \
+	&& $(1) manual $(2)/build/release/man && gzip -9n $(2)/build/release/man/* \
+	$(foreach name,bash zsh fish,&& $(1) completion $(name) >$(2)/build/release/completion.$(name)) \
 	&& CARGO_TARGET_DIR=$(2)/build $(CARGO_DEB) --package plinth --no-build --locked --strip --compress-system \
 		--deb-revision $(DEB_REVISION) --output $(2)/ $(3) && rm -r $(2)/build
 
@@ -192,15 +226,17 @@ deb: plinth $(CARGO_DEB) ## Build the Debian package (docs/operations/installing
 	@tests/debian-packages dpkg-dev xz-utils
 	@$(call pack,$(PLINTH),$(CARGO_TARGET_DIR)/debian)
 
-packaging: $(VENV)/ready $(PACKAGING)/venv/ready $(if $(PLINTH_FULL),programs $(CARGO_DEB)) ## Lint deploy/ (PLINTH_FULL=1, as root: install and run it on booted Debian roots)
+packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH_FULL=1, as root: install and run it on booted Debian roots)
+	$(if $(PLINTH_FULL),@tests/debian-packages debootstrap iproute2 openssh-client procps)
+	@$(call pack,$(or $(PROGRAM),$(TESTED)),$(PACKAGING)/debian,--fast --compress-type gz)
+	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST_OF_PROGRAM) tests/deploy/test_{packaging,pages}.py \
+		tests/deploy/test_installing.py$(if $(PLINTH_FULL),,::TestPackage)
+
+packaging-tools: $(VENV)/ready $(PACKAGING)/venv/ready $(CARGO_DEB)
 	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
 	@tests/debian-unpack $(CLIENT_TOOLS)/compose docker-compose
 	@tests/debian-unpack $(CLIENT_TOOLS)/systemd systemd
-ifdef PLINTH_FULL
-	@tests/debian-packages debootstrap dpkg-dev iproute2 lintian openssh-client procps
-	@$(call pack,$(TESTED),$(PACKAGING)/debian,--fast --compress-type gz)
-endif
-	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST) tests/deploy/test_packaging.py $(if $(PLINTH_FULL),tests/deploy/test_installing.py)
+	@tests/debian-packages dpkg-dev lintian
 
 $(PACKAGING)/venv/ready: tests/requirements-packaging.txt | test-packages
 	@echo "Installing Ansible and linters into $(@D)"

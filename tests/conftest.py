@@ -8,9 +8,10 @@ import time
 
 import pytest
 
-from cluster import Cluster
+import answers
+from cluster import ANSWER_CHECKS, Cluster
 
-TITLES = {"s3": "S3 clients", "faults": "Faults", "deploy": "Deployment"}
+TITLES = {"s3": "S3 clients", "faults": "Faults", "deploy": "Deployment", "console": "Console"}
 # Of a reason in a test's line; the whole of it is printed at the end.
 REASON_CHARACTERS_MAX = 240
 
@@ -32,6 +33,8 @@ def pytest_configure(config):
     os.environ.pop("CI", None)
     os.environ.pop("BUILD_NUMBER", None)
     Cluster.shards = config.getoption("shards")
+    if program := config.getoption("plinth"):
+        ANSWER_CHECKS[str(pathlib.Path(program).resolve())] = answers.check
     config.pluginmanager.register(Report(config))
 
 

@@ -6,7 +6,7 @@ use plinth_tests::tree::{File, Tree, manifest_keys};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The layers of the crates: an import points to a lower layer, never up or sideways.
-const LAYERS: [(&str, u8); 20] = [
+const LAYERS: [(&str, u8); 21] = [
     ("env", 1),
     ("memory", 1),
     ("protocol", 1),
@@ -24,6 +24,7 @@ const LAYERS: [(&str, u8); 20] = [
     ("gateway", 4),
     ("jobs", 4),
     ("backup", 4),
+    ("console", 4),
     ("node", 5),
     ("sim", 6),
     ("plinth", 6),

@@ -31,8 +31,8 @@ const RETIRED: [(&str, &str); 22] = [
 /// Where retired words may stand: in history, and in the list above.
 const EXEMPT: [&str; 3] = ["CHANGELOG.md", "docs/decisions/", "tests/words.rs"];
 
-/// A name that a library has chosen.
-const FOREIGN_NAME: &str = "serde::de::Visitor";
+/// Names that a library and a standard have chosen.
+const FOREIGN_NAMES: [&str; 3] = ["serde::de::Visitor", "SameSite", "sameSite"];
 
 /// The words of a line, in lower case: `PulseTimer`, `pulse_timer` and `PULSE_TIMER` are two each.
 fn words(line: &str) -> Vec<String> {
@@ -67,7 +67,7 @@ fn retired_words_stay_retired() {
             broken.extend(instead_of(&word).map(|instead| format!("{}: its name has `{word}`: {instead}", file.path)));
         }
         for (index, line) in file.text.lines().enumerate() {
-            let line = line.replace(FOREIGN_NAME, "");
+            let line = FOREIGN_NAMES.iter().fold(line.to_owned(), |line, name| line.replace(name, ""));
             let retired = words(&line).into_iter().filter_map(|word| Some((instead_of(&word)?, word)));
             broken.extend(retired.map(|(instead, word)| format!("{}:{}: `{word}`: {instead}", file.path, index + 1)));
         }

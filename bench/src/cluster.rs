@@ -42,6 +42,8 @@ impl Cluster {
     pub async fn start(plinth: &Path, folder: &Path, base_port: u16) -> Result<Cluster, String> {
         let found = Command::new(plinth)
             .args(["init", "cluster", "--meta", "3", "--storage", "6", "--gateway", "1", "--output", "json"])
+            // A variable, since earlier versions know no such option.
+            .env("PLINTH_PLAIN_HTTP", "true")
             .args(["--base-port", &base_port.to_string(), "--dir"])
             .arg(folder)
             .output()

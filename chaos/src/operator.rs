@@ -56,6 +56,8 @@ impl Operator {
     pub(crate) fn ask_within(&self, words: &[&str], seconds: u32) -> Result<Value> {
         let mut command = Command::new("timeout");
         command.arg(seconds.to_string()).arg(&self.plinth).args(["--output", "json"]).env_remove("PLINTH_PROFILE");
+        // For `init`. A variable, since earlier versions know no such option.
+        command.env("PLINTH_PLAIN_HTTP", "true");
         if let Some(profile) = &self.profile {
             command.arg("--profile").arg(profile);
         }

@@ -175,7 +175,7 @@ fn a_cluster_of_plinth_init_is_described_and_must_allow_chaos() {
     let (place, run) = (Place::new(), format!("$C run --against c.toml --scenario stolen-key --duration 1s {LENIENT}"));
     // The nodes end with the namespaces.
     let script = format!(
-        "ip link set lo up; $PLINTH init cluster --dir c --gateway 2 --name staging\n\
+        "ip link set lo up; $PLINTH init cluster --plain-http --dir c --gateway 2 --name staging\n\
          for node in c/*/plinth.toml; do $PLINTH server --config $node 2>/dev/null & done\n\
          export PLINTH_PROFILE=c/admin/profile.toml\n\
          timeout 120 sh -c 'until $PLINTH status --exit-status; do sleep 1; done'\n\

@@ -2,9 +2,10 @@
 
 import datetime
 import itertools
-import json
 import pathlib
 import subprocess
+
+from cluster import answer_of
 
 COMMAND_SECONDS_MAX = 3600
 
@@ -37,7 +38,7 @@ class Domain:
         finally:
             process.kill()
         assert process.returncode == wanted, f"plinth backup {words}: exit {process.returncode}: {out}{err}"
-        return json.loads(out or err.splitlines()[-1])
+        return answer_of(self.plinth, out or err.splitlines()[-1])
 
     def create(self, *options):
         return self.run("create", *options)

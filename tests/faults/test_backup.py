@@ -1,6 +1,5 @@
 """Backups are restored with real processes: a deleted bucket, lost disks, a lost cluster, and a drill."""
 
-import json
 import os
 import random
 import shutil
@@ -10,6 +9,7 @@ import pytest
 
 import wire
 from backups import Domain
+from cluster import answer_of
 from polling import until
 
 SIZES = [0, 100, 5000, 70_000, 300_000]
@@ -70,7 +70,8 @@ class TestRestore:
         assert (drill["passed"], drill["reported"], drill["sample_objects"]) == (True, True, len(objects) + 7)
         schedule = domain.start("schedule", "--every", "1s", "--drill-every", "1s")
         try:
-            assert next(line for line in map(json.loads, schedule.stdout) if line["kind"] == "Drill")["passed"]
+            lines = (answer_of(domain.plinth, line) for line in schedule.stdout)
+            assert next(line for line in lines if line["kind"] == "Drill")["passed"]
         finally:
             schedule.kill()
             schedule.wait()

@@ -4,7 +4,6 @@ PLINTH_CERTIFICATE_SECONDS: how long certificates are valid in the test under lo
 PLINTH_CERTIFICATE_LOAD_SECONDS: how long the load lasts (two renewals and a bit unless told).
 """
 
-import json
 import os
 import subprocess
 import time
@@ -14,7 +13,7 @@ import urllib.request
 import pytest
 
 import wire
-from cluster import url_of
+from cluster import answer_of, url_of
 from load import Load
 
 LIFETIME = float(os.environ.get("PLINTH_CERTIFICATE_SECONDS", "24"))
@@ -94,7 +93,7 @@ class TestDark(CertificateTest):
         words = [cluster.plinth, "cert", "reissue", "--config", meta.config, "--days", "1", *map(str, folders)]
         reissued = subprocess.run([*words, "--output", "json"], capture_output=True, text=True, timeout=30)
         assert reissued.returncode == 0, reissued.stderr
-        assert len(json.loads(reissued.stdout)["items"]) == len(cluster.nodes)
+        assert len(answer_of(cluster.plinth, reissued.stdout)["items"]) == len(cluster.nodes)
         # Nobody starts again: running nodes take the new certificates.
         cluster.wait_ready()
         assert s3.get("dark", "key") == b"kept" * 5000

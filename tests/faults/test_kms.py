@@ -276,6 +276,7 @@ class TestSecrets:
                 node.plinth = plinth
                 restart(cluster, [node])
                 credentials += some_credentials(cluster, node.name)
+            cluster.command("upgrade", "finalize", "--confirm", cluster.command("status")["cluster"])
             until(lambda: "M113" not in codes(cluster), "the level is raised")
             for file in (gateway.config, cluster.profile):
                 drop_wrapping_key(file)

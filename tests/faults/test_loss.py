@@ -1,7 +1,6 @@
 """What operators are told of disks that are lost or slow, and what they are kept from doing."""
 
 import concurrent.futures
-import json
 import os
 import pty
 import shutil
@@ -10,7 +9,7 @@ import threading
 import time
 
 import wire
-from cluster import ClusterError
+from cluster import ClusterError, answer_of
 from faults import FaultTest, takes_minutes
 from load import body
 
@@ -101,7 +100,7 @@ class TestThreeAtOnce(LossTest):
         assert self.disk("s1/d0")["cause"] == "it was given up by order"
         watch = [self.cluster.plinth, "--profile", self.cluster.profile, "job", "watch", "repair"]
         lines = subprocess.check_output(watch, timeout=HEALED_SECONDS_MAX).splitlines()
-        assert [json.loads(line) for line in lines][-1]["left"]["count"] == 0
+        assert [answer_of(self.cluster.plinth, line) for line in lines][-1]["left"]["count"] == 0
         ours, terminal = pty.openpty()
         subprocess.run(watch, stdout=terminal, timeout=HEALED_SECONDS_MAX, check=True)
         assert b"###] 100 %" in os.read(ours, 4096)

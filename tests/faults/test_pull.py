@@ -5,7 +5,6 @@ PLINTH_FULL=1: more kills, more objects, and a cluster that also gains nodes and
 
 import contextlib
 import itertools
-import json
 import os
 import random
 import time
@@ -14,6 +13,7 @@ import pytest
 
 import wire
 from backups import Domain, time_text
+from cluster import answer_of
 from load import MIB, body
 from polling import until
 from test_heal import FULL, HealTest, codes, is_whole
@@ -72,7 +72,7 @@ class TestPull:
 
         with running(domain, "schedule", "--every", "1s", "--no-drills") as schedule:
             s3.put("data", "k0", os.urandom(OBJECT_BYTES))
-            until(lambda: json.loads(schedule.stdout.readline())["stripes"] > 0, "the new object is saved")
+            until(lambda: answer_of(domain.plinth, schedule.stdout.readline())["stripes"] > 0, "the new object is saved")
             schedule.terminate()
             assert schedule.wait() == 0
         assert domain.run("verify")["opened_stripes"] > OBJECTS
@@ -150,7 +150,7 @@ class TestKills:
             self.vault.start(self.vault.nodes)
             # It tries each request for some time, and may have outlasted the restart.
             out, err = process.communicate()
-        assert process.returncode == 0 or json.loads(err.splitlines()[-1])["code"], out + err
+        assert process.returncode == 0 or answer_of(process.args[0], err.splitlines()[-1])["code"], out + err
         return self.resume(name)
 
 

@@ -9,6 +9,7 @@ import time
 import pytest
 
 import wire
+from cluster import answer_of
 from load import BUCKET, Load
 
 CERTIFICATE_SECONDS = 24
@@ -104,7 +105,7 @@ class TestRekey:
         s3.request("DELETE", "/doomed")
         file = cluster.folder / "certificate.json"
         cluster.command("shred", "certificate", shred, "--to", file)
-        said = json.loads(file.read_text())["shred"]
+        said = answer_of(cluster.plinth, file.read_text())["shred"]
         [bucket] = said["buckets"]
         assert (said["ordered"]["reason"], bucket["name"], bucket["objects"]) == ("a drill", "doomed", 2)
         assert bucket["keys"] == [{"provider": "file", "name": key}]

@@ -1,11 +1,11 @@
 """Stored bytes that change by themselves, and disks that come back as an image: found, repaired, counted."""
 
-import json
 import os
 import shutil
 import subprocess
 
 import wire
+from cluster import answer_of
 from faults import FaultTest
 from polling import until
 
@@ -51,6 +51,7 @@ def assert_repaired(command, damage):
     if not FULL:
         # Disks are asked for their damage only once a minute.
         command("census", "run", "--wait")
+        assert command("census", "show")["stripes"]
     until(lambda: counted("repaired") == damage, f"{damage} is repaired", seconds=150 if FULL else 30)
     assert counted("found") == damage
 
@@ -65,12 +66,12 @@ class TestRotInADemo:
         def command(*words):
             done = subprocess.run([plinth, "--demo", "--output", "json", *words], env=environment, capture_output=True, timeout=90)
             assert done.returncode == 0, done
-            return json.loads(done.stdout)
+            return answer_of(plinth, done.stdout)
 
         words = [plinth, "--output", "json", "demo", "--keep", folder, "--scrub-seconds", "3"]
         demo = subprocess.Popen(words, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
         request.addfinalizer(demo.kill)
-        facts = json.loads(demo.stdout.readline())
+        facts = answer_of(plinth, demo.stdout.readline())
         s3 = wire.S3(facts["s3"], facts["access_key"], facts["secret_key"])
         objects = fill(s3)
         orders = [("s2/d0", "index"), ("m1", "database"), ("s3/d0", "superblock"), ("m3", "superblock"), ("m2", "log"), ("m3", "log")]

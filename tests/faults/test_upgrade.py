@@ -3,12 +3,13 @@
 import json
 import os
 import subprocess
+import time
 
 import pytest
 
 import wire
 from backups import Domain
-from cluster import Cluster
+from cluster import Cluster, ClusterError
 from load import Load
 from polling import until
 from test_heal import HEALED_SECONDS_MAX, TOLD_SECONDS_MAX, HealTest, codes, is_whole
@@ -30,6 +31,58 @@ class TestUpgrade(HealTest):
     def cluster_of_its_own(self):
         with Cluster(OLD) as self.cluster:
             yield
+
+    def restart_all(self, program):
+        for node in self.cluster.nodes:
+            node.stop()
+            node.plinth = program
+            self.cluster.start([node])
+
+    def test_there_is_a_way_back_until_it_is_finalized(self, plinth):
+        cluster, old, new = self.cluster, level_of(OLD), level_of(plinth)
+        if old == new or old < 9:
+            pytest.skip("needs a version of an earlier feature level, from 9 on")
+        cluster.plinth, written = plinth, []
+        confirm = ["upgrade", "finalize", "--confirm", cluster.command("status")["cluster"]]
+
+        def write_and_read():
+            s3 = self.connect()
+            s3.attempts = 20
+            s3.make_bucket(bucket := f"round-{len(written)}")
+            s3.put(bucket, "key", content := os.urandom(100_000))
+            written.append((bucket, content))
+            assert all(s3.get(bucket, "key") == content for bucket, content in written)
+
+        write_and_read()
+        assert "older version" in cluster.command(*confirm, wanted=6)["message"]
+        self.restart_all(plinth)
+        write_and_read()
+        until(lambda: cluster.command("upgrade", "status")["can_finalize"], "all nodes answer")
+        assert cluster.command("upgrade", "finalize")["changed"] is False
+        if old < 10:
+            assert "by hand" in cluster.command("upgrade", "start", wanted=6)["message"]
+        # Earlier leaders raised the level within seconds.
+        time.sleep(5)
+        assert cluster.command("upgrade", "status")["feature_level"] == old
+        self.restart_all(OLD)
+        write_and_read()
+        self.restart_all(plinth)
+        self.wait_for(lambda status: set(codes(status)) <= {"M113"}, HEALED_SECONDS_MAX, "all nodes are back")
+        finalized = cluster.command(*confirm)
+        for node in map(cluster.node, ["m1", "s1", "g1"]):
+            file = node.folder / "data/disks.toml"
+            until(lambda file=file: file.exists() and "needs_feature_level" in file.read_text(), f"{node.name} knows the level")
+            node.stop()
+            refused = subprocess.run([OLD, "server", "--config", node.config], capture_output=True, text=True, timeout=60)
+            assert refused.returncode != 0 and "feature_level" in refused.stderr.replace(" ", "_"), refused
+            cluster.start([node])
+        cluster.plinth = OLD
+        with pytest.raises(ClusterError, match="plinth join .*too old"):
+            cluster.admit("s7", "storage")
+        cluster.plinth = plinth
+        cluster.join("s7", "storage")
+        write_and_read()
+        assert (finalized["feature_level"], finalized["changed"]) == (new, True)
 
     def test_it_opens_heals_and_keeps_every_object(self, plinth, tmp_path):
         self.put_objects()
@@ -58,6 +111,8 @@ class TestUpgrade(HealTest):
                 node.plinth = plinth
                 self.cluster.start([node])
                 load.wait_for_answers()
+            self.cluster.plinth = plinth
+            self.cluster.command("upgrade", "finalize", "--confirm", self.cluster.command("status")["cluster"])
             self.wait_for(lambda status: "M113" not in codes(status), HEALED_SECONDS_MAX, "the level is raised")
             self.check_accounts(tenant)
             self.check_versions(tenant)

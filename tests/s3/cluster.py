@@ -13,13 +13,14 @@ import pathlib
 import random
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 import urllib.error
 import urllib.request
+
+import loopback
 
 READY_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 20
@@ -29,6 +30,8 @@ SEGMENT_MIB = 64
 PORTS_MAX = 60
 # The last ranges that were handed out. Their clusters may not have started yet, or be down for a while.
 GIVEN_PORTS = collections.deque(maxlen=40)
+# By program, what checks its answers. tests/conftest.py enters the program under test; other versions are not checked.
+ANSWER_CHECKS = {}
 
 
 class ClusterError(Exception):
@@ -137,11 +140,12 @@ class Cluster:
     # Object shards of new clusters; the option --shards of the tests sets it.
     shards = 1
 
-    def __init__(self, plinth, meta=3, storage=6, gateway=1, single=False, options=(), certificate_lifetime=None, kms=None):
+    def __init__(self, plinth, meta=3, storage=6, gateway=1, single=False, options=(), certificate_lifetime=None, kms=None, host=None):
         """`kms`: the options of `plinth init` about keys; without any, a shared folder, so that keys can be shredded."""
         self.plinth = str(pathlib.Path(plinth).resolve())
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="plinth-cluster-"))
-        self.base_port = free_ports()
+        self.host = host or loopback.HOST
+        self.base_port = free_ports(self.host)
         self.ports_given = 0
         self.keep = bool(os.environ.get("PLINTH_KEEP"))
         if single:
@@ -150,6 +154,7 @@ class Cluster:
             arguments = ["cluster", "--dir", self.folder / "nodes", "--base-port", self.base_port]
             arguments += ["--meta", meta, "--storage", storage, "--gateway", gateway]
             arguments += options or ["--segment-mib", SEGMENT_MIB]
+        arguments += ["--host", self.host, "--observability-host", self.host] if ":" in self.host else []
         # Early versions, from which upgrades are tested, don't know the option.
         arguments += ["--shards", self.shards] if self.shards > 1 else []
         if kms is None and knows_kms(self.plinth):
@@ -158,11 +163,13 @@ class Cluster:
         if certificate_lifetime:
             arguments += ["--certificate-lifetime", certificate_lifetime]
         command = [self.plinth, "init", *arguments, "--output", "json"]
-        founded = subprocess.run([str(word) for word in command], capture_output=True, text=True, timeout=60)
+        # A variable, since earlier versions know no such option.
+        environment = os.environ | {"PLINTH_PLAIN_HTTP": "true"}
+        founded = subprocess.run([str(word) for word in command], capture_output=True, text=True, timeout=60, env=environment)
         if founded.returncode != 0:
             shutil.rmtree(self.folder, ignore_errors=True)
             raise ClusterError(f"plinth init: exit {founded.returncode}: {founded.stderr.strip()}")
-        facts = json.loads(founded.stdout)
+        facts = answer_of(self.plinth, founded.stdout)
         self.endpoint = facts["s3"]
         self.access_key = facts["access_key"]
         self.secret_key = facts["secret_key"]
@@ -217,7 +224,7 @@ class Cluster:
         done = subprocess.run(command, capture_output=True, text=True, timeout=60)
         if done.returncode != wanted:
             raise ClusterError(f"plinth {' '.join(map(str, words))}: exit {done.returncode}, wanted {wanted}: {done.stderr}{done.stdout}")
-        return json.loads(done.stdout if wanted in (0, 8) else done.stderr)
+        return answer_of(self.plinth, done.stdout if wanted in (0, 8) else done.stderr)
 
     def leader_of(self, bucket, seconds=30):
         """The metadata node that leads the bucket's shard, once all that answer agree on it."""
@@ -240,6 +247,9 @@ class Cluster:
         self.ports_given += 1
         return self.base_port + PORTS_MAX - self.ports_given
 
+    def free_address(self):
+        return loopback.address(self.free_port(), self.host)
+
     def join(self, name, *roles):
         """Makes a new node of the running cluster: token, `plinth join`, start, ready."""
         node = self.admit(name, *roles)
@@ -251,10 +261,10 @@ class Cluster:
         token = self.command("cluster", "token", "create", "--roles", ",".join(roles))
         file = self.folder / f"{name}.token"
         file.write_text(token["token"])
-        health = f"127.0.0.1:{self.free_port()}"
+        health = self.free_address()
         joined = self.command(
             "join", "--token-file", file, "--meta", token["meta"], "--roles", ",".join(roles), "--name", name,
-            "--data", self.folder / "nodes" / name, "--listen", f"127.0.0.1:{self.free_port()}", "--health", health,
+            "--data", self.folder / "nodes" / name, "--listen", self.free_address(), "--health", health,
             "--segment-mib", SEGMENT_MIB,
         )
         node = Node(self.plinth, self.folder, {"name": name, "config": joined["config"], "health": f"http://{health}"})
@@ -264,7 +274,7 @@ class Cluster:
     def offline(self, *words):
         """Runs a command that needs no cluster; returns its exit code and its JSON."""
         done = subprocess.run([self.plinth, "--output", "json", *map(str, words)], capture_output=True, text=True, timeout=600)
-        return done.returncode, json.loads(done.stdout or done.stderr)
+        return done.returncode, answer_of(self.plinth, done.stdout or done.stderr)
 
     def stop_all(self):
         """Stops all nodes gracefully, metadata nodes last; returns those that ran."""
@@ -335,6 +345,14 @@ class Cluster:
             shutil.rmtree(self.folder, ignore_errors=True)
 
 
+def answer_of(plinth, text):
+    """What a program has printed with `--output json`, parsed and checked."""
+    answer = json.loads(text)
+    if check := ANSWER_CHECKS.get(plinth):
+        check(answer)
+    return answer
+
+
 @functools.cache
 def knows_kms(plinth):
     return "--kms-folder" in subprocess.run([plinth, "init", "cluster", "--help"], capture_output=True, text=True).stdout
@@ -344,21 +362,11 @@ def url_of(address):
     return address.rstrip("/") if address.startswith("http") else "http://" + address
 
 
-def free_ports():
+def free_ports(host=loopback.HOST):
     """The first of PORTS_MAX ports that nobody uses, below those that the kernel gives to clients."""
     for _ in range(100):
         base = random.randrange(11000, 30000, 100)
-        if base not in GIVEN_PORTS and all(is_free(port) for port in range(base, base + PORTS_MAX)):
+        if base not in GIVEN_PORTS and all(loopback.can_bind(host, port) for port in range(base, base + PORTS_MAX)):
             GIVEN_PORTS.append(base)
             return base
     raise ClusterError("no free range of ports found")
-
-
-def is_free(port):
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-            return True
-        except OSError:
-            return False

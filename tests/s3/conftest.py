@@ -11,6 +11,7 @@ import pytest
 
 pytest.register_assert_rewrite("clients")
 
+import loopback  # noqa: E402
 import proxies  # noqa: E402
 from cluster import Cluster  # noqa: E402
 
@@ -84,7 +85,8 @@ def speak_tls(cluster):
     certificate, key = cluster.folder / "s3-cert.pem", cluster.folder / "s3-key.pem"
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2",
-         "-subj", "/CN=127.0.0.1", "-addext", "subjectAltName=IP:127.0.0.1,DNS:localhost", "-keyout", key, "-out", certificate],
+         "-subj", f"/CN={loopback.HOST}", "-addext", f"subjectAltName=IP:{loopback.HOST},DNS:localhost",
+         "-keyout", key, "-out", certificate],
         check=True, capture_output=True,
     )
     configure_gateway(node, tls_certificate=str(certificate), tls_private_key=str(key))

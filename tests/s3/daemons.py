@@ -10,6 +10,8 @@ import time
 
 import pytest
 
+import loopback
+
 START_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 20
 
@@ -24,17 +26,23 @@ def debian_files(tools, group, pattern):
 
 def libraries_of(*roots):
     """What programs that were unpacked below `roots` need in their environment."""
-    return {"LD_LIBRARY_PATH": os.pathsep.join(str(folder) for root in roots for folder in root.glob("usr/lib/*-linux-gnu"))}
+    patterns = ("usr/lib/*-linux-gnu", "lib/*-linux-gnu", "usr/lib/*-linux-gnu/pulseaudio")
+    return {"LD_LIBRARY_PATH": os.pathsep.join(str(folder) for root in roots for pattern in patterns for folder in root.glob(pattern))}
+
+
+def needs_address(host, why):
+    if not loopback.can_bind(host):
+        pytest.skip(f"there is no address {host} here: {why}")
 
 
 def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as probe:
+    with socket.create_server((loopback.HOST, 0), family=loopback.FAMILY) as probe:
         return probe.getsockname()[1]
 
 
 def listens(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+    with socket.socket(loopback.FAMILY) as probe:
+        return probe.connect_ex((loopback.HOST, port)) == 0
 
 
 @contextlib.contextmanager

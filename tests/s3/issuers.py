@@ -11,10 +11,26 @@ import time
 import urllib.parse
 
 import httpx
+import oidc_provider_mock
+import werkzeug.serving
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
+import loopback
+
 AUDIENCE = "warehouse"
+
+
+@contextlib.contextmanager
+def real_issuer():
+    """Runs oidc-provider-mock, whose own way to do so knows only IPv4."""
+    server = werkzeug.serving.make_server(loopback.HOST, 0, oidc_provider_mock.app(), threaded=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    try:
+        yield server
+    finally:
+        server.shutdown()
+        server.server_close()
 
 
 def log_in(url, subject):
@@ -34,11 +50,11 @@ def encoded(part):
 
 
 def certificate(folder, name):
-    """The files of a self-signed certificate for 127.0.0.1 and of its key."""
+    """The files of a self-signed certificate for the loopback address and of its key."""
     files = folder / f"{name}.crt", folder / f"{name}.key"
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2",
-         "-subj", f"/CN={name}", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE",
+         "-subj", f"/CN={name}", "-addext", f"subjectAltName=IP:{loopback.HOST}", "-addext", "basicConstraints=critical,CA:FALSE",
          "-out", files[0], "-keyout", files[1]],
         check=True, capture_output=True,
     )
@@ -78,13 +94,15 @@ class Documents(http.server.BaseHTTPRequestHandler):
 class Realms(http.server.ThreadingHTTPServer):
     """Speaks HTTPS. Every first segment of a path is an issuer, and all have the same keys."""
 
+    address_family = loopback.FAMILY
+
     def __init__(self, folder):
-        super().__init__(("127.0.0.1", 0), Documents)
+        super().__init__((loopback.HOST, 0), Documents)
         self.certificate, key = certificate(folder, "issuer")
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(self.certificate, key)
         self.socket = tls.wrap_socket(self.socket, server_side=True)
-        self.url, self.keys, self.fetched = f"https://127.0.0.1:{self.server_port}", [Key("first")], []
+        self.url, self.keys, self.fetched = f"https://{loopback.address(self.server_port)}", [Key("first")], []
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):

@@ -7,12 +7,13 @@ import pathlib
 import subprocess
 import urllib.parse
 
-from daemons import debian_files, free_port, libraries_of, listens, running
+import loopback
+from daemons import debian_files, free_port, libraries_of, listens, needs_address, running
 
 # The gateways' base domain. curl, and so most C and C++ clients, finds every name below `localhost` without DNS.
 DOMAIN = "s3.localhost"
 # Proxies connect from here, so that the gateways can believe them and still no other test.
-SOURCE = "127.0.0.2"
+SOURCE = loopback.other(2)
 # Wildcards cover one label: a virtual host with a dot in its bucket's name needs a certificate that names it.
 DOTTED_SUFFIX = "lake.example"
 PAGE = pathlib.Path(__file__).parents[2] / "docs/operations/proxies.md"
@@ -57,21 +58,24 @@ def address(url):
 
 def nginx_config(server, folder, port, certificate):
     own = sample("nginx", {
-        "10.0.2.1:9000": address(server.endpoint), "server 10.0.2.2:9000;": "", "listen 443": f"listen 127.0.0.1:{port}",
+        "10.0.2.1:9000": address(server.endpoint), "server 10.0.2.2:9000;": "", "listen 443": f"listen {loopback.address(port)}",
         "/etc/ssl/s3.crt": str(certificate), "/etc/ssl/s3.key": str(certificate),
+        "https://plinth": "http://plinth", "/etc/ssl/plinth-s3-ca.crt": str(certificate),
     })
     return NGINX.format(folder=folder, source=SOURCE, sample=own)
 
 
 def haproxy_config(server, _folder, port, certificate):
     """Over two gateways, so each client also shows that one gateway sees what the other did. The second speaks TLS."""
-    first, second = (address(node.health).split(":")[1] for node in server.cluster.of_role("gateway"))
+    first, second = (urllib.parse.urlsplit(node.health).port for node in server.cluster.of_role("gateway"))
+    source = loopback.address(0, SOURCE)
     return sample("haproxy", {
         "global\n": "global\n    maxconn 256\n", "frontend s3\n": "frontend s3" + HAPROXY_LOG,
-        "bind :443": f"bind 127.0.0.1:{port}", "/etc/ssl/s3.pem": str(certificate),
-        "10.0.2.1:9000 check port 9002": f"{address(server.endpoint)} check port {first} source {SOURCE}",
+        "bind :443": f"bind {loopback.address(port)}", "/etc/ssl/s3.pem": str(certificate),
+        "    default-server ssl ca-file /etc/ssl/plinth-s3-ca.crt\n": "",
+        "10.0.2.1:9000 check port 9002": f"{address(server.endpoint)} check port {first} source {source}",
         "10.0.2.2:9000 check port 9002":
-            f"{address(server.tls_endpoint)} check port {second} source {SOURCE} ssl ca-file {server.tls_authority}",
+            f"{address(server.tls_endpoint)} check port {second} source {source} ssl ca-file {server.tls_authority}",
     })
 
 
@@ -79,7 +83,7 @@ def certificates(folder):
     """Makes an authority, and a certificate of it with its key in one file. Some clients refuse one that signs itself."""
     authority, authority_key, own, own_key = (folder / f"{name}.pem" for name in ("authority", "authority-key", "own", "own-key"))
     new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2"]
-    names = f"IP:127.0.0.1,DNS:localhost,DNS:{DOMAIN},DNS:*.{DOMAIN},DNS:*.{DOTTED_SUFFIX}.{DOMAIN}"
+    names = f"IP:{loopback.HOST},DNS:localhost,DNS:{DOMAIN},DNS:*.{DOMAIN},DNS:*.{DOTTED_SUFFIX}.{DOMAIN}"
     for words in (
         ["-subj", "/CN=Tests", "-addext", "keyUsage=keyCertSign", "-keyout", authority_key, "-out", authority],
         ["-subj", "/CN=localhost", "-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:FALSE",
@@ -93,6 +97,7 @@ def certificates(folder):
 @contextlib.contextmanager
 def proxy(name, server, tools, authority, certificate):
     """Runs `nginx` or `haproxy`; gives the server as its clients see it."""
+    needs_address(SOURCE, "proxies connect from it")
     root = debian_files(tools, "proxies", f"usr/sbin/{name}")
     folder, port = server.cluster.folder / name, free_port()
     folder.mkdir()

@@ -15,6 +15,7 @@ import time
 import pytest
 
 import daemons
+import loopback
 from cluster import free_ports
 
 SECRET = "a-secret-of-the-sink"
@@ -28,11 +29,11 @@ def until(holds, what, seconds=120):
 
 
 def certify(folder):
-    """Returns the files of a new certificate for 127.0.0.1 and of its key."""
+    """Returns the files of a new certificate for the loopback address and of its key."""
     certificate, key = folder / "sink.crt", folder / "sink.key"
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2",
-         "-subj", "/CN=127.0.0.1", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE",
+         "-subj", f"/CN={loopback.HOST}", "-addext", f"subjectAltName=IP:{loopback.HOST}", "-addext", "basicConstraints=CA:FALSE",
          "-keyout", key, "-out", certificate],
         check=True, capture_output=True,
     )
@@ -64,13 +65,14 @@ class Webhook:
                 pass
 
         class Server(http.server.ThreadingHTTPServer):
+            address_family = loopback.FAMILY
             request_queue_size = 128
 
             def handle_error(self, request, address):
                 """Gateways hang up when they are killed, and after a refusal."""
 
-        self.server = Server(("127.0.0.1", 0), Handler)
-        self.settings = {"url": f"http{'s' if tls else ''}://127.0.0.1:{self.server.server_port}/events?from=s3"}
+        self.server = Server((loopback.HOST, 0), Handler)
+        self.settings = {"url": f"http{'s' if tls else ''}://{loopback.address(self.server.server_port)}/events?from=s3"}
         if tls:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             context.load_cert_chain(*tls)
@@ -125,20 +127,20 @@ class Nats(Broker):
     def __init__(self, folder, tools, tls):
         super().__init__(folder, tools)
         self.tls = tls
-        self.settings = {"url": f"nats://127.0.0.1:{self.port}", "topic": "s3.events", "user": "plinth"}
+        self.settings = {"url": f"nats://{loopback.address(self.port)}", "topic": "s3.events", "user": "plinth"}
         self.settings["ca_certificate"] = str(tls[0])
 
     def command(self):
         return [
-            self.program("usr/sbin/nats-server"), "-js", "-sd", self.folder, "-a", "127.0.0.1", "-p", self.port,
+            self.program("usr/sbin/nats-server"), "-js", "-sd", self.folder, "-a", loopback.HOST, "-p", self.port,
             "--user", "plinth", "--pass", SECRET, "--tls", "--tlscert", self.tls[0], "--tlskey", self.tls[1],
         ]
 
     @contextlib.contextmanager
     def requests(self):
-        with socket.create_connection(("127.0.0.1", self.port), timeout=30) as plain:
+        with socket.create_connection((loopback.HOST, self.port), timeout=30) as plain:
             plain.makefile("rb").readline()
-            with ssl.create_default_context(cafile=self.tls[0]).wrap_socket(plain, server_hostname="127.0.0.1") as secure:
+            with ssl.create_default_context(cafile=self.tls[0]).wrap_socket(plain, server_hostname=loopback.HOST) as secure:
                 lines = secure.makefile("rb")
                 secure.sendall(f"CONNECT {json.dumps({'user': 'plinth', 'pass': SECRET})}\r\nSUB answer 1\r\n".encode())
 
@@ -166,21 +168,27 @@ class Amqp(Broker):
     def __init__(self, folder, tools, tls):
         super().__init__(folder, tools)
         self.pika, self.mapper = pytest.importorskip("pika"), None
-        self.settings = {"url": f"amqp://127.0.0.1:{self.port + 1}", "topic": "events", "user": "plinth"}
+        self.settings = {"url": f"amqp://{loopback.address(self.port + 1)}", "topic": "events", "user": "plinth"}
         self.settings["ca_certificate"] = str(tls[0])
         (self.folder / "plugins").write_text("[].")
         (self.folder / "rabbitmq.conf").write_text(
-            f"listeners.tcp.1 = 127.0.0.1:{self.port}\nlisteners.ssl.1 = 127.0.0.1:{self.port + 1}\n"
+            f"listeners.tcp.1 = {loopback.HOST}:{self.port}\nlisteners.ssl.1 = {loopback.HOST}:{self.port + 1}\n"
             f"ssl_options.certfile = {tls[0]}\nssl_options.keyfile = {tls[1]}\nssl_options.verify = verify_none\n"
             f"default_user = plinth\ndefault_pass = {SECRET}\n"
         )
+        distribution = "-kernel inet_dist_use_interface " + ("{0,0,0,0,0,0,0,1} -proto_dist inet6_tcp" if loopback.IPV6 else "{127,0,0,1}")
         self.environment |= {
             "RABBITMQ_CONFIG_FILE": f"{self.folder}/rabbitmq.conf", "RABBITMQ_CONF_ENV_FILE": f"{self.folder}/none",
             "RABBITMQ_ENABLED_PLUGINS_FILE": f"{self.folder}/plugins", "RABBITMQ_NODENAME": "events@localhost",
             "RABBITMQ_MNESIA_BASE": f"{self.folder}/data", "RABBITMQ_LOG_BASE": f"{self.folder}/log",
-            "ERL_EPMD_ADDRESS": "127.0.0.1", "ERL_EPMD_PORT": str(self.port + 2), "RABBITMQ_DIST_PORT": str(self.port + 3),
-            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "+S 1 -kernel inet_dist_use_interface {127,0,0,1}", "LANG": "C.UTF-8",
+            "ERL_EPMD_ADDRESS": loopback.HOST, "ERL_EPMD_PORT": str(self.port + 2), "RABBITMQ_DIST_PORT": str(self.port + 3),
+            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": f"+S 1 {distribution}", "LANG": "C.UTF-8",
         }
+        if loopback.IPV6:
+            (self.folder / "inetrc").write_text("{inet6, true}.\n")
+            self.environment["ERL_INETRC"] = f"{self.folder}/inetrc"
+            # pika wakes its own loop through a connection to 127.0.0.1.
+            self.pika.compat.nonblocking_socketpair = lambda: socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
 
     def command(self):
         server = self.program("usr/lib/rabbitmq/lib/*/sbin/rabbitmq-server")
@@ -196,7 +204,7 @@ class Amqp(Broker):
 
     def connect(self):
         credentials = self.pika.PlainCredentials("plinth", SECRET)
-        return self.pika.BlockingConnection(self.pika.ConnectionParameters("127.0.0.1", self.port, credentials=credentials))
+        return self.pika.BlockingConnection(self.pika.ConnectionParameters(loopback.HOST, self.port, credentials=credentials))
 
     def prepare(self):
         with self.connect() as connection:
@@ -223,6 +231,7 @@ class MockKafka:
     """The three brokers that librdkafka has for tests, and its consumer. They are not Kafka, and know no TLS or SASL."""
 
     def __init__(self):
+        daemons.needs_address("127.0.0.1", "the mock brokers of librdkafka listen on no other")
         self.library = pytest.importorskip("confluent_kafka")
         self.owner = self.library.Producer({"test.mock.num.brokers": 3, "log_level": 0})
         broker = next(iter(self.owner.list_topics("events", timeout=30).brokers.values()))

@@ -143,8 +143,7 @@ class TestBadInput(ClientTest):
         headers = {"host": s3.host, "x-amz-content-sha256": wire.EMPTY_SHA256, "x-amz-date": now}
         headers["authorization"] = s3.authorization("PUT", path, "", headers, wire.EMPTY_SHA256, now)
         lines = [f"PUT {path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
-        host, port = s3.host.split(":")
-        with socket.create_connection((host, int(port)), timeout=10) as connection:
+        with socket.create_connection(s3.socket_address, timeout=10) as connection:
             connection.sendall("\r\n".join([*lines, "content-length: 0", "expect: 100-continue", "", ""]).encode())
             answer = b""
             while b" 200 " not in answer or not answer.endswith(b"\r\n\r\n"):
@@ -156,8 +155,7 @@ class TestBadInput(ClientTest):
 
     def raw(self, text, more=b"", ends=False):
         """Sends bytes as they are; returns all that comes until the server closes, which it must do."""
-        host, port = self.s3().host.split(":")
-        with socket.create_connection((host, int(port)), timeout=10) as connection:
+        with socket.create_connection(self.s3().socket_address, timeout=10) as connection:
             connection.sendall(text.encode() + more)
             if ends:
                 connection.shutdown(socket.SHUT_WR)
@@ -227,8 +225,7 @@ class TestBadInput(ClientTest):
             ("its metadata is no header", "PUT", s3.presigned("PUT", path, **{"x-amz-meta-a": "b%0D%0Ac"}), ["InvalidArgument"]),
         ]:
             with subtests.test(wrong):
-                host, port = s3.host.split(":")
-                connection = http.client.HTTPConnection(host, int(port), timeout=10)
+                connection = http.client.HTTPConnection(s3.host, timeout=10)
                 self.at_the_end.callback(connection.close)
                 connection.request(method, target, body=b"hello")
                 answer = connection.getresponse()

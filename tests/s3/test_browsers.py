@@ -92,7 +92,7 @@ class TestBrowsers(ClientTest):
             pytest.skip("it needs a node with other settings")
         cluster = Cluster(self.server.plinth, single=True)
         config = pathlib.Path(cluster.nodes[0].config)
-        settings = '[gateway]\nwebsite_domains = ["web.test"]\ntrusted_proxies = ["127.0.0.0/8"]'
+        settings = '[gateway]\nwebsite_domains = ["web.test"]\ntrusted_proxies = ["127.0.0.0/8", "::/64"]'
         config.write_text(config.read_text().replace("[gateway]", settings))
         with cluster:
             s3 = boto3.Session(cluster.access_key, cluster.secret_key).client("s3", endpoint_url=cluster.endpoint)

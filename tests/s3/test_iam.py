@@ -17,8 +17,10 @@ from xml.etree import ElementTree
 
 import pytest
 
+import loopback
 from clients import FULL, OfOurOwn
 from cluster import Cluster
+from daemons import needs_address
 
 try:
     import boto3
@@ -127,7 +129,7 @@ class TestIam(IamTest):
         assert (get["EvalDecision"], put["EvalDecision"]) == ("allowed", "implicitDeny")
         assert get["MatchedStatements"] == [{"SourcePolicyId": "day-lake", "SourcePolicyType": "user-managed"}]
 
-        from_here = {"IpAddress": {"aws:SourceIp": "127.0.0.0/8"}}
+        from_here = {"IpAddress": {"aws:SourceIp": "::/64" if loopback.IPV6 else "127.0.0.0/8"}}
         rotates = policy("iam:*AccessKey*", Resource="arn:aws:iam::*:user/day/${aws:username}", Condition=from_here)
         iam.put_user_policy(**ann, PolicyName="rotates", PolicyDocument=rotates)
         new = key_of(self.api("iam", old), "day-ann")
@@ -239,6 +241,7 @@ class TestForms(IamTest):
         assert statuses == {200, 400}
 
     def test_senders_that_stall_are_cut_off_and_leave_room_for_others(self):
+        needs_address(loopback.other(3), "other senders connect from it")
         url, large = urllib.parse.urlsplit(self.server.endpoint), b"Action=GetUser".ljust(FORM_BYTES_MAX, b"&")
         head = f"POST /?Action=ListUsers HTTP/1.1\r\nHost: x\r\nContent-Length: {FORM_BYTES_MAX}\r\n\r\n".encode()
 
@@ -250,10 +253,10 @@ class TestForms(IamTest):
         def codes(stalled):
             return {re.search(b"<Code>(.*)</Code>", one.makefile("rb").read())[1] for one in stalled}
 
-        silent = [stall("127.0.0.1", 0) for _ in range(130)]
-        greedy = [stall("127.0.0.77", SMALL_FORM_BYTES_MAX + 1) for _ in range(20)]
+        silent = [stall(loopback.HOST, 0) for _ in range(130)]
+        greedy = [stall(loopback.other(3), SMALL_FORM_BYTES_MAX + 1) for _ in range(20)]
         assert all(self.post(large)[0] == 200 for _ in range(20))
-        many = [stall(f"127.0.1.{1 + number // 10}", SMALL_FORM_BYTES_MAX + 1) for number in range(270)]
+        many = [stall(loopback.other(10 + number // 10), SMALL_FORM_BYTES_MAX + 1) for number in range(270)]
         assert select.select(many, [], [], 60)[0], "one of them is refused"
         assert self.post(large[:SMALL_FORM_BYTES_MAX])[0] == 200
         assert codes(silent) == {b"RequestTimeout"}

@@ -8,9 +8,10 @@ import urllib.request
 
 import pytest
 
+import loopback
 import wire
 from clients import OfOurOwn
-from cluster import Cluster, ClusterError, url_of
+from cluster import Cluster, ClusterError, answer_of, url_of
 
 WAIT_SECONDS_MAX = 60
 
@@ -106,17 +107,17 @@ class TestMistakes(OfOurOwn):
 
     def test_usage_errors_are_json_where_json_is_asked_for(self):
         for words in [("--output", "json", "no-such-command"), ("status", "--output=json", "--nonsense"), ("--output", "json")]:
-            error = json.loads(self.refused(*words, code=2))
+            error = answer_of(self.plinth, self.refused(*words, code=2))
             assert (error["kind"], error["exit"]) == ("Error", 2), error
         assert self.refused("no-such-command", code=2).startswith("error:")
 
     def test_config_check_tells_a_wrong_configuration_from_wrong_files(self):
         self.program(self.plinth, "init", "single", "--data", self.folder / "one", "--host", "localhost", "--port", 31100)
         config = self.folder / "one" / "plinth.toml"
-        assert '"127.0.0.1:31100"' in config.read_text()
+        assert f'"{loopback.address(31100)}"' in config.read_text()
         assert "does not answer" in self.program(self.plinth, "config", "check", "--config", config)
         text = config.read_text()
-        config.write_text(text.replace('listen = "127.0.0.1:31100"', 'listen = "nonsense"'))
+        config.write_text(text.replace(f'listen = "{loopback.address(31100)}"', 'listen = "nonsense"'))
         self.refused("config", "check", "--config", config, code=2)
         config.write_text(text)
         (self.folder / "one" / "wrapping.key").unlink()
@@ -145,7 +146,7 @@ class TestMistakes(OfOurOwn):
         file = self.folder / "token"
         file.write_text(token["token"])
         base = ["join", "--token-file", file, "--meta", token["meta"], "--name", "x9", "--data", self.folder / "x9",
-                "--listen", "127.0.0.1:9", "--health", "127.0.0.1:10"]
+                "--listen", loopback.address(9), "--health", loopback.address(10)]
         assert "--s3" in self.refused(*base, "--roles", "gateway", code=2)
         self.refused(*base, "--roles", "storage", "--disk", self.folder / "nowhere", code=5)
         assert not (self.folder / "x9").exists()
@@ -157,7 +158,7 @@ class TestMistakes(OfOurOwn):
         gateway = next(node for node in self.server.cluster.nodes if node.endpoint == self.server.endpoint)
         lines = [line for line in log_lines(gateway) if line.get("event") == "s3_request" and line.get("bucket") == bucket]
         line = next(line for line in lines if line["key"] == hashed)
-        assert (line["source"], line["access_key"]) == ("127.0.0.1", self.server.access_key)
+        assert (line["source"], line["access_key"]) == (loopback.HOST, self.server.access_key)
         assert "some/key" not in gateway.log.read_text(), "object keys are hashed unless told otherwise"
 
 

@@ -20,7 +20,7 @@ def listen_of(node):
 
 def move(cluster, node, told=()):
     """Gives a node another node-to-node address; of the others only `told` (files) hear of it. Returns the new address."""
-    old, new = listen_of(node), f"127.0.0.1:{cluster.free_port()}"
+    old, new = listen_of(node), cluster.free_address()
     for file in {str(node.config), *map(str, told)}:
         path = pathlib.Path(file)
         path.write_text(path.read_text().replace(f'{old}"', f'{new}"'))
@@ -111,7 +111,7 @@ class TestMoves(OfOurOwn):
             def join(listen, wanted):
                 return cluster.command(
                     "join", "--token-file", file, "--meta", token["meta"], "--roles", "storage", "--name", "s2",
-                    "--data", self.folder / "s2", "--listen", listen, "--health", f"127.0.0.1:{cluster.free_port()}",
+                    "--data", self.folder / "s2", "--listen", listen, "--health", cluster.free_address(),
                     wanted=wanted,
                 )
 
@@ -119,7 +119,7 @@ class TestMoves(OfOurOwn):
             assert "m1" in refused["message"]
             assert not (self.folder / "s2").exists(), "nothing is left of a refused node"
             # The token was not used up.
-            join(f"127.0.0.1:{cluster.free_port()}", 0)
+            join(cluster.free_address(), 0)
             # The same mistake in a configuration is found by its check.
             config = pathlib.Path(cluster.node("s1").config)
             text = config.read_text()

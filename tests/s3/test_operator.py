@@ -12,9 +12,10 @@ import urllib.request
 
 import pytest
 
+import loopback
 import wire
 from clients import PROGRAMS, OfOurOwn
-from cluster import Cluster, ClusterError, url_of
+from cluster import Cluster, ClusterError, answer_of, url_of
 
 PROJECT = pathlib.Path(__file__).resolve().parents[2]
 DEMO_SECONDS_MAX = 60
@@ -29,13 +30,13 @@ class TestDemo(OfOurOwn):
 
     def test_a_kept_demo_is_started_again_with_its_data(self):
         folder = self.folder / "kept"
-        first = json.loads(self.program(self.plinth, "--output", "json", "demo", "--keep", folder, "--exit-after-selftest"))
+        first = answer_of(self.plinth, self.program(self.plinth, "--output", "json", "demo", "--keep", folder, "--exit-after-selftest"))
         again = subprocess.Popen(
             [self.plinth, "--output", "json", "demo", "--keep", folder], env=self.environment, stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE, text=True,
         )
         self.at_the_end.callback(again.kill)
-        second = json.loads(again.stdout.readline())
+        second = answer_of(self.plinth, again.stdout.readline())
         assert second["s3"] == first["s3"]
         assert second["access_key"] != first["access_key"], "secrets are shown once"
         for keys in (first, second):
@@ -86,13 +87,13 @@ class TestDemo(OfOurOwn):
             [self.plinth, "--output", "json", "demo"], env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True,
         )
         self.at_the_end.callback(demo.kill)
-        assert "selftest" in json.loads(demo.stdout.readline())
+        assert "selftest" in answer_of(self.plinth, demo.stdout.readline())
 
         def asked(*words):
             began = time.monotonic()
             words = [self.plinth, "--demo", "--output", "json", *words]
             done = subprocess.run(words, env=environment, capture_output=True, text=True, timeout=60)
-            return done.returncode, json.loads(done.stdout or done.stderr), time.monotonic() - began
+            return done.returncode, answer_of(self.plinth, done.stdout or done.stderr), time.monotonic() - began
 
         # A graceful stop is known at once.
         assert asked("node", "stop", "s1")[0] == 0
@@ -165,7 +166,7 @@ class TestCommands(OfOurOwn):
 
     def test_exit_codes_are_an_interface(self):
         assert self.run_plinth("version").returncode == 0
-        assert json.loads(self.program(self.plinth, "--output", "json", "version"))["apiVersion"] == "plinth/v1"
+        assert answer_of(self.plinth, self.program(self.plinth, "--output", "json", "version"))["apiVersion"] == "plinth/v1"
         assert self.run_plinth("no-such-command").returncode == 2
         assert self.run_plinth("status", "--no-such-flag").returncode == 2
         with pytest.raises(ClusterError, match="exit 5"):
@@ -184,7 +185,7 @@ class TestCommands(OfOurOwn):
         assert self.run_plinth("config", "check", "--config", copy / "plinth.toml").returncode == 8
         # Errors are JSON too where JSON is asked for.
         refused = self.run_plinth("--output", "json", "server", "--config", copy / "plinth.toml")
-        assert (refused.returncode, json.loads(refused.stderr)["code"]) == (2, "E2004")
+        assert (refused.returncode, answer_of(self.plinth, refused.stderr)["code"]) == (2, "E2004")
 
     def test_a_token_admits_only_for_its_roles_and_is_not_guessed(self):
         cluster = self.server.cluster
@@ -192,11 +193,11 @@ class TestCommands(OfOurOwn):
         file = self.folder / "token"
         file.write_text(token["token"])
 
-        def join(name, role, data, address="127.0.0.1:9"):
+        def join(name, role, data, address=None):
             return self.run_plinth(
                 "join", "--token-file", file, "--meta", token["meta"], "--roles", role, "--name", name,
-                "--data", self.folder / data, "--listen", address, "--health", "127.0.0.1:11",
-                *(["--s3", "127.0.0.1:10"] if role == "gateway" else []),
+                "--data", self.folder / data, "--listen", address or loopback.address(9), "--health", loopback.address(11),
+                *(["--s3", loopback.address(10)] if role == "gateway" else []),
             )
 
         assert join("odd", "gateway", "odd").returncode == 4, "a token for storage admits no gateway"
@@ -362,7 +363,7 @@ class TestGrowth(OfOurOwn):
         again = self.program(
             self.plinth, "join", "--token-file", cluster.folder / "s7.token", "--roles", "storage", "--name", "s8",
             "--meta", cluster.command("cluster", "token", "create", "--roles", "storage")["meta"],
-            "--data", self.folder / "s8", "--listen", "127.0.0.1:9", "--health", "127.0.0.1:11", ok=False,
+            "--data", self.folder / "s8", "--listen", loopback.address(9), "--health", loopback.address(11), ok=False,
         )
         assert again.returncode == 4, again.stderr
 

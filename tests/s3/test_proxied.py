@@ -21,6 +21,7 @@ import urllib.request
 
 import pytest
 
+import loopback
 import test_mount
 import test_tables
 import test_tools
@@ -37,7 +38,7 @@ class Sdk(ClientTest):
     @pytest.fixture(autouse=True)
     def names_of_the_proxy(self, monkeypatch):
         resolve = socket.getaddrinfo
-        monkeypatch.setattr(socket, "getaddrinfo", lambda host, *more: resolve("127.0.0.1" if host.endswith(DOMAIN) else host, *more))
+        monkeypatch.setattr(socket, "getaddrinfo", lambda host, *more: resolve(loopback.HOST if host.endswith(DOMAIN) else host, *more))
 
     def api(self, style="path"):
         import boto3
@@ -83,7 +84,7 @@ class Addressing(Sdk):
     def test_p7_policies_see_the_clients_address_and_protocol_whatever_the_client_says(self):
         bucket, api = self.bucket("origin"), self.api()
         deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
-        conditions = [{"Bool": {"aws:SecureTransport": "false"}}, {"NotIpAddress": {"aws:SourceIp": "127.0.0.1/32"}}]
+        conditions = [{"Bool": {"aws:SecureTransport": "false"}}, {"NotIpAddress": {"aws:SourceIp": loopback.HOST}}]
         policy = {"Version": "2012-10-17", "Statement": [{**deny, "Condition": condition} for condition in conditions]}
         self.s3().request("PUT", f"/{bucket}", {"policy": ""}, json.dumps(policy).encode())
         forged = {"X-Forwarded-For": "192.0.2.1", "X-Forwarded-Proto": "http", "Forwarded": "for=192.0.2.2"}
@@ -319,8 +320,8 @@ class TestRegistryThroughNginx(ClientTest):
             "multipartcopythresholdsize": 8 * MIB, "multipartcopychunksize": 5 * MIB,
         }
         storage = {"s3": store, "delete": {"enabled": True}}
-        config.write_text(json.dumps({"version": 0.1, "storage": storage, "http": {"addr": f"127.0.0.1:{port}"}}))
-        registry, place = self.root / "usr/bin/docker-registry", f"docker://127.0.0.1:{port}"
+        config.write_text(json.dumps({"version": 0.1, "storage": storage, "http": {"addr": loopback.address(port)}}))
+        registry, place = self.root / "usr/bin/docker-registry", f"docker://localhost:{port}"
         skopeo = ["skopeo", "--insecure-policy", "--tmpdir", self.folder]
         copy = [*skopeo, "copy", "--quiet", "--src-tls-verify=false", "--dest-tls-verify=false"]
         with running([registry, "serve", config], self.folder / "registry.log", lambda: listens(port), env=self.environment):

@@ -12,14 +12,15 @@ import urllib.parse
 import uuid
 
 import boto3
-import oidc_provider_mock
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives import hashes, serialization
 
+import loopback
 from cluster import Cluster
-from issuers import AUDIENCE, Key, Realms, certificate, encoded, log_in
+from daemons import needs_address
+from issuers import AUDIENCE, Key, Realms, certificate, encoded, log_in, real_issuer
 from polling import until
 
 CONFIG = Config(signature_version="v4", retries={"total_max_attempts": 1}, parameter_validation=False)
@@ -45,7 +46,7 @@ def code(call, **arguments):
     return error(call, **arguments)["Code"]
 
 
-def fetch(link, source="127.0.0.1"):
+def fetch(link, source=loopback.HOST):
     url = urllib.parse.urlsplit(link)
     with contextlib.closing(http.client.HTTPConnection(url.netloc, timeout=60, source_address=(source, 0))) as connection:
         connection.request("GET", f"{url.path}?{url.query}")
@@ -62,7 +63,7 @@ class TestSts:
             pytest.skip("needs a cluster of its own")
         logging.getLogger("werkzeug").setLevel(logging.ERROR)
         cls.cluster = cluster = Cluster(request.getfixturevalue("plinth"), meta=1, gateway=3)
-        with oidc_provider_mock.run_server_in_thread() as real, Realms(cluster.folder) as cls.realms:
+        with real_issuer() as real, Realms(cluster.folder) as cls.realms:
             cls.issuer = f"http://localhost:{real.server_port}"
             authorities = dict.fromkeys(["good", "other", "rotating", "claims", "huge", "renamed"], cls.realms.certificate)
             authorities["impostor"] = certificate(cluster.folder, "authority")[0]
@@ -235,12 +236,13 @@ class TestSts:
         assert self.readable(after) == ["ann", "bob"]
 
     def test_six_failures_over_three_gateways_lock_one_source(self):
-        user, source = self.user("s3:*"), "127.0.0.2"
+        user, source = self.user("s3:*"), loopback.other(2)
+        needs_address(source, "the wrong signatures come from it")
         right, wrong = ([self.link(key, at) for at in range(3)] for key in [user, {**user, "SecretAccessKey": "guess"}])
         assert "SignatureDoesNotMatch" in [fetch(link, source) for link in wrong * 2][4]
         until(lambda: self.cluster.command("lockout", "list")["items"], "a lock")
         [lock] = self.cluster.command("lockout", "list")["items"]
-        assert (lock["access_key"], lock["source"]) == (user["AccessKeyId"], source)
+        assert (lock["access_key"], lock["source"]) == (user["AccessKeyId"], source.replace("::1", "::")), "IPv6 is locked by its /64"
         for gateway in range(3):
             # A key that a gateway does not know makes it fetch the newest directory.
             fetch(self.link({**user, "AccessKeyId": "UNKNOWN"}, gateway))

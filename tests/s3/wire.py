@@ -38,7 +38,8 @@ class S3:
     """One client with one connection; not for several threads at a time."""
 
     def __init__(self, endpoint, access_key, secret_key, region="us-east-1", attempts=ATTEMPTS_MAX):
-        self.host = urllib.parse.urlsplit(endpoint).netloc
+        url = urllib.parse.urlsplit(endpoint)
+        self.host, self.socket_address = url.netloc, (url.hostname, url.port)
         self.access_key = access_key
         self.secret_key = secret_key
         self.region = region

@@ -107,9 +107,7 @@ pub(super) fn rolling_restart(run: &mut Run) -> Result<()> {
 
 pub(super) fn rolling_upgrade(run: &mut Run) -> Result<()> {
     let (old, new, all) = (run.cluster.plinth.clone(), run.options.binary.clone(), run.cluster.names());
-    // While one voter is old, the feature level stays, and there is a way back.
-    let last = run.pick(Role::Meta);
-    let most = run.all_but(&[last]);
+    // Until the upgrade is finalized there is a way back.
     run.expected = vec!["M113"];
     let (newer, storage) = (Operator { plinth: new.clone(), ..run.operator.clone() }, run.pick(Role::Storage));
     let [old_level, new_level] = [&run.operator, &newer].map(|operator| operator.ask(&["version"]));
@@ -117,13 +115,13 @@ pub(super) fn rolling_upgrade(run: &mut Run) -> Result<()> {
     let gate = GATES.iter().find(|(level, _)| levels.0 < Some(*level) && Some(*level) <= levels.1);
     let gate = gate.map(|(_, words)| words.replace("NODE", &storage));
     let gate: Option<Vec<&str>> = gate.as_ref().map(|words| words.split(' ').collect());
-    for (nodes, binary) in [(&most, &new), (&most, &old), (&all, &new)] {
+    for binary in [&new, &old, &new] {
         run.note(format!("nodes now get {}", binary.display()));
-        for node in nodes {
+        for node in &all {
             run.while_stopped(&[node], |run| install(&run.cluster, node, binary))?;
             run.settle()?;
         }
-        if let Some(words) = gate.as_ref().filter(|_| nodes != &all) {
+        if let Some(words) = gate.as_ref().filter(|_| *binary == new) {
             match newer.ask(words) {
                 Err(refusal) if refusal.to_string().contains("older version") => run.note(refusal.to_string()),
                 other => {
@@ -132,8 +130,10 @@ pub(super) fn rolling_upgrade(run: &mut Run) -> Result<()> {
             }
         }
     }
-    run.expected.clear();
     (run.cluster.plinth, run.operator) = (new, newer);
+    let name = run.operator.status()?["cluster"].as_str().unwrap_or_default().to_owned();
+    run.order(&["upgrade", "finalize", "--confirm", &name])?;
+    run.expected.clear();
     run.settle()?;
     if let Some(words) = gate {
         run.order(&words)?;

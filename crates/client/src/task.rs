@@ -1,6 +1,7 @@
 //! Tasks that end with whoever waits for them.
 
 use plinth_protocol::{Failure, FailureKind};
+use plinth_transport::trace;
 use std::future::Future;
 use tokio::task::JoinHandle;
 
@@ -9,7 +10,7 @@ pub(crate) struct Task<T>(JoinHandle<Result<T, Failure>>);
 
 impl<T: Send + 'static> Task<T> {
     pub(crate) fn spawn(work: impl Future<Output = Result<T, Failure>> + Send + 'static) -> Self {
-        Task(tokio::spawn(work))
+        Task(tokio::spawn(trace::within(trace::current(), work)))
     }
 
     /// Waits for the work's outcome.

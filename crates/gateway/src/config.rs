@@ -44,6 +44,10 @@ pub struct GatewayConfig {
     pub patience: Patience,
     /// From here on a request is logged as slow, with its stages.
     pub slow_after: Duration,
+    /// The part of all requests that is traced: 0 to 1.
+    pub trace_ratio: f64,
+    /// Whether a request is traced whose `traceparent` says that its client traces it.
+    pub follows_client_traces: bool,
     /// How the log names objects.
     pub log_keys: KeyLogging,
     /// How long lines of access logs wait to be delivered.
@@ -82,6 +86,8 @@ impl GatewayConfig {
             failures_free: 20,
             patience: Patience::default(),
             slow_after: Duration::from_secs(1),
+            trace_ratio: 0.0,
+            follows_client_traces: false,
             log_keys: KeyLogging::Hash,
             access_log_every: Duration::from_secs(60),
             drain: Duration::from_secs(25),

@@ -9,6 +9,7 @@ use plinth_client::{Client, Tenant};
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_transport::source_of;
+use plinth_transport::trace::{self, Side, Span};
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -120,17 +121,36 @@ impl Gateway {
         }
     }
 
+    /// Decides whether a request is traced, and begins its span then.
+    pub(crate) fn begin_span(&self, headers: &http::HeaderMap) -> Option<Span> {
+        let GatewayConfig { trace_ratio, follows_client_traces, .. } = self.inner.config;
+        if trace_ratio == 0.0 && !follows_client_traces {
+            return None;
+        }
+        let parent = headers.get("traceparent").and_then(|header| trace::Context::parse(header.to_str().ok()?));
+        let is_asked = follows_client_traces && parent.is_some_and(|(_, is_sampled)| is_sampled);
+        let is_drawn = f64::from(self.inner.client.draw() as u32) < trace_ratio * (f64::from(u32::MAX) + 1.0);
+        // An older node would close the connection on a call with a context.
+        if !(is_asked || is_drawn) || self.inner.client.map().feature_level < plinth_protocol::map::FEATURE_LEVEL_TEN {
+            return None;
+        }
+        let parent = parent.map_or_else(trace::Context::new_trace, |(context, _)| context);
+        Some(Span::begin(parent, Side::Callee, "Unknown"))
+    }
+
     /// Answers one request.
     pub(crate) async fn handle(
         &self,
         request: Request<Incoming>,
         origin: &Origin,
         refusal: Option<S3Error>,
+        span: Option<Box<Span>>,
     ) -> Response<Body> {
         let inner = &self.inner;
         let request_id = format!("{:016X}", inner.client.draw() as u64);
         let mut trace = RequestTrace::start(request_id.clone(), inner.metrics.clone(), inner.config.slow_after);
         trace.set_source(origin.address);
+        trace.span = span;
         let (parts, incoming) = request.into_parts();
         let is_empty = incoming.is_end_stream();
         let mut incoming = Some(incoming);

@@ -5,6 +5,7 @@ use http::{HeaderValue, Response, StatusCode, header};
 use http_body::{Frame, SizeHint};
 use plinth_client::ObjectReader;
 use plinth_protocol::Failure;
+use plinth_transport::trace;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -32,6 +33,8 @@ pub struct Body {
     kind: Kind,
     finish: Option<Box<dyn Finish>>,
     held: Option<Box<dyn Send + Sync>>,
+    /// The context in which the rest of it is made, if its request is traced.
+    pub trace: Option<trace::Context>,
 }
 
 enum Kind {
@@ -67,7 +70,7 @@ pub enum Broken {
 
 impl Body {
     fn of(kind: Kind) -> Self {
-        Body { kind, finish: None, held: None }
+        Body { kind, finish: None, held: None, trace: None }
     }
 
     /// Makes a body without bytes.
@@ -173,11 +176,11 @@ impl http_body::Body for Body {
             Kind::Stream(stream) => {
                 let step = this.finish.as_mut().map(|finish| finish.poll_step(cx, stream.left));
                 let bytes_max = ready!(step.unwrap_or(Poll::Ready(u64::MAX)));
-                ready!(stream.poll(cx, bytes_max))
+                ready!(trace::poll_within(this.trace, || stream.poll(cx, bytes_max)))
             }
             Kind::Waiting(waiting) => {
                 let last = waiting.declared;
-                let bytes = ready!(waiting.poll(cx));
+                let bytes = ready!(trace::poll_within(this.trace, || waiting.poll(cx)));
                 // White space is one byte; the result never is.
                 if last && bytes.as_ref().is_some_and(|bytes| bytes.len() > 1) {
                     this.kind = Kind::Empty;

@@ -1,6 +1,7 @@
 //! Request traces: counters, one log line and the time of each stage, reported when a request ends.
 
 use http::{HeaderMap, StatusCode};
+use plinth_transport::trace::Span;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -96,6 +97,8 @@ pub struct RequestTrace {
     pub meter: Option<Meter>,
     /// Present if its bucket has an access log.
     pub(crate) logged: Option<Box<Entry>>,
+    /// Present if it is part of a distributed trace.
+    pub(crate) span: Option<Box<Span>>,
 }
 
 impl RequestTrace {
@@ -123,6 +126,7 @@ impl RequestTrace {
             is_counted: false,
             meter: None,
             logged: None,
+            span: None,
         }
     }
 
@@ -211,6 +215,8 @@ impl RequestTrace {
             status = self.status,
             duration_s = duration.as_secs_f64(),
             stages = %stages.join(" "),
+            bucket = %self.bucket,
+            key = %self.key,
             "slow request"
         );
     }
@@ -251,9 +257,17 @@ impl Drop for RequestTrace {
         if duration >= self.slow_after {
             self.slow_line(duration);
         }
+        let trace_id = self.span.take().map(|span| {
+            let id = format!("{:032x}", span.context().trace);
+            let failure = (self.status >= 500 || self.status == 0 || self.broken).then(|| "failed".to_owned());
+            let span = span.with("aws.request_id", &self.request_id).with("aws.s3.bucket", &self.bucket);
+            span.with("http.response.status_code", self.status).end_as(self.operation, failure);
+            id
+        });
         tracing::info!(
             event = "s3_request",
             request_id = %self.request_id,
+            trace_id = trace_id.as_deref(),
             operation = self.operation,
             status = self.status,
             received_bytes = self.received,

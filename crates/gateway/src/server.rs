@@ -5,6 +5,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use plinth_transport::trace;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
@@ -184,7 +185,11 @@ async fn serve_stream(
             }
         }
         Box::pin(async move {
-            let mut response = gateway.handle(request, &origin, refusal).await;
+            let span = gateway.begin_span(request.headers()).map(Box::new);
+            let context = span.as_ref().map(|span| span.context());
+            let mut answer = std::pin::pin!(gateway.handle(request, &origin, refusal, span));
+            let mut response = poll_fn(|cx| trace::poll_within(context, || answer.as_mut().poll(cx))).await;
+            response.body_mut().trace = context;
             if let Some(place) = place {
                 response.body_mut().hold(place);
             }

@@ -98,6 +98,11 @@ impl Admission {
             return Err(denied("the token is for another cluster"));
         }
         self.check_token(&token, &request.roles, public_key, deadline).await?;
+        let level = self.client.map().feature_level;
+        if request.level.unwrap_or(plinth_protocol::map::FEATURE_LEVEL_NINE) < level {
+            let text = format!("the cluster is at feature level {level}, which this program is too old for");
+            return Err(Failure::new(FailureKind::Conflict, text));
+        }
         self.check_address(&request, public_key, deadline).await?;
         let packed = self.inheritance.pack(request.roles.contains(&Role::Meta));
         let (settings, key_files) = packed.map_err(|error| Failure::new(FailureKind::Internal, error.text))?;

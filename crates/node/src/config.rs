@@ -14,6 +14,7 @@ use crate::replication::ReplicationTargetSection;
 use crate::residency::LocationSection;
 use crate::security_profile::SecurityProfile;
 use crate::sinks::TargetSection;
+use crate::traces::TracingSection;
 use plinth_protocol::Role;
 use plinth_protocol::key_activity::{LOCK_MS_MAX, LockoutRules};
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,9 @@ pub struct Config {
     /// Logging.
     #[serde(default)]
     pub log: LogSection,
+    /// Distributed traces.
+    #[serde(default, skip_serializing_if = "TracingSection::is_default")]
+    pub tracing: TracingSection,
     /// Deliberate faults, for tests.
     #[serde(default, skip_serializing_if = "TestSection::is_default")]
     pub test: TestSection,
@@ -468,15 +472,9 @@ const ENVIRONMENT_PREFIX: &str = "PLINTH__";
 impl Config {
     /// Loads the file, its `conf.d` and the environment's layer, and checks that they fit together.
     pub fn load(file: &Path, environment: &[(String, String)]) -> Result<Config, ConfigError> {
-        let mut table = read_layer(file)?;
-        let folder = file.parent().unwrap_or(Path::new(".")).join("conf.d");
-        for extra in toml_files(&folder)? {
-            merge(&mut table, read_layer(&extra)?);
-        }
-        for (name, value) in environment {
-            if let Some(path) = name.strip_prefix(ENVIRONMENT_PREFIX) {
-                merge(&mut table, environment_layer(name, path, value)?);
-            }
+        let mut table = toml::Table::new();
+        for (_, layer) in layers(file, environment)? {
+            merge(&mut table, layer);
         }
         check_required(file, &table)?;
         let config: Config = table.try_into().map_err(|error: toml::de::Error| wrong_value(file, &error))?;
@@ -562,7 +560,7 @@ impl Config {
             return fail("gateway.tls_certificate and gateway.tls_private_key go together");
         }
         let checked = self.gateway.check_names().and_then(|()| self.check_keys());
-        checked.and_then(|()| self.check_places()).or_else(|text| fail(&text))
+        checked.and_then(|()| self.check_places()).and_then(|()| self.tracing.check()).or_else(|text| fail(&text))
     }
 
     /// Checks that no target stands where data may not go.
@@ -616,14 +614,43 @@ impl Config {
             &mut self.cluster.founding,
             &mut self.gateway.tls_certificate,
             &mut self.gateway.tls_private_key,
+            &mut self.tracing.ca_certificate,
         ];
         options.into_iter().flatten().for_each(fix);
         self
     }
 }
 
+/// Reads the layers of a configuration, each with the name of its file or variable; the last one wins.
+pub fn layers(file: &Path, environment: &[(String, String)]) -> Result<Vec<(String, toml::Table)>, ConfigError> {
+    let mut layers = vec![(file.display().to_string(), read_layer(file)?)];
+    for extra in toml_files(&file.parent().unwrap_or(Path::new(".")).join("conf.d"))? {
+        layers.push((extra.display().to_string(), read_layer(&extra)?));
+    }
+    for (name, value) in environment {
+        if let Some(path) = name.strip_prefix(ENVIRONMENT_PREFIX) {
+            layers.push((name.clone(), environment_layer(name, path, value)?));
+        }
+    }
+    Ok(layers)
+}
+
+/// Reads another TOML file than a node's. An unknown key is refused with its line and the nearest known one.
+pub fn read_strictly<T: serde::de::DeserializeOwned>(file: &Path) -> Result<T, ConfigError> {
+    let text = crate::files::read_text(file).map_err(|source| ConfigError::Read { file: file.into(), source })?;
+    toml::from_str(&text).map_err(|error| {
+        // Serde names the unknown key, then the known ones.
+        let mut named = error.message().split('`').skip(1).step_by(2);
+        let unknown = named.next().filter(|_| error.message().starts_with("unknown field"));
+        let nearest = unknown.and_then(|key| Some((key, named.min_by_key(|known| distance(known, key))?)));
+        let what = nearest.map(|(key, nearest)| format!("unknown key `{key}`; nearest is `{nearest}`"));
+        let line = error.span().map_or(0, |span| line_of(&text, span.start));
+        ConfigError::Invalid { file: file.into(), line, text: what.unwrap_or_else(|| error.message().into()) }
+    })
+}
+
 /// Whether an address, `<host>:<port>`, can be reached from its own machine alone.
-fn is_loopback(address: &str) -> bool {
+pub(crate) fn is_loopback(address: &str) -> bool {
     match address.parse::<std::net::SocketAddr>() {
         Ok(address) => address.ip().is_loopback(),
         Err(_) => address.rsplit_once(':').is_some_and(|(host, _)| host == "localhost"),
@@ -722,6 +749,7 @@ pub fn default_text() -> String {
         },
         observability: ObservabilitySection::default(),
         log: LogSection::default(),
+        tracing: TracingSection::example(),
         s3: Default::default(),
         scrub: Default::default(),
         test: TestSection::default(),

@@ -33,6 +33,7 @@ use plinth_transport::{BoxFuture, Identity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -76,6 +77,9 @@ impl KnownDisk {
 #[serde(deny_unknown_fields)]
 struct DiskFile {
     version: u32,
+    /// The cluster's feature level, from 10 on. It stands in this file because programs of lower levels, which check no
+    /// level, refuse to start on a key that they don't know here.
+    needs_feature_level: Option<u32>,
     #[serde(default)]
     disk: Vec<KnownDisk>,
 }
@@ -92,6 +96,8 @@ struct Obstacle {
 pub struct Memory {
     file: PathBuf,
     disks: Mutex<Vec<KnownDisk>>,
+    /// The feature level in the file; 0 for none. Changed only while `disks` is locked.
+    level: AtomicU32,
     /// Why disks are not in service, by folder.
     obstacles: Mutex<BTreeMap<PathBuf, Obstacle>>,
     /// Disks of which the cluster needs nothing any more: that they are missing is no news.
@@ -116,12 +122,18 @@ impl Memory {
         if let Some(bad) = content.disk.iter().find(|disk| disk.identity().is_none()) {
             return Err(wrong(format!("\"{}\" is no disk id", bad.id)));
         }
-        Ok(Memory::new(file, content.disk))
+        let level = content.needs_feature_level.unwrap_or(0);
+        if level > plinth_protocol::map::FEATURE_LEVEL {
+            let own = crate::program::Version::own();
+            let text = format!("the cluster's upgrade to feature level {level} is final, and this program is {own}");
+            return Err(Error::new(ErrorCode::TooOld, text));
+        }
+        Ok(Memory { level: level.into(), ..Memory::new(file, content.disk) })
     }
 
     fn new(file: PathBuf, disks: Vec<KnownDisk>) -> Memory {
         let (obstacles, released) = (Mutex::default(), Mutex::default());
-        Memory { file, disks: Mutex::new(disks), obstacles, released, adding: Default::default() }
+        Memory { file, disks: Mutex::new(disks), level: 0.into(), obstacles, released, adding: Default::default() }
     }
 
     fn at(&self, path: &Path) -> Option<KnownDisk> {
@@ -142,12 +154,28 @@ impl Memory {
             Some(known) => *known = disk,
             None => changed.push(disk),
         }
-        let content = DiskFile { version: FILE_VERSION, disk: changed };
-        let text = toml::to_string_pretty(&content).expect("the file's types all have a TOML form");
-        files::write_secret(&self.file, text.as_bytes()).map_err(|error| file_error(&self.file, error))?;
+        self.write(&changed, self.level())?;
         // Only now: what is not in the file must be written by the next try.
-        *disks = content.disk;
+        *disks = changed;
         Ok(())
+    }
+
+    fn write(&self, disks: &[KnownDisk], level: u32) -> Result<(), Error> {
+        let needs_feature_level = Some(level).filter(|level| *level > 0);
+        let content = DiskFile { version: FILE_VERSION, needs_feature_level, disk: disks.to_vec() };
+        let text = toml::to_string_pretty(&content).expect("the file's types all have a TOML form");
+        files::write_secret(&self.file, text.as_bytes()).map_err(|error| file_error(&self.file, error))
+    }
+
+    /// Returns the feature level that a program must know to start here; 0 for any.
+    pub(crate) fn level(&self) -> u32 {
+        self.level.load(Ordering::Relaxed)
+    }
+
+    /// Writes down that level. Waits for the file: for blocking threads.
+    pub(crate) fn remember_level(&self, level: u32) -> Result<(), Error> {
+        let disks = self.lock();
+        self.write(&disks, level).inspect(|()| self.level.store(level, Ordering::Relaxed))
     }
 
     /// Writes down every disk in service.

@@ -43,6 +43,9 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
+            /// All of them.
+            pub const ALL: &[ErrorCode] = &[$(ErrorCode::$name,)*];
+
             /// Returns the code as scripts know it: `E` and four digits, the first one the area.
             pub const fn text(self) -> &'static str {
                 match self {
@@ -158,6 +161,12 @@ error_codes! {
     CensusFile: E2040, Usage;
     /// A cluster can't go on from this metadata node, or not as ordered.
     NotRecovered: E2025, Conflict;
+    /// The program is older than the cluster's feature level.
+    TooOld: E2026, Usage;
+    /// A drive or folder is not made a disk: a guard has refused it.
+    NotPrepared: E2027, Conflict;
+    /// The console's settings or accounts can't be used.
+    Console: E2028, Usage;
     /// Core dumps can't be forbidden.
     CoreDumps: E2031, Failed;
     /// The cluster does not know of the last backup in the repository: it has gone back in time.
@@ -180,7 +189,7 @@ error_codes! {
     ClusterSucceeded: E2067, Conflict;
     /// A backup lacks something that is to be restored, or what a drill has restored differs from it.
     NotRestorable: E2070, Problem;
-    /// A restore or a drill was ended by Ctrl-C.
+    /// A restore, a drill or an upgrade was ended by Ctrl-C.
     Interrupted: E2071, Interrupted;
 }
 

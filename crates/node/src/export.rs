@@ -192,13 +192,20 @@ fn buckets(snapshot: &plinth_storage::HistogramSnapshot, unit: f64) -> Buckets<'
     Buckets { bounds: &snapshot.bounds, counts: &snapshot.counts, sum: snapshot.sum, unit }
 }
 
-/// Exports a voter.
-pub fn meta_families(stats: &MetaStats, at_risk: usize) -> Vec<MetricFamily> {
+/// Exports what has become of the spans that were meant for the collector.
+pub fn span_family() -> MetricFamily {
+    let (sent, dropped) = crate::traces::counts();
+    let lines = [("sent", sent), ("dropped", dropped)].map(|(result, count)| (vec![("result", result.into())], count));
+    counter("plinth_trace_spans_total", "Spans for the OTLP collector, by what became of them.", lines.into())
+}
+
+/// Exports a voter. While the metadata `is_silent`, no group counts as led: a leader without a majority keeps its name.
+pub fn meta_families(stats: &MetaStats, at_risk: usize, is_silent: bool) -> Vec<MetricFamily> {
     let count =
         |holds: fn(&plinth_meta::GroupStats) -> bool| stats.groups.iter().filter(|group| holds(group)).count() as f64;
     let states = [
         ("led", count(|group| group.state == ReplicaState::Leader)),
-        ("leaderless", count(|group| group.leader.is_none())),
+        ("leaderless", if is_silent { stats.groups.len() as f64 } else { count(|group| group.leader.is_none()) }),
         ("at_risk", at_risk as f64),
         ("stopped", count(|group| group.state == ReplicaState::Stopped)),
     ];
@@ -421,7 +428,7 @@ fn repair_families(now: &CounterSnapshot) -> [MetricFamily; 6] {
     [
         counter("plinth_fill_in_fragments_total", "Owed fragments rebuilt and stored.", one(now.fragments_filled_in)),
         counter("plinth_fill_in_by_workers_total", "Those that storage nodes rebuilt.", one(now.fragments_by_workers)),
-        counter("plinth_fill_in_bytes_total", "Bytes of these fragments.", one(now.fill_in_bytes)),
+        counter("plinth_repair_bytes_total", "Bytes of these fragments.", one(now.fill_in_bytes)),
         counter_of(
             "plinth_fill_in_seconds_total",
             "Time in which owed fragments were being written.",

@@ -56,6 +56,11 @@ pub fn reader(file: &Path) -> io::Result<io::BufReader<fs::File>> {
     fs::File::open(file).map(io::BufReader::new)
 }
 
+/// Waits until no other process has the lock of a folder, and holds it until the result is dropped.
+pub fn lock_folder(folder: &Path) -> io::Result<fs::File> {
+    fs::File::open(folder).and_then(|folder| folder.lock().map(|()| folder))
+}
+
 /// Lists a folder's entries in name order.
 pub fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut entries =
@@ -184,7 +189,7 @@ pub fn sync_folder(folder: &Path) -> io::Result<()> {
 }
 
 /// Share of a file system that a disk takes where no size is set, in percent: the rest is the file system's own.
-const SPACE_PERCENT: u64 = 95;
+pub const SPACE_PERCENT: u64 = 95;
 
 /// Returns the bytes that a disk may take on the file system of a folder.
 pub fn space_bytes(folder: &Path) -> io::Result<u64> {

@@ -77,6 +77,11 @@ fn read(chain_file: &std::path::Path, key_file: &std::path::Path) -> Result<File
     Ok(Files { chain_pem, key_pem: key_pem.into() })
 }
 
+/// Checks that a chain and a key, both PEM, can serve HTTPS.
+pub fn check(chain_pem: &str, key_pem: &[u8]) -> Result<(), String> {
+    certified(&Files { chain_pem: chain_pem.into(), key_pem: key_pem.to_vec().into() }).map(drop)
+}
+
 /// Checks that chain and key go together.
 fn certified(read: &Files) -> Result<Arc<CertifiedKey>, String> {
     let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(read.chain_pem.as_bytes())

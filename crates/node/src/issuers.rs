@@ -5,11 +5,9 @@
 use crate::error::{Error, ErrorCode};
 use crate::files;
 use bytes::Bytes;
-use http::{Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper_util::rt::TokioIo;
+use http::Request;
 use plinth_iam::oidc::{self, Algorithm, Issuers, KeySet, UNKNOWN_ISSUER, WebTokenError};
-use plinth_remote::connection::{self, Stream};
+use plinth_remote::connection::{self, AnyError};
 use plinth_transport::{BoxFuture, tls_provider};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -20,8 +18,6 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
-/// Largest discovery document or key set, in bytes.
-const DOCUMENT_BYTES_MAX: usize = 256 << 10;
 /// How long fetching both may take.
 const FETCH_TIME_MAX: Duration = Duration::from_secs(5);
 /// Least time between two fetches from one issuer.
@@ -30,8 +26,6 @@ const FETCH_PAUSE: Duration = Duration::from_secs(5);
 const KEYS_FRESH_FOR: Duration = Duration::from_secs(300);
 /// Age up to which they are used while the issuer does not answer.
 const KEYS_AGE_MAX: Duration = Duration::from_secs(3600);
-
-type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// An OpenID Connect issuer whose tokens accounts may trust.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -98,7 +92,7 @@ impl Issuer {
         let tls = section.ca_certificate.as_deref().map(connector).transpose()?;
         let keys = watch::Sender::new(None);
         let issuer = Issuer { url: section.url.clone(), algorithms, tls, keys, fetched: Arc::default() };
-        issuer.address(&section.url.parse()?)?;
+        connection::address(&section.url.parse()?, issuer.tls.is_some())?;
         Ok(issuer)
     }
 
@@ -132,20 +126,9 @@ impl Issuer {
         Ok(KeySet::parse(&keys, &self.algorithms).ok_or("the key set is malformed or has too many keys")?)
     }
 
-    /// Returns the host and port of a URL that may be fetched for this issuer.
-    fn address<'a>(&self, uri: &'a Uri) -> Result<(&'a str, u16), AnyError> {
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        match (uri.scheme_str(), &self.tls) {
-            (Some("https"), Some(_)) => Ok((host, uri.port_u16().unwrap_or(443))),
-            (Some("http"), None) if connection::is_loopback(host) => Ok((host, uri.port_u16().unwrap_or(80))),
-            _ => Err("a URL must be https with ca_certificate, or http on loopback without it".into()),
-        }
-    }
-
     async fn get(&self, url: &str) -> Result<Value, AnyError> {
-        let uri: Uri = url.parse()?;
-        let (host, port) = self.address(&uri)?;
-        exchange(connection::connect(host, port, self.tls.as_ref()).await?, &uri).await
+        let body = connection::fetch(Request::get(url).body(Bytes::new())?, self.tls.as_ref(), FETCH_TIME_MAX).await?;
+        Ok(serde_json::from_slice(&body)?)
     }
 }
 
@@ -153,23 +136,6 @@ impl Issuer {
 pub(crate) fn connector(file: &Path) -> Result<TlsConnector, AnyError> {
     let pem = files::read_text(file).map_err(|error| format!("{}: {error}", file.display()))?;
     Ok(connection::connector(&pem, tls_provider()).map_err(|error| format!("{} {error}", file.display()))?)
-}
-
-async fn exchange(stream: Box<dyn Stream>, uri: &Uri) -> Result<Value, AnyError> {
-    let request = Request::get(uri.path_and_query().map_or("/", |target| target.as_str()))
-        .header(header::HOST, uri.authority().map_or("", |authority| authority.as_str()))
-        .header(header::USER_AGENT, "Plinth")
-        .body(Empty::<Bytes>::new())?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // Dropping the set closes the connection. Its errors reach the request.
-    let mut driver = tokio::task::JoinSet::new();
-    driver.spawn(connection);
-    let response = sender.send_request(request).await?;
-    if response.status() != StatusCode::OK {
-        return Err(format!("{uri} answered {}", response.status()).into());
-    }
-    let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await?;
-    Ok(serde_json::from_slice(&body.to_bytes())?)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! among them `event`, a name that stays the same, and `request_id` where a request is spoken of. Nodes have the names
 //! that tables show. Lines that repeat themselves are counted (`repeats.rs`): `repeated` says how many were not told.
 
+pub mod history;
 pub mod levels;
 pub mod names;
 mod repeats;
@@ -11,6 +12,7 @@ mod repeats;
 use crate::config::{Config, LogFormat};
 use levels::filter;
 use plinth_gateway::KeyLogging;
+use plinth_protocol::inspection::LineKind;
 use repeats::{Kind, Repeats};
 use serde_json::Value;
 use std::borrow::Cow;
@@ -36,12 +38,18 @@ pub fn start_node(config: &Config) -> Result<(), String> {
         LogFormat::Json => Form::Json { node: config.node.name.clone(), role: roles.join("+") },
         LogFormat::Text => Form::Text,
     };
-    start(&config.log.level, Lines { form, keys: config.log.keys.into() })
+    start(&config.log.level, Lines { form, keys: config.log.keys.into(), written: Level::TRACE })
 }
 
-/// Starts logs for people on standard error; the first call in a process wins.
-pub fn start_text(level: &str) -> Result<(), String> {
-    start(level, Lines { form: Form::Text, keys: KeyLogging::Hash })
+/// Starts the logs of a console on standard error.
+pub fn start_console() -> Result<(), String> {
+    let form = Form::Json { node: "console".into(), role: "console".into() };
+    start("info", Lines { form, keys: KeyLogging::Hash, written: Level::TRACE })
+}
+
+/// Starts the logs of a demo: errors go to standard error, and operators' commands find the other lines in memory.
+pub fn start_demo() -> Result<(), String> {
+    start("info,openraft=off", Lines { form: Form::Text, keys: KeyLogging::Hash, written: Level::ERROR })
 }
 
 fn start(level: &str, lines: Lines) -> Result<(), String> {
@@ -107,6 +115,8 @@ struct Lines {
     form: Form,
     /// How the field `key` is shown. The gateway does that itself in the lines of requests.
     keys: KeyLogging,
+    /// The least severe level that is written. Lines below it are only kept in memory.
+    written: Level,
 }
 
 /// An event's fields, in the order in which they were given.
@@ -137,10 +147,9 @@ impl Fields {
         }
     }
 
-    /// Whether the line is one of a log of requests: each is told.
-    fn is_of_a_request(&self) -> bool {
-        let is_s3 = |value: &Value| value.as_str().is_some_and(|event| event.starts_with("s3_"));
-        self.others.iter().any(|(name, value)| name == "event" && is_s3(value))
+    fn kind(&self) -> LineKind {
+        let event = self.others.iter().find(|(name, _)| name == "event").and_then(|(_, value)| value.as_str());
+        history::kind_of(event.unwrap_or_default())
     }
 
     /// Names nodes as tables do. What clients chose, as the keys of objects, is left alone.
@@ -238,20 +247,28 @@ where
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let mut fields = Fields::default();
         event.record(&mut fields);
+        let (kind, level) = (fields.kind(), *event.metadata().level());
+        let is_of_a_request = matches!(kind, LineKind::Request | LineKind::Slow);
         // These come with every request, and name no nodes.
-        if fields.is_of_a_request() && *event.metadata().level() == Level::INFO {
-            return writer.write_str(&self.form.line(event, &fields));
+        if !is_of_a_request || level != Level::INFO {
+            fields.name_nodes();
         }
-        fields.name_nodes();
-        if fields.is_of_a_request() {
-            return writer.write_str(&self.form.line(event, &fields));
+        if !is_of_a_request {
+            fields.name_keys(self.keys);
         }
-        fields.name_keys(self.keys);
         let line = self.form.line(event, &fields);
-        let kind = Kind { callsite: event.metadata().callsite(), subject: fields.subject() };
-        let now = tokio::time::Instant::now();
-        let is_told = REPEATS.lock().unwrap_or_else(PoisonError::into_inner).judge(now, kind, fields.text(), &line);
-        if is_told { writer.write_str(&line) } else { Ok(()) }
+        // Each request and each change is told.
+        if kind == LineKind::Event {
+            let like = Kind { callsite: event.metadata().callsite(), subject: fields.subject() };
+            let now = tokio::time::Instant::now();
+            if !REPEATS.lock().unwrap_or_else(PoisonError::into_inner).judge(now, like, fields.text(), &line) {
+                return Ok(());
+            }
+        }
+        let written = if level <= self.written { writer.write_str(&line) } else { Ok(()) };
+        let unnamed = || Form::Json { node: String::new(), role: String::new() }.line(event, &fields);
+        history::keep(kind, if matches!(self.form, Form::Text) { unnamed() } else { line });
+        written
     }
 }
 
@@ -276,7 +293,7 @@ mod tests {
     fn a_line_says_when_who_and_what() {
         let page = Page::default();
         let form = Form::Json { node: "g1".into(), role: "gateway".into() };
-        let (lines, writer) = (Lines { form, keys: KeyLogging::Hash }, page.clone());
+        let (lines, writer) = (Lines { form, keys: KeyLogging::Hash, written: Level::TRACE }, page.clone());
         let subscriber =
             tracing_subscriber::registry().with(layer().with_writer(move || writer.clone()).event_format(lines));
         tracing::subscriber::with_default(subscriber, || {
@@ -296,7 +313,11 @@ mod tests {
     fn page_of(form: Form, say: impl FnOnce()) -> Vec<String> {
         let page = Page::default();
         let writer = page.clone();
-        let layer = layer().with_writer(move || writer.clone()).event_format(Lines { form, keys: KeyLogging::Hash });
+        let layer = layer().with_writer(move || writer.clone()).event_format(Lines {
+            form,
+            keys: KeyLogging::Hash,
+            written: Level::TRACE,
+        });
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), say);
         let text = String::from_utf8(page.0.lock().unwrap().clone()).unwrap();
         text.lines().map(str::to_string).collect()

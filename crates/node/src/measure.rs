@@ -33,7 +33,7 @@ const PROBE_EVERY: Duration = Duration::from_millis(500);
 /// How often the leader of the system group counts the whole cluster, in probes.
 const OVERVIEW_EVERY_PROBES: u32 = 20;
 /// Everything that can keep a node from being ready, with how bad it is. Those below S200 are the cluster's.
-const CHECKS: [(&str, &str); 21] = [
+pub const CHECKS: [(&str, &str); 21] = [
     ("M101", "critical"),
     ("M103", "critical"),
     ("L401", "critical"),
@@ -67,7 +67,7 @@ const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The node's registry, and what the parts' snapshots are turned into.
 pub struct Measures {
-    registry: Registry,
+    registry: Arc<Registry>,
     parts: Arc<PartMeasures>,
 }
 
@@ -93,6 +93,9 @@ struct PartMeasures {
     silent_shards: AtomicUsize,
     /// Whether the log has been told that the wall clock is off.
     clock_told: AtomicBool,
+    /// The codes of the cluster's verdict that the log has been told, while this node leads.
+    reasons_told: Mutex<BTreeSet<String>>,
+    busy: Mutex<process_metrics::Busy>,
 }
 
 impl Measures {
@@ -116,10 +119,13 @@ impl Measures {
             outage: Mutex::default(),
             silent_shards: AtomicUsize::new(0),
             clock_told: AtomicBool::new(false),
+            reasons_told: Mutex::default(),
+            busy: Mutex::default(),
         });
         let own: Weak<dyn SelfReport> = Arc::downgrade(&(parts.clone() as Arc<dyn SelfReport>));
         let _ = parts.service.parts.own.set(own);
-        let registry = Registry::new();
+        let registry = Arc::new(Registry::new());
+        let _ = parts.service.parts.registry.set(Arc::downgrade(&registry));
         registry.register(Box::new(Shared(parts.clone())))?;
         Ok(Measures { registry, parts })
     }
@@ -174,6 +180,9 @@ impl Measures {
                 self.parts.look_at_clock(&client);
             }
             self.tell(&mut told);
+            if count % OVERVIEW_EVERY_PROBES == 0 {
+                lock(&self.parts.busy).look();
+            }
             tokio::select! {
                 () = tokio::time::sleep(PROBE_EVERY) => {}
                 _ = stop.wait_for(|stop| *stop) => return,
@@ -235,6 +244,7 @@ impl Measures {
             let pace = lock(&self.parts.overview).pace.clone();
             let overview = Overview::ask(&client, pace).await;
             *lock(&self.parts.overview) = overview;
+            self.parts.tell_verdict(&client.map());
         }
     }
 
@@ -328,6 +338,23 @@ impl PartMeasures {
         let counters = self.client()?.counters();
         let (bytes, busy_ms) = (counters.fill_in_bytes, counters.fill_in_us / 1_000);
         (bytes > 0).then_some(Repaired { bytes, busy_ms })
+    }
+
+    /// Tells the log which reasons of the cluster's verdict are new, and which have gone.
+    fn tell_verdict(&self, map: &ClusterMap) {
+        let reasons = lock(&self.overview).verdict(map, self.own_answers()).reasons;
+        let mut told = lock(&self.reasons_told);
+        for code in told.extract_if(.., |code| reasons.iter().all(|reason| reason.code != *code)) {
+            tracing::info!(event = "reason_ended", code, "a reason of the verdict has gone");
+        }
+        for reason in reasons.iter().filter(|reason| told.insert(reason.code.clone())) {
+            tracing::info!(
+                event = "reason_began",
+                code = reason.code,
+                text = reason.text,
+                "the verdict has a new reason"
+            );
+        }
     }
 
     /// Tells the log when the wall clock goes wrong, and when it is right again.
@@ -570,6 +597,7 @@ impl PartMeasures {
             vec![(
                 vec![
                     ("version", env!("CARGO_PKG_VERSION").into()),
+                    ("commit", crate::program::COMMIT.into()),
                     ("role", self.roles.clone()),
                     ("feature_level", FEATURE_LEVEL.to_string()),
                 ],
@@ -582,6 +610,7 @@ impl PartMeasures {
         families.push(gauge("plinth_node_ready", "Whether traffic may be sent here.", values.to_vec()));
         families.push(gauge("plinth_health_check", "Checks that found a problem: 1.", self.checks(&ready)));
         families.extend(process_metrics::families());
+        families.extend([lock(&self.busy).family(), crate::export::span_family()]);
         let map = self.client().map(|client| client.map());
         families.extend(crate::scrub::families(&self.service.parts.scrubs(), map.as_deref()));
         families.extend(certificate_families(&lock(&self.certificates), crate::clock::wall_clock()));
@@ -597,7 +626,7 @@ impl PartMeasures {
             let map = self.client().map(|client| client.map());
             let lags = lock(&self.lags);
             let at_risk = map.as_ref().map_or(0, |map| self.verdict(map).metadata.at_risk);
-            families.extend(meta_families(&stats, at_risk));
+            families.extend(meta_families(&stats, at_risk, lock(&self.outage).is_some()));
             families.push(lags.family(self.node));
             let is_up = lock(&self.service.parts.kms_up).map(|is_up| (vec![], f64::from(u8::from(is_up))));
             families.push(gauge(

@@ -98,24 +98,6 @@ async fn bind(address: &str, what: &str) -> Result<TcpListener, Error> {
         .map_err(|error| Error::new(ErrorCode::Listen, format!("{what}: can't listen on {address}: {error}")))
 }
 
-/// Runs a node until SIGTERM or Ctrl-C.
-pub async fn run_until_signal(config: Config, env: Env) -> Result<(), Error> {
-    let repeats = tokio::spawn(crate::logging::tell_repeats());
-    let mut node = Node::start(config, Network::Tls, None, env).await?;
-    node.start_gateway().await?;
-    tracing::info!(node = %node.identity.node, name = %node.name, "node serves");
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).map_err(failed)?;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        result = tokio::signal::ctrl_c() => result.map_err(failed)?,
-    }
-    tracing::info!("stopping");
-    node.stop().await;
-    repeats.abort();
-    crate::logging::tell_last_repeats();
-    Ok(())
-}
-
 /// Checks what a node needs beside its secrets: disk folders, founding record, files of the KMS, certificate of S3.
 /// Changes nothing.
 pub fn check(config: &Config) -> Result<(), Error> {
@@ -132,6 +114,7 @@ pub fn check(config: &Config) -> Result<(), Error> {
     if let Some(founding) = &config.cluster.founding {
         founding::read(founding)?;
     }
+    config.tracing.collector()?;
     if config.has_role(RoleName::Meta) {
         crate::kms::open(ClusterId(0), &config.kms, None, &Arc::default())?;
         for path in config.kms.clone().paths() {
@@ -182,6 +165,7 @@ impl Node {
             crate::logging::names::learn_one(identity.node.0, &config.node.name);
             crate::files::make_folder(&config.node.data).map_err(|error| file_error(&config.node.data, error))?;
             let service = NodeService::default();
+            let _ = service.parts.config.set(config.clone());
             let credentials = Arc::new(
                 Credentials::new(&secrets.certificate, &secrets.ca_pem, identity.incarnation).map_err(failed)?,
             );
@@ -319,7 +303,8 @@ impl Node {
             let keeping = voters.keep(client.clone(), stop.clone());
             let denying = peers.keep(client.clone(), stop.clone());
             let rotating = keep_keys(client.clone(), service.parts.clone(), key_speed, stop.clone());
-            let remembering = async { tokio::join!(keeping, denying, announcing, rotating) };
+            let leveling = keep_level(client.clone(), memory.clone(), stop.clone());
+            let remembering = async { tokio::join!(keeping, denying, announcing, rotating, leveling) };
             match service.parts.storage.get().cloned() {
                 Some(storage) => {
                     let reporter = Reporter { client, storage, memory, node, name };
@@ -370,6 +355,8 @@ impl Node {
             settings.default_block_public_access = self.config.s3.default_block_public_access;
             settings.in_flight_bytes_max = section.body_bytes_max;
             settings.busy_keeps_percent = section.busy_keeps_percent;
+            settings.trace_ratio = self.config.tracing.ratio;
+            settings.follows_client_traces = self.config.tracing.follow_clients;
             settings.log_keys = self.config.log.keys.into();
             let metrics = plinth_gateway::Metrics::register(self.measures.registry()).map_err(failed)?;
             let tls = https::open(&self.config)?;
@@ -506,6 +493,23 @@ async fn announce(
 ) {
     if let Some(address) = address {
         Announcer { client, node, address, parts }.run(stop).await;
+    }
+}
+
+/// Writes down each feature level that the cluster reaches, so that no older program starts on this node's data.
+async fn keep_level(client: Client, memory: Arc<Memory>, mut stop: watch::Receiver<bool>) {
+    while memory.level() < map::FEATURE_LEVEL {
+        let is_last = tokio::time::timeout(RETRY_AFTER, stop.wait_for(|stop| *stop)).await.is_ok();
+        let (level, memory) = (client.map().feature_level, memory.clone());
+        if level >= map::FEATURE_LEVEL_TEN
+            && level > memory.level()
+            && let Ok(Err(error)) = tokio::task::spawn_blocking(move || memory.remember_level(level)).await
+        {
+            tracing::warn!(%error, "the feature level is not written down yet");
+        }
+        if is_last {
+            return;
+        }
     }
 }
 

@@ -68,6 +68,31 @@ fn fds_max(limits: &str) -> Option<f64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
+/// How busy the workers of the async runtime were between the last two looks.
+#[derive(Default)]
+pub struct Busy {
+    last: Option<(tokio::time::Instant, std::time::Duration)>,
+    ratio: Option<f64>,
+}
+
+impl Busy {
+    /// Looks at the runtime that runs the caller.
+    pub fn look(&mut self) {
+        let (runtime, now) = (tokio::runtime::Handle::current().metrics(), tokio::time::Instant::now());
+        let busy = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum();
+        if let Some((then, before)) = self.last.replace((now, busy)) {
+            let all = (now - then).as_secs_f64() * runtime.num_workers() as f64;
+            self.ratio = Some((busy.saturating_sub(before).as_secs_f64() / all).min(1.0));
+        }
+    }
+
+    /// Exports it; 0 before the second look.
+    pub fn family(&self) -> MetricFamily {
+        let help = "Part of the last 10 seconds in which the runtime's workers ran tasks.";
+        gauge("plinth_runtime_busy_ratio", help, vec![(vec![], self.ratio.unwrap_or(0.0))])
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

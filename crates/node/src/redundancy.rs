@@ -118,7 +118,7 @@ impl<'a> Question<'a> {
     }
 
     /// Returns the disk that has a fragment.
-    fn holder(&self, stripe: &StripeRef, index: u8) -> Option<DiskId> {
+    pub fn holder(&self, stripe: &StripeRef, index: u8) -> Option<DiskId> {
         let pg = self.map.pg(stripe.pg).filter(|_| !stripe.is_missing(index))?;
         match place_fragment(&pg.moved, stripe, index) {
             FragmentPlace::Present => pg.disks.get(stripe.slot(index)).copied(),

@@ -4,6 +4,7 @@ mod disk_reports;
 #[cfg(test)]
 pub mod fake;
 mod floors;
+mod inspection;
 mod loans;
 mod repair;
 #[cfg(test)]
@@ -28,6 +29,7 @@ use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Epoch, Failure, FailureKind, Method};
 use plinth_storage::StorageNode;
+use plinth_transport::trace::{self, Side, Span};
 use plinth_transport::{BoxFuture, Request, Response, Service};
 use repair::RepairService;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -70,11 +72,22 @@ pub struct Parts {
     pub leaving: AtomicBool,
     /// Where the registry has the node, where that is another process under the same certificate.
     pub elsewhere: Mutex<Option<String>>,
+    /// The configuration that the node runs with.
+    pub config: OnceLock<crate::config::Config>,
+    /// Its metrics.
+    pub registry: OnceLock<WeakRegistry>,
+    /// How its process was started, if it has one of its own.
+    pub launch: OnceLock<crate::program::Launch>,
+    /// Tells the process of an order to restart.
+    pub restart: tokio::sync::Notify,
     disk_reports: DiskReports,
     repair: RepairService,
     floors: floors::Floors,
     loans: crate::loans_under_way::Loans,
 }
+
+/// A node's metrics. They refer to its parts, which therefore must not keep them alive.
+pub type WeakRegistry = Weak<prometheus::Registry>;
 
 /// Says what a node knows of itself and of the cluster.
 pub trait SelfReport: Send + Sync + 'static {
@@ -92,7 +105,12 @@ pub struct NodeService {
 impl Service for NodeService {
     fn serve(&self, request: Request) -> BoxFuture<'static, Result<Response, Failure>> {
         let parts = self.parts.clone();
-        Box::pin(async move { parts.dispatch(request).await })
+        let span = trace::current().map(|parent| Span::begin(parent, Side::Callee, name_of(&request)));
+        let work = Box::pin(async move { parts.dispatch(request).await });
+        match span {
+            Some(span) => Box::pin(span.run(work)),
+            None => work,
+        }
     }
 
     fn reply_bytes(&self, method: Method, header: &[u8]) -> usize {
@@ -188,6 +206,12 @@ impl Parts {
                 let admission = started(&self.admission, "admission")?;
                 AdminReply::Certificate(admission.certify_operator(&order, deadline).await?)
             }
+            AdminRequest::Inspect(question) => return Box::pin(self.inspect(question)).await,
+            AdminRequest::NoteCommand(command) => {
+                Self::note_command(&command);
+                AdminReply::Done(String::new())
+            }
+            AdminRequest::Restart => AdminReply::Done(Box::pin(self.restart()).await?),
             AdminRequest::ProbeKms => {
                 let node = started(&self.meta, "metadata")?.node();
                 AdminReply::Kms(key_orders::probe(started(&self.keys, "KMS")?, node).await)
@@ -226,6 +250,18 @@ impl Parts {
             other => started(&self.meta, "metadata")?.handle_admin(other).await?,
         };
         Ok(header_only(&reply))
+    }
+}
+
+/// Names the span of a request.
+fn name_of(request: &Request) -> String {
+    let action = || StorageRequest::decode(&request.header).map(|asked| asked.action);
+    match request.method {
+        Method::Meta if matches!(MetaRequest::decode(&request.header), Ok(MetaRequest::Mutate(_))) => "commit".into(),
+        Method::Meta => "query".into(),
+        Method::Storage if matches!(action(), Ok(StorageAction::Put(_))) => "write fragment".into(),
+        Method::Storage if matches!(action(), Ok(StorageAction::Read(_))) => "read fragment".into(),
+        other => format!("{other:?}").to_lowercase(),
     }
 }
 

@@ -169,14 +169,14 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     if (FEATURE_LEVEL_FIVE..FEATURE_LEVEL).contains(&collected.map.feature_level) {
         let level = collected.map.feature_level;
         let text = format!(
-            "some nodes run an older version, or are down: the cluster stays at feature level {level}, without what \
-             level {FEATURE_LEVEL} adds"
+            "an upgrade is not finalized: the cluster stays at feature level {level}, without what level {FEATURE_LEVEL} \
+             adds, and can go back to the older version"
         );
-        found.warn("M113", text, "upgrade and start all nodes; one that is gone for good: plinth node remove".into());
+        found.warn("M113", text, "upgrade and start all nodes, then: plinth upgrade finalize".into());
     } else if collected.map.feature_level < FEATURE_LEVEL {
         let text = "some metadata nodes run an older version: no bucket is created or deleted through upgraded gateways, \
                     no node joins, no certificate is renewed";
-        let next = "upgrade all metadata nodes; one that is gone for good: plinth raft remove".into();
+        let next = "upgrade all metadata nodes, then: plinth upgrade finalize".into();
         found.warn("M113", text.into(), next);
     }
     let mut reasons = found.0;

@@ -13,12 +13,11 @@ mod work;
 
 use crate::grants;
 use crate::operator::{OutputFormat, Report};
-use crate::profile::Profile;
+use crate::profile::Choice;
 use clap::{Args, Subcommand};
 use domain::{Domain, DomainArgs};
 use plinth_backup::repository::BackupId;
 use plinth_node::error::{Error, ErrorCode};
-use std::path::PathBuf;
 
 /// The command line of `plinth backup`.
 #[derive(Debug, Args)]
@@ -91,10 +90,8 @@ enum BackupCommand {
 
 /// The options that every command of `plinth` has.
 pub struct Global {
-    /// The operator's profile, if one is named.
-    pub profile: Option<PathBuf>,
-    /// The command is for the demo.
-    pub demo: bool,
+    /// Which cluster is meant.
+    pub choice: Choice,
     /// How answers are printed.
     pub output: OutputFormat,
 }
@@ -102,9 +99,9 @@ pub struct Global {
 /// Carries out a command.
 pub async fn run(args: BackupArgs, global: Global, environment: &[(String, String)]) -> Result<Report, Error> {
     let domain = || Domain::load(&args.domain, environment);
-    let profile = || match global.demo {
+    let profile = || match global.choice.demo {
         true => Err(Error::new(ErrorCode::FixedInDemo, "a demo's storage nodes can't be reached from outside")),
-        false => Ok(global.profile.clone().unwrap_or_else(|| Profile::default_file(environment))),
+        false => global.choice.file(),
     };
     match &args.command {
         BackupCommand::Grant(grant) => grants::grant(&profile()?, grant).await,

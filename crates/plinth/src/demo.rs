@@ -50,7 +50,7 @@ pub struct DemoArgs {
 
 /// Runs the demo until Ctrl-C or SIGTERM.
 pub async fn run(args: DemoArgs, output: OutputFormat) -> Result<(), Error> {
-    logging::start_text("error,openraft=off").map_err(|text| Error::new(ErrorCode::Logging, text))?;
+    logging::start_demo().map_err(|text| Error::new(ErrorCode::Logging, text))?;
     let thrown_away = args.keep.is_none();
     let folder = match &args.keep {
         Some(folder) => folder.clone(),
@@ -59,7 +59,7 @@ pub async fn run(args: DemoArgs, output: OutputFormat) -> Result<(), Error> {
     if thrown_away {
         files::make_own_folder(&folder).map_err(|error| file_error(&folder, error))?;
     }
-    let human = output == OutputFormat::Table;
+    let human = output.is_for_people();
     let result = Box::pin(run_in(&args, &folder, human)).await;
     if thrown_away && files::exists(&folder) {
         files::remove_tree(&folder).map_err(|error| file_error(&folder, error))?;
@@ -117,6 +117,7 @@ async fn another_key(profile: &Path) -> Result<(String, Hidden<String>), Error> 
         true,
         OutputFormat::Table,
         &crate::operator::Command::Identity(IdentityCommand::Key(create)),
+        None,
     )
     .await?;
     let text = |name: &str| report.value[name].as_str().unwrap_or_default().to_string();

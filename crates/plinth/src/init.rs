@@ -1,11 +1,14 @@
 //! Laying out a new cluster: certificates, configuration, founding record, first access key.
 
+pub mod https;
 mod keys;
+mod machines;
 pub mod shards;
 
 use crate::operator::Report;
 use crate::profile::{PROFILE_FILE, Profile};
 use clap::{Args, Subcommand};
+use https::Https;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::{self, draw};
 use plinth_journal::Host;
@@ -23,6 +26,7 @@ use plinth_storage::FormatConfig;
 use plinth_transport::Identity;
 use plinth_transport::authority::Authority;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -34,13 +38,24 @@ const NODES_MAX: u64 = 32;
 /// Fragment size of embedded clusters in bytes.
 const FRAGMENT_BYTES_EMBEDDED: u32 = 1 << 20;
 /// Fragment size of other clusters in bytes.
-const FRAGMENT_BYTES_CLUSTER: u32 = 4 << 20;
+pub const FRAGMENT_BYTES_CLUSTER: u32 = 4 << 20;
 /// Segment size of embedded clusters in bytes.
 pub const SEGMENT_BYTES_EMBEDDED: u64 = 64 << 20;
 
 /// What is said of clusters whose code bears no loss.
 pub const NO_REDUNDANCY: &str =
     "WARNING      one disk, no redundancy: data does not survive its loss. Add nodes (plinth join) or disks (--disk)";
+
+/// Options of `plinth init`. Without any it asks.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct InitArgs {
+    /// A TOML file that describes the machines, such as the cluster.toml that the questions have led to.
+    #[arg(long)]
+    file: Option<PathBuf>,
+    #[command(subcommand)]
+    command: Option<InitCommand>,
+}
 
 /// What `plinth init` can lay out.
 #[derive(Debug, Subcommand)]
@@ -136,6 +151,8 @@ pub struct ClusterArgs {
     certificate_lifetime: Duration,
     #[command(flatten)]
     keys: keys::KeyArgs,
+    #[command(flatten)]
+    https: https::HttpsArgs,
 }
 
 /// Reads a certificate's lifetime: a number with s, m, h or d behind it, 10 seconds to 400 days.
@@ -224,6 +241,25 @@ pub struct Plan {
     pub certificate_life: Duration,
     /// The security profile and the KMS.
     pub keys: Inheritance,
+    /// How its gateways are reached.
+    pub https: Https,
+    /// The failure domain of each node, if the nodes are for other machines. They format their disks themselves then.
+    pub domains: BTreeMap<String, String>,
+}
+
+impl Plan {
+    fn is_for_other_machines(&self) -> bool {
+        !self.domains.is_empty()
+    }
+
+    /// Returns the nodes whose disks are formatted here.
+    fn nodes_here(&self) -> &[PlannedNode] {
+        if self.is_for_other_machines() { &[] } else { &self.nodes }
+    }
+
+    fn operators_folder(&self) -> PathBuf {
+        self.folder.join("admin")
+    }
 }
 
 /// A cluster that has been laid out.
@@ -239,12 +275,29 @@ pub struct Laid {
     pub secret_key: Hidden<String>,
 }
 
-/// Lays out what the command asks for.
-pub fn run(command: InitCommand) -> Result<Report, Error> {
-    let plan = match command {
-        InitCommand::Single(args) => plan_single(args)?,
-        InitCommand::Cluster(args) => plan_cluster(args)?,
-    };
+/// Lays out what the options or the answers ask for.
+pub fn run(args: InitArgs) -> Result<Report, Error> {
+    match args {
+        InitArgs { command: Some(InitCommand::Single(args)), .. } => found(plan_single(args)?),
+        InitArgs { command: Some(InitCommand::Cluster(args)), .. } => found(plan_cluster(args)?),
+        InitArgs { file: Some(file), .. } => {
+            let description = read_strictly(&file).map_err(crate::settings::unusable)?;
+            found(plan_machines(&description, file.parent().unwrap_or(Path::new("")))?)
+        }
+        InitArgs { .. } => {
+            let description = machines::ask(&mut std::io::stdin().lock(), &mut std::io::stderr())?;
+            let mut report = found(plan_machines(&description, Path::new(""))?)?;
+            let file = absolute(&description.dir).join("admin/cluster.toml");
+            // The secret key must be shown, whatever becomes of this file.
+            if toml::to_string(&description).is_ok_and(|text| files::write_public(&file, text.as_bytes()).is_ok()) {
+                report.text += &format!("Your answers are in {}, for plinth init --file\n", file.display());
+            }
+            Ok(report)
+        }
+    }
+}
+
+fn found(plan: Plan) -> Result<Report, Error> {
     let is_new = !plan.folder.exists();
     let laid = lay(&plan).inspect_err(|_| {
         // What was half made would be in the way of the next try; a folder that was there already stays.
@@ -287,6 +340,45 @@ fn plan_single(args: SingleArgs) -> Result<Plan, Error> {
         deferred_delete_seconds: GatewaySection::default().deferred_delete_seconds,
         certificate_life: args.certificate_lifetime,
         keys: args.keys.settings()?,
+        https: Https::Off,
+        domains: BTreeMap::new(),
+    })
+}
+
+fn plan_machines(description: &machines::Description, base: &Path) -> Result<Plan, Error> {
+    let (code, (https, keys)) = (description.check()?, description.options(base));
+    let (mut nodes, mut domains) = (Vec::new(), BTreeMap::new());
+    for (role, letter, offset) in [(RoleName::Gateway, 'g', 1), (RoleName::Meta, 'm', 11), (RoleName::Storage, 's', 21)]
+    {
+        for (index, machine) in description.machine.iter().enumerate().filter(|(_, it)| it.roles.contains(&role)) {
+            let socket = |host, offset| SocketAddr::new(host, description.port.unwrap_or(9000) + offset);
+            let name = format!("{letter}{}", index + 1);
+            domains.insert(name.clone(), description.domain(index));
+            nodes.push(PlannedNode {
+                name,
+                roles: vec![role],
+                listen: socket(machine.address, offset),
+                s3: (role == RoleName::Gateway).then(|| socket(machine.address, 0)),
+                health: socket(machine.observability(), offset + 1),
+                disks: if role == RoleName::Storage { machine.disks.clone() } else { Vec::new() },
+            });
+        }
+    }
+    Ok(Plan {
+        name: description.name.clone(),
+        folder: absolute(&base.join(&description.dir)),
+        nodes,
+        shards: description.shards.unwrap_or(1),
+        code,
+        fragment_bytes_max: FRAGMENT_BYTES_CLUSTER,
+        cache_bytes: MetaSection::default().cache_bytes,
+        segment_bytes: StorageSection::default().segment_bytes,
+        capacity_bytes: 0,
+        deferred_delete_seconds: GatewaySection::default().deferred_delete_seconds,
+        certificate_life: Duration::from_secs(SecuritySection::CERTIFICATE_LIFETIME_SECONDS),
+        keys: keys.settings()?,
+        https: https.settings()?,
+        domains,
     })
 }
 
@@ -338,6 +430,8 @@ fn plan_cluster(args: ClusterArgs) -> Result<Plan, Error> {
         deferred_delete_seconds: GatewaySection::default().deferred_delete_seconds,
         certificate_life: args.certificate_lifetime,
         keys: args.keys.settings()?,
+        https: args.https.settings()?,
+        domains: BTreeMap::new(),
     })
 }
 
@@ -363,6 +457,9 @@ pub fn lay(plan: &Plan) -> Result<Laid, Error> {
         description: Some("made by plinth init".into()),
     };
     let founding = Founding { map, keys: vec![key] };
+    if matches!(plan.https, Https::Own(_)) {
+        https::create_authority(&plan.operators_folder(), &plan.name)?;
+    }
     let (mut nodes, root_key) = (Vec::new(), SecretKey::draw());
     for (index, node) in plan.nodes.iter().enumerate() {
         let id = NodeId(index as u64 + 1);
@@ -378,7 +475,7 @@ pub fn lay(plan: &Plan) -> Result<Laid, Error> {
 
 /// Refuses folders that hold anything: nothing is ever overwritten.
 fn refuse_occupied(plan: &Plan) -> Result<(), Error> {
-    let folders = std::iter::once(&plan.folder).chain(plan.nodes.iter().flat_map(|node| &node.disks));
+    let folders = std::iter::once(&plan.folder).chain(plan.nodes_here().iter().flat_map(|node| &node.disks));
     for folder in folders {
         match files::list(folder) {
             Ok(entries) if files::is_blank(&entries) => {}
@@ -396,7 +493,7 @@ fn refuse_occupied(plan: &Plan) -> Result<(), Error> {
 /// Draws the ids of all disks; nothing is written yet.
 fn draw_disks(plan: &Plan) -> Vec<DiskRecord> {
     let mut records = Vec::new();
-    for (index, node) in plan.nodes.iter().enumerate() {
+    for (index, node) in plan.nodes_here().iter().enumerate() {
         for number in 0..node.disks.len() {
             records.push(DiskRecord {
                 disk: DiskId(u128::from_le_bytes(draw())),
@@ -452,7 +549,7 @@ fn found_map(plan: &Plan, cluster: ClusterId, disks: Vec<DiskRecord>) -> Result<
             address: node.listen.to_string(),
             incarnation: Incarnation(1),
             state: State::Up,
-            domain: node.name.clone(),
+            domain: plan.domains.get(&node.name).unwrap_or(&node.name).clone(),
             version: Some(env!("CARGO_PKG_VERSION").into()),
             public_key: None,
         })
@@ -475,7 +572,9 @@ fn found_map(plan: &Plan, cluster: ClusterId, disks: Vec<DiskRecord>) -> Result<
         revoked_certificates: vec![],
         next_pg: None,
     };
-    map.pgs = placement::plan(&map, plan.code).map_err(|error| usage(&error.to_string()))?.add;
+    if !plan.is_for_other_machines() {
+        map.pgs = placement::plan(&map, plan.code).map_err(|error| usage(&error.to_string()))?.add;
+    }
     Ok(map)
 }
 
@@ -501,11 +600,28 @@ fn write_node(
         write_secret(&folder.join("founding"), &founding::encode(founding))?;
         write_secret(&folder.join("wrapping.key"), wrapping_key)?;
     }
-    let config = node_config(plan, node, &folder, meta_peers(plan));
+    let mut config = node_config(plan, node, &folder, meta_peers(plan));
+    if let Some(s3) = node.s3.filter(|_| !matches!(plan.https, Https::Off)) {
+        write_https(plan, s3.ip(), &folder)?;
+        config.gateway.tls_certificate = Some(https::CERTIFICATE_FILE.into());
+        config.gateway.tls_private_key = Some(https::KEY_FILE.into());
+    }
     let file = folder.join("plinth.toml");
     let text = toml::to_string_pretty(&config).map_err(failed)?;
     files::write_public(&file, text.as_bytes()).map_err(|error| file_error(&file, error))?;
     Ok(file)
+}
+
+fn write_https(plan: &Plan, address: IpAddr, folder: &Path) -> Result<(), Error> {
+    match &plan.https {
+        Https::Off => Ok(()),
+        Https::Given(chain, key) => https::write(folder, [https::CERTIFICATE_FILE, https::KEY_FILE], chain, key),
+        Https::Own(names) => {
+            let local = (address.is_loopback() || address.is_unspecified()).then(|| "localhost".to_owned());
+            let names = names.iter().cloned().chain([address.to_string()]).chain(local);
+            https::issue(&plan.operators_folder(), names.collect(), folder)
+        }
+    }
 }
 
 fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>) -> Config {
@@ -537,6 +653,7 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
         },
         observability: ObservabilitySection { listen: node.health.to_string() },
         log: LogSection::default(),
+        tracing: Default::default(),
         s3: Default::default(),
         scrub: Default::default(),
         test: TestSection::default(),
@@ -549,7 +666,7 @@ fn meta_peers(plan: &Plan) -> Vec<String> {
 }
 
 fn write_profile(plan: &Plan, authority: &Authority, cluster: ClusterId) -> Result<PathBuf, Error> {
-    let folder = plan.folder.join("admin");
+    let folder = plan.operators_folder();
     files::make_folder(&folder).map_err(|error| file_error(&folder, error))?;
     let identity =
         Identity { cluster, node: NodeId(u64::MAX >> 1), roles: vec![Role::Admin], incarnation: Incarnation(1) };
@@ -586,14 +703,19 @@ fn report(plan: &Plan, laid: &Laid) -> Report {
     let shards_text =
         if plan.shards == 1 { "1 object shard".to_owned() } else { format!("{} object shards", plan.shards) };
     let mut text = format!("Cluster {}: {nodes_text}, {shards_text}, code {}\n", plan.name, plan.code);
-    let mut nodes = Vec::new();
+    let scheme = if matches!(plan.https, Https::Off) { "http" } else { "https" };
+    let (mut nodes, url) = (Vec::new(), |address| format!("{scheme}://{address}"));
     for (node, file) in &laid.nodes {
-        text.push_str(&format!("  plinth server --config {}\n", file.display()));
+        if !plan.is_for_other_machines() {
+            text.push_str(&format!("  plinth server --config {}\n", file.display()));
+        }
         nodes.push(json!({"name": node.name, "config": file, "address": node.listen.to_string(),
-            "health": format!("http://{}", node.health), "s3": node.s3.map(|address| format!("http://{address}"))}));
+            "health": format!("http://{}", node.health), "s3": node.s3.map(url)}));
     }
-    let endpoints: Vec<String> =
-        plan.nodes.iter().filter_map(|node| node.s3).map(|address| format!("http://{address}")).collect();
+    if plan.is_for_other_machines() {
+        text.push_str(&next_steps(plan));
+    }
+    let endpoints: Vec<String> = plan.nodes.iter().filter_map(|node| node.s3).map(url).collect();
     let s3 = endpoints.first().cloned().unwrap_or_default();
     text.push_str(&format!(
         "\nS3 endpoint  {}\nAccess key   {}\nSecret key   {}   (shown once)\n",
@@ -601,13 +723,38 @@ fn report(plan: &Plan, laid: &Laid) -> Report {
         laid.access_key,
         *laid.secret_key
     ));
+    let authority = matches!(plan.https, Https::Own(_)).then(|| plan.operators_folder());
+    text.extend(authority.iter().map(|folder| format!("Trust        {}\n", https::trust_line(folder))));
     text.push_str(&format!("Operator     plinth --profile {} status\n", laid.profile.display()));
     if plan.code.m == 0 {
         text.push_str(&format!("{}\n", NO_REDUNDANCY));
     }
     let value = json!({"cluster": plan.name, "code": plan.code.to_string(), "shards": plan.shards, "nodes": nodes, "s3": s3,
-        "access_key": laid.access_key, "secret_key": *laid.secret_key, "profile": laid.profile});
+        "access_key": laid.access_key, "secret_key": *laid.secret_key, "profile": laid.profile,
+        "s3_ca": authority.map(|folder| folder.join(https::AUTHORITY_FILE))});
     Report::done("ClusterInit", value, text)
+}
+
+/// Says what goes to which machine.
+fn next_steps(plan: &Plan) -> String {
+    let mut machines: BTreeMap<IpAddr, (Vec<&str>, Vec<String>)> = BTreeMap::new();
+    for node in &plan.nodes {
+        let (names, disks) = machines.entry(node.listen.ip()).or_default();
+        names.push(&node.name);
+        disks.extend(node.disks.iter().map(|disk| disk.display().to_string()));
+    }
+    let row = |(address, (names, disks)): (IpAddr, (Vec<&str>, Vec<String>))| {
+        vec![address.to_string(), names.join(" "), disks.join(" ")]
+    };
+    let rows: Vec<Vec<String>> = machines.into_iter().map(row).collect();
+    format!(
+        "{}\n1. On each machine, for each disk: plinth disk prepare FOLDER --drive DEVICE\n\
+         2. Move each node's folder from {} to /var/lib/plinth of its machine, for the user plinth\n\
+         3. There, for each node: systemctl enable --now plinth@NODE\n\
+         4. When plinth disk list shows all disks: plinth layout plan --apply\n",
+        crate::operator::report::table(&["MACHINE", "NODES", "DISKS"], &rows),
+        plan.folder.display()
+    )
 }
 
 fn write_secret(file: &Path, content: &[u8]) -> Result<(), Error> {
@@ -657,7 +804,8 @@ mod tests {
             let dir = scratch.path().join(folder);
             let shape = ["--meta", "1", "--storage", "1", "--segment-mib", "16", "--capacity-mib", mib];
             let words = ["init", "cluster", "--dir", dir.to_str().unwrap()];
-            run(<Line as clap::Parser>::parse_from(words.iter().chain(&shape)).command)
+            let command = Some(<Line as clap::Parser>::parse_from(words.iter().chain(&shape)).command);
+            run(InitArgs { file: None, command })
         };
         assert_eq!(init("new", "5").unwrap_err().code, ErrorCode::NotLaidOut, "a disk has room for more segments");
         assert!(!scratch.path().join("new").exists());

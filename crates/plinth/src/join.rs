@@ -91,6 +91,7 @@ pub async fn run(args: JoinArgs) -> Result<Report, Error> {
         roles: args.roles.iter().map(|&role| role.into()).collect(),
         address: args.listen.to_string(),
         domain: args.domain.clone(),
+        level: Some(map::FEATURE_LEVEL),
     };
     let reply = ask(&args.meta, Fingerprint(token.ca_fingerprint), request.to_bytes())
         .await
@@ -103,7 +104,10 @@ pub async fn run(args: JoinArgs) -> Result<Report, Error> {
     let lacking: Vec<_> =
         inherited.kms.paths().map(|path| folder.join(path)).filter(|path| !files::exists(path)).collect();
     let notes: String = lacking.iter().map(|path| format!("Its KMS needs {} first\n", path.display())).collect();
-    let s3 = args.s3.map(|address| format!("S3 endpoint  http://{address}\n")).unwrap_or_default();
+    let s3 = args
+        .s3
+        .map(|address| format!("S3 endpoint  http://{address}   (for HTTPS: plinth cert s3)\n"))
+        .unwrap_or_default();
     let text = format!(
         "Joined {} as {} ({}). Start it:\n  plinth server --config {}\n{s3}{notes}",
         admitted.map.name,
@@ -274,6 +278,7 @@ fn write_node(
         },
         observability: ObservabilitySection { listen: args.health.to_string() },
         log: LogSection::default(),
+        tracing: Default::default(),
         s3: Default::default(),
         scrub: Default::default(),
         test: TestSection::default(),

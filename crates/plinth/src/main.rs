@@ -3,28 +3,42 @@
 mod backup;
 mod census_files;
 mod certificates;
+mod console;
 mod demo;
+mod diag;
 mod env;
+mod explain;
 mod fsck;
 mod grants;
 mod init;
 mod join;
 mod operate;
 mod operator;
+mod prepare;
 mod process;
 mod profile;
 mod recover;
 mod scan;
+mod settings;
+mod shell;
+mod size;
 
-use crate::operator::command::{CertCommand, RaftCommand};
-use crate::operator::{CensusCommand, OutputFormat, Report};
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use crate::operator::command::{CertCommand, DiskCommand, RaftCommand};
+use crate::operator::inspect::command::{DiagCommand, InspectCommand};
+use crate::operator::{CensusCommand, Command, OutputFormat, Report};
+use crate::profile::{Choice, Profile, Profiles};
+use crate::settings::{ConfigCommand, environment, load};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use plinth_node::config::{Config, RoleName};
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::{clock, config, identity, logging, node, registry, swap};
+use plinth_node::error::{Error, ErrorCode, Exit, file_error};
+use plinth_node::program::{Launch, Version};
+use plinth_node::server::Ending;
+use plinth_node::{logging, swap};
 use serde_json::json;
 use std::io::Write;
-use std::path::PathBuf;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// Where all memory comes from, RocksDB's too: docs/decisions/0014 has the figures.
@@ -35,12 +49,15 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[derive(Debug, Parser)]
 #[command(name = "plinth", version, arg_required_else_help = true, after_help = FIRST_MINUTE)]
 struct Cli {
-    /// How answers are printed; with json, errors too.
+    /// How answers are printed; with json, jsonl and yaml, errors too.
     #[arg(long, global = true, value_enum, default_value_t = OutputFormat::Table)]
     output: OutputFormat,
     /// The operator's profile file that `plinth init` wrote.
     #[arg(long, global = true, env = "PLINTH_PROFILE")]
     profile: Option<PathBuf>,
+    /// Speaks to the cluster that `plinth profile add` has given this name.
+    #[arg(long, global = true, value_name = "NAME", conflicts_with = "demo")]
+    cluster: Option<String>,
     /// Speaks to the demo that runs on this machine.
     #[arg(long, global = true, conflicts_with = "profile")]
     demo: bool,
@@ -49,16 +66,16 @@ struct Cli {
 }
 
 /// What stands below every help: how to begin.
-const FIRST_MINUTE: &str =
-    "First minute:  plinth demo\nTo stay:       plinth init single --data DIR   or   plinth init cluster --dir DIR";
+const FIRST_MINUTE: &str = "First minute:  plinth demo\nTo stay:       plinth init single --data DIR   or, for several machines:   plinth init";
 
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Starts a whole cluster in this process, proves that it works, and prints lines to paste.
     Demo(demo::DemoArgs),
     /// Lays out a new cluster: certificates, configuration, founding record, first access key.
-    #[command(subcommand)]
-    Init(init::InitCommand),
+    ///
+    /// Without options it asks for the machines.
+    Init(Box<init::InitArgs>),
     /// Admits this machine to a running cluster by token and writes its configuration.
     Join(join::JoinArgs),
     /// Runs a node until SIGTERM or Ctrl-C.
@@ -77,6 +94,34 @@ enum Action {
     Recover(scan::RecoverCommand),
     /// Backups: make, check, copy and restore them.
     Backup(backup::BackupArgs),
+    /// The web console and the admin API: run them, and keep their accounts.
+    #[command(subcommand)]
+    Console(console::ConsoleCommand),
+    /// Names for the profiles of several clusters.
+    #[command(subcommand)]
+    Profile(profile::ProfileCommand),
+    /// Tells what a planned cluster would hold, how fast it would heal, how durable it is, and what memory it needs.
+    ///
+    /// Example: plinth size --nodes 12 --disks 12 --disk-size 16TB
+    Size(size::SizeArgs),
+    /// Explains the code of an error or a warning. Without one, lists them all.
+    ///
+    /// Example: plinth explain D201
+    Explain {
+        /// The code.
+        code: Option<String>,
+    },
+    /// Prints the script that has a shell complete commands, and the names of nodes, disks and buckets.
+    ///
+    /// Example: source <(plinth completion bash)
+    Completion {
+        /// The shell.
+        #[arg(value_parser = ["bash", "zsh", "fish"])]
+        shell: String,
+    },
+    /// Writes the manual pages into a folder.
+    #[command(hide = true)]
+    Manual { folder: PathBuf },
     /// Shows the version of this binary.
     Version,
     #[command(flatten)]
@@ -90,34 +135,18 @@ struct ServerArgs {
     config: PathBuf,
 }
 
-#[derive(Debug, Subcommand)]
-enum ConfigCommand {
-    /// Checks a configuration, what it points at, and, where the cluster answers, that the registry agrees.
-    ///
-    /// Exit 2: the configuration itself is wrong; file, line and key are named. Exit 8: the configuration is well-formed
-    /// but something that it points at is missing or wrong, or the cluster knows the node otherwise.
-    Check {
-        /// The node's configuration file.
-        #[arg(long)]
-        config: PathBuf,
-    },
-    /// Prints every key with its default.
-    Default,
-    /// Prints a configuration as it holds after all layers.
-    Show {
-        /// The node's configuration file.
-        #[arg(long)]
-        config: PathBuf,
-    },
-}
-
 fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
+    let completer = clap_complete::CompleteEnv::with_factory(|| shell::with_names(Cli::command())).var(shell::VARIABLE);
+    if completer.try_complete(std::env::args_os(), std::env::current_dir().ok().as_deref()).unwrap_or(true) {
+        return ExitCode::SUCCESS;
+    }
+    let words = || std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let (cli, matches) = match parse() {
+        Ok(parsed) => parsed,
         Err(error) => {
-            if error.use_stderr() && wants_json(std::env::args_os()) {
+            if let Some(output) = asked_output(words()).filter(|it| error.use_stderr() && !it.is_for_people()) {
                 let text = error.render().to_string();
-                return print_error(&Error::new(ErrorCode::CommandLine, text.trim_end()), OutputFormat::Json);
+                return print_error(&Error::new(ErrorCode::CommandLine, text.trim_end()), output);
             }
             let code = if error.use_stderr() { Exit::Usage } else { Exit::Done };
             let _ = error.print();
@@ -130,18 +159,53 @@ fn main() -> ExitCode {
         return print_error(&Error::new(ErrorCode::CoreDumps, text), cli.output);
     }
     let output = cli.output;
-    match dispatch(cli) {
-        Ok(Some(report)) => print_report(&report, output),
-        Ok(None) => ExitCode::SUCCESS,
+    match dispatch(cli, words_of_a_change(&matches, words())) {
+        Ok(report) => print_report(&report, output),
         Err(error) => print_error(&error, output),
     }
 }
 
-/// Whether a command line that can't be read asks for JSON: its errors are JSON then, too.
-fn wants_json(arguments: impl Iterator<Item = std::ffi::OsString>) -> bool {
-    let words: Vec<_> = arguments.collect();
-    let is_pair = |pair: &[std::ffi::OsString]| pair[0] == "--output" && pair[1] == "json";
-    words.iter().any(|word| word == "--output=json") || words.windows(2).any(is_pair)
+fn parse() -> Result<(Cli, ArgMatches), clap::Error> {
+    let matches = Cli::command().try_get_matches()?;
+    // --cluster wins over the variable, which a shell may have had for long.
+    if ["cluster", "profile"].iter().all(|option| matches.value_source(option) == Some(ValueSource::CommandLine)) {
+        return Err(Cli::command().error(clap::error::ErrorKind::ArgumentConflict, "give --cluster or --profile"));
+    }
+    Ok((Cli::from_arg_matches(&matches)?, matches))
+}
+
+/// Returns the format that a command line asks for although it can't be read: its errors have that format, too.
+fn asked_output(words: impl Iterator<Item = String>) -> Option<OutputFormat> {
+    let words: Vec<String> = words.collect();
+    let after = words.windows(2).find(|pair| pair[0] == "--output").map(|pair| &*pair[1]);
+    OutputFormat::from_str(after.or_else(|| words.iter().find_map(|word| word.strip_prefix("--output=")))?, false).ok()
+}
+
+/// Returns a command as the cluster's history has it, unless it changes nothing. Secrets are never among a command's words.
+fn words_of_a_change(mut matches: &ArgMatches, mut words: impl Iterator<Item = String>) -> Option<String> {
+    const LOOKING: &str = "bundle certificate check condemned doctor durability events failed history list locate queue show \
+                           simulate status stop-check top watch";
+    let mut verb = "";
+    while let Some((name, below)) = matches.subcommand() {
+        (verb, matches) = (name, below);
+    }
+    let is_given =
+        |option| matches.ids().any(|id| id == option) && matches.value_source(option) == Some(ValueSource::CommandLine);
+    let changes = match verb {
+        "plan" => is_given("apply"),
+        "wipe" | "retire" | "finalize" => is_given("confirm"),
+        _ => !is_given("dry_run") && LOOKING.split_whitespace().all(|known| known != verb),
+    };
+    let mut own = Vec::new();
+    words.next();
+    while let Some(word) = words.next() {
+        match word.split('=').next() {
+            Some("--profile" | "--output" | "--cluster") if !word.contains('=') => drop(words.next()),
+            Some("--profile" | "--output" | "--cluster" | "--demo") => {}
+            _ => own.push(word),
+        }
+    }
+    changes.then(|| own.join(" "))
 }
 
 fn print_report(report: &Report, output: OutputFormat) -> ExitCode {
@@ -152,75 +216,104 @@ fn print_report(report: &Report, output: OutputFormat) -> ExitCode {
 }
 
 fn print_error(error: &Error, output: OutputFormat) -> ExitCode {
-    match output {
-        OutputFormat::Table => eprintln!("{}", operator::report::harmless(&error.to_string())),
-        OutputFormat::Json => eprintln!("{}", error.to_json()),
-    }
+    operator::report::print_error(error, output);
     ExitCode::from(error.exit() as u8)
 }
 
-fn environment() -> Vec<(String, String)> {
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect()
-}
-
-fn dispatch(cli: Cli) -> Result<Option<Report>, Error> {
-    match cli.action {
+/// Carries out a command line. `change` is its words, if it changes something.
+fn dispatch(cli: Cli, change: Option<String>) -> Result<Report, Error> {
+    let Cli { output, profile, cluster, demo, action } = cli;
+    let (choice, nothing) = (Choice { demo, cluster, profile }, |()| Report::printed(Exit::Done));
+    process::allow_open_files();
+    match action {
         Action::Demo(args) => {
             process::keep_files_private();
-            process::allow_open_files();
-            runtime(processors())?.block_on(demo::run(args, cli.output)).map(|()| None)
+            runtime(processors())?.block_on(demo::run(args, output)).map(nothing)
         }
-        Action::Init(command) => init::run(command).map(Some),
-        Action::Join(args) => runtime(processors())?.block_on(join::run(args)).map(Some),
-        Action::Server(args) => {
-            let config = load(&args.config)?;
-            process::keep_files_private();
-            process::allow_open_files();
-            logging::start_node(&config).map_err(usage)?;
-            swap::keep_out(&config, process::lock_memory).map_err(|text| Error::new(ErrorCode::Start, text))?;
-            let env = env::system(&config);
-            runtime(workers_of(&config))?.block_on(node::run_until_signal(config, env)).map(|()| None)
-        }
-        Action::Config(command) => configure(command).map(Some),
-        Action::Fsck(args) => {
-            process::allow_open_files();
-            fsck::run(&args).map(Some)
-        }
+        Action::Init(args) => init::run(*args),
+        Action::Join(args) => runtime(processors())?.block_on(join::run(args)),
+        Action::Server(args) => serve(&args.config).map(nothing),
+        Action::Config(command) => runtime(1)?.block_on(configure(command, &choice, output)),
+        Action::Fsck(args) => fsck::run(&args),
         Action::Recover(scan::RecoverCommand::Scan { to, kms, disks }) => {
-            process::allow_open_files();
             let unlocker = kms.map(|file| scan::Unlocker::open(&load(&file)?, runtime(1)?)).transpose()?;
-            scan::run(&disks, &to, unlocker).map(Some)
-        }
-        Action::Operate(operator::Command::Census(CensusCommand::Compare { stripes, fragments, key_file })) => {
-            process::allow_open_files();
-            census_files::compare(&stripes, &fragments, key_file.as_deref()).map(Some)
+            scan::run(&disks, &to, unlocker)
         }
         Action::Backup(args) => {
             process::keep_files_private();
-            process::allow_open_files();
-            let global = backup::Global { profile: cli.profile, demo: cli.demo, output: cli.output };
-            runtime(processors())?.block_on(backup::run(args, global, &environment())).map(Some)
+            let global = backup::Global { choice, output };
+            runtime(processors())?.block_on(backup::run(args, global, &environment()))
         }
-        Action::Version => Ok(Some(version())),
-        Action::Operate(crate::operator::Command::Cert(CertCommand::Reissue { config, node, days })) => {
-            certificates::reissue(&config, &node, days).map(Some)
+        Action::Console(command) => runtime(processors())?.block_on(console::run(command, &choice)),
+        Action::Profile(command) => Profiles::run(command),
+        Action::Size(args) => size::run(&args),
+        Action::Explain { code } => explain::run(code.as_deref()),
+        Action::Completion { shell } => shell::script(&shell),
+        Action::Manual { folder } => shell::manual(Cli::command(), &folder),
+        Action::Version => Ok(version()),
+        Action::Operate(command) => operate(command, &choice, output, change),
+    }
+}
+
+/// Carries out an operator's command: those that work on this machine here, the others with the cluster.
+fn operate(command: Command, choice: &Choice, output: OutputFormat, change: Option<String>) -> Result<Report, Error> {
+    match command {
+        Command::Census(CensusCommand::Compare { stripes, fragments, key_file }) => {
+            census_files::compare(&stripes, &fragments, key_file.as_deref())
         }
-        Action::Operate(crate::operator::Command::Raft(RaftCommand::Recover { config: file, confirm })) => {
+        Command::Cert(CertCommand::Reissue { config, node, days }) => certificates::reissue(&config, &node, days),
+        Command::Cert(CertCommand::S3 { name, to }) => {
+            let file = choice.file()?;
+            init::https::run(&file, &Profile::load(&file)?.cluster, &name, &to)
+        }
+        Command::Raft(RaftCommand::Recover { config: file, confirm }) => {
             let config = load(&file)?;
             process::keep_files_private();
-            process::allow_open_files();
             let env = env::system(&config);
-            runtime(workers_of(&config))?.block_on(recover::run(&file, &config, env, confirm.as_deref())).map(Some)
+            runtime(workers_of(&config))?.block_on(recover::run(&file, &config, env, confirm.as_deref()))
         }
-        Action::Operate(command) => {
-            let file = match (cli.demo, cli.profile) {
-                (true, _) => profile::Profile::of_demo(&environment())?,
-                (false, Some(file)) => file,
-                (false, None) => profile::Profile::default_file(&environment()),
-            };
-            runtime(processors())?.block_on(operate::run(&file, cli.demo, cli.output, &command)).map(Some)
+        Command::Disk(DiskCommand::Prepare(args)) => prepare::run(&args),
+        Command::Inspect(InspectCommand::Doctor { config: Some(file) }) => {
+            Ok(operator::doctor::of_machine(&load(&file)?))
+        }
+        Command::Inspect(InspectCommand::Diag(DiagCommand::Offline { config, bundle })) => {
+            diag::offline(&load(&config)?, &bundle)
+        }
+        command => {
+            runtime(processors())?.block_on(operate::run(&choice.file()?, choice.demo, output, &command, change))
+        }
+    }
+}
+
+/// Runs a node. After an order to restart, the process becomes the program that is installed, and keeps its id.
+fn serve(file: &Path) -> Result<(), Error> {
+    let (config, launch) = (load(file)?, Launch::own(file).map_err(|error| file_error(file, error))?);
+    process::keep_files_private();
+    logging::start_node(&config).map_err(settings::unusable)?;
+    swap::keep_out(&config, process::lock_memory).map_err(|text| Error::new(ErrorCode::Start, text))?;
+    let (env, program) = (env::system(&config), launch.program.clone());
+    let runtime = runtime(workers_of(&config))?;
+    let ending = runtime.block_on(plinth_node::server::run(config, env, launch));
+    // A thread that waits for a stalled drive must not keep the process.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(5));
+    match ending? {
+        Ending::Signal => Ok(()),
+        Ending::Restart => {
+            Err(file_error(&program, std::process::Command::new(&program).args(std::env::args_os().skip(1)).exec()))
+        }
+    }
+}
+
+async fn configure(command: ConfigCommand, choice: &Choice, output: OutputFormat) -> Result<Report, Error> {
+    match command {
+        ConfigCommand::Check { config } => settings::check(&config).await,
+        ConfigCommand::Default => Ok(settings::default()),
+        ConfigCommand::Show { config, effective } => settings::show(&config, effective),
+        ConfigCommand::Diff { one, other } => {
+            let needs_cluster = !settings::is_file(&one) || !settings::is_file(&other);
+            let session =
+                needs_cluster.then(|| operate::Session::open(&choice.file()?, choice.demo, output)).transpose()?;
+            settings::diff(session.as_ref().map(|session| &session.operator), [&one, &other]).await
         }
     }
 }
@@ -243,59 +336,34 @@ fn runtime(workers: usize) -> Result<tokio::runtime::Runtime, Error> {
         .map_err(|error| Error::new(ErrorCode::Runtime, format!("the async runtime does not start: {error}")))
 }
 
-fn usage(text: String) -> Error {
-    Error::new(ErrorCode::Configuration, text)
+fn version() -> Report {
+    let version = Version::own();
+    let commit = if version.commit == "unknown" { String::new() } else { format!(", commit {}", version.commit) };
+    let text = format!("plinth {}, feature level {}{commit}", version.version, version.feature_level);
+    Report::done("Version", json!(version), text)
 }
 
-fn load(file: &std::path::Path) -> Result<Config, Error> {
-    Config::load(file, &environment()).map_err(|error| usage(error.to_string()))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn configure(command: ConfigCommand) -> Result<Report, Error> {
-    match command {
-        ConfigCommand::Check { config: file } => check_config(&file),
-        ConfigCommand::Default => {
-            let text = config::default_text();
-            Ok(Report::done("Config", json!({ "toml": text }), text.clone()))
-        }
-        ConfigCommand::Show { config: file } => {
-            let config = load(&file)?;
-            let text = toml::to_string_pretty(&config).expect("the configuration's types all have a TOML form");
-            let value = serde_json::to_value(&config).expect("the configuration's types all have a JSON form");
-            Ok(Report::done("Config", value, text))
+    #[test]
+    fn the_command_line_is_consistent() {
+        shell::with_names(Cli::command()).debug_assert();
+    }
+
+    #[test]
+    fn only_commands_that_change_something_are_noted() {
+        let noted = |line: &str| {
+            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            words_of_a_change(&Cli::command().get_matches_from(&words), words.into_iter())
+        };
+        assert_eq!(noted("plinth --profile p node cordon s1 --output=json").as_deref(), Some("node cordon s1"));
+        assert!(
+            noted("plinth disk wipe s1/d0 --confirm s1/d0").is_some() && noted("plinth layout plan --apply").is_some()
+        );
+        for line in ["status", "node list", "disk wipe s1/d0", "disk drain s1/d0 --dry-run", "layout plan", "top"] {
+            assert_eq!(noted(&format!("plinth {line}")), None, "{line}");
         }
     }
-}
-
-/// Checks a configuration: its files first, then against the cluster's registry where that can be asked.
-fn check_config(file: &std::path::Path) -> Result<Report, Error> {
-    let config = load(file)?;
-    let problem = |error: String| Error::new(ErrorCode::Unsound, error);
-    let secrets = identity::Secrets::load(&config).map_err(|error| problem(error.to_string()))?;
-    identity::check_validity(&secrets.certificate, clock::wall_clock()).map_err(problem)?;
-    node::check(&config).map_err(|error| problem(error.text))?;
-    let mut text = format!("{} is sound: node {}\n", file.display(), config.node.name);
-    let asked = runtime(1)?.block_on(registry::compare(&config, &secrets));
-    let registry = match asked {
-        Ok(found) if !found.problems.is_empty() => {
-            return Err(problem(format!("{}: {}", file.display(), found.problems.join("; "))));
-        }
-        Ok(found) => {
-            text.push_str("the cluster's registry agrees\n");
-            found.notes.iter().for_each(|note| text.push_str(&format!("  note: {note}\n")));
-            json!({"asked": true, "notes": found.notes})
-        }
-        Err(reason) => {
-            text.push_str(&format!("not compared with the cluster, which does not answer: {reason}\n"));
-            json!({"asked": false, "reason": reason})
-        }
-    };
-    let value = json!({"file": file, "node": config.node.name, "ok": true, "registry": registry});
-    Ok(Report::done("ConfigCheck", value, text))
-}
-
-fn version() -> Report {
-    let version = Cli::command().get_version().unwrap_or_default().to_string();
-    let text = format!("plinth {version}, feature level {}", plinth_protocol::map::FEATURE_LEVEL);
-    Report::done("Version", json!({"version": version, "feature_level": plinth_protocol::map::FEATURE_LEVEL}), text)
 }

@@ -3,11 +3,12 @@
 use crate::certificates;
 use crate::operator::client::Operator;
 use crate::operator::command::CertCommand;
-use crate::operator::{Command, OutputFormat, Report};
+use crate::operator::inspect::command::{DiagCommand, InspectCommand};
+use crate::operator::{Command, OutputFormat, Report, lines};
 use crate::profile::Profile;
 use plinth_client::Client;
 use plinth_iam::secret::WrappingKey;
-use plinth_node::error::{Error, ErrorCode};
+use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::identity::{self, SecretsError};
 use plinth_node::voters::Voters;
 use plinth_node::{files, renewal};
@@ -19,16 +20,27 @@ use plinth_transport::{Credentials, Link};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Carries out an operator's command; `demo` says that the cluster is a demo.
-pub async fn run(file: &Path, demo: bool, output: OutputFormat, command: &Command) -> Result<Report, Error> {
+/// Carries out an operator's command; `demo` says that the cluster is a demo. If it succeeds, the voters are told its `words`.
+pub async fn run(
+    file: &Path,
+    demo: bool,
+    output: OutputFormat,
+    command: &Command,
+    words: Option<String>,
+) -> Result<Report, Error> {
     let session = Session::open(file, demo, output)?;
-    let Session { operator, profile, .. } = &session;
+    let Session { operator, profile, certificate, .. } = &session;
     let done = match command {
         Command::Cert(CertCommand::Operator { name, dir, days, with_wrapping_key }) => {
             certificates::operator(operator, profile, name, dir, *days, *with_wrapping_key).await
         }
+        Command::Inspect(InspectCommand::Diag(DiagCommand::Bundle(args))) => crate::diag::bundle(operator, args).await,
         other => crate::operator::run(operator, other).await,
     };
+    if let Some(words) = words.filter(|_| done.as_ref().is_ok_and(|report| report.exit == Exit::Done)) {
+        let who = certificate.facts().operator.clone().or_else(|| std::env::var("USER").ok());
+        lines::note(operator, format!("{}: plinth {words}", who.as_deref().unwrap_or("an operator"))).await;
+    }
     session.close().await;
     done
 }
@@ -77,7 +89,9 @@ impl Session {
         let client = Client::unconnected(config, link.clone());
         let now_ms = plinth_node::clock::wall_clock_ms();
         let serial = certificate.facts().serial;
-        let operator = Operator { client, link, bootstrap, demo, wrapping_key, ca_fingerprint, serial, now_ms, output };
+        let acts_for = None;
+        let operator =
+            Operator { client, link, bootstrap, demo, wrapping_key, ca_fingerprint, serial, acts_for, now_ms, output };
         Ok(Session { operator, profile, certificate, voters })
     }
 

@@ -1,9 +1,14 @@
 //! An operator's profile: where the cluster is and under which certificate to speak to it.
 
-use plinth_node::config::parse_meta_peer;
+use crate::operator::Report;
+use crate::operator::report::table;
+use clap::Subcommand;
+use plinth_node::config::{parse_meta_peer, read_strictly};
 use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// A profile as its file holds it; relative paths start at the file's folder.
@@ -29,7 +34,8 @@ impl Profile {
     /// Reads a profile and makes its paths absolute.
     pub fn load(file: &Path) -> Result<Profile, Error> {
         let text = files::read_text(file).map_err(|error| {
-            let what = format!("{}: {error}; name a profile with --profile or PLINTH_PROFILE", file.display());
+            let what =
+                format!("{}: {error}; name a profile with --profile, --cluster or PLINTH_PROFILE", file.display());
             Error::new(ErrorCode::NoProfile, what)
         })?;
         let mut profile: Profile = toml::from_str(&text).map_err(|error| {
@@ -73,5 +79,139 @@ impl Profile {
             Some(folder) => PathBuf::from(folder).join("plinth-demo"),
             None => std::env::temp_dir().join(format!("plinth-demo-{}", get("USER").unwrap_or_else(|| "user".into()))),
         }
+    }
+}
+
+/// Which cluster a command line means.
+#[derive(Debug, Clone)]
+pub struct Choice {
+    /// The demo of this machine.
+    pub demo: bool,
+    /// One of the operator's [`Profiles`].
+    pub cluster: Option<String>,
+    /// A profile's file.
+    pub profile: Option<PathBuf>,
+}
+
+impl Choice {
+    /// Returns the file of its profile: by the first field that is set, else the current one of the [`Profiles`].
+    pub fn file(&self) -> Result<PathBuf, Error> {
+        let environment = crate::settings::environment();
+        match self {
+            Choice { demo: true, .. } => Profile::of_demo(&environment),
+            Choice { cluster: Some(name), .. } => Profiles::load()?.find(name),
+            Choice { profile: Some(file), .. } => Ok(file.clone()),
+            _ => {
+                let known = Profiles::load()?;
+                known.current.as_ref().map_or_else(|| Ok(Profile::default_file(&environment)), |name| known.find(name))
+            }
+        }
+    }
+}
+
+/// Commands for the profiles of several clusters.
+#[derive(Debug, Subcommand)]
+pub enum ProfileCommand {
+    /// Gives a profile a name for --cluster. The profile stays where it is. The first one becomes the current one.
+    ///
+    /// Example: plinth profile add prod /etc/plinth/admin/profile.toml && plinth --cluster prod status
+    Add {
+        /// The name.
+        name: String,
+        /// The profile's file.
+        file: PathBuf,
+    },
+    /// Lists them.
+    List,
+    /// Has commands that name no cluster speak to this one.
+    Use {
+        /// The name.
+        name: String,
+    },
+    /// Forgets a name. The profile's files stay.
+    Remove {
+        /// The name.
+        name: String,
+    },
+}
+
+/// The profiles that an operator has named, in `profiles.toml` beside the default profile.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Profiles {
+    current: Option<String>,
+    clusters: BTreeMap<String, PathBuf>,
+}
+
+impl Profiles {
+    fn file() -> PathBuf {
+        Profile::default_file(&crate::settings::environment()).with_file_name("profiles.toml")
+    }
+
+    /// Reads them; there are none at first.
+    pub fn load() -> Result<Profiles, Error> {
+        let file = Profiles::file();
+        if files::exists(&file) {
+            read_strictly(&file).map_err(crate::settings::unusable)
+        } else {
+            Ok(Profiles::default())
+        }
+    }
+
+    /// Returns their names.
+    pub fn names(self) -> Vec<String> {
+        self.clusters.into_keys().collect()
+    }
+
+    fn find(&self, name: &str) -> Result<PathBuf, Error> {
+        let unknown =
+            || Error::new(ErrorCode::NoProfile, format!("no profile has the name {name}; see plinth profile list"));
+        self.clusters.get(name).cloned().ok_or_else(unknown)
+    }
+
+    /// Carries out a command, and lists the profiles.
+    pub fn run(command: ProfileCommand) -> Result<Report, Error> {
+        let mut all = Profiles::load()?;
+        match command {
+            ProfileCommand::List => return Ok(all.report()),
+            ProfileCommand::Add { name, .. } if all.clusters.contains_key(&name) => {
+                return Err(Error::new(ErrorCode::Occupied, format!("there is a profile {name}: remove it first")));
+            }
+            ProfileCommand::Add { name, file } => {
+                Profile::load(&file)?;
+                // The profile that commands have gone by so far must not lose its place unasked.
+                if all.clusters.is_empty() && !files::exists(&Profiles::file().with_file_name(PROFILE_FILE)) {
+                    all.current = Some(name.clone());
+                }
+                all.clusters.insert(name, std::path::absolute(&file).map_err(|error| file_error(&file, error))?);
+            }
+            ProfileCommand::Use { name } => all.current = all.find(&name).map(|_| Some(name))?,
+            ProfileCommand::Remove { name } => {
+                all.find(&name)?;
+                all.clusters.remove(&name);
+                all.current.take_if(|current| *current == name);
+            }
+        }
+        let (file, text) = (Profiles::file(), toml::to_string(&all).map_err(crate::settings::unusable)?);
+        let written = files::make_folder(file.parent().unwrap_or(Path::new(".")));
+        written.and_then(|()| files::write_secret(&file, text.as_bytes())).map_err(|error| file_error(&file, error))?;
+        Ok(all.report())
+    }
+
+    fn report(&self) -> Report {
+        let (mut rows, mut items) = (Vec::new(), Vec::new());
+        for (name, file) in &self.clusters {
+            let (is_current, cluster) =
+                (self.current.as_ref() == Some(name), Profile::load(file).ok().map(|it| it.cluster));
+            items.push(json!({"name": name, "current": is_current, "cluster": cluster, "file": file}));
+            let current = if is_current { "yes" } else { "" };
+            rows.push(vec![
+                name.clone(),
+                current.into(),
+                cluster.unwrap_or("(unreadable)".into()),
+                file.display().to_string(),
+            ]);
+        }
+        Report::done("ProfileList", json!({ "items": items }), table(&["NAME", "CURRENT", "CLUSTER", "FILE"], &rows))
     }
 }

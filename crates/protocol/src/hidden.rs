@@ -65,6 +65,7 @@ mod tests {
             roles: Vec::new(),
             address: String::new(),
             domain: None,
+            level: None,
         };
         let answer: Answer<Reply> = Ok(Reply::AccessKey(key.clone()));
         let shown = format!("{answer:?} {:?} {join:?}", Command::Iam(IamCommand::CreateAccessKey(key)));

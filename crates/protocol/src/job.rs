@@ -56,6 +56,8 @@ numbered! {
         Clone = 32,
         /// Gives the keys of a bucket the state that they had at a time.
         Recover = 33,
+        /// Restarts nodes with the program that is installed. An operator's program does it.
+        Upgrade = 34,
     }
 }
 
@@ -93,6 +95,7 @@ impl JobKind {
             JobKind::Resync => "resync",
             JobKind::Clone => "clone",
             JobKind::Recover => "recover",
+            JobKind::Upgrade => "upgrade",
         }
     }
 }
@@ -231,7 +234,8 @@ impl JobRow {
     /// left. A node takes over from itself at once: its earlier run is gone.
     pub fn is_free(&self, node: NodeId, now: HybridTime) -> bool {
         let is_held = self.lease.as_ref().is_some_and(|lease| lease.until > now && lease.node != node);
-        let is_for_gateways = !self.kind.is_standing() && !matches!(self.kind, JobKind::Rekey | JobKind::Shred);
+        let is_for_others = matches!(self.kind, JobKind::Rekey | JobKind::Shred | JobKind::Upgrade);
+        let is_for_gateways = !self.kind.is_standing() && !is_for_others;
         is_for_gateways && matches!(self.state, JobState::Queued | JobState::Running) && !is_held
     }
 }
@@ -260,6 +264,7 @@ impl JobsQuery {
             JobKind::Lifecycle | JobKind::Inventory => self.level >= Some(FEATURE_LEVEL_SIX),
             JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => self.level >= Some(FEATURE_LEVEL_SEVEN),
             JobKind::Resync | JobKind::Clone | JobKind::Recover => self.level >= Some(crate::map::FEATURE_LEVEL_EIGHT),
+            JobKind::Upgrade => self.level >= Some(crate::map::FEATURE_LEVEL_TEN),
         }
     }
 }

@@ -16,6 +16,8 @@ record! {
         4 => roles: Vec<Role>,
         5 => address: String,
         6 => domain: Option<String>,
+        /// The feature level that its program knows; none = 9 or less.
+        7 -> level: Option<u32>,
     }
 }
 

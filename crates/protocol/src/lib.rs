@@ -25,6 +25,7 @@ mod garbage;
 mod hidden;
 pub mod iam;
 pub mod ids;
+pub mod inspection;
 pub mod inventory;
 mod job;
 mod joining;

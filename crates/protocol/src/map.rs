@@ -220,11 +220,12 @@ record! {
 /// | 6 | 0.1.0 of December 2026 (cea1ced) | configurations of buckets, versions, object lock, tags, events, appends, transactions |
 /// | 7 | 0.1.0 of December 2026 (ccd0506) | envelopes, KEKs with their rotation and destruction, compression |
 /// | 8 | 0.1.0 of December 2026 (824b60b) | the archive for backups, restored versions, replication |
-/// | 9 | this version | cordons and denials that end by themselves |
+/// | 9 | 0.1.0 of December 2026 (61702a0) | cordons and denials that end by themselves |
+/// | 10 | this version | upgrades as jobs, trace contexts in calls |
 ///
-/// A cluster is at the level that its map names. The leader of the system group raises it once every voter has told that
-/// it knows the next one; from level 6 on, every node. Until then nobody sends what an older voter could not read, or would apply otherwise.
-pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_NINE;
+/// A cluster is at the level that its map names. An operator has it raised once every node knows the next one. Until then
+/// nobody sends what an older node could not read, or would apply otherwise.
+pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_TEN;
 /// The second level.
 pub const FEATURE_LEVEL_TWO: u32 = 2;
 /// The third level.
@@ -241,6 +242,8 @@ pub const FEATURE_LEVEL_SEVEN: u32 = 7;
 pub const FEATURE_LEVEL_EIGHT: u32 = 8;
 /// The ninth level.
 pub const FEATURE_LEVEL_NINE: u32 = 9;
+/// The tenth level.
+pub const FEATURE_LEVEL_TEN: u32 = 10;
 
 record! {
     /// The first place that a shard owns.

@@ -796,6 +796,14 @@ choice! {
         314 => CertifyShred(JobId),
         /// Wraps all secrets under the newest version of their KEK. The leader of the system group answers.
         330 => RewrapSecrets,
+        /// A question about the node itself. Every node answers, with `Done` and a document as the payload.
+        500 => Inspect(crate::inspection::Inspection),
+        /// Writes into the node's log who has run which command, as the operator's program tells it.
+        501 => NoteCommand(String),
+        /// Has the node stop as on SIGTERM, and go on with the program that is installed now.
+        502 => Restart,
+        /// Raises the feature level to the one that all nodes know. The leader of the system group answers.
+        503 => FinalizeUpgrade,
     }
 }
 

@@ -37,6 +37,7 @@ fn messages() -> Samples {
     samples::snapshots::samples(&mut samples);
     samples::encryption::samples(&mut samples);
     samples::destruction::samples(&mut samples);
+    samples::inspection::samples(&mut samples);
     samples::import::samples(&mut samples);
     samples
 }

@@ -1,11 +1,17 @@
 //! Connections to other systems, with TLS 1.3 or without.
 
+use bytes::Bytes;
+use http::{Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1::handshake;
+use hyper_util::rt::TokioIo;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -41,4 +47,42 @@ pub async fn connect(host: &str, port: u16, tls: Option<&TlsConnector>) -> io::R
     let Some(tls) = tls else { return Ok(Box::new(stream)) };
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     Ok(Box::new(tls.connect(name, stream).await?))
+}
+
+/// Any error of an exchange; it is only told.
+pub type AnyError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Largest body that [`fetch`] reads, in bytes.
+const DOCUMENT_BYTES_MAX: usize = 256 << 10;
+
+/// Returns the host and port of a URL, which must be `https` if there are CAs to trust, and else `http` on loopback.
+pub fn address(uri: &Uri, has_tls: bool) -> Result<(&str, u16), AnyError> {
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    match (uri.scheme_str(), has_tls) {
+        (Some("https"), true) => Ok((host, uri.port_u16().unwrap_or(443))),
+        (Some("http"), false) if is_loopback(host) => Ok((host, uri.port_u16().unwrap_or(80))),
+        _ => Err("a URL must be https with ca_certificate, or http on loopback without it".into()),
+    }
+}
+
+/// Sends a request for a whole URL on a connection of its own, and returns the body of an answer with status 200.
+pub async fn fetch(request: Request<Bytes>, tls: Option<&TlsConnector>, time_max: Duration) -> Result<Bytes, AnyError> {
+    let (mut request, exchange) = (request.map(Full::new), |stream| handshake(TokioIo::new(stream)));
+    let uri = request.uri().clone();
+    *request.uri_mut() = uri.path_and_query().map_or("/", |target| target.as_str()).parse()?;
+    request.headers_mut().insert(header::HOST, uri.authority().map_or("", |authority| authority.as_str()).parse()?);
+    request.headers_mut().insert(header::USER_AGENT, "Plinth".parse()?);
+    let answer = async {
+        let (host, port) = address(&uri, tls.is_some())?;
+        let (mut sender, connection) = exchange(connect(host, port, tls).await?).await?;
+        // Dropping the set closes the connection. Its errors reach the request.
+        let mut driver = tokio::task::JoinSet::new();
+        driver.spawn(connection);
+        let response = sender.send_request(request).await?;
+        if response.status() != StatusCode::OK {
+            return Err(format!("{uri} answered {}", response.status()).into());
+        }
+        Ok(Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await?.to_bytes())
+    };
+    tokio::time::timeout(time_max, answer).await?
 }

@@ -92,6 +92,11 @@ impl Signer {
         self.sign("AWS4-HMAC-SHA256-TRAILER", timestamp, &covered)
     }
 
+    /// Returns the signature of the policy of a form upload, which is in Base64.
+    pub fn policy_signature(&mut self, timestamp: &str, policy: &str) -> String {
+        hex(hmac::sign(self.key_of(&timestamp[..8]), policy.as_bytes()).as_ref())
+    }
+
     fn sign(&mut self, algorithm: &str, timestamp: &str, covered: &str) -> String {
         let text = format!("{algorithm}\n{timestamp}\n{}\n{covered}", self.scope(timestamp));
         hex(hmac::sign(self.key_of(&timestamp[..8]), text.as_bytes()).as_ref())

@@ -2,6 +2,7 @@
 
 use crate::certificate::CertificateFacts;
 use crate::frame::{HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use crate::trace::{self, Side, Span};
 use bytes::Bytes;
 use plinth_memory::buffer::{AlignedBuf, BLOCK_BYTES};
 use plinth_protocol::{ClusterId, Failure, FailureKind, Incarnation, Method, NodeId, Role};
@@ -151,6 +152,8 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// The future's first poll runs on the task of the connection, and a future that is ready at
     /// once is answered from there: work of more than about 100 µs belongs behind an await.
+    ///
+    /// If the caller is traced, [`trace::current`] tells so during this call, though not while its future runs.
     fn serve(&self, request: Request) -> BoxFuture<'static, Result<Response, Failure>>;
 
     /// Returns an upper estimate of the reply's bytes, which counts against the connection's bytes
@@ -158,6 +161,21 @@ pub trait Service: Send + Sync + 'static {
     fn reply_bytes(&self, method: Method, header: &[u8]) -> usize {
         let _ = (method, header);
         0
+    }
+}
+
+/// Boxes a call, which is a span of its own if the task is traced.
+pub(crate) fn spanned<'a>(
+    peer: &Peer,
+    method: Method,
+    call: impl Future<Output = Result<Reply, Failure>> + Send + 'a,
+) -> BoxFuture<'a, Result<Reply, Failure>> {
+    let call = Box::pin(call);
+    match trace::current() {
+        None => call,
+        Some(parent) => {
+            Box::pin(Span::begin(parent, Side::Caller, format!("call {method:?}")).with("peer", peer.node).run(call))
+        }
     }
 }
 

@@ -74,7 +74,15 @@ struct State {
 
 /// A request that waits for the socket, or the cancel of one that has gone.
 enum Queued {
-    Request { id: CallId, method: Method, deadline: Instant, header: Bytes, payload: Vec<Bytes>, charge: u32 },
+    Request {
+        id: CallId,
+        method: Method,
+        deadline: Instant,
+        header: Bytes,
+        payload: Vec<Bytes>,
+        charge: u32,
+        trace: Option<Box<crate::trace::Context>>,
+    },
     Cancel(CallId),
 }
 
@@ -166,12 +174,13 @@ impl Connection {
 
     fn enqueue(&self, call: Call, charge: u32, deadline: Instant) -> Result<CallId, Failure> {
         let Call { method, header, payload, .. } = call;
+        let trace = crate::trace::current().map(Box::new);
         let mut state = self.shared.lock();
         let refusal = match &state.closing {
             Some(error) => error.to_failure(false),
             None => match state.slots.allocate() {
                 Some(id) => {
-                    state.queue.push_back(Queued::Request { id, method, deadline, header, payload, charge });
+                    state.queue.push_back(Queued::Request { id, method, deadline, header, payload, charge, trace });
                     let driver = state.driver.take();
                     drop(state);
                     driver.into_iter().for_each(Waker::wake);
@@ -387,13 +396,14 @@ impl Driver {
             let Some(queued) = state.queue.pop_front() else { break };
             match queued {
                 Queued::Cancel(id) => self.batch.push_back(OutFrame::cancel(id.0)),
-                Queued::Request { id, method, deadline, header, payload, charge } => {
+                Queued::Request { id, method, deadline, header, payload, charge, trace } => {
                     permits += charge as usize;
                     if deadline > now && state.slots.mark_sent(id) {
                         bytes += charge as usize;
                         let deadline_ms = milliseconds_up(deadline - now);
                         let head = FrameHead { kind: FrameKind::Request, method: Some(method), deadline_ms, id: id.0 };
-                        self.batch.push_back(OutFrame::new(head, header, payload));
+                        self.batch
+                            .push_back(OutFrame::new(head, header, payload).traced(trace.map(|context| *context)));
                     }
                 }
             }

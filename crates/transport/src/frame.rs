@@ -7,7 +7,7 @@
 //! | 0      | 1     | frame version: 1                                                         |
 //! | 1      | 1     | kind: 1 hello, 2 request, 3 response, 4 failure, 5 cancel, 6 ping, 7 goodbye |
 //! | 2      | 1     | method of a request, else 0                                              |
-//! | 3      | 1     | flags: bits 0–3 must be understood (none is defined), bits 4–7 may be ignored |
+//! | 3      | 1     | flags: bits 0–3 must be understood, bits 4–7 may be ignored              |
 //! | 4      | 4     | deadline of a request: milliseconds that the caller still waits, else 0  |
 //! | 8      | 8     | request id; 0 in hello, ping and goodbye                                 |
 //! | 16     | 4     | header bytes, at most 1 MiB                                              |
@@ -20,9 +20,13 @@
 //! a [`Hello`] record, that of a failure and of a goodbye a [`Failure`] record; requests and
 //! responses carry the method's own record. The first frame of each side is its hello.
 //!
+//! The only flag is bit 0, in requests, from feature level 10 on: the header begins with a trace context of
+//! [`CONTEXT_BYTES`], which count as the header's.
+//!
 //! The decoder allocates only what a checked length asks for: the header grows as its bytes arrive,
 //! the payload's buffer is made after the checksum of prefix and header has been verified.
 
+use crate::trace::{CONTEXT_BYTES, Context};
 use bytes::Bytes;
 use plinth_memory::buffer::AlignedBuf;
 use plinth_memory::pool::BufferPool;
@@ -45,6 +49,8 @@ pub const CONTROL_HEADER_BYTES_MAX: usize = 4096;
 const HEADER_BYTES_AT_ONCE: usize = 16 << 10;
 /// The flags that a reader must understand.
 const FLAGS_REQUIRED: u8 = 0x0f;
+/// The flag of a request that is traced.
+const FLAG_TRACED: u8 = 0x01;
 
 numbered! {
     /// What a frame is for.
@@ -146,6 +152,8 @@ pub struct Frame {
     pub header: Bytes,
     /// The payload in an aligned buffer.
     pub payload: Bytes,
+    /// The context of a request that is traced.
+    pub trace: Option<Context>,
 }
 
 /// A frame ready to leave: nothing but the prefix is copied.
@@ -178,6 +186,18 @@ impl OutFrame {
         let sum = head_sum(&prefix, &header);
         prefix[28..32].copy_from_slice(&sum.to_le_bytes());
         OutFrame { prefix, header, payload }
+    }
+
+    /// Adds a trace context to a request, unless its header has no room for one.
+    pub fn traced(mut self, context: Option<Context>) -> Self {
+        if let Some(context) = context.filter(|_| self.header.len() + CONTEXT_BYTES <= HEADER_BYTES_MAX) {
+            self.header = [&context.encode()[..], &self.header].concat().into();
+            self.prefix[3] |= FLAG_TRACED;
+            self.prefix[16..20].copy_from_slice(&(self.header.len() as u32).to_le_bytes());
+            let sum = head_sum(&self.prefix, &self.header);
+            self.prefix[28..32].copy_from_slice(&sum.to_le_bytes());
+        }
+        self
     }
 
     /// Makes a frame without request, header or payload: a ping.
@@ -243,7 +263,8 @@ impl Prefix {
             (_, 0) => None,
             (_, method) => return Err(FrameError::Method(method)),
         };
-        if raw[3] & FLAGS_REQUIRED != 0 {
+        let known = if kind == FrameKind::Request { FLAG_TRACED } else { 0 };
+        if raw[3] & FLAGS_REQUIRED & !known != 0 {
             return Err(FrameError::Flags(raw[3]));
         }
         let (header_max, payload_max) = match kind {
@@ -258,6 +279,16 @@ impl Prefix {
         let id = u64::from(word(12)) << 32 | u64::from(word(8));
         let head = FrameHead { kind, method, deadline_ms: word(4), id };
         Ok(Prefix { raw, head, header_bytes, payload_bytes })
+    }
+
+    /// Makes the frame of this prefix, once all of it has been verified.
+    fn frame(&self, mut header: Bytes, payload: Bytes) -> Result<Frame, FrameError> {
+        let mut trace = None;
+        if self.raw[3] & FLAG_TRACED != 0 {
+            trace = Some(Context::decode(&header).ok_or(FrameError::Unexpected("end of a trace context"))?);
+            header = header.slice(CONTEXT_BYTES..);
+        }
+        Ok(Frame { head: self.head, header, payload, trace })
     }
 
     fn payload_sum(&self) -> u32 {
@@ -387,7 +418,7 @@ fn decode_header(
         if prefix.payload_sum() != 0 {
             return Err(FrameError::PayloadChecksum(prefix.head.id));
         }
-        return Ok((Stage::START, Some(Frame { head: prefix.head, header, payload: Bytes::new() })));
+        return Ok((Stage::START, Some(prefix.frame(header, Bytes::new())?)));
     }
     let payload = pool.take(prefix.payload_bytes);
     Ok((Stage::Payload { prefix, header, payload, filled: 0, sum: crc32fast::Hasher::new() }, None))
@@ -411,7 +442,7 @@ fn decode_payload(
     if sum.finalize() != prefix.payload_sum() {
         return Err(FrameError::PayloadChecksum(prefix.head.id));
     }
-    Ok((Stage::START, Some(Frame { head: prefix.head, header, payload: payload.freeze() })))
+    Ok((Stage::START, Some(prefix.frame(header, payload.freeze())?)))
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ mod server;
 mod serving;
 mod session;
 mod slots;
+pub mod trace;
 
 pub use authority::{Authority, NodeCertificate, NodeKey};
 pub use call::{Allowed, BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Request, Response, Service};

@@ -279,7 +279,7 @@ impl TlsLink {
 
 impl Link for TlsLink {
     fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<Reply, Failure>> {
-        Box::pin(self.deliver(peer, call))
+        crate::call::spanned(peer, call.method, self.deliver(peer, call))
     }
 
     fn learn_address(&self, node: NodeId, address: &str) {

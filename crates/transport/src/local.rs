@@ -204,7 +204,7 @@ impl LocalLink {
 
 impl Link for LocalLink {
     fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<Reply, Failure>> {
-        Box::pin(self.deliver(peer, call))
+        crate::call::spanned(peer, call.method, self.deliver(peer, call))
     }
 }
 

@@ -238,7 +238,7 @@ impl Serving {
 
     /// Checks a request and starts it.
     fn admit(&mut self, frame: Frame, now: Instant) -> Result<(), TransportError> {
-        let Frame { head, header, payload } = frame;
+        let Frame { head, header, payload, trace } = frame;
         let method = head.method.ok_or(FrameError::Unexpected("request without method"))?;
         if self.in_flight.contains_key(&head.id) {
             return Err(FrameError::Unexpected("request id in use").into());
@@ -256,8 +256,8 @@ impl Serving {
         let deadline = now + Duration::from_millis(u64::from(head.deadline_ms));
         let (caller, certificate) = (self.terms.caller.clone(), self.terms.certificate.clone());
         let source = Some(self.terms.source);
-        let mut work =
-            self.terms.service.serve(Request { caller, certificate, source, method, header, payload, deadline });
+        let request_of_service = Request { caller, certificate, source, method, header, payload, deadline };
+        let mut work = crate::trace::poll_within(trace, || self.terms.service.serve(request_of_service));
         // The first poll needs no waker: a future that is not ready is polled again by its own task.
         match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => self.answer(head.id, request, result),

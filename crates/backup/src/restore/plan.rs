@@ -126,7 +126,7 @@ pub(super) async fn plan(
     progress: Arc<Progress>,
 ) -> Result<Restore> {
     if target.map().feature_level < FEATURE_LEVEL_EIGHT {
-        return Err(failed(FailureKind::Conflict, "some nodes of the target run an older version: upgrade them first"));
+        return Err(failed(FailureKind::Conflict, "the target keeps to an older version: see plinth upgrade status"));
     }
     let backups = match order.backup {
         Some(id) => vec![repository.backup(id).await?],

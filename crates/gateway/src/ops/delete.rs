@@ -6,6 +6,7 @@ use plinth_iam::policy::Action;
 use plinth_protocol::meta::{ClientToken, DeleteObject, Expectation, ObjectCommand, Outcome};
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_protocol::versions::Removal;
+use plinth_transport::trace;
 use tokio::task::JoinSet;
 
 use super::answer::{decided, put_replayed, put_version, unexpected};
@@ -99,7 +100,7 @@ pub(super) async fn delete_objects(call: &mut Call<'_>) -> S3Result<Response<Bod
             take_result(&mut running, &mut results).await;
         }
         let (store, one) = (call.store.clone(), one.clone());
-        running.spawn(async move { (at, delete_one(&store, grant, one).await) });
+        running.spawn(trace::within(trace::current(), async move { (at, delete_one(&store, grant, one).await) }));
     }
     while !running.is_empty() {
         take_result(&mut running, &mut results).await;

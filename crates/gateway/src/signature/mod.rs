@@ -470,9 +470,11 @@ fn check_signature(head: &Head, claim: &Claim<'_>, scope: &Scope<'_>, payload: &
 }
 
 /// Returns a canonical request without the keys of SSE-C in its query and its headers. Clients log errors.
+///
+/// Cookies are left out too. Browsers send those of a host to all its ports, and a tenant's page must not read them here.
 fn without_keys(request: &str) -> String {
     let hide = |text: &str, joint: char| match text.split_once(joint) {
-        Some((name, _)) if crate::error::holds_a_key(name) => format!("{name}{joint}XXXX"),
+        Some((name, _)) if crate::error::holds_a_key(name) || name == "cookie" => format!("{name}{joint}XXXX"),
         _ => text.to_owned(),
     };
     let shown = |(at, line): (usize, &str)| match at {

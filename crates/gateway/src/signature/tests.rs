@@ -459,3 +459,9 @@ fn c37_a_secret_is_never_shown() {
     let credential = Credential::new(ACCESS_KEY, SECRET, "account");
     assert!(!format!("{credential:?}").contains(SECRET));
 }
+
+#[test]
+fn a_wrong_signature_does_not_show_the_cookies_of_its_request() {
+    let shown = super::without_keys("GET\n/b/k\n\ncookie:session=canary\nhost:h\n\ncookie;host\nUNSIGNED-PAYLOAD");
+    assert!(!shown.contains("canary") && shown.contains("host:h"), "{shown}");
+}

@@ -39,7 +39,11 @@ pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<
         AdminRequest::Rebalance(order) => super::rebalancing::rebalance(inner, &order).await.map(AdminReply::Done),
         AdminRequest::RemoveNode(name) => super::leaving_disks::remove_node(inner, &name).await.map(AdminReply::Done),
         AdminRequest::RetireDisk(order) => super::leaving_disks::retire(inner, &order).await.map(AdminReply::Done),
+        AdminRequest::FinalizeUpgrade => super::maintenance::finalize_upgrade(inner).await.map(AdminReply::Done),
         AdminRequest::AddDisk(_)
+        | AdminRequest::Inspect(_)
+        | AdminRequest::NoteCommand(_)
+        | AdminRequest::Restart
         | AdminRequest::LocateDisk(_)
         | AdminRequest::AddDiskFolder(_)
         | AdminRequest::RewrapSecrets

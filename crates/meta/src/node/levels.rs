@@ -1,7 +1,7 @@
 //! The cluster's feature level: what a log may hold while voters of an older version read it.
 //!
 //! An entry that a voter can't read stops it, and one that it applies otherwise makes replicas differ. So a leader keeps
-//! out what the cluster's level does not cover, and the leader of the system group raises the level once every voter has
+//! out what the cluster's level does not cover, and an operator can raise the level once every voter has
 //! told, with its Raft messages, that it knows the next one. The level is a row of the system group: who leads next, and
 //! whoever hears nothing of a voter that is away, goes by the same one.
 //!
@@ -56,7 +56,7 @@ impl Inner {
             if self.level() == 0 {
                 return Err(Failure::new(FailureKind::Unavailable, "this voter does not know the feature level yet"));
             }
-            let text = "some nodes run an older version: this waits until the last of them has been upgraded";
+            let text = "the cluster keeps to an older version: upgrade all nodes, then run plinth upgrade finalize";
             return Err(Failure::new(FailureKind::Conflict, text));
         }
         let is_older = level < FEATURE_LEVEL_TWO && mutation.issued.is_some();
@@ -64,7 +64,7 @@ impl Inner {
     }
 
     /// Returns the level that the cluster may rise to, given those that its nodes have answered a ping with.
-    pub(super) fn next_level(&self, map: &ClusterMap, mut pinged: impl Iterator<Item = (NodeId, u32)>) -> Option<u32> {
+    pub(super) fn next_level(&self, map: &ClusterMap, mut pinged: impl Iterator<Item = u32>) -> Option<u32> {
         if map.feature_level >= FEATURE_LEVEL {
             return None;
         }
@@ -73,7 +73,8 @@ impl Inner {
         let recorded = map.voters.iter().chain(map.shards.iter().flat_map(|shard| &shard.voters)).copied();
         let members: BTreeSet<NodeId> = members.chain(recorded).collect();
         let voters_know = members.iter().all(|node| self.voter_registry.knows_level(*node, FEATURE_LEVEL));
-        let others_know = pinged.all(|(node, level)| level >= FEATURE_LEVEL || members.contains(&node));
+        // Of voters too: one that is away may have been given the older program since it last told.
+        let others_know = pinged.all(|level| level >= FEATURE_LEVEL);
         // A node that is gone for good must not keep the cluster from the levels that it takes to remove it.
         Some(if others_know { FEATURE_LEVEL } else { FEATURE_LEVEL_FIVE })
             .filter(|next| voters_know && *next > map.feature_level)

@@ -11,7 +11,7 @@ use crate::raft::group::RaftGroup;
 use crate::room::Sizes;
 use crate::state::{Background, commands};
 use plinth_env::{RarePath, reached};
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE, NodeRecord};
+use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, FEATURE_LEVEL_THREE, NodeRecord};
 use plinth_protocol::meta::{
     ClusterCommand, Command, JobCommand, MOVED_GROUPS_MAX, Member, MovedGroup, Outcome, Query, RULES_STRICT,
     RefusalKind, Reply, SlotMoves,
@@ -288,12 +288,31 @@ async fn record_voters(inner: &Arc<Inner>, leadership: &mut Leadership) {
     }
 }
 
-/// Raises the cluster's feature level.
-async fn raise_level(inner: &Arc<Inner>, level: u32) {
-    match inner.command(GROUP_SYSTEM, Command::Cluster(ClusterCommand::RaiseFeatureLevel(level)), COMMAND_MAX).await {
-        Ok(_) => tracing::info!(event = "feature_level", level, "feature level raised"),
-        Err(failure) => tracing::debug!(%failure, "feature level not raised yet; retrying"),
+/// Raises the cluster's feature level as far as all nodes know it. Fails with `Conflict` unless that is this version's.
+pub(super) async fn finalize_upgrade(inner: &Arc<Inner>) -> Result<String, Failure> {
+    let (map, own) = (inner.cluster_map().await?, inner.config.node);
+    if map.feature_level >= FEATURE_LEVEL {
+        return Ok(format!("the cluster is at feature level {} already", map.feature_level));
     }
+    let pings = map.nodes.iter().filter(|node| node.node != own && watched(node.state)).map(|node| ping(inner, node));
+    let heard = futures_util::future::join_all(pings).await;
+    let next = inner.next_level(&map, heard.iter().map(|(.., level)| *level));
+    if let Some(level) = next {
+        let raise = Command::Cluster(ClusterCommand::RaiseFeatureLevel(level));
+        if let Outcome::Refused(refusal) = inner.command(GROUP_SYSTEM, raise, COMMAND_MAX).await? {
+            return Err(Failure::new(FailureKind::Conflict, refusal.text));
+        }
+        tracing::info!(event = "feature_level", level, "feature level raised");
+    }
+    let level = next.unwrap_or(map.feature_level);
+    if level == FEATURE_LEVEL {
+        return Ok(format!("the cluster is at feature level {level} now; older programs are refused"));
+    }
+    let behind = heard.iter().filter(|(.., level)| *level < FEATURE_LEVEL).filter_map(|(node, ..)| map.node(*node));
+    let names: Vec<&str> = behind.map(|node| node.name.as_str()).collect();
+    let who = if names.is_empty() { "some voters".into() } else { names.join(", ") };
+    let text = format!("the cluster stays at feature level {level}: {who} run an older version, or don't answer");
+    Err(Failure::new(FailureKind::Conflict, text))
 }
 
 /// Pings every node and records the states that have changed. Returns the map from before; none where the round counts for
@@ -307,9 +326,6 @@ async fn ping_nodes(inner: &Arc<Inner>, detector: &mut FailureDetector) -> Optio
     if inner.leaving.load(Ordering::Acquire) {
         return None;
     }
-    if let Some(level) = inner.next_level(&map, heard.iter().map(|(node, _, level)| (*node, *level))) {
-        raise_level(inner, level).await;
-    }
     let now = Instant::now();
     detector.handle_pings(
         heard.into_iter().map(|(node, ping, _)| (node, ping)).chain([(own, Ping::Answered)]).collect(),
@@ -318,7 +334,8 @@ async fn ping_nodes(inner: &Arc<Inner>, detector: &mut FailureDetector) -> Optio
     for node in map.nodes.iter().filter(|node| watched(node.state)) {
         let state = detector.state(node.node, node.state, &inner.config.limits, now);
         if state != node.state {
-            tracing::info!(node = %node.node, address = node.address, from = ?node.state, to = ?state, "node state");
+            let (address, from) = (&node.address, node.state);
+            tracing::info!(event = "node_state", node = %node.node, address, ?from, to = ?state, "node state");
             let reason = detector.reason(node.node, now);
             if let Err(failure) = super::states::decide(inner, Member::Node(node.node), state, &reason).await {
                 tracing::debug!(node = %node.node, %failure, "node state not recorded yet; retrying");

@@ -425,7 +425,7 @@ fn check_job(command: &JobCommand) -> Checked {
             body => check_body(body, reseal.content.compression.as_deref(), reseal.size_bytes),
         }),
         JobCommand::LeaseJob(take) => take.check(),
-        JobCommand::ReportJob(report) => report.check(),
+        JobCommand::ReportJob(report) | JobCommand::ReportUpgrade(report) => report.check(),
         JobCommand::ControlJob(control) => control.check(),
         JobCommand::TakeApart | JobCommand::OweMoved | JobCommand::SettleMoves(_) => Ok(()),
     }

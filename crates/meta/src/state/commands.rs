@@ -214,6 +214,7 @@ commands! { apply, request:
         CreateJob(create) => System, creators(create), job_level(create.kind), apply.create_job(create);
         LeaseJob(take) => System, GATEWAYS, 3, apply.lease_job(take);
         ReportJob(report) => System, GATEWAYS, 3, apply.report_job(report);
+        ReportUpgrade(report) => System, OPERATORS, 10, apply.report_upgrade(report);
         ControlJob(control) => System, OPERATORS, 3, apply.control_job(control);
         Reseal(reseal) => Shards, GATEWAYS, 7, apply.reseal(reseal);
     }
@@ -242,7 +243,7 @@ fn creators(create: &CreateJob) -> &'static [Role] {
         // Only a layout plan makes these.
         JobKind::Repack | JobKind::Rebalance => NOBODY,
         JobKind::Shred => NOBODY,
-        JobKind::Rekey | JobKind::Clone | JobKind::Recover => OPERATORS,
+        JobKind::Rekey | JobKind::Clone | JobKind::Recover | JobKind::Upgrade => OPERATORS,
         _ if create.idle_ms.is_some() => GATEWAYS,
         _ => OPERATORS,
     }
@@ -310,6 +311,7 @@ fn job_level(kind: JobKind) -> u32 {
     match kind {
         JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => 7,
         JobKind::Resync | JobKind::Clone | JobKind::Recover => 8,
+        JobKind::Upgrade => 10,
         _ if kind.is_daily() => 6,
         _ => 3,
     }

@@ -107,6 +107,9 @@ impl<V: View> Apply<'_, V> {
         if job.kind == JobKind::Rekey {
             return Ok(refuse(RefusalKind::JobConflict, "the leader of the system group does this job"));
         }
+        if job.kind == JobKind::Upgrade {
+            return Ok(refuse(RefusalKind::JobConflict, "an operator's program does this job"));
+        }
         let Some(lease) = job.lease.as_mut().filter(|lease| lease.fence == report.fence) else {
             return Ok(refuse(RefusalKind::JobConflict, format!("another worker has taken {} over", job.id)));
         };
@@ -149,6 +152,30 @@ impl<V: View> Apply<'_, V> {
         job.lease = Some(JobLease { node: report.node, fence: 0, until: self.now });
         job.cursor = Some(report.cursor.clone()).filter(|_| result.is_none());
         (job.progress, job.result) = (Some(report.progress.clone()), result);
+        Ok(self.keep_job(row))
+    }
+
+    /// Records a step of an upgrade. Whoever reports it has the job, unless another program still has.
+    pub(super) fn report_upgrade(&mut self, report: &ReportJob) -> Result<Outcome, StateError> {
+        let mut row = decided!(self.job(report.job));
+        let job = &mut row.record;
+        if job.kind != JobKind::Upgrade || job.state.is_finished() {
+            return Ok(refuse(RefusalKind::JobConflict, format!("{} {} is {}", job.kind, job.id, job.state)));
+        }
+        if job.lease.as_ref().is_some_and(|lease| lease.fence != report.fence && lease.until > self.now) {
+            return Ok(refuse(RefusalKind::JobConflict, format!("another plinth upgrade start has {}", job.id)));
+        }
+        let (state, result) = match &report.end {
+            Some(JobEnd::Done(result)) => (JobState::Done, Some(result.clone())),
+            Some(JobEnd::Failed(reason)) => (JobState::Failed, Some(reason.clone())),
+            None if job.state == JobState::Paused => (JobState::Paused, None),
+            None => (JobState::Running, None),
+        };
+        if state != job.state {
+            (job.state, job.changed) = (state, JobChange { at: self.now, ..job.created.clone() });
+        }
+        job.lease = Some(JobLease { node: NodeId(0), fence: report.fence, until: self.now.after(report.lease_ms) });
+        (job.progress, job.cursor, job.result) = (report.progress.clone(), report.cursor.clone(), result);
         Ok(self.keep_job(row))
     }
 

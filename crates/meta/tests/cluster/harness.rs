@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use plinth_meta::{Env, MetaConfig, MetaError, MetaLimits, MetaNode};
-use plinth_protocol::map::{ClusterMap, NodeRecord, ShardRecord, ShardStart, State};
+use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, NodeRecord, ShardRecord, ShardStart, State};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::stripe::Code;
-use plinth_protocol::wire::{Fields, encode_varint};
+use plinth_protocol::wire::{Fields, Wire, encode_varint};
 use plinth_protocol::*;
 use plinth_transport::{BoxFuture, Identity, LocalNetwork, Request, Response, Service};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -92,7 +92,7 @@ impl Service for Door {
                     }
                     Ok(Response { header: Door::hushed(&mute, own, response.header), ..response })
                 }
-                Method::Ping => Ok(Response::default()),
+                Method::Ping => Ok(Response { header: FEATURE_LEVEL.to_bytes(), payload: Vec::new() }),
                 _ => Err(Failure::new(FailureKind::Invalid, "not served here")),
             }
         })

@@ -19,6 +19,12 @@ async fn decide(cluster: &Cluster, mutation: Mutation) -> Option<Result<Reply, F
     (!answer.as_ref().is_err_and(moved)).then_some(answer)
 }
 
+async fn finalize(cluster: &Cluster) {
+    let raised = until(|| async { cluster.admin(AdminRequest::FinalizeUpgrade).await.ok() });
+    raised.await.expect("the level can rise once every voter has told that it knows it");
+    assert_eq!(cluster.map().await.feature_level, FEATURE_LEVEL);
+}
+
 /// Has the shard do what only later versions know.
 async fn take_apart(cluster: &Cluster) -> Option<Result<Reply, Failure>> {
     decide(cluster, cluster.mutation(SHARD, Command::Job(JobCommand::TakeApart))).await
@@ -50,10 +56,11 @@ async fn what_an_older_voter_can_not_read_waits_for_its_upgrade() {
     let answer = until(|| decide(&cluster, late.clone())).await.unwrap().unwrap();
     assert!(matches!(answer, Reply::Outcome(Outcome::Object(_))), "{answer:?}");
 
+    assert_eq!(cluster.admin(AdminRequest::FinalizeUpgrade).await.unwrap_err().kind, FailureKind::Conflict);
+
     // The last one is upgraded.
     cluster.mute.lock().unwrap().clear();
-    let raised = until(|| async { (cluster.map().await.feature_level == FEATURE_LEVEL).then_some(()) });
-    raised.await.expect("the level rises once every voter has told that it knows it");
+    finalize(&cluster).await;
     let announced = until(|| decide(&cluster, cluster.mutation(GROUP_SYSTEM, announce()))).await.unwrap();
     assert!(matches!(announced, Ok(Reply::Outcome(Outcome::Node(_)))), "{announced:?}");
     let ruled = until(|| async { take_apart(&cluster).await.filter(Result::is_ok) });
@@ -70,13 +77,28 @@ async fn a_voter_that_is_away_keeps_the_level_where_it_is() {
     let refused = until(|| decide(&cluster, cluster.mutation(GROUP_SYSTEM, announce()))).await.unwrap();
     assert_eq!(refused.unwrap_err().kind, FailureKind::Conflict);
     assert_eq!(cluster.map().await.feature_level, 1);
+    assert_eq!(cluster.admin(AdminRequest::FinalizeUpgrade).await.unwrap_err().kind, FailureKind::Conflict);
     cluster.start(NodeId(3)).await.unwrap();
-    let raised = until(|| async { (cluster.map().await.feature_level == FEATURE_LEVEL).then_some(()) });
-    raised.await.expect("it is of this version");
+    cluster.await_records(3).await;
+    assert_eq!(cluster.map().await.feature_level, 1, "only an operator closes the way back");
+    finalize(&cluster).await;
     // From then on whoever leads goes by the row, whoever is away.
     let leader = cluster.await_leader(GROUP_SYSTEM).await;
     cluster.kill(leader);
     let announced =
         until(|| async { decide(&cluster, cluster.mutation(GROUP_SYSTEM, announce())).await.filter(Result::is_ok) });
     announced.await.expect("two of three decide").unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_has_told_the_level_and_is_away_now_holds_up_the_last_one() {
+    let cluster = Arc::new(Cluster::of_level_one(3));
+    for node in 1..=3 {
+        cluster.start(NodeId(node)).await.unwrap();
+    }
+    cluster.await_records(3).await;
+    let leader = cluster.await_leader(GROUP_SYSTEM).await;
+    cluster.kill(NodeId(leader.0 % 3 + 1));
+    assert_eq!(cluster.admin(AdminRequest::FinalizeUpgrade).await.unwrap_err().kind, FailureKind::Conflict);
+    assert!(cluster.map().await.feature_level < FEATURE_LEVEL);
 }

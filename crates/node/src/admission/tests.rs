@@ -33,6 +33,7 @@ fn request(token: &JoinToken) -> JoinRequest {
         roles: vec![Role::Storage],
         address: "127.0.0.1:7009".into(),
         domain: None,
+        level: Some(plinth_protocol::map::FEATURE_LEVEL),
     }
 }
 
@@ -118,6 +119,7 @@ async fn only_a_join_that_can_succeed_costs_a_commit() {
         ("a request that no key signed", JoinRequest { csr: "garbage".into(), ..good.clone() }),
         ("an endless request", JoinRequest { csr: "x".repeat(CSR_BYTES_MAX + 1), ..good.clone() }),
         ("a name with a slash", JoinRequest { name: "a/b".into(), ..good.clone() }),
+        ("an older program", JoinRequest { level: None, ..good.clone() }),
         ("no address", JoinRequest { address: "somewhere".into(), ..good.clone() }),
     ] {
         ask(&admission, &bad).await.expect_err(why);

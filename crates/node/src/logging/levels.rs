@@ -17,6 +17,8 @@ pub fn filter(level: &str) -> Result<EnvFilter, String> {
     }
     // openraft tells at info what only its developers read; who wants it names it.
     let level = if level.contains("openraft") { level.to_string() } else { format!("{level},openraft=warn") };
+    // What rustls tells is in our own lines; anybody who reaches a socket could make it speak.
+    let level = if level.contains("rustls") { level } else { format!("{level},rustls=off") };
     EnvFilter::try_new(&level).map_err(|error| format!("log.level: {error}"))
 }
 

@@ -13,7 +13,6 @@ use plinth_node::error::{Error, ErrorCode, Exit, file_error};
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::Role;
 use serde_json::json;
-use std::io::Write;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -188,12 +187,10 @@ fn report(pulled: &Pulled, took: Duration) -> Report {
 /// Prints what one turn of a schedule has come to.
 fn print(outcome: &Result<Report, Error>, output: OutputFormat) {
     // A reader that has gone is no reason to stop backing up.
-    let _ = match (outcome, output) {
-        (Ok(report), OutputFormat::Table) => write!(std::io::stdout(), "{}", report.render(output)),
-        (Ok(report), OutputFormat::Json) => writeln!(std::io::stdout(), "{}", report.json_line()),
-        (Err(error), OutputFormat::Json) => writeln!(std::io::stderr(), "{}", error.to_json()),
-        (Err(error), _) => writeln!(std::io::stderr(), "{}", crate::operator::report::harmless(&error.to_string())),
-    };
+    match outcome {
+        Ok(report) => drop(report.print_one_of_many(output)),
+        Err(error) => crate::operator::report::print_error(error, output),
+    }
 }
 
 /// Backs up until SIGTERM or Ctrl-C, or until a failure that no later try can mend.

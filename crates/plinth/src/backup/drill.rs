@@ -22,7 +22,6 @@ use plinth_protocol::archive::{ArchiveCommand, Grant};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{GROUP_SYSTEM, NodeId, Role};
 use serde_json::json;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +42,7 @@ pub struct DrillArgs {
 
 /// Founds a cluster of one node without parity. It has no gateway, so nobody can use the access keys that it is given.
 fn found(folder: &Path) -> Result<init::Laid, Error> {
-    let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let any_port = nodes::loopback(0);
     let (roles, disks) = (vec![RoleName::Meta, RoleName::Storage], vec![folder.join("d0")]);
     init::lay(&Plan {
         name: "drill".into(),
@@ -58,6 +57,8 @@ fn found(folder: &Path) -> Result<init::Laid, Error> {
         deferred_delete_seconds: nodes::DEFERRED_DELETE_SECONDS,
         certificate_life: nodes::CERTIFICATE_LIFE,
         keys: Inheritance { kms: KmsSection::of_root_file(), ..Inheritance::default() },
+        https: Default::default(),
+        domains: Default::default(),
     })
 }
 

@@ -59,6 +59,8 @@ pub fn find(folder: &Path) -> Result<Option<Kept>, Error> {
         deferred_delete_seconds: crate::demo::nodes::DEFERRED_DELETE_SECONDS,
         certificate_life: crate::demo::nodes::CERTIFICATE_LIFE,
         keys: Default::default(),
+        https: Default::default(),
+        domains: Default::default(),
     };
     Ok(Some(Kept { plan, laid: Laid { nodes, profile, access_key: String::new(), secret_key: String::new().into() } }))
 }

@@ -88,11 +88,19 @@ pub async fn plan(folder: &Path, shards: u64) -> Result<Plan, Error> {
         certificate_life: CERTIFICATE_LIFE,
         // Beside the nodes' folders, wherever a kept demo is moved.
         keys: Inheritance { kms: KmsSection::of_shared_folder("../kms".into()), ..Inheritance::default() },
+        https: Default::default(),
+        domains: Default::default(),
     })
 }
 
-fn loopback(port: u16) -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::LOCALHOST, port))
+/// Returns a socket on loopback: of IPv4, unless the machine has none.
+// Only asks the system whether the address exists.
+#[allow(clippy::disallowed_methods)]
+pub fn loopback(port: u16) -> SocketAddr {
+    match std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|it| it.connect((Ipv4Addr::LOCALHOST, 1))) {
+        Ok(()) => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
+        Err(_) => SocketAddr::from((std::net::Ipv6Addr::LOCALHOST, port)),
+    }
 }
 
 /// Finds the next port that nobody listens on.

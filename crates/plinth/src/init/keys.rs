@@ -15,13 +15,13 @@ use std::path::{Path, PathBuf};
 pub struct KeyArgs {
     /// A TOML file with the section kms for the metadata nodes, which names a PKCS #11 token or a Vault.
     #[arg(long, value_name = "FILE")]
-    kms: Option<PathBuf>,
+    pub(super) kms: Option<PathBuf>,
     /// A folder for key files that all metadata nodes share: for trials on one machine, with keys that can be shredded.
     #[arg(long, value_name = "FOLDER", conflicts_with = "kms")]
-    kms_folder: Option<PathBuf>,
+    pub(super) kms_folder: Option<PathBuf>,
     /// Has the nodes refuse to start with settings that this level forbids.
     #[arg(long, value_enum, default_value_t = SecurityProfile::None)]
-    security_profile: SecurityProfile,
+    pub(super) security_profile: SecurityProfile,
 }
 
 #[derive(Deserialize)]

@@ -1,7 +1,6 @@
 //! The census: counting what disks hold, and reading what came of it.
 
 use crate::operator::client::{Operator, deadline, unexpected};
-use crate::operator::command::OutputFormat;
 use crate::operator::jobs::command::{CensusCommand, JobName};
 use crate::operator::jobs::{look, rows, watch, who};
 use crate::operator::report::Report;
@@ -36,9 +35,9 @@ pub(crate) async fn run(operator: &Operator, command: &CensusCommand) -> Result<
                 return Ok(Report::done("JobChange", serde_json::json!({"id": row.id.to_string()}), text));
             }
             // A program that waits wants one answer, not the way to it.
-            let exit = match operator.output {
-                OutputFormat::Table => watch(operator, JobName::Id(row.id)).await?.exit,
-                OutputFormat::Json => wait_for(operator, row.id).await?,
+            let exit = match operator.output.is_for_people() {
+                true => watch(operator, JobName::Id(row.id)).await?.exit,
+                false => wait_for(operator, row.id).await?,
             };
             if exit == Exit::Done { show(operator).await } else { Err(ended(row.id)) }
         }

@@ -27,7 +27,7 @@ pub(crate) async fn run(operator: &Operator, command: &CertCommand) -> Result<Re
     match command {
         CertCommand::List => list(operator).await,
         CertCommand::Revoke { serial } => revoke(operator, serial).await,
-        CertCommand::Operator { .. } | CertCommand::Reissue { .. } => {
+        CertCommand::Operator { .. } | CertCommand::Reissue { .. } | CertCommand::S3 { .. } => {
             Err(Error::new(ErrorCode::FilesElsewhere, "this program cannot write the files of that command"))
         }
     }

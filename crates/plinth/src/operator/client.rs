@@ -17,6 +17,7 @@ use tokio::time::Instant;
 pub const COMMAND_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// An operator: a client under an operator's certificate, and what only operators hold.
+#[derive(Clone)]
 pub struct Operator {
     /// The cluster's client.
     pub client: Client,
@@ -32,6 +33,8 @@ pub struct Operator {
     pub ca_fingerprint: [u8; 32],
     /// Serial number of the operator's own certificate.
     pub serial: u128,
+    /// Who gives the orders, if that is not the certificate's holder: a user of the console.
+    pub acts_for: Option<String>,
     /// The wall clock in milliseconds since 1970.
     pub now_ms: u64,
     /// How answers are printed, for commands that print while they run.
@@ -56,12 +59,21 @@ impl Operator {
         request: &AdminRequest,
         time: Duration,
     ) -> Result<AdminReply, Error> {
+        AdminReply::decode(&self.call(node, request, time).await?.header)
+            .map_err(|error| Error::new(ErrorCode::UnexpectedAnswer, format!("{}: {error}", node.name)))
+    }
+
+    /// As [`Operator::ask`], for an answer with a payload.
+    pub(crate) async fn call(
+        &self,
+        node: &NodeRecord,
+        request: &AdminRequest,
+        time: Duration,
+    ) -> Result<plinth_transport::Reply, Error> {
         let peer = Peer { node: node.node, incarnation: Some(node.incarnation), address: node.address.clone() };
         let call =
             Call { method: Method::Admin, header: request.to_bytes(), payload: Vec::<Bytes>::new(), deadline: time };
-        let reply = self.link.call(&peer, call).await?;
-        AdminReply::decode(&reply.header)
-            .map_err(|error| Error::new(ErrorCode::UnexpectedAnswer, format!("{}: {error}", node.name)))
+        Ok(self.link.call(&peer, call).await?)
     }
 
     /// Commits a change and turns a refusal into an error.
@@ -75,6 +87,11 @@ impl Operator {
 
 pub(crate) fn deadline() -> Instant {
     Instant::now() + COMMAND_TIME_MAX
+}
+
+/// Returns the error of a command that `main` carries out itself.
+pub(crate) fn works_on_files() -> Error {
+    Error::new(ErrorCode::FilesElsewhere, "this command works on files, not on a cluster")
 }
 
 pub(crate) fn unexpected(reply: &Reply) -> Error {

@@ -16,8 +16,23 @@ use std::time::Duration;
 pub enum OutputFormat {
     /// Columns for people.
     Table,
+    /// As table, but lists have a column for every field.
+    Wide,
+    /// As table, but lists have only the names, one a line.
+    Name,
     /// JSON for scripts; errors too, on standard error.
     Json,
+    /// As json, but each item of a list on a line of its own.
+    Jsonl,
+    /// The same values as json, in YAML.
+    Yaml,
+}
+
+impl OutputFormat {
+    /// Returns whether what is no list, and each error, is printed as text.
+    pub fn is_for_people(self) -> bool {
+        matches!(self, OutputFormat::Table | OutputFormat::Wide | OutputFormat::Name)
+    }
 }
 
 /// A role that a joining node may ask for.
@@ -111,6 +126,22 @@ pub enum Command {
     /// The census: count what disks really hold, and compare it with the metadata.
     #[command(subcommand)]
     Census(CensusCommand),
+    /// Upgrades: restart the nodes with a new program while the cluster serves, and make that final.
+    #[command(subcommand)]
+    Upgrade(crate::operator::upgrade::command::UpgradeCommand),
+    /// Looks into the cluster.
+    #[command(flatten)]
+    Inspect(crate::operator::inspect::command::InspectCommand),
+}
+
+impl Command {
+    /// Reads the words of a command, without the program's name.
+    pub fn parse(words: impl IntoIterator<Item = impl Into<String>>) -> Result<Command, clap::Error> {
+        let line = Command::augment_subcommands(clap::Command::new("plinth").no_binary_name(true));
+        <Command as clap::FromArgMatches>::from_arg_matches(
+            &line.try_get_matches_from(words.into_iter().map(Into::into))?,
+        )
+    }
 }
 
 /// Options of `status`.
@@ -281,6 +312,17 @@ pub enum CertCommand {
         #[arg(long)]
         with_wrapping_key: bool,
     },
+    /// Makes a certificate for HTTPS, for a gateway or the console. The CA's key is beside the profile; the first call makes it.
+    ///
+    /// Example: plinth cert s3 --name s3.example.com --name 10.0.0.4 --to g4
+    S3 {
+        /// A host name or address under which clients reach the server; repeatable.
+        #[arg(long, required = true)]
+        name: Vec<String>,
+        /// The folder for s3.crt and s3.key. Files of these names are replaced.
+        #[arg(long, value_name = "FOLDER")]
+        to: PathBuf,
+    },
     /// Makes certificates anew that have ended, offline: for a cluster whose nodes refuse each other. Runs where a
     /// metadata node's folder is; nodes that run take their new certificate by themselves.
     ///
@@ -324,6 +366,13 @@ pub enum DiskCommand {
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
         count: u16,
     },
+    /// Makes a blank drive of this machine ready to be a disk: XFS, mounted by its UUID. Without --drive it checks a folder
+    /// where one is mounted. Run it as root.
+    ///
+    /// Refused for a drive that is in use or holds anything. Without --confirm it only checks the drive.
+    ///
+    /// Example: plinth disk prepare /srv/plinth/s1/d0 --drive /dev/disk/by-id/wwn-0x5000c500a1
+    Prepare(PrepareArgs),
     /// Opens one more disk folder on a running storage node; run `layout plan` to use it.
     Add {
         /// The node's name.
@@ -396,6 +445,25 @@ fn restriction_time(text: &str) -> Result<Duration, &'static str> {
 fn scrub_part(text: &str) -> Result<ScrubPart, &'static str> {
     let part = ScrubPart::ALL.iter().find(|part| part.name() == text);
     part.copied().ok_or("wanted fragment, index, superblock, database or log")
+}
+
+/// Options of `disk prepare`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct PrepareArgs {
+    /// The disk's folder.
+    pub folder: PathBuf,
+    /// The block device to format and to mount there.
+    #[arg(long, value_name = "DEVICE")]
+    pub drive: Option<PathBuf>,
+    /// The drive's serial number, as the check prints it.
+    #[arg(long, value_name = "SERIAL", requires = "drive")]
+    pub confirm: Option<String>,
+    /// The user that the node runs as.
+    #[arg(long, default_value = "plinth")]
+    pub owner: String,
+    /// The table of file systems that gets the drive's line.
+    #[arg(long, value_name = "FILE", default_value = "/etc/fstab")]
+    pub fstab: PathBuf,
 }
 
 /// What is to be emptied.

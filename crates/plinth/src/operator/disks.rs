@@ -22,6 +22,7 @@ pub async fn run(operator: &Operator, command: &DiskCommand) -> Result<Report, E
     match command {
         DiskCommand::Corrupt { name, part, count } => super::scrub::corrupt(operator, name, *part, *count).await,
         DiskCommand::List => list(operator).await,
+        DiskCommand::Prepare(_) => Err(super::client::works_on_files()),
         DiskCommand::Show { name } => show(operator, name).await,
         DiskCommand::Add { node, path, create } => add(operator, node, path, *create).await,
         DiskCommand::Replace { name } => change(operator, name, AdminRequest::ReplaceDisk(name.clone())).await,
@@ -176,7 +177,7 @@ async fn show(operator: &Operator, name: &str) -> Result<Report, Error> {
 }
 
 /// Asks a disk's node what it knows of it; nodes of a demo have no sockets, and its metadata nodes answer for them.
-async fn details(operator: &Operator, look: &Look, disk: &DiskRecord) -> Option<DiskDetails> {
+pub(crate) async fn details(operator: &Operator, look: &Look, disk: &DiskRecord) -> Option<DiskDetails> {
     let has_socket = |node: &&NodeRecord| !node.address.ends_with(":0");
     let answers = |node: &&NodeRecord| look.answers.get(&node.node).is_some_and(Result::is_ok);
     let own = look.map.node(disk.node);

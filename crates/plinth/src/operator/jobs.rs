@@ -170,6 +170,7 @@ impl Left {
             | JobKind::Recover
             | JobKind::Rekey
             | JobKind::Shred
+            | JobKind::Upgrade
             | JobKind::Repack
             | JobKind::Rebalance => None,
         }
@@ -204,7 +205,7 @@ impl Shown {
         let left = Left::of(row.kind, map, shards);
         let lease = row.lease.as_ref().filter(|_| row.state == JobState::Running);
         let name = |node| map.node(node).map_or_else(|| node.to_string(), |node| node.name.clone());
-        let node = lease.map(|lease| name(lease.node));
+        let node = lease.filter(|_| row.kind != JobKind::Upgrade).map(|lease| name(lease.node));
         Shown { row, left, node }
     }
 
@@ -405,12 +406,12 @@ async fn watch_as(operator: &Operator, name: JobName, output: OutputFormat) -> R
     let id = JobName::Id(job.row.id);
     let (mut most, mut last) = (0, String::new());
     let mut out = std::io::stdout();
-    let is_terminal = output == OutputFormat::Table && out.is_terminal();
+    let is_terminal = output.is_for_people() && out.is_terminal();
     loop {
         most = most.max(job.left.as_ref().map_or(0, |left| left.count));
-        let line = match output {
-            OutputFormat::Json => Report::done("Job", job.value(), "").json_line(),
-            OutputFormat::Table => format!("{} {}", bar(job.share(most)), harmless(&summary(&job))),
+        let line = match output.is_for_people() {
+            false => Report::done("Job", job.value(), "").json_line(),
+            true => format!("{} {}", bar(job.share(most)), harmless(&summary(&job))),
         };
         if line != last {
             // A terminal's line is written over.
@@ -448,6 +449,9 @@ fn bar(share: Option<f64>) -> String {
 /// Returns who gives an order: the name in the operator's certificate, as the cluster has recorded it. A certificate of
 /// `plinth init` has none: then it is the user who runs this program.
 pub(crate) async fn who(operator: &Operator) -> Result<String, Error> {
+    if let Some(name) = &operator.acts_for {
+        return Ok(name.clone());
+    }
     let list = match operator.client.query(GROUP_SYSTEM, Query::Certificates, deadline()).await? {
         Reply::Certificates(list) => list,
         other => return Err(unexpected(&other)),
@@ -458,7 +462,7 @@ pub(crate) async fn who(operator: &Operator) -> Result<String, Error> {
     Ok(name.chars().take(USER_CHARACTERS_MAX).collect())
 }
 
-async fn steer(operator: &Operator, name: JobName, order: JobOrder, reason: &str) -> Result<Report, Error> {
+pub(crate) async fn steer(operator: &Operator, name: JobName, order: JobOrder, reason: &str) -> Result<Report, Error> {
     look(operator).await?;
     let job = find(rows(operator, true, deadline()).await?, name)?.id;
     let by = who(operator).await?;

@@ -80,7 +80,7 @@ pub(crate) fn restriction(
     if map.feature_level < FEATURE_LEVEL_NINE {
         return Err(Error::new(
             ErrorCode::Conflict,
-            "some nodes run an older version, which lacks --for: upgrade them first",
+            "the cluster keeps to an older version, which lacks --for: see plinth upgrade status",
         ));
     }
     Ok(ClusterCommand::Restrict(Restrict { node, cordon, lasts_ms: lasts.as_millis() as u64 }))

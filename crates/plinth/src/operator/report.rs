@@ -1,9 +1,15 @@
 //! What a command answers: one value, printed as a table for people or as JSON for scripts.
 
 use crate::operator::command::OutputFormat;
-use plinth_node::error::Exit;
+use plinth_node::error::{Error, Exit};
 use serde_json::{Value, json};
 use std::fmt;
+use std::io::Write;
+
+/// The widest column that is padded. A longer cell pushes its row to the right.
+const PADDING_MAX: usize = 1_024;
+/// The fields that name an item of a list: the first one that it has counts.
+const NAMES: [&str; 10] = ["name", "access_key", "plan", "serial", "object", "request_id", "id", "code", "key", "node"];
 
 /// The answer to a command. Its `Debug` form leaves out value and text: they may hold a fresh key or token, which is shown
 /// once, to whoever asked for it.
@@ -38,13 +44,41 @@ impl Report {
 
     /// Returns the report as it is printed, with a newline at its end.
     pub fn render(&self, format: OutputFormat) -> String {
+        let lines = |lines: Vec<String>| lines.iter().map(|line| format!("{line}\n")).collect::<String>();
+        let table = || with_newline(harmless(&self.text));
         match format {
             _ if self.kind.is_empty() => String::new(),
-            OutputFormat::Table => with_newline(harmless(&self.text)),
-            OutputFormat::Json => {
-                with_newline(serde_json::to_string_pretty(&self.whole()).expect("a JSON value always prints"))
-            }
+            OutputFormat::Table => table(),
+            OutputFormat::Wide => self.items().and_then(wide).map_or_else(table, |text| harmless(&text)),
+            OutputFormat::Name => self.names().map_or_else(table, lines),
+            OutputFormat::Json => format!("{:#}\n", self.whole()),
+            OutputFormat::Jsonl => match self.items() {
+                Some(items) => lines(items.iter().map(Value::to_string).collect()),
+                None => lines(vec![self.json_line()]),
+            },
+            OutputFormat::Yaml => yaml(&self.whole()),
         }
+    }
+
+    /// Prints the report of a command that prints several. Returns whether anybody still reads them.
+    pub fn print_one_of_many(&self, format: OutputFormat) -> bool {
+        let text = match format {
+            OutputFormat::Json | OutputFormat::Jsonl => with_newline(self.json_line()),
+            OutputFormat::Yaml => format!("---\n{}", self.render(format)),
+            _ => self.render(format),
+        };
+        let mut out = std::io::stdout();
+        out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok()
+    }
+
+    fn items(&self) -> Option<&[Value]> {
+        self.value.get("items").unwrap_or(&self.value).as_array().map(Vec::as_slice)
+    }
+
+    /// Returns the names of a list's items, if they have names.
+    pub fn names(&self) -> Option<Vec<String>> {
+        let name = |item: &Value| NAMES.iter().find_map(|field| item.get(field)).map(cell);
+        self.items()?.iter().map(|item| Some(harmless(&name(item)?).replace('\n', "\u{fffd}"))).collect()
     }
 
     /// Returns the report as one line of JSON, for commands that print several.
@@ -52,7 +86,8 @@ impl Report {
         self.whole().to_string()
     }
 
-    fn whole(&self) -> Value {
+    /// Returns the value with its version and kind.
+    pub fn whole(&self) -> Value {
         let mut whole = json!({"apiVersion": "plinth/v1", "kind": self.kind});
         match &self.value {
             Value::Object(fields) => whole.as_object_mut().expect("just made as an object").extend(fields.clone()),
@@ -60,6 +95,42 @@ impl Report {
         }
         whole
     }
+}
+
+/// Prints an error on standard error.
+pub fn print_error(error: &Error, format: OutputFormat) {
+    let text = match format {
+        OutputFormat::Json | OutputFormat::Jsonl => error.to_json().to_string(),
+        OutputFormat::Yaml => yaml(&error.to_json()),
+        _ => harmless(&error.to_string()),
+    };
+    let _ = std::io::stderr().write_all(with_newline(text).as_bytes());
+}
+
+fn yaml(value: &Value) -> String {
+    serde_norway::to_string(value).expect("a JSON value has a YAML form")
+}
+
+/// Returns a value as one cell of a table.
+pub fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => "-".into(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    }
+}
+
+/// Lays out a list with a column for each field, its name first.
+fn wide(items: &[Value]) -> Option<String> {
+    let fields: std::collections::BTreeSet<&String> =
+        items.iter().filter_map(Value::as_object).flat_map(|it| it.keys()).collect();
+    let mut fields = Vec::from_iter(fields);
+    fields.sort_by_key(|field| NAMES.iter().position(|name| name == field).unwrap_or(NAMES.len()));
+    let rows: Vec<Vec<String>> =
+        items.iter().map(|item| fields.iter().map(|field| cell(&item[field])).collect()).collect();
+    let header: Vec<String> = fields.iter().map(|field| field.to_uppercase()).collect();
+    (!header.is_empty()).then(|| table(&header.iter().map(String::as_str).collect::<Vec<_>>(), &rows))
 }
 
 /// Replaces control characters: names that clients and nodes choose are no orders for a terminal.
@@ -79,7 +150,7 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = header.iter().map(|cell| cell.chars().count()).collect();
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
+            *width = (*width).max(cell.chars().count().min(PADDING_MAX));
         }
     }
     let line = |cells: Vec<&str>| {
@@ -101,6 +172,11 @@ mod tests {
     #[test]
     fn a_cell_adds_no_line_to_a_table() {
         assert_eq!(table(&["OBJECT"], &[vec!["x\nlost  other".into()]]).lines().count(), 2);
+    }
+
+    #[test]
+    fn a_cell_of_any_length_is_printed() {
+        assert!(table(&["NOTE", "MORE"], &[vec!["x".repeat(70_000), "y".into()]]).ends_with("x  y\n"));
     }
 
     #[test]

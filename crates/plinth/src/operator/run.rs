@@ -1,18 +1,19 @@
 //! Carries out an operator's command against a cluster.
 
-use crate::operator::client::{COMMAND_TIME_MAX, Operator, deadline, find_node, refused, unexpected};
+use crate::operator::client::{COMMAND_TIME_MAX, Operator, deadline, find_node, refused, unexpected, works_on_files};
 use crate::operator::command::{
     BucketCommand, ClockCommand, ClusterCommand, Command, NodeCommand, RaftCommand, RepairCommand, RoleChoice,
-    StatusArgs, TokenCommand,
+    TokenCommand,
 };
 use crate::operator::disks;
 use crate::operator::durability;
+use crate::operator::inspect::command::{InspectCommand, PlacementCommand, RequestCommand, SlowCommand};
 use crate::operator::jobs;
 use crate::operator::layout;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::{admitting, mark};
 use crate::operator::report::{Report, table};
-use crate::operator::{census, certificates, nodes, stripes};
+use crate::operator::{census, certificates, doctor, lines, nodes, placement, stripes, top};
 use plinth_iam::secret::JoinToken;
 use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::view;
@@ -28,7 +29,7 @@ use serde_json::json;
 /// Carries out a command.
 pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error> {
     match command {
-        Command::Status(args) => status(operator, args).await,
+        Command::Status(args) => super::status::run(operator, args.exit_status).await,
         Command::Durability(args) => durability::run(operator, args).await,
         Command::Node(NodeCommand::List) => node_list(operator).await,
         Command::Node(NodeCommand::Stop { name }) => demo_node(operator, AdminRequest::StopNode(name.clone())).await,
@@ -64,9 +65,7 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
         Command::Raft(RaftCommand::Status) => raft_status(operator).await,
         Command::Raft(RaftCommand::Add { name }) => voter(operator, name, AdminRequest::AddVoter).await,
         Command::Raft(RaftCommand::Remove { name }) => voter(operator, name, AdminRequest::RemoveVoter).await,
-        Command::Raft(RaftCommand::Recover { .. }) => {
-            Err(Error::new(ErrorCode::FilesElsewhere, "this command works on a node's files, not on a cluster"))
-        }
+        Command::Raft(RaftCommand::Recover { .. }) => Err(works_on_files()),
         Command::Layout(command) => layout::run(operator, command).await,
         Command::Clock(ClockCommand::Confirm) => clock_confirm(operator).await,
         Command::Job(command) => jobs::run(operator, command).await,
@@ -75,27 +74,23 @@ pub async fn run(operator: &Operator, command: &Command) -> Result<Report, Error
         Command::Replication(command) => super::replication::run(operator, command).await,
         Command::Gc(command) => jobs::run_gc(operator, command).await,
         Command::Census(command) => census::run(operator, command).await,
+        Command::Upgrade(command) => Box::pin(super::upgrade::run(operator, command)).await,
+        Command::Inspect(command) => inspect(operator, command).await,
     }
 }
 
-async fn status(operator: &Operator, args: &StatusArgs) -> Result<Report, Error> {
-    let mut look = operator.look().await?;
-    let (scrub, shards, backups, jobs, backlogs) = tokio::join!(
-        super::scrub::view(operator, &look),
-        operator.shard_stats(&look),
-        operator.backups(&look),
-        jobs::known(operator, &look),
-        operator.backlogs(&look)
-    );
-    (look.jobs, look.backlogs) = (jobs, backlogs);
-    look.backups = backups;
-    look.replication = operator.replication(&look).await;
-    look.stripes = stripes::count(operator, &look, &shards).await;
-    let status = view::status(&look.collected(look.confirmed.then_some(&shards[..])));
-    let status = view::StatusView { scrub, ..status };
-    let exit = if args.exit_status && status.health != "OK" { Exit::Problem } else { Exit::Done };
-    let value = serde_json::to_value(&status).expect("a status has a JSON form");
-    Ok(Report { kind: "Status", value, text: status.text(), exit })
+async fn inspect(operator: &Operator, command: &InspectCommand) -> Result<Report, Error> {
+    match command {
+        InspectCommand::Doctor { config: None } => Ok(doctor::of_cluster(operator, &operator.look().await?).await),
+        InspectCommand::Doctor { .. } | InspectCommand::Diag(_) => Err(works_on_files()),
+        InspectCommand::Top(args) => top::run(operator, args).await,
+        InspectCommand::Slow(SlowCommand::List { limit }) => lines::slow(operator, *limit).await,
+        InspectCommand::Request(RequestCommand::Show { id }) => lines::request(operator, id).await,
+        InspectCommand::Events(args) => lines::events(operator, args).await,
+        InspectCommand::Placement(PlacementCommand::Show { target, limit }) => {
+            placement::show(operator, target, *limit).await
+        }
+    }
 }
 
 async fn node_list(operator: &Operator) -> Result<Report, Error> {

@@ -79,6 +79,8 @@ async fn only_a_metadata_node_that_has_started_can_be_recovered_from() {
         deferred_delete_seconds: 60,
         certificate_life: Duration::from_secs(3600),
         keys: Default::default(),
+        https: Default::default(),
+        domains: Default::default(),
     };
     let laid = lay(&plan).unwrap();
     for ((_, file), expected) in laid.nodes.iter().zip(["holds no voter", "does not have the role meta"]) {

@@ -73,6 +73,9 @@ choice! {
         /// Gives a clone its next rows; the outcome is `Derived`.
         402 => FillClone(crate::ids::BucketId),
         403 => RecoverKeys(crate::snapshot::RecoverKeys),
+        /// Tells how far an upgrade is, and takes or keeps it. The operator's program draws its own fencing number; refused
+        /// while the lease of another one lasts.
+        500 => ReportUpgrade(ReportJob),
     }
 }
 

@@ -60,6 +60,7 @@ fn join_request() -> JoinRequest {
         roles: vec![Role::Storage],
         address: "node-7.example:7400".into(),
         domain: Some("rack-1".into()),
+        level: None,
     }
 }
 
@@ -222,7 +223,8 @@ pub fn samples(samples: &mut Samples) {
     samples.record([CertifyRequest { csr }, CertifyRequest { csr: None }]);
     let certificate = Some("-----BEGIN CERTIFICATE-----".to_string());
     samples.record([CertifyReply { certificate }, CertifyReply { certificate: None }]);
-    samples.record([join_request(), JoinRequest { roles: vec![], domain: None, ..join_request() }]);
+    let with_level = JoinRequest { level: Some(10), ..join_request() };
+    samples.record([join_request(), JoinRequest { roles: vec![], domain: None, ..join_request() }, with_level]);
     let (settings, key) = (Some("profile = \"none\"".into()), Bytes::from_static(&[0xa5; 32]).into());
     let with_kms = JoinReply { settings, key_files: vec![("root".into(), key)], ..bare_join_reply() };
     samples.record([join_reply(), bare_join_reply(), with_kms]);

@@ -11,6 +11,7 @@ pub mod fragment;
 pub mod garbage;
 pub mod iam;
 pub mod import;
+pub mod inspection;
 pub mod jobs;
 pub mod layout;
 pub mod lifecycle;

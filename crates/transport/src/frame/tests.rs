@@ -138,7 +138,7 @@ fn unknown_words_are_refused_by_name() {
     assert_eq!(with(1, 99), Err(FrameError::Kind(99)));
     assert_eq!(with(2, 99), Err(FrameError::Method(99)));
     assert_eq!(with(2, 0), Err(FrameError::Method(0)));
-    assert_eq!(with(3, 1), Err(FrameError::Flags(1)));
+    assert_eq!(with(3, 2), Err(FrameError::Flags(2)));
     // An ignorable flag passes, once the checksum covers it.
     let mut bytes = bytes_of(&request(1, b"", vec![]));
     bytes[3] = 0x10;
@@ -194,4 +194,20 @@ proptest! {
             prop_assert!(header.capacity() <= HEADER_BYTES_AT_ONCE.max(2 * rest.len()));
         }
     }
+}
+
+#[test]
+fn a_trace_context_travels_before_the_header() {
+    let context = Context { trace: 0x0102 << 112 | 3, span: 4 };
+    let bytes = bytes_of(&request(1, b"header", vec![Bytes::from_static(b"data")]).traced(Some(context)));
+    assert_eq!((bytes[3], bytes[16], &bytes[32..34], bytes[47], bytes[55]), (1, 30, &[1, 2][..], 3, 4));
+    let [frame] = &decode_all(&bytes, 5, Bounds::NODE).unwrap()[..] else { panic!() };
+    assert_eq!((frame.trace, &frame.header[..], &frame.payload[..]), (Some(context), &b"header"[..], &b"data"[..]));
+    let full = request(1, &vec![0; HEADER_BYTES_MAX], vec![]).traced(Some(context));
+    assert_eq!(decode_all(&bytes_of(&full), 1 << 20, Bounds::NODE).unwrap()[0].trace, None);
+    let mut short = bytes_of(&request(1, b"short", vec![]));
+    short[3] = FLAG_TRACED;
+    let sum = head_sum(short.first_chunk().unwrap(), b"short");
+    short[28..32].copy_from_slice(&sum.to_le_bytes());
+    assert!(decode_all(&short, 32, Bounds::NODE).is_err());
 }

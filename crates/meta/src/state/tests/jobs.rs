@@ -284,3 +284,28 @@ fn older_gateways_are_told_only_of_kinds_that_they_can_read() {
     assert_eq!(kinds, [JobKind::Repair, JobKind::Garbage, JobKind::Relocation]);
     assert_eq!(jobs(&system, true).len(), 5);
 }
+
+#[test]
+fn one_program_at_a_time_drives_an_upgrade_and_no_gateway() {
+    let step = |fence, end| {
+        let report = ReportJob { job: FIRST, fence, lease_ms: LEASE_MS, progress: None, cursor: None, end };
+        Command::Job(JobCommand::ReportUpgrade(report))
+    };
+    let mut census = system();
+    job(census.run(create("no upgrade")));
+    assert_refused(census.run(step(7, None)), RefusalKind::JobConflict);
+
+    let mut system = system();
+    let create = CreateJob { kind: JobKind::Upgrade, by: "mai".into(), reason: "".into(), idle_ms: None, cursor: None };
+    job(system.run(Command::Job(JobCommand::CreateJob(create))));
+    assert_refused(system.run(take(FIRST, 1)), RefusalKind::JobConflict);
+    assert_eq!(job(system.run(step(7, None))).state, JobState::Running);
+    assert_refused(system.run(report(FIRST, 7, 1, None)), RefusalKind::JobConflict);
+    assert_refused(system.run(step(8, None)), RefusalKind::JobConflict);
+    job(system.run(order(FIRST, JobOrder::Pause, "")));
+    system.now_ms += LEASE_MS + 1;
+    assert_eq!(job(system.run(step(8, None))).state, JobState::Paused, "only an order resumes it");
+    assert_refused(system.run(step(7, None)), RefusalKind::JobConflict);
+    assert_eq!(job(system.run(step(8, Some(JobEnd::Done("3 nodes".into()))))).state, JobState::Done);
+    assert_refused(system.run(step(8, None)), RefusalKind::JobConflict);
+}

@@ -129,6 +129,7 @@ async fn operator(now_ms: u64) -> (Operator, Arc<Mutex<Vec<Change>>>) {
         wrapping_key: None,
         ca_fingerprint: [1; 32],
         serial: 1,
+        acts_for: None,
         now_ms,
         output: OutputFormat::Table,
     };

@@ -1,0 +1,176 @@
+//! Carries out a request of the API: the one way to the cluster, for programs and for pages.
+
+use crate::console::{Caller, Console, lock};
+use crate::operations::{Operation, Parameters, Work};
+use crate::refusal::Refusal;
+use crate::sessions::{LIFE_MS, PROOF_MS_MAX, Session, Stage};
+use crate::settings::Role;
+use crate::world::time_text;
+use bytes::Bytes;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// How long Alertmanager may take.
+const ALERTS_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// What a request is answered with.
+#[derive(Debug)]
+pub struct Answer {
+    /// The body.
+    pub value: Value,
+    /// Of a list: how many items it has before `offset` and `limit`.
+    pub total: Option<usize>,
+}
+
+/// Returns a parameter; empty if it is not given.
+pub fn text<'a>(given: &'a Parameters, name: &str) -> &'a str {
+    given.get(name).map_or("", String::as_str)
+}
+
+impl Console {
+    /// Checks who asks for what, carries it out, and logs it.
+    pub(crate) async fn call(
+        &self,
+        caller: &Caller,
+        operation: &Operation,
+        given: &Parameters,
+    ) -> Result<Answer, Refusal> {
+        let session = operation.role.map(|_| self.identify(caller)).transpose()?;
+        let user = session.as_ref().map(|session| session.name.clone());
+        let work = async {
+            let allowed = session.as_ref().map_or(Ok(()), |session| self.authorise(session, operation, given));
+            allowed.and_then(|()| operation.check(given))?;
+            let mut value = match session {
+                Some(session) => self.carry_out(caller, session, operation, given).await?,
+                None => {
+                    let [name, password, code] = ["name", "password", "code"].map(|name| text(given, name));
+                    describe(self.sign_in(caller, name, password, code).await?)
+                }
+            };
+            if value.get("kind").is_none() {
+                (value["apiVersion"], value["kind"]) = ("plinth/v1".into(), operation.kind.into());
+            }
+            let total = matches!(operation.work, Work::List(_)).then(|| cut(&mut value, given)).transpose()?;
+            Ok(Answer { value, total })
+        };
+        let answer: Result<Answer, Refusal> = work.await;
+        if let Some(user) = user {
+            // The parameters of a session's own requests are secrets.
+            let shown = operation.parameters().filter(|_| operation.kind != "Session");
+            let shown: Parameters = shown
+                .filter_map(|it| Some((it.name.into(), given.get(it.name)?.chars().take(200).collect())))
+                .collect();
+            let (parameters, result) =
+                (json!(shown).to_string(), answer.as_ref().err().map_or("done", |refusal| &*refusal.code));
+            let (operation, source, certificate) = (operation.id, caller.source, caller.certificate.as_deref());
+            tracing::info!(event = "admin_request", user, %source, certificate, operation, parameters, result, "request");
+        }
+        answer
+    }
+
+    fn authorise(&self, session: &Session, operation: &Operation, given: &Parameters) -> Result<(), Refusal> {
+        match (session.stage, operation.work) {
+            (Stage::Complete, _) | (_, Work::ShowSession | Work::SignOut) => {}
+            (Stage::NeedsCode, Work::Prove) | (Stage::NeedsPassword, Work::ChangePassword) => {}
+            (Stage::NeedsCode, _) => return Err(Refusal::denied("give your one-time code first")),
+            (Stage::NeedsPassword, _) => return Err(Refusal::denied("choose a new password first")),
+        }
+        if let Some(needed) = operation.role.filter(|needed| session.role < *needed) {
+            return Err(Refusal::denied(format!("this needs the role {}", needed.name())));
+        }
+        match operation.confirmed().map(|name| text(given, name)) {
+            _ if operation.needs_proof(given) && self.now_ms().abs_diff(session.proved_ms) > PROOF_MS_MAX => {
+                Err(Refusal::denied("this needs a one-time code of the last 5 minutes"))
+            }
+            Some(target) if target != text(given, "confirm") => {
+                Err(Refusal::invalid(format!("confirm must repeat {target}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn carry_out(
+        &self,
+        caller: &Caller,
+        session: Session,
+        operation: &Operation,
+        given: &Parameters,
+    ) -> Result<Value, Refusal> {
+        let objects =
+            || self.objects.as_ref().ok_or_else(|| Refusal::not_found("the console's settings have no section s3"));
+        let [bucket, prefix, code] = ["bucket", "prefix", "code"].map(|name| text(given, name));
+        match operation.work {
+            Work::Command(command) | Work::List(command) => {
+                let done =
+                    self.world.commands.run(&session.name, operation.words(command, given), operation.changes()).await;
+                let mut answer = done.map_err(|error| Refusal::of_command(&error))?;
+                // Operators' commands name accounts and keys.
+                if let Some(before) = answer.get_mut("before").filter(|_| session.role < Role::Operator) {
+                    before.take();
+                }
+                Ok(answer)
+            }
+            Work::SignIn | Work::ShowSession => Ok(describe((String::new(), session))),
+            Work::SignOut => {
+                lock(&self.sessions).end(&caller.token);
+                Ok(describe((String::new(), session)))
+            }
+            Work::Prove => self.prove(caller, session, code).map(describe),
+            Work::ChangePassword => self
+                .change_password(caller, session, text(given, "password"), text(given, "new_password"))
+                .await
+                .map(describe),
+            Work::Capacity => self.sample_capacity().await,
+            Work::Alerts => self.alerts().await,
+            Work::ListObjects => objects()?.list(bucket, prefix, text(given, "after")).await,
+            Work::SignLink => objects()?.link(bucket, text(given, "key"), text(given, "method"), self.now_ms()),
+            Work::SignForm => {
+                objects()?.form(bucket, prefix, &format!("{}/uploaded", self.settings.url), self.now_ms())
+            }
+        }
+    }
+
+    async fn alerts(&self) -> Result<Value, Refusal> {
+        let Some(endpoint) = &self.settings.alertmanager else { return Ok(json!({"configured": false, "items": []})) };
+        let url = format!("{}/api/v2/alerts?filter=alertname%3D~%22Plinth.*%22", endpoint.url.trim_end_matches('/'));
+        let failed = |error: &dyn std::fmt::Display| Refusal::unavailable(format!("Alertmanager: {error}"));
+        let request = http::Request::get(url).body(Bytes::new()).map_err(|error| failed(&error))?;
+        let body = plinth_remote::connection::fetch(request, self.alertmanager.as_ref(), ALERTS_TIME_MAX).await;
+        let alerts: Vec<Value> =
+            serde_json::from_slice(&body.map_err(|error| failed(&error))?).map_err(|error| failed(&error))?;
+        let item = |alert: &Value| {
+            let field = |pointer| alert.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
+            json!({"name": field("/labels/alertname"), "severity": field("/labels/severity"), "code": field("/labels/code"),
+                "summary": field("/annotations/summary"), "state": field("/status/state"), "since": field("/startsAt")})
+        };
+        Ok(json!({"configured": true, "items": alerts.iter().map(item).collect::<Vec<_>>()}))
+    }
+}
+
+fn describe((token, session): (String, Session)) -> Value {
+    let needs = match session.stage {
+        Stage::NeedsCode => Some("code"),
+        Stage::NeedsPassword => Some("password"),
+        Stage::Complete => None,
+    };
+    json!({"name": session.name, "role": session.role, "needs": needs, "token": Some(token).filter(|it| !it.is_empty()),
+        "idle_seconds": session.idle_ms / 1000, "ends": time_text(session.begun_ms + LIFE_MS)})
+}
+
+/// Leaves the wanted items of a list, and returns how many of them have the text.
+fn cut(list: &mut Value, given: &Parameters) -> Result<usize, Refusal> {
+    let number = |name, otherwise| match text(given, name) {
+        "" => Ok(otherwise),
+        digits => digits.parse::<usize>().map_err(|_| Refusal::invalid(format!("{name} is a number"))),
+    };
+    let (offset, limit, wanted) = (number("offset", 0)?, number("limit", usize::MAX)?, text(given, "contains"));
+    let Some(items) = list["items"].as_array_mut() else { return Ok(0) };
+    let names = ["name", "access_key", "job", "plan"];
+    items.retain(|item| {
+        wanted.is_empty() || names.iter().any(|field| item[field].as_str().is_some_and(|it| it.contains(wanted)))
+    });
+    let total = items.len();
+    items.drain(..offset.min(total));
+    items.truncate(limit);
+    Ok(total)
+}

@@ -1,0 +1,121 @@
+//! A console's state, and who is calling it.
+
+use crate::accounts::Accounts;
+use crate::capacity::{self, History};
+use crate::failures::Failures;
+use crate::ldap::Directory;
+use crate::objects::Objects;
+use crate::oidc::Provider;
+use crate::refusal::Refusal;
+use crate::sessions::Sessions;
+use crate::settings::Settings;
+use crate::world::World;
+use plinth_remote::connection;
+use serde_json::Value;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsConnector;
+
+/// Passwords that are hashed at the same time; each takes a processor and 19 MiB.
+const HASHES_AT_ONCE_MAX: usize = 2;
+
+/// The admin API and the web console.
+pub struct Console {
+    pub(crate) settings: Settings,
+    pub(crate) world: World,
+    pub(crate) accounts: Accounts,
+    pub(crate) sessions: Mutex<Sessions>,
+    pub(crate) failures: Mutex<Failures>,
+    pub(crate) hashes: Semaphore,
+    pub(crate) blocklist: String,
+    pub(crate) directory: Option<Directory>,
+    pub(crate) provider: Option<Provider>,
+    pub(crate) objects: Option<Objects>,
+    pub(crate) alertmanager: Option<TlsConnector>,
+}
+
+/// What a request shows of its sender.
+#[derive(Debug, Clone)]
+pub(crate) struct Caller {
+    /// Its address; of IPv6, the network.
+    pub source: IpAddr,
+    /// The fingerprint of its certificate, which a trusted CA has signed.
+    pub certificate: Option<String>,
+    /// The token of its session; empty for none.
+    pub token: String,
+    /// Whether it asks for pages.
+    pub is_browser: bool,
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Names the file of an error.
+pub(crate) fn in_file<T>(file: &Path, result: Result<T, impl std::fmt::Display>) -> Result<T, String> {
+    result.map_err(|error| format!("{}: {error}", file.display()))
+}
+
+impl Console {
+    /// Reads the files that checked settings name. Nothing else is asked yet.
+    pub fn open(settings: Settings, world: World) -> Result<Console, String> {
+        let read = |file: &Path| in_file(file, world.files.read(file));
+        let secret = |file: &Path| in_file(file, world.files.read_secret(file));
+        let trust = |file: &Path| in_file(file, connection::connector(&read(file)?, plinth_transport::tls_provider()));
+        let trust_for = |url: &str, file: Option<&Path>| {
+            let address =
+                url.parse().map_err(Into::into).and_then(|uri| connection::address(&uri, file.is_some()).map(drop));
+            address.map_err(|error| format!("{url}: {error}")).and_then(|()| file.map(trust).transpose())
+        };
+        let directory = settings
+            .ldap
+            .clone()
+            .map(|ldap| trust(&ldap.ca_certificate).map(|tls| Directory { tls: tls.config().clone(), settings: ldap }));
+        let provider = settings.oidc.as_ref().map(|oidc| {
+            let tls = trust_for(&oidc.issuer, oidc.ca_certificate.as_deref())?;
+            Ok::<_, String>(Provider::new(oidc.clone(), secret(&oidc.client_secret_file)?, tls, &settings.url))
+        });
+        let objects = settings.s3.as_ref().map(|s3| {
+            Objects::open(s3, &secret(&s3.secret_file)?, s3.ca_certificate.as_deref().map(read).transpose()?, &world)
+        });
+        let alertmanager = settings.alertmanager.as_ref().map(|it| trust_for(&it.url, it.ca_certificate.as_deref()));
+        let accounts = Accounts::of(&settings, world.files.clone());
+        accounts.get("")?;
+        Ok(Console {
+            accounts,
+            sessions: Mutex::default(),
+            failures: Mutex::default(),
+            hashes: Semaphore::new(HASHES_AT_ONCE_MAX),
+            blocklist: settings.password_blocklist.as_deref().map(read).transpose()?.unwrap_or_default(),
+            directory: directory.transpose()?,
+            provider: provider.transpose()?,
+            objects: objects.transpose()?,
+            alertmanager: alertmanager.transpose()?.flatten(),
+            settings,
+            world,
+        })
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        (self.world.clock)()
+    }
+
+    /// Asks the cluster how full it is, keeps that if a sample is due, and returns the forecast.
+    pub(crate) async fn sample_capacity(&self) -> Result<Value, Refusal> {
+        let status = self.world.commands.run("console", vec!["status".into()], false).await;
+        let status = status.map_err(|error| Refusal::of_command(&error))?;
+        let (used, usable) =
+            capacity::figures(&status).ok_or_else(|| Refusal::unavailable("the status has no capacity"))?;
+        let (file, now_ms, mut forecast) = (self.settings.data.join("capacity.json"), self.now_ms(), Value::Null);
+        let updated = self.world.files.update(&file, &mut |text| {
+            // A history that can't be read begins anew.
+            let mut history: History = serde_json::from_str(text).unwrap_or_default();
+            let is_new = status["authoritative"] == true && history.note(now_ms, used);
+            forecast = history.forecast(now_ms, used, usable);
+            serde_json::to_string(&history).ok().filter(|_| is_new)
+        });
+        in_file(&file, updated).map(|()| forecast).map_err(Refusal::unavailable)
+    }
+}

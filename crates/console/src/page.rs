@@ -1,0 +1,239 @@
+//! The parts that pages are made of, and their HTML. Every text is escaped by the templates. There are no scripts.
+
+use askama::Template;
+use serde_json::Value;
+
+/// The language of a page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Language {
+    /// English.
+    English,
+    /// Vietnamese.
+    Vietnamese,
+}
+
+impl Language {
+    /// Chooses a text. Each one is written in both languages where it is used, so none can lack its translation.
+    pub fn of(self, english: &'static str, vietnamese: &'static str) -> &'static str {
+        if self == Language::English { english } else { vietnamese }
+    }
+}
+
+/// A whole page.
+#[derive(Template)]
+#[template(path = "page.html")]
+pub struct Page {
+    /// Its language.
+    pub language: Language,
+    /// Its title.
+    pub title: String,
+    /// Who has signed in; empty for nobody.
+    pub user: String,
+    /// The sections of the console, each with whether this page is in it.
+    pub sections: Vec<(Link, bool)>,
+    /// Its content.
+    pub blocks: Vec<Block>,
+}
+
+/// Where a text leads.
+pub struct Link {
+    /// The text.
+    pub text: String,
+    /// The target.
+    pub to: String,
+}
+
+/// A part of a page.
+pub enum Block {
+    /// The title of what follows.
+    Heading(&'static str),
+    /// A paragraph.
+    Line(Vec<Cell>),
+    /// What went wrong, in the page's language and in the cluster's words.
+    Problem(&'static str, String),
+    /// Values with their names.
+    Facts(Vec<(&'static str, Cell)>),
+    /// A name, the heads of the columns, and rows.
+    Table(&'static str, Vec<&'static str>, Vec<Vec<Cell>>),
+    /// A form.
+    Form(Form),
+    /// Failure domains with their nodes and disks.
+    Zones(Vec<Zone>),
+    /// A line through points in a box of 600 by 200, and what it shows.
+    Graph(String, String),
+}
+
+/// A value.
+#[derive(Template)]
+#[template(path = "cell.html")]
+pub enum Cell {
+    /// A text in the page's language, a name or a number.
+    Text(String),
+    /// The cluster's own words, which are English.
+    English(String),
+    /// What is to be copied.
+    Code(String),
+    /// A link.
+    Link(Link),
+    /// A state.
+    State(State),
+    /// A percentage, and what it is of.
+    Share(u64, &'static str),
+    /// Buttons.
+    Forms(Vec<Form>),
+}
+
+/// A state as a colour, a letter and its word.
+pub struct State {
+    /// The class of its colour.
+    pub tone: &'static str,
+    /// Its letter.
+    pub letter: char,
+    /// Its word.
+    pub word: String,
+}
+
+/// A failure domain.
+pub struct Zone {
+    /// Its name.
+    pub name: String,
+    /// How many of its nodes and disks are up.
+    pub summary: String,
+    /// Whether it is unfolded.
+    pub is_open: bool,
+    /// Each node, its state, and the name and state of each disk.
+    pub nodes: Vec<(Link, State, Disks)>,
+}
+
+type Disks = Vec<(String, State)>;
+
+/// A form.
+#[derive(Template, Default)]
+#[template(path = "form.html")]
+pub struct Form {
+    /// Where it is sent.
+    pub action: String,
+    /// Whether it only asks.
+    pub is_query: bool,
+    /// What it sends unseen.
+    pub hidden: Vec<(String, String)>,
+    /// What is filled in.
+    pub fields: Vec<Field>,
+    /// The text of its button.
+    pub button: &'static str,
+    /// What the button is for, if there are several alike.
+    pub subject: String,
+}
+
+/// An input of a form.
+pub struct Field {
+    /// The parameter.
+    pub name: &'static str,
+    /// Its label.
+    pub label: String,
+    /// Its type in HTML.
+    pub kind: &'static str,
+    /// What a browser may fill in.
+    pub autocomplete: &'static str,
+    /// Whether it must be filled in.
+    pub is_required: bool,
+    /// Its first value.
+    pub value: String,
+}
+
+impl Form {
+    /// Makes the form of an operation of the API, with some of its parameters.
+    pub fn of(operation: &str, button: &'static str, hidden: &[(&str, &str)]) -> Form {
+        let subject =
+            hidden.iter().find(|(name, _)| *name != "back").map(|(_, value)| value.to_string()).unwrap_or_default();
+        let hidden = hidden.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        Form { action: format!("/do/{operation}"), hidden, button, subject, ..Form::default() }
+    }
+
+    /// Adds an input.
+    pub fn with(mut self, field: Field) -> Form {
+        self.fields.push(field);
+        self
+    }
+
+    fn has_file(&self) -> bool {
+        self.fields.iter().any(|field| field.kind == "file")
+    }
+}
+
+impl Field {
+    /// Makes an input for a text that may be left out.
+    pub fn optional(name: &'static str, label: impl Into<String>) -> Field {
+        Field { name, label: label.into(), kind: "text", autocomplete: "off", is_required: false, value: String::new() }
+    }
+
+    /// Makes one that must be filled in.
+    pub fn required(name: &'static str, label: impl Into<String>) -> Field {
+        Field { is_required: true, ..Field::optional(name, label) }
+    }
+}
+
+impl State {
+    /// Reads the word for a state.
+    pub fn of(word: &Value) -> State {
+        let word = word.as_str().unwrap_or("?").to_uppercase();
+        let tone = match &*word {
+            "UP" | "OK" | "ACTIVE" | "RUNNING" | "DONE" | "APPLIED" => "good",
+            "DOWN" | "NODE DOWN" | "FAILED" | "CRITICAL" | "DENIED" | "REFUSED" => "bad",
+            "RETIRED" | "CANCELLED" | "EXPIRED" | "STALE" => "idle",
+            _ => "warn",
+        };
+        // The initials of two states of disks are taken by others.
+        let letter =
+            [("DRAINING", 'E'), ("SUSPECT", '?')].into_iter().find(|(state, _)| *state == word).map(|(_, it)| it);
+        State { tone, letter: letter.or(word.chars().next()).unwrap_or('?'), word }
+    }
+}
+
+/// Returns a value of an answer as a text.
+pub fn plain(value: &Value) -> String {
+    match value {
+        Value::Null => "–".into(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join(", "),
+        other => other.to_string(),
+    }
+}
+
+impl Cell {
+    /// Shows a value of an answer.
+    pub fn of(value: &Value) -> Cell {
+        Cell::Text(plain(value))
+    }
+
+    /// Shows the cluster's words.
+    pub fn english(value: &Value) -> Cell {
+        Cell::English(plain(value))
+    }
+
+    /// Shows a state.
+    pub fn state(value: &Value) -> Cell {
+        Cell::State(State::of(value))
+    }
+
+    /// Shows a number of bytes.
+    pub fn bytes(value: &Value) -> Cell {
+        let Some(bytes) = value.as_f64() else { return Cell::of(value) };
+        let power = (bytes.abs().max(1.0).log2() / 10.0).min(5.0) as i32;
+        let unit = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"][power as usize];
+        Cell::Text(format!("{:.*} {unit}", usize::from(power > 0), bytes / 1024f64.powi(power)))
+    }
+
+    /// Shows a part of a whole.
+    pub fn share(part: &Value, whole: &Value, label: &'static str) -> Cell {
+        match part.as_f64().zip(whole.as_f64().filter(|whole| *whole > 0.0)) {
+            Some((part, whole)) => Cell::Share((part * 100.0 / whole).min(100.0) as u64, label),
+            None => Cell::of(&Value::Null),
+        }
+    }
+
+    /// Shows a text that leads somewhere.
+    pub fn link(text: impl Into<String>, to: impl Into<String>) -> Cell {
+        Cell::Link(Link { text: text.into(), to: to.into() })
+    }
+}

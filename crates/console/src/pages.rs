@@ -1,0 +1,165 @@
+//! What a browser is shown, and what becomes of its forms. Pages reach the cluster through the API alone.
+
+mod cluster;
+mod door;
+mod tenants;
+mod view;
+
+use crate::operations::Operation;
+use crate::page::{Block, Cell, Link, Page};
+use crate::refusal::Refusal;
+use crate::settings::Role;
+use http::StatusCode;
+use plinth_remote::encode;
+use plinth_transport::BoxFuture;
+use serde_json::Value;
+use view::{Content, word};
+
+pub use view::View;
+
+type Maker = for<'a> fn(&'a View) -> BoxFuture<'a, Content>;
+
+/// The pages of a session, by their paths.
+pub const PAGES: [(&str, Maker); 14] = [
+    ("/", |view| Box::pin(cluster::overview(view))),
+    ("/nodes", |view| Box::pin(cluster::map(view))),
+    ("/nodes/{name}", |view| Box::pin(cluster::node(view))),
+    ("/jobs", |view| Box::pin(cluster::jobs(view))),
+    ("/capacity", |view| Box::pin(cluster::capacity(view))),
+    ("/buckets", |view| Box::pin(tenants::buckets(view))),
+    ("/buckets/{bucket}", |view| Box::pin(tenants::bucket(view))),
+    ("/accounts", |view| Box::pin(tenants::accounts(view))),
+    ("/accounts/{account}", |view| Box::pin(tenants::keys(view))),
+    ("/plans", |view| Box::pin(cluster::plans(view))),
+    ("/plans/{plan}", |view| Box::pin(cluster::plan(view))),
+    ("/alerts", |view| Box::pin(cluster::alerts(view))),
+    ("/codes/{code}", |view| Box::pin(cluster::code(view))),
+    ("/password", |view| Box::pin(std::future::ready(Ok(door::form(view, "password"))))),
+];
+
+/// What a browser gets.
+pub enum Reply {
+    /// A page.
+    Page(StatusCode, Page),
+    /// Another path of the console, and the token that its session has from now on, if that is new.
+    Go(String, Option<String>),
+}
+
+/// Returns who the browser's session is of, and notes the role.
+async fn session(view: &mut View) -> Result<Value, Refusal> {
+    let session = view.ask("show_session", &[]).await?;
+    view.role = Role::ALL.into_iter().find(|role| session["role"] == role.name() && session["needs"].is_null());
+    Ok(session)
+}
+
+/// Puts the frame around a page's content, and above it what went wrong.
+fn frame(view: &View, session: &Value, (title, mut blocks): (String, Vec<Block>), refusal: Option<&Refusal>) -> Reply {
+    let sections = [
+        ("/", view.t("Overview", "Tổng quan"), Role::Technical),
+        ("/nodes", view.t("Map", "Sơ đồ"), Role::Technical),
+        ("/jobs", view.t("Repair and jobs", "Sửa chữa và tác vụ"), Role::Technical),
+        ("/capacity", view.t("Capacity", "Dung lượng"), Role::Technical),
+        ("/buckets", view.t("Buckets", "Bucket"), Role::Technical),
+        ("/accounts", view.t("Accounts and keys", "Tài khoản và khóa"), Role::Administrator),
+        ("/plans", view.t("Plans", "Kế hoạch"), Role::Technical),
+        ("/alerts", view.t("Alerts", "Cảnh báo"), Role::Technical),
+    ];
+    let sections = sections.into_iter().filter(|(.., role)| Some(*role) <= view.role).map(|(to, text, _)| {
+        (Link { text: text.into(), to: to.into() }, view.path.split('/').nth(1) == Some(&to[1..]))
+    });
+    blocks.splice(..0, refusal.map(|refusal| view.problem(refusal)));
+    let page = Page {
+        language: view.language,
+        title,
+        user: word(&session["name"]).into(),
+        sections: sections.collect(),
+        blocks,
+    };
+    Reply::Page(refusal.map_or(StatusCode::OK, |refusal| refusal.status), page)
+}
+
+/// Shows a refusal alone.
+pub fn refused(view: &View, session: &Value, refusal: &Refusal, back: &str) -> Reply {
+    let content = vec![Block::Line(vec![Cell::link(view.t("Back", "Quay lại"), back)])];
+    frame(view, session, (view.t("Error", "Lỗi").into(), content), Some(refusal))
+}
+
+/// Shows a page, or the form that stands before it.
+pub async fn show(mut view: View, maker: Maker) -> Reply {
+    let session = match session(&mut view).await {
+        Err(refusal) if refusal.status != StatusCode::UNAUTHORIZED => {
+            return refused(&view, &Value::Null, &refusal, "/");
+        }
+        session => session.unwrap_or_default(),
+    };
+    if view.role.is_none() {
+        return frame(&view, &session, door::form(&view, word(&session["needs"])), None);
+    }
+    match maker(&view).await {
+        Ok(content) => frame(&view, &session, content, None),
+        Err(refusal) => refused(&view, &session, &refusal, "/"),
+    }
+}
+
+/// Asks for the one-time code of a browser that is back from the identity provider.
+pub fn ask_for_code(view: &View) -> Reply {
+    frame(view, &Value::Null, door::form(view, "code"), None)
+}
+
+/// Says that an upload is done.
+pub fn uploaded(view: &View) -> Reply {
+    frame(view, &Value::Null, tenants::uploaded(view).unwrap_or_default(), None)
+}
+
+/// Returns a path of the console for a text that a browser has sent: never another origin.
+pub fn own_path(path: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/%-_.~?=&".contains(&byte);
+    let is_own =
+        path.starts_with('/') && !path.contains("//") && !path.starts_with("/do/") && path.bytes().all(is_plain);
+    if is_own { path.into() } else { "/".into() }
+}
+
+/// Carries out a form.
+pub async fn submit(mut view: View, operation: &Operation) -> Reply {
+    let (session, back) = (session(&mut view).await.unwrap_or_default(), own_path(view.get("back")));
+    if session.is_null() && operation.role.is_some() {
+        return Reply::Go(back, None);
+    }
+    let mut given = view.given.clone();
+    given.remove("back");
+    let target = operation.confirmed().map(|name| view.get(name));
+    if target.is_some() && !given.contains_key("confirm") {
+        return frame(&view, &session, door::confirmation(&view, operation, target), None);
+    }
+    let needs_proof = operation.needs_proof(&given);
+    let done = async {
+        if let Some(code) = needs_proof.then(|| given.remove("code")).flatten().filter(|code| !code.is_empty()) {
+            view.ask("prove", &[("code", &code)]).await?;
+        }
+        view.call(operation, &given).await
+    };
+    let answer = match (done.await, operation.id) {
+        (Ok(answer), _) => answer.value,
+        (Err(refusal), _) if target.is_some() || needs_proof && refusal.status == StatusCode::FORBIDDEN => {
+            return frame(&view, &session, door::confirmation(&view, operation, target), Some(&refusal));
+        }
+        (Err(refusal), "sign_in") => return frame(&view, &Value::Null, door::form(&view, ""), Some(&refusal)),
+        (Err(refusal), "prove") => return frame(&view, &session, door::form(&view, "code"), Some(&refusal)),
+        (Err(refusal), "change_password") => {
+            return frame(&view, &session, door::form(&view, "password"), Some(&refusal));
+        }
+        (Err(refusal), _) => return refused(&view, &session, &refusal, &back),
+    };
+    let (title, mut blocks) = match (operation.kind, answer["plan"].as_str()) {
+        ("Session", _) => return Reply::Go(back, Some(word(&answer["token"]).into())),
+        ("LayoutPlan", Some(plan)) => return Reply::Go(format!("/plans/{}", encode(plan)), None),
+        ("LayoutPlan", None) => (view.t("The layout needs no change", "Bố trí không cần thay đổi"), Vec::new()),
+        ("AccessKey", _) => (view.t("New access key", "Khóa truy cập mới"), tenants::new_key(&view, &answer)),
+        ("Presigned", _) => {
+            (view.t("Signed for 15 minutes", "Đã ký, dùng được trong 15 phút"), tenants::presigned(&view, &answer))
+        }
+        _ => return Reply::Go(back, None),
+    };
+    blocks.push(Block::Line(vec![Cell::link(view.t("Back", "Quay lại"), back)]));
+    frame(&view, &session, (title.into(), blocks), None)
+}

@@ -1,0 +1,64 @@
+//! The forms in which people prove who they are, and that they mean it.
+
+use super::view::View;
+use crate::operations::Operation;
+use crate::page::{Block, Cell, Field, Form};
+
+fn code(view: &View) -> Field {
+    Field { autocomplete: "one-time-code", ..Field::required("code", view.t("One-time code", "Mã dùng một lần")) }
+}
+
+fn password(name: &'static str, label: &'static str, autocomplete: &'static str) -> Field {
+    Field { kind: "password", autocomplete, ..Field::required(name, label) }
+}
+
+/// The form for what a session `needs` next: a code, a password, or else a sign-in.
+pub fn form(view: &View, needs: &str) -> (String, Vec<Block>) {
+    let line = |text: &str| Block::Line(vec![Cell::Text(text.into())]);
+    let (title, blocks) = match needs {
+        "code" => {
+            let form = Form::of("prove", view.t("Continue", "Tiếp tục"), &[]).with(code(view));
+            (view.t("Second factor", "Xác thực bước hai"), vec![Block::Form(form)])
+        }
+        "password" => {
+            let rules = view.t(
+                "At least 14 characters, with a small letter, a capital, a digit and another character. None of your last 10.",
+                "Ít nhất 14 ký tự, gồm chữ thường, chữ hoa, chữ số và ký tự đặc biệt. Không trùng 10 mật khẩu gần nhất.",
+            );
+            let form = Form::of("change_password", view.t("Change the password", "Đổi mật khẩu"), &[])
+                .with(password("password", view.t("Present password", "Mật khẩu hiện tại"), "current-password"))
+                .with(password("new_password", view.t("New password", "Mật khẩu mới"), "new-password"));
+            (view.t("Choose a new password", "Chọn mật khẩu mới"), vec![line(rules), Block::Form(form)])
+        }
+        _ => {
+            let title = view.t("Sign in", "Đăng nhập");
+            let form = Form::of("sign_in", title, &[])
+                .with(Field {
+                    autocomplete: "username", ..Field::required("name", view.t("Name", "Tên đăng nhập"))
+                })
+                .with(password("password", view.t("Password", "Mật khẩu"), "current-password"))
+                .with(code(view));
+            let provider =
+                Cell::link(view.t("Sign in with your organisation", "Đăng nhập qua tổ chức của bạn"), "/oidc/begin");
+            (
+                title,
+                std::iter::once(Block::Form(form)).chain(view.links().0.then(|| Block::Line(vec![provider]))).collect(),
+            )
+        }
+    };
+    (title.into(), blocks)
+}
+
+/// Asks for the name of what an operation destroys, and for a one-time code.
+pub fn confirmation(view: &View, operation: &Operation, target: Option<&str>) -> (String, Vec<Block>) {
+    let given = view.given.iter().filter(|(name, _)| !["confirm", "code"].contains(&name.as_str()));
+    let given: Vec<(&str, &str)> = given.map(|(name, value)| (&**name, &**value)).collect();
+    let title = view.t("Confirm", "Xác nhận");
+    let label =
+        view.t("One-time code, if your last is 5 minutes old", "Mã dùng một lần, nếu lần nhập trước đã quá 5 phút");
+    let name = target.map(|target| Field::required("confirm", format!("{} {target}", view.t("Type", "Hãy gõ"))));
+    let fields = name.into_iter().chain([Field { is_required: false, label: label.into(), ..code(view) }]).collect();
+    let form = Form { fields, ..Form::of(operation.id, title, &given) };
+    let title = target.map_or(title.into(), |target| format!("{title}: {target}"));
+    (title, vec![Block::Line(vec![Cell::English(operation.summary.into())]), Block::Form(form)])
+}

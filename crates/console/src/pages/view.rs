@@ -1,0 +1,118 @@
+//! What a page is made from: the answers of the API to the person who asks for it, and nothing else.
+
+use crate::api::{Answer, text};
+use crate::console::{Caller, Console};
+use crate::operations::{Operation, Parameters};
+use crate::page::{Block, Cell, Field, Form, Language};
+use crate::refusal::Refusal;
+use crate::settings::Role;
+use plinth_remote::encode;
+use serde_json::Value;
+use std::sync::Arc;
+
+/// Rows of a list on one page.
+const ROWS_MAX: usize = 100;
+
+/// A page's title and content.
+pub type Content = Result<(String, Vec<Block>), Refusal>;
+
+/// One request for a page.
+pub struct View {
+    console: Arc<Console>,
+    caller: Caller,
+    /// The person's language.
+    pub language: Language,
+    /// The person's role; none before signing in.
+    pub role: Option<Role>,
+    /// The page's path.
+    pub path: String,
+    /// The parameters of its path and its query.
+    pub given: Parameters,
+}
+
+/// Returns the items of an array in an answer.
+pub fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Returns a text in an answer.
+pub fn word(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+impl View {
+    /// Begins a page.
+    pub fn new(console: Arc<Console>, caller: Caller, language: Language, path: String, given: Parameters) -> View {
+        View { console, caller, language, role: None, path, given }
+    }
+
+    /// Chooses a text.
+    pub fn t(&self, english: &'static str, vietnamese: &'static str) -> &'static str {
+        self.language.of(english, vietnamese)
+    }
+
+    /// Returns a parameter of the page.
+    pub fn get(&self, name: &str) -> &str {
+        text(&self.given, name)
+    }
+
+    /// Returns whether the console has an identity provider, and where Grafana is.
+    pub fn links(&self) -> (bool, Option<&str>) {
+        (self.console.provider.is_some(), self.console.settings.grafana_url.as_deref())
+    }
+
+    /// Calls the API.
+    pub async fn call(&self, operation: &Operation, given: &Parameters) -> Result<Answer, Refusal> {
+        self.console.call(&self.caller, operation, given).await
+    }
+
+    async fn answer(&self, id: &str, given: &[(&str, &str)]) -> Result<Answer, Refusal> {
+        let given = given.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        self.call(Operation::named(id).expect("pages name operations of the table"), &given).await
+    }
+
+    /// Calls the API by the id of an operation.
+    pub async fn ask(&self, id: &str, given: &[(&str, &str)]) -> Result<Value, Refusal> {
+        Ok(self.answer(id, given).await?.value)
+    }
+
+    /// Asks for the part of a list that the page's parameters name. Returns it, a form to search it, and links to the other parts.
+    pub async fn part_of(&self, id: &str, given: &[(&str, &str)]) -> Result<(Value, [Block; 2]), Refusal> {
+        let (offset, wanted) = (self.get("offset").parse::<u32>().unwrap_or(0) as usize, self.get("contains"));
+        let paging = [("contains", wanted), ("offset", &offset.to_string()), ("limit", &ROWS_MAX.to_string())];
+        let Answer { mut value, total } = self.answer(id, &[given, &paging].concat()).await?;
+        let (total, last) = (total.unwrap_or(0), offset + items(&value["items"]).len());
+        let link = |text, offset: usize| {
+            Cell::link(text, format!("{}?contains={}&offset={offset}", self.path, encode(wanted)))
+        };
+        let mut line = vec![Cell::Text(format!("{}–{last} / {total}", last.min(offset + 1)))];
+        line.extend((offset > 0).then(|| link(self.t("Previous", "Trang trước"), offset.saturating_sub(ROWS_MAX))));
+        line.extend((last < total).then(|| link(self.t("Next", "Trang sau"), last)));
+        let field = Field {
+            value: wanted.into(),
+            kind: "search",
+            ..Field::optional("contains", self.t("Name contains", "Tên có chứa"))
+        };
+        let search =
+            Form { action: self.path.clone(), is_query: true, button: self.t("Search", "Tìm"), ..Form::default() };
+        Ok((value["items"].take(), [Block::Form(search.with(field)), Block::Line(line)]))
+    }
+
+    /// Returns the form of an operation that leads back to this page, if the person's role may use it.
+    pub fn form(&self, id: &str, button: &'static str, given: &[(&str, &str)]) -> Option<Form> {
+        let may = Operation::named(id).is_some_and(|operation| operation.role <= self.role);
+        may.then(|| Form::of(id, button, &[given, &[("back", &*self.path)]].concat()))
+    }
+
+    /// Shows why something is missing.
+    pub fn problem(&self, refusal: &Refusal) -> Block {
+        let text = match refusal.status.as_u16() {
+            400 => self.t("That can't be done as asked.", "Yêu cầu không hợp lệ."),
+            401 | 403 => self.t("Refused.", "Bị từ chối."),
+            404 => self.t("Not found.", "Không tìm thấy."),
+            503 => self.t("No answer.", "Không có phản hồi."),
+            _ => self.t("Not done.", "Không thực hiện được."),
+        };
+        Block::Problem(text, refusal.to_string())
+    }
+}

@@ -1,0 +1,194 @@
+//! The console's settings, as `console.toml` holds them. Relative paths start at that file's folder.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// What somebody may do. Each role may do all that those before it may.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// Looks at the cluster.
+    Technical,
+    /// Changes nodes, disks, jobs and plans.
+    Operator,
+    /// Keeps accounts and keys, and reaches objects.
+    Administrator,
+}
+
+impl Role {
+    /// All roles.
+    pub const ALL: [Role; 3] = [Role::Technical, Role::Operator, Role::Administrator];
+
+    /// Returns its name in the settings and the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Role::Technical => "technical",
+            Role::Operator => "operator",
+            Role::Administrator => "administrator",
+        }
+    }
+}
+
+/// The groups of a directory that give each role.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct Groups(BTreeMap<Role, Vec<String>>);
+
+impl Groups {
+    /// Returns the highest role of somebody who is a member of the groups for which `is_member` holds.
+    pub(crate) fn role(&self, is_member: impl Fn(&str) -> bool) -> Option<Role> {
+        self.0.iter().rev().find(|(_, groups)| groups.iter().any(|group| is_member(group))).map(|(role, _)| *role)
+    }
+}
+
+/// All settings.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Settings {
+    /// Address and port to listen on.
+    pub listen: String,
+    /// Where browsers reach it: `https://HOST[:PORT]`. Forms from any other origin are refused.
+    pub url: String,
+    /// The operator's profile that it acts under.
+    pub profile: PathBuf,
+    /// The folder for its accounts and for the history of capacity.
+    pub data: PathBuf,
+    /// Its certificate chain, PEM.
+    pub tls_certificate: PathBuf,
+    /// Its private key, PEM.
+    pub tls_private_key: PathBuf,
+    /// The CAs that sign the certificates of services, PEM.
+    pub client_ca: Option<PathBuf>,
+    /// The services that may use the API.
+    #[serde(default)]
+    pub service: Vec<Service>,
+    /// Words that no password may contain, one a line.
+    pub password_blocklist: Option<PathBuf>,
+    /// The directory that checks passwords.
+    pub ldap: Option<Ldap>,
+    /// The OpenID Connect provider.
+    pub oidc: Option<Oidc>,
+    /// The gateway and the key with which objects are listed and links are signed.
+    pub s3: Option<S3>,
+    /// The Alertmanager whose alerts are shown.
+    pub alertmanager: Option<Endpoint>,
+    /// What the overview links to.
+    pub grafana_url: Option<String>,
+}
+
+/// A program that uses the API.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Service {
+    /// Its name in the log.
+    pub name: String,
+    /// The SHA-256 fingerprint of its certificate, with or without colons.
+    pub sha256: String,
+    /// What it may do.
+    pub role: Role,
+}
+
+/// An LDAP directory.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Ldap {
+    /// `ldaps://HOST[:PORT]`.
+    pub url: String,
+    /// The CAs that may sign its certificate, PEM.
+    pub ca_certificate: PathBuf,
+    /// A person's entry, with `{name}` for the name.
+    pub user_dn: String,
+    /// Where groups are searched whose `member` is that entry.
+    pub group_base: String,
+    /// Groups by their distinguished names.
+    pub roles: Groups,
+}
+
+/// An OpenID Connect provider.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Oidc {
+    /// The issuer, exactly as its tokens name it.
+    pub issuer: String,
+    /// The algorithms that its tokens may be signed with.
+    pub algorithms: Vec<String>,
+    /// The CAs that may sign its certificate, PEM. Required for `https`.
+    pub ca_certificate: Option<PathBuf>,
+    /// The console's name there.
+    pub client_id: String,
+    /// The file with its secret.
+    pub client_secret_file: PathBuf,
+    /// The scopes to ask for; `openid profile` without it.
+    pub scope: Option<String>,
+    /// The claim with a person's name; `preferred_username` without it.
+    pub name_claim: Option<String>,
+    /// The claim with a person's groups; `groups` without it.
+    pub groups_claim: Option<String>,
+    /// Groups as that claim names them.
+    pub roles: Groups,
+}
+
+/// A gateway, and an access key whose rights bound what the console can do with objects.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct S3 {
+    /// Where the console and browsers reach the gateway.
+    pub url: String,
+    /// The CAs that may sign its certificate, PEM. Required for `https`.
+    pub ca_certificate: Option<PathBuf>,
+    /// The key's id.
+    pub access_key: String,
+    /// The file with its secret.
+    pub secret_file: PathBuf,
+}
+
+/// A server that the console asks.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Endpoint {
+    /// `https`, or `http` on loopback.
+    pub url: String,
+    /// The CAs that may sign its certificate, PEM. Required for `https`.
+    pub ca_certificate: Option<PathBuf>,
+}
+
+/// Returns a URL as browsers name its origin, and fails if it is more than that.
+pub fn origin_of(url: &str) -> Result<String, String> {
+    let wrong = || format!("\"{url}\" is not SCHEME://HOST[:PORT]");
+    let uri: http::Uri = url.parse().map_err(|_| wrong())?;
+    let (scheme, authority) = uri.scheme_str().zip(uri.authority()).ok_or_else(wrong)?;
+    let is_plain = |one: char| one.is_ascii_alphanumeric() || ".-:[]".contains(one);
+    if uri.path_and_query().is_some_and(|rest| rest != "/") || !authority.as_str().chars().all(is_plain) {
+        return Err(wrong());
+    }
+    let usual = if scheme == "https" { ":443" } else { ":80" };
+    Ok(format!("{scheme}://{}", authority.as_str().strip_suffix(usual).unwrap_or(authority.as_str())).to_lowercase())
+}
+
+impl Settings {
+    /// Checks what needs no file, and has the paths start at a folder.
+    pub fn checked(mut self, base: &Path) -> Result<Settings, String> {
+        self.url = origin_of(&self.url).map_err(|why| format!("url: {why}"))?;
+        let mut paths = vec![&mut self.profile, &mut self.data, &mut self.tls_certificate, &mut self.tls_private_key];
+        paths.extend(self.client_ca.iter_mut().chain(&mut self.password_blocklist));
+        paths.extend(self.ldap.iter_mut().map(|ldap| &mut ldap.ca_certificate));
+        paths.extend(
+            self.oidc.iter_mut().flat_map(|it| it.ca_certificate.iter_mut().chain([&mut it.client_secret_file])),
+        );
+        paths.extend(self.s3.iter_mut().flat_map(|s3| s3.ca_certificate.iter_mut().chain([&mut s3.secret_file])));
+        paths.extend(self.alertmanager.iter_mut().flat_map(|it| &mut it.ca_certificate));
+        paths.into_iter().for_each(|path| *path = base.join(&*path));
+        self.service.iter_mut().for_each(|service| service.sha256 = service.sha256.replace(':', "").to_lowercase());
+        let is_digest = |text: &str| text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_web = |url: &String| url.starts_with("https://") || url.starts_with("http://");
+        let obstacles = [
+            (!self.url.starts_with("https://"), "url must begin with https://"),
+            (self.service.is_empty() != self.client_ca.is_none(), "service and client_ca go together"),
+            (self.service.iter().any(|it| !is_digest(&it.sha256)), "service.sha256 has 64 hexadecimal digits"),
+            (self.ldap.as_ref().is_some_and(|it| !it.url.starts_with("ldaps://")), "ldap.url must begin with ldaps://"),
+            (self.ldap.as_ref().is_some_and(|it| !it.user_dn.contains("{name}")), "ldap.user_dn lacks {name}"),
+            (!self.grafana_url.as_ref().is_none_or(is_web), "grafana_url must begin with https:// or http://"),
+        ];
+        obstacles.into_iter().find(|(holds, _)| *holds).map_or(Ok(self), |(_, why)| Err(why.into()))
+    }
+}

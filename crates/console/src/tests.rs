@@ -1,0 +1,348 @@
+//! The console through its routes, with a cluster, files and a clock that the tests hold.
+
+use crate::accounts::Source;
+use crate::console::{Caller, Console, lock};
+use crate::operations::{OPERATIONS, Operation, Work};
+use crate::settings::{Role, Settings};
+use crate::{Commands, Files, World, routes, totp};
+use axum::body::Body;
+use data_encoding::BASE32_NOPAD;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+use plinth_iam::oidc::{Issuers, KeySet, UNKNOWN_ISSUER, WebTokenError};
+use plinth_transport::BoxFuture;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+const ORIGIN: &str = "https://console.example";
+const PASSWORD: &str = "Tr4m-xanh-bien";
+const MINUTE: u64 = 60_000;
+
+#[derive(Default)]
+struct Fake {
+    files: Mutex<BTreeMap<PathBuf, String>>,
+    ran: Mutex<Vec<Vec<String>>>,
+    now_ms: AtomicU64,
+}
+
+impl Commands for Fake {
+    fn run<'a>(&'a self, _: &'a str, words: Vec<String>, _: bool) -> BoxFuture<'a, Result<Value, Value>> {
+        let items: Vec<Value> = match &*words.join(" ") {
+            "bucket list" => (0..10_000).map(|n| json!({"name": format!("bucket-{n}"), "owner": "<script>"})).collect(),
+            "node list" => (0..300)
+                .map(|n| json!({"name": format!("s{n}"), "domain": format!("rack{}", n / 10), "state": "UP"}))
+                .collect(),
+            "disk list" => {
+                let state = |n| if n == 3_599 { "FAILED" } else { "UP" };
+                (0..3_600)
+                    .map(|n| json!({"name": format!("d{n}"), "node": format!("s{}", n / 12), "state": state(n)}))
+                    .collect()
+            }
+            _ => Vec::new(),
+        };
+        lock(&self.ran).push(words);
+        Box::pin(async move { Ok(json!({"items": items, "code": "4+2", "used_bytes": 6, "usable_bytes": 100})) })
+    }
+}
+
+impl Files for Fake {
+    fn read(&self, _: &Path) -> io::Result<String> {
+        Err(io::ErrorKind::NotFound.into())
+    }
+
+    fn read_secret(&self, _: &Path) -> io::Result<zeroize::Zeroizing<String>> {
+        Ok("secret".to_owned().into())
+    }
+
+    fn update(&self, file: &Path, change: &mut dyn FnMut(&str) -> Option<String>) -> io::Result<()> {
+        let mut files = lock(&self.files);
+        let changed = change(files.get(file).map_or("", String::as_str));
+        files.extend(changed.map(|text| (file.to_owned(), text)));
+        Ok(())
+    }
+}
+
+impl Issuers for Fake {
+    fn keys<'a>(&'a self, _: &'a str, _: Option<&'a Arc<KeySet>>) -> BoxFuture<'a, Result<Arc<KeySet>, WebTokenError>> {
+        Box::pin(async { Err(UNKNOWN_ISSUER) })
+    }
+}
+
+struct Rig {
+    fake: Arc<Fake>,
+    console: Arc<Console>,
+    source: u8,
+    certificate: Option<String>,
+}
+
+impl Rig {
+    fn new() -> Rig {
+        let text = format!(
+            "listen = ''\nurl = '{ORIGIN}'\nprofile = 'p'\ndata = 'd'\ntls_certificate = 'c'\ntls_private_key = 'k'\nclient_ca = 'a'\n\
+             service = [{{name = 'robot', sha256 = '{}', role = 'operator'}}]\n\
+             s3 = {{url = 'http://127.0.0.1:1', access_key = 'A', secret_file = 's'}}",
+            "ab".repeat(32)
+        );
+        let settings = toml::from_str::<Settings>(&text).unwrap().checked(Path::new("/")).unwrap();
+        let fake = Arc::new(Fake { now_ms: 1_800_000_000_000.into(), ..Fake::default() });
+        let (commands, files, issuers, time) = (fake.clone(), fake.clone(), fake.clone(), fake.clone());
+        let world = World { commands, files, issuers, clock: Arc::new(move || time.now_ms.load(Relaxed)) };
+        Rig { fake, console: Arc::new(Console::open(settings, world).unwrap()), source: 1, certificate: None }
+    }
+
+    fn pass(&self, milliseconds: u64) {
+        self.fake.now_ms.fetch_add(milliseconds, Relaxed);
+    }
+
+    async fn send(&self, request: http::request::Builder, body: String) -> (u16, http::HeaderMap, String) {
+        let (source, certificate) = ([10, 0, 0, self.source].into(), self.certificate.clone());
+        let request = request.extension(Caller { source, certificate, token: String::new(), is_browser: false });
+        let routes = TowerToHyperService::new(routes::router(self.console.clone()));
+        let (head, body) = routes.call(request.body(Body::from(body)).unwrap()).await.unwrap().into_parts();
+        let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        (head.status.as_u16(), head.headers, String::from_utf8(body.into()).unwrap())
+    }
+
+    async fn api(&self, token: &str, route: &str, body: Value) -> (u16, Value) {
+        let (method, path) = route.split_once(' ').unwrap();
+        let request = http::Request::builder().method(method).uri(format!("/api/v1{path}"));
+        let request =
+            request.header("content-type", "application/json").header("authorization", format!("Bearer {token}"));
+        let (status, _, body) = self.send(request, body.to_string()).await;
+        (status, serde_json::from_str(&body).unwrap())
+    }
+
+    async fn status(&self, token: &str) -> u16 {
+        self.api(token, "GET /status", json!({})).await.0
+    }
+
+    async fn page(&self, token: &str, path: &str) -> String {
+        self.send(http::Request::get(path).header("cookie", format!("__Host-session={token}")), String::new()).await.2
+    }
+
+    /// Returns a code that has not been used: half a minute passes for it.
+    fn code(&self, name: &str) -> String {
+        self.pass(totp::STEP_MS);
+        let factor = self.console.accounts.get(name).unwrap().unwrap().factor;
+        totp::code(&BASE32_NOPAD.decode(factor.as_bytes()).unwrap(), self.console.now_ms() / totp::STEP_MS)
+    }
+
+    async fn sign_in(&self, name: &str, password: &str, code: &str) -> (u16, Value) {
+        self.api("", "POST /session", json!({"name": name, "password": password, "code": code})).await
+    }
+
+    async fn change(&self, session: &Value, old: &str, new: &str) -> (u16, Value) {
+        self.api(token(session), "POST /session/password", json!({"password": old, "new_password": new})).await
+    }
+
+    /// Makes an account with [`PASSWORD`], and returns a token of the API.
+    async fn person(&self, name: &str, role: Role) -> String {
+        let first = self.console.accounts.add(name, Source::Local(role)).unwrap().password.unwrap();
+        let (_, session) = self.sign_in(name, &first, &self.code(name)).await;
+        assert_eq!((self.status(token(&session)).await, &session["needs"]), (403, &json!("password")));
+        token(&self.change(&session, &first, PASSWORD).await.1).into()
+    }
+
+    async fn browser(&self, name: &str) -> String {
+        let form = format!("name={name}&password={PASSWORD}&code={}", self.code(name));
+        let (_, headers, _) = self.send(http::Request::post("/do/sign_in").header("origin", ORIGIN), form).await;
+        headers["set-cookie"].to_str().unwrap().split(['=', ';']).nth(1).unwrap().into()
+    }
+
+    /// Calls an operation with x for all that it needs.
+    async fn try_out(&self, token: &str, operation: &Operation) -> u16 {
+        let needed = operation.parameters().filter(|it| it.is_required && !it.is_in_path);
+        let body: BTreeMap<&str, &str> = needed.map(|it| (it.name, "xyz")).collect();
+        let parts = operation.route.split('/').map(|part| if part.starts_with('{') { "xyz" } else { part });
+        self.api(token, &parts.collect::<Vec<_>>().join("/"), json!(body)).await.0
+    }
+}
+
+fn token(session: &Value) -> &str {
+    session["token"].as_str().unwrap()
+}
+
+#[tokio::test]
+async fn every_operation_needs_its_role_and_a_refusal_runs_nothing() {
+    let rig = Rig::new();
+    let mut callers = vec![(None, "forged".to_owned())];
+    for role in Role::ALL {
+        callers.push((Some(role), rig.person(role.name(), role).await));
+    }
+    for operation in OPERATIONS.iter().filter(|operation| operation.kind != "Session") {
+        assert!(
+            operation.role >= Some(if operation.changes() { Role::Operator } else { Role::Technical }),
+            "{}",
+            operation.id
+        );
+        for (role, token) in &callers {
+            lock(&rig.fake.ran).clear();
+            let status = rig.try_out(token, operation).await;
+            let is_refused = [401, 403].contains(&status);
+            assert_eq!(is_refused, *role < operation.role, "{} as {role:?}: {status}", operation.id);
+            if matches!(operation.work, Work::Command(_) | Work::List(_)) {
+                assert_eq!(lock(&rig.fake.ran).len(), usize::from(!is_refused), "{}", operation.id);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_password_alone_or_a_used_code_opens_nothing_and_all_refusals_are_alike() {
+    let rig = Rig::new();
+    rig.person("mai", Role::Administrator).await;
+    let code = rig.code("mai");
+    let refusals = [
+        rig.sign_in("mai", PASSWORD, "").await,
+        rig.sign_in("mai", "wrong", &code).await,
+        rig.sign_in("kim", PASSWORD, &code).await,
+    ];
+    assert_eq!(rig.sign_in("mai", PASSWORD, &code).await.0, 200);
+    let used = rig.sign_in("mai", PASSWORD, &code).await;
+    assert!(used.0 == 403 && refusals.iter().all(|refusal| *refusal == used), "{refusals:?}");
+    assert!(!lock(&rig.fake.files).values().any(|text| text.contains(PASSWORD)));
+}
+
+#[tokio::test]
+async fn wrong_passwords_lock_their_address_and_wrong_codes_the_account() {
+    let mut rig = Rig::new();
+    let session = rig.person("mai", Role::Operator).await;
+    for _ in 0..5 {
+        rig.sign_in("mai", "wrong", "").await;
+    }
+    assert_eq!(rig.sign_in("mai", PASSWORD, &rig.code("mai")).await.0, 403);
+    rig.source = 2;
+    assert_eq!(rig.sign_in("mai", PASSWORD, &rig.code("mai")).await.0, 200);
+    for source in 3..8 {
+        rig.source = source;
+        rig.sign_in("mai", PASSWORD, "guess").await;
+    }
+    assert_eq!((rig.status(&session).await, rig.sign_in("mai", PASSWORD, &rig.code("mai")).await.0), (401, 403));
+    rig.pass(12 * 60 * MINUTE);
+    rig.source = 1;
+    assert_eq!(rig.sign_in("mai", PASSWORD, &rig.code("mai")).await.0, 200);
+}
+
+#[tokio::test]
+async fn sessions_end_when_idle_after_eight_hours_and_with_their_account() {
+    let rig = Rig::new();
+    let of_api = rig.person("mai", Role::Operator).await;
+    for (idle, status) in [(5 * MINUTE - 1, 200), (5 * MINUTE, 401)] {
+        rig.pass(idle);
+        assert_eq!(rig.status(&of_api).await, status);
+    }
+    let is_in = async |token: &str| rig.page(token, "/").await.contains("Sign out");
+    let idle = rig.browser("mai").await;
+    rig.pass(15 * MINUTE);
+    assert!(!is_in(&idle).await);
+    let busy = rig.browser("mai").await;
+    for minutes in (14..8 * 60 + 14).step_by(14) {
+        rig.pass(14 * MINUTE);
+        assert_eq!(is_in(&busy).await, minutes < 8 * 60, "{minutes}");
+    }
+    let reset = rig.browser("mai").await;
+    rig.console.accounts.reset("mai").unwrap();
+    assert!(!is_in(&reset).await);
+}
+
+#[tokio::test]
+async fn a_password_lasts_sixty_days_and_the_last_ten_do_not_come_back() {
+    let rig = Rig::new();
+    rig.person("mai", Role::Administrator).await;
+    rig.pass(59 * 24 * 60 * MINUTE);
+    assert_eq!(rig.sign_in("mai", PASSWORD, &rig.code("mai")).await.1["needs"], Value::Null);
+    rig.pass(2 * 24 * 60 * MINUTE);
+    let (mut session, mut present) = (rig.sign_in("mai", PASSWORD, &rig.code("mai")).await.1, PASSWORD.to_owned());
+    assert_eq!(rig.status(token(&session)).await, 403);
+    for number in 1..=10 {
+        if number == 10 {
+            assert_eq!(rig.change(&session, &present, PASSWORD).await.0, 400);
+        }
+        let (new, old_session) = (format!("{PASSWORD}{number}"), session.clone());
+        (session, present) = (rig.change(&session, &present, &new).await.1, new);
+        assert_eq!((rig.status(token(&old_session)).await, rig.status(token(&session)).await), (401, 200));
+    }
+    assert_eq!(rig.change(&session, &present, PASSWORD).await.0, 200);
+}
+
+#[tokio::test]
+async fn destroying_needs_the_name_and_a_code_of_the_last_five_minutes() {
+    let rig = Rig::new();
+    let token = rig.person("mai", Role::Administrator).await;
+    let revoke =
+        async |confirm: &str| rig.api(&token, "POST /keys/--help/revoke", json!({ "confirm": confirm })).await.0;
+    rig.pass(4 * MINUTE);
+    assert_eq!((revoke("other").await, revoke("--help").await), (400, 200));
+    assert_eq!(*lock(&rig.fake.ran), [["key", "revoke", "--", "--help"]]);
+    rig.pass(2 * MINUTE);
+    assert_eq!(revoke("--help").await, 403);
+    for (method, status) in [("GET", 200), ("PUT", 403)] {
+        assert_eq!(rig.api(&token, "POST /buckets/abc/links", json!({"key": "k", "method": method})).await.0, status);
+    }
+    rig.api(&token, "POST /session/proof", json!({"code": rig.code("mai")})).await;
+    assert_eq!(revoke("--help").await, 200);
+    assert_eq!(rig.api(&token, "POST /plans", json!({"apply": true})).await.0, 400, "no parameter of the table");
+}
+
+#[tokio::test]
+async fn only_a_named_certificate_is_a_service_and_no_other_origin_is_served() {
+    let mut rig = Rig::new();
+    for (fingerprint, status) in [("cd", 401), ("ab", 200)] {
+        rig.certificate = Some(fingerprint.repeat(32));
+        assert_eq!(rig.status("").await, status);
+    }
+    assert!(!rig.page("", "/").await.contains("Sign out"), "a service gets no pages");
+    rig.person("mai", Role::Operator).await;
+    let cookie = format!("__Host-session={}", rig.browser("mai").await);
+    lock(&rig.fake.ran).clear();
+    for (path, origin) in
+        [("/do/uncordon", Some("https://evil.example")), ("/do/uncordon", None), ("/api/v1/plans", Some("null"))]
+    {
+        let request = origin.into_iter().fold(http::Request::post(path), |it, origin| it.header("origin", origin));
+        assert_eq!(rig.send(request.header("cookie", &cookie), "name=s1".into()).await.0, 403, "{path} {origin:?}");
+    }
+    assert!(lock(&rig.fake.ran).is_empty());
+    let own = http::Request::post("/do/uncordon").header("origin", ORIGIN).header("cookie", &cookie);
+    assert_eq!(rig.send(own, "name=s1&back=//evil.example".into()).await.1["location"], "/");
+}
+
+#[tokio::test]
+async fn ten_thousand_buckets_and_three_hundred_nodes_make_pages_that_one_can_use() {
+    let rig = Rig::new();
+    rig.person("mai", Role::Technical).await;
+    let token = rig.browser("mai").await;
+    let buckets = rig.page(&token, "/buckets?offset=200").await;
+    assert!(buckets.contains("201–300 / 10000") && buckets.len() < 50_000 && !buckets.contains("<script>"));
+    assert!(rig.page(&token, "/buckets?contains=bucket-9999").await.contains("1–1 / 1"));
+    let map = rig.page(&token, "/nodes").await;
+    assert_eq!((map.matches("<details").count(), map.matches("<details open>").count()), (30, 1));
+    assert!(map.find("rack29") < map.find("rack0") && map.len() < 500_000, "the zone with the failed disk comes first");
+}
+
+#[test]
+fn the_description_in_the_documentation_is_that_of_the_table() {
+    let (made, file) = (crate::description(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/admin-api.json"));
+    let schemas = made["components"]["schemas"].as_object().unwrap();
+    assert!(schemas.values().all(Value::is_object), "a kind lacks its schema in docs/output.schema.json");
+    if std::env::var_os("PLINTH_BLESS").is_some() {
+        std::fs::write(&file, format!("{made:#}\n")).unwrap();
+    }
+    assert!(std::fs::read_to_string(file).unwrap() == format!("{made:#}\n"), "run with PLINTH_BLESS=1");
+}
+
+#[tokio::test]
+async fn a_change_of_password_ends_nobody_elses_session_and_a_cookie_is_no_token() {
+    let rig = Rig::new();
+    let old = json!({"token": rig.person("mai", Role::Technical).await});
+    for _ in 0..5 {
+        rig.pass(4 * MINUTE);
+        rig.status(token(&old)).await;
+    }
+    let other = rig.person("kim", Role::Operator).await;
+    assert_eq!(rig.change(&old, PASSWORD, "Xe-d4p-mau-tim").await.0, 200);
+    assert_eq!((rig.status(&other).await, rig.status(&rig.browser("kim").await).await), (200, 401));
+}

@@ -1,0 +1,46 @@
+//! What a console is given of the world: the cluster, files, the clock, and the keys of its identity provider.
+
+use plinth_env::WallClock;
+use plinth_iam::oidc::Issuers;
+use plinth_transport::BoxFuture;
+use serde_json::Value;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use zeroize::Zeroizing;
+
+/// Runs operators' commands.
+pub trait Commands: Send + Sync + 'static {
+    /// Runs the command with these words for a user, and returns its answer or its error as `--output json` prints them.
+    fn run<'a>(&'a self, user: &'a str, words: Vec<String>, changes: bool) -> BoxFuture<'a, Result<Value, Value>>;
+}
+
+/// Small files. The calls block.
+pub trait Files: Send + Sync + 'static {
+    /// Reads a text.
+    fn read(&self, file: &Path) -> io::Result<String>;
+    /// Reads a text that only its owner may read.
+    fn read_secret(&self, file: &Path) -> io::Result<Zeroizing<String>>;
+    /// Shows `change` a secret text, empty if there is no file yet, and durably replaces it with what that returns, if anything.
+    /// No other update of the file runs meanwhile, in any process.
+    fn update(&self, file: &Path, change: &mut dyn FnMut(&str) -> Option<String>) -> io::Result<()>;
+}
+
+/// All of it.
+#[derive(Clone)]
+pub struct World {
+    /// The cluster.
+    pub commands: Arc<dyn Commands>,
+    /// The files that the settings name.
+    pub files: Arc<dyn Files>,
+    /// Milliseconds since 1970.
+    pub clock: WallClock,
+    /// The keys of the OpenID Connect provider in the settings.
+    pub issuers: Arc<dyn Issuers>,
+}
+
+/// Returns a time as the API tells it.
+pub(crate) fn time_text(milliseconds: u64) -> String {
+    let time = time::OffsetDateTime::from_unix_timestamp((milliseconds / 1000) as i64).ok();
+    time.and_then(|time| time.format(&time::format_description::well_known::Rfc3339).ok()).unwrap_or_default()
+}

@@ -1,0 +1,86 @@
+//! What a node tells operators about itself, and their order to restart.
+
+use super::Parts;
+use crate::logging::history;
+use crate::machine::Machine;
+use crate::program::{Launch, Programs, Version};
+use plinth_protocol::inspection::Inspection;
+use plinth_protocol::map::FEATURE_LEVEL_TEN;
+use plinth_protocol::meta::AdminReply;
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{Failure, FailureKind};
+use plinth_transport::{PAYLOAD_BYTES_MAX, Response};
+use serde::Serialize;
+
+/// Characters of a command that the log takes.
+const COMMAND_CHARACTERS_MAX: usize = 512;
+
+/// Makes a document where blocking is allowed.
+async fn document<T: Serialize>(make: impl FnOnce() -> T + Send + 'static) -> Result<String, Failure> {
+    blocking(move || serde_json::to_string(&make())).await?.map_err(internal)
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
+    tokio::task::spawn_blocking(work).await.map_err(internal)
+}
+
+fn internal(error: impl ToString) -> Failure {
+    Failure::new(FailureKind::Internal, error.to_string())
+}
+
+impl Parts {
+    /// Logs what an operator's program says that it has done.
+    pub(super) fn note_command(command: &str) {
+        let command: String = command.chars().take(COMMAND_CHARACTERS_MAX).collect();
+        tracing::info!(event = "operator_command", command, "an operator has run a command");
+    }
+
+    pub(super) async fn inspect(&self, question: Inspection) -> Result<Response, Failure> {
+        let config = super::started(&self.config, "configuration")?.clone();
+        let text = match question {
+            Inspection::Lines(query) => {
+                let (lines, last) = blocking(move || history::find(&query)).await?;
+                format!("{{\"last\":{last},\"lines\":[{}]}}", lines.join(","))
+            }
+            Inspection::Traffic(window_ms) => document(move || crate::traffic::latest(window_ms)).await?,
+            Inspection::Metrics => {
+                let registry = super::started(&self.registry, "metrics")?.upgrade().unwrap_or_default();
+                document(move || prometheus::TextEncoder::new().encode_to_string(&registry.gather()).ok()).await?
+            }
+            Inspection::Settings => document(move || config).await?,
+            Inspection::Machine => {
+                let disks = self.storage.get().into_iter().flat_map(|storage| storage.metrics());
+                let disks: Vec<_> = disks.map(|disk| disk.path).collect();
+                let clock_offset_ms = self.peers.get().and_then(|peers| peers.client()?.clock_offset_ms());
+                document(move || Machine { clock_offset_ms, ..Machine::look(&config, &disks) }).await?
+            }
+            Inspection::Program => {
+                let launch = self.launch.get().cloned();
+                let in_a_demo = || Programs { running: Version::own(), start: 0, staged: None, obstacle: None };
+                document(move || launch.as_ref().map_or_else(in_a_demo, Launch::look)).await?
+            }
+        };
+        if text.len() > PAYLOAD_BYTES_MAX {
+            return Err(Failure::new(FailureKind::Invalid, "the answer is too large"));
+        }
+        Ok(Response { header: AdminReply::Done(String::new()).to_bytes(), payload: vec![text.into()] })
+    }
+
+    /// Has the process go on with the program that is installed, unless that would not serve this cluster.
+    pub(super) async fn restart(&self) -> Result<String, Failure> {
+        let refuse = |text: String| Err(Failure::new(FailureKind::Conflict, text));
+        let Some(launch) = self.launch.get().cloned() else { return refuse("a demo is not upgraded".into()) };
+        let Programs { running, staged, obstacle, .. } = blocking(move || launch.look()).await?;
+        if let Some(obstacle) = obstacle {
+            return refuse(obstacle);
+        }
+        let next = staged.unwrap_or(running);
+        let level = self.peers.get().and_then(|peers| Some(peers.client()?.map().feature_level));
+        let level = level.unwrap_or(FEATURE_LEVEL_TEN);
+        if next.feature_level < level {
+            return refuse(format!("{next} is installed, and the cluster is at feature level {level}"));
+        }
+        self.restart.notify_one();
+        Ok(format!("restarts with {next}"))
+    }
+}

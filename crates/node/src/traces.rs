@@ -1,0 +1,164 @@
+//! Where the spans of distributed traces go: into the log, and by OTLP over HTTP to a collector.
+//!
+//! A collector that is slow or away costs spans, never a request: the queue is bounded, and nothing is sent twice.
+
+use crate::error::{Error, ErrorCode};
+use http::{Request, Uri, header};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::{self as otlp, span::SpanKind, status::StatusCode};
+use plinth_remote::connection;
+use plinth_transport::trace::{self, Ended, Side};
+use prost::Message;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+use tokio::sync::mpsc;
+use tokio_rustls::TlsConnector;
+
+/// Spans that wait for the collector; each has less than 1 KiB.
+const QUEUED_MAX: usize = 8192;
+/// Spans in one request.
+const BATCH_MAX: usize = 1024;
+/// How long spans are gathered after a batch that was not full.
+const GATHER_FOR: Duration = Duration::from_secs(1);
+/// How long the collector may take.
+const SEND_TIME_MAX: Duration = Duration::from_secs(10);
+/// Characters of a failure's text that a span keeps.
+const FAILURE_CHARACTERS_MAX: usize = 256;
+
+static SENT: AtomicU64 = AtomicU64::new(0);
+static DROPPED: AtomicU64 = AtomicU64::new(0);
+
+/// Distributed traces.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct TracingSection {
+    /// The part of its S3 requests that a gateway traces: 0.0 to 1.0.
+    pub ratio: f64,
+    /// Whether a gateway traces each request whose `traceparent` asks for it. Anybody who reaches it can ask.
+    pub follow_clients: bool,
+    /// Where this node sends its spans, such as `http://127.0.0.1:4318/v1/traces`: `https`, or `http` on loopback.
+    pub otlp_url: Option<String>,
+    /// The certificates of the CAs that may sign the collector's, PEM. Required for `https`.
+    pub ca_certificate: Option<PathBuf>,
+}
+
+impl TracingSection {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == TracingSection::default()
+    }
+
+    pub(crate) fn check(&self) -> Result<(), String> {
+        match self {
+            _ if !(0.0..=1.0).contains(&self.ratio) => Err("tracing.ratio must be between 0.0 and 1.0".into()),
+            TracingSection { otlp_url: None, ca_certificate: Some(_), .. } => {
+                Err("tracing.ca_certificate needs tracing.otlp_url".into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn example() -> Self {
+        let (otlp_url, ca_certificate) = ("https://otel.example.com:4318/v1/traces".into(), "otel-ca.crt".into());
+        TracingSection { otlp_url: Some(otlp_url), ca_certificate: Some(ca_certificate), ..Self::default() }
+    }
+
+    /// Checks the collector's settings, and reads the certificates.
+    pub(crate) fn collector(&self) -> Result<Option<(Uri, Option<TlsConnector>)>, Error> {
+        let Some(url) = &self.otlp_url else { return Ok(None) };
+        let open = || {
+            let (uri, tls) = (url.parse()?, self.ca_certificate.as_deref().map(crate::issuers::connector).transpose()?);
+            connection::address(&uri, tls.is_some())?;
+            Ok::<_, connection::AnyError>(Some((uri, tls)))
+        };
+        open().map_err(|error| Error::new(ErrorCode::Configuration, format!("tracing.otlp_url: {error}")))
+    }
+}
+
+/// Returns how many spans the collector has taken, and how many were dropped.
+pub fn counts() -> (u64, u64) {
+    (SENT.load(Ordering::Relaxed), DROPPED.load(Ordering::Relaxed))
+}
+
+/// Has the spans of this process logged and exported from now on.
+pub fn start(section: &TracingSection, node: &str) -> Result<(), Error> {
+    let queue = section.collector()?.map(|(uri, tls)| {
+        let (queue, spans) = mpsc::channel(QUEUED_MAX);
+        tokio::spawn(export(spans, uri, tls, node.to_owned()));
+        queue
+    });
+    trace::set_sink(move |mut span| {
+        span.failure = span.failure.map(|text| text.chars().take(FAILURE_CHARACTERS_MAX).collect());
+        log(&span);
+        if queue.as_ref().is_some_and(|queue| queue.try_send(message(span, crate::clock::wall_clock())).is_err()) {
+            DROPPED.fetch_add(1, Ordering::Relaxed);
+        }
+    });
+    Ok(())
+}
+
+fn log(span: &Ended) {
+    let peer = span.attributes.iter().find(|(name, _)| *name == "peer").map(|(_, peer)| peer.as_str());
+    tracing::info!(
+        event = "span",
+        trace_id = format!("{:032x}", span.context.trace),
+        span_id = format!("{:016x}", span.context.span),
+        parent_id = format!("{:016x}", span.parent),
+        name = &*span.name,
+        peer = peer.map(|peer| crate::logging::names::in_place_of_ids(peer.to_owned())),
+        duration_s = span.duration.as_secs_f64(),
+        error = span.failure.as_deref(),
+        "span"
+    );
+}
+
+fn attribute(key: &str, value: String) -> KeyValue {
+    let value = Some(AnyValue { value: Some(any_value::Value::StringValue(value)) });
+    KeyValue { key: key.into(), value, ..Default::default() }
+}
+
+fn message(span: Ended, now: SystemTime) -> otlp::Span {
+    let end = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let kind = if span.side == Side::Caller { SpanKind::Client } else { SpanKind::Server };
+    otlp::Span {
+        trace_id: span.context.trace.to_be_bytes().into(),
+        span_id: span.context.span.to_be_bytes().into(),
+        parent_span_id: if span.parent == 0 { Vec::new() } else { span.parent.to_be_bytes().into() },
+        name: span.name.into_owned(),
+        kind: kind.into(),
+        start_time_unix_nano: end.saturating_sub(span.duration).as_nanos() as u64,
+        end_time_unix_nano: end.as_nanos() as u64,
+        attributes: span.attributes.into_iter().map(|(key, value)| attribute(key, value)).collect(),
+        status: span.failure.map(|message| otlp::Status { message, code: StatusCode::Error.into() }),
+        ..Default::default()
+    }
+}
+
+async fn export(mut queue: mpsc::Receiver<otlp::Span>, uri: Uri, tls: Option<TlsConnector>, node: String) {
+    let names =
+        [("service.name", "plinth"), ("service.instance.id", &node), ("service.version", env!("CARGO_PKG_VERSION"))];
+    let attributes = names.map(|(key, value)| attribute(key, value.into())).into();
+    let resource = Some(Resource { attributes, ..Default::default() });
+    let mut spans = Vec::new();
+    while queue.recv_many(&mut spans, BATCH_MAX).await > 0 {
+        let count = spans.len();
+        let scope_spans = vec![otlp::ScopeSpans { spans: std::mem::take(&mut spans), ..Default::default() }];
+        let resource_spans =
+            vec![otlp::ResourceSpans { resource: resource.clone(), scope_spans, ..Default::default() }];
+        let request = Request::post(uri.clone()).header(header::CONTENT_TYPE, "application/x-protobuf");
+        let request = request.body(ExportTraceServiceRequest { resource_spans }.encode_to_vec().into());
+        match connection::fetch(request.expect("its parts are valid"), tls.as_ref(), SEND_TIME_MAX).await {
+            Ok(_) => SENT.fetch_add(count as u64, Ordering::Relaxed),
+            Err(error) => {
+                tracing::warn!(event = "otlp_failed", %error, "spans are dropped");
+                DROPPED.fetch_add(count as u64, Ordering::Relaxed)
+            }
+        };
+        if count < BATCH_MAX {
+            tokio::time::sleep(GATHER_FOR).await;
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! `plinth console`: runs the admin socket under an operator's profile, and keeps the accounts of those who may sign in.
+
+use crate::operate::{self, Session};
+use crate::operator::client::Operator;
+use crate::operator::command::CertCommand;
+use crate::operator::report::table;
+use crate::operator::{self, Command, OutputFormat, Report, lines};
+use crate::profile::{Choice, PROFILE_FILE, Profile};
+use crate::{explain, init};
+use clap::{Args, Subcommand};
+use plinth_console::accounts::{Accounts, Enrolment, Source};
+use plinth_console::settings::{Role, Settings, origin_of};
+use plinth_console::{Commands, Console, Files, Server, World};
+use plinth_node::clock::wall_clock_ms;
+use plinth_node::error::{Error, ErrorCode, Exit, file_error};
+use plinth_node::issuers::{IssuerSection, PinnedIssuers};
+use plinth_node::{config, files, logging};
+use plinth_transport::BoxFuture;
+use serde_json::{Value, json};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use zeroize::Zeroizing;
+
+/// After how long the profile is read anew: its certificate is renewed then, and its voters may have moved.
+const PROFILE_AGE_MAX: Duration = Duration::from_secs(600);
+
+/// Commands for the console.
+#[derive(Debug, Subcommand)]
+pub enum ConsoleCommand {
+    /// Makes a folder with the console's settings, its certificate for HTTPS, and an operator's profile of its own.
+    ///
+    /// Example: plinth console init --dir console --url https://10.0.0.1:9003
+    Init {
+        /// The folder; must be empty or absent.
+        #[arg(long)]
+        dir: PathBuf,
+        /// Where browsers will reach it: https://HOST:PORT.
+        #[arg(long)]
+        url: String,
+    },
+    /// Serves the console and the admin API until SIGTERM or Ctrl-C.
+    Serve(ConfigArgs),
+    /// The people who may sign in. Run it where the console's folder is, as the user that it runs as.
+    #[command(subcommand)]
+    User(UserCommand),
+    /// Prints the OpenAPI description of the admin API.
+    Openapi,
+}
+
+/// Which console is meant.
+#[derive(Debug, Args)]
+pub struct ConfigArgs {
+    /// The console's settings.
+    #[arg(long, default_value = "/var/lib/plinth/console/console.toml")]
+    config: PathBuf,
+}
+
+/// Commands for the console's accounts.
+#[derive(Debug, Subcommand)]
+pub enum UserCommand {
+    /// Makes an account, and shows its second factor once; with --role also its first password.
+    ///
+    /// Example: plinth console user add mai --role administrator
+    Add {
+        /// The name to sign in with.
+        name: String,
+        #[command(flatten)]
+        source: SourceArgs,
+        #[command(flatten)]
+        of: ConfigArgs,
+    },
+    /// Lists the accounts.
+    List(ConfigArgs),
+    /// Gives an account a new second factor and a new first password. Its sessions and its locks end.
+    Reset {
+        /// Its name.
+        name: String,
+        #[command(flatten)]
+        of: ConfigArgs,
+    },
+    /// Removes an account. Its sessions end.
+    Remove {
+        /// Its name.
+        name: String,
+        #[command(flatten)]
+        of: ConfigArgs,
+    },
+}
+
+/// Who checks an account's password.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub struct SourceArgs {
+    /// The console keeps the password, and this is the role: technical, operator or administrator.
+    #[arg(long, value_parser = role)]
+    role: Option<Role>,
+    /// The directory checks the password, and its groups give the role.
+    #[arg(long)]
+    ldap: bool,
+    /// The OpenID Connect provider does.
+    #[arg(long)]
+    oidc: bool,
+}
+
+fn role(text: &str) -> Result<Role, &'static str> {
+    Role::ALL.into_iter().find(|role| role.name() == text).ok_or("wanted technical, operator or administrator")
+}
+
+fn failed(text: String) -> Error {
+    Error::new(ErrorCode::Console, text)
+}
+
+impl ConfigArgs {
+    fn load(&self) -> Result<Settings, Error> {
+        let settings: Settings = config::read_strictly(&self.config).map_err(crate::settings::unusable)?;
+        let checked = settings.checked(self.config.parent().unwrap_or(Path::new("")));
+        let settings = checked.map_err(|why| failed(format!("{}: {why}", self.config.display())))?;
+        // The folder of another user is refused: files that root made there would lock the console out.
+        match files::make_own_folder(&settings.data) {
+            Ok(()) => Ok(settings),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(failed(format!(
+                "{}: must be yours, with mode 0700. Run this as its owner: runuser -u plinth -- plinth console ...",
+                settings.data.display()
+            ))),
+            Err(error) => Err(file_error(&settings.data, error)),
+        }
+    }
+
+    fn accounts(&self) -> Result<Accounts, Error> {
+        Ok(Accounts::of(&self.load()?, Arc::new(OwnFiles)))
+    }
+}
+
+/// Carries out a command.
+pub async fn run(command: ConsoleCommand, choice: &Choice) -> Result<Report, Error> {
+    match command {
+        ConsoleCommand::Init { dir, url } => lay_out(&dir, &url, choice).await,
+        ConsoleCommand::Serve(args) => serve(args.load()?).await.map(|()| Report::printed(Exit::Done)),
+        ConsoleCommand::Openapi => {
+            let _ =
+                io::Write::write_all(&mut io::stdout(), format!("{:#}\n", plinth_console::description()).as_bytes());
+            Ok(Report::printed(Exit::Done))
+        }
+        ConsoleCommand::User(UserCommand::Add { name, source, of }) => {
+            let source = match (source, of.load()?) {
+                (SourceArgs { role: Some(role), .. }, _) => Source::Local(role),
+                (SourceArgs { ldap: true, .. }, Settings { ldap: Some(_), .. }) => Source::Ldap,
+                (SourceArgs { oidc: true, .. }, Settings { oidc: Some(_), .. }) => Source::Oidc,
+                _ => return Err(failed(format!("{} has no section for that source", of.config.display()))),
+            };
+            Ok(enrolled(&name, &of.accounts()?.add(&name, source).map_err(failed)?))
+        }
+        ConsoleCommand::User(UserCommand::Reset { name, of }) => {
+            Ok(enrolled(&name, &of.accounts()?.reset(&name).map_err(failed)?))
+        }
+        ConsoleCommand::User(UserCommand::Remove { name, of }) => {
+            of.accounts()?.remove(&name).map_err(failed).and_then(|()| list(&of))
+        }
+        ConsoleCommand::User(UserCommand::List(of)) => list(&of),
+    }
+}
+
+fn list(of: &ConfigArgs) -> Result<Report, Error> {
+    let items = of.accounts()?.list(wall_clock_ms()).map_err(failed)?;
+    let cells = |item: &Value| {
+        ["name", "source", "role", "last_code", "locked"].map(|field| operator::report::cell(&item[field])).into()
+    };
+    let text = table(&["NAME", "SOURCE", "ROLE", "LAST CODE", "LOCKED"], &items.iter().map(cells).collect::<Vec<_>>());
+    Ok(Report::done("ConsoleUserList", json!({ "items": items }), text))
+}
+
+fn enrolled(name: &str, enrolment: &Enrolment) -> Report {
+    let Enrolment { password, factor, uri } = enrolment;
+    let first = password.as_ref().map(|it| format!("First password  {it}   (to be changed at the first sign-in)\n"));
+    let text = format!(
+        "{}\nName            {name}\n{}Second factor   {factor}   (for an authenticator app, which also reads the picture)\n\
+         They are shown once.",
+        enrolment.picture(),
+        first.unwrap_or_default()
+    );
+    Report::done("ConsoleUser", json!({"name": name, "password": password, "factor": factor, "uri": uri}), text)
+}
+
+async fn lay_out(folder: &Path, url: &str, choice: &Choice) -> Result<Report, Error> {
+    let uri =
+        origin_of(url).ok().filter(|url| url.starts_with("https://")).and_then(|url| url.parse::<http::Uri>().ok());
+    let uri = uri.ok_or_else(|| failed("--url is https://HOST:PORT".into()))?;
+    let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443));
+    let (names, file) = ([host.trim_matches(['[', ']']).to_owned()], choice.file()?);
+    init::https::check_names(&names)?;
+    if files::list(folder).is_ok_and(|entries| !entries.is_empty()) {
+        return Err(Error::new(ErrorCode::Occupied, format!("{} is not empty", folder.display())));
+    }
+    let own = CertCommand::Operator {
+        name: "console".into(),
+        dir: folder.join("profile"),
+        days: 365,
+        with_wrapping_key: false,
+    };
+    operate::run(&file, choice.demo, OutputFormat::Table, &Command::Cert(own), Some("console init".into())).await?;
+    let signed = init::https::run(&file, &Profile::load(&file)?.cluster, &names, folder)?;
+    let (config, authority) = (folder.join("console.toml"), &signed.value["s3_ca"]);
+    let text = format!(
+        "listen = \"{host}:{port}\"\nurl = \"{}\"\nprofile = \"profile/{PROFILE_FILE}\"\ndata = \"data\"\n\
+         tls_certificate = \"{}\"\ntls_private_key = \"{}\"\n",
+        uri.to_string().trim_end_matches('/'),
+        init::https::CERTIFICATE_FILE,
+        init::https::KEY_FILE
+    );
+    files::write_public(&config, text.as_bytes()).map_err(|error| file_error(&config, error))?;
+    let text = format!(
+        "Have browsers trust {authority}. Then:\n  plinth console user add NAME --role administrator --config {0}\n  \
+         plinth console serve --config {0}",
+        config.display()
+    );
+    Ok(Report::done("ConsoleInit", json!({"config": config, "url": url, "s3_ca": authority}), text))
+}
+
+async fn serve(settings: Settings) -> Result<(), Error> {
+    logging::start_console().map_err(|text| Error::new(ErrorCode::Logging, text))?;
+    tokio::spawn(logging::tell_repeats());
+    let issuer = settings.oidc.iter().map(|oidc| IssuerSection {
+        url: oidc.issuer.clone(),
+        algorithms: oidc.algorithms.clone(),
+        ca_certificate: oidc.ca_certificate.clone(),
+    });
+    let issuers = Arc::new(PinnedIssuers::open(&issuer.collect::<Vec<_>>())?);
+    let session = Session::open(&settings.profile, false, OutputFormat::Json)?;
+    let commands =
+        Arc::new(Cluster { profile: settings.profile.clone(), session: Mutex::new((Instant::now(), session)) });
+    let (world, url) =
+        (World { commands, files: Arc::new(OwnFiles), clock: Arc::new(wall_clock_ms), issuers }, settings.url.clone());
+    let server = Server::open(Console::open(settings, world).map_err(failed)?).await;
+    let server = server.map_err(|text| Error::new(ErrorCode::Start, text))?;
+    eprintln!("The console is at {url}");
+    tokio::select! {
+        () = server.run() => Ok(()),
+        ended = crate::demo::wait_for_signal() => ended,
+    }
+}
+
+/// The cluster, under the console's profile.
+struct Cluster {
+    profile: PathBuf,
+    /// The present use of the profile, and its beginning.
+    session: Mutex<(Instant, Session)>,
+}
+
+impl Cluster {
+    async fn operator(&self, user: &str) -> Result<Operator, Error> {
+        let mut session = self.session.lock().await;
+        if session.0.elapsed() > PROFILE_AGE_MAX {
+            session.1.close().await;
+            *session = (Instant::now(), Session::open(&self.profile, false, OutputFormat::Json)?);
+        }
+        Ok(Operator {
+            acts_for: Some(format!("{user} (console)")),
+            now_ms: wall_clock_ms(),
+            ..session.1.operator.clone()
+        })
+    }
+
+    async fn carry_out(&self, user: &str, words: Vec<String>, changes: bool) -> Result<Report, Error> {
+        if words.first().is_some_and(|word| word == "explain") {
+            return explain::run(words.last().map(String::as_str));
+        }
+        let line = words.iter().filter(|word| *word != "--").cloned().collect::<Vec<_>>().join(" ");
+        let unreadable = |error: clap::Error| {
+            Error::new(ErrorCode::Invalid, error.to_string().split("\n\n").next().unwrap_or_default())
+        };
+        let (command, operator) = (Command::parse(words).map_err(unreadable)?, self.operator(user).await?);
+        let report = operator::run(&operator, &command).await?;
+        if changes {
+            lines::note(&operator, format!("{user} (console): plinth {line}")).await;
+        }
+        Ok(report)
+    }
+}
+
+impl Commands for Cluster {
+    fn run<'a>(&'a self, user: &'a str, words: Vec<String>, changes: bool) -> BoxFuture<'a, Result<Value, Value>> {
+        Box::pin(async move {
+            self.carry_out(user, words, changes).await.map(|it| it.whole()).map_err(|error| error.to_json())
+        })
+    }
+}
+
+/// The files of this machine.
+struct OwnFiles;
+
+impl Files for OwnFiles {
+    fn read(&self, file: &Path) -> io::Result<String> {
+        files::read_text(file)
+    }
+
+    fn read_secret(&self, file: &Path) -> io::Result<Zeroizing<String>> {
+        String::from_utf8(files::read_secret(file)?).map(Zeroizing::new).map_err(|_| io::ErrorKind::InvalidData.into())
+    }
+
+    fn update(&self, file: &Path, change: &mut dyn FnMut(&str) -> Option<String>) -> io::Result<()> {
+        // The folder is locked, since the file is replaced.
+        let _turn = files::lock_folder(file.parent().unwrap_or(Path::new(".")))?;
+        let text = if files::exists(file) { self.read_secret(file)? } else { Zeroizing::default() };
+        change(&text).map_or(Ok(()), |text| files::write_secret(file, Zeroizing::new(text).as_bytes()))
+    }
+}

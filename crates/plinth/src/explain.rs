@@ -1,0 +1,100 @@
+//! `plinth explain`: what a code means and what to do. The pages in `docs/codes` are made from the same catalogue.
+
+use crate::operator::Report;
+use crate::operator::report::table;
+use plinth_node::error::{Error, ErrorCode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Entry {
+    title: String,
+    meaning: String,
+    action: String,
+    /// A page of the documentation, from the root of the repository.
+    see: Option<String>,
+}
+
+fn catalogue() -> BTreeMap<String, Entry> {
+    toml::from_str(include_str!("explain/codes.toml")).expect("a test reads the catalogue")
+}
+
+/// Returns all codes.
+pub fn codes() -> Vec<String> {
+    catalogue().into_keys().collect()
+}
+
+/// Returns the exit codes that go with an error code; none for a reason of a verdict.
+fn exits(code: &str) -> BTreeSet<u8> {
+    ErrorCode::ALL.iter().filter(|known| known.text() == code).map(|known| known.exit() as u8).collect()
+}
+
+fn exits_text(code: &str) -> String {
+    let exits: Vec<String> = exits(code).iter().map(u8::to_string).collect();
+    if exits.is_empty() {
+        String::new()
+    } else {
+        format!("\nA command that fails so exits with {}.\n", exits.join(" or "))
+    }
+}
+
+/// Explains a code; without one, lists them all.
+pub fn run(code: Option<&str>) -> Result<Report, Error> {
+    let mut all = catalogue();
+    let Some(code) = code.map(str::to_uppercase) else {
+        let rows: Vec<Vec<String>> = all.iter().map(|(code, entry)| vec![code.clone(), entry.title.clone()]).collect();
+        let items: Vec<Value> = all.iter().map(|(code, entry)| json!({"code": code, "title": entry.title})).collect();
+        return Ok(Report::done("CodeList", json!({ "items": items }), table(&["CODE", "MEANING"], &rows)));
+    };
+    let unknown = || Error::new(ErrorCode::NotFound, format!("there is no code {code}; plinth explain lists them all"));
+    let Entry { title, meaning, action, see } = all.remove(&code).ok_or_else(unknown)?;
+    let more = see.as_ref().map(|page| format!("\nSee {page}\n")).unwrap_or_default();
+    let text = format!("{code}  {title}\n\n{meaning}\n\nWhat to do:\n{action}\n{}{more}", exits_text(&code));
+    let value = json!({"code": code, "title": title, "meaning": meaning.replace('\n', " "),
+        "action": action.replace('\n', " "), "exits": exits(&code), "see": see});
+    Ok(Report::done("Code", value, text))
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn every_code_is_explained_and_no_other() {
+        let errors = ErrorCode::ALL.iter().map(|code| code.text());
+        let reasons = plinth_node::verdict::CODES.iter().map(|(code, _)| *code);
+        let all: BTreeSet<&str> =
+            errors.chain(reasons).chain(plinth_node::measure::CHECKS.map(|(code, _)| code)).collect();
+        assert_eq!(Vec::from_iter(all), codes());
+    }
+
+    #[test]
+    fn the_pages_are_those_of_the_catalogue() {
+        let mut index = "# Codes\n\nWhat `plinth explain CODE` prints. These pages are made from \
+                         `crates/plinth/src/explain/codes.toml`.\n\n| code | meaning |\n| --- | --- |\n"
+            .to_owned();
+        let mut pages = BTreeMap::new();
+        for (code, Entry { title, meaning, action, see }) in catalogue() {
+            let link = |page: String| format!("\nSee [{0}](../{0}).\n", page.trim_start_matches("docs/"));
+            let (exits, more) = (exits_text(&code), see.map(link).unwrap_or_default());
+            index += &format!("| [{code}]({code}.md) | {title} |\n");
+            let page = format!("# {code}: {title}\n\n{meaning}\n{exits}\n## What to do\n\n{action}\n{more}");
+            pages.insert(format!("{code}.md"), page);
+        }
+        pages.insert("README.md".into(), index);
+        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/codes");
+        if std::env::var_os("PLINTH_BLESS").is_some() {
+            let _ = fs::remove_dir_all(&folder);
+            fs::create_dir(&folder).unwrap();
+            pages.iter().for_each(|(name, page)| fs::write(folder.join(name), page).unwrap());
+        }
+        for (name, page) in &pages {
+            assert_eq!(&fs::read_to_string(folder.join(name)).unwrap_or_default(), page, "run with PLINTH_BLESS=1");
+        }
+        assert_eq!(fs::read_dir(folder).unwrap().count(), pages.len());
+    }
+}

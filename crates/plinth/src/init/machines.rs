@@ -1,0 +1,195 @@
+//! A cluster for several machines, as a file describes it; and the questions from which that file is made.
+
+use super::https::{self, HttpsArgs};
+use super::keys::KeyArgs;
+use super::shards::SHARDS_MAX;
+use plinth_node::config::RoleName;
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::security_profile::SecurityProfile;
+use plinth_protocol::stripe::Code;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::io::{BufRead, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::{Path, PathBuf};
+
+/// Most drives of a machine that the questions take.
+const DISKS_MAX: usize = 64;
+
+/// The file of `plinth init --file`. Relative paths start at its folder.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Description {
+    /// The cluster's name.
+    pub name: String,
+    /// The folder that gets one folder a node.
+    pub dir: PathBuf,
+    /// The code as K+M; without it, by the number of failure domains.
+    pub code: Option<String>,
+    /// Object shards; 1 without it.
+    pub shards: Option<u64>,
+    /// The port of S3; 9000 without it. The other sockets are 1, 2, 11, 12, 21 and 22 above it.
+    pub port: Option<u16>,
+    /// As the options of `init cluster` with these names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub s3_names: Vec<String>,
+    s3_certificate: Option<PathBuf>,
+    s3_private_key: Option<PathBuf>,
+    plain_http: Option<bool>,
+    kms: Option<PathBuf>,
+    security_profile: Option<SecurityProfile>,
+    /// Machine number N gets the nodes gN, mN and sN.
+    pub machine: Vec<Machine>,
+}
+
+/// One machine.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Machine {
+    /// Where the others reach it.
+    pub address: IpAddr,
+    /// It gets a node for each.
+    pub roles: Vec<RoleName>,
+    /// Where its drives are mounted.
+    #[serde(default)]
+    pub disks: Vec<PathBuf>,
+    /// Its failure domain, such as its rack; without it, the machine itself.
+    pub domain: Option<String>,
+    /// The address for health and metrics, which ask for no credentials; loopback without it.
+    pub observability_address: Option<IpAddr>,
+}
+
+fn usage(text: impl Into<String>) -> Error {
+    Error::new(ErrorCode::Plan, text)
+}
+
+impl Machine {
+    /// Returns the address for health and metrics.
+    pub fn observability(&self) -> IpAddr {
+        let loopback = if self.address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
+        self.observability_address.unwrap_or(if self.address.is_loopback() { self.address } else { loopback })
+    }
+}
+
+impl Description {
+    /// Returns the failure domain of a machine, counted from 0.
+    pub fn domain(&self, index: usize) -> String {
+        self.machine[index].domain.clone().unwrap_or_else(|| format!("machine{}", index + 1))
+    }
+
+    /// Returns its options about HTTPS and keys.
+    pub fn options(&self, base: &Path) -> (HttpsArgs, KeyArgs) {
+        let file = |path: &Option<PathBuf>| path.as_ref().map(|path| base.join(path));
+        let https = HttpsArgs {
+            s3_name: self.s3_names.clone(),
+            s3_certificate: file(&self.s3_certificate),
+            s3_private_key: file(&self.s3_private_key),
+            plain_http: self.plain_http.unwrap_or(false),
+        };
+        let security_profile = self.security_profile.unwrap_or_default();
+        (https, KeyArgs { kms: file(&self.kms), kms_folder: None, security_profile })
+    }
+
+    /// Checks that the machines make a cluster, and returns its code.
+    pub fn check(&self) -> Result<Code, Error> {
+        let with = |role| (0..self.machine.len()).filter(move |index| self.machine[*index].roles.contains(&role));
+        if ![1, 3, 5].contains(&with(RoleName::Meta).count()) {
+            return Err(usage("1, 3 or 5 machines have the role meta: an even number of voters bears no more losses"));
+        }
+        if with(RoleName::Storage).next().is_none() || with(RoleName::Gateway).next().is_none() {
+            return Err(usage("a cluster needs a machine with the role storage, and one with the role gateway"));
+        }
+        if !(1..=SHARDS_MAX).contains(&self.shards.unwrap_or(1)) || !(1..=65_500).contains(&self.port.unwrap_or(1)) {
+            return Err(usage(format!("shards is 1 to {SHARDS_MAX}, and port 1 to 65500")));
+        }
+        for (index, Machine { address, roles, disks, .. }) in self.machine.iter().enumerate() {
+            let obstacles = [
+                (address.is_unspecified(), "is no address that others can dial"),
+                (self.machine[..index].iter().any(|other| other.address == *address), "is there twice"),
+                (roles.is_empty(), "has no role"),
+                (
+                    roles.contains(&RoleName::Storage) == disks.is_empty(),
+                    "has disks without the role storage, or that without disks",
+                ),
+                (disks.iter().any(|disk| disk.is_relative()), "has a disk whose path does not begin with /"),
+                (BTreeSet::from_iter(disks).len() < disks.len(), "has a disk twice"),
+            ];
+            if let Some((_, why)) = obstacles.into_iter().find(|(holds, _)| *holds) {
+                return Err(usage(format!("machine {address} {why}")));
+            }
+        }
+        let domains: BTreeSet<String> = with(RoleName::Storage).map(|index| self.domain(index)).collect();
+        // The disks of a single domain are the failure domains.
+        let disks = self.machine.iter().map(|machine| machine.disks.len()).sum();
+        let domains = if domains.len() == 1 { disks } else { domains.len() };
+        let code = self.code.as_ref().map(|code| code.parse::<Code>().map_err(|error| usage(format!("code: {error}"))));
+        match code.transpose()?.unwrap_or(Code::for_domains(domains)) {
+            code if code.width() > domains => {
+                Err(usage(format!("code {code} needs more than {domains} failure domains")))
+            }
+            code => Ok(code),
+        }
+    }
+}
+
+/// Asks for what can't be known, again after a wrong answer. An empty answer takes the proposal.
+pub fn ask(input: &mut dyn BufRead, output: &mut dyn Write) -> Result<Description, Error> {
+    let mut dialogue = Dialogue { input, output };
+    let words =
+        |line: &str| line.split([' ', ',']).filter(|word| !word.is_empty()).map(str::to_owned).collect::<Vec<_>>();
+    let name = dialogue.ask("The cluster's name", "plinth", |line| Ok(line.to_owned()))?;
+    let addresses = dialogue.ask("The machines' IP addresses, with spaces between them", "", |line| {
+        let addresses: Vec<IpAddr> = words(line)
+            .iter()
+            .map(|it| it.parse())
+            .collect::<Result<_, _>>()
+            .map_err(|_| "wanted addresses such as 10.0.0.1")?;
+        let is_sound = !addresses.is_empty() && BTreeSet::from_iter(&addresses).len() == addresses.len();
+        is_sound.then_some(addresses).ok_or("wanted one address for each machine".into())
+    })?;
+    let disks = dialogue.ask("Drives for data in each machine", "1", |line| {
+        line.parse().ok().filter(|count| (1..=DISKS_MAX).contains(count)).ok_or(format!("wanted 1 to {DISKS_MAX}"))
+    })?;
+    let s3_names = dialogue.ask("Host names under which clients will reach S3, if any", "", |line| {
+        https::check_names(&words(line)).map(|()| words(line)).map_err(|error| error.text)
+    })?;
+    let dir = dialogue.ask("A new folder for the nodes' settings and keys", "cluster", |line| {
+        if Path::new(line).exists() { Err("that exists".into()) } else { Ok(line.into()) }
+    })?;
+    let voters = if addresses.len() < 3 { 1 } else { 3 };
+    let machine = |(address, number): (IpAddr, usize)| Machine {
+        address,
+        roles: [RoleName::Gateway, RoleName::Storage]
+            .into_iter()
+            .chain((number <= voters).then_some(RoleName::Meta))
+            .collect(),
+        disks: (0..disks).map(|disk| format!("/srv/plinth/s{number}/d{disk}").into()).collect(),
+        domain: None,
+        observability_address: None,
+    };
+    let machine = addresses.into_iter().zip(1..).map(machine).collect();
+    Ok(Description { name, dir, s3_names, machine, ..Description::default() })
+}
+
+struct Dialogue<'a> {
+    input: &'a mut dyn BufRead,
+    output: &'a mut dyn Write,
+}
+
+impl Dialogue<'_> {
+    fn ask<T>(&mut self, question: &str, proposal: &str, read: impl Fn(&str) -> Result<T, String>) -> Result<T, Error> {
+        let shown = if proposal.is_empty() { String::new() } else { format!(" [{proposal}]") };
+        loop {
+            let mut line = String::new();
+            let asked = write!(self.output, "{question}{shown}: ").and_then(|()| self.input.read_line(&mut line));
+            if !asked.is_ok_and(|bytes| bytes > 0) {
+                let text = "no answer. Without questions: plinth init --file FILE, init single or init cluster";
+                return Err(Error::new(ErrorCode::CommandLine, text));
+            }
+            match read(Some(line.trim()).filter(|line| !line.is_empty()).unwrap_or(proposal)) {
+                Ok(answer) => return Ok(answer),
+                Err(why) => drop(writeln!(self.output, "  {why}")),
+            }
+        }
+    }
+}

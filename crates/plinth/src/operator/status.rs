@@ -1,0 +1,36 @@
+//! `plinth status`: collects all that the verdict needs.
+
+use crate::operator::client::Operator;
+use crate::operator::look::Look;
+use crate::operator::report::Report;
+use crate::operator::{jobs, lines, scrub, stripes};
+use plinth_node::error::{Error, Exit};
+use plinth_node::view::{self, StatusView};
+
+/// Looks at the cluster and judges it.
+pub async fn judge(operator: &Operator) -> Result<(Look, StatusView), Error> {
+    let mut look = operator.look().await?;
+    let (scrub, shards, backups, jobs, backlogs) = tokio::join!(
+        scrub::view(operator, &look),
+        operator.shard_stats(&look),
+        operator.backups(&look),
+        jobs::known(operator, &look),
+        operator.backlogs(&look)
+    );
+    (look.jobs, look.backlogs) = (jobs, backlogs);
+    look.backups = backups;
+    look.replication = operator.replication(&look).await;
+    look.stripes = stripes::count(operator, &look, &shards).await;
+    let status = view::status(&look.collected(look.confirmed.then_some(&shards[..])));
+    Ok((look, StatusView { scrub, ..status }))
+}
+
+/// Carries out `plinth status`.
+pub async fn run(operator: &Operator, exit_status: bool) -> Result<Report, Error> {
+    let (look, status) = judge(operator).await?;
+    let exit = if exit_status && status.health != "OK" { Exit::Problem } else { Exit::Done };
+    let mut value = serde_json::to_value(&status).expect("a status has a JSON form");
+    let (before, changes) = lines::changes_before(operator, &look, &status.reasons).await;
+    value["before"] = before;
+    Ok(Report { kind: "Status", value, text: status.text() + &changes, exit })
+}

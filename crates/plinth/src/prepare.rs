@@ -1,0 +1,223 @@
+//! `plinth disk prepare`: makes a drive, or a folder on XFS, ready to be a disk. It runs on the drive's machine.
+//!
+//! All guards are passed before anything is written, and no option skips one. It never erases a signature: whoever means to
+//! destroy what a drive holds does that with `wipefs`.
+
+use crate::operator::Report;
+use crate::operator::command::PrepareArgs;
+use plinth_node::error::{Error, ErrorCode, file_error};
+use plinth_node::files;
+use plinth_node::machine::{self, Folder};
+use plinth_node::wording::bytes_text;
+use rustix::fs::{Mode, OFlags};
+use serde_json::json;
+use std::os::unix::fs::{FileExt, FileTypeExt};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The smallest drive: room for a few segments of the largest size.
+const DRIVE_BYTES_MIN: u64 = 2 << 30;
+/// Bytes at the start of a drive that must be blank.
+const BLANK_BYTES: usize = 1 << 20;
+
+fn refuse<T>(text: String) -> Result<T, Error> {
+    Err(Error::new(ErrorCode::NotPrepared, format!("{text}. Nothing was changed")))
+}
+
+/// Runs a program of the system, and returns its exit code and what it printed.
+fn ask(program: &str, words: &[&str]) -> Result<(i32, String), Error> {
+    let done = Command::new(program).args(words).output().map_err(|error| file_error(Path::new(program), error))?;
+    let text = String::from_utf8_lossy(if done.status.success() { &done.stdout } else { &done.stderr });
+    Ok((done.status.code().unwrap_or(-1), text.trim().into()))
+}
+
+/// As [`ask`], for a program that must succeed.
+fn order(program: &str, words: &[&str]) -> Result<String, Error> {
+    match ask(program, words)? {
+        (0, text) => Ok(text),
+        (_, text) => Err(Error::new(ErrorCode::NotLaidOut, format!("{program} {}: {text}", words.join(" ")))),
+    }
+}
+
+/// Carries out `plinth disk prepare`.
+pub fn run(args: &PrepareArgs) -> Result<Report, Error> {
+    let folder = std::path::absolute(&args.folder).map_err(|error| file_error(&args.folder, error))?;
+    let is_plain = |one: char| one.is_ascii_alphanumeric() || "/._-".contains(one);
+    let Some(path) = folder.to_str().filter(|path| path.chars().all(is_plain) && !path.contains("..")) else {
+        return refuse(format!("{}: a folder's name has letters, digits and / . _ -", folder.display()));
+    };
+    // Root must not follow a link that a node's user has made.
+    if let Some(link) = folder.ancestors().find(|part| part.is_symlink()) {
+        return refuse(format!("{} is a symbolic link", link.display()));
+    }
+    match files::list(&folder) {
+        Ok(entries) if !files::is_blank(&entries) => return refuse(format!("{path} is not empty")),
+        Err(error) if args.drive.is_none() || error.kind() != std::io::ErrorKind::NotFound => {
+            return refuse(format!("{path}: {error}"));
+        }
+        _ => {}
+    }
+    if ask("id", &["--user", "--", &args.owner])?.0 != 0 {
+        return refuse(format!("there is no user {}: install the package, or name one with --owner", args.owner));
+    }
+    let mut value = json!({"folder": path, "drive": args.drive, "serial": null, "uuid": null, "prepared": true});
+    match &args.drive {
+        None => check_folder(&folder)?,
+        Some(drive) => {
+            // One run at a time, from the checks to the new line in the table.
+            let _turn = lock_folder_of(&args.fstab).map_err(|error| file_error(&args.fstab, error))?;
+            let drive = Drive::check(drive)?;
+            check_mount_point(&folder, &args.fstab)?;
+            let Drive { device, serial, .. } = &drive;
+            value["serial"] = serial.as_str().into();
+            match &args.confirm {
+                Some(given) if given == serial => value["uuid"] = drive.format(path, &args.fstab)?.into(),
+                Some(given) => return refuse(format!("{device} is {serial}, not {given}")),
+                None => {
+                    value["prepared"] = false.into();
+                    let text = format!(
+                        "{device} ({}, {}) is blank and not in use. It would get XFS, and be mounted at {path}.\n\
+                         Nothing was changed. To do it, add: --confirm {serial}",
+                        drive.model,
+                        bytes_text(drive.bytes)
+                    );
+                    return Ok(Report::done("DiskPrepared", value, text));
+                }
+            }
+        }
+    }
+    order("chown", &["--no-dereference", "--", &format!("{}:", args.owner), path])?;
+    order("chmod", &["700", path])?;
+    let text = format!("{path} is ready. Name it in the node's settings, or: plinth disk add NODE {path}");
+    Ok(Report::done("DiskPrepared", value, text))
+}
+
+fn lock_folder_of(file: &Path) -> std::io::Result<std::fs::File> {
+    files::lock_folder(files::real_path(file)?.parent().unwrap_or(Path::new("/")))
+}
+
+/// Checks a folder whose drive somebody else has formatted and mounted.
+fn check_folder(path: &Path) -> Result<(), Error> {
+    let (mounts, name) = (machine::mounts(), path.display());
+    let Folder { mount, is_on_root, .. } = Folder::look(&mounts, path, true);
+    let Some(mount) = mount.filter(|mount| files::real_path(path).is_ok_and(|path| path == mount.point)) else {
+        return refuse(format!("nothing is mounted at {name}: mount the drive, or name it with --drive"));
+    };
+    let other = mounts.iter().find(|other| other.numbers == mount.numbers && other.point != mount.point);
+    match other {
+        _ if is_on_root => refuse(format!("{name} is on the system's drive")),
+        Some(other) => refuse(format!("its file system is also mounted at {}", other.point.display())),
+        None if mount.kind != "xfs" => refuse(format!("{name} is on {}, not on XFS", mount.kind)),
+        None if mount.options.iter().any(|option| option == "ro") => refuse(format!("{name} is read-only")),
+        None => Ok(()),
+    }
+}
+
+/// Checks that nothing is or will be mounted at a folder.
+fn check_mount_point(folder: &Path, fstab: &Path) -> Result<(), Error> {
+    let real = files::real_path(folder).unwrap_or_else(|_| folder.into());
+    if let Some(mount) = machine::mounts().iter().find(|mount| mount.point == real) {
+        return refuse(format!("{} is mounted at {}", mount.device, folder.display()));
+    }
+    let table = files::read_text(fstab).map_err(|error| file_error(fstab, error))?;
+    let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
+    match lines.into_iter().find(|line| line.split_whitespace().nth(1).is_some_and(|point| Path::new(point) == folder))
+    {
+        Some(line) => {
+            refuse(format!("{} has a line for it; if that is a dead drive's, remove it: {line}", fstab.display()))
+        }
+        None => Ok(()),
+    }
+}
+
+/// A drive that has passed the guards.
+struct Drive {
+    device: String,
+    model: String,
+    /// What the operator must repeat: its serial number, or the name of the device if it has none.
+    serial: String,
+    bytes: u64,
+}
+
+impl Drive {
+    fn check(named: &Path) -> Result<Drive, Error> {
+        let path = files::real_path(named).or_else(|error| refuse(format!("{}: {error}", named.display())))?;
+        let device = path.display().to_string();
+        if !path.metadata().is_ok_and(|found| found.file_type().is_block_device()) {
+            return refuse(format!("{device} is no block device"));
+        }
+        let (major, minor) = files::device_of(&path).map_err(|error| file_error(&path, error))?;
+        let system = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
+        let read = |names: &[&str]| {
+            let texts = names.iter().filter_map(|name| files::read_text(&system.join(name)).ok());
+            texts.map(|text| text.trim().to_owned()).find(|text| !text.is_empty())
+        };
+        let bytes = read(&["size"]).and_then(|sectors| sectors.parse::<u64>().ok()).unwrap_or(0).saturating_mul(512);
+        let has_partitions =
+            files::list(&system).unwrap_or_default().iter().any(|it| files::exists(&it.join("partition")));
+        let obstacles = [
+            (read(&["partition"]).is_some(), "is a partition: name a whole drive"),
+            (has_partitions, "has partitions"),
+            (
+                files::list(&system.join("holders")).is_ok_and(|it| !it.is_empty()),
+                "is part of a RAID, LVM or multipath device",
+            ),
+            (read(&["ro"]).is_some_and(|it| it != "0"), "is read-only"),
+            (bytes < DRIVE_BYTES_MIN, "is smaller than 2 GiB"),
+        ];
+        if let Some((_, why)) = obstacles.into_iter().find(|(holds, _)| *holds) {
+            return refuse(format!("{device} {why}"));
+        }
+        check_blank(&device)?;
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into();
+        let serial = read(&["serial", "device/serial", "wwid", "device/wwid"]).unwrap_or(name);
+        let serial = serial.split_whitespace().collect::<Vec<_>>().join("_");
+        Ok(Drive { model: read(&["device/model"]).unwrap_or("no model".into()), device, serial, bytes })
+    }
+
+    /// Formats the drive, enters it into the table of file systems, and mounts it. Returns its UUID.
+    fn format(&self, folder: &str, fstab: &Path) -> Result<String, Error> {
+        // The folders on the way must be open to the node's user.
+        order("install", &["--directory", "--mode=755", folder])?;
+        // Without -f: it refuses a signature that has appeared since the check.
+        order("mkfs.xfs", &["-q", "-L", "plinth", &self.device])?;
+        let uuid = order("blkid", &["--probe", "--match-tag", "UUID", "--output", "value", &self.device])?;
+        order("mount", &["--types", "xfs", "--options", "noatime", &self.device, folder])?;
+        // A node must not start before its drives are mounted, and must start without one that is dead.
+        let node = folder.strip_prefix("/srv/plinth/").and_then(|rest| Some(rest.split_once('/')?.0));
+        let before = node.map(|node| format!(",x-systemd.before=plinth@{node}.service")).unwrap_or_default();
+        let table = files::read_text(fstab).map_err(|error| file_error(fstab, error))?;
+        let gap = if table.is_empty() || table.ends_with('\n') { "" } else { "\n" };
+        let table = format!("{table}{gap}UUID={uuid} {folder} xfs noatime,nofail{before} 0 0\n");
+        files::real_path(fstab)
+            .and_then(|file| files::write_public(&file, table.as_bytes()))
+            .map_err(|error| file_error(fstab, error))?;
+        Ok(uuid)
+    }
+}
+
+/// Refuses a device that is in use or holds anything.
+fn check_blank(device: &str) -> Result<(), Error> {
+    // The kernel opens a device exclusively only if no file system, swap area or other device has it.
+    let opened = match rustix::fs::open(device, OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC, Mode::empty()) {
+        Err(rustix::io::Errno::BUSY) => return refuse(format!("{device} is mounted or in use")),
+        opened => std::fs::File::from(opened.or_else(|error| refuse(format!("{device}: {error}")))?),
+    };
+    // 2: it has found nothing.
+    match ask("blkid", &["--probe", device])? {
+        (2, _) => {}
+        (_, found) => {
+            return refuse(format!(
+                "{device} has a signature ({found}); to destroy what it holds: wipefs --all {device}"
+            ));
+        }
+    }
+    let mut start = vec![0; BLANK_BYTES];
+    opened.read_exact_at(&mut start, 0).map_err(|error| file_error(Path::new(device), error))?;
+    // What wipefs leaves of a file system is not blank either, so this can't be a guard without a way out.
+    if start.iter().any(|byte| *byte != start[0]) {
+        let clear = format!("dd if=/dev/zero of={device} bs=1M count=1 conv=fsync");
+        return refuse(format!("{device} holds data of an unknown kind; to destroy it: {clear}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! `plinth size`: what a planned cluster would hold, how it would heal, and what memory it needs.
+
+use crate::operator::Report;
+use crate::operator::durability::command::{FailureRate, bytes_a_second, time_span};
+use clap::Args;
+use plinth_meta::state::placement::MEMBERSHIPS;
+use plinth_node::config::MetaSection;
+use plinth_node::disk_loss::span_text;
+use plinth_node::durability::{Assumptions, estimate, rebuild_time};
+use plinth_node::error::{Error, ErrorCode};
+use plinth_node::files::SPACE_PERCENT;
+use plinth_node::wording::bytes_text;
+use plinth_protocol::map::WRITE_STOP_PERCENT;
+use plinth_protocol::stripe::Code;
+use serde_json::json;
+use std::time::Duration;
+
+/// Largest fragment of a cluster in bytes.
+const FRAGMENT_BYTES: u64 = crate::init::FRAGMENT_BYTES_CLUSTER as u64;
+/// Bytes of an object's rows on each metadata node, with a key of about 60 bytes, and of each further stripe.
+const ROW_BYTES: u64 = 350;
+const STRIPE_ROW_BYTES: u64 = 40;
+/// The memory that the bench holds a gateway and a storage node to.
+const GATEWAY_MEMORY_BYTES: u64 = 768 << 20;
+const STORAGE_MEMORY_BYTES: u64 = 300 << 20;
+/// Memory of a storage node's index for each fragment.
+const INDEX_BYTES: u64 = 32;
+
+/// Options of `plinth size`.
+#[derive(Debug, Args)]
+pub struct SizeArgs {
+    /// Storage nodes, each a failure domain.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    nodes: u32,
+    /// Drives of each.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    disks: u32,
+    /// The size of a drive, such as 16TB or 3.5TiB.
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    disk_size: u64,
+    /// The code as K+M; without it, what `init` would choose.
+    #[arg(long)]
+    code: Option<Code>,
+    /// The mean size of objects.
+    #[arg(long, value_name = "SIZE", default_value = "16MiB", value_parser = size)]
+    object_size: u64,
+    /// Bytes a second that repair writes in the whole cluster. On a running cluster, `plinth durability` measures it.
+    #[arg(long, value_name = "BYTES", default_value = "200MiB", value_parser = bytes_a_second)]
+    repair_rate: u64,
+    /// Disks of 100 that fail in a year.
+    #[arg(long, value_name = "PERCENT", default_value = "1.6")]
+    failure_rate: FailureRate,
+    /// Time until a lost disk is given up.
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = time_span)]
+    notice: Duration,
+    /// Time until there is a new drive for a lost one. It counts only if the other disks can't take over.
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = time_span)]
+    new_disk: Duration,
+}
+
+/// Reads a size from 1 KiB to 1 PiB, in units of 1,000 as drives are sold, or of 1,024.
+fn size(text: &str) -> Result<u64, &'static str> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let units = ["K", "M", "G", "T"].into_iter().zip(1..).flat_map(|(letter, power)| {
+        [(format!("{letter}B"), 1000f64.powi(power)), (format!("{letter}iB"), 1024f64.powi(power))]
+    });
+    let factor = units.into_iter().find(|(name, _)| name == unit).map(|(_, factor)| factor);
+    let bytes = number.trim().parse::<f64>().ok().zip(factor).map(|(number, factor)| (number * factor) as u64);
+    bytes.filter(|bytes| (1 << 10..=1 << 50).contains(bytes)).ok_or("wanted a size such as 16TB, 3.5TiB or 512KiB")
+}
+
+/// Carries out `plinth size`.
+pub fn run(args: &SizeArgs) -> Result<Report, Error> {
+    let wrong = |text: String| Error::new(ErrorCode::Plan, text);
+    let disks = args.nodes * args.disks;
+    // The disks of a single node are its failure domains.
+    let domains = if args.nodes == 1 { disks } else { args.nodes };
+    let code = args.code.unwrap_or(Code::for_domains(domains as usize));
+    let (k, width) = (u64::from(code.k), code.width() as u64);
+    if u64::from(domains) < width {
+        return Err(wrong(format!("code {code} needs {width} failure domains, and there are {domains}")));
+    }
+    let full = args.disk_size / 100 * SPACE_PERCENT / 100 * WRITE_STOP_PERCENT;
+    let raw = args.disk_size.checked_mul(disks.into()).ok_or_else(|| wrong("that is more than 16 EiB".into()))?;
+    let usable = full * u64::from(disks) / width * k;
+    let can_heal = u64::from(domains) > width || (args.nodes > 1 && args.disks > 1);
+    let (rebuild, notice) =
+        (rebuild_time(full, args.repair_rate), if can_heal { args.notice } else { args.notice.max(args.new_disk) });
+    let (groups, failures_per_year) =
+        ((MEMBERSHIPS * u64::from(disks)).div_ceil(width) as u32, args.failure_rate.failures_per_year());
+    let found = estimate(&Assumptions { code, groups, disks, domains, failures_per_year, notice, rebuild });
+    let found = found.map_err(|error| wrong(error.to_string()))?;
+    let node_rebuild =
+        (u64::from(domains) > width && args.nodes > 1).then(|| rebuild.as_secs().saturating_mul(args.disks.into()));
+    let (objects, stripes) = (usable / args.object_size, args.object_size.div_ceil(k * FRAGMENT_BYTES));
+    let fragments = objects.saturating_mul(stripes * width) / u64::from(args.nodes);
+    let storage_memory = STORAGE_MEMORY_BYTES.saturating_add(fragments.saturating_mul(INDEX_BYTES));
+    let rows = objects.saturating_mul(ROW_BYTES + (stripes - 1) * STRIPE_ROW_BYTES);
+    let meta_memory = 2 * MetaSection::default().cache_bytes;
+    let [raw_text, usable_text, full_text, rate, storage, meta, gateway, rows_text] =
+        [raw, usable, full, args.repair_rate, storage_memory, meta_memory, GATEWAY_MEMORY_BYTES, rows].map(bytes_text);
+    let of_node = node_rebuild.map_or("only onto a new node".into(), |seconds| format!("in {}", span_text(seconds)));
+    let text = format!(
+        "CAPACITY    usable {usable_text} of {raw_text} raw: code {code}, writes stop at {WRITE_STOP_PERCENT} % of a disk\n\
+         FAILURES    any {} of {domains} failure domains may be lost\n\
+         REBUILD     a full disk, {full_text}, in {} at {rate}/s; a full node {of_node}\n\
+         DURABILITY  {:.1} nines a year for an object; some loss once in {:.1e} years, if disks fail independently\n\
+         OBJECTS     {objects} when full, with {rows_text} of rows on each metadata node\n\
+         MEMORY      storage node {storage}, metadata node {meta}, gateway {gateway}\n",
+        code.m,
+        span_text(rebuild.as_secs()),
+        found.nines(),
+        1.0 / found.losses_per_year,
+    );
+    let value = json!({"code": code.to_string(), "raw_bytes": raw, "usable_bytes": usable, "objects": objects,
+        "disk_rebuild_seconds": rebuild.as_secs(), "node_rebuild_seconds": node_rebuild, "nines": found.nines(),
+        "losses_per_year": found.losses_per_year, "metadata_bytes": rows, "storage_memory_bytes": storage_memory,
+        "meta_memory_bytes": meta_memory, "gateway_memory_bytes": GATEWAY_MEMORY_BYTES});
+    Ok(Report::done("Size", value, text))
+}
