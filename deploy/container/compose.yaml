@@ -1,6 +1,7 @@
-# A trial cluster of seven nodes with S3 at 127.0.0.1:9000. Linted, never run in containers. It needs the image of Containerfile.
+# A trial cluster of seven nodes with S3 at https://127.0.0.1:9000. Linted, never run in containers. It needs the image of Containerfile.
 #   docker compose up --detach
 #   docker compose logs init      # the access key, drawn at the first start
+#   docker compose cp g1:/var/lib/plinth/trial/admin/s3-ca.crt . && export AWS_CA_BUNDLE=$PWD/s3-ca.crt
 #   docker compose exec g1 plinth status
 #   docker compose stop s1
 # The nodes share one volume and g1's loopback addresses, so this is no pattern for production.

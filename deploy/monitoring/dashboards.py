@@ -10,7 +10,7 @@ COLUMNS, WIDTH, HEIGHT = 3, 8, 7
 
 def of(metric, labels=""):
     """The series of the chosen cluster."""
-    name = metric if metric.startswith("process_") or metric in ("up", "ALERTS") else f"plinth_{metric}"
+    name = metric if metric.startswith(("process_", "cluster:")) or metric in ("up", "ALERTS") else f"plinth_{metric}"
     return f'{name}{{cluster="$cluster"{labels and ", " + labels}}}'
 
 
@@ -97,7 +97,7 @@ OVERVIEW = {
             backup=age("backup_last_success_timestamp_seconds", "domain"), drill=age("backup_last_verified_timestamp_seconds", "domain"),
         ),
         graph("Raft groups in danger", "short", value("raft_groups", "state", 'state!="led"')),
-        now("Versions", "short", total("build_info", "version, feature_level, role")),
+        now("Versions", "short", total("build_info", "version, commit, feature_level, role")),
     ],
 }
 
@@ -175,12 +175,16 @@ STORAGE = {
         graph("Queue", "short", value("repair_queue_stripes", "priority")),
         graph("Time left", "s", value("repair_remaining_seconds")),
         graph(
+            "Bytes left, estimated", "bytes", value("cluster:repair_queue_bytes:estimate", "priority"),
+            repack=value("cluster:job_remaining_bytes:estimate", labels='kind="repack"'),
+        ),
+        graph(
             "Rebuilt", "ops", stripes=rate("repair_stripes_total"), fragments=rate("fill_in_fragments_total"),
             fragments_by_storage_nodes=rate("fill_in_by_workers_total"), damaged_fragments=rate("mended_fragments_total"),
         ),
         graph(
-            "Throughput", "Bps", written=rate("fill_in_bytes_total"),
-            while_at_work=f"{rate('fill_in_bytes_total')} / {rate('fill_in_seconds_total')}",
+            "Throughput", "Bps", written=rate("repair_bytes_total"),
+            while_at_work=f"{rate('repair_bytes_total')} / {rate('fill_in_seconds_total')}",
         ),
         graph("Jobs", "percentunit", done=value("job_progress_ratio", "kind"), paused=value("job_paused", "kind") + " == 1"),
     ],
@@ -240,11 +244,13 @@ METADATA = {
     ],
     "Processes": [
         graph("Cores in use", "short", rate("process_cpu_seconds_total", "instance")),
+        graph("Workers busy", "percentunit", value("runtime_busy_ratio", "instance")),
         graph("Resident memory", "bytes", value("process_resident_memory_bytes", "instance")),
         graph("Virtual memory", "bytes", value("process_virtual_memory_bytes", "instance")),
         graph("Open files", "short", value("process_open_fds", "instance"), lowest_limit=over("min", "", of("process_max_fds"))),
         graph("Threads", "short", value("process_threads", "instance")),
         graph("Uptime", "s", age("process_start_time_seconds", "instance")),
+        graph("Spans for the collector", "ops", rate("trace_spans_total", "result")),
     ],
 }
 

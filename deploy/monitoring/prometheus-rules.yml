@@ -14,8 +14,8 @@ groups:
           summary: "Some objects can't be read: {{ $value }} stripes have too few fragments"
           runbook_url: docs/operations/runbooks.md#plinthdataunrecoverable
 
-      # `min`, since one voter that is cut off sees no leader either. A leader that has lost its majority still counts
-      # itself as one, so the second line asks whether the metadata answers most nodes.
+      # `min`, since one voter that is cut off sees no leader either. The second line is for when no voter is
+      # left to tell: it asks whether the metadata answers most nodes.
       - alert: PlinthMetadataQuorumLost
         expr: |
           min by (cluster) (plinth_raft_groups{state="leaderless"}) > 0
@@ -338,3 +338,18 @@ groups:
         annotations:
           summary: "The cluster needs attention: plinth status explains {{ $labels.code }}"
           runbook_url: docs/operations/runbooks.md#plinthhealthcheck
+
+  # Plinth exports these as stripes and as a ratio. The bytes are estimates, for dashboards: no alert uses them.
+  - name: plinth-estimates
+    rules:
+      # What repair has still to write, if each stripe owes one fragment, and that is as large as the stored ones on average.
+      - record: cluster:repair_queue_bytes:estimate
+        expr: |
+          max by (cluster, priority) (plinth_repair_queue_stripes)
+          * on (cluster) group_left () (sum by (cluster) (plinth_disk_used_bytes) / (sum by (cluster) (plinth_disk_fragments) > 0))
+
+      # What a repack has still to go through, if it covers all buckets. Other jobs don't count their progress in bytes.
+      - record: cluster:job_remaining_bytes:estimate
+        expr: |
+          (1 - max by (cluster, kind) (plinth_job_progress_ratio{kind="repack"}))
+          * on (cluster) group_left () sum by (cluster) (max by (cluster, bucket) (plinth_bucket_bytes))

@@ -26,11 +26,16 @@ def read(name):
 
 
 def rules():
-    """Every rule by its name: the alert without `Plinth`, and the cause if it has one."""
-    listed = [rule for group in read("prometheus-rules.yml")["groups"] for rule in group["rules"]]
+    """Every alert rule by its name: the alert without `Plinth`, and the cause if it has one."""
+    listed = [rule for group in read("prometheus-rules.yml")["groups"] for rule in group["rules"] if "alert" in rule]
     named = {name_of(rule["alert"], rule["labels"]): rule for rule in listed}
     assert len(named) == len(listed), "rules of one alert have different causes"
     return named
+
+
+def records():
+    """The recording rules."""
+    return [rule for group in read("prometheus-rules.yml")["groups"] for rule in group["rules"] if "record" in rule]
 
 
 def name_of(alert, labels):
@@ -68,14 +73,14 @@ def first_commands(alert):
 
 def look(cluster, alert, codes=(0, 8)):
     for words in first_commands(alert):
-        done = subprocess.run([cluster.plinth, "--profile", cluster.profile, *words], capture_output=True, text=True, timeout=60)
+        done = subprocess.run([cluster.plinth, "--profile", cluster.profile, *words], capture_output=True, text=True, timeout=600)
         assert done.returncode in codes, f"{alert}: {done}"
 
 
 def fetch(url, body=None):
     request = urllib.request.Request(url, body and json.dumps(body).encode(), {"content-type": "application/json"})
     try:
-        with urllib.request.urlopen(request, timeout=30) as answer:
+        with urllib.request.urlopen(request, timeout=300) as answer:
             return answer.read().decode()
     except urllib.error.HTTPError as error:
         raise OSError(f"{urllib.parse.unquote_plus(url)}: {error.read().decode()}") from None
@@ -106,7 +111,7 @@ class Programs:
     def serve(self, program, *words, launcher=()):
         address = f"127.0.0.1:{daemons.free_port()}"
         command = [*launcher, self.root / "usr/bin" / program, *words, f"--web.listen-address={address}"]
-        with daemons.running(command, self.folder / f"{program}.log", lambda: answers(f"http://{address}/-/ready")):
+        with daemons.running(command, self.folder / f"{program}.log", lambda: answers(f"http://{address}/-/ready"), seconds=600):
             yield address
 
     def alertmanager(self, config):

@@ -9,25 +9,44 @@ import json
 import os
 import pathlib
 import re
-import threading
+import ssl
+import tarfile
+import time
 
-import boto3
-import botocore.config
 import pytest
 import yaml
 
 from machines import DRIVE_BYTES, Machine, debian_root, network, run, wait
+from traffic import Access, load, proxy
 
 PROJECT = pathlib.Path(__file__).parents[2]
 PAGE = (PROJECT / "docs/operations/installing.md").read_text()
 PACKAGING = pathlib.Path(os.environ.get("PLINTH_PACKAGING", ""))
 OPERATOR = "plinth --profile /etc/plinth/admin/profile.toml"
+HEALTH = {"g": 9002, "m": 9012, "s": 9022}
 # Too large to be stored with the metadata.
 BODY = os.urandom(1 << 20)
+# The last commit with feature level 9. Its unit and its page go with the program PLINTH_OLD.
+OLD_COMMIT = "61702a0f"
 
 
-def blocks(language):
-    return re.findall(f"```{language}\n(.*?)```", PAGE, re.DOTALL)
+def blocks(language, page=PAGE):
+    return re.findall(f"```{language}\n(.*?)```", page, re.DOTALL)
+
+
+def of_old_commit(path):
+    return run("git", "show", f"{OLD_COMMIT}:{path}", cwd=PROJECT) + "\n"
+
+
+@contextlib.contextmanager
+def repacked(package, file, ending):
+    """Makes a package with another end of its version, and with what the block has changed in its files."""
+    folder = file.with_suffix("")
+    run("dpkg-deb", "--raw-extract", package, folder)
+    run("sed", "-i", f"/^Version:/s/$/{ending}/", folder / "DEBIAN/control")
+    yield folder
+    run("dpkg-deb", "-Znone", "--build", folder, file)
+    run("rm", "-r", folder)
 
 
 @pytest.fixture(scope="module")
@@ -38,13 +57,33 @@ def package():
 
 @pytest.fixture(scope="module")
 def newer_package(package, tmp_path_factory):
-    folder = tmp_path_factory.mktemp("newer")
-    run("dpkg-deb", "--raw-extract", package, folder / "files")
-    run("sed", "-i", "/^Version:/s/$/.1/", folder / "files/DEBIAN/control")
-    run("dpkg-deb", "-Znone", "--build", folder / "files", folder / "newer.deb")
-    run("rm", "-r", folder / "files")
-    yield folder / "newer.deb"
-    (folder / "newer.deb").unlink()
+    file = tmp_path_factory.mktemp("newer") / "newer.deb"
+    with repacked(package, file, ".1"):
+        pass
+    yield file
+    file.unlink()
+
+
+@pytest.fixture(scope="module")
+def old_package(package, tmp_path_factory):
+    file = tmp_path_factory.mktemp("old") / "old.deb"
+    with repacked(package, file, "~old") as files:
+        run("strip", "-o", files / "usr/bin/plinth", os.environ["PLINTH_OLD"])
+        (files / "lib/systemd/system/plinth@.service").write_text(of_old_commit("deploy/linux/plinth@.service"))
+    yield file
+    file.unlink()
+
+
+@pytest.fixture(scope="class")
+def access():
+    return Access()
+
+
+@pytest.fixture
+def through(request, tmp_path, machines, access):
+    """Starts a proxy, which runs until the test ends."""
+    with contextlib.ExitStack() as stack:
+        yield lambda name: stack.enter_context(proxy(name, request.config.getoption("tools"), tmp_path / name, machines, access))
 
 
 @pytest.fixture(scope="class")
@@ -60,28 +99,53 @@ def machines(request, tmp_path_factory):
         yield made
 
 
-def s3(machine, key):
-    config = botocore.config.Config(retries={"mode": "standard", "max_attempts": 10}, proxies={}, signature_version="s3v4")
-    return boto3.client("s3", "us-east-1", endpoint_url=f"http://{machine.address}:9000", aws_access_key_id=key[0],
-                        aws_secret_access_key=key[1], config=config)
+def install(machine, package):
+    machine.put(package, "/tmp/plinth.deb")
+    return machine.sh("apt-get install --yes --allow-downgrades --no-install-recommends /tmp/plinth.deb")
 
 
-def read(machine, key, name="object"):
-    return s3(machine, key).get_object(Bucket="kept", Key=name)["Body"].read()
+def note_key(access, printed):
+    access.key, access.secret = re.search(r"Access key +(\S+)\nSecret key +(\S+)", printed).groups()
 
 
-def write(machine, key):
-    s3(machine, key).create_bucket(Bucket="kept")
-    s3(machine, key).put_object(Bucket="kept", Key="object", Body=BODY)
+def trust(access, machine):
+    access.authority = machine.folder.with_name("s3-ca.crt")
+    access.authority.write_text(machine.sh("cat /etc/plinth/admin/s3-ca.crt") + "\n")
+
+
+def read(machine, access, name="object"):
+    return access.at(machine).get_object(Bucket="kept", Key=name)["Body"].read()
+
+
+def write(machine, access):
+    access.at(machine).create_bucket(Bucket="kept")
+    access.at(machine).put_object(Bucket="kept", Key="object", Body=BODY)
+
+
+def unit(machine, node, name):
+    return machine.sh(f"systemctl show --value --property {name} plinth@{node}")
+
+
+def prepare(machine, folder, name):
+    """Plugs a drive in, and has it checked; returns the variables that the page's command needs."""
+    drive = machine.plug(name)
+    serial = machine.sh(f"plinth disk prepare {folder} --drive {drive}").split()[-1]
+    return f"i={machine.number} drive={drive} serial={serial}"
 
 
 def ask(machine, command):
     return json.loads(machine.sh(f"{OPERATOR} --output json {command}"))
 
 
-def wait_until_healthy(machine):
+def wait_until_healthy(machine, accepted=()):
+    def is_healthy():
+        with contextlib.suppress(AssertionError):
+            status = ask(machine, "status")
+            return status["authoritative"] and all(reason["code"] in accepted for reason in status["reasons"])
+        return False
+
     try:
-        wait(lambda: "HEALTH  OK" in machine.sh(f"{OPERATOR} status", code=None), "healthy cluster")
+        wait(is_healthy, "healthy cluster")
     except AssertionError:
         pytest.fail(machine.sh(f"{OPERATOR} status; journalctl --unit 'plinth@*' --lines 40", code=None))
 
@@ -89,7 +153,7 @@ def wait_until_healthy(machine):
 def processes(machine):
     """The running nodes, each with the id of its start."""
     units = machine.sh("systemctl list-units --plain --no-legend --state active 'plinth@*' | cut -d ' ' -f 1").split()
-    return {unit: machine.sh(f"systemctl show --value --property InvocationID {unit}") for unit in units}
+    return {name: machine.sh(f"systemctl show --value --property InvocationID {name}") for name in units}
 
 
 class TestPackage:
@@ -98,30 +162,45 @@ class TestPackage:
     def test_lintian_finds_nothing(self, package):
         run("lintian", "--fail-on", "error,warning", package)
 
+    def test_it_has_manual_pages_and_completion(self, package, tmp_path):
+        run("dpkg-deb", "--extract", package, tmp_path)
+        share = tmp_path / "usr/share"
+        assert "confirm" in run("zcat", share / "man/man1/plinth-disk-prepare.1.gz")
+        assert all((share / file).stat().st_size for file in ("zsh/vendor-completions/_plinth", "fish/vendor_completions.d/plinth.fish"))
+        press_tab = """. bash-completion/completions/plinth; read -ra words < <(complete -p plinth)
+            COMP_WORDS=(plinth upg) COMP_CWORD=1 COMP_TYPE=9; "${words[-2]}" plinth upg 2>/dev/null; echo "${COMPREPLY[@]}" """
+        assert run("bash", "-c", press_tab, cwd=share, env={"PATH": f"{tmp_path}/usr/bin:/usr/bin"}) == "upgrade"
+        run("rm", "-r", tmp_path / "usr")
+
 
 class TestByHand:
     client = "by hand"
-    machine_count = 3
-    key = []
+    machine_count = 4
 
     def test_installing_starts_nothing_and_a_node_without_settings_does_not_start(self, machines, package):
         for machine in machines:
-            machine.put(package, "/tmp/plinth.deb")
-            machine.sh("apt-get install --yes --no-install-recommends /tmp/plinth.deb")
+            install(machine, package)
         first = machines[0]
         assert first.sh("systemctl is-enabled plinth.target") == "enabled"
         first.sh("pgrep --exact plinth", code=1)
         assert "Assertion failed" in first.sh("systemctl start plinth@m1", code=1)
 
-    def test_the_commands_of_the_page_make_a_cluster(self, machines):
-        on_each, *on_first = blocks("bash")
-        for machine in machines:
-            machine.sh(f"i={machine.number} drive={machine.plug('drive')}\n{on_each}")
-        printed = machines[0].sh("cd\n" + "".join(on_first))
-        self.key[:] = re.search(r"Access key +(\S+)\nSecret key +(\S+)", printed).groups()
-        wait_until_healthy(machines[0])
-        write(machines[0], self.key)
-        assert read(machines[2], self.key) == BODY
+    def test_the_commands_of_the_page_make_a_cluster(self, machines, access):
+        first, (on_each, start, use) = machines[0], blocks("bash")
+        (dialogue,) = (block for block in blocks("console") if block.startswith("$ plinth init\n"))
+        questions, answers = zip(*(line.split(": ") for line in dialogue.splitlines()[1:]), strict=True)
+        printed = first.sh("cd; plinth init", input="\n".join(answers) + "\n")
+        assert all(question in printed for question in questions)
+        note_key(access, printed)
+        for machine in machines[:3]:
+            machine.sh(f"{prepare(machine, f'/srv/plinth/s{machine.number}/d0', 'drive')}\n{on_each}")
+        first.sh(f"cd\n{start}")
+        wait(lambda: len(re.findall(r"s\d/d0", first.sh("plinth disk list", code=None))) == 3, "three disks")
+        first.sh(f"cd\n{use}")
+        trust(access, first)
+        wait_until_healthy(first)
+        write(machines[0], access)
+        assert read(machines[2], access) == BODY
         assert all(0.9 * DRIVE_BYTES < disk["size_bytes"] < DRIVE_BYTES for disk in ask(machines[0], "disk list")["items"])
 
     def test_a_node_uses_io_uring_within_its_sandbox_and_sees_no_other_node(self, machines):
@@ -133,6 +212,14 @@ class TestByHand:
         inside = f"nsenter --target {gateway} --mount setpriv --reuid plinth"
         assert first.sh(f"{inside} find /var/lib/plinth /srv/plinth -mindepth 1 -maxdepth 1") == "/var/lib/plinth/g1"
         assert "Read-only" in first.sh(f"{inside} touch /var/lib/file", code=1)
+
+    def test_the_commands_of_the_security_checklist_run(self, machines):
+        rows = re.findall(r"(?m)^\| .+? \| `(.+?)` \| (.+) \|$", (PROJECT / "docs/operations/security-checklist.md").read_text())
+        assert len(rows) > 15
+        for command, wanted in rows:
+            # The doctor may dislike the test's machines, and journalctl fails if it finds nothing.
+            printed = machines[0].sh(f"{command} || [[ $? == {8 if 'doctor' in command else 1 if '--grep' in command else 0} ]]")
+            assert {"nothing": "", "no entries": "-- No entries --"}.get(wanted, printed) == printed, command
 
     def test_a_node_with_all_roles_renews_its_certificate(self, machines):
         first, folder = machines[0], "/var/lib/plinth/alone"
@@ -153,10 +240,10 @@ class TestByHand:
         chosen = r"65-plinth.rules:\d+ ATTR '\S+/queue/scheduler' writing '(none|mq-deadline)'"
         assert re.search(chosen, ours) and not re.search(chosen, other)
 
-    def test_a_stop_lets_an_upload_finish(self, machines):
+    def test_a_stop_lets_an_upload_finish(self, machines, access):
         second = machines[1]
-        url = s3(second, self.key).generate_presigned_url("put_object", {"Bucket": "kept", "Key": "slow"})
-        upload = http.client.HTTPConnection(second.address, 9000, timeout=60)
+        url = access.at(second).generate_presigned_url("put_object", {"Bucket": "kept", "Key": "slow"})
+        upload = http.client.HTTPSConnection(second.address, 9000, timeout=60, context=ssl.create_default_context(cafile=access.authority))
         upload.request("PUT", url, headers={"Content-Length": len(BODY), "Expect": "100-continue"})
         assert upload.sock.recv(1024).startswith(b"HTTP/1.1 100")
         second.sh("systemctl stop --no-block plinth@g2")
@@ -165,24 +252,81 @@ class TestByHand:
         assert upload.getresponse().status == 200
         second.sh("systemctl stop plinth@g2")
         assert second.sh("systemctl show --value --property Result plinth@g2") == "success"
-        assert read(machines[0], self.key, "slow") == BODY
+        assert read(machines[0], access, "slow") == BODY
 
     def test_a_killed_node_starts_again_and_one_with_a_wrong_setting_does_not(self, machines):
         second, wrong = machines[1], "/var/lib/plinth/g2/conf.d/wrong.toml"
-        second.sh(f"echo 'log.levle = 1' >{wrong}; systemctl start plinth@g2")
+        second.sh(f"mkdir -p $(dirname {wrong}); echo 'log.levle = 1' >{wrong}")
+        second.sh("systemctl start plinth@g2", code=1)
         wait(lambda: second.sh("systemctl is-failed plinth@g2", code=None) == "failed", "failure")
         second.sh(f"rm {wrong}; systemctl start plinth@g2; systemctl kill --signal KILL plinth@s2")
         wait(lambda: second.sh("systemctl show --value --property NRestarts plinth@s2") == "1", "restart")
         wait_until_healthy(machines[0])
 
-    def test_an_upgrade_restarts_nothing(self, machines, newer_package):
-        third = machines[2]
-        before = processes(third)
-        third.put(newer_package, "/tmp/plinth.deb")
-        assert "keep the old version" in third.sh("apt-get install --yes --no-install-recommends /tmp/plinth.deb")
-        assert processes(third) == before and len(before) == 3
+    def test_the_watchdog_ends_a_node_that_hangs(self, machines):
+        third, folder = machines[2], "/run/systemd/system/plinth@g3.service.d"
+        assert unit(third, "g3", "WatchdogUSec") == "2min"
+        third.sh(f"mkdir {folder}; printf '[Service]\\nWatchdogSec=15s\\n' >{folder}/short.conf; systemctl daemon-reload")
+        third.sh("systemctl restart plinth@g3; systemctl kill --signal STOP plinth@g3")
+        third.sh(f"rm -r {folder}; systemctl daemon-reload")
+        wait(lambda: unit(third, "g3", "NRestarts") == "1", "restart")
+        assert "Watchdog timeout" in third.sh("journalctl --unit plinth@g3")
+        wait_until_healthy(machines[0])
 
-    def test_a_purge_stops_the_nodes_and_keeps_their_data(self, machines):
+    def test_both_proxies_reach_the_gateways_by_https(self, machines, access, tmp_path, request):
+        for machine in machines[:2]:
+            node, line = f"g{machine.number}", f'observability.listen = "{machine.address}:9002"'
+            machine.sh(f"cd /var/lib/plinth/{node}; mkdir -p conf.d; cat >conf.d/health.toml; systemctl restart plinth@{node}", input=line)
+        wait_until_healthy(machines[0])
+        for name in ("nginx", "haproxy"):
+            with proxy(name, request.config.getoption("tools"), tmp_path / name, machines, access) as connect:
+                assert connect(10).get_object(Bucket="kept", Key="object")["Body"].read() == BODY
+
+    def test_the_package_restarts_nothing_and_upgrade_start_every_node_under_load(self, machines, newer_package, through):
+        nodes = [(machine, f"{role}{machine.number}") for machine in machines[:3] for role in "msg"]
+
+        def run_what_is_installed():
+            script = "[ /proc/{}/exe -ef /usr/bin/plinth ] && echo yes || echo no"
+            return {machine.sh(script.format(unit(machine, node, "MainPID"))) for machine, node in nodes}
+
+        before = [processes(machine) for machine in machines[:3]]
+        for machine in machines[:3]:
+            assert "keep the old version" in install(machine, newer_package)
+        assert run_what_is_installed() == {"no"}
+        with load(through("haproxy")):
+            machines[0].sh(f"{OPERATOR} upgrade check; {OPERATOR} upgrade start --patience 5m")
+            assert run_what_is_installed() == {"yes"}
+            fed = [unit(*node, "WatchdogTimestampMonotonic") for node in nodes]
+            wait(lambda: not set(fed) & {unit(*node, "WatchdogTimestampMonotonic") for node in nodes}, "sign of life for the watchdog")
+        assert [processes(machine) for machine in machines[:3]] == before, "for systemd they are the same processes"
+
+    def test_the_cluster_grows_by_a_machine_and_a_drive_under_load(self, machines, through):
+        first, second, _, fourth = machines
+
+        def new_disks():
+            return [disk for disk in ask(first, "disk list")["items"] if disk["name"] in ("s2/d1", "s4/d0") and disk["state"] == "UP"]
+
+        with load(through("haproxy")):
+            for machine, folder in ((second, "/srv/plinth/s2/d1"), (fourth, "/srv/plinth/s4/d0")):
+                machine.sh(f"{prepare(machine, folder, 'more')}; plinth disk prepare {folder} --drive $drive --confirm $serial")
+            token = ask(first, "cluster token create --roles storage")
+            fourth.sh(
+                f"""install -d -o plinth -g plinth -m 700 /var/lib/plinth/s4; install -o plinth -m 600 <(cat) /run/token
+                runuser -u plinth -- plinth join --token-file /run/token --meta {token["meta"]} --roles storage --name s4 \\
+                    --data /var/lib/plinth/s4 --listen 10.0.0.4:9021 --health 127.0.0.1:9022 --disk /srv/plinth/s4/d0
+                systemctl enable --now plinth@s4""",
+                input=token["token"],
+            )
+            first.sh(f"{OPERATOR} disk add s2 /srv/plinth/s2/d1")
+            wait(lambda: len(new_disks()) == 2, "new disks")
+            first.sh(f"{OPERATOR} layout plan --rebalance --apply")
+            # No client deletes: these are the old copies of what was moved. The next round begins when they are gone, in 15 minutes.
+            wait(lambda: re.search(r"garbage .* deletes left", first.sh(f"{OPERATOR} job list")), "moved fragments")
+            wait(lambda: all(disk["groups"] and disk["used_bytes"] for disk in new_disks()), "data on the new disks")
+            wait_until_healthy(first)
+        assert len(new_disks()) == 2
+
+    def test_a_purge_stops_the_nodes_and_keeps_their_data(self, machines, access):
         third = machines[2]
         assert "are kept" in third.sh("apt-get purge --yes plinth")
         third.sh("pgrep --exact plinth", code=1)
@@ -191,9 +335,9 @@ class TestByHand:
         assert processes(third) == {}
         third.sh("systemctl enable plinth@{m,s,g}3; systemctl start plinth.target")
         wait_until_healthy(machines[0])
-        assert read(third, self.key) == BODY
+        assert read(third, access) == BODY
 
-    def test_a_machine_boots_without_its_drive_and_nothing_is_written_in_its_place(self, machines):
+    def test_a_machine_boots_without_its_drive_and_nothing_is_written_in_its_place(self, machines, access):
         third = machines[2]
         third.halt()
         third.boot()
@@ -201,7 +345,68 @@ class TestByHand:
         wait(lambda: len(processes(third)) == 3, "start of the nodes")
         wait(lambda: "is empty and held disk" in third.sh("journalctl --unit plinth@s3"), "complaint")
         assert third.sh("ls -A /srv/plinth/s3/d0") == ""
-        assert read(third, self.key) == BODY
+        assert read(third, access) == BODY
+
+
+@pytest.mark.skipif(not os.environ.get("PLINTH_OLD"), reason="PLINTH_OLD names no program of feature level 9")
+class TestOlderVersion:
+    client = "from level 9"
+    machine_count = 3
+
+    def change_to(self, package, machines):
+        """Installs a package, and restarts one node after the other."""
+        for machine in machines:
+            install(machine, package)
+        for role in "msg":
+            for machine in machines:
+                node = f"{role}{machine.number}"
+                machines[0].sh(f"{OPERATOR} node stop-check {node}")
+                machine.sh(f"systemctl restart plinth@{node}")
+                wait(lambda machine=machine, node=node: is_ready(machine, node), f"ready {node}")
+                wait_until_healthy(machines[0], accepted=["M113"])
+                # HAProxy takes a gateway back after two checks, 2 s apart.
+                time.sleep(6 if role == "g" else 0)
+
+    def test_the_old_page_makes_a_cluster_of_the_old_package(self, machines, old_package, access):
+        on_each, *on_first = blocks("bash", of_old_commit("docs/operations/installing.md"))
+        for machine in machines:
+            install(machine, old_package)
+            machine.sh(f"i={machine.number} drive={machine.plug('drive')}\n{on_each}")
+        note_key(access, machines[0].sh("cd\n" + "".join(on_first)))
+        wait_until_healthy(machines[0])
+        write(machines[0], access)
+
+    def test_up_and_down_and_up_and_finalize_under_load(self, machines, package, old_package, through):
+        first = machines[0]
+        with load(through("haproxy")):
+            self.change_to(package, machines)
+            status = ask(first, "upgrade status")
+            assert (status["feature_level"], status["can_finalize"]) == (9, True)
+            assert "M113" in first.sh(f"{OPERATOR} status")
+            self.change_to(old_package, machines)
+            wait_until_healthy(first)
+            self.change_to(package, machines)
+            assert ask(first, "upgrade finalize --confirm plinth")["changed"]
+            wait_until_healthy(first)
+
+    def test_then_the_old_package_is_refused_and_harms_nothing(self, machines, package, old_package, access):
+        third, nodes = machines[2], ("m3", "s3", "g3")
+        install(third, old_package)
+        for node in nodes:
+            third.sh(f"systemctl restart plinth@{node}", code=None)
+            wait(lambda node=node: unit(third, node, "ExecMainStatus") != "0", f"refusal of {node}")
+            assert "needs_feature_level" in third.sh(f"journalctl --unit plinth@{node} --lines 20")
+        install(third, package)
+        third.sh("systemctl restart plinth@{m,s,g}3")
+        wait_until_healthy(machines[0])
+        assert read(third, access) == BODY
+
+
+def is_ready(machine, node):
+    with contextlib.suppress(OSError), contextlib.closing(http.client.HTTPConnection(machine.address, HEALTH[node[0]], timeout=10)) as link:
+        link.request("GET", "/health/ready")
+        return link.getresponse().status == 200
+    return False
 
 
 class Ansible:
@@ -234,39 +439,9 @@ class Ansible:
         return sum(map(int, counts))
 
 
-@contextlib.contextmanager
-def load(machines, key):
-    """Writes through each gateway while the block runs, with the SDK's retries. No write may fail or be lost."""
-    done, written, errors = threading.Event(), [], []
-
-    def work(machine, client):
-        while not done.wait(0.5):
-            name = os.urandom(8).hex()
-            try:
-                client.put_object(Bucket="kept", Key=name, Body=name.encode() * 1024)
-                written.append(name)
-            except Exception as error:
-                errors.append((machine.address, error))
-
-    threads = [threading.Thread(target=work, args=(machine, s3(machine, key))) for machine in machines]
-    for thread in threads:
-        thread.start()
-    try:
-        yield
-    finally:
-        done.set()
-        for thread in threads:
-            thread.join()
-    assert errors == [] and len(written) > 10
-    client = s3(machines[0], key)
-    assert all(client.get_object(Bucket="kept", Key=name)["Body"].read() == name.encode() * 1024 for name in written)
-    print(f"       {len(written)} writes, none failed or lost")
-
-
 class TestPlaybooks:
     client = "Ansible"
     machine_count = 4
-    key = []
 
     @pytest.fixture(scope="class")
     @staticmethod
@@ -281,23 +456,26 @@ class TestPlaybooks:
         assert "holds something else (swap)" in ansible.play("cluster", "--limit", "10.0.0.1", code=2, plinth_confirm="warehouse")
         assert machines[1].sh("wipefs /dev/disk/by-id/*") == ""
         assert "swap" in machines[0].sh(f"wipefs --all {drive}")
+        assert "data of an unknown kind" in ansible.play("cluster", "--limit", "10.0.0.1", code=2, plinth_confirm="warehouse")
+        machines[0].sh(f"dd if=/dev/zero of={drive} bs=1M count=1 conv=fsync")
 
     def test_a_part_of_the_machines_founds_no_cluster(self, ansible):
         assert "takes all machines" in ansible.play("cluster", "--limit", "10.0.0.1", code=2, plinth_confirm="warehouse")
 
-    def test_a_founding_that_was_interrupted_goes_on(self, machines, ansible):
-        machines[2].sh("touch /var/lib/plinth/s3")
+    def test_a_founding_that_was_interrupted_goes_on(self, machines, ansible, access):
+        machines[2].sh("mkdir -p /var/lib/plinth; touch /var/lib/plinth/s3")
         ansible.play("cluster", code=2, plinth_confirm="warehouse")
         machines[0].sh("test -e /var/lib/plinth/m1/plinth.toml")
         machines[2].sh("rm /var/lib/plinth/s3")
         printed = ansible.play("cluster", "-v")
         first = json.loads(machines[0].sh("cat /etc/plinth/first-key.json"))
-        self.key[:] = first["access_key"], first["secret_key"]
-        assert self.key[1] not in printed and "PRIVATE KEY" not in printed
+        access.key, access.secret = first["access_key"], first["secret_key"]
+        trust(access, machines[2])
+        assert access.secret not in printed and "PRIVATE KEY" not in printed
         assert machines[0].sh("ls -A /var/lib/plinth").split() == ["g1", "m1", "s1"]
         assert ask(machines[2], "status")["health"] == "OK"
-        write(machines[0], self.key)
-        assert read(machines[2], self.key) == BODY
+        write(machines[0], access)
+        assert read(machines[2], access) == BODY
         for line in (PROJECT / "deploy/linux/sysctl.conf").read_text().splitlines():
             if line.startswith("net."):
                 name, value = line.split(" = ")
@@ -319,11 +497,11 @@ class TestPlaybooks:
         assert processes(machines[0]) == before
         machines[2].sh("systemctl start plinth@m3")
 
-    def test_a_rolling_upgrade_restarts_every_node_and_fails_no_write(self, machines, ansible, newer_package):
+    def test_a_rolling_upgrade_restarts_every_node_and_fails_no_write(self, machines, ansible, newer_package, through):
         before = [processes(machine) for machine in machines[:3]]
         ansible.variables.update(plinth_package=str(newer_package))
-        with load(machines[:3], self.key):
-            ansible.play("rolling_upgrade")
+        with load(through("haproxy")):
+            assert "at feature level" in ansible.play("rolling_upgrade", "-v", plinth_finalize=True)
         for machine, old in zip(machines, before, strict=False):
             new = processes(machine)
             assert new.keys() == old.keys() and not set(new.values()) & set(old.values())
@@ -333,10 +511,10 @@ class TestPlaybooks:
         before = processes(machines[1])
         ansible.variables.update(yaml.safe_load(blocks("yaml")[1]))
         ansible.play("rolling_upgrade")
-        assert [unit for unit, start in processes(machines[1]).items() if start != before[unit]] == ["plinth@g2.service"]
+        assert [name for name, start in processes(machines[1]).items() if start != before[name]] == ["plinth@g2.service"]
         assert ansible.changes("rolling_upgrade") == 0
 
-    def test_a_lost_disk_is_replaced_and_one_that_serves_is_not(self, machines, ansible):
+    def test_a_lost_disk_is_replaced_and_one_that_serves_is_not(self, machines, ansible, access):
         second, order = machines[1], {"plinth_disk": "s2/d0", "plinth_confirm": "warehouse"}
         ansible.hosts[second.address]["plinth_disks"] = [second.plug("new")]
         assert "Empty it first" in ansible.play("replace_disk", code=2, **order)
@@ -347,9 +525,9 @@ class TestPlaybooks:
         disks = {disk["state"]: disk for disk in ask(machines[0], "disk list")["items"] if disk["node"] == "s2"}
         assert disks.keys() == {"UP", "FAILED"} and disks["UP"]["groups"] > 0
         assert second.sh("grep --count plinth /etc/fstab") == "1"
-        assert read(second, self.key) == BODY
+        assert read(second, access) == BODY
 
-    def test_a_machine_is_added(self, machines, ansible):
+    def test_a_machine_is_added(self, machines, ansible, access):
         fourth = machines[3]
         ansible.hosts[fourth.address] = {
             "plinth_address": fourth.address, "plinth_nodes": ["m4", "s4", "g4"], "plinth_disks": [fourth.plug("a"), fourth.plug("b")],
@@ -358,14 +536,15 @@ class TestPlaybooks:
         ansible.play("add_node", "--limit", fourth.address)
         status = ask(fourth, "status")
         assert (status["voters_up"], status["storage_up"], status["gateways_up"], status["disks_up"]) == (4, 4, 4, 5)
-        assert read(fourth, self.key) == BODY
+        assert read(fourth, access) == BODY
         assert ansible.changes("add_node") == 0
 
-    def test_diagnostics_have_logs_and_no_secrets_and_do_without_a_machine(self, machines, ansible):
+    def test_diagnostics_have_logs_and_no_secrets_and_do_without_a_machine(self, machines, ansible, access):
         machines[3].halt()
         ansible.play("collect_diag", code=4)
-        reports = [file.read_text() for file in (ansible.folder / "plinth-diag").iterdir()]
-        assert len(reports) == 3
-        for report in reports:
-            assert all(part in report for part in ("HEALTH", "node serves", "plinth_node_ready", "[transport]"))
-            assert self.key[1] not in report and "PRIVATE KEY" not in report
+        reports = [file.read_text() for file in (ansible.folder / "plinth-diag").glob("*.txt")]
+        assert len(reports) == 3 and all("node serves" in report and "[transport]" in report for report in reports)
+        with tarfile.open(ansible.folder / "plinth-diag/bundle.tar.gz") as bundle:
+            files = {file.name.removeprefix("plinth-diag/"): bundle.extractfile(file).read().decode() for file in bundle}
+        assert "plinth_node_ready" in files["nodes/g1/metrics.txt"] and "nodes/g4/metrics.txt" not in files
+        assert not any(access.secret in text or "PRIVATE KEY" in text for text in [*reports, *files.values()])

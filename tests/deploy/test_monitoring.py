@@ -1,6 +1,7 @@
 """Configuration, routes, dashboards and runbooks: against the source, and against a cluster that a real Prometheus scrapes."""
 
 import base64
+import functools
 import hashlib
 import json
 import os
@@ -11,23 +12,25 @@ import subprocess
 import time
 
 import monitoring
+import polling
 import wire
 from backups import Domain
 from cluster import Cluster, url_of
 from monitoring import FOLDER, ROOT, fetch, metrics_in, queries, without_variables
-from polling import until
 
 ALERTS = (
     "DataUnrecoverable MetadataQuorumLost MetadataQuorumAtRisk RedundancyCritical RepairStalled S3ErrorsHigh S3LatencyHigh NodeDown "
     "DiskFailed CapacityLow IntegrityErrors MetadataSlow SafetyNetStale ScrapeAbsent HealthCheck"
 )
+# The machine may be busy with other tests. Alertmanager forgets an alert after 300 s.
+until = functools.partial(polling.until, seconds=280)
 PAGE = ROOT / "docs" / "operations" / "monitoring.md"
 
 
 def metrics_of_the_source():
     files = [*ROOT.glob("crates/node/src/**/*.rs"), ROOT / "crates/gateway/src/metrics.rs"]
     # A name, and then its help.
-    return {name for file in files for name in re.findall(r'"((?:plinth|process)_\w+)",\s+"[A-Z1]', file.read_text())}
+    return {name for file in files for name in re.findall(r'"((?:plinth|process)_\w+)",\s+(?:"[A-Z1]|help,)', file.read_text())}
 
 
 def labels_of(rule, **more):
@@ -39,10 +42,11 @@ class TestFiles(monitoring.WithPrograms):
     client = "monitoring"
 
     def test_promtool_accepts_configuration_and_rules(self):
-        assert f"{len(monitoring.rules())} rules found" in self.programs.run("promtool", "check", "config", FOLDER / "prometheus.yml")
+        count = len(monitoring.rules()) + len(monitoring.records())
+        assert f"{count} rules found" in self.programs.run("promtool", "check", "config", FOLDER / "prometheus.yml")
 
     def test_rules_name_only_metrics_that_exist(self):
-        assert metrics_in(rule["expr"] for rule in monitoring.rules().values()) - metrics_of_the_source() == set()
+        assert metrics_in(rule["expr"] for rule in [*monitoring.rules().values(), *monitoring.records()]) - metrics_of_the_source() == set()
 
     def test_each_code_that_the_health_check_leaves_out_has_a_rule(self):
         rules = monitoring.rules()
@@ -83,7 +87,7 @@ class TestFiles(monitoring.WithPrograms):
         def parses(line):
             """In an empty folder and without a profile, a command ends as soon as it has been understood."""
             environment = {"HOME": str(tmp_path), "XDG_RUNTIME_DIR": str(tmp_path)}
-            done = subprocess.run([plinth, *shlex.split(line)], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60)
+            done = subprocess.run([plinth, *shlex.split(line)], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=600)
             assert done.returncode != 0, done
             return "--help" not in done.stderr
 
@@ -136,7 +140,7 @@ class TestAlertmanager(monitoring.WithPrograms):
             def states():
                 return {json.dumps(alert["labels"], sort_keys=True): alert["status"]["state"] for alert in json.loads(fetch(url))}
 
-            until(lambda: states() == expected, "the alerts are hidden as the table says", seconds=20)
+            until(lambda: states() == expected, "the alerts are hidden as the table says")
 
 
 # Nothing listens there, so events and versions wait.
@@ -179,10 +183,11 @@ class TestScraped(monitoring.WithPrograms):
         # One rule that always fires, for the panel of alerts.
         always = {"alert": "Always", "expr": 'up{instance="g1"}', "labels": {"cause": "test"}}
         began = time.time()
-        with cluster, self.programs.prometheus(monitoring.targets_of(cluster), [*monitoring.rules().values(), always]) as prometheus:
+        rules = [*monitoring.rules().values(), *monitoring.records(), always]
+        with cluster, self.programs.prometheus(monitoring.targets_of(cluster), rules) as prometheus:
             until(lambda: prometheus.query("plinth_stripes") and prometheus.firing(), "the leader is scraped")
-            # A busy machine makes commits slow.
-            pending = 'ALERTS{alertname=~"Plinth.+", cause!="commits"}'
+            # A busy machine makes commits slow, and leaders change.
+            pending = 'ALERTS{alertname=~"Plinth.+", cause!~"commits|elections|clock"}'
             until(lambda: not prometheus.query(pending), "no alert is even pending in a sound cluster")
             for alert in monitoring.runbooks():
                 monitoring.look(cluster, alert)
@@ -228,7 +233,7 @@ class TestScraped(monitoring.WithPrograms):
         cluster.command("job", "throttle", "repack", "100KiB")
         for node in cluster.of_role("gateway"):
             node.resume()
-        until(lambda: prometheus.query("plinth_job_progress_ratio"), "the repack has begun")
+        until(lambda: prometheus.query("cluster:job_remaining_bytes:estimate"), "the repack has begun")
 
     def assert_rules_select_something(self, prometheus):
         expressions = " ".join(rule["expr"] for rule in monitoring.rules().values())

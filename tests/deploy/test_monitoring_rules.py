@@ -166,3 +166,24 @@ class TestRules(monitoring.WithPrograms):
                 file = self.programs.write("rule.yml", {"groups": [{"name": "plinth", "rules": [rule]}]})
                 tests = [promtool_test(case, rule) for case in CASES if case.rule == name]
                 self.programs.run("promtool", "test", "rules", self.programs.write("test.yml", {"rule_files": [str(file)], "tests": tests}))
+
+    def test_estimates_count_each_bucket_once_and_come_to_what_was_computed_by_hand(self):
+        given = {
+            'repair_queue_stripes{cluster="c", priority="degraded"}': 7, 'job_progress_ratio{cluster="c", kind="repack"}': 0.25,
+            'job_progress_ratio{cluster="c", kind="census"}': 0.5,
+            'disk_used_bytes{cluster="c", disk="a"}': 1000, 'disk_used_bytes{cluster="c", disk="b"}': 5000,
+            'disk_fragments{cluster="c", disk="a"}': 10, 'disk_fragments{cluster="c", disk="b"}': 20,
+            'bucket_bytes{cluster="c", bucket="x", instance="m1"}': 300, 'bucket_bytes{cluster="c", bucket="x", instance="m2"}': 300,
+            'bucket_bytes{cluster="c", bucket="y", instance="m1"}': 100,
+        }
+        expected = {
+            'cluster:repair_queue_bytes:estimate{cluster="c", priority="degraded"}': 1400,
+            'cluster:job_remaining_bytes:estimate{cluster="c", kind="repack"}': 300,
+        }
+        samples = [{"labels": labels, "value": value} for labels, value in expected.items()]
+        test = {
+            "interval": "1m", "input_series": [{"series": f"plinth_{name}", "values": str(value)} for name, value in given.items()],
+            "promql_expr_test": [{"expr": '{__name__=~".+:estimate"}', "eval_time": "1m", "exp_samples": samples}],
+        }
+        file = self.programs.write("rule.yml", {"groups": [{"name": "plinth", "rules": monitoring.records()}]})
+        self.programs.run("promtool", "test", "rules", self.programs.write("test.yml", {"rule_files": [str(file)], "tests": [test]}))

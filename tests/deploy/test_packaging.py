@@ -42,11 +42,11 @@ def check(file, command, right, wrong, env=None):
 class TestUnits:
     client = "systemd"
 
-    @pytest.fixture
-    def analyze(self, tools, tmp_path):
+    @pytest.fixture(params=["plinth@.service", "plinth-console.service"])
+    def analyze(self, request, tools, tmp_path):
         root = debian_files(tools, "systemd", "usr/bin/systemd-analyze")
         shutil.copytree(DEPLOY / "linux", tmp_path, dirs_exist_ok=True)
-        unit = tmp_path / "plinth@.service"
+        unit = tmp_path / request.param
         # The program must exist.
         unit.write_text(unit.read_text().replace("ExecStart=/usr/bin/plinth", "ExecStart=/bin/true"))
         libraries = libraries_of(root)["LD_LIBRARY_PATH"]
@@ -72,8 +72,8 @@ class TestProxies:
         assert text.split("\n\n", 1)[1] == proxies.sample(name, {})
         root, config = debian_files(tools, "proxies", f"usr/sbin/{name}"), tmp_path / file
         _, certificate = proxies.certificates(tmp_path)
-        for ending in ("crt", "key", "pem"):
-            text = text.replace(f"/etc/ssl/s3.{ending}", str(certificate))
+        for path in ("s3.crt", "s3.key", "s3.pem", "plinth-s3-ca.crt"):
+            text = text.replace(f"/etc/ssl/{path}", str(certificate))
         if name == "nginx":
             # Its test binds the sockets.
             text = text.replace("listen 443", f"listen unix:{tmp_path}/socket")

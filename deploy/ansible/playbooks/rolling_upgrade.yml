@@ -11,3 +11,14 @@
       ansible.builtin.import_role:
         name: plinth.deploy.plinth
         tasks_from: upgrade
+
+# Only with -e plinth_finalize=true.
+- name: Finalize the upgrade
+  hosts: plinth
+  become: true
+  gather_facts: false
+  tasks:
+    - name: Finalize it
+      ansible.builtin.import_role:
+        name: plinth.deploy.plinth
+        tasks_from: finalize

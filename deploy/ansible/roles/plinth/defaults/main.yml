@@ -14,13 +14,21 @@ plinth_confirm: ""
 plinth_health_address: 127.0.0.1
 # More settings as TOML text, by role: meta, storage, gateway.
 plinth_settings: {}
-# More options for `plinth init cluster`, such as [--shards, "4"].
-plinth_init_options: []
+# The machine's failure domain, such as its rack. It counts when a node is founded or joins.
+plinth_domain: machine{{ plinth_nodes[0][1:] }}
+# Whether gateways speak HTTPS, with certificates of the cluster's own CA. It counts when a gateway is founded or joins.
+plinth_https: true
+# Host names for these certificates, beside the machine's address.
+plinth_s3_names: []
+# More keys for the file of `plinth init --file`, such as {shards: 4}.
+plinth_init_settings: {}
+# Whether rolling_upgrade ends with `plinth upgrade finalize`, after which there is no way back.
+plinth_finalize: false
 # Whether to link /usr/share/plinth/sysctl.conf into /etc/sysctl.d.
 plinth_sysctl: false
 # The machine that runs the operator's commands. Name another one with a metadata node while the first is down.
 plinth_operator_host: "{{ plinth_meta_hosts | first }}"
-# Codes of `plinth status` that don't hold up a playbook. M113: versions are mixed.
+# Codes of `plinth status` that don't hold up a playbook. M113: an upgrade is not finalized.
 plinth_accepted_codes: [M113]
 # How long to wait for a node to be ready, and for the cluster to be healthy.
 plinth_wait_seconds: 600

@@ -8,6 +8,13 @@
   loop_control:
     loop_var: plinth_node
 
+- name: Give the gateway a certificate
+  ansible.builtin.include_tasks: certificate.yml
+  loop: "{{ plinth_nodes | select('match', 'g') }}"
+  loop_control:
+    loop_var: plinth_node
+  when: plinth_https | bool
+
 - name: Start the nodes
   ansible.builtin.import_tasks: start.yml
 

@@ -1,9 +1,7 @@
 ---
-- name: Read logs, settings and states
+- name: Read the machine's logs and state
   ansible.builtin.script:
-    cmd: >-
-      diagnose {{ plinth_diag_since | quote }}
-      {% for node in plinth_nodes %}{{ node }}={{ plinth_health_host | quote }}:{{ plinth_roles[node[0]].health }} {% endfor %}
+    cmd: diagnose {{ plinth_diag_since | quote }} {{ plinth_nodes | join(' ') }}
   register: plinth_report
   changed_when: false
 
@@ -23,3 +21,26 @@
         content: "{{ plinth_report.stdout_lines | join('\n') }}\n"
         dest: "{{ plinth_diag_folder }}/{{ inventory_hostname }}.txt"
         mode: "0600"
+
+# Last, since it needs a cluster that answers.
+- name: Fetch the cluster's bundle
+  when: inventory_hostname == plinth_operator_host
+  block:
+    - name: Collect the bundle
+      ansible.builtin.command: "{{ plinth_command }} diag bundle --to /run/plinth-diag.tar.gz"
+      register: plinth_bundle
+      # 9: some nodes don't answer, and its manifest names them.
+      failed_when: plinth_bundle.rc not in [0, 9]
+      changed_when: false
+
+    - name: Fetch the bundle
+      ansible.builtin.fetch:
+        src: /run/plinth-diag.tar.gz
+        dest: "{{ plinth_diag_folder }}/bundle.tar.gz"
+        flat: true
+  always:
+    - name: Remove it from the machine
+      ansible.builtin.file:
+        path: /run/plinth-diag.tar.gz
+        state: absent
+      changed_when: false

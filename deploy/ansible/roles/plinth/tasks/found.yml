@@ -5,32 +5,30 @@
       # A part of the machines can't tell that there is no cluster yet.
       - ansible_play_hosts | sort == groups['plinth'] | sort
       - plinth_nodes | length > 0
-      # `plinth init` numbers the nodes of each role from 1, and gives all storage nodes as many disks.
-      - item[1:] | int <= plinth_all_nodes | select('match', item[0]) | length
-      - plinth_disks | length in [0, groups['plinth'] | map('extract', hostvars) | map(attribute='plinth_disks', default=[]) | map('length') | max]
-    fail_msg: Founding takes all machines, nodes that are numbered from 1, and as many drives on each storage node. To grow, run add_node
+      # `plinth init` names the nodes after the place of their machine.
+      - item[1:] | int == groups['plinth'].index(inventory_hostname) + 1
+    fail_msg: Founding takes all machines, and the nodes of the Nth machine are mN, sN and gN. To grow, run add_node
     quiet: true
   loop: "{{ plinth_nodes }}"
 
-- name: Measure the drives, which must be empty
-  ansible.builtin.shell:
-    cmd: |
-      set -euo pipefail
-      [ -z "$(ls -A {{ item }})" ] || { echo "{{ item }} is not empty: is there a cluster already?" >&2; exit 1; }
-      df --block-size=1M --output=avail {{ item }} | tail -n 1
-    executable: /bin/bash
-  loop: "{{ [] if plinth_begun.stat.exists else plinth_mounts }}"
-  register: plinth_space
-  changed_when: false
+- name: Refuse drives that hold anything
+  ansible.builtin.find:
+    paths: "{{ plinth_mounts }}"
+    file_type: any
+  register: plinth_files
+  failed_when: plinth_files.matched > 0
+  when: plinth_disks | length > 0 and not plinth_begun.stat.exists
 
-# `plinth init` gives the first ids to the gateways, and the next ones to the metadata nodes.
-- name: Note id and address of the metadata node
+# Here, since the role's variables are not among those that one machine sees of another.
+- name: Describe the machine
   ansible.builtin.set_fact:
-    plinth_peer: "{{ plinth_all_nodes | select('match', 'g') | length + item[1:] | int }}@{{ plinth_host }}:{{ plinth_roles.m.port }}"
-  loop: "{{ plinth_nodes | select('match', 'm') }}"
+    plinth_machine:
+      address: "{{ plinth_address }}"
+      roles: "{{ plinth_nodes | map('first') | map('extract', plinth_roles, 'name') }}"
+      disks: "{{ plinth_mounts }}"
+      domain: "{{ plinth_domain }}"
 
-# The size of a disk is fixed when it is formatted, and `init` takes one for all.
-- name: Make keys, settings and disks of all nodes
+- name: Make keys and settings of all nodes
   ansible.builtin.shell:
     cmd: |
       set -eu
@@ -38,21 +36,12 @@
       rm -rf {{ plinth_founding_folder }}
       mkdir {{ plinth_founding_folder }}
       cd {{ plinth_founding_folder }}
-      plinth --output json init cluster --dir nodes --name {{ plinth_cluster }} \
-        --meta {{ plinth_all_nodes | select('match', 'm') | length }} \
-        --gateway {{ plinth_all_nodes | select('match', 'g') | length }} \
-        --storage {{ plinth_storage_count }} --disks {{ plinth_sizes | length // plinth_storage_count }} \
-        --capacity-mib {{ plinth_sizes | min }} {{ plinth_init_options | map('quote') | join(' ') }} >answer
-      {% for host in plinth_meta_hosts %}
-      sed -i -E 's/"{{ hostvars[host].plinth_peer.split('@')[0] }}@[^"]+"/"{{ hostvars[host].plinth_peer }}"/' nodes/*/*.toml
-      {% endfor %}
+      cat >cluster.toml
+      plinth --output json init --file cluster.toml >answer
       sync --file-system .
       mv answer first-key.json
+    stdin: "{{ lookup('ansible.builtin.template', 'cluster.toml.j2') }}"
   changed_when: true
-  vars:
-    plinth_storage_count: "{{ plinth_all_nodes | select('match', 's') | length }}"
-    plinth_sizes: >-
-      {{ groups['plinth'] | map('extract', hostvars, ['plinth_space', 'results']) | flatten | map(attribute='stdout') | map('int') }}
   when: inventory_hostname == plinth_operator_host and not plinth_begun.stat.exists
 
 # Keys pass through Ansible's memory, and are written to no file on its machine.
@@ -67,7 +56,7 @@
   changed_when: false
   no_log: true
 
-- name: Unpack them, and move the disks' files to the drives
+- name: Unpack them
   ansible.builtin.shell:
     cmd: |
       set -euo pipefail
@@ -75,11 +64,6 @@
       mkdir -m 700 .new
       base64 --decode | tar --extract --gzip --directory .new
       chown -R plinth: .new/{{ item.item }}
-      for disk in .new/{{ item.item }}/d[0-9]*; do
-        [ -d "$disk" ] || continue
-        cp -a "$disk/." "/srv/plinth/${disk#.new/}"
-        rm -r "$disk"
-      done
       sync
       mv --no-target-directory .new/{{ item.item }} {{ item.item }}
       rmdir .new

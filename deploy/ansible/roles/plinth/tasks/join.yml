@@ -27,7 +27,7 @@
     - name: Join {{ plinth_node }}
       ansible.builtin.command: >-
         runuser -u plinth -- plinth join --token-file /run/plinth-token --meta {{ (plinth_token.stdout | from_json).meta }}
-        --roles {{ plinth_role.name }} --name {{ plinth_node }} --data /var/lib/plinth/{{ plinth_node }}
+        --roles {{ plinth_role.name }} --name {{ plinth_node }} --domain {{ plinth_domain | quote }} --data /var/lib/plinth/{{ plinth_node }}
         --listen {{ plinth_host }}:{{ plinth_role.port }} --health {{ plinth_health_host }}:{{ plinth_role.health }}
         {{ '--s3 %s:%d' % (plinth_host, plinth_s3_port) if plinth_role.name == 'gateway' else '' }}
         {{ '--disk ' ~ plinth_mounts | join(' --disk ') if plinth_role.name == 'storage' else '' }}

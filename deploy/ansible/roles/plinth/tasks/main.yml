@@ -22,6 +22,10 @@
 - name: Start the nodes
   ansible.builtin.import_tasks: start.yml
 
+- name: Place data on the disks of a new cluster
+  ansible.builtin.import_tasks: layout.yml
+  when: inventory_hostname == ansible_play_hosts[0]
+
 - name: Wait for the cluster
   ansible.builtin.import_tasks: healthy.yml
   when: inventory_hostname == ansible_play_hosts[0]

@@ -9,7 +9,8 @@
     - name: Read the profile
       ansible.builtin.slurp:
         src: /etc/plinth/admin/{{ item }}
-      loop: [admin.crt, admin.key, profile.toml]
+      # Without the CA for S3, `plinth cert s3` would make another one there.
+      loop: "{{ ['admin.crt', 'admin.key', 'profile.toml'] + (['s3-ca.crt', 's3-ca.key'] if plinth_https | bool else []) }}"
       register: plinth_profile
       delegate_to: "{{ plinth_operator_host }}"
       no_log: true
