@@ -59,7 +59,7 @@ PYTEST = $(PYTHON) -m pytest --plinth=$(TESTED) --tools=$(CLIENT_TOOLS) $(if $(P
 
 help: ## List every target
 	@echo "Plinth. Targets of this Makefile (make TARGET, optionally ARGS='...'):"
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  \1\t\2/' | expand -t 18
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## (.*)/  \1\t\2/' | expand -t 18
 	@echo "Builds go to $(CARGO_TARGET_DIR) (set CARGO_TARGET_DIR to change it)."
 
 demo: plinth ## Build, start a whole cluster in one process, prove it, print lines to paste (ARGS=--exit-after-selftest)

@@ -565,7 +565,7 @@ fn make_targets(line: &str) -> impl Iterator<Item = &str> {
     let starts = ["`make ", "$ make "];
     let found = starts.into_iter().flat_map(move |start| line.split(start).skip(1));
     found
-        .filter_map(|rest| rest.split(|c: char| !(c.is_ascii_lowercase() || c == '-')).next())
+        .filter_map(|rest| rest.split(|c: char| !(c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-')).next())
         .filter(|t| !t.is_empty())
 }
 
