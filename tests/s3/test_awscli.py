@@ -13,7 +13,8 @@ class AwsTests:
     """Facts that hold for both; the subclasses name the program."""
 
     def aws(self, *words, ok=True):
-        return self.program(self.path, "--endpoint-url", self.server.endpoint, *words, ok=ok)
+        # Debian's version refuses an IPv6 address in a URL.
+        return self.program(self.path, "--endpoint-url", self.server.endpoint.replace("[::1]", "localhost"), *words, ok=ok)
 
     def test_every_size_comes_back_identical(self):
         bucket = self.bucket("sizes")

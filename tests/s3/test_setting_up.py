@@ -273,7 +273,7 @@ class TestPrepare:
         self.refused("is mounted or in use", blank)
         os.close(held)
         self.fstab.write_text(f"{self.TABLE}\nUUID=2 {self.folder} xfs noatime 0 0\n")
-        self.refused("has a line for it", blank)
+        self.refused("has a line for this folder", blank)
         self.folder.mkdir(parents=True)
         self.refused("nothing is mounted at")
 

@@ -213,7 +213,8 @@ async fn lay_out(folder: &Path, url: &str, choice: &Choice) -> Result<Report, Er
     );
     files::write_public(&config, text.as_bytes()).map_err(|error| file_error(&config, error))?;
     let text = format!(
-        "Have browsers trust {authority}. Then:\n  plinth console user add NAME --role administrator --config {0}\n  \
+        "It will listen on {host}:{port}; if that is no address of this machine, change `listen` in {0}.\n\
+         Have browsers trust {authority}. Then, as the folder's owner:\n  plinth console user add NAME --role administrator --config {0}\n  \
          plinth console serve --config {0}",
         config.display()
     );

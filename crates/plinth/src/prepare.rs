@@ -88,7 +88,7 @@ pub fn run(args: &PrepareArgs) -> Result<Report, Error> {
     }
     order("chown", &["--no-dereference", "--", &format!("{}:", args.owner), path])?;
     order("chmod", &["700", path])?;
-    let text = format!("{path} is ready. Name it in the node's settings, or: plinth disk add NODE {path}");
+    let text = format!("{path} is ready. If its node runs already: plinth disk add NODE {path}");
     Ok(Report::done("DiskPrepared", value, text))
 }
 
@@ -123,9 +123,10 @@ fn check_mount_point(folder: &Path, fstab: &Path) -> Result<(), Error> {
     let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
     match lines.into_iter().find(|line| line.split_whitespace().nth(1).is_some_and(|point| Path::new(point) == folder))
     {
-        Some(line) => {
-            refuse(format!("{} has a line for it; if that is a dead drive's, remove it: {line}", fstab.display()))
-        }
+        Some(line) => refuse(format!(
+            "{} has a line for this folder; if its drive is dead, delete the line: {line}",
+            fstab.display()
+        )),
         None => Ok(()),
     }
 }

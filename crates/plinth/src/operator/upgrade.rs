@@ -91,7 +91,8 @@ fn check_programs(found: &mut Findings, nodes: &Inspected<'_, Programs>, level: 
     let target = nodes.iter().find_map(|(_, it)| it.as_ref().ok()?.staged.as_ref());
     let install = "install the same package on every machine";
     if nodes.iter().all(|(_, it)| it.as_ref().is_ok_and(|it| it.staged.is_none() && it.obstacle.is_none())) {
-        found.add(Problem, "programs", "", "every node runs the program that is installed".into(), install);
+        let text = "nothing to upgrade: every node runs the program that is installed";
+        found.add(Problem, "programs", "", text.into(), "install the new package on every machine first");
     }
     for (node, programs) in nodes {
         let (text, fix) = match programs {
