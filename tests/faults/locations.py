@@ -11,6 +11,7 @@ import pytest
 
 import wire
 from clients import FULL, MIB
+from cluster import level_of
 from polling import until
 
 BUCKET = "orders"
@@ -178,8 +179,9 @@ def two_ways(new_cluster, settings="", **shape):
 
 
 def to_plain(new_cluster, settings=""):
-    """Starts a source, and a target that knows no replicas: the program that PLINTH_OLD names, or this one in disguise."""
+    """Starts a source, and a target that knows no replicas: PLINTH_OLD if it is that old, or this program in disguise."""
     old = os.environ.get("PLINTH_OLD")
+    old = old if old and level_of(old) < 8 else None
     north = Location("north", new_cluster(single=True))
     south = Location("south", new_cluster(single=True, **({"program": old} if old else {})), hides_plinth=not old)
     for location, other in (north, south), (south, None):

@@ -11,6 +11,7 @@ import pytest
 
 from faults import FaultTest
 from load import MIB, Load
+from polling import until
 
 TRACED = "io_uring_enter,write,pwrite64,writev,pwritev,pwritev2,fsync,fdatasync,sync_file_range,syncfs,sync,msync"
 TRACE_SECONDS = 4
@@ -28,6 +29,8 @@ class TestMeans(FaultTest):
             pytest.skip("strace: not installed")
         node = self.cluster.node("s1")
         trace = self.cluster.folder / "s1.strace"
+        # A new node writes this once, within a second of its start.
+        until(lambda: "needs_feature_level" in (node.folder / "data/disks.toml").read_text(), "the feature level is written down")
         with Load(self.cluster) as load:
             assert load.wait_for_acks(20), f"no load: {load.problems()}"
             tracer = subprocess.Popen(

@@ -1,6 +1,5 @@
 """A cluster of an earlier version is upgraded node by node under load, and then heals. PLINTH_OLD is that version's program."""
 
-import json
 import os
 import subprocess
 import time
@@ -9,7 +8,7 @@ import pytest
 
 import wire
 from backups import Domain
-from cluster import Cluster, ClusterError
+from cluster import Cluster, ClusterError, level_of
 from load import Load
 from polling import until
 from test_heal import HEALED_SECONDS_MAX, TOLD_SECONDS_MAX, HealTest, codes, is_whole
@@ -17,10 +16,6 @@ from test_versions import ENABLED, put_version, send_document, versions
 
 OLD = os.environ.get("PLINTH_OLD")
 SSE = "x-amz-server-side-encryption"
-
-
-def level_of(program):
-    return json.loads(subprocess.run([program, "--output", "json", "version"], capture_output=True).stdout)["feature_level"]
 
 
 @pytest.mark.skipif(not OLD, reason="needs an earlier version: make faults PLINTH_OLD=PROGRAM")

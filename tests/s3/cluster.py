@@ -370,3 +370,7 @@ def free_ports(host=loopback.HOST):
             GIVEN_PORTS.append(base)
             return base
     raise ClusterError("no free range of ports found")
+
+
+def level_of(program):
+    return json.loads(subprocess.run([program, "--output", "json", "version"], capture_output=True).stdout)["feature_level"]

@@ -20,7 +20,9 @@ class OverTls(ClientTest):
         bucket = self.bucket("tls")
         for size in [*SIZES, BIG_BYTES if FULL else 20 * MIB]:
             self.file(f"up/{size}", size)
-        aws = [path, "--endpoint-url", self.server.tls_endpoint, "--ca-bundle", self.server.tls_authority, "s3", "cp", "--recursive"]
+        # Debian's version refuses an IPv6 address in a URL.
+        endpoint = self.server.tls_endpoint.replace("[::1]", "localhost")
+        aws = [path, "--endpoint-url", endpoint, "--ca-bundle", self.server.tls_authority, "s3", "cp", "--recursive"]
         self.program(*aws, "--no-progress", self.folder / "up", f"s3://{bucket}/a")
         self.program(*aws, "--no-progress", f"s3://{bucket}/a", self.folder / "down")
         self.assert_same_tree(self.folder / "up", self.folder / "down")
