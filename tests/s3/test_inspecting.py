@@ -495,3 +495,16 @@ class TestCommandLine(WithCluster):
         self.cluster.command("disk", "return", "s9/d0", wanted=5)
         # Each of the four nodes has a fragment of every stripe.
         self.shell.json("node", "drain", "s4", "--dry-run", wanted=6)
+
+    def test_jobs_are_steered_and_nothing_is_condemned_in_a_sound_cluster(self):
+        command = self.cluster.command
+        assert command("job", "pause", "repair", "--reason", "a test")["state"] == "paused"
+        assert command("job", "resume", "repair")["state"] != "paused"
+        assert "paused" in command("job", "cancel", "repair", "--reason", "a test", wanted=1)["message"]
+        for words in (["gc", "restore"], ["gc", "condemned", "restore"]):
+            command(*words, "--all")
+        assert command("gc", "condemned", "list")["items"] == []
+
+    def test_a_recovery_is_refused_while_the_node_runs(self):
+        code, answer = self.cluster.offline("raft", "recover", "--config", self.cluster.node("m1").config)
+        assert (code, answer["code"]) == (6, "E2014"), answer
