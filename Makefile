@@ -190,10 +190,10 @@ monitoring: $(UNDER_TEST) monitoring-tools ## Alert rules, routes, dashboards an
 
 # Its two parts, for `make test`: only the second depends on time.
 monitoring-rules: programs monitoring-tools
-	$(PYTEST) -k 'not TestScraped' tests/deploy/test_monitoring*.py
+	$(PYTEST) -k 'not TestScraped and not TestAlertmanager' tests/deploy/test_monitoring*.py
 
 monitoring-scrape: programs monitoring-tools
-	$(PYTEST) -k TestScraped tests/deploy/test_monitoring.py
+	$(PYTEST) -k 'TestScraped or TestAlertmanager' tests/deploy/test_monitoring.py
 
 monitoring-tools: $(VENV)/ready
 	@tests/debian-unpack $(CLIENT_TOOLS)/prometheus prometheus prometheus-alertmanager
