@@ -2,7 +2,8 @@
 
 Usage: stages.py TOTALS STAGE=MINUTES ... A stage is a target of the Makefile; the minutes are its budget, none where it
 only compiles. A stage written +STAGE runs beside the last one without a plus, on the processor time that this leaves; what
-it needs beyond that stage's end counts as that stage's time. TOTALS is the folder in which the stages leave their counts (totals.py).
+it needs beyond that stage's end counts as that stage's time. So does one written ++STAGE, but at the usual priority.
+TOTALS is the folder in which the stages leave their counts (totals.py).
 """
 
 import pathlib
@@ -25,7 +26,7 @@ def main():
         for name, budget, beside in grouped(stages):
             began = time.monotonic()
             # Written down before it ends, so that an interrupted stage is in the table too.
-            rows.append([", ".join([name, *beside]), budget, None])
+            rows.append([", ".join([name, *targets(beside)]), budget, None])
             status = run(name, beside)
             rows[-1][2] = time.monotonic() - began
             if status:
@@ -48,16 +49,21 @@ def grouped(stages):
     return groups
 
 
+def targets(beside):
+    return [name.removeprefix("+") for name in beside]
+
+
 def run(name, beside):
     if not beside:
         return subprocess.run([*MAKE, name]).returncode
     # What is built is not looked at again, so that neither waits for the other's lock on the build folder.
     make = [*MAKE, "--assume-old=programs"]
     with tempfile.TemporaryFile() as output:
-        words = ["chrt", "--idle", "0", *make, *beside]
+        priority = [] if beside[0].startswith("+") else ["chrt", "--idle", "0"]
+        words = [*priority, *make, *targets(beside)]
         with subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as others:
             status = subprocess.run([*make, name]).returncode
-            print(f"{name} has ended; beside it: {' '.join(beside)}", flush=True)
+            print(f"{name} has ended; beside it: {' '.join(targets(beside))}", flush=True)
         output.seek(0)
         shutil.copyfileobj(output, sys.stdout.buffer)
         sys.stdout.flush()
