@@ -19,6 +19,7 @@ import monitoring
 import wire
 from backups import Domain
 from cluster import Cluster
+from commands import eventually
 from polling import until
 from test_rot import BLOCK, FRAGMENT, flip_in_record
 
@@ -275,7 +276,7 @@ class TestProvoked(monitoring.WithPrograms):
         self.fires("DiskFailed fenced", instance="s2", disk="s2/d0")
         self.fires("DiskFailed missing")
         until(lambda: cluster.command("status")["owed_stripes"] == 0, "the disk is rebuilt", SECONDS_MAX)
-        cluster.command("disk", "retire", "s2/d0", "--confirm", "s2/d0")
+        eventually(lambda: cluster.command("disk", "retire", "s2/d0", "--confirm", "s2/d0"))
         s2.stop()
         s2.start()
         until(lambda: s2.metric("plinth_build_info"), "s2 runs")
