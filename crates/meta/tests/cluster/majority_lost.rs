@@ -27,6 +27,18 @@ async fn filled_and_killed() -> Arc<Cluster> {
     }
     cluster.run(SHARD, put_stripes("deleted", vec![stripe(1)])).await;
     assert_eq!(cluster.run(SHARD, delete("deleted")).await, Outcome::Deleted(true));
+    await_all_entries(&cluster).await;
+    for node in cluster.running() {
+        cluster.kill(node);
+    }
+    for node in 1..=3 {
+        cluster.wait_unlocked(NodeId(node)).await;
+    }
+    cluster
+}
+
+/// Waits until the last voter has every entry. An acknowledged write may be on the other two only.
+async fn await_all_entries(cluster: &Cluster) {
     for group in [GROUP_SYSTEM, SHARD] {
         let caught_up = until(|| async {
             let leader = cluster.leader(group).await?;
@@ -35,13 +47,6 @@ async fn filled_and_killed() -> Arc<Cluster> {
         });
         caught_up.await.expect("the last one has every entry");
     }
-    for node in cluster.running() {
-        cluster.kill(node);
-    }
-    for node in 1..=3 {
-        cluster.wait_unlocked(NodeId(node)).await;
-    }
-    cluster
 }
 
 fn delete(key: &str) -> Command {
@@ -251,8 +256,11 @@ async fn a_recovery_that_breaks_off_anywhere_can_be_repeated() {
 async fn what_must_not_be_recovered_is_refused_and_stays_as_it_is() {
     let cluster = Cluster::started(3).await;
     cluster.open_bucket().await;
+    cluster.await_records(3).await;
+    // Each write reaches the last voter before the next, so that its log holds whole records behind the damaged one.
     for number in 0..KEYS {
         cluster.put(&format!("k{number}"), 3000).await;
+        await_all_entries(&cluster).await;
     }
     let config = cluster.config(LEFT);
     let running = survivor::recover(&config, "test").await.unwrap_err();
