@@ -140,12 +140,7 @@ impl<V: View> Apply<'_, V> {
         if job.kind != JobKind::Rekey || job.state.is_finished() {
             return Ok(refuse(RefusalKind::JobConflict, format!("{} {} is {}", job.kind, job.id, job.state)));
         }
-        let (state, result) = match &report.end {
-            Some(JobEnd::Done(result)) => (JobState::Done, Some(result.clone())),
-            Some(JobEnd::Failed(reason)) => (JobState::Failed, Some(reason.clone())),
-            None if job.state == JobState::Paused => (JobState::Paused, None),
-            None => (JobState::Running, None),
-        };
+        let (state, result) = after_report(job.state, report.end.as_ref());
         if state != job.state {
             (job.state, job.changed) = (state, self.change_by(report.node)?);
         }
@@ -165,12 +160,7 @@ impl<V: View> Apply<'_, V> {
         if job.lease.as_ref().is_some_and(|lease| lease.fence != report.fence && lease.until > self.now) {
             return Ok(refuse(RefusalKind::JobConflict, format!("another plinth upgrade start has {}", job.id)));
         }
-        let (state, result) = match &report.end {
-            Some(JobEnd::Done(result)) => (JobState::Done, Some(result.clone())),
-            Some(JobEnd::Failed(reason)) => (JobState::Failed, Some(reason.clone())),
-            None if job.state == JobState::Paused => (JobState::Paused, None),
-            None => (JobState::Running, None),
-        };
+        let (state, result) = after_report(job.state, report.end.as_ref());
         if state != job.state {
             (job.state, job.changed) = (state, JobChange { at: self.now, ..job.created.clone() });
         }
@@ -228,4 +218,14 @@ pub(super) fn listed(mut rows: Vec<JobRow>, query: &JobsQuery) -> JobList {
     rows.retain(|row| query.knows(row.kind) && (query.finished || !row.state.is_finished()));
     rows.sort_by_key(|row| row.id);
     JobList { jobs: rows }
+}
+
+/// Returns the state and the result of a job after a report. A pause outlasts any report but the last.
+fn after_report(state: JobState, end: Option<&JobEnd>) -> (JobState, Option<String>) {
+    match end {
+        Some(JobEnd::Done(result)) => (JobState::Done, Some(result.clone())),
+        Some(JobEnd::Failed(reason)) => (JobState::Failed, Some(reason.clone())),
+        None if state == JobState::Paused => (JobState::Paused, None),
+        None => (JobState::Running, None),
+    }
 }
