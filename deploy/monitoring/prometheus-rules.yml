@@ -65,11 +65,14 @@ groups:
           runbook_url: docs/operations/runbooks.md#plinthrepairstalled
 
       # More than 1 %, and more than three a minute.
+      # An account that exceeds its own rates gets 503 too. Those requests count neither as errors nor as requests.
       - alert: PlinthS3ErrorsHigh
         expr: |
-          sum by (cluster) (rate(plinth_s3_requests_total{status_class="5xx"}[5m]))
-            / sum by (cluster) (rate(plinth_s3_requests_total[5m])) > 0.01
-          and sum by (cluster) (rate(plinth_s3_requests_total{status_class="5xx"}[5m])) > 0.05
+          (sum by (cluster) (
+            rate(plinth_s3_requests_total{status_class="5xx"}[5m]) or -rate(plinth_s3_rejected_requests_total{reason="rate"}[5m])
+          ) > 0.05)
+          / sum by (cluster) (rate(plinth_s3_requests_total[5m]) or -rate(plinth_s3_rejected_requests_total{reason="rate"}[5m]))
+          > 0.01
         for: 5m
         labels: { severity: critical }
         annotations:

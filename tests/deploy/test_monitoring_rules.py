@@ -55,6 +55,7 @@ def commits(**bounds):
 S1, DISK = {"instance": "s1"}, {"instance": "s1", "disk": "s1/d0"}
 QUEUE, REPAIRED = 'plinth_repair_queue_stripes{priority="degraded"}', "plinth_repair_stripes_total"
 LEADER, CENSUS = 'plinth_cluster_health{state="ok", instance="m1"}', "plinth_census_last_success_timestamp_seconds"
+OVER_RATE = 'plinth_s3_rejected_requests_total{reason="rate"}'
 STARTED = 'process_start_time_seconds{instance="m1"}'
 
 # Where a rule has a threshold, the value while all is well is at it, or just below.
@@ -71,6 +72,9 @@ CASES = [
     Case("RepairStalled mass_failure", 15, {health("R305", "warning"): (0, 1)}),
     Case("S3ErrorsHigh", 5, requests(("+1000", "+1000"), ("+10", "+11"))),
     Case("S3ErrorsHigh", None, requests(("+2", "+2"), ("+0", "+2"))),
+    # An account exceeds its rate. That does not page, nor does it hide the errors of others.
+    Case("S3ErrorsHigh", None, requests(("+1000", "+1000"), ("+0", "+9000")) | {OVER_RATE: ("+0", "+9000")}),
+    Case("S3ErrorsHigh", 5, requests(("+1000", "+1000"), ("+9010", "+9011")) | {OVER_RATE: ("+9000", "+9000")}),
     # Half of the reads are slow: the hour's window passes 6 % in the second minute.
     Case("S3LatencyHigh", 11, first_bytes("GetObject", "+100", ("+95", "+50"))),
     Case("S3LatencyHigh", None, first_bytes("GetObject", "+2", ("+2", "+0"))),

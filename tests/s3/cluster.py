@@ -117,15 +117,15 @@ class Node:
         except (OSError, urllib.error.URLError):
             return None
 
-    def metric(self, name):
-        """The values of a metric, one for each set of labels; none when the node does not export it."""
+    def metric(self, name, **labels):
+        """The values of a metric, one for each set of labels that includes these; none when the node does not export it."""
         try:
             with urllib.request.urlopen(url_of(self.health) + "/metrics", timeout=2) as answer:
                 text = answer.read().decode()
         except (OSError, urllib.error.URLError):
             return []
         rows = [line for line in text.splitlines() if line.split("{")[0].split(" ")[0] == name]
-        return [float(row.rsplit(" ", 1)[1]) for row in rows]
+        return [float(row.rsplit(" ", 1)[1]) for row in rows if all(f'{key}="{value}"' in row for key, value in labels.items())]
 
     def log_tail(self, lines=15):
         try:

@@ -99,6 +99,7 @@ class TestQuotas(OfOurOwn):
         self.quota("set", "--requests-per-second", 1)
         with ThreadPoolExecutor(12) as pool:
             until(lambda: set(pool.map(self.status, ["GET"] * 12, [f"/{foreign}"] * 12)) == {403, 503})
+        assert self.cluster.node("g1").metric("plinth_s3_rejected_requests_total", reason="rate") > [0], "they are no fault of ours"
 
     def test_uploads_downloads_and_copies_keep_to_the_bandwidth(self):
         self.quota("set", "--bytes-per-second", "1MiB")

@@ -162,6 +162,7 @@ struct Inner {
     elements: Vec<(&'static str, String)>,
     headers: Vec<(HeaderName, HeaderValue)>,
     closes: bool,
+    is_over_rate: bool,
     /// What the cluster said: for the log, never for the client.
     cause: Option<String>,
 }
@@ -196,6 +197,7 @@ impl S3Error {
             elements: Vec::new(),
             headers: Vec::new(),
             closes: false,
+            is_over_rate: false,
             cause: None,
         }))
     }
@@ -237,6 +239,22 @@ impl S3Error {
     pub fn closing(mut self) -> Self {
         self.0.closes = true;
         self
+    }
+
+    /// Notes that the account has exceeded a rate that an operator has set: the cluster is not at fault.
+    pub(crate) fn over_rate(mut self) -> Self {
+        self.0.is_over_rate = true;
+        self
+    }
+
+    /// Returns under which reason the error counts as a refusal, if it does.
+    pub(crate) fn refusal(&self) -> Option<&'static str> {
+        match self.0.code {
+            Code::SlowDown if self.0.is_over_rate => Some(crate::metrics::OVER_RATE),
+            Code::SlowDown => Some("throttle"),
+            Code::QuotaExceeded => Some("quota"),
+            _ => None,
+        }
     }
 
     /// Notes what the cluster said, for [`S3Error::tell`].

@@ -397,10 +397,8 @@ impl Gateway {
         inner.metrics.failed(error.code().name());
         error.tell(trace.request_id());
         trace.logged.iter_mut().for_each(|entry| entry.line.handle_error(error.code()));
-        match error.code() {
-            Code::SlowDown => inner.metrics.rejected("throttle"),
-            Code::QuotaExceeded => inner.metrics.rejected("quota"),
-            _ => {}
+        if let Some(reason) = error.refusal() {
+            inner.metrics.rejected(reason);
         }
         if error.code() == Code::NotModified {
             let mut response = reply::empty(StatusCode::NOT_MODIFIED);

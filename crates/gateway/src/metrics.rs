@@ -4,6 +4,9 @@ use prometheus::{
     Counter, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
 };
 
+/// The reason of refusals for an account's own rates.
+pub(crate) const OVER_RATE: &str = "rate";
+
 /// Bounds of request times in seconds.
 const DURATION_BOUNDS_S: &[f64] =
     &[0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
@@ -62,6 +65,13 @@ impl Metrics {
         let throttled_s =
             Counter::new("plinth_s3_throttled_seconds_total", "Time that requests waited for their account's rates.")?;
         registry.register(Box::new(throttled_s.clone()))?;
+        let rejected = counters(
+            "plinth_s3_rejected_requests_total",
+            "S3 requests refused before their operation began.",
+            &["reason"],
+        )?;
+        // An alert subtracts these from the errors, and would miss the first ones of a series that does not begin at 0.
+        rejected.with_label_values(&[OVER_RATE]);
         Ok(Metrics {
             throttled_s,
             requests: counters("plinth_s3_requests_total", "S3 requests answered.", &["api", "status_class"])?,
@@ -74,11 +84,7 @@ impl Metrics {
             in_flight_bytes: gauge("plinth_s3_in_flight_bytes", "Bytes reserved for request bodies being read.")?,
             log_lines_delivered: counter("plinth_s3_access_log_delivered_lines_total", "Access log lines written.")?,
             log_lines_dropped: counter("plinth_s3_access_log_dropped_lines_total", "Access log lines dropped.")?,
-            rejected: counters(
-                "plinth_s3_rejected_requests_total",
-                "S3 requests refused before their operation began.",
-                &["reason"],
-            )?,
+            rejected,
             slow: counters(
                 "plinth_slow_operations_total",
                 "Operations over the slow threshold.",

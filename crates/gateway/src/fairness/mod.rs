@@ -84,7 +84,7 @@ impl Fairness {
         let meter =
             Meter { fairness: Arc::clone(self), tenant, weight, step_bytes, counted: cost.bytes, waiting: None };
         if !has_begun {
-            Box::pin(meter.begin_later(delay, cost)).await?;
+            Box::pin(meter.begin_later(delay, cost, rates)).await?;
         }
         Ok(meter)
     }
@@ -108,13 +108,15 @@ impl Fairness {
 }
 
 impl Meter {
-    async fn begin_later(&self, delay: Option<Duration>, cost: Cost) -> S3Result<()> {
+    async fn begin_later(&self, delay: Option<Duration>, cost: Cost, rates: Rates) -> S3Result<()> {
         if delay != Some(Duration::ZERO) {
             tokio::time::sleep(delay.unwrap_or(REQUEST_DELAY_MAX)).await;
         }
-        self.fairness.waited_s.inc_by(delay.ok_or_else(slow_down)?.as_secs_f64());
+        self.fairness.waited_s.inc_by(delay.ok_or_else(|| slow_down().over_rate())?.as_secs_f64());
+        // An account with a bandwidth of its own queues for that. If the gateway is overloaded, other accounts show it.
+        let gave_up = |_| if rates.bytes_per_s.is_some() { slow_down().over_rate() } else { slow_down() };
         match self.start(cost) {
-            Some(turn) => tokio::time::timeout(WAIT_MAX, turn).await.map_err(|_| slow_down()),
+            Some(turn) => tokio::time::timeout(WAIT_MAX, turn).await.map_err(gave_up),
             None => Ok(()),
         }
     }
