@@ -238,9 +238,12 @@ class TestProvoked(monitoring.WithPrograms):
     def test_voters_stall_and_leaders_restart(self):
         cluster = self.found(meta=3, storage=1)
         self.start()
-        reader, writer, voters = self.connect(), self.connect(), cluster.of_role("meta")
+        reader, writer = self.connect(), self.connect()
 
         def stall():
+            # Not the leader: a write that waits in its socket has not begun to commit.
+            leader = cluster.leader_of_group(1)
+            voters = [node for node in cluster.of_role("meta") if node is not leader]
             for node in voters:
                 node.pause()
             time.sleep(0.8)
