@@ -343,7 +343,9 @@ class TestByHand:
         third.boot()
         # The machine may get its address after the nodes' first start, which then fails.
         wait(lambda: len(processes(third)) == 3, "start of the nodes")
-        wait(lambda: "is empty and held disk" in third.sh("journalctl --unit plinth@s3"), "complaint")
+        wait(lambda: "no drive seems to be mounted" in third.sh("journalctl --unit plinth@s3"), "complaint")
+        wait(lambda: re.search(r"no drive seems.*\s+next: .*disk replace", machines[0].sh(f"{OPERATOR} status", code=None)), "advice")
+        assert "plinth disk prepare /srv/plinth/s3/d0" in machines[0].sh(f"{OPERATOR} disk add s3 /srv/plinth/s3/d0 2>&1", code=None)
         assert third.sh("ls -A /srv/plinth/s3/d0") == ""
         assert read(third, access) == BODY
 

@@ -1,16 +1,81 @@
-//! Which device a disk's folder is on, as Linux tells it.
+//! Which drive a disk's folder is on, as Linux tells it.
+//!
+//! A dead drive tells nothing any more, so the node notes each drive's model and serial number while it works. Names of
+//! devices are not noted: after a boot they may be those of other drives. Nothing but `plinth disk locate` depends on the
+//! notes, so a file that can't be read or written costs only a line in the log.
 
 use crate::files;
 use crate::machine::{self, Mount};
 use plinth_protocol::meta::{DiskDetails, DiskPlace};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Looks a disk up. Waits for the file system: for blocking threads.
-pub fn find(details: &DiskDetails) -> DiskPlace {
-    let unknown = DiskPlace { path: details.path.clone(), ..DiskPlace::default() };
-    let Ok(folder) = files::real_path(Path::new(&details.path)) else { return unknown };
+/// Name of the file with the notes, in the node's data folder.
+pub const FILE: &str = "drives.toml";
+/// Version of that file.
+const FILE_VERSION: u32 = 1;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Notes {
+    version: u32,
+    /// By the id of the disk.
+    drive: BTreeMap<String, Drive>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Drive {
+    model: Option<String>,
+    serial: String,
+}
+
+fn notes_in(file: &Path) -> BTreeMap<String, Drive> {
+    let notes = files::read_text(file).ok().and_then(|text| toml::from_str::<Notes>(&text).ok());
+    notes.filter(|notes| notes.version == FILE_VERSION).unwrap_or_default().drive
+}
+
+/// Notes the drive of a disk that is open in a folder. Waits for the file system: for blocking threads.
+pub fn remember(file: &Path, disk: &str, folder: &Path) {
+    note(file, disk, look(&folder.display().to_string(), true));
+}
+
+fn note(file: &Path, disk: &str, place: DiskPlace) {
+    let Some(serial) = place.serial else { return };
+    let (mut notes, drive) = (notes_in(file), Drive { model: place.model, serial });
+    if notes.insert(disk.into(), drive.clone()) == Some(drive) {
+        return;
+    }
+    let text = toml::to_string(&Notes { version: FILE_VERSION, drive: notes }).expect("texts have a TOML form");
+    if let Err(error) = files::write_secret(file, text.as_bytes()) {
+        tracing::warn!(%error, path = %file.display(), "serial numbers of drives not noted");
+    }
+}
+
+/// Looks a disk up, with the help of the notes in a file. Waits for the file system: for blocking threads.
+pub fn find(file: &Path, disk: &str, details: &DiskDetails) -> DiskPlace {
+    let is_open = details.stat.is_some();
+    with_notes(file, disk, look(&details.path, is_open), is_open)
+}
+
+fn with_notes(file: &Path, disk: &str, now: DiskPlace, is_open: bool) -> DiskPlace {
+    match notes_in(file).remove(disk) {
+        // What is mounted there may be its successor, which nobody must pull.
+        Some(Drive { model, serial }) if !is_open && now.serial.as_ref() != Some(&serial) => {
+            DiskPlace { path: now.path, model, serial: Some(serial), ..DiskPlace::default() }
+        }
+        // A drive that has died while it was open.
+        Some(Drive { model, serial }) if now.serial.is_none() => DiskPlace { model, serial: Some(serial), ..now },
+        _ => now,
+    }
+}
+
+fn look(path: &str, is_open: bool) -> DiskPlace {
+    let unknown = DiskPlace { path: path.into(), ..DiskPlace::default() };
+    let Ok(folder) = files::real_path(Path::new(path)) else { return unknown };
     let mounts = machine::mounts();
-    let Some(Mount { point, numbers, device, .. }) = mount_of(&mounts, &folder, details.stat.is_some()) else {
+    let Some(Mount { point, numbers, device, .. }) = mount_of(&mounts, &folder, is_open) else {
         return unknown;
     };
     let read = |names: &[&str]| {
@@ -33,6 +98,29 @@ fn mount_of<'a>(mounts: &'a [Mount], folder: &Path, is_open: bool) -> Option<&'a
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_drive_that_is_gone_is_known_by_the_serial_number_that_it_had() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join(FILE);
+        let place = |device: Option<&str>, serial: Option<&str>| DiskPlace {
+            path: "/d0".into(),
+            device: device.map(Into::into),
+            serial: serial.map(Into::into),
+            ..DiskPlace::default()
+        };
+        let (own, successor) = (place(Some("/dev/sdb"), Some("OLD")), place(Some("/dev/sdb"), Some("NEW")));
+        files::write_secret(&file, b"damaged").unwrap();
+        note(&file, "a", own.clone());
+        assert_eq!(files::read_text(&file).unwrap(), "version = 1\n\n[drive.a]\nserial = \"OLD\"\n");
+        note(&file, "a", place(None, None));
+        assert_eq!(with_notes(&file, "a", place(None, None), false), place(None, Some("OLD")));
+        assert_eq!(with_notes(&file, "a", successor.clone(), false), place(None, Some("OLD")));
+        assert_eq!(with_notes(&file, "a", own.clone(), false), own);
+        assert_eq!(with_notes(&file, "a", place(Some("/dev/sdb"), None), true), own);
+        assert_eq!(with_notes(&file, "a", successor.clone(), true), successor);
+        assert_eq!(with_notes(&file, "b", place(None, None), false), place(None, None));
+    }
 
     #[test]
     fn the_system_drive_is_not_taken_for_a_disk_that_is_not_mounted() {

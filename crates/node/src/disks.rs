@@ -19,6 +19,7 @@ pub use reporter::Reporter;
 pub use starts::Starts;
 
 use crate::config::Config;
+use crate::disk_place;
 use crate::error::{Error, ErrorCode, Exit, file_error};
 use crate::files;
 use crate::service::ProcessControl;
@@ -148,6 +149,7 @@ impl Memory {
     /// Writes down what stands at a folder now. Waits for the file: for blocking threads.
     fn remember(&self, disk: KnownDisk) -> Result<(), Error> {
         let mut disks = self.lock();
+        disk_place::remember(&self.drives_file(), &disk.id, &disk.path);
         let mut changed = disks.clone();
         match changed.iter_mut().find(|known| known.path == disk.path) {
             Some(known) if *known == disk => return Ok(()),
@@ -158,6 +160,10 @@ impl Memory {
         // Only now: what is not in the file must be written by the next try.
         *disks = changed;
         Ok(())
+    }
+
+    fn drives_file(&self) -> PathBuf {
+        self.file.with_file_name(disk_place::FILE)
     }
 
     fn write(&self, disks: &[KnownDisk], level: u32) -> Result<(), Error> {
@@ -320,7 +326,9 @@ pub fn prepare(host: &Host, config: &Config, identity: &Identity, memory: &Memor
         match prepare_known(host, config, identity, memory, path.clone()) {
             Ok(disk) => disks.push(disk),
             Err(error) => {
-                let next = memory.at(&path).filter(|_| error.code == ErrorCode::DiskRefused);
+                // Only a folder that can be used as it is can become a new disk.
+                let is_unusable = error.code == ErrorCode::DiskRefused || !can_be_added(&path);
+                let next = memory.at(&path).filter(|_| is_unusable);
                 let next = next.map(|known| replace_command(&known.id));
                 memory.note_obstacle(&path, Obstacle { why: error.text.clone(), next });
                 tracing::error!(path = %path.display(), reason = error.text, "disk not in service");
@@ -332,6 +340,11 @@ pub fn prepare(host: &Host, config: &Config, identity: &Identity, memory: &Memor
         Some(error) if disks.is_empty() && !memory.had_disks() => Err(error),
         _ => Ok(without_copies(host, &config.node.name, memory, disks)),
     }
+}
+
+/// Whether `plinth disk add` could make a disk in a folder.
+fn can_be_added(path: &Path) -> bool {
+    files::list(path).is_ok() && files::is_writable(path)
 }
 
 /// Leaves out copies of disks that are still in their own folders. A copy must not even be mounted: each start makes it
@@ -363,6 +376,7 @@ fn prepare_known(
     let Some(known) = memory.at(&path) else { return prepare_new(host, config, identity, path) };
     let entries = files::list(&path).map_err(|error| file_error(&path, error))?;
     if files::is_blank(&entries) {
+        folder::require_mounted(&path)?;
         let text = format!(
             "{} is empty and held disk {}: mount its file system and start the node again, or make it a new disk: {}",
             path.display(),
@@ -383,6 +397,7 @@ fn prepare_new(host: &Host, config: &Config, identity: &Identity, path: PathBuf)
         folder::require_disk(&path, &entries)?;
         folder::require_accepted(&path)?;
     } else {
+        folder::require_mounted(&path)?;
         let capacity = match config.storage.capacity_bytes {
             0 => files::space_bytes(&path).map_err(|error| file_error(&path, error))?,
             bytes => bytes,
@@ -501,12 +516,16 @@ impl ProcessControl for OwnControl {
         let (storage, memory) = (self.storage.clone(), self.memory.clone());
         let (config, identity, reports) = (self.config.clone(), self.identity.clone(), self.reports.clone());
         Box::pin(async move {
+            let unknown = || Failure::new(FailureKind::NotFound, "this node has no such disk");
+            let describe = |disk| memory.describe(&storage, disk).ok_or_else(unknown);
             let folder = match request {
                 AdminRequest::AddDisk(path) => DiskFolder { path, create: false },
                 AdminRequest::AddDiskFolder(folder) => folder,
-                AdminRequest::DescribeDisk(disk) => {
-                    let found = memory.describe(&storage, disk).map(|details| AdminReply::Disk(Box::new(details)));
-                    return found.ok_or_else(|| Failure::new(FailureKind::NotFound, "this node has no such disk"));
+                AdminRequest::DescribeDisk(disk) => return Ok(AdminReply::Disk(Box::new(describe(disk)?))),
+                AdminRequest::LocateDisk(disk) => {
+                    let (file, details) = (memory.drives_file(), describe(disk)?);
+                    let place = blocking(move || disk_place::find(&file, &disk.to_string(), &details));
+                    return Ok(AdminReply::Place(place.await));
                 }
                 AdminRequest::WipeDisk(order) => {
                     let (reply, wiped) = oneshot::channel();

@@ -82,6 +82,11 @@ pub fn exists(path: &Path) -> bool {
     path.exists()
 }
 
+/// Whether this process may make files in a folder.
+pub fn is_writable(folder: &Path) -> bool {
+    rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_ok()
+}
+
 /// Makes a folder and its parents, readable by the owner alone.
 pub fn make_folder(folder: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)

@@ -232,16 +232,11 @@ impl Parts {
             | AdminRequest::AddDisk(_)
             | AdminRequest::AddDiskFolder(_)
             | AdminRequest::DescribeDisk(_)
+            | AdminRequest::LocateDisk(_)
             | AdminRequest::WipeDisk(_) => match self.control.get() {
                 Some(control) => control.control(request).await?,
                 None => return Err(Failure::new(FailureKind::Invalid, "this node's process does not take that order")),
             },
-            AdminRequest::LocateDisk(disk) => {
-                let described = started(&self.control, "storage")?.control(AdminRequest::DescribeDisk(disk)).await?;
-                let AdminReply::Disk(details) = described else { return Ok(header_only(&described)) };
-                let found = tokio::task::spawn_blocking(move || crate::disk_place::find(&details)).await;
-                AdminReply::Place(found.map_err(|error| Failure::new(FailureKind::Internal, error.to_string()))?)
-            }
             AdminRequest::Report(known) => {
                 let own = self.own.get().and_then(Weak::upgrade);
                 let own = own.ok_or_else(|| Failure::new(FailureKind::Unavailable, "the node is starting"))?;

@@ -173,7 +173,7 @@ pub(super) async fn retire(inner: &Arc<Inner>, order: &RetireOrder) -> Result<St
         ));
     }
     decide(inner, Member::Disk(disk.disk), State::Retired, "it was retired by order").await?;
-    Ok(format!("{name} is retired for good; to destroy what is on it: plinth disk wipe {name}"))
+    Ok(format!("{name} is retired for good. If it is still mounted, plinth disk wipe {name} destroys what is on it"))
 }
 
 /// Removes a node that holds nothing any more, for good.

@@ -31,6 +31,19 @@ pub fn require_disk(path: &Path, entries: &[PathBuf]) -> Result<(), Error> {
     Err(Error::new(ErrorCode::ForeignFolder, text))
 }
 
+/// Refuses an empty folder that the node can't write to. A mount point is root's, so that it stays empty without its drive.
+pub fn require_mounted(path: &Path) -> Result<(), Error> {
+    if files::is_writable(path) {
+        return Ok(());
+    }
+    let text = format!(
+        "{0} is empty, and the node can't write there, so no drive seems to be mounted. Mount it and start the node again, \
+         or put in a new one: plinth disk prepare {0} --drive DEVICE",
+        path.display()
+    );
+    Err(Error::new(ErrorCode::DiskGone, text))
+}
+
 /// Name of the file that says why the cluster has refused the disk in a folder.
 const REFUSED: &str = "refused";
 
