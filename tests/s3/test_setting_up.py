@@ -285,8 +285,9 @@ class TestPrepare:
         assert checked["prepared"] is False and not self.folder.exists()
         uuid = self.prepare("--drive", drive, "--confirm", checked["serial"])["uuid"]
         assert uuid == self.do("blkid", "--probe", "--match-tag", "UUID", "--output", "value", drive)
-        assert self.fstab.read_text() == f"{self.TABLE}\nUUID={uuid} {self.folder} xfs noatime,nofail 0 0\n"
-        assert re.fullmatch(f"{drive} +xfs +rw,noatime.*", self.do("findmnt", "--noheadings", "-o", "SOURCE,FSTYPE,OPTIONS", self.folder))
+        assert self.fstab.read_text() == f"{self.TABLE}\nUUID={uuid} {self.folder} xfs noatime,nodev,nosuid,noexec,nofail 0 0\n"
+        mounted = self.do("findmnt", "--noheadings", "-o", "SOURCE,FSTYPE,OPTIONS", self.folder)
+        assert re.fullmatch(f"{drive} +xfs +rw,nosuid,nodev,noexec,noatime.*", mounted)
         assert self.do("stat", "--format", "%U %a", self.folder) == "nobody 700"
         assert self.prepare()["prepared"] is True
         assert "in use" in self.prepare("--drive", drive, folder=self.shell.home / "again", wanted=6)["message"]

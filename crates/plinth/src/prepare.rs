@@ -19,6 +19,8 @@ use std::process::Command;
 const DRIVE_BYTES_MIN: u64 = 2 << 30;
 /// Bytes at the start of a drive that must be blank.
 const BLANK_BYTES: usize = 1 << 20;
+/// A node writes only data, so a node that is taken over can leave no program or device on its drives.
+const MOUNT_OPTIONS: &str = "noatime,nodev,nosuid,noexec";
 
 fn refuse<T>(text: String) -> Result<T, Error> {
     Err(Error::new(ErrorCode::NotPrepared, format!("{text}. Nothing was changed")))
@@ -183,13 +185,13 @@ impl Drive {
         // Without -f: it refuses a signature that has appeared since the check.
         order("mkfs.xfs", &["-q", "-L", "plinth", &self.device])?;
         let uuid = order("blkid", &["--probe", "--match-tag", "UUID", "--output", "value", &self.device])?;
-        order("mount", &["--types", "xfs", "--options", "noatime", &self.device, folder])?;
+        order("mount", &["--types", "xfs", "--options", MOUNT_OPTIONS, &self.device, folder])?;
         // A node must not start before its drives are mounted, and must start without one that is dead.
         let node = folder.strip_prefix("/srv/plinth/").and_then(|rest| Some(rest.split_once('/')?.0));
         let before = node.map(|node| format!(",x-systemd.before=plinth@{node}.service")).unwrap_or_default();
         let table = files::read_text(fstab).map_err(|error| file_error(fstab, error))?;
         let gap = if table.is_empty() || table.ends_with('\n') { "" } else { "\n" };
-        let table = format!("{table}{gap}UUID={uuid} {folder} xfs noatime,nofail{before} 0 0\n");
+        let table = format!("{table}{gap}UUID={uuid} {folder} xfs {MOUNT_OPTIONS},nofail{before} 0 0\n");
         files::real_path(fstab)
             .and_then(|file| files::write_public(&file, table.as_bytes()))
             .map_err(|error| file_error(fstab, error))?;
