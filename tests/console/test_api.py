@@ -112,6 +112,12 @@ class TestApi:
         for source in ("ldap", "oidc"):
             console.add(source, f"--{source}")
 
+    def test_a_folder_that_is_not_the_users_own_is_refused_without_advice_to_remove_it(self, cluster, console):
+        console.add("mai", "--role", "administrator")
+        (console.folder / "data").chmod(0o755)
+        code, answer = cluster.offline("console", "user", "list", "--config", console.config)
+        assert code != 0 and "runuser -u plinth" in str(answer) and "remove" not in str(answer), answer
+
     def test_each_operation_refuses_no_session_and_a_lower_role(self, console):
         api = Described(console.start())
         ranks = [None, "technical", "operator", "administrator"]

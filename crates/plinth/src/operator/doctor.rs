@@ -197,10 +197,10 @@ fn judge_folder(found: &mut Findings, node: &str, folder: &Folder, earlier: &[Fo
     } else if folder.is_disk && !has("noatime") {
         add(Advice, "is mounted without noatime", "add noatime to its line in /etc/fstab");
     }
-    if !folder.is_disk && folder.free_percent.is_some_and(|free| free < FREE_PERCENT_MIN) {
+    if let Some(free) = folder.free_percent.filter(|free| !folder.is_disk && *free < FREE_PERCENT_MIN) {
         add(
             Problem,
-            &format!("has less than {FREE_PERCENT_MIN} % of its file system free"),
+            &format!("has less than {FREE_PERCENT_MIN} % of its file system free: {free} %"),
             "free space, or enlarge it",
         );
     }
