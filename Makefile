@@ -3,7 +3,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak sim-soak clients clients-ipv6 warehouse rust-clients faults \
-	faults-long bench chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring console deb packaging \
+	faults-long commands bench chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring console deb packaging \
 	fmt fmt-check lint lint-scripts deny doc \
 	monitoring-rules monitoring-scrape monitoring-tools console-tools packaging-tools build-packages test-packages client-tools env test-programs
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
@@ -38,6 +38,8 @@ SEEDS ?= 300
 HOURS ?= 1
 # Which suite caught which injected fault.
 CAUGHT := $(TOTALS)/caught.tsv
+# Which commands of the program the tests have carried out.
+RAN := $(TOTALS)/commands.jsonl
 RUST_CLIENTS_TARGET := $(CARGO_TARGET_DIR)/rust-clients
 RUST_CLIENTS := $(RUST_CLIENTS_TARGET)/debug/plinth-rust-clients
 # One virtual environment per content of requirements.txt: a changed pin makes a new one.
@@ -55,7 +57,7 @@ PROGRAMS := --bin plinth --bin plinth-chaos --bin plinth-history --bin plinth-si
 # For pytest, ARGS are parts of tests' names; what begins with a dash is an option of its own.
 EMPTY :=
 PARTS = $(subst $(EMPTY) $(EMPTY), or ,$(strip $(filter-out -%,$(ARGS))))
-PYTEST = $(PYTHON) -m pytest --plinth=$(TESTED) --tools=$(CLIENT_TOOLS) $(if $(PARTS),-k '$(PARTS)') $(filter -%,$(ARGS))
+PYTEST = $(PYTHON) -m pytest --plinth=$(TESTED) --tools=$(CLIENT_TOOLS) --ran=$(RAN) $(if $(PARTS),-k '$(PARTS)') $(filter -%,$(ARGS))
 
 help: ## List every target
 	@echo "Plinth. Targets of this Makefile (make TARGET, optionally ARGS='...'):"
@@ -73,7 +75,7 @@ plinth: build-packages ## Build what ships (the first time 11 to 14 minutes on 2
 # Each stage with its budget in minutes, as CONTRIBUTING.md has them; the one without only compiles. The fault tests
 # mostly wait, so the stages with a plus, whose results don't depend on time, use what they leave of the processors.
 STAGES := fmt-check=0.1 test-programs= lint-scripts=0.1 deny=0.1 unit=5.6 clients=9.5 console=2 ++monitoring-scrape \
-	faults=23 +lint +doc +sim +sim-faults +packaging +monitoring-rules chaos=4.4
+	faults=23 +lint +doc +sim +sim-faults +packaging +monitoring-rules chaos=4.4 commands=0.1
 
 test: ## All that must pass: format, lints, licences, all tests; what each took
 	@python3 tests/stages.py $(TOTALS) $(STAGES)
@@ -151,6 +153,9 @@ rust-clients: build-packages ## Build the driver of the aws-sdk-s3 and object_st
 faults: programs $(VENV)/ready ## Kill processes of a real cluster under load, count what was acknowledged, trace the disk path
 	@mkdir -p $(TOTALS)
 	$(PYTEST) --totals=$(TOTALS)/faults.json tests/faults
+
+commands: ## The last stage of `make test`: fail unless its tests have carried out every command of the program
+	@python3 tests/ran.py $(TESTED) $(RAN)
 
 bench: plinth ## The bench table against a real cluster; writes bench/RESULTS.md (ARGS=--quick for a short one)
 	$(CARGO) build --release -p plinth-bench -j $(JOBS)

@@ -9,6 +9,7 @@ import time
 import pytest
 
 import answers
+import ran
 from cluster import ANSWER_CHECKS, Cluster
 
 TITLES = {"s3": "S3 clients", "faults": "Faults", "deploy": "Deployment", "console": "Console"}
@@ -26,6 +27,7 @@ def pytest_addoption(parser):
     parser.addoption("--rust-clients", metavar="PROGRAM", help="the driver of the Rust SDKs")
     parser.addoption("--tools", metavar="FOLDER", help="where make has put other people's servers, engines and models")
     parser.addoption("--totals", metavar="FILE", help="where to write the counts, as JSON")
+    parser.addoption("--ran", metavar="FILE", help="where to append the commands that were carried out (ran.py)")
 
 
 def pytest_configure(config):
@@ -35,6 +37,9 @@ def pytest_configure(config):
     Cluster.shards = config.getoption("shards")
     if program := config.getoption("plinth"):
         ANSWER_CHECKS[str(pathlib.Path(program).resolve())] = answers.check
+        if file := config.getoption("ran"):
+            pathlib.Path(file).parent.mkdir(parents=True, exist_ok=True)
+            ran.record(str(pathlib.Path(program).resolve()), file)
     config.pluginmanager.register(Report(config))
 
 

@@ -7,6 +7,7 @@ import shlex
 
 import pytest
 
+import ran
 from commands import Shell
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -41,15 +42,8 @@ def shell(plinth, tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def helps(shell):
-    """The help of every command, by its words."""
-    found, level = {}, [()]
-    with concurrent.futures.ThreadPoolExecutor(2) as pool:
-        while level:
-            found |= zip(level, pool.map(lambda words: shell.text(*words, "--help"), level), strict=True)
-            lists = {words: found[words].partition("\nCommands:\n")[2].partition("\n\n")[0] for words in level}
-            level = [(*words, name) for words in level for name in re.findall(r"(?m)^  (\S+)", lists[words]) if name != "help"]
-    return found
+def helps(plinth):
+    return ran.helps(plinth)
 
 
 class TestDocumented:
