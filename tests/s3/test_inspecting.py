@@ -153,6 +153,11 @@ class TestTracing(WithCluster):
         assert self.collector.of(by_default) == self.collector.of(unsampled) == []
         assert '"span"' not in self.cluster.node("g2").log.read_text()
 
+    def test_a_name_that_no_bucket_can_have_is_cut_in_the_log(self):
+        request = self.s3.once("GET", "/" + "x" * 5000, "", b"", {})[1]["x-amz-request-id"]
+        [line] = eventually(functools.partial(self.cluster.command, "request", "show", request))["items"]
+        assert line["bucket"] == "x" * 63
+
     def test_a_dead_collector_costs_spans_and_no_request(self):
         bucket, gateway = self.bucket(), self.cluster.node("g1")
         self.collector.answers.clear()

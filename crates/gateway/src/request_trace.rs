@@ -1,6 +1,7 @@
 //! Request traces: counters, one log line and the time of each stage, reported when a request ends.
 
 use http::{HeaderMap, StatusCode};
+use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_transport::trace::Span;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -54,6 +55,8 @@ pub enum KeyLogging {
 
 /// Characters of an access key's id that the log takes: unproved ones are whatever the sender likes.
 const ACCESS_KEY_CHARACTERS_MAX: usize = 64;
+/// Longest name of a bucket in S3.
+const BUCKET_BYTES_MAX: usize = 63;
 /// Bytes of a key's hash that stand in the log.
 const KEY_HASH_BYTES: usize = 8;
 
@@ -145,10 +148,11 @@ impl RequestTrace {
         self.source = Some(source);
     }
 
-    /// Names bucket and object.
-    pub fn set_target(&mut self, target: &Target, keys: KeyLogging) {
-        self.bucket = target.bucket.clone().unwrap_or_default();
-        self.key = target.key.as_deref().map(|key| keys.name(key)).unwrap_or_default();
+    /// Names bucket and object. They are not checked yet, so each is cut to the longest valid name.
+    pub fn set_target<'a>(&mut self, target: &'a Target, keys: KeyLogging) {
+        let cut = |name: &'a str, bytes_max| &name[..name.floor_char_boundary(bytes_max)];
+        self.bucket = target.bucket.as_deref().map(|name| cut(name, BUCKET_BYTES_MAX).into()).unwrap_or_default();
+        self.key = target.key.as_deref().map(|key| keys.name(cut(key, KEY_BYTES_MAX))).unwrap_or_default();
     }
 
     /// Names the access key that signed, or is said to have.

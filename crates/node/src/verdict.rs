@@ -14,6 +14,7 @@ use plinth_protocol::{DiskId, GROUP_SYSTEM, GroupId, NodeId, Role};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+pub(crate) mod advice;
 mod codes;
 mod jobs;
 mod states;
@@ -933,7 +934,8 @@ fn node_reasons(collected: &Collected<'_>, found: &mut Found) {
                 groups.any(|group| group.condition.as_ref() == Some(&reason.text))
             };
             for reason in report.reasons.iter().filter(|reason| !is_told(reason)) {
-                let next = reason.next.replacen("plinth ", &collected.command(""), 1);
+                let next = advice::checked(collected.map, node, &reason.next);
+                let next = next.replacen("plinth ", &collected.command(""), 1);
                 found.warn(&reason.code, format!("{} says: {}", node.name, reason.text), next);
             }
         }

@@ -64,9 +64,9 @@ fn redact(value: &mut Value, is_kept: bool) {
 
 /// Removes the settings that name tenants or may carry credentials in a URL.
 fn redact_settings(settings: &mut Value) {
-    for list in ["event_targets", "replication_targets"] {
-        if let Some(targets) = settings.pointer_mut(&format!("/gateway/{list}")) {
-            redact(targets, false);
+    for setting in ["/gateway/event_targets", "/gateway/replication_targets", "/tracing/otlp_url"] {
+        if let Some(value) = settings.pointer_mut(setting) {
+            redact(value, false);
         }
     }
 }
@@ -185,6 +185,13 @@ pub fn offline(config: &Config, args: &BundleArgs) -> Result<Report, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_address_of_a_collector_may_hold_a_token() {
+        let mut settings = json!({"tracing": {"otlp_url": "https://otel/v1/traces?key=secret", "ratio": 0.5}});
+        redact_settings(&mut settings);
+        assert_eq!(settings, json!({"tracing": {"otlp_url": REDACTED, "ratio": 0.5}}));
+    }
 
     #[test]
     fn text_of_a_field_that_nobody_has_judged_is_left_out() {

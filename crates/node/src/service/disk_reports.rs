@@ -3,6 +3,7 @@
 //! Reports go into the cluster map, which every node needs and keeps in memory. So a stolen node must not
 //! be able to fill the map, pass a disk off as another node's, or undo what operators have decided.
 
+use crate::verdict::advice;
 use plinth_meta::MetaNode;
 use plinth_protocol::map::{ClusterMap, DiskRecord, State};
 use plinth_protocol::meta::{ClusterCommand, Command, GroupQuery, MetaRequest, Query, Reply, SetDiskState};
@@ -87,7 +88,7 @@ fn check_record(map: &ClusterMap, caller: NodeId, record: &DiskRecord) -> Result
     }
     let is_others = |name: &str| map.nodes.iter().any(|node| node.name == name && node.node != caller);
     let is_own_name = record.name.len() <= NAME_BYTES_MAX
-        && !record.name.contains(char::is_control)
+        && advice::is_plain(&record.name)
         && record
             .name
             .rsplit_once("/d")
@@ -148,7 +149,7 @@ mod tests {
         };
         assert!(may(0, "s1/d0") && may(1, "s1/d1") && !may(0, "s1/d1"));
         let long = format!("{}/d1", "s".repeat(NAME_BYTES_MAX));
-        for name in ["s1/d0", "m1/d0", "s1\n/d1", &DiskId(0).to_string(), &long] {
+        for name in ["s1/d0", "m1/d0", "s1\n/d1", "$(id)/d1", "--all/d1", &DiskId(0).to_string(), &long] {
             assert!(!may(1, name), "{name}");
         }
     }

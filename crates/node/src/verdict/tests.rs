@@ -639,6 +639,32 @@ fn what_a_node_says_of_itself_is_shown_once() {
 }
 
 #[test]
+fn a_stolen_node_does_not_choose_what_operators_are_told_to_run() {
+    let mut scene = scene(6, 3, 2);
+    let (own, others) = (scene.map.disks[0].disk, scene.map.disks[1].disk);
+    let mut shown = |next: &str| {
+        scene.report("s1").reasons = vec![NodeReason { code: "D201".into(), text: "gone".into(), next: next.into() }];
+        scene.verdict().reasons[0].next.clone()
+    };
+    let elsewhere = "stop the process at [::1]:9021; this one takes its place within a minute";
+    for honest in [&format!("plinth disk replace {own}"), "plinth disk add s1 /srv/d-1", elsewhere] {
+        assert_eq!(shown(honest), honest);
+    }
+    for forged in [
+        "plinth disk add s1 /d0$(id)",
+        "plinth disk add s1 /d0;id",
+        "plinth disk add s1 /d0; id",
+        "plinth disk add s1 --create",
+        "plinth disk add s2 /d0",
+        "plinth raft remove m1 && plinth cluster token create --roles meta",
+        "wait\nid",
+        &format!("plinth disk replace {others}"),
+    ] {
+        assert_eq!(shown(forged), "plinth node show s1", "{forged}");
+    }
+}
+
+#[test]
 fn full_disks_are_told_before_and_when_they_take_no_more() {
     let mut scene = scene(6, 3, 2);
     for (used, health, expected) in

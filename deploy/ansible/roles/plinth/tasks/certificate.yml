@@ -24,12 +24,13 @@
 
     - name: Write it, and name it in the settings
       ansible.builtin.shell:
+        # Not as root, who would follow the links that the node's user has made.
         cmd: |
           set -euo pipefail
-          base64 --decode | tar --extract
-          mkdir -p conf.d
-          printf 'gateway.tls_certificate = "s3.crt"\ngateway.tls_private_key = "s3.key"\n' >conf.d/15-https.toml
-          chown -R plinth: s3.crt s3.key conf.d
+          base64 --decode | runuser -u plinth -- tar --extract
+          runuser -u plinth -- mkdir -p conf.d
+          printf 'gateway.tls_certificate = "s3.crt"\ngateway.tls_private_key = "s3.key"\n' |
+            runuser -u plinth -- tee conf.d/15-https.toml
         stdin: "{{ plinth_packed.stdout }}"
         chdir: /var/lib/plinth/{{ plinth_node }}
         executable: /bin/bash
