@@ -64,9 +64,8 @@ class TestUpgrade(HealTest):
         self.restart_all(plinth)
         self.wait_for(lambda status: set(codes(status)) <= {"M113"}, HEALED_SECONDS_MAX, "all nodes are back")
         finalized = cluster.command(*confirm)
+        assert all("needs_feature_level" in (node.folder / "data/disks.toml").read_text() for node in cluster.nodes), "at once"
         for node in map(cluster.node, ["m1", "s1", "g1"]):
-            file = node.folder / "data/disks.toml"
-            until(lambda file=file: file.exists() and "needs_feature_level" in file.read_text(), f"{node.name} knows the level")
             node.stop()
             refused = subprocess.run([OLD, "server", "--config", node.config], capture_output=True, text=True, timeout=60)
             assert refused.returncode != 0 and "feature_level" in refused.stderr.replace(" ", "_"), refused

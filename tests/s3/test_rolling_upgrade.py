@@ -107,6 +107,15 @@ class TestRollingUpgrade:
                 install(last, self.script(name, text))
                 self.refused(["check"], [last], why)
                 self.refused(["start", *QUICK], [last], why)
+            install(last, self.script("hung", "exec sleep 600"))
+            self.refused(["check"], [last], "does not answer within")
+            # The settings are well-formed, and the running node does not miss the file.
+            install(last, self.new)
+            (key := last.folder / "node.key").rename(aside := last.folder / "aside")
+            try:
+                self.refused(["check"], [last], "node.key")
+            finally:
+                aside.rename(key)
             install(last, later)
             self.refused(["check", "9.9.8"], self.cluster.nodes, "9.9.9 (level 99) is installed")
             until(lambda: self.shell.run("upgrade", "check", "9.9.9", wanted=None).returncode == 0, "the check passes")
@@ -144,7 +153,13 @@ class TestRollingUpgrade:
                 assert second.line().startswith("waits")
                 until(lambda: shell.json("upgrade", "status")["job"]["driven"], "it has the job")
                 assert "another plinth upgrade start" in shell.json("upgrade", "start", *QUICK, wanted=6)["message"]
-                shell.json("upgrade", "pause", "--reason", "lunch")
+                # Nor does another run lift a pause that this one has not seen yet.
+                second.send_signal(signal.SIGSTOP)
+                try:
+                    assert "to go on: plinth upgrade start" in shell.text("upgrade", "pause", "--reason", "lunch")
+                    assert "restarts" not in shell.text("upgrade", "start", *QUICK, wanted=6)
+                finally:
+                    second.send_signal(signal.SIGCONT)
                 cluster.start([away])
                 assert second.wait(100) == 9
 

@@ -272,6 +272,9 @@ class TestPrepare:
         held = os.open(blank, os.O_RDONLY | os.O_EXCL)
         self.refused("is mounted or in use", blank)
         os.close(held)
+        self.do("mount", "--bind", "--read-only", self.fstab.parent, self.fstab.parent)
+        self.refused("can't be written", blank)
+        self.do("umount", self.fstab.parent)
         self.fstab.write_text(f"{self.TABLE}\nUUID=2 {self.folder} xfs noatime 0 0\n")
         self.refused("has a line for this folder", blank)
         self.folder.mkdir(parents=True)
@@ -283,7 +286,9 @@ class TestPrepare:
         drive = self.drive()
         checked = self.prepare("--drive", drive)
         assert checked["prepared"] is False and not self.folder.exists()
-        uuid = self.prepare("--drive", drive, "--confirm", checked["serial"])["uuid"]
+        self.fstab.chmod(0o640)
+        uuid = self.prepare("--drive", drive, "--confirm", checked["serial"], owner=self.do("id", "--user", "nobody"))["uuid"]
+        assert self.fstab.stat().st_mode & 0o777 == 0o640
         assert uuid == self.do("blkid", "--probe", "--match-tag", "UUID", "--output", "value", drive)
         assert self.fstab.read_text() == f"{self.TABLE}\nUUID={uuid} {self.folder} xfs noatime,nodev,nosuid,noexec,nofail 0 0\n"
         mounted = self.do("findmnt", "--noheadings", "-o", "SOURCE,FSTYPE,OPTIONS", self.folder)

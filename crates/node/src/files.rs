@@ -118,6 +118,12 @@ pub fn write_secret(file: &Path, content: &[u8]) -> io::Result<()> {
     write(file, content, 0o600)
 }
 
+/// Replaces the content of a file durably, and keeps its mode.
+pub fn rewrite(file: &Path, content: &[u8]) -> io::Result<()> {
+    let permissions = fs::metadata(file)?.permissions();
+    replace(file, 0o600, |handle| handle.write_all(content).and_then(|()| handle.set_permissions(permissions)))
+}
+
 /// As [`write_secret`], but leaves a file that is there. Of several processes that write at once, one wins.
 pub fn write_secret_once(file: &Path, content: &[u8]) -> io::Result<()> {
     let draft = file.with_extension(format!("{:016x}.draft", u64::from_le_bytes(plinth_iam::secret::draw())));

@@ -2,13 +2,17 @@
 
 use crate::config::Config;
 use crate::files;
-use plinth_protocol::map::FEATURE_LEVEL;
+use plinth_protocol::map::{FEATURE_LEVEL, FEATURE_LEVEL_TEN};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::ffi::OsStr;
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
 /// The commit that this program was built from, where `make` has told it.
 pub const COMMIT: &str = match option_env!("PLINTH_COMMIT") {
@@ -17,6 +21,12 @@ pub const COMMIT: &str = match option_env!("PLINTH_COMMIT") {
 };
 /// The file in the data folder that tells what the node last started with.
 const LAST_START: &str = "last-start";
+/// How long the installed program may take for all its answers: less than an operator's command waits for the node.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(8);
+/// Bytes of each answer that are read.
+const ANSWER_BYTES_MAX: u64 = 1 << 20;
+/// Pause between two looks at whether it has ended.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// A version of the program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +66,8 @@ pub struct Programs {
     pub staged: Option<Version>,
     /// Why the node would not start again.
     pub obstacle: Option<String>,
+    /// The feature level that it has written down: programs of lower ones don't start on its data. 0 for none.
+    pub written_level: u32,
 }
 
 /// How a node's process was started.
@@ -78,7 +90,7 @@ fn stamp_of(file: &Path) -> Option<Stamp> {
 
 impl Launch {
     /// Describes this process. To be called at its start, while its file is still in place.
-    pub fn own(config: &Path) -> std::io::Result<Launch> {
+    pub fn own(config: &Path) -> io::Result<Launch> {
         let (program, config) = (std::env::current_exe()?, std::path::absolute(config)?);
         Ok(Launch {
             stamp: stamp_of(&program),
@@ -90,26 +102,35 @@ impl Launch {
 
     /// Returns what runs, without a look at what is installed.
     pub fn running(&self) -> Programs {
-        Programs { running: Version::own(), start: self.start, staged: None, obstacle: None }
+        Programs { running: Version::own(), start: self.start, staged: None, obstacle: None, written_level: 0 }
     }
 
-    /// Looks at what is installed. Another program is asked for its version, and whether it can read the configuration. Blocks.
-    pub fn look(&self) -> Programs {
-        if stamp_of(&self.program) == self.stamp {
+    /// Looks at what is installed. Another program is asked for its version, and whether the node would start with it.
+    pub async fn look(&self) -> Programs {
+        let program = self.program.clone();
+        if spawn_blocking(move || stamp_of(&program)).await.is_ok_and(|stamp| stamp == self.stamp) {
             return self.running();
         }
-        let version = self.ask(&["version".as_ref()]);
-        let version = version.and_then(|answer| serde_json::from_value(answer).map_err(|error| error.to_string()));
-        let settings = self.ask(&["config".as_ref(), "show".as_ref(), "--config".as_ref(), self.config.as_ref()]);
-        let obstacle = version.as_ref().err().or(settings.as_ref().err());
+        let deadline = Instant::now() + ANSWER_TIME_MAX;
+        let version = self.ask(&["version".as_ref()], deadline).await;
+        let version = version.and_then(|answer| Version::deserialize(answer).map_err(|error| error.to_string()));
+        let obstacle = match &version {
+            Err(why) => Some(why.clone()),
+            // It does not know the question, and is never started by order.
+            Ok(staged) if staged.feature_level < FEATURE_LEVEL_TEN => None,
+            Ok(_) => {
+                let words = ["config", "check", "--offline", "--config"].map(OsStr::new);
+                self.ask(&[&words[..], &[self.config.as_ref()]].concat(), deadline).await.err()
+            }
+        };
         let obstacle = obstacle.map(|why| format!("{}: {why}", self.program.display()));
         Programs { staged: version.ok(), obstacle, ..self.running() }
     }
 
-    fn ask(&self, words: &[&OsStr]) -> Result<Value, String> {
+    async fn ask(&self, words: &[&OsStr], deadline: Instant) -> Result<Value, String> {
         let mut command = Command::new(&self.program);
-        let done = command.args(["--output", "json"]).args(words).stdin(Stdio::null()).output();
-        let done = done.map_err(|error| error.to_string())?;
+        command.args(["--output", "json"]).args(words);
+        let done = output_by(command, deadline).await.map_err(|error| error.to_string())?;
         if !done.status.success() {
             let error: Value = serde_json::from_slice(&done.stderr).unwrap_or_default();
             return Err(error["message"].as_str().map_or_else(|| done.status.to_string(), str::to_owned));
@@ -134,4 +155,30 @@ impl Launch {
             let _ = files::write_secret(&file, now.join("\n").as_bytes());
         }
     }
+}
+
+/// As [`Command::output`], but kills the process at a deadline, also if nobody waits for it any more.
+async fn output_by(mut command: Command, deadline: Instant) -> io::Result<Output> {
+    let run = async move {
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = spawn_blocking(move || command.spawn()).await??;
+        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+        let (stdout, stderr) = (spawn_blocking(|| read_all(stdout)), spawn_blocking(|| read_all(stderr)));
+        while child.try_wait()?.is_none() {
+            if Instant::now() >= deadline {
+                child.kill()?;
+                spawn_blocking(move || child.wait());
+                return Err(io::Error::other(format!("it does not answer within {} s", ANSWER_TIME_MAX.as_secs())));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Ok(Output { status: child.wait()?, stdout: stdout.await??, stderr: stderr.await?? })
+    };
+    tokio::spawn(run).await?
+}
+
+fn read_all(pipe: Option<impl Read>) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    pipe.map(|pipe| pipe.take(ANSWER_BYTES_MAX).read_to_end(&mut bytes)).transpose()?;
+    Ok(bytes)
 }

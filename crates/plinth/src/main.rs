@@ -306,7 +306,7 @@ fn serve(file: &Path) -> Result<(), Error> {
 
 async fn configure(command: ConfigCommand, choice: &Choice, output: OutputFormat) -> Result<Report, Error> {
     match command {
-        ConfigCommand::Check { config } => settings::check(&config).await,
+        ConfigCommand::Check { config, offline } => settings::check(&config, offline).await,
         ConfigCommand::Default => Ok(settings::default()),
         ConfigCommand::Show { config, effective } => settings::show(&config, effective),
         ConfigCommand::Diff { one, other } => {

@@ -59,9 +59,9 @@ pub fn run(args: &PrepareArgs) -> Result<Report, Error> {
         }
         _ => {}
     }
-    if ask("id", &["--user", "--", &args.owner])?.0 != 0 {
+    let (0, owner) = ask("id", &["--user", "--name", "--", &args.owner])? else {
         return refuse(format!("there is no user {}: install the package, or name one with --owner", args.owner));
-    }
+    };
     let mut value = json!({"folder": path, "drive": args.drive, "serial": null, "uuid": null, "prepared": true});
     match &args.drive {
         None => check_folder(&folder)?,
@@ -88,7 +88,7 @@ pub fn run(args: &PrepareArgs) -> Result<Report, Error> {
             }
         }
     }
-    order("chown", &["--no-dereference", "--", &format!("{}:", args.owner), path])?;
+    order("chown", &["--no-dereference", "--", &format!("{owner}:"), path])?;
     order("chmod", &["700", path])?;
     let text = format!("{path} is ready. If its node runs already: plinth disk add NODE {path}");
     Ok(Report::done("DiskPrepared", value, text))
@@ -115,13 +115,16 @@ fn check_folder(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Checks that nothing is or will be mounted at a folder.
+/// Checks that nothing is or will be mounted at a folder, and that the table can take a line for it.
 fn check_mount_point(folder: &Path, fstab: &Path) -> Result<(), Error> {
     let real = files::real_path(folder).unwrap_or_else(|_| folder.into());
     if let Some(mount) = machine::mounts().iter().find(|mount| mount.point == real) {
         return refuse(format!("{} is mounted at {}", mount.device, folder.display()));
     }
     let table = files::read_text(fstab).map_err(|error| file_error(fstab, error))?;
+    if !files::real_path(fstab).is_ok_and(|file| file.parent().is_some_and(files::is_writable)) {
+        return refuse(format!("{} can't be written", fstab.display()));
+    }
     let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
     match lines.into_iter().find(|line| line.split_whitespace().nth(1).is_some_and(|point| Path::new(point) == folder))
     {
@@ -193,7 +196,7 @@ impl Drive {
         let gap = if table.is_empty() || table.ends_with('\n') { "" } else { "\n" };
         let table = format!("{table}{gap}UUID={uuid} {folder} xfs {MOUNT_OPTIONS},nofail{before} 0 0\n");
         files::real_path(fstab)
-            .and_then(|file| files::write_public(&file, table.as_bytes()))
+            .and_then(|file| files::rewrite(&file, table.as_bytes()))
             .map_err(|error| file_error(fstab, error))?;
         Ok(uuid)
     }

@@ -24,6 +24,9 @@ pub enum ConfigCommand {
         /// The node's configuration file.
         #[arg(long)]
         config: PathBuf,
+        /// Does not ask the cluster.
+        #[arg(long)]
+        offline: bool,
     },
     /// Prints every key with its default.
     Default,
@@ -132,24 +135,25 @@ pub async fn diff(operator: Option<&Operator>, sides: [&str; 2]) -> Result<Repor
 }
 
 /// Checks a configuration: its files first, then against the cluster's registry where that can be asked.
-pub async fn check(file: &Path) -> Result<Report, Error> {
+pub async fn check(file: &Path, is_offline: bool) -> Result<Report, Error> {
     let config = load(file)?;
     let problem = |error: String| Error::new(ErrorCode::Unsound, error);
     let secrets = identity::Secrets::load(&config).map_err(|error| problem(error.to_string()))?;
     identity::check_validity(&secrets.certificate, clock::wall_clock()).map_err(problem)?;
     node::check(&config).map_err(|error| problem(error.text))?;
     let mut text = format!("{} is sound: node {}\n", file.display(), config.node.name);
-    let asked = registry::compare(&config, &secrets).await;
+    let asked = if is_offline { None } else { Some(registry::compare(&config, &secrets).await) };
     let registry = match asked {
-        Ok(found) if !found.problems.is_empty() => {
+        None => json!({"asked": false, "reason": "--offline"}),
+        Some(Ok(found)) if !found.problems.is_empty() => {
             return Err(problem(format!("{}: {}", file.display(), found.problems.join("; "))));
         }
-        Ok(found) => {
+        Some(Ok(found)) => {
             text.push_str("the cluster's registry agrees\n");
             found.notes.iter().for_each(|note| text.push_str(&format!("  note: {note}\n")));
             json!({"asked": true, "notes": found.notes})
         }
-        Err(reason) => {
+        Some(Err(reason)) => {
             text.push_str(&format!("not compared with the cluster, which does not answer: {reason}\n"));
             json!({"asked": false, "reason": reason})
         }

@@ -1,9 +1,10 @@
 //! What a node tells operators about itself, and their order to restart.
 
 use super::Parts;
+use crate::disks::Memory;
 use crate::logging::history;
 use crate::machine::Machine;
-use crate::program::{Launch, Programs, Version};
+use crate::program::{Programs, Version};
 use plinth_protocol::inspection::Inspection;
 use plinth_protocol::map::FEATURE_LEVEL_TEN;
 use plinth_protocol::meta::AdminReply;
@@ -55,9 +56,14 @@ impl Parts {
                 document(move || Machine { clock_offset_ms, ..Machine::look(&config, &disks) }).await?
             }
             Inspection::Program => {
-                let launch = self.launch.get().cloned();
-                let in_a_demo = || Programs { running: Version::own(), start: 0, staged: None, obstacle: None };
-                document(move || launch.as_ref().map_or_else(in_a_demo, Launch::look)).await?
+                let programs = match self.launch.get() {
+                    Some(launch) => launch.look().await,
+                    None => {
+                        Programs { running: Version::own(), start: 0, staged: None, obstacle: None, written_level: 0 }
+                    }
+                };
+                let written = move || Memory::load(&config.node.data).map_or(0, |memory| memory.level());
+                document(move || Programs { written_level: written(), ..programs }).await?
             }
         };
         if text.len() > PAYLOAD_BYTES_MAX {
@@ -69,8 +75,8 @@ impl Parts {
     /// Has the process go on with the program that is installed, unless that would not serve this cluster.
     pub(super) async fn restart(&self) -> Result<String, Failure> {
         let refuse = |text: String| Err(Failure::new(FailureKind::Conflict, text));
-        let Some(launch) = self.launch.get().cloned() else { return refuse("a demo is not upgraded".into()) };
-        let Programs { running, staged, obstacle, .. } = blocking(move || launch.look()).await?;
+        let Some(launch) = self.launch.get() else { return refuse("a demo is not upgraded".into()) };
+        let Programs { running, staged, obstacle, .. } = launch.look().await;
         if let Some(obstacle) = obstacle {
             return refuse(obstacle);
         }

@@ -12,6 +12,7 @@ use plinth_node::machine::{Folder, Machine};
 use plinth_node::program::Programs;
 use plinth_node::wording::bytes_text;
 use plinth_protocol::inspection::Inspection;
+use plinth_protocol::map::FEATURE_LEVEL_TEN;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -37,6 +38,10 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report {
     for (node, machine) in &machines {
         match machine {
             Ok(machine) => judge(&mut found, &node.name, machine),
+            Err(error) if error.code == ErrorCode::UnexpectedAnswer && look.map.feature_level >= FEATURE_LEVEL_TEN => {
+                let text = "its program is older than the cluster's feature level allows";
+                found.add(Problem, "nodes", &node.name, text.into(), "upgrade the node");
+            }
             Err(error) if error.code == ErrorCode::UnexpectedAnswer => {
                 found.add(Advice, "nodes", &node.name, format!("not checked: {}", error.text), "upgrade the node");
             }

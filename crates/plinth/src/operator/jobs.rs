@@ -473,6 +473,10 @@ pub(crate) async fn steer(operator: &Operator, name: JobName, order: JobOrder, r
     };
     let kind = row.kind;
     let text = match order {
+        JobOrder::Pause if kind == JobKind::Upgrade => {
+            "the upgrade is paused after its present step; to go on: plinth upgrade start".into()
+        }
+        JobOrder::Resume if kind == JobKind::Upgrade => "the pause is lifted; to go on: plinth upgrade start".into(),
         JobOrder::Pause => format!("{kind} is paused within seconds; to go on: plinth job resume {kind}"),
         JobOrder::Resume => format!("{kind} goes on"),
         JobOrder::Cancel => format!("{kind} {} is cancelled", row.id),

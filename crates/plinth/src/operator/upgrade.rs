@@ -38,6 +38,8 @@ const LEASE_MS: u64 = 60_000;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How often the job is reported while its step stays the same.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
+/// How long `finalize` waits for the nodes to write the new level down.
+const WRITTEN_TIME_MAX: Duration = Duration::from_secs(20);
 /// Characters of a step that the job keeps.
 const STEP_CHARACTERS_MAX: usize = 500;
 
@@ -189,12 +191,29 @@ async fn finalize(operator: &Operator, confirm: Option<&str>) -> Result<Report, 
              Nothing was changed. To do it: plinth upgrade finalize --confirm {name}"
         ),
         Some(_) => match operator.ask_leader(AdminRequest::FinalizeUpgrade).await? {
-            AdminReply::Done(text) => text,
+            AdminReply::Done(text) => text + &unprotected(operator, &look, highest).await,
             _ => return Err(unexpected_answer()),
         },
     };
     let now = if confirm.is_some() { highest.max(level) } else { level };
     Ok(Report::done("UpgradeChange", json!({"feature_level": now, "changed": now > level, "message": text}), text))
+}
+
+/// Waits until each node has written a level down. Returns a sentence about those that have not, or nothing.
+async fn unprotected(operator: &Operator, look: &Look, level: u32) -> String {
+    let began = Instant::now();
+    loop {
+        let nodes = programs(operator, look).await;
+        let behind = nodes.iter().filter(|(_, it)| !it.as_ref().is_ok_and(|it| it.written_level >= level));
+        let names: Vec<&str> = behind.map(|(node, _)| &*node.name).collect();
+        if names.is_empty() {
+            return String::new();
+        }
+        if began.elapsed() > WRITTEN_TIME_MAX {
+            return format!(", but not yet on {}: don't start one there", names.join(", "));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
 }
 
 async fn start(operator: &Operator, args: &StartArgs) -> Result<Report, Error> {
@@ -212,11 +231,9 @@ async fn start(operator: &Operator, args: &StartArgs) -> Result<Report, Error> {
     if checked.exit != Exit::Done {
         return Ok(checked);
     }
+    let is_paused = unfinished.as_ref().is_some_and(|job| job.state == JobState::Paused);
     let id = match unfinished {
-        Some(job) if job.state != JobState::Paused => job.id,
-        Some(job) => {
-            jobs::steer(operator, JobName::Id(job.id), JobOrder::Resume, &args.reason).await.map(|_| job.id)?
-        }
+        Some(job) => job.id,
         None => {
             let (by, reason) = (jobs::who(operator).await?, args.reason.clone());
             let create = CreateJob { kind: JobKind::Upgrade, by, reason, idle_ms: None, cursor: None };
@@ -226,6 +243,11 @@ async fn start(operator: &Operator, args: &StartArgs) -> Result<Report, Error> {
     let progress = JobProgress { done: 0, total: None, unit: "nodes".into() };
     let fence = u64::from_le_bytes(plinth_iam::secret::draw());
     let mut driver = Driver { operator, args, id, fence, progress, step: String::new(), reported: Instant::now() };
+    if is_paused {
+        // First the lease: another run may be in its last step, and must find the pause at its end.
+        driver.report(LEASE_MS, None).await?;
+        jobs::steer(operator, JobName::Id(id), JobOrder::Resume, &args.reason).await?;
+    }
     let ended = tokio::select! {
         ended = driver.drive() => ended,
         _ = tokio::signal::ctrl_c() => Err(Error::new(ErrorCode::Interrupted, "to go on: plinth upgrade start")),
@@ -362,18 +384,21 @@ impl Driver<'_> {
         tokio::time::sleep(LOOK_EVERY).await;
     }
 
-    /// Prints a new step, and reports it if it is new, due or `must_report`. Returns the job's state as far as it is known.
-    async fn tell(&mut self, step: String, must_report: bool) -> Result<JobState, Error> {
+    /// Prints a new step, and reports it if it is new or due. One that `needs_consent` is reported in any case, and printed only
+    /// if it may be taken. Returns the job's state as far as it is known.
+    async fn tell(&mut self, step: String, needs_consent: bool) -> Result<JobState, Error> {
         let is_new = step != self.step;
-        if is_new && self.operator.output.is_for_people() {
-            let _ = writeln!(std::io::stdout(), "{}", harmless(&step));
-        }
         self.step = step;
-        if !is_new && !must_report && self.reported.elapsed() < REPORT_EVERY {
+        if !is_new && !needs_consent && self.reported.elapsed() < REPORT_EVERY {
             return Ok(JobState::Running);
         }
         self.reported = Instant::now();
-        self.report(LEASE_MS, None).await
+        let state = self.report(LEASE_MS, None).await;
+        let is_taken = !needs_consent || state.as_ref().is_ok_and(|state| *state != JobState::Paused);
+        if is_new && is_taken && self.operator.output.is_for_people() {
+            let _ = writeln!(std::io::stdout(), "{}", harmless(&self.step));
+        }
+        state
     }
 
     async fn report(&self, lease_ms: u64, end: Option<JobEnd>) -> Result<JobState, Error> {
