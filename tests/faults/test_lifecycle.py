@@ -213,6 +213,8 @@ class TestJumpOfTime(FaultTest):
 
     def test_nothing_expires_until_an_operator_confirms_it(self):
         s3, meta = connect(self.cluster), self.cluster.node("m1")
+        # A new shard watches for jumps after its first own commits, which come a moment after the founding.
+        until(lambda: min(meta.metric("plinth_meta_mutations_total", kind="shards"), default=0) > 0, "the shards follow strict rules")
         for bucket in ("objects", "uploads"):
             s3.create_bucket(Bucket=bucket)
             s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [{
