@@ -10,8 +10,8 @@ import re
 import subprocess
 import sys
 
-# Done, and done with findings.
-EXITS_OF_SUCCESS = (0, 8)
+# Done, done with findings, and done in part.
+EXITS_OF_SUCCESS = (0, 8, 9)
 # Only root can, and without root its tests are skipped.
 OF_ROOT = {("disk", "prepare")}
 
@@ -63,7 +63,7 @@ def main():
     missing = sorted(commands - {command_in(words, known) for words in calls})
     for words in missing:
         print(f"  no test has carried out: plinth {' '.join(words)}")
-    print(f"Commands: {len(commands) - len(missing)} of {len(commands)} carried out, in {len(calls)} calls")
+    print(f"Commands: {len(commands) - len(missing)} of {len(commands)} carried out")
     return 1 if missing else 0
 
 

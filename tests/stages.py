@@ -6,6 +6,7 @@ it needs beyond that stage's end counts as that stage's time. So does one writte
 TOTALS is the folder in which the stages leave their counts (totals.py).
 """
 
+import contextlib
 import pathlib
 import shutil
 import subprocess
@@ -58,16 +59,23 @@ def run(name, beside):
         return subprocess.run([*MAKE, name]).returncode
     # What is built is not looked at again, so that neither waits for the other's lock on the build folder.
     make = [*MAKE, "--assume-old=programs"]
-    with tempfile.TemporaryFile() as output:
-        priority = [] if beside[0].startswith("+") else ["chrt", "--idle", "0"]
-        words = [*priority, *make, *targets(beside)]
-        with subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as others:
-            status = subprocess.run([*make, name]).returncode
-            print(f"{name} has ended; beside it: {' '.join(targets(beside))}", flush=True)
-        output.seek(0)
-        shutil.copyfileobj(output, sys.stdout.buffer)
-        sys.stdout.flush()
-    return status or others.returncode
+    usual = targets(name for name in beside if name.startswith("+"))
+    idle = [name for name in beside if not name.startswith("+")]
+    lines = [[*priority, *make, *names] for priority, names in (([], usual), (["chrt", "--idle", "0"], idle)) if names]
+    with contextlib.ExitStack() as stack:
+        outputs = [stack.enter_context(tempfile.TemporaryFile()) for _ in lines]
+        others = [
+            stack.enter_context(subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=output, stderr=output))
+            for words, output in zip(lines, outputs, strict=True)
+        ]
+        status = subprocess.run([*make, name]).returncode
+        print(f"{name} has ended; beside it: {' '.join(targets(beside))}", flush=True)
+        for other, output in zip(others, outputs, strict=True):
+            status = other.wait() or status
+            output.seek(0)
+            shutil.copyfileobj(output, sys.stdout.buffer)
+            sys.stdout.flush()
+    return status
 
 
 def print_table(rows, status):

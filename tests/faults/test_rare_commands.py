@@ -38,10 +38,11 @@ class TestRareCommands:
         gateway.stop()
         command("layout", "plan", "--code", "1+2", "--repack", "--apply")
         assert command("job", "cancel", "repack", "--reason", "a test")["state"] == "cancelled"
-        command("node", "drain", "s4")
-        assert command("disk", "show", "s4/d0")["state"] == "DRAINING"
-        command("disk", "return", "s4/d0")
-        assert command("disk", "show", "s4/d0")["state"] == "UP"
+        for noun, name, disk in (("node", "s4", "s4/d0"), ("disk", "s1/d0", "s1/d0")):
+            command(noun, "drain", name)
+            assert command("disk", "show", disk)["state"] == "DRAINING"
+            command("disk", "return", disk)
+            assert command("disk", "show", disk)["state"] == "UP"
         cluster.start([gateway])
         assert contents(s3) == objects
 

@@ -97,6 +97,7 @@ class TestQuotas(OfOurOwn):
         foreign = f"{self.account}-foreign"
         super().s3().make_bucket(foreign)
         self.quota("set", "--requests-per-second", 1)
+        assert self.quota("show")["requests_per_second"] == 1
         with ThreadPoolExecutor(12) as pool:
             until(lambda: set(pool.map(self.status, ["GET"] * 12, [f"/{foreign}"] * 12)) == {403, 503})
         assert self.cluster.node("g1").metric("plinth_s3_rejected_requests_total", reason="rate") > [0], "they are no fault of ours"
