@@ -521,7 +521,7 @@ class TestPlaybooks:
         ansible.hosts[second.address]["plinth_disks"] = [second.plug("new")]
         assert "Empty it first" in ansible.play("replace_disk", code=2, **order)
         second.sh("systemctl stop plinth@s2; umount /srv/plinth/s2/d0; rm /dev/disk/by-id/wwn*; systemctl start plinth@s2")
-        wait(lambda: "is empty and held disk" in machines[0].sh(f"{OPERATOR} disk list"), "missing disk")
+        wait(lambda: "no drive seems to be mounted" in machines[0].sh(f"{OPERATOR} disk list"), "missing disk")
         ansible.play("replace_disk", **order)
         wait_until_healthy(machines[0])
         disks = {disk["state"]: disk for disk in ask(machines[0], "disk list")["items"] if disk["node"] == "s2"}
