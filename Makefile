@@ -67,8 +67,8 @@ help: ## List every target
 demo: plinth ## Build, start a whole cluster in one process, prove it, print lines to paste (ARGS=--exit-after-selftest)
 	@$(PLINTH) demo $(ARGS)
 
-plinth: build-packages ## Build what ships (the first time 11 to 14 minutes on 2 cores)
-	@[ -x $(PLINTH) ] || echo "First build: 7 to 10 more minutes on 2 cores."
+plinth: build-packages ## Build what ships (the first time 15 to 20 minutes on 2 cores)
+	@[ -x $(PLINTH) ] || echo "First build: 10 to 15 more minutes on 2 cores."
 	@# Only here: with the commit in them, the programs of the tests would be built anew after each one.
 	PLINTH_COMMIT=$$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown) $(CARGO) build --release -p plinth -j $(JOBS)
 
