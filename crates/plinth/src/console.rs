@@ -33,7 +33,7 @@ const PROFILE_AGE_MAX: Duration = Duration::from_secs(600);
 pub enum ConsoleCommand {
     /// Makes a folder with the console's settings, its certificate for HTTPS, and an operator's profile of its own.
     ///
-    /// Example: plinth console init --dir console --url https://console.example.net:9003
+    /// Example: plinth console init --dir console --url https://10.0.0.1:9003
     Init {
         /// The folder; must be empty or absent.
         #[arg(long)]
