@@ -74,8 +74,8 @@ plinth: build-packages ## Build what ships (the first time 15 to 20 minutes on 2
 
 # Each stage with its budget in minutes, as CONTRIBUTING.md has them; the one without only compiles. The fault tests
 # mostly wait, so the stages with a plus, whose results don't depend on time, use what they leave of the processors.
-STAGES := fmt-check=0.1 test-programs= lint-scripts=0.1 deny=0.1 unit=5.6 clients=10 \
-	faults=24.5 ++console ++monitoring-scrape +lint +doc +sim +sim-faults +packaging +monitoring-rules chaos=4.4 commands=0.1
+STAGES := fmt-check=0.1 test-programs= lint-scripts=0.1 deny=0.1 unit=6 clients=10 \
+	faults=24 ++console ++monitoring-scrape +lint +doc +sim +sim-faults +packaging +monitoring-rules chaos=4.4 commands=0.1
 
 test: ## All that must pass: format, lints, licences, all tests; what each took
 	@python3 tests/stages.py $(TOTALS) $(STAGES)
