@@ -221,11 +221,12 @@ record! {
 /// | 7 | 0.1.0 of December 2026 (ccd0506) | envelopes, KEKs with their rotation and destruction, compression |
 /// | 8 | 0.1.0 of December 2026 (824b60b) | the archive for backups, restored versions, replication |
 /// | 9 | 0.1.0 of December 2026 (61702a0) | cordons and denials that end by themselves |
-/// | 10 | this version | upgrades as jobs, trace contexts in calls |
+/// | 10 | 0.1.0 of December 2026 (8861f64b) | upgrades as jobs, trace contexts in calls |
+/// | 11 | this version | records of damaged fragments |
 ///
 /// A cluster is at the level that its map names. An operator has it raised once every node knows the next one. Until then
 /// nobody sends what an older node could not read, or would apply otherwise.
-pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_TEN;
+pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_ELEVEN;
 /// The second level.
 pub const FEATURE_LEVEL_TWO: u32 = 2;
 /// The third level.
@@ -244,6 +245,8 @@ pub const FEATURE_LEVEL_EIGHT: u32 = 8;
 pub const FEATURE_LEVEL_NINE: u32 = 9;
 /// The tenth level.
 pub const FEATURE_LEVEL_TEN: u32 = 10;
+/// The eleventh level.
+pub const FEATURE_LEVEL_ELEVEN: u32 = 11;
 
 record! {
     /// The first place that a shard owns.
