@@ -14,7 +14,7 @@ use crate::stats::COMMIT_BUCKETS_MS;
 use plinth_protocol::meta::{Mutation, Outcome};
 use plinth_protocol::{Failure, FailureKind, HybridTime, NodeId};
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -70,6 +70,8 @@ pub(crate) struct Proposer {
     queue: Mutex<Queue>,
     in_flight: AtomicUsize,
     wake: Notify,
+    /// Whether the group is known to decide by the strict rules.
+    pub(crate) is_ruled: AtomicBool,
     pub(crate) stats: ProposalStats,
 }
 
@@ -83,6 +85,7 @@ impl Proposer {
             queue: Mutex::default(),
             in_flight: AtomicUsize::new(0),
             wake: Notify::new(),
+            is_ruled: AtomicBool::new(false),
             stats: ProposalStats::default(),
         })
     }

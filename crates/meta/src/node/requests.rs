@@ -5,8 +5,8 @@ use super::{conditions, fences, proposer};
 use crate::state;
 use crate::stats::ReplicaState;
 use bytes::Bytes;
-use plinth_protocol::map::ClusterMap;
-use plinth_protocol::meta::{Command, Mutation, Outcome, Query, Reply};
+use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_TWO};
+use plinth_protocol::meta::{ClusterCommand, Command, Mutation, Outcome, Query, RULES_STRICT, Reply};
 use plinth_protocol::wire::MESSAGE_BYTES_USUAL;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, RequestId};
 use std::sync::Arc;
@@ -35,6 +35,7 @@ impl Inner {
         if moment.state != ReplicaState::Leader {
             return Err(proposer::asked_elsewhere(&group.raft, moment.leader));
         }
+        self.ensure_rules(&group, deadline).await?;
         let fitted = self.fit_level(mutation)?;
         let mutation = fitted.as_ref().unwrap_or(mutation);
         fences::check_condemned(self, mutation)?;
@@ -50,14 +51,38 @@ impl Inner {
 
     /// Decides a command of this node's own.
     pub(crate) async fn command(&self, group: GroupId, command: Command, wait: Duration) -> Result<Outcome, Failure> {
+        self.mutate(&self.own_mutation(group, command), None, Instant::now() + wait).await
+    }
+
+    /// Has a new shard take the strict rules before any other mutation. Without them it would miss a jump of time.
+    async fn ensure_rules(&self, open: &OpenGroup, deadline: Instant) -> Result<(), Failure> {
+        if open.raft.group == GROUP_SYSTEM || open.proposer.is_ruled.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        match open.raft.shard().reader().background().map(|background| background.rules) {
+            Ok(RULES_STRICT..) => open.proposer.is_ruled.store(true, Ordering::Relaxed),
+            Ok(_) if self.level() == 0 => {
+                return Err(Failure::new(FailureKind::Unavailable, "this voter does not know the feature level yet"));
+            }
+            Ok(_) if self.level() >= FEATURE_LEVEL_TWO => {
+                let raise = self.own_mutation(open.raft.group, ClusterCommand::RaiseRules(RULES_STRICT).into());
+                // Whatever becomes of this command, the caller's own has not been proposed.
+                let raised = open.proposer.mutate(&raise, deadline).await;
+                raised.map_err(|failure| Failure::new(FailureKind::Unavailable, failure.text))?;
+            }
+            // Voters of the first level can't read the command; a damaged replica is found by the mutation itself.
+            Ok(_) | Err(_) => {}
+        }
+        Ok(())
+    }
+
+    fn own_mutation(&self, group: GroupId, command: Command) -> Mutation {
         let count = self.requests.fetch_add(1, Ordering::Relaxed);
         // The time first, as clients do: what is remembered and forgotten next stands side by side.
         let own = u128::from(self.config.seed) << 16 | u128::from(count as u16);
         let request = RequestId(u128::from((self.config.env.clock)()) << 80 | own);
         // Never repeated: each has an id of its own, so nothing depends on when it was issued.
-        let mutation =
-            Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None };
-        self.mutate(&mutation, None, Instant::now() + wait).await
+        Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None }
     }
 
     /// Returns the cluster map as it stands; fails with `NotLeader` where this node does not lead the system group.

@@ -221,3 +221,17 @@ async fn join_tokens_end_by_the_groups_time_whatever_the_leaders_clock_says() {
     }
     assert_eq!(cluster.await_leader(GROUP_SYSTEM).await, leader, "the one with the wrong clock still leads");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_jump_right_after_the_first_commit_of_a_shard_holds_expiry() {
+    let (cluster, voter) = (Cluster::started(1).await, NodeId(1));
+    cluster.open_bucket().await;
+    cluster.stop(voter).await;
+    cluster.set_skew(voter, 48 * 3600 * 1000);
+    cluster.start(voter).await.unwrap();
+    cluster.put("after", 100).await;
+    match cluster.query(SHARD, Query::ShardStat).await {
+        Reply::ShardStat(stat) => assert!(stat.expiry_held_ms.is_some(), "{stat:?}"),
+        other => panic!("{other:?}"),
+    }
+}
