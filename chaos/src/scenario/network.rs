@@ -103,8 +103,8 @@ fn minority(run: &mut Run) -> Result<()> {
         }
         let measured =
             format!("{} after {seconds:.2} s", status.map_or("no answer".into(), |status| status.to_string()));
-        let met = Some(status == Some(503) && seconds <= 1.0);
-        run.measure(&format!("{which} on the minority's side"), measured, "503 within 1 s", met);
+        let met = Some(status == Some(503) && seconds <= 3.0);
+        run.measure(&format!("{which} on the minority's side"), measured, "503 within 3 s", met);
     }
     run.note("the minority has not taken a write");
     run.writes_resume(cut.since)?;

@@ -21,6 +21,7 @@ use plinth_protocol::{
 use plinth_transport::{BoxFuture, Link, Peer};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -58,6 +59,7 @@ pub(crate) struct Inner {
     pub(crate) leaders: Mutex<HashMap<GroupId, NodeId>>,
     /// Groups that nobody answered for, and when that was last seen.
     pub(crate) away: Mutex<HashMap<GroupId, Instant>>,
+    pub(crate) majority: Majority,
     /// Held while the map is refreshed; when that last happened.
     pub(crate) refreshing: tokio::sync::Mutex<Option<Instant>>,
     pub(crate) times: GroupTimes,
@@ -83,6 +85,15 @@ pub(crate) struct Inner {
     pub(crate) extra_reads: ExtraShare,
     /// Damaged fragments that reads have come across, each with its stripe.
     pub(crate) damaged: Mutex<BTreeMap<FragmentId, StripeRef>>,
+}
+
+/// What a client knows of its contact with the majority of the metadata nodes.
+#[derive(Default)]
+pub(crate) struct Majority {
+    pub(crate) is_watched: AtomicBool,
+    pub(crate) is_cut_off: AtomicBool,
+    /// When the system group's leader last answered, in milliseconds of the client's uptime.
+    pub(crate) answered_ms: AtomicU64,
 }
 
 impl Client {
@@ -220,6 +231,7 @@ impl Inner {
             view: RwLock::new(Arc::new(ClusterView::new(empty_map(), None))),
             leaders: Mutex::default(),
             away: Mutex::default(),
+            majority: Default::default(),
             refreshing: tokio::sync::Mutex::new(None),
             times: GroupTimes::default(),
             meta_calls: Shared::new(META_CALLS_MAX),

@@ -43,6 +43,7 @@ mod kek_cache;
 mod keks;
 mod layout;
 mod list;
+mod majority;
 mod map_changes;
 mod opening;
 mod outbox;

@@ -26,7 +26,7 @@ impl Client {
         let (mut query, mut partial) = (view.map_query(), None);
         for _ in 0..PAGES_MAX {
             let is_guess = view.map.feature_level < FEATURE_LEVEL_FOUR && matches!(query, Query::MapChanges(_));
-            let (map, next) = match self.query(GROUP_SYSTEM, query, deadline).await {
+            let (map, next) = match self.query(GROUP_SYSTEM, query, deadline).await.inspect(|_| self.note_majority()) {
                 // Before the first map nobody knows whether the voters can read the question.
                 Err(failure) if is_guess && failure.kind == FailureKind::Invalid => {
                     query = Query::Map(Some(view.map.epoch));

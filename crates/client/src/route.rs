@@ -154,8 +154,13 @@ impl Client {
     /// Sends a request to the leader of a group until it is answered; returns also whether no try before that may have
     /// reached a leader.
     async fn ask(&self, group: GroupId, request: &MetaRequest, deadline: Instant) -> Result<(Reply, bool), Failure> {
-        let _place = self.inner.meta_calls.acquire(&self.tenant, 1).await;
-        self.inner.meta_turns.in_turn(&self.tenant, 1, self.ask_now(group, request, deadline)).await
+        let asked = std::pin::pin!(async {
+            let _place = self.inner.meta_calls.acquire(&self.tenant, 1).await;
+            self.inner.meta_turns.in_turn(&self.tenant, 1, self.ask_now(group, request, deadline)).await
+        });
+        let is_mutation = matches!(request, MetaRequest::Mutate(_));
+        let kind = if is_mutation { FailureKind::Unknown } else { FailureKind::Unavailable };
+        self.unless_cut_off(crate::majority::META_PATIENCE, kind, asked).await
     }
 
     async fn ask_now(

@@ -72,11 +72,12 @@ impl Label {
 impl Client {
     /// Makes a stripe durable; returns how a row refers to it. Fails with `Full`, `Busy` or
     /// `Unavailable`: what else a disk may answer says nothing about the object.
-    pub(crate) async fn send_stripe(
-        &self,
-        mut closed: ClosedStripe,
-        label: (Owner, Label),
-    ) -> Result<StripeRef, Failure> {
+    pub(crate) async fn send_stripe(&self, closed: ClosedStripe, label: (Owner, Label)) -> Result<StripeRef, Failure> {
+        let sent = std::pin::pin!(self.send_until_durable(closed, label));
+        self.unless_cut_off(crate::majority::STRIPE_PATIENCE, FailureKind::Unavailable, sent).await
+    }
+
+    async fn send_until_durable(&self, mut closed: ClosedStripe, label: (Owner, Label)) -> Result<StripeRef, Failure> {
         let mut shunned: Vec<DiskId> = Vec::new();
         let mut tries = 0;
         loop {

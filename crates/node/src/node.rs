@@ -335,6 +335,7 @@ impl Node {
             let Some(client) = connect(config, self.link.clone(), &self.measures, self.stop.subscribe()).await else {
                 return Ok(());
             };
+            client.fail_fast_without_majority();
             self.measures.set_gateway_client(client.clone());
             self.maintenance = Some(Maintenance::start(&client));
             self.runner = Some(Runner::start(&client, plinth_jobs::workers(self.config.test.lifecycle_day_ms())));
