@@ -62,7 +62,7 @@ pub struct MetaLimits {
     pub queue_bytes_max: usize,
     /// Reads that wait in one group; beyond that the answer is `Busy`.
     pub queue_reads_max: usize,
-    /// Bytes of entries in one message to a follower.
+    /// Most bytes of entries in one message to a follower; slow links get fewer.
     pub append_bytes_max: usize,
     /// Entries in one message to a follower.
     pub append_entries_max: u64,
@@ -142,7 +142,7 @@ impl Default for MetaLimits {
             queue_bytes_max: 64 << 20,
             queue_reads_max: 100_000,
             append_bytes_max: 4 << 20,
-            append_entries_max: 256,
+            append_entries_max: 1_024,
             log_segment_bytes: 32 << 20,
             log_segments_max: 64,
             room_bytes_min: 512 << 20,

@@ -18,10 +18,10 @@ use plinth_journal::sim::Chance;
 use plinth_meta::MetaLimits;
 use plinth_node::service::NodeService;
 use plinth_protocol::map::ClusterMap;
-use plinth_protocol::meta::{AdminReply, AdminRequest, PlanApproval};
+use plinth_protocol::meta::{AdminReply, AdminRequest, PlanApproval, RaftGroupStatus};
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{FragmentId, Incarnation, Method, NodeId, Role};
+use plinth_protocol::{FragmentId, GroupId, Incarnation, Method, NodeId, Role};
 use plinth_transport::{Call, Fault, Identity, Link, LocalNetwork, Passage, Peer};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -118,6 +118,7 @@ struct Sky {
     chance: Chance,
     /// Nodes whose messages wait, each until when.
     held: BTreeMap<NodeId, u64>,
+    lines: crate::line::Lines,
     /// What nodes were told to delete since somebody last asked.
     deletes: Vec<(NodeId, FragmentId)>,
 }
@@ -190,6 +191,7 @@ impl World {
             weather: Weather::default(),
             chance: Chance::new(chance.draw()),
             held: BTreeMap::new(),
+            lines: Default::default(),
             deletes: Vec::new(),
         };
         let mut world = World {
@@ -255,7 +257,7 @@ impl World {
         let (sky, wall_ms, trace) = (self.sky.clone(), self.wall_ms.clone(), self.trace.clone());
         let judge = move |passage: Passage| {
             let fate = lock(&sky).judge(&passage, wall_ms.load(Ordering::Relaxed));
-            let Passage { from, to, method, reply, header } = passage;
+            let Passage { from, to, method, reply, header, .. } = passage;
             let kind = if reply { " reply" } else { "" };
             trace.note_about(format_args!("{from} → {to} {method:?}{kind} {fate:?}"), || subject(method, &header));
             fate
@@ -374,6 +376,17 @@ impl World {
     /// Has the messages from and to a node arrive only after so long.
     pub fn hold(&self, node: NodeId, for_so_long: Duration) {
         lock(&self.sky).held.insert(node, self.now_ms() + for_so_long.as_millis() as u64);
+    }
+
+    /// Puts a node behind a link of limited bandwidth; none takes the limit away.
+    pub fn set_line(&self, node: NodeId, line: Option<crate::Line>) {
+        lock(&self.sky).lines.set(node, line);
+    }
+
+    /// Returns a group as a running metadata node sees it.
+    pub fn raft_status(&self, node: NodeId, group: GroupId) -> Option<RaftGroupStatus> {
+        let report = self.services.borrow().get(&node)?.parts.meta.get()?.report();
+        report.raft.groups.into_iter().find(|status| status.group == group)
     }
 
     /// Sets how all messages fare that no single cut stops.
@@ -511,6 +524,7 @@ impl Sky {
         }
         let until = [passage.from, passage.to].iter().filter_map(|node| self.held.get(node)).max();
         let held = Duration::from_millis(until.map_or(0, |until| until.saturating_sub(now_ms)));
+        let held = held + self.lines.pass(passage, Duration::from_millis(now_ms) + held);
         let delay_us = self.chance.below(self.weather.delay_max.as_micros() as u64 + 1);
         match self.chance.below(1_000_000) < self.weather.lost {
             true => Fault::Lose,

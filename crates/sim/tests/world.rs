@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
+mod links;
 mod moves;
 mod objects;
 mod tickets;

@@ -45,6 +45,8 @@ pub struct Passage {
     pub reply: bool,
     /// The header of the call, also where the message is its reply.
     pub header: Bytes,
+    /// The size of this message's own header and payload.
+    pub bytes: usize,
 }
 
 /// Decides about a message call by call.
@@ -161,7 +163,8 @@ impl LocalLink {
         let deadline = Instant::now() + call.deadline.min(DEADLINE_MAX);
         check_bounds(&call.header, &call.payload)?;
         let (from, to, header) = (self.identity.node, peer.node, call.header.clone());
-        let out = Passage { from, to, method: call.method, reply: false, header };
+        let bytes = header.len() + call.payload.iter().map(Bytes::len).sum::<usize>();
+        let out = Passage { from, to, method: call.method, reply: false, header, bytes };
         match self.network.fault(out.clone()) {
             Fault::None => {}
             Fault::Refuse => return Err(unavailable(peer, "cannot be reached")),
@@ -176,7 +179,8 @@ impl LocalLink {
             reply = &mut answer => reply,
             _ = alive.changed() => return Err(unknown(peer, "went away during the call")),
         };
-        let back = Passage { from: to, to: from, reply: true, ..out };
+        let bytes = reply.as_ref().map_or(0, |reply| reply.header.len() + reply.payload.len());
+        let back = Passage { from: to, to: from, reply: true, bytes, ..out };
         match self.network.fault(back) {
             Fault::None => reply,
             Fault::Refuse => Err(unknown(peer, "connection broke before the reply")),

@@ -106,7 +106,9 @@ impl RaftGroup {
         folder: PathBuf,
     ) -> Result<RaftGroup, MetaError> {
         let config = Arc::new(raft_config(group, &wires.limits)?);
-        let store = LogStore::new(log.clone(), wires.limits.append_bytes_max);
+        // A follower writes an append as one record, which must fit into a segment of its log.
+        let append_bytes_max = wires.limits.append_bytes_max.min(wires.limits.log_segment_bytes as usize / 2);
+        let store = LogStore::new(log.clone(), append_bytes_max);
         let factory = Factory { wires: wires.clone(), group };
         let running = shard.clone();
         let starting = async {

@@ -11,6 +11,7 @@ pub(crate) mod group;
 pub(crate) mod machine;
 pub(crate) mod message;
 pub(crate) mod network;
+mod pace;
 mod receiver;
 pub(crate) mod snapshot;
 pub(crate) mod store;

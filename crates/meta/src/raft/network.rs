@@ -8,9 +8,10 @@ use super::message::{
     AppendReply, AppendWords, BallotReply, BallotWords, RaftCall, RaftHeader, RaftReply, SnapshotBegin, SnapshotChunk,
     SnapshotEnd, SnapshotFile, SnapshotWords, TransferReply, TransferWords,
 };
+use super::pace::Pace;
 use super::words::{Config, RaftVote, from_raft, from_raft_vote, to_log_entry, to_raft, to_raft_vote};
 use crate::clock::NodeClock;
-use crate::log::record::{VoteWords, encode_entry_head};
+use crate::log::record::{ENTRY_HEAD_BYTES, LogEntry, VoteWords, encode_entry_head};
 use crate::retention::Retention;
 use crate::room::Room;
 use crate::voter_registry::VoterRegistry;
@@ -131,7 +132,8 @@ impl RaftNetworkFactory<Config> for Factory {
     type Network = Network;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Network {
-        Network { wires: self.wires.clone(), group: self.group, target: NodeId(target), address: node.addr.clone() }
+        let (wires, address) = (self.wires.clone(), node.addr.clone());
+        Network { wires, group: self.group, target: NodeId(target), address, pace: Pace::new() }
     }
 }
 
@@ -142,6 +144,7 @@ pub(crate) struct Network {
     target: NodeId,
     /// The address in the membership; the cluster map's goes before it.
     address: String,
+    pace: Pace,
 }
 
 impl Network {
@@ -157,6 +160,34 @@ impl Network {
         self.wires.call(&peer, self.group, call, body, payload, deadline).await
     }
 
+    /// Sends entries of so many bytes after the place that `rpc` names, with a deadline that fits them.
+    async fn append(
+        &mut self,
+        rpc: &AppendEntriesRequest<Config>,
+        (entries, bytes): (&[LogEntry], usize),
+        least: Duration,
+    ) -> Result<AppendReply, Failure> {
+        let mut heads = Vec::with_capacity(entries.len() * ENTRY_HEAD_BYTES);
+        entries.iter().for_each(|entry| encode_entry_head(entry, &mut heads));
+        let payload = entries.iter().map(|entry| entry.payload.clone()).filter(|bytes| !bytes.is_empty()).collect();
+        let words = AppendWords {
+            vote: from_raft_vote(&rpc.vote),
+            previous: rpc.prev_log_id.as_ref().map(from_raft),
+            committed: rpc.leader_commit.as_ref().map(from_raft),
+            heads: Bytes::from(heads),
+            keep_from: self.wires.retention.keep_from(self.group),
+        };
+        let (began, deadline) = (Instant::now(), self.pace.deadline(bytes, least));
+        let answer = self.call(RaftCall::Append, words.to_bytes(), payload, deadline).await;
+        // The follower may end the call itself, a moment before the deadline.
+        if answer.is_err() && began.elapsed() >= deadline / 2 {
+            self.pace.handle_timeout(bytes);
+        }
+        let reply = AppendReply::decode(&answer?)?;
+        self.pace.handle_answer(bytes, began.elapsed(), matches!(reply, AppendReply::Success));
+        Ok(reply)
+    }
+
     async fn ballot(
         &self,
         call: RaftCall,
@@ -168,7 +199,7 @@ impl Network {
             last: rpc.last_log_id.as_ref().map(from_raft),
             transfer: rpc.leadership_transfer,
         };
-        let body = self.call(call, words.to_bytes(), Vec::new(), option.soft_ttl()).await.map_err(rpc_error)?;
+        let body = self.call(call, words.to_bytes(), Vec::new(), option.hard_ttl()).await.map_err(rpc_error)?;
         let reply = BallotReply::decode(&body).map_err(|error| rpc_error(error.into()))?;
         Ok(VoteResponse {
             vote: to_raft_vote(&reply.vote),
@@ -297,28 +328,22 @@ impl RaftNetworkV2<Config> for Network {
 
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<Config>,
+        mut rpc: AppendEntriesRequest<Config>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Config>, RPCError<Config>> {
-        let mut heads = Vec::with_capacity(rpc.entries.len() * crate::log::record::ENTRY_HEAD_BYTES);
-        let mut payload = Vec::with_capacity(rpc.entries.len());
-        for entry in rpc.entries {
-            let entry = to_log_entry(entry);
-            encode_entry_head(&entry, &mut heads);
-            if !entry.payload.is_empty() {
-                payload.push(entry.payload);
-            }
+        let entries: Vec<LogEntry> = std::mem::take(&mut rpc.entries).into_iter().map(to_log_entry).collect();
+        let (count, bytes) = self.pace.batch(entries.iter().map(|entry| ENTRY_HEAD_BYTES + entry.payload.len()));
+        let mut reply = AppendReply::Success;
+        if self.pace.needs_probe(bytes) {
+            reply = self.append(&rpc, (&[], 0), option.hard_ttl()).await.map_err(rpc_error)?;
         }
-        let words = AppendWords {
-            vote: from_raft_vote(&rpc.vote),
-            previous: rpc.prev_log_id.as_ref().map(from_raft),
-            committed: rpc.leader_commit.as_ref().map(from_raft),
-            heads: Bytes::from(heads),
-            keep_from: self.wires.retention.keep_from(self.group),
-        };
-        let body =
-            self.call(RaftCall::Append, words.to_bytes(), payload, option.soft_ttl()).await.map_err(rpc_error)?;
-        match AppendReply::decode(&body).map_err(|error| rpc_error(error.into()))? {
+        if matches!(reply, AppendReply::Success) {
+            reply = self.append(&rpc, (&entries[..count], bytes), option.hard_ttl()).await.map_err(rpc_error)?;
+        }
+        match reply {
+            AppendReply::Success if count < entries.len() => {
+                Ok(AppendEntriesResponse::PartialSuccess(Some(to_raft(entries[count - 1].id))))
+            }
             AppendReply::Success => Ok(AppendEntriesResponse::Success),
             AppendReply::Conflict => Ok(AppendEntriesResponse::Conflict),
             AppendReply::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(to_raft_vote(&vote))),
@@ -388,7 +413,7 @@ impl RaftNetworkV2<Config> for Network {
             last: req.last_log_id().map(from_raft),
         };
         let body =
-            self.call(RaftCall::Transfer, words.to_bytes(), Vec::new(), option.soft_ttl()).await.map_err(rpc_error)?;
+            self.call(RaftCall::Transfer, words.to_bytes(), Vec::new(), option.hard_ttl()).await.map_err(rpc_error)?;
         match TransferReply::decode(&body).map_err(|error| rpc_error(error.into()))? {
             TransferReply::Accepted => Ok(Ok(())),
             TransferReply::VoteChanged(pair) => Ok(Err(TransferLeaderError::VoteChanged {
@@ -419,7 +444,7 @@ fn streaming_error(failure: Failure) -> StreamingError<Config> {
 mod tests {
     use super::*;
     use crate::log::LogId;
-    use crate::log::record::{EntryKind, LogEntry};
+    use crate::log::record::EntryKind;
     use crate::raft::words::{RaftLogId, from_log_entry};
 
     const LONG: Duration = Duration::from_secs(3600);

@@ -37,8 +37,12 @@ pub async fn bucket(client: &Client) -> BucketId {
     }
 }
 
+pub fn owner(bucket: BucketId, key: &str) -> Owner {
+    Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version: None }
+}
+
 pub async fn put(client: &Client, bucket: BucketId, key: &str, bytes: &[u8]) {
-    let owner = Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
+    let owner = owner(bucket, key);
     let mut writer = client.write(owner, Some(bytes.len() as u64), client.default_key(bucket).await.unwrap().into());
     for piece in bytes.chunks(100_000) {
         writer.write(piece).await.unwrap();
