@@ -66,7 +66,7 @@ impl Worker for RepackWorker {
                 None => {
                     let RepackCursor { code, bytes, .. } = cursor;
                     progress.tell(bytes, Some(bytes), "bytes");
-                    let result = format!("all objects and parts have code {code}, or one that bears more losses");
+                    let result = RepackCursor::result(code);
                     return Ok(Step { bytes: 0, next: Next::Done(result) });
                 }
             }
@@ -109,7 +109,7 @@ fn bytes_of(row: &StripesRow) -> u64 {
 }
 
 /// Fails with `Unavailable` while no placement group of the code can take a whole stripe.
-fn check_target(map: &ClusterMap, code: Code) -> Result<(), Failure> {
+pub fn check_target(map: &ClusterMap, code: Code) -> Result<(), Failure> {
     let takes = |disk: &&DiskRecord| {
         disk.state == State::Up
             && map.node(disk.node).is_some_and(|node| node.state == State::Up)

@@ -98,6 +98,7 @@ impl VoterContacts {
             node,
             heard_ms: self.silence(node, now).map(|silence| silence.as_millis() as u64),
             refused: self.refusal(node, now).map(str::to_owned),
+            lag_ms: None,
         };
         nodes.into_iter().map(sight).collect()
     }
@@ -121,7 +122,10 @@ mod tests {
         assert_eq!(contacts.refusal(PEER, at(136)), None, "its process may have ended");
         contacts.note_refused(PEER, "rolled back", at(136));
         contacts.note_heard(PEER, at(137));
-        assert_eq!(contacts.sights(at(138)), [VoterSight { node: PEER, heard_ms: Some(1_000), refused: None }]);
+        assert_eq!(
+            contacts.sights(at(138)),
+            [VoterSight { node: PEER, heard_ms: Some(1_000), refused: None, lag_ms: None }]
+        );
     }
 
     #[test]

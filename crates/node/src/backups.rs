@@ -87,6 +87,15 @@ impl Domain {
         ))
     }
 
+    /// Names its next backup, if deleted fragments are kept until then.
+    pub fn next_backup(&self) -> Option<String> {
+        Some(format!(
+            "backup domain {} to make its next backup (it has copied up to {})",
+            self.name(),
+            date(self.watermark?)
+        ))
+    }
+
     /// Returns its line of `plinth status`.
     pub fn line(&self) -> String {
         let (name, last) = (self.name(), |attempts: &Attempts| attempts.succeeded.map_or("never".into(), date));

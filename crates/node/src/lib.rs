@@ -63,4 +63,5 @@ pub mod traffic;
 pub mod verdict;
 pub mod view;
 pub mod voters;
+pub mod waits;
 pub mod wording;

@@ -456,7 +456,7 @@ impl PartMeasures {
 
     fn voter_report(&self, meta: &MetaNode) -> NodeReport {
         let VoterReport { raft, voters, refused_by } = meta.report();
-        NodeReport {
+        let mut report = NodeReport {
             node: self.node,
             map: None,
             raft: Some(raft),
@@ -466,7 +466,9 @@ impl PartMeasures {
             repaired: None,
             pace: None,
             kms: None,
-        }
+        };
+        lock(&self.lags).add_to(Instant::now(), &mut report);
+        report
     }
 
     /// What goes on no more at this node because of something that is wrong with itself.
@@ -624,10 +626,9 @@ impl PartMeasures {
         if self.service.parts.meta.get().is_some() {
             let stats = lock(&self.meta);
             let map = self.client().map(|client| client.map());
-            let lags = lock(&self.lags);
             let at_risk = map.as_ref().map_or(0, |map| self.verdict(map).metadata.at_risk);
             families.extend(meta_families(&stats, at_risk, lock(&self.outage).is_some()));
-            families.push(lags.family(self.node));
+            families.push(lock(&self.lags).family(self.node));
             let is_up = lock(&self.service.parts.kms_up).map(|is_up| (vec![], f64::from(u8::from(is_up))));
             families.push(gauge(
                 "plinth_kms_up",

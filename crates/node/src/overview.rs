@@ -9,7 +9,7 @@ use crate::{view, wording};
 use plinth_client::Client;
 use plinth_meta::{GroupStats, MetaStats, ReplicaState};
 use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE, State};
-use plinth_protocol::meta::{BucketsQuery, JobRow, JobsQuery, LIST_ENTRIES_MAX, Query, Reply, ShardStat};
+use plinth_protocol::meta::{BucketsQuery, JobRow, JobsQuery, LIST_ENTRIES_MAX, NodeReport, Query, Reply, ShardStat};
 use plinth_protocol::{BucketId, GROUP_SYSTEM, GroupId, NodeId};
 use prometheus::proto::MetricFamily;
 use std::collections::{BTreeMap, VecDeque};
@@ -51,6 +51,19 @@ impl Lags {
                 // It lags since the first look at which the log held more than it has.
                 let since = looks.iter().find(|(_, last_log)| *last_log > has).map_or(now, |(at, _)| *at);
                 self.lags.insert((group.group, *peer), now - since);
+            }
+        }
+    }
+
+    /// Adds to a voter's report for how long each peer has lacked an entry, by what the report says that the peer has now.
+    pub fn add_to(&self, now: Instant, report: &mut NodeReport) {
+        let led = report.raft.iter().flat_map(|raft| &raft.groups).filter(|group| group.leader == Some(report.node));
+        for group in led {
+            let Some(looks) = self.looks.get(&group.group) else { continue };
+            for sight in &mut report.voters {
+                let Some((_, has)) = group.matched.iter().find(|(peer, _)| *peer == sight.node) else { continue };
+                let since = looks.iter().find(|(_, last_log)| last_log > has).map(|(at, _)| *at);
+                sight.lag_ms = sight.lag_ms.max(since.map(|since| (now - since).as_millis() as u64));
             }
         }
     }

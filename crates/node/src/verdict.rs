@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 pub(crate) mod advice;
 mod codes;
 mod jobs;
+mod lag;
+mod layout;
 mod states;
 
 pub use codes::CODES;
@@ -45,7 +47,7 @@ pub struct Collected<'a> {
     pub shards: Option<&'a [ShardStat]>,
     /// Stripes by what they lack, where they were counted.
     pub stripes: Option<&'a crate::redundancy::Redundancy>,
-    /// Unfinished jobs, where they were asked for.
+    /// Jobs, finished ones too, where they were asked for.
     pub jobs: &'a [JobRow],
     /// Events that wait for their targets, where they were asked for.
     pub backlogs: &'a [crate::backlog::Backlog],
@@ -148,6 +150,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     let mut found = Found::default();
     votes.reasons(collected, &mut found);
     storage.reasons(collected, &mut found);
+    collected.layout_reasons(&mut found);
     disk_reasons(collected, &mut found);
     if serving == 0 && !gateways.is_empty() {
         let names: Vec<&str> = gateways.iter().map(|node| node.name.as_str()).collect();
@@ -185,7 +188,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     reasons.sort_by_key(|reason| reason.severity);
     let stop = collected.map.nodes.iter().map(|node| {
         let mut answer = StopAnswer::default();
-        votes.stop(collected, node, &mut answer);
+        votes.stop(collected, &BTreeSet::from([node.node]), &mut answer);
         storage.stop(collected, node, &mut answer);
         if node.roles.contains(&Role::Gateway) && collected.serves(node) && serving == 1 {
             answer.stops.push(("service", format!("{} is the only gateway that serves", node.name)));
@@ -292,6 +295,8 @@ struct Votes {
 struct Group {
     voters: Vec<NodeId>,
     present: BTreeSet<NodeId>,
+    /// Those of them that lag, each with the entries that it lacks.
+    lagging: BTreeMap<NodeId, u64>,
     led: bool,
 }
 
@@ -328,9 +333,11 @@ impl Votes {
                 // Whoever was asked takes no part in the group: a majority that confirms the map leads it, too.
                 None => collected.confirmed && reports(collected).all(|report| group_of(report, id).is_none()),
             };
-            groups.push(Group { voters: voters.clone(), present, led });
+            let behind = |voter: &NodeId| Some((*voter, collected.entries_behind(id, *voter)?));
+            let lagging = present.iter().filter_map(behind).collect();
+            groups.push(Group { voters: voters.clone(), present, lagging, led });
         }
-        let spare = |group: &Group| group.present.len().saturating_sub(group.quorum());
+        let spare = |group: &Group| group.current().count().saturating_sub(group.quorum());
         let whole = |voter: &&NodeId| !absent.contains_key(voter) && !missing.contains_key(voter);
         let metadata = Metadata {
             voters_up: map.voters.iter().filter(whole).count(),
@@ -401,6 +408,7 @@ impl Votes {
             };
             found.warn(code, text, next);
         }
+        self.lag_reasons(collected, found);
         self.group_reasons(collected, found);
     }
 
@@ -451,7 +459,14 @@ impl Votes {
         }
         if voters == 2 && self.absent.is_empty() {
             let text = "both voters must take part: two bear the loss of none, three that of one".to_owned();
-            found.warn("M112", text, collected.command("cluster token create --roles meta"));
+            // A node that has joined needs no token any more. One that was removed as a voter is refused or stopped.
+            let is_sound = |node: &NodeRecord| collected.report(node.node).is_none_or(|it| it.refused_by.is_empty());
+            let spare = of_role(collected.map, Role::Meta).filter(|node| !collected.map.voters.contains(&node.node));
+            let next = match spare.filter(|node| collected.serves(node) && is_sound(node)).last() {
+                Some(node) => format!("raft add {}", node.name),
+                None => "cluster token create --roles meta".into(),
+            };
+            found.warn("M112", text, collected.command(&next));
         }
         for (voter, groups) in &self.missing {
             let name = collected.name(*voter);
@@ -471,18 +486,9 @@ impl Votes {
         }
     }
 
-    fn stop(&self, collected: &Collected<'_>, node: &NodeRecord, answer: &mut StopAnswer) {
-        for group in self.groups.iter().filter(|group| group.present.contains(&node.node)) {
-            let (left, quorum) = (group.present.len() - 1, group.quorum());
-            if left < quorum {
-                let what = match collected.map.voters.len() {
-                    1 => format!("{} is the only metadata node", node.name),
-                    _ => format!("{quorum} voters must take part and {left} would"),
-                };
-                answer.stops.extend([("reads", what.clone()), ("writes", what)]);
-                return;
-            }
-        }
+    fn stop(&self, collected: &Collected<'_>, nodes: &BTreeSet<NodeId>, answer: &mut StopAnswer) {
+        // One group is reason enough.
+        let _ = self.groups.iter().any(|group| group.stop(collected, nodes, answer));
     }
 }
 

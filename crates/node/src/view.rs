@@ -5,6 +5,7 @@ use crate::redundancy::Redundancy;
 pub use crate::verdict::Reason;
 use crate::verdict::{self, Collected, StopAnswer};
 use crate::wording::{bytes_text, disk_state_text, state_text};
+use plinth_meta::state::placement::{Candidate, slot_capacity};
 use plinth_protocol::Role;
 use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, State};
 use plinth_protocol::meta::ShardStat;
@@ -81,6 +82,10 @@ pub struct StatusView {
     pub deferred_deletes: Option<u64>,
     /// Milliseconds by which expiry waits since a jump of time that nobody has confirmed.
     pub expiry_held_ms: u64,
+    /// What is worth knowing about the layout, and is no reason of the verdict.
+    pub layout_notes: Vec<String>,
+    /// A sentence for each thing that a job waits for, where that was asked.
+    pub waiting: Vec<String>,
     /// What scrubs have found, where nodes were asked for it.
     pub scrub: Option<crate::scrub::ScrubView>,
     /// The grants for backups and restores.
@@ -140,6 +145,8 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         object_bytes: total(|shard| shard.object_bytes),
         deferred_deletes: total(|shard| shard.deferred_deletes),
         expiry_held_ms: shards.iter().filter_map(|shard| shard.expiry_held_ms).max().unwrap_or(0),
+        layout_notes: collected.layout_notes(),
+        waiting: Vec::new(),
         scrub: None,
         backups: collected.backups.to_vec(),
         kms_for_trials: kms.iter().any(|name| Provider::is_for_trials(name)),
@@ -163,7 +170,13 @@ fn usable_bytes(map: &ClusterMap, serving: &[&DiskRecord]) -> u64 {
         *room = room.saturating_add(disk.write_stop());
     }
     let width = map.code.width();
-    // A cluster of few nodes spreads its stripes over disks.
+    // With fewer failure domains the planner limits what each machine gets.
+    let candidate = |disk: &&&DiskRecord| {
+        let domain = map.node(disk.node)?.domain.clone();
+        Some(Candidate { disk: disk.disk, node: disk.node, domain, weight: disk.write_stop() })
+    };
+    let shared = || slot_capacity(&taking.iter().filter_map(candidate).collect::<Vec<_>>(), map.code);
+    let limit = (domains.len() < width).then(shared).flatten().unwrap_or(u64::MAX);
     let mut rooms: Vec<u64> = match domains.len() >= width {
         true => domains.into_values().collect(),
         false => taking.iter().map(|disk| disk.write_stop()).collect(),
@@ -178,7 +191,7 @@ fn usable_bytes(map: &ClusterMap, serving: &[&DiskRecord]) -> u64 {
         let others = rooms.iter().skip(largest).copied().fold(0, u64::saturating_add);
         others / (width - largest) as u64
     });
-    stripes.min().unwrap_or(0).saturating_mul(u64::from(map.code.k))
+    stripes.min().unwrap_or(0).min(limit).saturating_mul(u64::from(map.code.k))
 }
 
 /// Returns a count, or that it is not known.
@@ -249,6 +262,8 @@ impl StatusView {
             }
         ));
         text.push_str(&format!("DELETED    {} deletes wait for the safe point\n", known(self.deferred_deletes)));
+        text.extend(self.layout_notes.iter().map(|note| format!("LAYOUT     {note}\n")));
+        text.extend(self.waiting.iter().map(|wait| format!("WAITING    {wait}\n")));
         text.extend(self.scrub.iter().map(crate::scrub::ScrubView::line));
         text.extend(self.backups.iter().map(crate::backups::Domain::line));
         if !self.kms.is_empty() {

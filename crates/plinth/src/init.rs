@@ -4,6 +4,7 @@ pub mod https;
 mod keys;
 mod machines;
 pub mod shards;
+mod spread;
 
 use crate::operator::Report;
 use crate::profile::{PROFILE_FILE, Profile};
@@ -729,8 +730,11 @@ fn report(plan: &Plan, laid: &Laid) -> Report {
     if plan.code.m == 0 {
         text.push_str(&format!("{}\n", NO_REDUNDANCY));
     }
+    let machine = |node: &PlannedNode| (plan.domains.get(&node.name).unwrap_or(&node.name).clone(), node.disks.len());
+    let warning = spread::warning(&spread::candidates(plan.nodes.iter().map(machine)), plan.code);
+    text.extend(warning.iter().filter(|_| plan.code.m > 0).map(|warning| format!("WARNING      {warning}\n")));
     let value = json!({"cluster": plan.name, "code": plan.code.to_string(), "shards": plan.shards, "nodes": nodes, "s3": s3,
-        "access_key": laid.access_key, "secret_key": *laid.secret_key, "profile": laid.profile,
+        "access_key": laid.access_key, "secret_key": *laid.secret_key, "profile": laid.profile, "warning": warning,
         "s3_ca": authority.map(|folder| folder.join(https::AUTHORITY_FILE))});
     Report::done("ClusterInit", value, text)
 }

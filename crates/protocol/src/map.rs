@@ -167,7 +167,7 @@ pub fn fragments_moved(slots: &[MovedSlot], stripe: &StripeRef) -> u32 {
 }
 
 record! {
-    /// A placement group: an explicit list of k+m disks in distinct failure domains.
+    /// A placement group: an explicit list of k+m disks, in distinct failure domains where there are enough.
     pub struct PlacementGroup {
         1 => pg: PgId,
         /// Counts up whenever a slot moves.
@@ -222,7 +222,7 @@ record! {
 /// | 8 | 0.1.0 of December 2026 (824b60b) | the archive for backups, restored versions, replication |
 /// | 9 | 0.1.0 of December 2026 (61702a0) | cordons and denials that end by themselves |
 /// | 10 | 0.1.0 of December 2026 (8861f64b) | upgrades as jobs, trace contexts in calls |
-/// | 11 | this version | records of damaged fragments |
+/// | 11 | this version | records of damaged fragments, a latest repack job that is kept |
 ///
 /// A cluster is at the level that its map names. An operator has it raised once every node knows the next one. Until then
 /// nobody sends what an older node could not read, or would apply otherwise.

@@ -955,6 +955,8 @@ record! {
         2 -> heard_ms: Option<u64>,
         /// Why it is refused, where it is.
         3 -> refused: Option<String>,
+        /// For how many milliseconds it has lacked an entry, in the worst of the groups that the reporting node leads.
+        4 -> lag_ms: Option<u64>,
     }
 }
 

@@ -47,6 +47,18 @@ fn names_of(disks: &[&DiskRecord]) -> String {
     disks.iter().map(|disk| disk.name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
+/// Says why some placement groups still have a disk that goes, in a map in which all possible moves are made.
+pub(super) fn without_successor(after: &ClusterMap, goes: impl Fn(&DiskId) -> bool) -> Option<String> {
+    let stuck = || after.pgs.iter().filter(|pg| pg.disks.iter().any(&goes));
+    let code = stuck().map(|pg| pg.code).max_by_key(|code| code.width())?;
+    Some(format!(
+        "{} placement groups would find no disk with room in another failure domain. Their code {code} has {} fragments, which \
+         must stay spread as widely as they are, even if new objects get another code: add a storage node first",
+        stuck().count(),
+        code.width()
+    ))
+}
+
 /// Says why disks can't be emptied, where that is so: `after` is the map as it would be then.
 fn obstacle(map: &ClusterMap, after: &ClusterMap, disks: &[&DiskRecord]) -> Option<String> {
     if let Some(disk) = disks.iter().find(|disk| !serves(map, disk) && disk.state != State::Retired) {
@@ -56,11 +68,8 @@ fn obstacle(map: &ClusterMap, after: &ClusterMap, disks: &[&DiskRecord]) -> Opti
         ));
     }
     let ids: BTreeSet<DiskId> = disks.iter().map(|disk| disk.disk).collect();
-    let stuck = after.pgs.iter().filter(|pg| pg.disks.iter().any(|disk| ids.contains(disk))).count();
-    if stuck > 0 {
-        return Some(format!(
-            "{stuck} placement groups would find no disk in another failure domain: add a storage node first"
-        ));
+    if let Some(why) = without_successor(after, |disk| ids.contains(disk)) {
+        return Some(why);
     }
     let used = |disk: &DiskRecord| disk.used_bytes.unwrap_or(0);
     // Those that are being emptied already have had their room counted.

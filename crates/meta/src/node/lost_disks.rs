@@ -46,7 +46,10 @@ pub(super) fn groups_that_need(map: &ClusterMap, disk: DiskId) -> usize {
 /// Returns the disks that are down if they are in so many failure domains that none is given up without an order.
 pub fn mass_failure(map: &ClusterMap) -> Vec<&DiskRecord> {
     let away = || map.disks.iter().filter(|disk| !replacement::is_lost(disk) && !serves(map, disk));
-    let domain = |disk: &DiskRecord| map.node(disk.node).map(|node| &node.domain);
+    let rack = |disk: &DiskRecord| map.node(disk.node).map(|node| &node.domain);
+    // In a cluster of one failure domain each machine counts as one.
+    let is_one = map.disks.windows(2).all(|pair| rack(&pair[0]) == rack(&pair[1]));
+    let domain = |disk: &DiskRecord| (rack(disk), is_one.then_some(disk.node));
     let domains: BTreeSet<_> = map.disks.iter().map(domain).collect();
     let missing: BTreeSet<_> = away().map(domain).collect();
     if missing.len() > (domains.len() / DOMAINS_PARTS).max(1) { away().collect() } else { Vec::new() }

@@ -29,6 +29,8 @@ mod voter;
 mod voter_file;
 
 pub use lost_disks::mass_failure;
+pub use plans::map_after_plan;
+pub use rebalancing::obstacle as rebalance_obstacle;
 
 use crate::lock::lock;
 use crate::raft::group::Answer;

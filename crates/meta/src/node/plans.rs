@@ -7,6 +7,8 @@
 mod draft;
 mod forecast;
 #[cfg(test)]
+mod spread_tests;
+#[cfg(test)]
 mod tests;
 
 use super::lost_disks::COMMAND_MAX;
@@ -14,6 +16,7 @@ use super::voter::Inner;
 use crate::state::placement::in_parts;
 use crate::state::plans::{find, overtaken};
 use draft::Draft;
+use plinth_protocol::map::ClusterMap;
 use plinth_protocol::meta::{
     ChangePlacement, ClusterCommand, CommitPlan, LayoutPlan, Outcome, PlanAnswer, PlanApproval, PlanName, PlanOrder,
     PlanSteps, Query, RefusalKind, Reply,
@@ -35,10 +38,15 @@ async fn work_out(inner: &Arc<Inner>, order: &PlanOrder) -> Result<(Epoch, Resul
     Ok(inner.wires.env.blocking(move || Ok((map.epoch, draft::draft(&map, &order)))).await?)
 }
 
+/// Returns the map as it will be once an order is carried out; none if the order would be refused.
+pub fn map_after_plan(map: &ClusterMap, order: &PlanOrder) -> Option<ClusterMap> {
+    draft::draft(map, order).ok().map(|draft| draft.after)
+}
+
 /// Makes a plan, and keeps it if it has anything to do.
 pub(super) async fn make(inner: &Arc<Inner>, order: PlanOrder) -> Result<Box<PlanAnswer>, Failure> {
     order.check()?;
-    let Draft { steps, basis, forecast } = work_out(inner, &order).await?.1?;
+    let Draft { steps, basis, forecast, .. } = work_out(inner, &order).await?.1?;
     let plan = LayoutPlan {
         name: PlanName { id: 0, hash: 0 },
         version: 0,

@@ -24,7 +24,7 @@ fn refuse(text: String) -> Result<String, Failure> {
 }
 
 /// Says why data can't be moved now, where that is so.
-pub(super) fn obstacle(map: &ClusterMap) -> Option<String> {
+pub fn obstacle(map: &ClusterMap) -> Option<String> {
     if map.feature_level < FEATURE_LEVEL_THREE {
         return Some("some metadata nodes run an older version: upgrade them first".to_owned());
     }

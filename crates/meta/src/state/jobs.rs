@@ -66,7 +66,11 @@ impl<V: View> Apply<'_, V> {
         let Some(id) = last.checked_add(1).map(JobId) else {
             return Ok(refuse(RefusalKind::Invalid, "all job ids have been handed out"));
         };
-        let finished: Vec<JobId> = rows.iter().filter(|row| row.state.is_finished()).map(|row| row.id).collect();
+        // The latest repack stays: it tells that the placement groups of other codes are empty.
+        let repack = rows.iter().rev().find(|row| row.kind == JobKind::Repack).map(|row| row.id);
+        let kept = if self.has_level(plinth_protocol::map::FEATURE_LEVEL_ELEVEN)? { repack } else { None };
+        let finished = rows.iter().filter(|row| row.state.is_finished() && Some(row.id) != kept);
+        let finished: Vec<JobId> = finished.map(|row| row.id).collect();
         for old in &finished[..finished.len().saturating_sub(FINISHED_JOBS_MAX)] {
             self.batch.delete(Family::Registry, keys::job(*old));
         }

@@ -6,13 +6,15 @@
 //!   their groups meanwhile. Only an order that says so leaves them out.
 //! - The code stays. It follows the table of [`Code::for_domains`] only where it followed it before, failure
 //!   domains were added, and the code of the table bears at least as many losses over at least as many domains.
-//! - Where the open groups are over these disks with this code already, nothing changes.
+//! - Failures never make failure domains share a stripe. That takes an order that names the code, or a cluster that has
+//!   fewer domains than its code has fragments.
+//! - Where the open groups are over these disks with this code already, and spread as widely, nothing changes.
 
-use super::placement::{Candidate, PlacementError, plan_over};
+use super::placement::{Candidate, PlacementError, Spread, count_domains, plan_over};
 use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, PlacementGroup, State};
 use plinth_protocol::meta::{ChangePlacement, LayoutOrder, LayoutOutcome};
 use plinth_protocol::stripe::{Code, MATRIX_VANDERMONDE, WIDTH_MAX};
-use plinth_protocol::{DiskId, Role};
+use plinth_protocol::{DiskId, NodeId, Role};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Share of a disk's memberships, as one part in so many, by which groups may be off balance before they are planned
@@ -29,7 +31,7 @@ pub enum LayoutError {
     Code(Code),
     /// The code bears fewer losses than the present one.
     #[error(
-        "code {to} bears {} lost failure domains, the present {from} bears {}: to allow it for new objects, \
+        "code {to} bears {} lost fragments, the present {from} bears {}: to allow it for new objects, \
          add --less-redundancy", to.m, from.m
     )]
     LessRedundancy {
@@ -76,9 +78,15 @@ pub fn arrange(map: &ClusterMap, order: &LayoutOrder) -> Result<(Option<ChangePl
     if code.m < map.code.m && !order.less_redundancy {
         return Err(LayoutError::LessRedundancy { from: map.code, to: code });
     }
+    let may_share = |spread: &Spread| spread.domains == 1 || order.code.is_some() || has_few_domains(map, code);
+    let spread = Spread::of(&candidates(), code).filter(|spread| spread.is_allowed(code));
+    let Some(spread) = spread.filter(|spread| spread.per_domain == 1 || may_share(spread)) else {
+        let error = PlacementError::Domains { code, domains: count_domains(&candidates()) };
+        return Err(refusal(map, order, &seats, error));
+    };
     let change = plan_over(map, candidates(), code).map_err(|error| refusal(map, order, &seats, error))?;
     let open: Vec<&PlacementGroup> = map.pgs.iter().filter(|pg| !pg.closed).collect();
-    let changed = !is_settled(&open, &change, code);
+    let changed = !is_settled(&open, &change, code) || is_crowded(&open, &candidates(), spread);
     let names = |disks: &[(&DiskRecord, &NodeRecord)]| disks.iter().map(|(disk, _)| disk.name.clone()).collect();
     let outcome = LayoutOutcome {
         changed,
@@ -131,7 +139,7 @@ fn serves(disk: &DiskRecord, node: &NodeRecord) -> bool {
 }
 
 fn candidate(disk: &DiskRecord, node: &NodeRecord) -> Candidate {
-    Candidate { disk: disk.disk, domain: node.domain.clone(), weight: disk.size_bytes }
+    Candidate { disk: disk.disk, node: node.node, domain: node.domain.clone(), weight: disk.size_bytes }
 }
 
 fn checked(code: Code) -> Result<Code, LayoutError> {
@@ -139,21 +147,34 @@ fn checked(code: Code) -> Result<Code, LayoutError> {
     if is_known { Ok(code) } else { Err(LayoutError::Code(code)) }
 }
 
-/// Counts what the table of codes counts: failure domains, or the disks of an only one.
-fn count_domains<'a>(domains: impl Iterator<Item = &'a str>) -> usize {
-    let (mut distinct, mut disks) = (BTreeSet::new(), 0);
-    for domain in domains {
-        distinct.insert(domain);
-        disks += 1;
-    }
-    if distinct.len() == 1 { disks } else { distinct.len() }
+/// Returns the disks that a plan without options is over: those that serve, and those that are expected back.
+pub(super) fn expected_candidates(map: &ClusterMap) -> Vec<Candidate> {
+    seats(map, false).taken.iter().map(|(disk, node)| candidate(disk, node)).collect()
+}
+
+/// Whether the storage nodes, in whatever state, have fewer failure domains than the code has fragments.
+fn has_few_domains(map: &ClusterMap, code: Code) -> bool {
+    let nodes = map.nodes.iter().filter(|node| node.roles.contains(&Role::Storage) && node.state != State::Retired);
+    nodes.map(|node| &node.domain).collect::<BTreeSet<_>>().len() < code.width()
+}
+
+/// Whether some group has more disks in one failure domain or machine than new groups would.
+fn is_crowded(open: &[&PlacementGroup], candidates: &[Candidate], spread: Spread) -> bool {
+    let places: BTreeMap<DiskId, (&str, NodeId)> =
+        candidates.iter().map(|it| (it.disk, (&*it.domain, it.node))).collect();
+    open.iter().any(|pg| {
+        let mut held: Vec<_> = pg.disks.iter().filter_map(|disk| places.get(disk)).collect();
+        held.sort_unstable();
+        held.chunk_by(|a, b| a.0 == b.0).any(|domain| domain.len() > spread.per_domain)
+            || held.chunk_by(|a, b| a == b).any(|machine| machine.len() > spread.per_machine)
+    })
 }
 
 fn default_code(map: &ClusterMap, candidates: &[Candidate]) -> Code {
     let open: BTreeSet<DiskId> = map.pgs.iter().filter(|pg| !pg.closed).flat_map(|pg| pg.disks.clone()).collect();
-    let node_of = |disk: &DiskId| map.disk(*disk).and_then(|record| map.node(record.node));
-    let before = count_domains(open.iter().filter_map(node_of).map(|node| node.domain.as_str()));
-    let table = Code::for_domains(count_domains(candidates.iter().map(|candidate| candidate.domain.as_str())));
+    let placed = |disk: &DiskId| map.disk(*disk).and_then(|disk| Some(candidate(disk, map.node(disk.node)?)));
+    let before = count_domains(&open.iter().filter_map(placed).collect::<Vec<_>>());
+    let table = Code::for_domains(count_domains(candidates));
     // A code that was chosen by hand is not the cluster's to change.
     let follows = open.is_empty() || map.code == Code::for_domains(before);
     if follows && table.m >= map.code.m && table.width() >= map.code.width() { table } else { map.code }
@@ -193,7 +214,7 @@ fn is_settled(open: &[&PlacementGroup], plan: &ChangePlacement, code: Code) -> b
 pub(crate) mod tests {
     use super::*;
     use crate::state::placement;
-    use plinth_protocol::{ClusterId, Epoch, Incarnation, NodeId};
+    use plinth_protocol::{ClusterId, Epoch, Incarnation};
 
     fn node(id: u64) -> NodeRecord {
         NodeRecord {

@@ -14,6 +14,7 @@
 
 pub mod commands;
 pub mod database;
+pub mod exposure;
 pub mod keys;
 pub mod layout;
 pub mod machine;

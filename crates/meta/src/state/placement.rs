@@ -1,10 +1,20 @@
-//! Plans placement groups: explicit lists of disks in distinct failure domains.
+//! Plans placement groups: explicit lists of disks, spread over failure domains, then machines, then disks.
 //!
 //! Pure and deterministic, in integers: the same disks give the same groups everywhere. Every disk
 //! gets memberships in proportion to its weight, about [`MEMBERSHIPS`] on average; a domain whose
 //! weight would want more than one slot of a group gets exactly one. Among the disks that are due,
 //! those are taken that have met the group's other disks least often, so that the loss of a disk
 //! spreads its repair over many others.
+//!
+//! That is the planner for a code with a failure domain for each fragment. With fewer domains, [`Spread`] limits what one domain
+//! and one machine get, and `nested` plans within these limits.
+
+mod arithmetic;
+mod nested;
+mod spread;
+
+pub(super) use arithmetic::{SLOT, mix};
+pub use spread::{Candidate, Spread, count_domains};
 
 use plinth_protocol::map::{ClusterMap, PlacementGroup, State};
 use plinth_protocol::meta::ChangePlacement;
@@ -20,13 +30,11 @@ pub const GROUPS_MAX: u64 = 1 << 20;
 pub const PART_GROUPS_MAX: usize = 3_000;
 /// Domains weighed against each other for one slot.
 const WINDOW: usize = 16;
-/// One slot, in the fixed-point units of shares.
-pub(super) const SLOT: i64 = 1 << 32;
 
 /// Why no placement can be planned.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    /// The code needs a failure domain for each fragment.
+    /// The code has more fragments than there are disks.
     #[error("code {code} needs {} failure domains, there are {domains}", code.width())]
     Domains {
         /// The code asked for.
@@ -39,17 +47,6 @@ pub enum PlacementError {
     Groups(u64),
 }
 
-/// A disk that may take fragments.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Candidate {
-    /// The disk.
-    pub disk: DiskId,
-    /// What fails together.
-    pub domain: String,
-    /// Its share, usually its bytes; 0 leaves it out.
-    pub weight: u64,
-}
-
 /// Plans placement over the disks of a map that are up, on nodes that are up, with this code; closes the groups that
 /// are open.
 pub fn plan(map: &ClusterMap, code: Code) -> Result<ChangePlacement, PlacementError> {
@@ -58,7 +55,6 @@ pub fn plan(map: &ClusterMap, code: Code) -> Result<ChangePlacement, PlacementEr
 
 /// As [`plan`], over disks that the caller chose.
 pub fn plan_over(map: &ClusterMap, candidates: Vec<Candidate>, code: Code) -> Result<ChangePlacement, PlacementError> {
-    let candidates = with_disks_as_domains(candidates, code);
     let known = map.pgs.iter().map(|pg| pg.pg.0.saturating_add(1)).max().unwrap_or(0);
     let first = known.max(map.next_pg.map_or(0, |next| next.0));
     let add = build(&candidates, code, PgId(first))?;
@@ -83,20 +79,23 @@ pub fn in_parts(change: ChangePlacement) -> Vec<ChangePlacement> {
 }
 
 /// Returns how many slots of each placement group the disks are due, in units of [`SLOT`]; none where the code needs
-/// more failure domains.
-pub(super) fn shares(candidates: Vec<Candidate>, code: Code) -> Option<BTreeMap<DiskId, i64>> {
-    let planner = Planner::new(&with_disks_as_domains(candidates, code), code).ok()?;
-    Some(planner.disks.into_iter().map(|disk| (disk.disk, disk.share)).collect())
+/// more disks.
+pub(super) fn shares(candidates: &[Candidate], code: Code) -> Option<BTreeMap<DiskId, i64>> {
+    let spread = Spread::of(candidates, code)?;
+    if spread.per_domain == 1 {
+        return Some(Planner::new(candidates, code).disks.into_iter().map(|disk| (disk.disk, disk.share)).collect());
+    }
+    let mut shares = BTreeMap::new();
+    nested::Member::cluster(candidates, code, spread).add_shares(&mut shares);
+    Some(shares)
 }
 
-/// In a cluster of one node its disks are the failure domains.
-fn with_disks_as_domains(mut candidates: Vec<Candidate>, code: Code) -> Vec<Candidate> {
-    if code.width() > 1 && candidates.windows(2).all(|pair| pair[0].domain == pair[1].domain) {
-        for candidate in &mut candidates {
-            candidate.domain = candidate.disk.to_string();
-        }
-    }
-    candidates
+/// Returns how many bytes of each slot fit on disks whose weights are their room in bytes; none where they are too few.
+pub fn slot_capacity(candidates: &[Candidate], code: Code) -> Option<u64> {
+    let shares = shares(candidates, code)?;
+    let fits =
+        |disk: &Candidate| (u128::from(disk.weight) * SLOT as u128).checked_div(*shares.get(&disk.disk)? as u128);
+    candidates.iter().filter_map(fits).min().map(|bytes| u64::try_from(bytes).unwrap_or(u64::MAX))
 }
 
 /// Returns the disks of a map that may take new stripes.
@@ -106,15 +105,28 @@ pub fn candidates(map: &ClusterMap) -> Vec<Candidate> {
         .filter_map(|disk| {
             let node = map.node(disk.node)?;
             let serves = node.state == State::Up && node.roles.contains(&Role::Storage);
-            serves.then(|| Candidate { disk: disk.disk, domain: node.domain.clone(), weight: disk.size_bytes })
+            serves.then(|| Candidate {
+                disk: disk.disk,
+                node: node.node,
+                domain: node.domain.clone(),
+                weight: disk.size_bytes,
+            })
         })
         .collect()
 }
 
 /// Builds placement groups numbered from `first` over the candidates.
 pub fn build(candidates: &[Candidate], code: Code, first: PgId) -> Result<Vec<PlacementGroup>, PlacementError> {
-    let mut planner = Planner::new(candidates, code)?;
-    let disks = planner.disks.len() as u64;
+    let too_few = || PlacementError::Domains { code, domains: count_domains(candidates) };
+    let spread = Spread::of(candidates, code).ok_or_else(too_few)?;
+    let mut next_group: Box<dyn FnMut(u64) -> Vec<DiskId>> = if spread.per_domain == 1 {
+        let mut planner = Planner::new(candidates, code);
+        Box::new(move |number| planner.next_group(number))
+    } else {
+        let mut cluster = nested::Member::cluster(candidates, code, spread);
+        Box::new(move |number| cluster.next_group(number))
+    };
+    let disks = candidates.iter().filter(|candidate| candidate.weight > 0).count() as u64;
     let groups = (MEMBERSHIPS * disks).div_ceil(code.width() as u64);
     if groups > GROUPS_MAX || u64::from(first.0) + groups > u64::from(u32::MAX) {
         return Err(PlacementError::Groups(groups));
@@ -124,7 +136,7 @@ pub fn build(candidates: &[Candidate], code: Code, first: PgId) -> Result<Vec<Pl
             pg: PgId(first.0 + number as u32),
             generation: 1,
             code,
-            disks: planner.next_group(number),
+            disks: next_group(number),
             closed: false,
             moved: Vec::new(),
         })
@@ -154,15 +166,12 @@ struct Planner {
 }
 
 impl Planner {
-    fn new(candidates: &[Candidate], code: Code) -> Result<Self, PlacementError> {
+    fn new(candidates: &[Candidate], code: Code) -> Self {
         let mut by_domain: BTreeMap<&str, BTreeMap<DiskId, u64>> = BTreeMap::new();
         for candidate in candidates.iter().filter(|candidate| candidate.weight > 0) {
             by_domain.entry(&candidate.domain).or_default().insert(candidate.disk, candidate.weight);
         }
         let width = code.width();
-        if by_domain.len() < width {
-            return Err(PlacementError::Domains { code, domains: by_domain.len() });
-        }
         let weights: Vec<u64> =
             by_domain.values().map(|disks| disks.values().fold(0, |sum: u64, own| sum.saturating_add(*own))).collect();
         let shares = domain_shares(&weights, width);
@@ -175,7 +184,7 @@ impl Planner {
             }
             planner.domains.push(Domain { disks: (start..planner.disks.len()).collect(), share, due: 0 });
         }
-        Ok(planner)
+        planner
     }
 
     fn next_group(&mut self, number: u64) -> Vec<DiskId> {
@@ -262,17 +271,10 @@ fn domain_shares(weights: &[u64], width: usize) -> Vec<i64> {
     }
 }
 
-/// Mixes three numbers into one (SplitMix64's finish): breaks ties without favouring anyone.
-pub(super) fn mix(a: u64, b: usize, c: usize) -> u64 {
-    let mut z = a.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ (b as u64).wrapping_mul(0xbf58_476d_1ce4_e5b9) ^ (c as u64);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use plinth_protocol::NodeId;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
@@ -281,7 +283,7 @@ mod tests {
         for (number, weights) in domains.iter().enumerate() {
             for &weight in *weights {
                 let disk = DiskId(candidates.len() as u128 + 1);
-                candidates.push(Candidate { disk, domain: format!("n{number}"), weight });
+                candidates.push(Candidate { disk, node: NodeId(number as u64), domain: format!("n{number}"), weight });
             }
         }
         candidates
@@ -352,7 +354,7 @@ mod tests {
     #[test]
     fn the_disks_of_an_only_node_keep_their_code() {
         use plinth_protocol::map::{DiskRecord, NodeRecord};
-        use plinth_protocol::{ClusterId, Epoch, Incarnation, NodeId};
+        use plinth_protocol::{ClusterId, Epoch, Incarnation};
         let node = NodeRecord {
             node: NodeId(1),
             name: "n1".into(),
@@ -398,8 +400,8 @@ mod tests {
     }
 
     #[test]
-    fn too_few_domains_are_refused() {
-        let candidates = disks(&[&[1, 1], &[1], &[0]]);
+    fn too_few_disks_are_refused() {
+        let candidates = disks(&[&[1, 0], &[1], &[0]]);
         let refused = build(&candidates, Code::new(2, 1), PgId(0));
         assert_eq!(refused, Err(PlacementError::Domains { code: Code::new(2, 1), domains: 2 }));
     }
@@ -417,7 +419,7 @@ mod tests {
             let groups = build(&candidates, code, PgId(0)).unwrap();
             prop_assert_eq!(&groups, &build(&candidates, code, PgId(0)).unwrap());
             assert_distinct_domains(&candidates, &groups);
-            let planner = Planner::new(&candidates, code).unwrap();
+            let planner = Planner::new(&candidates, code);
             let counts = memberships(&groups);
             for disk in &planner.disks {
                 let wanted = disk.share as f64 * groups.len() as f64 / SLOT as f64;

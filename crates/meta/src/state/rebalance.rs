@@ -8,14 +8,16 @@
 //! A group has one moving slot at a time. If it needs more moves, the plan counts with them, and the next plan makes
 //! the next one. So a series of plans ends where the first one has seen the end, and nothing moves twice.
 //!
+//! Before that, slots leave a machine or failure domain that has more of a group than [`Spread`] allows.
+//!
 //! A disk is promised no more than it has room for. What a slot holds is estimated: the share of it in what its disk
 //! holds.
 
-use super::placement::{SLOT, candidates, shares};
+use super::placement::{SLOT, Spread, candidates, shares};
 use super::replacement::forget_sources;
-use plinth_protocol::DiskId;
 use plinth_protocol::map::{ClusterMap, DiskRecord, MovedSlot, PlacementGroup};
 use plinth_protocol::stripe::Code;
+use plinth_protocol::{DiskId, NodeId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -84,6 +86,7 @@ struct Member {
     disk: DiskId,
     /// The number of its failure domain.
     domain: usize,
+    machine: NodeId,
     /// Slots that it has less than its share of the groups so far, in units of [`SLOT`].
     due: i64,
     /// Bytes that it still takes, less what is on its way to it.
@@ -95,8 +98,8 @@ struct Balance<'a> {
     /// The disks that serve and stay.
     members: Vec<Member>,
     numbers: BTreeMap<DiskId, usize>,
-    /// What each member is due of a group, by the group's code; none where the code finds too few failure domains.
-    shares: BTreeMap<Code, Option<Vec<i64>>>,
+    /// What each member is due of a group, by the group's code; none where the code finds too few disks.
+    shares: BTreeMap<Code, Option<(Spread, Vec<i64>)>>,
     /// About how many bytes each disk holds in a slot.
     slot_bytes: BTreeMap<DiskId, u64>,
 }
@@ -104,16 +107,14 @@ struct Balance<'a> {
 impl<'a> Balance<'a> {
     fn new(map: &'a ClusterMap) -> Balance<'a> {
         let usable = candidates(map);
-        // In a cluster of one failure domain each disk is one.
-        let is_one = usable.windows(2).all(|pair| pair[0].domain == pair[1].domain);
         let mut domains: BTreeMap<&str, usize> = BTreeMap::new();
         let mut members = Vec::with_capacity(usable.len());
-        for (number, candidate) in usable.iter().enumerate() {
+        for candidate in &usable {
             let next = domains.len();
-            let domain = if is_one { number } else { *domains.entry(&candidate.domain).or_insert(next) };
+            let domain = *domains.entry(&candidate.domain).or_insert(next);
             let room = |disk: &DiskRecord| disk.write_stop().saturating_sub(disk.used_bytes.unwrap_or(0));
             let room_bytes = map.disk(candidate.disk).map_or(0, room);
-            members.push(Member { disk: candidate.disk, domain, due: 0, room_bytes });
+            members.push(Member { disk: candidate.disk, domain, machine: candidate.node, due: 0, room_bytes });
         }
         let numbers = members.iter().zip(0..).map(|(member, number)| (member.disk, number)).collect();
         Balance { map, members, numbers, shares: BTreeMap::new(), slot_bytes: slot_bytes(map) }
@@ -132,10 +133,12 @@ impl<'a> Balance<'a> {
     /// Counts a group, and returns the moves of its slots that bring the disks closer to their shares.
     fn settle(&mut self, pg: &PlacementGroup) -> Vec<(usize, DiskId)> {
         let shares = self.shares.entry(pg.code).or_insert_with(|| {
-            let shares = shares(candidates(self.map), pg.code)?;
-            Some(self.members.iter().map(|member| shares.get(&member.disk).copied().unwrap_or(0)).collect())
+            let usable = candidates(self.map);
+            let (spread, shares) = (Spread::of(&usable, pg.code)?, shares(&usable, pg.code)?);
+            Some((spread, self.members.iter().map(|member| shares.get(&member.disk).copied().unwrap_or(0)).collect()))
         });
-        let Some(shares) = shares else { return Vec::new() };
+        let Some((spread, shares)) = shares else { return Vec::new() };
+        let spread = *spread;
         for (member, share) in self.members.iter_mut().zip(shares.iter()) {
             member.due += *share;
         }
@@ -152,8 +155,10 @@ impl<'a> Balance<'a> {
         }
         let Some(mut places) = places.into_iter().collect::<Option<Vec<usize>>>() else { return Vec::new() };
         let mut moves = Vec::new();
-        // This ends: each move makes the sum of the squares of what is due smaller.
-        while let Some((slot, to)) = self.choose(&places, &slot_bytes) {
+        // This ends: each move makes the group less crowded, or else the sum of the squares of what is due smaller.
+        while let Some((slot, to)) =
+            self.relieve(&places, &slot_bytes, spread).or_else(|| self.choose(&places, &slot_bytes, spread))
+        {
             self.members[places[slot]].due += SLOT;
             self.members[to].due -= SLOT;
             self.promise(to, slot_bytes[slot]);
@@ -163,21 +168,51 @@ impl<'a> Balance<'a> {
         moves
     }
 
+    /// Returns the slots of a group that are on a member's machine, and those in its failure domain.
+    fn beside(&self, places: &[usize], member: &Member) -> (usize, usize) {
+        let count = |is: &dyn Fn(&Member) -> bool| places.iter().filter(|place| is(&self.members[**place])).count();
+        (count(&|other| other.machine == member.machine), count(&|other| other.domain == member.domain))
+    }
+
+    /// Whether a slot may go to a member: its machine and its failure domain don't get more than they may have.
+    fn may_take(&self, from: &Member, to: &Member, (on_machine, in_domain): (usize, usize), spread: Spread) -> bool {
+        (from.machine == to.machine || on_machine < spread.per_machine)
+            && (from.domain == to.domain || in_domain < spread.per_domain)
+    }
+
+    /// Chooses a move away from a machine, or else a failure domain, that has too many slots of a group.
+    fn relieve(&self, places: &[usize], slot_bytes: &[u64], spread: Spread) -> Option<(usize, usize)> {
+        let mut best = None;
+        for (slot, from) in places.iter().map(|place| &self.members[*place]).enumerate() {
+            let (on_machine, in_domain) = self.beside(places, from);
+            let is_machine_crowded = on_machine > spread.per_machine;
+            if !is_machine_crowded && in_domain <= spread.per_domain {
+                continue;
+            }
+            for (to, member) in self.members.iter().enumerate() {
+                let is_away =
+                    if is_machine_crowded { member.machine != from.machine } else { member.domain != from.domain };
+                let is_free = is_away && !places.contains(&to) && self.has_room(member, slot_bytes[slot]);
+                if is_free && self.may_take(from, member, self.beside(places, member), spread) {
+                    best = best.max(Some((is_machine_crowded, member.due - from.due, Reverse(slot), Reverse(to))));
+                }
+            }
+        }
+        best.map(|(_, _, Reverse(slot), Reverse(to))| (slot, to))
+    }
+
     /// Chooses the slot and the disk that are furthest apart, where that is more than is tolerated.
-    fn choose(&self, places: &[usize], slot_bytes: &[u64]) -> Option<(usize, usize)> {
+    fn choose(&self, places: &[usize], slot_bytes: &[u64], spread: Spread) -> Option<(usize, usize)> {
         let due = |slot: usize| self.members[places[slot]].due;
         let most_ahead = (0..places.len()).min_by_key(|slot| due(*slot))?;
         let offer = |(to, member): (usize, &Member)| {
             if member.due - due(most_ahead) <= TOLERANCE || places.contains(&to) {
                 return None;
             }
-            // A disk in a failure domain of the group can only take the slot that is there.
-            let mut same = (0..places.len()).filter(|slot| self.members[places[*slot]].domain == member.domain);
-            let slot = match (same.next(), same.next()) {
-                (None, _) => most_ahead,
-                (Some(slot), None) => slot,
-                _ => return None,
-            };
+            let beside = self.beside(places, member);
+            let slots =
+                (0..places.len()).filter(|slot| self.may_take(&self.members[places[*slot]], member, beside, spread));
+            let slot = slots.min_by_key(|slot| due(*slot))?;
             self.has_room(member, slot_bytes[slot]).then(|| (member.due - due(slot), Reverse(slot), Reverse(to)))
         };
         let (apart, Reverse(slot), Reverse(to)) = self.members.iter().enumerate().filter_map(offer).max()?;
@@ -191,7 +226,7 @@ mod tests {
     use super::*;
     use crate::state::replacement::settle;
     use plinth_protocol::map::{NodeRecord, State};
-    use plinth_protocol::{ClusterId, Epoch, Incarnation, NodeId, Role};
+    use plinth_protocol::{ClusterId, Epoch, Incarnation, Role};
     use proptest::collection::vec;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
@@ -283,7 +318,7 @@ mod tests {
     /// Returns how many slots each disk has less than its share of some groups.
     fn due(map: &ClusterMap, groups: &[PlacementGroup]) -> Vec<f64> {
         let slots = |disk: DiskId| groups.iter().filter(|pg| pg.disks.contains(&disk)).count() as f64;
-        let shares = shares(candidates(map), map.code).unwrap();
+        let shares = shares(&candidates(map), map.code).unwrap();
         let due = |(disk, share): (DiskId, i64)| share as f64 / SLOT as f64 * groups.len() as f64 - slots(disk);
         shares.into_iter().map(due).collect()
     }

@@ -5,11 +5,15 @@
 //! disk is being emptied. A group with too few disks left to read from keeps its disks: some of them may come back, and
 //! nothing could be rebuilt without them. A slot that loses its next disk while it moves returns to its source if no other disk
 //! is free.
+//!
+//! In a group whose disks share failure domains, no domain and no machine gets more slots than the fullest one has. In a cluster
+//! of one failure domain a machine may get as many as the code bears to lose, and more if a lost disk finds no other successor:
+//! a rebuilt fragment is better than none, and `plinth status` warns of the result.
 
 use super::placement::{Candidate, candidates, mix};
-use plinth_protocol::DiskId;
 use plinth_protocol::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_FOUR, MovedSlot, PlacementGroup, State};
 use plinth_protocol::meta::ChangePlacement;
+use plinth_protocol::{DiskId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most placement groups that one change gives another disk.
@@ -92,8 +96,10 @@ struct Target {
 }
 
 struct Planner<'a> {
-    /// The failure domain of each disk; in a cluster of one domain each disk is one.
-    domains: BTreeMap<DiskId, &'a str>,
+    /// The failure domain and the machine of each disk.
+    places: BTreeMap<DiskId, (&'a str, NodeId)>,
+    /// How many failure domains the cluster has, or has had.
+    domains: usize,
     /// Disks that can be read from.
     serving: BTreeSet<DiskId>,
     lost: BTreeSet<DiskId>,
@@ -106,10 +112,9 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn new(map: &'a ClusterMap) -> Planner<'a> {
-        let domain = |disk: &'a DiskRecord| map.node(disk.node).map(|node| (disk, node.domain.as_str()));
-        let placed: Vec<(&DiskRecord, &str)> = map.disks.iter().filter_map(domain).collect();
-        let is_one = placed.windows(2).all(|pair| pair[0].1 == pair[1].1);
-        let domains = placed.iter().map(|(disk, domain)| (disk.disk, if is_one { disk.name.as_str() } else { domain }));
+        let place = |disk: &DiskRecord| map.node(disk.node).map(|node| (disk.disk, (node.domain.as_str(), node.node)));
+        let places: BTreeMap<DiskId, (&str, NodeId)> = map.disks.iter().filter_map(place).collect();
+        let domains = places.values().map(|(domain, _)| domain).collect::<BTreeSet<_>>().len();
         let usable = candidates(map);
         let is_up = |disk: &&DiskRecord| {
             disk.state == State::Up && map.node(disk.node).is_some_and(|node| node.state == State::Up)
@@ -126,7 +131,7 @@ impl<'a> Planner<'a> {
         let lost = map.disks.iter().filter(|disk| is_lost(disk)).map(|disk| disk.disk).collect();
         let leaving = map.disks.iter().filter(|disk| disk.leaving && !is_lost(disk)).map(|disk| disk.disk).collect();
         let may_return = map.feature_level >= FEATURE_LEVEL_FOUR;
-        Planner { domains: domains.collect(), serving, lost, leaving, targets, may_return }
+        Planner { places, domains, serving, lost, leaving, targets, may_return }
     }
 
     /// Returns a group with other disks in the slots of lost ones; none where no slot can move.
@@ -155,22 +160,57 @@ impl<'a> Planner<'a> {
         (next.disks != pg.disks || next.moved != pg.moved).then_some(next)
     }
 
-    /// Chooses the disk for a slot: of those in other domains than the group's, the one with the fewest slots for its size.
+    /// Returns how many of these slots each failure domain and each machine has.
+    fn count(
+        &self,
+        slots: impl Iterator<Item = (usize, DiskId)>,
+    ) -> (BTreeMap<&'a str, usize>, BTreeMap<NodeId, usize>) {
+        let places: Vec<_> = slots.filter_map(|(slot, disk)| Some((slot, *self.places.get(&disk)?))).collect();
+        let (mut domains, mut machines) = (BTreeMap::new(), BTreeMap::new());
+        for (_, domain) in BTreeSet::from_iter(places.iter().map(|(slot, (domain, _))| (*slot, *domain))) {
+            *domains.entry(domain).or_default() += 1;
+        }
+        for (_, machine) in BTreeSet::from_iter(places.iter().map(|(slot, (_, machine))| (*slot, *machine))) {
+            *machines.entry(machine).or_default() += 1;
+        }
+        (domains, machines)
+    }
+
+    /// Returns how many slots of a group one failure domain and one machine may have, once this slot has moved.
+    fn limits(&self, pg: &PlacementGroup, slot: usize) -> (usize, usize) {
+        let width = pg.disks.len();
+        // With enough domains, a lost disk may share one with the successor of another slot. That allows no more sharing.
+        let counts = |(_, disk): &(usize, DiskId)| self.domains < width || !self.lost.contains(disk);
+        let (domains, machines) = self.count(pg.disks.iter().copied().enumerate().filter(counts));
+        let per_machine = machines.into_values().max().unwrap_or(1);
+        match self.domains {
+            1 if self.lost.contains(&pg.disks[slot]) => (width, width),
+            1 => (width, per_machine.max(usize::from(pg.code.m))),
+            _ => (domains.into_values().max().unwrap_or(1), per_machine),
+        }
+    }
+
+    /// Chooses the disk for a slot: on the machine with the fewest slots of the group, the one with the fewest for its size.
     fn choose(&mut self, pg: &PlacementGroup, slot: usize) -> Option<DiskId> {
-        let others = pg.disks.iter().enumerate().filter(|(other, disk)| *other != slot && !self.lost.contains(disk));
+        let others = pg.disks.iter().copied().enumerate().filter(|(_, disk)| !self.lost.contains(disk));
         // Older stripes have other fragments on the disks that are being emptied.
-        let sources =
-            pg.moved.iter().filter(|moved| moved.slot as usize != slot).filter_map(|moved| moved.from.as_ref());
-        let others = others.map(|(_, disk)| disk).chain(sources);
-        let taken: BTreeSet<&str> = others.filter_map(|disk| self.domains.get(disk).copied()).collect();
+        let sources = pg.moved.iter().filter_map(|moved| Some((moved.slot as usize, moved.from?)));
+        let (domains, machines) = self.count(others.chain(sources).filter(|(other, _)| *other != slot));
+        let crowding = |disk: &DiskId| {
+            let (domain, machine) = self.places.get(disk)?;
+            Some((machines.get(machine).copied().unwrap_or(0), domains.get(domain).copied().unwrap_or(0)))
+        };
+        let (per_domain, per_machine) = self.limits(pg, slot);
         // A disk from which fragments of the group are still being copied must not get others of the same stripes.
         let is_in_use =
             |disk: &DiskId| pg.disks.contains(disk) || pg.moved.iter().any(|moved| moved.from.as_ref() == Some(disk));
-        let is_apart = |disk: &DiskId| self.domains.get(disk).is_some_and(|domain| !taken.contains(domain));
+        let is_apart = |disk: &DiskId| {
+            crowding(disk).is_some_and(|(machine, domain)| machine < per_machine && domain < per_domain)
+        };
         let free = self.targets.iter().filter(|(disk, _)| !is_in_use(disk) && is_apart(disk));
         let share = |target: &Target| u128::from(target.slots) * SHARE / u128::from(target.weight);
         let best = free.min_by_key(|(disk, target)| {
-            (share(target), mix(u64::from(pg.pg.0), slot, (disk.0 ^ disk.0 >> 64) as usize))
+            (crowding(disk), share(target), mix(u64::from(pg.pg.0), slot, (disk.0 ^ disk.0 >> 64) as usize))
         });
         // The source may be full: it has most of the slot's fragments still.
         let source = pg.moved.iter().filter(|moved| moved.slot as usize == slot).find_map(|moved| moved.from);
@@ -188,7 +228,7 @@ mod tests {
     use super::*;
     use plinth_protocol::map::NodeRecord;
     use plinth_protocol::stripe::Code;
-    use plinth_protocol::{ClusterId, Epoch, Incarnation, NodeId, Role};
+    use plinth_protocol::{ClusterId, Epoch, Incarnation, Role};
 
     fn cluster(nodes: u64, code: Code) -> ClusterMap {
         let node = |id| NodeRecord {

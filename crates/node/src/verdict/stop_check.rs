@@ -5,14 +5,7 @@ use super::*;
 /// Returns what would stop with these nodes.
 pub fn stop_together(collected: &Collected<'_>, nodes: &BTreeSet<NodeId>) -> StopAnswer {
     let mut answer = StopAnswer::default();
-    for group in &Votes::count(collected).groups {
-        let left = group.present.difference(nodes).count();
-        if left < group.quorum() && group.present.intersection(nodes).next().is_some() {
-            let why = format!("{} voters must take part and {left} would", group.quorum());
-            answer.stops.extend([("reads", why.clone()), ("writes", why)]);
-            break;
-        }
-    }
+    Votes::count(collected).stop(collected, nodes, &mut answer);
     let mut map = collected.map.clone();
     map.nodes.iter_mut().filter(|node| nodes.contains(&node.node)).for_each(|node| node.state = State::Down);
     let after = Collected { map: &map, ..*collected };

@@ -5,6 +5,7 @@ use plinth_protocol::meta::{NodeReason, RaftStatus, Recovery};
 use plinth_protocol::stripe::MATRIX_VANDERMONDE;
 use plinth_protocol::{BucketId, ClusterId, DiskId, Epoch, Incarnation, PgId, WriterId};
 
+mod margins;
 mod states;
 
 const SHARD: GroupId = GroupId(1);
@@ -123,7 +124,7 @@ fn report(id: NodeId) -> NodeReport {
     };
     let is_meta = id.0 <= 3;
     let raft = is_meta.then(|| RaftStatus { groups: vec![group(GROUP_SYSTEM), group(SHARD)] });
-    let sight = |node: u64| VoterSight { node: NodeId(node), heard_ms: Some(100), refused: None };
+    let sight = |node: u64| VoterSight { node: NodeId(node), heard_ms: Some(100), refused: None, lag_ms: None };
     let voters = if id == NodeId(1) { vec![sight(2), sight(3)] } else { vec![] };
     NodeReport {
         node: id,

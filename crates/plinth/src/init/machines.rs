@@ -3,6 +3,7 @@
 use super::https::{self, HttpsArgs};
 use super::keys::KeyArgs;
 use super::shards::SHARDS_MAX;
+use plinth_meta::state::placement::{Spread, count_domains};
 use plinth_node::config::RoleName;
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::security_profile::SecurityProfile;
@@ -118,13 +119,12 @@ impl Description {
                 return Err(usage(format!("machine {address} {why}")));
             }
         }
-        let domains: BTreeSet<String> = with(RoleName::Storage).map(|index| self.domain(index)).collect();
-        // The disks of a single domain are the failure domains.
-        let disks = self.machine.iter().map(|machine| machine.disks.len()).sum();
-        let domains = if domains.len() == 1 { disks } else { domains.len() };
+        let disks = self.machine.iter().enumerate().map(|(index, machine)| (self.domain(index), machine.disks.len()));
+        let disks = super::spread::candidates(disks);
+        let domains = count_domains(&disks);
         let code = self.code.as_ref().map(|code| code.parse::<Code>().map_err(|error| usage(format!("code: {error}"))));
         match code.transpose()?.unwrap_or(Code::for_domains(domains)) {
-            code if code.width() > domains => {
+            code if !Spread::of(&disks, code).is_some_and(|spread| spread.is_allowed(code)) => {
                 Err(usage(format!("code {code} needs more than {domains} failure domains")))
             }
             code => Ok(code),

@@ -6,6 +6,7 @@ use crate::operator::findings::Severity::{Advice, Problem};
 use crate::operator::inspect::INSPECTION_TIME_MAX;
 use crate::operator::look::Look;
 use crate::operator::report::Report;
+use plinth_meta::state::exposure::{self, Loss};
 use plinth_node::config::{Config, RoleName};
 use plinth_node::error::ErrorCode;
 use plinth_node::machine::{Folder, Machine};
@@ -62,6 +63,12 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report {
     if versions.len() > 1 {
         let text = format!("the nodes run different versions: {}", Vec::from_iter(versions).join("; "));
         found.add(Advice, "versions", "", text, "finish the upgrade: plinth upgrade status");
+    }
+    found.ran("layout");
+    let jobs = crate::operator::jobs::known(operator, look).await;
+    if let Some(exposure) = exposure::judge(&look.map, exposure::is_repacked(&look.map, &jobs)) {
+        let severity = if exposure.loss == Loss::Machine { Problem } else { Advice };
+        found.add(severity, "layout", "", exposure.text.clone(), &exposure.remedy());
     }
     found.report("Doctor")
 }

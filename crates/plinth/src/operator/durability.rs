@@ -4,6 +4,7 @@ use crate::operator::client::{Operator, deadline};
 use crate::operator::command::DurabilityArgs;
 use crate::operator::jobs;
 use crate::operator::report::{Report, table};
+use plinth_meta::state::exposure;
 use plinth_node::disk_loss::{Circumstances, DiskLossError, LossView, foresee};
 use plinth_node::error::{Error, ErrorCode};
 use plinth_protocol::map::FEATURE_LEVEL_THREE;
@@ -15,7 +16,7 @@ pub mod command;
 pub(crate) async fn run(operator: &Operator, args: &DurabilityArgs) -> Result<Report, Error> {
     let look = operator.look_confirmed().await?;
     let jobs = match look.map.feature_level >= FEATURE_LEVEL_THREE {
-        true => jobs::rows(operator, false, deadline()).await?,
+        true => jobs::rows(operator, true, deadline()).await?,
         false => Vec::new(),
     };
     let repair = jobs.iter().find(|job| job.kind == JobKind::Repair);
@@ -26,7 +27,11 @@ pub(crate) async fn run(operator: &Operator, args: &DurabilityArgs) -> Result<Re
         Error::new(code, error.to_string())
     })?;
     let rows: Vec<Vec<String>> = found.items.iter().map(LossView::cells).collect();
-    let text = found.text() + &table(&LossView::HEADS, &rows);
-    let value = serde_json::to_value(&found).expect("durability has a JSON form");
+    let warning = exposure::judge(&look.map, exposure::is_repacked(&look.map, &jobs)).map(|exposure| exposure.line());
+    let caveat = "        The figures below are for disks that fail independently, and leave that loss out";
+    let head = warning.as_ref().map(|warning| format!("WARNING {warning}\n{caveat}\n")).unwrap_or_default();
+    let text = head + &found.text() + &table(&LossView::HEADS, &rows);
+    let mut value = serde_json::to_value(&found).expect("durability has a JSON form");
+    value["warning"] = warning.into();
     Ok(Report::done("Durability", value, text))
 }

@@ -28,6 +28,7 @@ use tokio::time::Instant;
 pub mod command;
 mod condemned;
 mod garbage;
+pub(crate) mod waiting;
 
 /// Pause between two looks at a job that is watched.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -198,6 +199,8 @@ struct Shown {
     left: Option<Left>,
     /// The node that has it.
     node: Option<String>,
+    /// What it waits for.
+    waits: Vec<String>,
 }
 
 impl Shown {
@@ -206,7 +209,7 @@ impl Shown {
         let lease = row.lease.as_ref().filter(|_| row.state == JobState::Running);
         let name = |node| map.node(node).map_or_else(|| node.to_string(), |node| node.name.clone());
         let node = lease.filter(|_| row.kind != JobKind::Upgrade).map(|lease| name(lease.node));
-        Shown { row, left, node }
+        Shown { row, left, node, waits: Vec::new() }
     }
 
     /// Counts the buckets that are being created or deleted, if that is this job's work.
@@ -277,6 +280,7 @@ impl Shown {
             "state": self.row.state.to_string(), "created": change(&self.row.created),
             "changed": change(&self.row.changed), "rate_bytes": rate.map(|rate| rate.bytes),
             "rate_set": rate.map(|rate| change(&rate.set)), "node": self.node, "left": left, "progress": progress,
+            "waits_for": self.waits,
             "result": result_of(&self.row).map(|(_, value)| value)})
     }
 
@@ -289,6 +293,7 @@ impl Shown {
             ("JOB", Some(format!("{} {}", self.row.id, self.row.kind))),
             ("STATE", Some(self.row.state.to_string())),
             ("PROGRESS", Some(self.progress_text())),
+            ("WAITS FOR", (!self.waits.is_empty()).then(|| self.waits.join("; and for "))),
             ("RATE", self.row.rate.as_ref().map(|_| self.rate_text())),
             ("CREATED", told(&self.row.created)),
             ("CHANGED", told(&self.row.changed)),
@@ -346,12 +351,12 @@ pub(crate) async fn rows(operator: &Operator, finished: bool, until: Instant) ->
     }
 }
 
-/// Returns the unfinished jobs for `status`, which goes on without them where nobody tells.
+/// Returns all jobs for `status`, which goes on without them where nobody tells.
 pub(crate) async fn known(operator: &Operator, look: &Look) -> Vec<JobRow> {
     if !look.confirmed || look.map.feature_level < FEATURE_LEVEL_THREE {
         return Vec::new();
     }
-    rows(operator, false, Instant::now() + STATUS_TIME_MAX).await.unwrap_or_default()
+    rows(operator, true, Instant::now() + STATUS_TIME_MAX).await.unwrap_or_default()
 }
 
 /// Returns the job of a name: of a kind the newest.
@@ -370,28 +375,48 @@ fn find(rows: Vec<JobRow>, name: JobName) -> Result<JobRow, Error> {
 }
 
 async fn list(operator: &Operator) -> Result<Report, Error> {
-    let look = look(operator).await?;
-    let shards = operator.shard_stats(&look).await;
+    let mut look = look(operator).await?;
+    let shards = complete(operator, &mut look).await;
+    let mut waits = waiting::of_jobs(operator, &look, &shards).await;
     let rows = rows(operator, true, deadline()).await?;
     let mut jobs: Vec<Shown> = rows.into_iter().map(|row| Shown::new(row, &look.map, &shards)).collect();
     for job in &mut jobs {
         job.count_buckets(operator).await?;
+        job.waits = waits.remove(&job.row.id).unwrap_or_default();
     }
     let cells: Vec<Vec<String>> = jobs.iter().map(Shown::cells).collect();
     let items: Vec<Value> = jobs.iter().map(Shown::value).collect();
-    let text = table(&["ID", "JOB", "STATE", "PROGRESS", "RATE", "CHANGED", "BY", "REASON"], &cells);
+    let mut text = table(&["ID", "JOB", "STATE", "PROGRESS", "RATE", "CHANGED", "BY", "REASON"], &cells);
+    for Shown { row, waits, .. } in &jobs {
+        text.extend(waits.iter().map(|reason| format!("{} {} waits for {reason}\n", row.kind, row.id)));
+    }
     Ok(Report::done("JobList", json!({ "items": items }), text))
 }
 
-async fn shown(operator: &Operator, look: &Look, name: JobName) -> Result<Shown, Error> {
+/// Adds the jobs, backup domains and queues of events to a look; returns the shards' counts.
+async fn complete(operator: &Operator, look: &mut Look) -> Vec<ShardStat> {
+    let (shards, jobs, backups, backlogs) = tokio::join!(
+        operator.shard_stats(look),
+        known(operator, look),
+        operator.backups(look),
+        operator.backlogs(look)
+    );
+    (look.jobs, look.backups, look.backlogs) = (jobs, backups, backlogs);
+    shards
+}
+
+async fn shown(operator: &Operator, name: JobName) -> Result<Shown, Error> {
+    let mut look = look(operator).await?;
     let row = find(rows(operator, true, deadline()).await?, name)?;
-    let mut job = Shown::new(row, &look.map, &operator.shard_stats(look).await);
+    let shards = complete(operator, &mut look).await;
+    let mut job = Shown::new(row, &look.map, &shards);
     job.count_buckets(operator).await?;
+    job.waits = waiting::of_jobs(operator, &look, &shards).await.remove(&job.row.id).unwrap_or_default();
     Ok(job)
 }
 
 async fn show(operator: &Operator, name: JobName) -> Result<Report, Error> {
-    let job = shown(operator, &look(operator).await?, name).await?;
+    let job = shown(operator, name).await?;
     Ok(Report::done("Job", job.value(), job.text()))
 }
 
@@ -400,8 +425,7 @@ pub(crate) async fn watch(operator: &Operator, name: JobName) -> Result<Report, 
 }
 
 async fn watch_as(operator: &Operator, name: JobName, output: OutputFormat) -> Result<Report, Error> {
-    let look = look(operator).await?;
-    let mut job = shown(operator, &look, name).await?;
+    let mut job = shown(operator, name).await?;
     // A new job of the kind may be made meanwhile: this one is watched.
     let id = JobName::Id(job.row.id);
     let (mut most, mut last) = (0, String::new());
@@ -430,13 +454,14 @@ async fn watch_as(operator: &Operator, name: JobName, output: OutputFormat) -> R
             return Ok(Report::printed(if has_failed { Exit::Failed } else { Exit::Done }));
         }
         tokio::time::sleep(WATCH_EVERY).await;
-        job = shown(operator, &look, id).await?;
+        job = shown(operator, id).await?;
     }
 }
 
 fn summary(job: &Shown) -> String {
     let result = result_of(&job.row).map_or_else(String::new, |(text, _)| format!(": {text}"));
-    format!("{} {}, {}{result}", job.row.kind, job.row.state, job.progress_text())
+    let waits = job.waits.first().map_or_else(String::new, |reason| format!(", waits for {reason}"));
+    format!("{} {}, {}{waits}{result}", job.row.kind, job.row.state, job.progress_text())
 }
 
 /// Draws how much is done.
@@ -486,7 +511,7 @@ pub(crate) async fn steer(operator: &Operator, name: JobName, order: JobOrder, r
         }
         JobOrder::Throttle(Some(rate)) => format!("{kind} moves at most {} a second", bytes_text(rate)),
     };
-    Ok(Report::done("JobChange", Shown { row, left: None, node: None }.value(), text))
+    Ok(Report::done("JobChange", Shown { row, left: None, node: None, waits: Vec::new() }.value(), text))
 }
 
 #[cfg(test)]
@@ -506,7 +531,7 @@ mod tests {
     fn census(state: JobState, progress: Option<(u64, Option<u64>)>) -> Shown {
         let progress = progress.map(|(done, total)| JobProgress { done, total, unit: "stripes".into() });
         let row = JobRow { state, progress, ..JobRow::new(JobId(101), JobKind::Census, change(1_000, "a test")) };
-        Shown { row, left: None, node: None }
+        Shown { row, left: None, node: None, waits: Vec::new() }
     }
 
     #[test]
@@ -530,7 +555,8 @@ mod tests {
         ] {
             assert_eq!(census(state, Some((600, Some(600)))).has_ended(), ended, "{state}");
         }
-        let repair = |left| Shown { row: JobRow::standing(JobId(1)).unwrap(), left: Some(left), node: None };
+        let repair =
+            |left| Shown { row: JobRow::standing(JobId(1)).unwrap(), left: Some(left), node: None, waits: Vec::new() };
         assert!(repair(left(0, true)).has_ended());
         assert!(!repair(left(0, false)).has_ended() && !repair(left(1, true)).has_ended());
     }
@@ -543,13 +569,23 @@ mod tests {
         assert!(bar(census(JobState::Running, Some((3, None))).share(0)).contains("- %"));
         let beyond = census(JobState::Running, Some((900, Some(600)))).share(0);
         assert!(bar(beyond).ends_with("100 %"));
-        let repair = Shown { row: JobRow::standing(JobId(1)).unwrap(), left: Some(left(10, true)), node: None };
+        let repair = Shown {
+            row: JobRow::standing(JobId(1)).unwrap(),
+            left: Some(left(10, true)),
+            node: None,
+            waits: Vec::new(),
+        };
         assert_eq!(repair.share(40), Some(0.75));
     }
 
     #[test]
     fn standing_work_that_nobody_has_changed_tells_no_times() {
-        let repair = Shown { row: JobRow::standing(JobId(1)).unwrap(), left: Some(left(0, true)), node: None };
+        let repair = Shown {
+            row: JobRow::standing(JobId(1)).unwrap(),
+            left: Some(left(0, true)),
+            node: None,
+            waits: Vec::new(),
+        };
         assert_eq!(repair.text(), "JOB       j1 repair\nSTATE     running\nPROGRESS  nothing to do\n");
         assert_eq!(repair.value()["changed"], Value::Null);
         let census = census(JobState::Queued, None);

@@ -8,10 +8,12 @@ use crate::operator::look::{Look, mark};
 use crate::operator::report::{Report, table};
 use plinth_client::RETENTION;
 use plinth_jobs::REPACK_RATE_BYTES;
+use plinth_meta::state::exposure;
 use plinth_meta::state::plans::find;
 use plinth_node::disk_loss::{repair_rate, span_text};
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::view;
+use plinth_node::waits::Waits;
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::map::FEATURE_LEVEL_FOUR;
@@ -59,12 +61,30 @@ async fn shares(operator: &Operator) -> Result<Report, Error> {
 
 /// Looks at the cluster; fails where it has no plans yet.
 async fn look(operator: &Operator) -> Result<Look, Error> {
-    let look = operator.look_confirmed().await?;
+    let mut look = operator.look_confirmed().await?;
+    look.jobs = jobs::known(operator, &look).await;
     if look.map.feature_level < FEATURE_LEVEL_FOUR {
         let text = "some metadata nodes run a version that knows no layout plans; upgrade them all, see plinth status";
         return Err(Error::new(ErrorCode::Conflict, text));
     }
     Ok(look)
+}
+
+/// Returns a warning if the loss of one machine or failure domain would lose data once an order is carried out.
+fn warning(look: &Look, order: &PlanOrder) -> Option<String> {
+    let after = plinth_meta::map_after_plan(&look.map, order)?;
+    exposure::judge(&after, order.repack || exposure::is_repacked(&after, &look.jobs)).map(|exposure| exposure.line())
+}
+
+fn warning_text(warning: &Option<String>) -> String {
+    warning.as_ref().map(|warning| format!("WARNING: {warning}\n")).unwrap_or_default()
+}
+
+/// Returns what the moves of a plan will wait for.
+async fn waits(operator: &Operator, look: &Look, rounds: u64) -> Vec<String> {
+    let (shards, backups) = tokio::join!(operator.shard_stats(look), operator.backups(look));
+    let collected = plinth_node::verdict::Collected { backups: &backups, ..look.collected(Some(&shards)) };
+    Waits { collected, retention_ms: RETENTION.as_millis() as u64, now_ms: operator.cluster_ms() }.of_moves(rounds)
 }
 
 async fn plans(operator: &Operator, id: Option<u64>) -> Result<PlanList, Error> {
@@ -94,12 +114,14 @@ async fn plan(operator: &Operator, args: &LayoutArgs) -> Result<Report, Error> {
         return describe(operator, &look, &plan, plan.version).await;
     }
     let groups = plan.forecast.and_then(|forecast| forecast.groups);
-    let text = format!("{}nothing to do: no plan was made", groups.as_ref().map(groups_text).unwrap_or_default());
-    Ok(Report::done("LayoutPlan", json!({"plan": null, "groups": groups.as_ref().map(groups_value)}), text))
+    let warning = warning(&look, &plan.order);
+    let text = groups.as_ref().map(groups_text).unwrap_or_default() + &warning_text(&warning);
+    let value = json!({"plan": null, "groups": groups.as_ref().map(groups_value), "warning": warning});
+    Ok(Report::done("LayoutPlan", value, text + "nothing to do: no plan was made"))
 }
 
 async fn apply(operator: &Operator, name: PlanName, reason: &str) -> Result<Report, Error> {
-    look(operator).await?;
+    let look = look(operator).await?;
     let approval = PlanApproval { name, by: who(operator).await?, reason: reason.into() };
     let PlanAnswer { plan, changed } = ask(operator, AdminRequest::ApplyPlan(approval)).await?;
     let version = plan.version.saturating_add(1);
@@ -107,7 +129,9 @@ async fn apply(operator: &Operator, name: PlanName, reason: &str) -> Result<Repo
         true => format!("{name} is applied: the layout is at version {version}. To follow the work: plinth job list"),
         false => format!("{name} was applied before: nothing was changed"),
     };
-    Ok(Report::done("LayoutChange", json!({"plan": name.to_string(), "changed": changed, "version": version}), text))
+    let warning = changed.then(|| warning(&look, &plan.order)).flatten();
+    let value = json!({"plan": name.to_string(), "changed": changed, "version": version, "warning": warning});
+    Ok(Report::done("LayoutChange", value, warning_text(&warning) + &text))
 }
 
 async fn history(operator: &Operator) -> Result<Report, Error> {
@@ -173,8 +197,8 @@ fn node_bytes(node: &NodeForecast) -> [u64; 4] {
 async fn describe(operator: &Operator, look: &Look, plan: &LayoutPlan, version: u64) -> Result<Report, Error> {
     let Forecast { groups, nodes, moved_slots, moved_bytes, rounds, repacked_bytes, peak_percent, losses_borne } =
         plan.forecast.clone().ok_or_else(unexpected_answer)?;
-    let jobs = jobs::rows(operator, false, deadline()).await?;
-    let (rate, source) = repair_rate(&look.map, &look.answers, jobs.iter().find(|job| job.kind == JobKind::Repair));
+    let repair = look.jobs.iter().find(|job| job.kind == JobKind::Repair);
+    let (rate, source) = repair_rate(&look.map, &look.answers, repair);
     let code = groups.as_ref().map_or(look.map.code, |groups| groups.code);
     let repack_rate = REPACK_RATE_BYTES * code.width() as u64 / u64::from(code.k);
     let moving = moved_bytes.div_ceil(rate.max(1)).saturating_add(rounds.saturating_mul(RETENTION.as_secs()));
@@ -190,6 +214,8 @@ async fn describe(operator: &Operator, look: &Look, plan: &LayoutPlan, version: 
         let (bytes, time, rate) = (bytes_text(moved_bytes), span_text(moving), bytes_text(rate));
         text += &format!("moves {moved_slots} slots with about {bytes} in about {time} at {rate}/s ({source})\n");
     }
+    let waits = if moved_slots > 0 { waits(operator, look, rounds).await } else { Vec::new() };
+    text.extend(waits.iter().map(|reason| format!("beyond that time, it waits for {reason}\n")));
     if plan.order.repack {
         text += &format!(
             "writes about {} with code {code} in about {}\n",
@@ -201,6 +227,8 @@ async fn describe(operator: &Operator, look: &Look, plan: &LayoutPlan, version: 
     }
     text += &format!("peak: {} of extra space, the fullest disk at {peak_percent} %\n", bytes_text(extra));
     text += &format!("lowest redundancy meanwhile: {losses_borne} more disks may be lost\n");
+    let warning = (state == "planned").then(|| warning(look, &plan.order)).flatten();
+    text += &warning_text(&warning);
     text += &match state {
         "planned" => format!("Nothing has been changed. To apply it: plinth layout apply {name}"),
         _ => format!("This plan is {state}."),
@@ -211,10 +239,11 @@ async fn describe(operator: &Operator, look: &Look, plan: &LayoutPlan, version: 
     };
     let mut value = plan_value(plan, state);
     value["groups"] = groups.as_ref().map(groups_value).into();
+    value["warning"] = warning.into();
     value["forecast"] = json!({"nodes": nodes.iter().map(node).collect::<Vec<_>>(), "moved_slots": moved_slots,
         "moved_bytes": moved_bytes, "rounds": rounds, "repacked_bytes": repacked_bytes,
         "seconds": moving.max(repacking), "peak_extra_bytes": extra, "peak_percent": peak_percent,
-        "losses_borne": losses_borne});
+        "losses_borne": losses_borne, "waits_for": waits});
     Ok(Report::done("LayoutPlan", value, text))
 }
 
@@ -234,7 +263,14 @@ fn groups_text(groups: &LayoutOutcome) -> String {
     };
     if code != code_before {
         let (m, before) = (code.m, code_before.m);
-        text += &format!("code {code_before} -> {code}: new objects bear {m} lost failure domains, {before} before\n");
+        text += &format!("code {code_before} -> {code}: new objects bear {m} lost fragments, {before} before\n");
+    }
+    if code.width() > code_before.width() {
+        let width = code.width();
+        text += &format!(
+            "the cluster can then never shrink below the failure domains that {width} fragments are spread over; "
+        );
+        text += &format!("to keep the present code: --code {code_before}\n");
     }
     if !groups.kept_down.is_empty() {
         text += &format!("down, keeps its place: {}. To plan without: --skip-down\n", groups.kept_down.join(", "));

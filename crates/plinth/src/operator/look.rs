@@ -33,7 +33,7 @@ pub struct Look {
     pub confirmed: bool,
     /// What each node answered.
     pub answers: Answers,
-    /// Unfinished jobs, where they were asked for.
+    /// Jobs, finished ones too, where they were asked for.
     pub jobs: Vec<JobRow>,
     /// Events that wait for their targets, where they were asked for.
     pub backlogs: Vec<Backlog>,

@@ -6,6 +6,7 @@ use crate::operator::report::Report;
 use crate::operator::{jobs, lines, scrub, stripes};
 use plinth_node::error::{Error, Exit};
 use plinth_node::view::{self, StatusView};
+use plinth_protocol::meta::JobRow;
 
 /// Looks at the cluster and judges it.
 pub async fn judge(operator: &Operator) -> Result<(Look, StatusView), Error> {
@@ -22,7 +23,13 @@ pub async fn judge(operator: &Operator) -> Result<(Look, StatusView), Error> {
     look.replication = operator.replication(&look).await;
     look.stripes = stripes::count(operator, &look, &shards).await;
     let status = view::status(&look.collected(look.confirmed.then_some(&shards[..])));
-    Ok((look, StatusView { scrub, ..status }))
+    let waits = jobs::waiting::of_jobs(operator, &look, &shards).await;
+    let told = |job: &JobRow| {
+        let reasons = waits.get(&job.id).into_iter().flatten();
+        reasons.map(|reason| format!("{} {} waits for {reason}", job.kind, job.id)).collect::<Vec<_>>()
+    };
+    let waiting = look.jobs.iter().flat_map(told).collect();
+    Ok((look, StatusView { scrub, waiting, ..status }))
 }
 
 /// Carries out `plinth status`.

@@ -62,7 +62,8 @@ async fn programs<'a>(operator: &Operator, look: &'a Look) -> Inspected<'a, Prog
 
 /// Returns the reasons of a verdict that hold an upgrade up, each with its remedy.
 fn obstacles(status: &StatusView, conditions: &Conditions) -> Vec<(String, String)> {
-    let counts = |code: &String| code != "M113" && !conditions.accept.contains(code);
+    // A weak layout does not get worse by an upgrade, and each restart is checked by itself.
+    let counts = |code: &String| code != "M113" && code != "L402" && !conditions.accept.contains(code);
     let reasons = status.reasons.iter().filter(|reason| counts(&reason.code));
     let mut found: Vec<_> = reasons.map(|it| (format!("{} {}", it.code, it.text), it.next.clone())).collect();
     if found.is_empty() && status.owed_stripes != Some(0) {

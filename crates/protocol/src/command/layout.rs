@@ -203,6 +203,11 @@ record! {
 }
 
 impl RepackCursor {
+    /// Returns the result of a job that has rewritten everything. `plinth status` recognises it in stored jobs: keep its words.
+    pub fn result(code: Code) -> String {
+        format!("all objects and parts have code {code}, or one that bears more losses")
+    }
+
     /// Returns the beginning of a job.
     pub fn new(code: Code) -> Self {
         RepackCursor {

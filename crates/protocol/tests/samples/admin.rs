@@ -105,7 +105,7 @@ pub fn layout_outcome() -> LayoutOutcome {
 }
 
 fn sight() -> VoterSight {
-    VoterSight { node: NodeId(2), heard_ms: Some(250), refused: Some("its log was wiped".into()) }
+    VoterSight { node: NodeId(2), heard_ms: Some(250), lag_ms: None, refused: Some("its log was wiped".into()) }
 }
 
 fn reason() -> NodeReason {
@@ -198,7 +198,11 @@ pub fn samples(samples: &mut Samples) {
     ]);
     samples
         .record([disk_details(), DiskDetails { stat: None, obstacle: Some("an old image".into()), ..disk_details() }]);
-    samples.record([sight(), VoterSight { heard_ms: None, refused: None, ..sight() }]);
+    samples.record([
+        sight(),
+        VoterSight { heard_ms: None, refused: None, ..sight() },
+        VoterSight { lag_ms: Some(2_500), ..sight() },
+    ]);
     samples.numbered(ScrubPart::ALL);
     samples.record([scrub_report().damage.remove(0)]);
     samples.record([scrub_report(), ScrubReport { damage: vec![], ..scrub_report() }]);

@@ -1,7 +1,7 @@
 //! Works out the steps of an order, and plays them through on a copy of the map with the planners that will carry them out.
 
 use super::forecast::forecast;
-use crate::node::leaving_disks::named;
+use crate::node::leaving_disks::{named, without_successor};
 use crate::node::lost_disks::{groups_that_need, serves};
 use crate::node::rebalancing;
 use crate::state::layout::{LayoutError, arrange};
@@ -20,6 +20,8 @@ pub(super) struct Draft {
     pub steps: PlanSteps,
     pub basis: u64,
     pub forecast: Forecast,
+    /// The map once all moves have ended.
+    pub after: ClusterMap,
 }
 
 fn refuse<T>(text: impl std::fmt::Display) -> Result<T, Failure> {
@@ -43,12 +45,8 @@ pub(super) fn draft(map: &ClusterMap, order: &PlanOrder) -> Result<Draft, Failur
     let groups = place(&mut after, order, &mut steps)?;
     replacement::foresee(&mut after);
     let goes = |disk: &DiskId| steps.drain.contains(disk) || steps.replace.contains(disk);
-    let stuck = after.pgs.iter().filter(|pg| pg.disks.iter().any(goes)).count();
-    if stuck > 0 {
-        return refuse(format!(
-            "the plan does not fit: {stuck} placement groups would find no disk with room in another failure domain: add \
-             one first"
-        ));
+    if let Some(why) = without_successor(&after, goes) {
+        return refuse(format!("the plan does not fit: {why}"));
     }
     let rounds = if order.rebalance { balance(&mut after)? } else { 0 };
     steps.rebalance = rounds > 0;
@@ -56,7 +54,7 @@ pub(super) fn draft(map: &ClusterMap, order: &PlanOrder) -> Result<Draft, Failur
         steps.repack = to_repack(&after)?;
     }
     let forecast = Forecast { groups, rounds, ..forecast(map, &after, steps.repack).or_else(refuse)? };
-    Ok(Draft { basis: basis(map, &steps), steps, forecast })
+    Ok(Draft { basis: basis(map, &steps), steps, forecast, after })
 }
 
 fn to_drain(map: &ClusterMap, names: &[String]) -> Result<Vec<DiskId>, Failure> {

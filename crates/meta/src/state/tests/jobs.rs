@@ -309,3 +309,16 @@ fn one_program_at_a_time_drives_an_upgrade_and_no_gateway() {
     assert_eq!(job(system.run(step(8, Some(JobEnd::Done("3 nodes".into()))))).state, JobState::Done);
     assert_refused(system.run(step(8, None)), RefusalKind::JobConflict);
 }
+
+#[test]
+fn the_latest_repack_outlasts_later_jobs() {
+    let mut system = system();
+    let (by, reason) = ("mai".into(), String::new());
+    let repack = CreateJob { kind: JobKind::Repack, by, reason, idle_ms: None, cursor: None };
+    let later = (0..FINISHED_JOBS_MAX + 5).map(|_| create(""));
+    for command in std::iter::once(Command::Job(JobCommand::CreateJob(repack))).chain(later) {
+        let id = job(system.run(command)).id;
+        job(system.run(order(id, JobOrder::Cancel, "")));
+    }
+    assert!(jobs(&system, true).iter().any(|row| (row.id, row.kind) == (FIRST, JobKind::Repack)));
+}

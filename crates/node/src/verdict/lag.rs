@@ -1,0 +1,63 @@
+//! Voters that answer but lack committed entries. No commit can count on them until they have caught up.
+
+use super::*;
+
+/// A voter counts as lagging once it has lacked an entry for so many milliseconds.
+const LAG_MS_MAX: u64 = 2_000;
+
+impl Collected<'_> {
+    /// Returns how many committed entries of a group a voter lacks, if its leader reports it as lagging.
+    pub(super) fn entries_behind(&self, id: GroupId, voter: NodeId) -> Option<u64> {
+        let report = self.report(leader(self, id)?.0)?;
+        let group = group_of(report, id)?;
+        let (_, matched) = group.matched.iter().find(|(peer, _)| *peer == voter)?;
+        let is_late = sight(report, voter)?.lag_ms? >= LAG_MS_MAX;
+        (is_late && *matched < group.applied).then(|| group.applied - matched)
+    }
+}
+
+impl Votes {
+    /// Adds a reason for each voter that lags.
+    pub(super) fn lag_reasons(&self, collected: &Collected<'_>, found: &mut Found) {
+        let mut behind: BTreeMap<NodeId, (u64, bool)> = BTreeMap::new();
+        for group in &self.groups {
+            for (voter, entries) in &group.lagging {
+                let (sum, is_needed) = behind.entry(*voter).or_default();
+                *sum = sum.saturating_add(*entries);
+                *is_needed |= group.current().count() < group.quorum();
+            }
+        }
+        for (voter, (entries, is_needed)) in behind {
+            let (severity, effect) = match is_needed {
+                true => ("CRITICAL", "writes wait until it has caught up".to_owned()),
+                false => ("WARN", format!("it does not count, and {} more may be lost", self.metadata.can_lose)),
+            };
+            let text = format!("voter {} lags {entries} entries behind: {effect}", collected.name(voter));
+            found.add(severity, "M115", text, collected.command("raft status"), Stops::Nothing);
+        }
+    }
+}
+
+impl Group {
+    /// Returns the voters that take part and don't lag.
+    pub(super) fn current(&self) -> impl Iterator<Item = &NodeId> {
+        self.present.iter().filter(|voter| !self.lagging.contains_key(voter))
+    }
+
+    /// Adds what would stop in this group with these nodes; returns whether anything would.
+    pub(super) fn stop(&self, collected: &Collected<'_>, nodes: &BTreeSet<NodeId>, answer: &mut StopAnswer) -> bool {
+        let (left, quorum) = (self.current().filter(|voter| !nodes.contains(voter)).count(), self.quorum());
+        if left >= quorum || self.present.is_disjoint(nodes) {
+            return false;
+        }
+        let mut why = match &self.voters[..] {
+            [only] => format!("{} is the only metadata node", collected.name(*only)),
+            _ => format!("{quorum} voters must take part and {left} would"),
+        };
+        for voter in self.lagging.keys().filter(|voter| !nodes.contains(voter)) {
+            why += &format!(", since {} lags", collected.name(*voter));
+        }
+        answer.stops.extend([("reads", why.clone()), ("writes", why)]);
+        true
+    }
+}

@@ -1,0 +1,33 @@
+//! What a new cluster's code means on its machines and failure domains.
+
+use plinth_meta::state::placement::{Candidate, Spread};
+use plinth_protocol::stripe::Code;
+use plinth_protocol::{DiskId, NodeId};
+
+/// Returns the disks of machines, each given by its failure domain and its number of disks. Their sizes are not known yet.
+pub fn candidates(machines: impl Iterator<Item = (String, usize)>) -> Vec<Candidate> {
+    let mut disks = Vec::new();
+    for ((domain, count), node) in machines.zip(1..) {
+        for _ in 0..count {
+            let disk = DiskId(disks.len() as u128);
+            disks.push(Candidate { disk, node: NodeId(node), domain: domain.clone(), weight: 1 });
+        }
+    }
+    disks
+}
+
+/// Returns a warning if the loss of one machine, or of one of several failure domains, would lose data.
+pub fn warning(disks: &[Candidate], code: Code) -> Option<String> {
+    let spread = Spread::of(disks, code)?;
+    let (place, fragments) = match spread {
+        Spread { machines: 1, .. } => return Some("all data is on one machine, and would be lost with it".into()),
+        _ if !spread.survives_machine(code) => ("machine", spread.per_machine),
+        Spread { domains: 2.., per_domain, .. } if per_domain > usize::from(code.m) => ("failure domain", per_domain),
+        _ => return None,
+    };
+    Some(format!(
+        "the loss of one {place} would lose data: it holds up to {fragments} fragments of a stripe, and code {code} bears the \
+         loss of {}. Leave the code out to get one that fits",
+        code.m
+    ))
+}
