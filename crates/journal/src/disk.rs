@@ -201,6 +201,16 @@ pub enum DiskError {
     /// The area does not exist.
     #[error("no such area: {0:?}")]
     NoArea(Area),
+    /// Another process has held the segment's lock for too long.
+    #[error("segment {0} is locked by another process")]
+    Locked(SegmentIndex),
+}
+
+impl DiskError {
+    /// Returns whether the bytes are gone, so that no later read will find them: the file is absent or too short.
+    pub fn is_loss(&self) -> bool {
+        matches!(self, DiskError::NoArea(_) | DiskError::Short { .. })
+    }
 }
 
 /// A disk as the journal sees it. Two implementations: [`crate::UringDisk`], [`crate::SimDisk`].

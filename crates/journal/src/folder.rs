@@ -7,16 +7,21 @@
 //! Every file that the ring writes to is locked (`flock`). Such a lock belongs to the open file, not to the process: it
 //! ends when the last reference to the open file is gone, and each operation in flight holds one. So whoever gets the
 //! lock knows that nothing of a process that was killed before can still land in the file.
+//!
+//! Only some segments are open at a time ([`OpenSegments`]). They are opened, made and removed through the descriptor of
+//! the folder, never by its path: another disk may have been mounted there since.
 #![allow(clippy::disallowed_methods)]
 
 use crate::disk::{SUPER_BYTES, SegmentIndex};
 use crate::error::JournalError;
+use crate::open_segments::OpenSegments;
 use plinth_memory::buffer::AlignedBuf;
+use rustix::fs::{AtFlags, Mode, OFlags};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 const SUPER_NAME: &str = "superblock";
@@ -28,7 +33,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// How long an open waits for the superblock's lock: one small write of a process that was killed may hold it.
 const SUPERBLOCK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long an open waits for the segments' locks: the writes that a process left in flight when it was killed.
-const SEGMENTS_WAIT_MAX: Duration = Duration::from_secs(10);
+pub(crate) const SEGMENTS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Time between two tries of a lock.
 const LOCK_POLL: Duration = Duration::from_millis(5);
 
@@ -43,10 +48,29 @@ pub(crate) enum Use {
 
 /// An open, locked folder.
 pub(crate) struct Folder {
-    path: PathBuf,
+    to: Use,
     pub directory: File,
     pub superblock: File,
-    pub segments: BTreeMap<SegmentIndex, (File, u64)>,
+    /// All segments with their sizes.
+    pub segments: BTreeMap<SegmentIndex, u64>,
+    pub open: OpenSegments,
+    /// Closing a file has not helped against the latest lack of descriptors.
+    is_starved: bool,
+}
+
+/// Why a segment is not open.
+pub(crate) enum NotOpen {
+    /// All files that the disk may keep open are in use.
+    Crowded,
+    /// Somebody else has its lock.
+    Locked,
+    /// The system has refused.
+    Failed(io::Error),
+}
+
+/// Returns whether an errno tells of the process or the machine, not of the disk: the same call may succeed later.
+pub(crate) fn is_shortage(errno: i32) -> bool {
+    matches!(errno, libc::EMFILE | libc::ENFILE | libc::ENOMEM | libc::ENOLCK | libc::EAGAIN | libc::EINTR)
 }
 
 fn failed(what: impl Into<String>) -> impl FnOnce(io::Error) -> JournalError {
@@ -69,14 +93,17 @@ fn open_existing(path: &Path, to: Use) -> io::Result<File> {
     }
 }
 
+fn try_lock(file: &File, to: Use) -> Result<(), TryLockError> {
+    match to {
+        Use::Mount => file.try_lock(),
+        Use::Read => file.try_lock_shared(),
+    }
+}
+
 /// Locks an open file until its last reference is gone; `held` where somebody else has it beyond `until`.
 fn lock(file: &File, to: Use, until: Instant, held: JournalError) -> Result<(), JournalError> {
     loop {
-        let locked = match to {
-            Use::Mount => file.try_lock(),
-            Use::Read => file.try_lock_shared(),
-        };
-        match locked {
+        match try_lock(file, to) {
             Ok(()) => return Ok(()),
             Err(TryLockError::WouldBlock) if Instant::now() >= until => return Err(held),
             Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_POLL),
@@ -90,8 +117,13 @@ fn lock_superblock(superblock: &File, to: Use) -> Result<(), JournalError> {
 }
 
 impl Folder {
+    fn new(to: Use, directory: File, superblock: File, open_files_max: usize) -> Folder {
+        let open = OpenSegments::new(open_files_max);
+        Folder { to, directory, superblock, segments: BTreeMap::new(), open, is_starved: false }
+    }
+
     /// Makes the super area in an empty folder, made where absent.
-    pub fn create(path: &Path) -> Result<Folder, JournalError> {
+    pub fn create(path: &Path, open_files_max: usize) -> Result<Folder, JournalError> {
         std::fs::create_dir_all(path).map_err(failed(format!("make {}", path.display())))?;
         for entry in std::fs::read_dir(path).map_err(failed("list the folder"))? {
             let entry = entry.map_err(failed("list the folder"))?;
@@ -113,11 +145,12 @@ impl Folder {
             // The folder's own name must survive too, where it has just been made.
             File::open(parent).and_then(|parent| parent.sync_all()).map_err(failed("sync the parent folder"))?;
         }
-        Ok(Folder { path: path.to_path_buf(), directory, superblock, segments: BTreeMap::new() })
+        Ok(Folder::new(Use::Mount, directory, superblock, open_files_max))
     }
 
-    /// Opens and locks a folder that [`Folder::create`] has made, and each of its segments.
-    pub fn open(path: &Path, to: Use) -> Result<Folder, JournalError> {
+    /// Opens and locks a folder that [`Folder::create`] has made. Takes the lock of each segment once, so that no
+    /// write of an earlier process is in flight afterwards.
+    pub fn open(path: &Path, to: Use, open_files_max: usize) -> Result<Folder, JournalError> {
         let superblock = open_existing(&path.join(SUPER_NAME), to).map_err(failed("open the superblock"))?;
         lock_superblock(&superblock, to)?;
         let length = superblock.metadata().map_err(failed("measure the superblock"))?.len();
@@ -125,16 +158,14 @@ impl Folder {
             return Err(JournalError::NoSuperblock(format!("the superblock file has {length} bytes")));
         }
         let directory = File::open(path).map_err(failed("open the folder"))?;
-        let mut segments = BTreeMap::new();
+        let mut folder = Folder::new(to, directory, superblock, open_files_max);
         let segments_until = Instant::now() + SEGMENTS_WAIT_MAX;
         for entry in std::fs::read_dir(path).map_err(failed("list the folder"))? {
             let entry = entry.map_err(failed("list the folder"))?;
             let name = entry.file_name().to_string_lossy().into_owned();
             if let Some(segment) = parse_segment(&name, SEGMENT_SUFFIX) {
-                let file = open_existing(&entry.path(), to).map_err(failed(format!("open {name}")))?;
-                lock(&file, to, segments_until, JournalError::SegmentLocked(segment))?;
-                let length = file.metadata().map_err(failed(format!("measure {name}")))?.len();
-                segments.insert(segment, (file, length));
+                let bytes = folder.await_segment(segment, segments_until)?;
+                folder.segments.insert(segment, bytes);
             } else if parse_segment(&name, UNFINISHED_SUFFIX).is_some() {
                 // A crash came while this segment was being made: nothing was ever written to it.
                 if to == Use::Mount {
@@ -145,48 +176,110 @@ impl Folder {
                 tracing::warn!(%name, "foreign file in a disk's folder");
             }
         }
-        Ok(Folder { path: path.to_path_buf(), directory, superblock, segments })
+        Ok(folder)
     }
 
-    fn segment_path(&self, segment: SegmentIndex, suffix: &str) -> PathBuf {
-        self.path.join(format!("{segment}{suffix}"))
+    /// Opens a segment, waiting for its lock and for descriptors; returns its size.
+    fn await_segment(&mut self, segment: SegmentIndex, until: Instant) -> Result<u64, JournalError> {
+        loop {
+            let error = match self.open_segment(segment) {
+                Ok(bytes) => return Ok(bytes),
+                Err(NotOpen::Crowded) => unreachable!("no file is in use before the folder is open"),
+                Err(NotOpen::Locked) => JournalError::SegmentLocked(segment),
+                Err(NotOpen::Failed(error)) => {
+                    let may_pass = error.raw_os_error().is_some_and(is_shortage);
+                    let error = failed(format!("open {segment}{SEGMENT_SUFFIX}"))(error);
+                    if may_pass { error } else { return Err(error) }
+                }
+            };
+            if Instant::now() >= until {
+                return Err(error);
+            }
+            std::thread::sleep(LOCK_POLL);
+        }
+    }
+
+    /// Opens and locks a segment unless it is open, and returns the size of its file. Never waits, and never makes a file.
+    pub fn open_segment(&mut self, segment: SegmentIndex) -> Result<u64, NotOpen> {
+        if let Some(open) = self.open.get(segment) {
+            return Ok(open.bytes);
+        }
+        if !self.open.make_room() {
+            return Err(NotOpen::Crowded);
+        }
+        let access = if self.to == Use::Mount { OFlags::RDWR } else { OFlags::RDONLY };
+        let file = self.open_file(&format!("{segment}{SEGMENT_SUFFIX}"), access).map_err(NotOpen::Failed)?;
+        try_lock(&file, self.to).map_err(|error| match error {
+            TryLockError::WouldBlock => NotOpen::Locked,
+            TryLockError::Error(error) => NotOpen::Failed(error),
+        })?;
+        let bytes = file.metadata().map_err(NotOpen::Failed)?.len();
+        self.open.insert(segment, file, bytes);
+        Ok(bytes)
+    }
+
+    /// Opens a file of the folder past the page cache. Without a free descriptor it gives up one of its own, but no second
+    /// one until that has helped: the files that are still open keep the disk working.
+    fn open_file(&mut self, name: &str, flags: OFlags) -> io::Result<File> {
+        let flags = flags | OFlags::DIRECT | OFlags::CLOEXEC;
+        loop {
+            match rustix::fs::openat(&self.directory, name, flags, Mode::RUSR | Mode::WUSR) {
+                Ok(file) => {
+                    self.is_starved = false;
+                    return Ok(file.into());
+                }
+                Err(rustix::io::Errno::MFILE | rustix::io::Errno::NFILE)
+                    if !self.is_starved && self.open.close_one() =>
+                {
+                    self.is_starved = true;
+                }
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+    }
+
+    fn remove_file(&self, segment: SegmentIndex, suffix: &str) -> io::Result<()> {
+        Ok(rustix::fs::unlinkat(&self.directory, format!("{segment}{suffix}"), AtFlags::empty())?)
     }
 
     /// Makes an empty file for a segment under its unfinished name.
-    pub fn begin_segment(&self, segment: SegmentIndex) -> io::Result<File> {
+    pub fn begin_segment(&mut self, segment: SegmentIndex) -> io::Result<File> {
         if self.segments.contains_key(&segment) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        let path = self.segment_path(segment, UNFINISHED_SUFFIX);
-        match std::fs::remove_file(&path) {
+        match self.remove_file(segment, UNFINISHED_SUFFIX) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => {
-                let file = open_direct(&path, true)?;
+                let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL;
+                let file = self.open_file(&format!("{segment}{UNFINISHED_SUFFIX}"), flags)?;
                 file.try_lock()?;
                 Ok(file)
             }
         }
     }
 
-    /// Gives a segment that is whole its name; the directory is still to be synced.
+    /// Gives a segment that is whole and synced its name; the directory is still to be synced.
     pub fn finish_segment(&mut self, segment: SegmentIndex, file: File, bytes: u64) -> io::Result<()> {
-        let (from, to) = (self.segment_path(segment, UNFINISHED_SUFFIX), self.segment_path(segment, SEGMENT_SUFFIX));
-        std::fs::rename(from, to)?;
-        self.segments.insert(segment, (file, bytes));
+        let (from, to) = (format!("{segment}{UNFINISHED_SUFFIX}"), format!("{segment}{SEGMENT_SUFFIX}"));
+        rustix::fs::renameat(&self.directory, from, &self.directory, to)?;
+        self.segments.insert(segment, bytes);
+        self.open.insert(segment, file, bytes);
+        self.open.trim();
         Ok(())
     }
 
     /// Removes what was begun and can't be finished; a failure leaves it to the next open.
     pub fn drop_unfinished(&self, segment: SegmentIndex) {
-        if let Err(error) = std::fs::remove_file(self.segment_path(segment, UNFINISHED_SUFFIX)) {
+        if let Err(error) = self.remove_file(segment, UNFINISHED_SUFFIX) {
             tracing::warn!(%segment, %error, "unfinished segment stays until the next start");
         }
     }
 
     /// Removes a segment; the directory is still to be synced.
     pub fn remove_segment(&mut self, segment: SegmentIndex) -> io::Result<()> {
-        std::fs::remove_file(self.segment_path(segment, SEGMENT_SUFFIX))?;
+        self.remove_file(segment, SEGMENT_SUFFIX)?;
         self.segments.remove(&segment);
+        self.open.remove(segment);
         Ok(())
     }
 }

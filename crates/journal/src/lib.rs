@@ -24,6 +24,7 @@ mod folder;
 mod host;
 mod journal;
 mod mount;
+mod open_segments;
 pub mod record;
 mod recovery;
 pub mod segment;

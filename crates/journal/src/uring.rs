@@ -4,23 +4,32 @@
 //! looks (DEFER_TASKRUN). All data goes through it: writes, reads and syncs of segments and super
 //! area, and the zeros of a new segment where they are written. A write that must be durable at once carries RWF_DSYNC.
 //! Each flight keeps its memory until the kernel has given it back; dropping the disk waits for that.
+//!
+//! An operation that meets a shortage of descriptors or memory, EAGAIN or EINTR is postponed and started again: these tell
+//! nothing about the disk. Only a sync is never repeated, because the kernel may have dropped what it could not write.
+#![allow(clippy::disallowed_methods)]
+
+#[cfg(test)]
+mod tests;
 
 use crate::disk::{
     Action, Area, Completion, Disk, DiskError, Done, Fill, OPERATIONS_MAX, OpId, Operation, SegmentIndex, Waker,
 };
 use crate::error::JournalError;
-use crate::folder::{Folder, Use};
+use crate::folder::{Folder, NotOpen, SEGMENTS_WAIT_MAX, Use, is_shortage};
+use crate::open_segments::Usage;
 use bytes::Bytes;
 use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
 use io_uring::{IoUring, opcode, squeue};
 use plinth_memory::buffer::AlignedBuf;
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Write};
 use std::marker::PhantomData;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Entries of the submission queue: each flight has at most one, and the wake-up has one.
 const ENTRIES: u32 = 512;
@@ -28,17 +37,25 @@ const ENTRIES: u32 = 512;
 const ZEROS_BYTES: usize = 1 << 20;
 /// Names the read of the wake-up counter.
 const WAKE: u64 = u64::MAX;
+/// Pause before an operation that has met a shortage or a lock is started again.
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
+/// Least time between two log lines about shortages.
+const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
 /// A segment on its way into being.
 struct Creation {
-    segment: SegmentIndex,
-    bytes: u64,
-    fill: Fill,
     /// Zeros written so far.
     written: u64,
     step: CreationStep,
     /// Until it has its name.
     file: Option<File>,
+}
+
+impl Creation {
+    /// Returns whether its file could not be named, and is closed. After a shortage such a creation begins anew.
+    fn is_abandoned(&self) -> bool {
+        self.file.is_none() && self.step != CreationStep::SyncDirectory
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,17 +66,28 @@ enum CreationStep {
     SyncDirectory,
 }
 
-enum Task {
-    Write { parts: Vec<Bytes>, vector: Vec<libc::iovec>, wanted: u64 },
-    Read { buffer: AlignedBuf },
-    Sync,
-    Create(Creation),
-    Remove,
-}
-
+/// An operation from its submission to its completion.
 struct Flight {
     id: OpId,
-    task: Task,
+    action: Action,
+    /// The parts of a write, as the kernel reads them.
+    vector: Vec<libc::iovec>,
+    /// The segment that it keeps open while it is in the ring.
+    uses: Option<(SegmentIndex, Usage)>,
+    creation: Option<Creation>,
+    /// Bytes of its longest short transfer. It is repeated as a whole for as long as that grows.
+    transferred: u64,
+    /// When it first found its segment locked.
+    locked_since: Option<Instant>,
+}
+
+/// Why a flight is not in the ring.
+enum Halt {
+    /// It waits until another operation has ended, and a file can be closed.
+    Crowded,
+    /// It is started again after a pause.
+    Postponed,
+    Failed(DiskError),
 }
 
 /// A disk in a folder. Lives on the thread that made it.
@@ -68,6 +96,12 @@ pub struct UringDisk {
     folder: Folder,
     flights: Vec<Option<Flight>>,
     free: Vec<usize>,
+    /// Flights that wait for a file to be closed; writes and syncs first.
+    crowded: VecDeque<usize>,
+    /// Flights that are started again at `retry_at`.
+    postponed: Vec<usize>,
+    retry_at: Option<Instant>,
+    warned_at: Option<Instant>,
     /// Operations that failed before they reached the ring.
     failed: Vec<Completion>,
     zeros: Bytes,
@@ -81,19 +115,19 @@ pub struct UringDisk {
 impl UringDisk {
     /// Opens a formatted folder and locks it against other processes.
     pub fn open(folder: &Path) -> Result<UringDisk, JournalError> {
-        UringDisk::over(Folder::open(folder, Use::Mount)?)
+        UringDisk::over(Folder::open(folder, Use::Mount, open_files_max())?)
     }
 
     /// Opens a formatted folder to look at it. Nothing in it changes: writes fail. While a journal is mounted there, this
     /// fails with `Locked`, and as long as the disk is open, none can be mounted.
     pub fn open_read_only(folder: &Path) -> Result<UringDisk, JournalError> {
-        UringDisk::over(Folder::open(folder, Use::Read)?)
+        UringDisk::over(Folder::open(folder, Use::Read, open_files_max())?)
     }
 
     /// Makes the super area in an empty folder (made where absent) and opens it. Refuses a folder
     /// that carries anything but an empty `lost+found`.
     pub fn create(folder: &Path) -> Result<UringDisk, JournalError> {
-        UringDisk::over(Folder::create(folder)?)
+        UringDisk::over(Folder::create(folder, open_files_max())?)
     }
 
     fn over(folder: Folder) -> Result<UringDisk, JournalError> {
@@ -112,6 +146,10 @@ impl UringDisk {
             folder,
             flights: (0..OPERATIONS_MAX).map(|_| None).collect(),
             free: (0..OPERATIONS_MAX).rev().collect(),
+            crowded: VecDeque::new(),
+            postponed: Vec::new(),
+            retry_at: None,
+            warned_at: None,
             failed: Vec::new(),
             zeros: AlignedBuf::zeroed(ZEROS_BYTES).freeze(),
             wake: Arc::new(eventfd().map_err(failed("make the wake-up counter"))?),
@@ -119,14 +157,6 @@ impl UringDisk {
             is_wake_armed: false,
             thread: PhantomData,
         })
-    }
-
-    fn fd(&self, area: Area) -> Option<Fd> {
-        let file = match area {
-            Area::Super => &self.folder.superblock,
-            Area::Segment(segment) => &self.folder.segments.get(&segment)?.0,
-        };
-        Some(Fd(file.as_raw_fd()))
     }
 
     /// Puts an entry into the submission queue.
@@ -138,134 +168,229 @@ impl UringDisk {
         pushed.expect("the queue has room for every flight and the wake-up");
     }
 
-    /// Turns an action into a flight and its first entry; an error where it can't even start.
-    fn start(&mut self, action: Action, index: usize) -> Result<Task, DiskError> {
-        let name = index as u64;
-        match action {
-            Action::Write { area, offset, parts, durable } => {
-                let fd = self.fd(area).ok_or(DiskError::NoArea(area))?;
-                let flags = if durable { libc::RWF_DSYNC } else { 0 };
-                let wanted = parts.iter().map(|part| part.len() as u64).sum();
-                let vector: Vec<libc::iovec> = if parts.len() > 1 { parts.iter().map(iovec).collect() } else { vec![] };
-                let entry = match parts.as_slice() {
-                    [part] => {
-                        opcode::Write::new(fd, part.as_ptr(), part.len() as u32).offset(offset).rw_flags(flags).build()
-                    }
-                    _ => opcode::Writev::new(fd, vector.as_ptr(), vector.len() as u32)
-                        .offset(offset)
-                        .rw_flags(flags)
-                        .build(),
-                };
-                self.push(entry, name);
-                Ok(Task::Write { parts, vector, wanted })
+    /// Returns the descriptor of an area, whose file is opened if need be. A file that is gone is never made anew, and one
+    /// that was cut short is not extended by a write.
+    fn descriptor(&mut self, area: Area, is_write: bool, locked_since: &mut Option<Instant>) -> Result<Fd, Halt> {
+        let Area::Segment(segment) = area else { return Ok(Fd(self.folder.superblock.as_raw_fd())) };
+        let wanted = *self.folder.segments.get(&segment).ok_or(Halt::Failed(DiskError::NoArea(area)))?;
+        match self.folder.open_segment(segment) {
+            Ok(done) if is_write && done < wanted => Err(Halt::Failed(DiskError::Short { done, wanted })),
+            Ok(_) => Ok(Fd(self.folder.open.get(segment).expect("just opened").file.as_raw_fd())),
+            Err(NotOpen::Crowded) => Err(Halt::Crowded),
+            Err(NotOpen::Locked) if locked_since.get_or_insert_with(Instant::now).elapsed() < SEGMENTS_WAIT_MAX => {
+                Err(Halt::Postponed)
             }
-            Action::Read { area, offset, mut buffer } => {
-                let fd = self.fd(area).ok_or(DiskError::NoArea(area))?;
-                let entry = opcode::Read::new(fd, buffer.as_mut_ptr(), buffer.len() as u32).offset(offset).build();
-                self.push(entry, name);
-                Ok(Task::Read { buffer })
+            Err(NotOpen::Locked) => Err(Halt::Failed(DiskError::Locked(segment))),
+            Err(NotOpen::Failed(error)) if error.kind() == io::ErrorKind::NotFound => {
+                Err(Halt::Failed(DiskError::NoArea(area)))
             }
-            Action::Sync { area } => {
-                let fd = self.fd(area).ok_or(DiskError::NoArea(area))?;
-                self.push(opcode::Fsync::new(fd).flags(FsyncFlags::DATASYNC).build(), name);
-                Ok(Task::Sync)
-            }
-            Action::Create { segment, bytes, fill } => {
-                let file = self.folder.begin_segment(segment).map_err(|error| disk_error(&error))?;
-                let entry = opcode::Fallocate::new(Fd(file.as_raw_fd()), bytes).build();
-                self.push(entry, name);
-                let step = CreationStep::Allocate;
-                Ok(Task::Create(Creation { segment, bytes, fill, written: 0, step, file: Some(file) }))
-            }
-            Action::Remove { segment } => {
-                self.folder.remove_segment(segment).map_err(|error| disk_error(&error))?;
-                let entry = opcode::Fsync::new(Fd(self.folder.directory.as_raw_fd())).build();
-                self.push(entry, name);
-                Ok(Task::Remove)
-            }
+            Err(NotOpen::Failed(error)) => Err(self.halt(&error)),
         }
     }
 
-    /// Takes the end of one entry; returns the operation's end unless another entry follows.
-    fn finish(&mut self, index: usize, result: i32) -> Option<Completion> {
-        let Flight { id, task } = self.flights[index].take().expect("an entry's flight lives until its completion");
-        let ended = match (task, result) {
-            (Task::Create(creation), result) => match self.continue_creation(creation, result, index) {
-                Ok(Some(creation)) => {
-                    self.flights[index] = Some(Flight { id, task: Task::Create(creation) });
-                    return None;
-                }
-                Ok(None) => Ok(Done::Created),
-                Err(error) => Err(error),
-            },
-            (_, errno) if errno < 0 => Err(DiskError::Errno(-errno)),
-            (Task::Write { wanted, parts, vector }, done) => {
-                drop((parts, vector));
-                whole(done, wanted).map(|()| Done::Written)
+    /// Sorts an error: a shortage postpones the operation, any other one ends it.
+    fn halt(&mut self, error: &io::Error) -> Halt {
+        if !error.raw_os_error().is_some_and(is_shortage) {
+            return Halt::Failed(disk_error(error));
+        }
+        if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+            self.warned_at = Some(Instant::now());
+            tracing::warn!(%error, "disk operations wait for a resource of the process");
+        }
+        Halt::Postponed
+    }
+
+    /// Returns the entry with which a flight goes on.
+    fn entry(&mut self, flight: &mut Flight) -> Result<squeue::Entry, Halt> {
+        let Flight { action, vector, uses, creation, locked_since, .. } = flight;
+        let (area, usage, entry) = match action {
+            Action::Write { area, offset, parts, durable } => {
+                let fd = self.descriptor(*area, true, locked_since)?;
+                let usage = match *area {
+                    Area::Segment(segment) => self.folder.open.usage_of_write(segment, *durable),
+                    Area::Super if *durable => Usage::Settled,
+                    Area::Super => Usage::Volatile,
+                };
+                let flags = if matches!(usage, Usage::Settled) { libc::RWF_DSYNC } else { 0 };
+                let entry = if let [part] = parts.as_slice() {
+                    opcode::Write::new(fd, part.as_ptr(), part.len() as u32).offset(*offset).rw_flags(flags).build()
+                } else {
+                    *vector = parts.iter().map(iovec).collect();
+                    opcode::Writev::new(fd, vector.as_ptr(), vector.len() as u32)
+                        .offset(*offset)
+                        .rw_flags(flags)
+                        .build()
+                };
+                (*area, usage, entry)
             }
-            (Task::Read { buffer }, done) => whole(done, buffer.len() as u64).map(|()| Done::Read(buffer)),
-            (Task::Sync, _) => Ok(Done::Synced),
-            (Task::Remove, _) => Ok(Done::Removed),
+            Action::Read { area, offset, buffer } => {
+                let fd = self.descriptor(*area, false, locked_since)?;
+                let entry = opcode::Read::new(fd, buffer.as_mut_ptr(), buffer.len() as u32).offset(*offset).build();
+                (*area, Usage::Settled, entry)
+            }
+            Action::Sync { area } => {
+                let fd = self.descriptor(*area, false, locked_since)?;
+                let usage = match *area {
+                    Area::Segment(segment) => self.folder.open.usage_of_sync(segment),
+                    Area::Super => Usage::Settled,
+                };
+                (*area, usage, opcode::Fsync::new(fd).flags(FsyncFlags::DATASYNC).build())
+            }
+            Action::Create { segment, bytes, .. } => {
+                if creation.as_ref().is_none_or(Creation::is_abandoned) {
+                    *creation = None;
+                    let file = self.folder.begin_segment(*segment).map_err(|error| self.halt(&error))?;
+                    *creation = Some(Creation { written: 0, step: CreationStep::Allocate, file: Some(file) });
+                }
+                return Ok(self.creation_entry(creation.as_ref().expect("set just above"), *bytes));
+            }
+            Action::Remove { segment } => {
+                self.folder.remove_segment(*segment).map_err(|error| self.halt(&error))?;
+                return Ok(opcode::Fsync::new(Fd(self.folder.directory.as_raw_fd())).build());
+            }
         };
-        self.free.push(index);
-        Some(Completion { id, result: ended })
+        if let Area::Segment(segment) = area {
+            self.folder.open.begin(segment, usage);
+            *uses = Some((segment, usage));
+        }
+        Ok(entry)
+    }
+
+    /// Puts a flight into the ring, or wherever it waits.
+    fn start(&mut self, index: usize, mut flight: Flight) {
+        match self.entry(&mut flight) {
+            Ok(entry) => {
+                self.push(entry, index as u64);
+                self.flights[index] = Some(flight);
+            }
+            Err(halt) => self.hold(index, flight, halt),
+        }
+    }
+
+    fn hold(&mut self, index: usize, flight: Flight, halt: Halt) {
+        match halt {
+            Halt::Crowded if matches!(flight.action, Action::Read { .. }) => self.crowded.push_back(index),
+            Halt::Crowded => self.crowded.push_front(index),
+            Halt::Postponed => {
+                self.postponed.push(index);
+                self.retry_at.get_or_insert_with(|| Instant::now() + RETRY_PAUSE);
+            }
+            Halt::Failed(error) => {
+                if let (Action::Create { segment, .. }, Some(creation)) = (&flight.action, &flight.creation)
+                    && creation.step != CreationStep::SyncDirectory
+                {
+                    self.folder.drop_unfinished(*segment);
+                }
+                self.free.push(index);
+                return self.failed.push(Completion { id: flight.id, result: Err(error) });
+            }
+        }
+        self.flights[index] = Some(flight);
+    }
+
+    /// Starts the waiting flights whose turn has come.
+    fn resume(&mut self) {
+        let mut due = Vec::from(std::mem::take(&mut self.crowded));
+        if self.retry_at.take_if(|at| Instant::now() >= *at).is_some() {
+            due.append(&mut self.postponed);
+        }
+        for index in due {
+            let flight = self.flights[index].take().expect("a waiting flight keeps its place");
+            self.start(index, flight);
+        }
+    }
+
+    /// Takes the end of one entry; returns the operation's success. Its failure goes to `failed`.
+    fn finish(&mut self, index: usize, result: i32) -> Option<Completion> {
+        let mut flight = self.flights[index].take().expect("an entry's flight lives until its completion");
+        if let Some((segment, usage)) = flight.uses.take() {
+            self.folder.open.end(segment, usage, result >= 0);
+        }
+        let is_done = match &flight.action {
+            Action::Write { parts, .. } => {
+                let wanted = parts.iter().map(|part| part.len() as u64).sum();
+                self.judge_transfer(result, wanted, &mut flight.transferred)
+            }
+            Action::Read { buffer, .. } => self.judge_transfer(result, buffer.len() as u64, &mut flight.transferred),
+            Action::Sync { .. } | Action::Remove { .. } if result < 0 => Err(Halt::Failed(DiskError::Errno(-result))),
+            Action::Sync { .. } | Action::Remove { .. } => Ok(true),
+            &Action::Create { segment, bytes, fill } => {
+                let creation = flight.creation.as_mut().expect("its first entry has begun it");
+                self.continue_creation(creation, segment, bytes, fill, result)
+            }
+        };
+        match is_done {
+            Ok(true) => {
+                self.free.push(index);
+                return Some(Completion { id: flight.id, result: Ok(done(flight.action)) });
+            }
+            Ok(false) => self.start(index, flight),
+            Err(halt) => self.hold(index, flight, halt),
+        }
+        None
+    }
+
+    /// Returns whether a read or write is complete; false if it is to be repeated at once.
+    fn judge_transfer(&mut self, result: i32, wanted: u64, transferred: &mut u64) -> Result<bool, Halt> {
+        match u64::try_from(result) {
+            Ok(done) if done == wanted => Ok(true),
+            Ok(done) if done > std::mem::replace(transferred, done) => Ok(false),
+            Ok(done) => Err(Halt::Failed(DiskError::Short { done, wanted })),
+            Err(_) if is_shortage(-result) => Err(self.halt(&io::Error::from_raw_os_error(-result))),
+            Err(_) => Err(Halt::Failed(DiskError::Errno(-result))),
+        }
     }
 
     /// Takes the next step of a new segment: space, zeros where they are to be written, sync, name, sync of the directory.
+    /// Returns whether that was the last one.
     fn continue_creation(
         &mut self,
-        mut creation: Creation,
+        creation: &mut Creation,
+        segment: SegmentIndex,
+        bytes: u64,
+        fill: Fill,
         result: i32,
-        index: usize,
-    ) -> Result<Option<Creation>, DiskError> {
+    ) -> Result<bool, Halt> {
         let is_unsupported = creation.step == CreationStep::Allocate && result == -libc::EOPNOTSUPP;
         if result < 0 && !is_unsupported {
-            return Err(self.give_up(&creation, &io::Error::from_raw_os_error(-result)));
+            let error = io::Error::from_raw_os_error(-result);
+            let is_sync = matches!(creation.step, CreationStep::Sync | CreationStep::SyncDirectory);
+            return Err(if is_sync { Halt::Failed(disk_error(&error)) } else { self.halt(&error) });
         }
         match creation.step {
             // Blocks that are set aside read as zeros, and the sync makes size and space durable before the segment
             // has a name: nothing that is written to it later depends on more than its own sync.
-            CreationStep::Allocate if creation.fill == Fill::Allocated && !is_unsupported => {
-                creation.step = CreationStep::Sync;
-            }
+            CreationStep::Allocate if fill == Fill::Allocated && !is_unsupported => creation.step = CreationStep::Sync,
             CreationStep::Allocate => creation.step = CreationStep::Zero,
-            CreationStep::Zero if result == 0 => {
-                return Err(self.give_up(&creation, &io::ErrorKind::WriteZero.into()));
-            }
+            CreationStep::Zero if result == 0 => return Err(self.halt(&io::ErrorKind::WriteZero.into())),
             CreationStep::Zero => {
                 creation.written += result as u64;
-                if creation.written == creation.bytes {
+                if creation.written == bytes {
                     creation.step = CreationStep::Sync;
                 }
             }
             CreationStep::Sync => {
                 let file = creation.file.take().expect("the file is ours until it has its name");
-                if let Err(error) = self.folder.finish_segment(creation.segment, file, creation.bytes) {
-                    return Err(self.give_up(&creation, &error));
+                if let Err(error) = self.folder.finish_segment(segment, file, bytes) {
+                    return Err(self.halt(&error));
                 }
                 creation.step = CreationStep::SyncDirectory;
-                let directory = Fd(self.folder.directory.as_raw_fd());
-                self.push(opcode::Fsync::new(directory).build(), index as u64);
-                return Ok(Some(creation));
             }
-            CreationStep::SyncDirectory => return Ok(None),
+            CreationStep::SyncDirectory => return Ok(true),
         }
-        let fd = Fd(creation.file.as_ref().expect("the file is ours until it has its name").as_raw_fd());
-        let entry = if creation.step == CreationStep::Zero {
-            let count = (creation.bytes - creation.written).min(ZEROS_BYTES as u64) as u32;
-            opcode::Write::new(fd, self.zeros.as_ptr(), count).offset(creation.written).build()
-        } else {
-            opcode::Fsync::new(fd).build()
-        };
-        self.push(entry, index as u64);
-        Ok(Some(creation))
+        Ok(false)
     }
 
-    fn give_up(&mut self, creation: &Creation, error: &io::Error) -> DiskError {
-        if creation.step != CreationStep::SyncDirectory {
-            self.folder.drop_unfinished(creation.segment);
+    fn creation_entry(&self, creation: &Creation, bytes: u64) -> squeue::Entry {
+        let fd = Fd(creation.file.as_ref().unwrap_or(&self.folder.directory).as_raw_fd());
+        match creation.step {
+            CreationStep::Allocate => opcode::Fallocate::new(fd, bytes).build(),
+            CreationStep::Zero => {
+                let count = (bytes - creation.written).min(ZEROS_BYTES as u64) as u32;
+                opcode::Write::new(fd, self.zeros.as_ptr(), count).offset(creation.written).build()
+            }
+            CreationStep::Sync | CreationStep::SyncDirectory => opcode::Fsync::new(fd).build(),
         }
-        disk_error(error)
     }
 
     fn arm_wake(&mut self) {
@@ -308,15 +433,18 @@ impl UringDisk {
         }
     }
 
+    /// Takes what has ended, and starts what has waited for that or for its time.
     fn collect(&mut self, completions: &mut Vec<Completion>) {
         loop {
-            let Some(entry) = self.ring.completion().next() else { return };
+            let Some(entry) = self.ring.completion().next() else { break };
             if entry.user_data() == WAKE {
                 self.is_wake_armed = false;
             } else if let Some(completion) = self.finish(entry.user_data() as usize, entry.result()) {
                 completions.push(completion);
             }
         }
+        self.resume();
+        completions.append(&mut self.failed);
     }
 
     fn flights_count(&self) -> usize {
@@ -328,9 +456,22 @@ fn iovec(part: &Bytes) -> libc::iovec {
     libc::iovec { iov_base: part.as_ptr().cast_mut().cast(), iov_len: part.len() }
 }
 
-fn whole(done: i32, wanted: u64) -> Result<(), DiskError> {
-    let done = done as u64;
-    if done == wanted { Ok(()) } else { Err(DiskError::Short { done, wanted }) }
+fn done(action: Action) -> Done {
+    match action {
+        Action::Write { .. } => Done::Written,
+        Action::Read { buffer, .. } => Done::Read(buffer),
+        Action::Sync { .. } => Done::Synced,
+        Action::Create { .. } => Done::Created,
+        Action::Remove { .. } => Done::Removed,
+    }
+}
+
+/// Returns how many files this process may open.
+fn open_files_max() -> usize {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the call fills a live rlimit. If it fails, the limit stays 0, and disks keep their fewest files.
+    unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) };
+    usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
 }
 
 fn disk_error(error: &io::Error) -> DiskError {
@@ -353,7 +494,7 @@ fn eventfd() -> io::Result<File> {
 
 impl Disk for UringDisk {
     fn segments(&self) -> Vec<(SegmentIndex, u64)> {
-        self.folder.segments.iter().map(|(segment, (_, bytes))| (*segment, *bytes)).collect()
+        self.folder.segments.iter().map(|(segment, bytes)| (*segment, *bytes)).collect()
     }
 
     fn room(&self) -> usize {
@@ -364,18 +505,14 @@ impl Disk for UringDisk {
         operation.action.assert_aligned();
         let Operation { id, action } = operation;
         let index = self.free.pop().expect("the driver asks for room first");
-        match self.start(action, index) {
-            Ok(task) => self.flights[index] = Some(Flight { id, task }),
-            Err(error) => {
-                self.free.push(index);
-                self.failed.push(Completion { id, result: Err(error) });
-            }
-        }
+        let (vector, uses, creation, locked_since) = (Vec::new(), None, None, None);
+        self.start(index, Flight { id, action, vector, uses, creation, transferred: 0, locked_since });
     }
 
     fn reap(&mut self, timeout: Option<Duration>, completions: &mut Vec<Completion>) {
         let before = completions.len();
         completions.append(&mut self.failed);
+        self.folder.open.trim();
         let has_wakers = Arc::strong_count(&self.wake) > 1;
         if has_wakers {
             self.arm_wake();
@@ -385,6 +522,8 @@ impl Disk for UringDisk {
         // A completion that is here already must not be waited behind.
         self.collect(completions);
         let waits = waits && completions.len() == before && (self.is_wake_armed || !has_wakers);
+        let until_retry = self.retry_at.map(|at| at.saturating_duration_since(Instant::now()));
+        let timeout = timeout.into_iter().chain(until_retry).min();
         self.enter(if waits { timeout } else { Some(Duration::ZERO) });
         self.collect(completions);
     }
@@ -405,7 +544,13 @@ impl Drop for UringDisk {
             let _ = (&*self.wake).write(&1u64.to_ne_bytes());
         }
         let mut completions = Vec::new();
-        while self.flights_count() > 0 || self.is_wake_armed {
+        loop {
+            // Flights that are not in the ring are dropped: they might wait for ever.
+            self.retry_at = None;
+            self.free.extend(self.crowded.drain(..).chain(self.postponed.drain(..)));
+            if self.flights_count() == 0 && !self.is_wake_armed {
+                return;
+            }
             self.enter(None);
             self.collect(&mut completions);
         }

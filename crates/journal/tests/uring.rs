@@ -247,6 +247,19 @@ fn a_segment_that_a_killed_process_still_writes_to_is_not_mounted() {
 }
 
 #[test]
+fn a_mount_waits_for_the_lock_of_any_one_segment_and_then_refuses() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut disk = UringDisk::create(folder.path()).unwrap();
+    format(&mut disk, &Format { segment_count_initial: 50, segment_count_max: 50, ..disk_format() }).unwrap();
+    drop(disk);
+    let other = std::fs::File::open(folder.path().join("00000037.seg")).unwrap();
+    other.lock().unwrap();
+    let started = now();
+    assert!(matches!(UringDisk::open(folder.path()), Err(JournalError::SegmentLocked(SegmentIndex(37)))));
+    assert!(started.elapsed() >= Duration::from_secs(10));
+}
+
+#[test]
 fn a_segment_is_locked_from_its_making_on() {
     let folder = tempfile::tempdir().unwrap();
     let (mut journal, mut disk) =

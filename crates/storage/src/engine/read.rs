@@ -171,6 +171,7 @@ impl<T: Ticket> Engine<T> {
         }
         let failure = match checked {
             Ok(error) => self.damaged(fragment, place, &error.to_string()),
+            Err(error) if error.is_loss() => self.damaged(fragment, place, &error.to_string()),
             Err(error) => unreadable(fragment, &error),
         };
         self.finish(now, waiter, Err(failure));
@@ -191,6 +192,7 @@ impl<T: Ticket> Engine<T> {
         }
         let failure = match header {
             Ok(_) => self.damaged(fragment, place, "header damaged"),
+            Err(error) if error.is_loss() => self.damaged(fragment, place, &error.to_string()),
             Err(error) => unreadable(fragment, &error),
         };
         self.finish(now, waiter, Err(failure));

@@ -110,7 +110,7 @@ impl<T: Ticket> Engine<T> {
             }
             return;
         }
-        if result.is_err() && self.scrub.doubted != Some(entry.fragment) {
+        if result.is_err_and(|error| !error.is_loss()) && self.scrub.doubted != Some(entry.fragment) {
             self.scrub.doubted = Some(entry.fragment);
             return self.scrub.come_back(now + ERROR_PAUSE, entry);
         }
