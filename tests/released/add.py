@@ -1,0 +1,137 @@
+#!/usr/bin/env python3
+"""Adds the archive of a release: add.py PROGRAM NAME. PROGRAM is the release's own, NAME its commit or version."""
+
+import json
+import os
+import pathlib
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+
+sys.path[1:1] = [str(pathlib.Path(__file__).parents[1] / folder) for folder in ["s3", "faults"]]
+
+import archives  # noqa: E402
+from archives import ArchivedCluster, Callers, Json  # noqa: E402
+from backups import Domain  # noqa: E402
+from contents import Contents  # noqa: E402
+
+# Each archive has 100 ports from here on, below those that other tests draw.
+FIRST_PORT = 10100
+HOST_NAME = "localhost"
+ARCHIVE_BYTES_MAX = 1 << 20
+
+
+def level_of(program: str) -> int:
+    """The first release does not tell its feature level."""
+    done = subprocess.run([program, "--output", "json", "version"], capture_output=True)
+    return json.loads(done.stdout).get("feature_level", 1) if done.returncode == 0 else 1
+
+
+def found(program: str, root: pathlib.Path, level: int, port: int) -> Json:
+    words = ["init", "cluster", "--dir", root / "nodes", "--base-port", port, "--meta", 3, "--storage", 3, "--gateway", 1]
+    words += ["--segment-mib", 16, "--capacity-mib", 1024, "--output", "json"]
+    words += ["--shards", 2, "--kms-folder", root / "kms"] if level >= 10 else []
+    return json.loads(subprocess.run([program, *map(str, words)], stdout=subprocess.PIPE, check=True).stdout)
+
+
+def make(program: str, root: pathlib.Path, port: int) -> Json:
+    """Founds and fills a cluster, kills it, and returns the description."""
+    level = level_of(program)
+    facts = found(program, root, level, port)
+    nodes = [{name: node.get(name) for name in ["name", "health", "s3"]} for node in facts["nodes"]]
+    cluster = ArchivedCluster(program, root, nodes)
+    callers = Callers(cluster.endpoint, {"root": {name: facts[name] for name in ["access_key", "secret_key"]}})
+    cluster.node("g1").settings = archives.BEHIND_PROXY if level >= 10 else {}
+    contents = Contents(cluster, callers)
+    try:
+        cluster.start(cluster.nodes)
+        contents.add_objects(level)
+        if level >= 10:
+            domain = Domain(cluster, root / "backup")
+            # Once as rows of a full backup, the rest as changes.
+            domain.create()
+            contents.add_encrypted()
+            contents.add_versions()
+            contents.add_locks()
+            contents.add_users()
+        # An orderly stop writes the databases' tables and the disks' checkpoints.
+        cluster.start(cluster.stop_all())
+        contents.add_tail()
+        reads = [{**read, "answer": callers.answer(read["request"])} for read in contents.reads]
+        commands = [{"words": words, "answer": cluster.command(*words)} for words in contents.commands]
+        if level >= 10:
+            domain.create()
+    finally:
+        cluster.kill_all()
+    (root / archives.CREDENTIALS).write_text(json.dumps(callers.credentials, indent=1) + "\n")
+    facts = {"level": level, "made": int(time.time()), "port": port, "nodes": nodes}
+    return {**facts, "uploads": contents.uploads, "commands": commands, "reads": reads}
+
+
+def pack(root: pathlib.Path, name: str, private_words: list[str]) -> None:
+    """Moves the keys apart, and packs the rest. Fails if a file tells of this machine."""
+    keys = root.with_name("keys")
+    for file in [file for file in root.rglob("*") if file.is_file()]:
+        # Logs for people: the nodes' and RocksDB's.
+        if file.parent == root and file.suffix == ".log" or file.name.startswith("LOG"):
+            file.unlink()
+            continue
+        if file.suffix == ".toml":
+            file.write_text(file.read_text().replace(str(root), archives.ROOT))
+        content = file.read_bytes()
+        is_key = file.suffix == ".key" or file.name == archives.CREDENTIALS
+        for word in private_words + ([] if is_key else ["PRIVATE KEY"]):
+            if word.encode() in content:
+                sys.exit(f"{file.relative_to(root)} holds {word!r}: nothing was added")
+        if file.suffix == ".seg":
+            # Segments are mostly zeros, which the test then need not unpack.
+            subprocess.run(["fallocate", "--dig-holes", file], check=True)
+        if is_key:
+            moved = keys / file.relative_to(root)
+            moved.parent.mkdir(parents=True, exist_ok=True)
+            file.rename(moved)
+    packed = root.with_name("packed")
+    options = ["--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mtime=@0", "--use-compress-program=xz -9"]
+    subprocess.run(["tar", "--create", *options, "--file", packed, "."], cwd=root, check=True)
+    if packed.stat().st_size > ARCHIVE_BYTES_MAX:
+        sys.exit(f"the archive has {packed.stat().st_size} bytes: nothing was added")
+    shutil.copytree(keys, archives.KEYS / name)
+    shutil.copyfile(packed, archives.FOLDER / f"{name}.tar.xz")
+
+
+def text_of(description: Json) -> str:
+    """JSON with a line for each item of a list."""
+
+    def field(value: object) -> str:
+        is_list = isinstance(value, list) and value
+        return "[\n" + ",\n".join(f"  {json.dumps(item)}" for item in value) + "\n ]" if is_list else json.dumps(value)
+
+    return "{\n" + ",\n".join(f' "{name}": {field(value)}' for name, value in description.items()) + "\n}\n"
+
+
+def main() -> None:
+    if len(sys.argv) != 3 or sys.argv[2] in archives.names():
+        sys.exit(f"{__doc__}\nAn archive is never made again. There are: {', '.join(archives.names())}")
+    if "PLINTH_MACHINE" not in os.environ:
+        # RocksDB writes the host's name into its tables, and commands record their user's.
+        os.environ |= {"PLINTH_MACHINE": socket.gethostname(), "USER": "operator", "LOGNAME": "operator", "SUDO_USER": "operator"}
+        os.execvp("unshare", ["unshare", "--map-root-user", "--uts", sys.executable, *sys.argv])
+    socket.sethostname(HOST_NAME)
+    os.environ["PLINTH_PLAIN_HTTP"] = "true"
+    program, name = str(pathlib.Path(sys.argv[1]).resolve()), sys.argv[2]
+    port = max((archives.description(known)["port"] + 100 for known in archives.names()), default=FIRST_PORT)
+    with tempfile.TemporaryDirectory() as scratch:
+        root = pathlib.Path(scratch) / "archive"
+        root.mkdir()
+        description = make(program, root, port)
+        # A short name would be found by chance.
+        private_words = [scratch, program, os.environ["PLINTH_MACHINE"]]
+        pack(root, name, [word for word in private_words if len(word) >= 6 and word != HOST_NAME])
+    (archives.FOLDER / f"{name}.json").write_text(text_of(description))
+
+
+if __name__ == "__main__":
+    main()
