@@ -3,7 +3,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak sim-soak clients clients-ipv6 warehouse rust-clients faults \
-	faults-long commands bench chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring console deb packaging \
+	faults-long commands vault bench chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring console deb packaging \
 	fmt fmt-check lint lint-scripts deny doc \
 	monitoring-rules monitoring-scrape monitoring-tools console-tools packaging-tools build-packages test-packages client-tools env test-programs
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
@@ -153,6 +153,14 @@ rust-clients: build-packages ## Build the driver of the aws-sdk-s3 and object_st
 faults: programs $(VENV)/ready ## Kill processes of a real cluster under load, count what was acknowledged, trace the disk path
 	@mkdir -p $(TOTALS)
 	$(PYTEST) --totals=$(TOTALS)/faults.json tests/faults
+
+VAULT_VERSION := 2.0.1
+VAULT := $(CLIENT_TOOLS)/vault-$(VAULT_VERSION)
+
+vault: programs $(VENV)/ready ## Clusters whose keys are in a real Vault, from conda-forge (needs micromamba; not part of `make test`)
+	@[ -x $(VAULT)/bin/vault ] || micromamba create --quiet --yes --prefix $(VAULT) --channel conda-forge vault=$(VAULT_VERSION)
+	PATH=$(VAULT)/bin:$$PATH $(CARGO) test --workspace --lib -j $(JOBS) --quiet -- --ignored a_real_vault
+	PATH=$(VAULT)/bin:$$PATH $(PYTEST) tests/vault
 
 commands: ## The last stage of `make test`: fail unless its tests have carried out every command of the program
 	@python3 tests/ran.py $(TESTED) $(RAN)

@@ -282,7 +282,7 @@ groups:
         for: 5m
         labels: { severity: warning, cause: kms, code: K701 }
         annotations:
-          summary: "{{ $labels.instance }} does not reach the KMS: requests fail once the gateways' keys have expired"
+          summary: "{{ $labels.instance }} does not reach the KMS, or stored keys do not open: requests fail once the gateways' keys have expired"
           runbook_url: docs/operations/runbooks.md#plinthsafetynetstale
 
       - alert: PlinthSafetyNetStale

@@ -36,8 +36,59 @@ def contents(s3, bucket):
     return {key: s3.get(bucket, key) for key in s3.keys(bucket)}
 
 
+def unfinished_restores(cluster):
+    return [reason for reason in cluster.command("status")["reasons"] if reason["code"] == "B805"]
+
+
 class TestRestore:
     client = "restores"
+
+    def test_it_tells_what_it_leaves_out_and_the_cluster_shows_it_until_it_ends(self, new_cluster, tmp_path):
+        cluster = new_cluster(single=True)
+        s3, domain = started(cluster), Domain(cluster, tmp_path)
+        domain.create()
+        s3.make_bucket("audit")
+        keys = [f"key-{number:02}" for number in range(12)]
+        for key in [*keys, "again"]:
+            s3.put("audit", key, os.urandom(100_000))
+        s3.delete("audit", "again")
+        # `--at` counts in milliseconds.
+        time.sleep(0.01)
+        for key in keys[:9]:
+            s3.delete("audit", key)
+            s3.put("audit", "heartbeat", key.encode())
+        s3.put("audit", "again", b"deleted, and written again")
+        for key in s3.keys("audit"):
+            s3.delete("audit", key)
+        s3.request("DELETE", "/audit")
+        domain.create()
+
+        late = domain.restore(cluster, "bucket", "audit", wanted=9)
+        assert (late["versions"], late["left_out"]) == (5, 9)
+        assert any("9 more keys" in note and f"--at {late['left_out_at']}" in note for note in late["notes"]), late
+        assert not unfinished_restores(cluster)
+
+        def interrupted(name):
+            words = ["bucket", "audit", "--at", late["left_out_at"], "--as", name]
+            restore = domain.start("restore", *words, "--rate", "10KiB", "--no-read-first", *domain.to(cluster))
+            try:
+                until(lambda: name in [row["name"] for row in cluster.command("bucket", "list")["items"]], "it has begun")
+            finally:
+                restore.kill()
+                restore.communicate()
+            assert [row["name"] for row in cluster.command("bucket", "list")["items"] if row["restore_unfinished"]] == [name]
+            (reason,) = unfinished_restores(cluster)
+            assert f"the bucket audit as {name}" in reason["text"]
+            return words, reason["next"].split("plinth ")[-1].split()
+
+        words, _ = interrupted("whole")
+        until(lambda: cluster.nodes[0].metric("plinth_health_check", code="B805") == [1], "the metrics show it", 60)
+        assert domain.restore(cluster, *words)["left_out"] == 0
+        assert s3.keys("whole") == keys
+        _, abandon = interrupted("given-up")
+        cluster.command(*abandon)
+        assert not unfinished_restores(cluster)
+        cluster.command(*abandon, wanted=5)
 
     def test_a_deleted_bucket_comes_back_and_a_corrupt_pack_fails_a_drill(self, new_cluster, tmp_path):
         cluster = new_cluster(meta=1, storage=3)

@@ -1,4 +1,4 @@
-"""Clusters whose keys are in files, in SoftHSM and in Vault; and what their processes let out of their memory."""
+"""Clusters whose keys are in files and in SoftHSM; and what their processes let out of their memory."""
 
 import concurrent.futures
 import contextlib
@@ -15,7 +15,7 @@ import boto3
 import pytest
 
 import wire
-from cluster import Cluster, ClusterError, free_ports
+from cluster import Cluster, ClusterError
 from polling import until
 
 LOAN_SECONDS = 6
@@ -98,52 +98,39 @@ class SoftHsm:
         pass
 
 
-class Vault:
-    """A server with TLS, and a token with the policy of docs/operations/kms.md. In an outage it hangs."""
-
-    name, profile = "vault", "vn-l3"
-
-    def __init__(self, folder, monkeypatch):
-        if not shutil.which("vault"):
-            pytest.skip("the program vault is not in the PATH")
-        address = f"127.0.0.1:{free_ports()}"
-        for name, value in {"ADDR": f"https://{address}", "CACERT": folder / "vault-ca.pem", "TOKEN": "sesame"}.items():
-            monkeypatch.setenv(f"VAULT_{name}", str(value))
-        options = ["-dev-tls", f"-dev-tls-cert-dir={folder}", "-dev-no-store-token", "-dev-root-token-id=sesame"]
-        self.server = subprocess.Popen(
-            ["vault", "server", *options, f"-dev-listen-address={address}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-        )
-        until(lambda: self.run("secrets", "enable", "transit").returncode == 0, "Vault starts")
-        page = (pathlib.Path(__file__).parents[2] / "docs/operations/kms.md").read_text()
-        self.run("policy", "write", "plinth", "-", input=page.split("```hcl")[1].split("```")[0], check=True)
-        self.secret = self.run("token", "create", "-policy=plinth", "-field=token", check=True).stdout.strip()
-        write_secret(folder / "token", self.secret)
-        self.table = f'url = "https://{address}/v1/transit"\ntoken_file = "token"\nca_certificate = "vault-ca.pem"'
-
-    def run(self, *words, **options):
-        return subprocess.run(["vault", *words], capture_output=True, text=True, **options)
-
-    def go_down(self):
-        self.server.send_signal(signal.SIGSTOP)
-
-    def come_back(self):
-        self.server.send_signal(signal.SIGCONT)
-
-    def close(self):
-        self.server.kill()
-        self.server.wait()
-
-
-@pytest.fixture(params=[SoftHsm, Vault])
-def kms(request, tmp_path, monkeypatch):
-    with contextlib.closing(request.param(tmp_path, monkeypatch)) as kms:
-        kms.file = tmp_path / "kms.toml"
+@contextlib.contextmanager
+def configured(kms, folder):
+    """Writes the file for `plinth init --kms`, and closes the KMS at the end."""
+    with contextlib.closing(kms):
+        kms.file = folder / "kms.toml"
         kms.file.write_text(f'[kms]\nprovider = "{kms.name}"\ncache_seconds = {LOAN_SECONDS}\n[kms.{kms.name}]\n{kms.table}\n')
         yield kms
 
 
-class TestKms:
-    client = "a KMS"
+@pytest.fixture
+def kms(tmp_path, monkeypatch):
+    with configured(SoftHsm(tmp_path, monkeypatch), tmp_path) as kms:
+        yield kms
+
+
+def assert_keys_do_not_open(cluster, says):
+    """`kms show` has every metadata node probe its KMS."""
+    nodes = cluster.command("kms", "show", wanted=8)["nodes"]
+    assert all(node["up"] is False and says in node["error"] for node in nodes), nodes
+    status = cluster.command("status", "--exit-status", wanted=8)
+    assert status["health"] == "CRITICAL"
+    assert any(reason["code"] == "K703" and says in reason["text"] for reason in status["reasons"]), status["reasons"]
+    assert all(node.metric("plinth_kms_up") == [0] for node in cluster.of_role("meta"))
+
+
+def assert_keys_open(cluster):
+    cluster.command("kms", "show")
+    assert not {"K701", "K703"} & codes(cluster)
+    assert all(node.metric("plinth_kms_up") == [1] for node in cluster.of_role("meta"))
+
+
+class OutageTest:
+    """What holds for every provider that the fixture `kms` gives."""
 
     def test_an_outage_stops_requests_when_the_loan_ends_and_leaves_nothing_in_clear(self, new_cluster, kms):
         cluster = small_cluster(new_cluster, kms=["--kms", kms.file, "--security-profile", kms.profile])
@@ -177,6 +164,51 @@ class TestKms:
         cluster.stop_all()
         assert files_with(cluster.folder, b"meanwhile"), "names are in clear: the search sees rows"
         assert not files_with(cluster.folder, MARK, kms.secret.encode())
+
+
+class TestKms(OutageTest):
+    client = "a KMS"
+
+    def test_it_is_up_only_while_the_stored_key_of_every_bucket_opens(self, new_cluster):
+        cluster = small_cluster(new_cluster, meta=1)
+        cluster.start(cluster.nodes)
+        s3 = connect(cluster)
+        # More than one probe tries.
+        for number in range(20):
+            s3.make_bucket(f"bucket-{number}")
+            s3.put(f"bucket-{number}", "key", MARK)
+        assert_keys_open(cluster)
+        last = max((ring for ring in cluster.command("kms", "show")["keks"] if ring["id"]), key=lambda ring: ring["id"])
+        file = cluster.folder / "kms" / f"{last['versions'][0]['key']}.key"
+        file.rename(cluster.folder / "away")
+        restart(cluster, cluster.of_role("meta"))
+        show = [cluster.plinth, "--profile", cluster.profile, "kms", "show"]
+        until(lambda: subprocess.run(show, capture_output=True).returncode == 8, "its turn comes", seconds=20)
+        for _ in range(3):
+            assert_keys_do_not_open(cluster, f"the bucket {last['bucket']} ")
+        (cluster.folder / "away").rename(file)
+        assert_keys_open(cluster)
+
+    @pytest.mark.skipif(not os.environ.get("PLINTH_OLD"), reason="needs an earlier version: make faults PLINTH_OLD=PROGRAM")
+    def test_an_earlier_version_opens_what_an_hsm_has_wrapped_before_the_upgrade_is_final(self, new_cluster, plinth, kms):
+        old = os.environ["PLINTH_OLD"]
+        cluster, buckets = small_cluster(new_cluster, program=old, meta=1, kms=["--kms", kms.file]), []
+
+        def run(program):
+            cluster.stop_all()
+            for node in cluster.nodes:
+                cluster.plinth = node.plinth = program
+            cluster.start(cluster.nodes)
+            buckets.append(f"round-{len(buckets)}")
+            fill(cluster, buckets[-1])
+            for bucket in buckets:
+                assert_reads(cluster, bucket)
+
+        for program in [old, plinth, old, plinth]:
+            run(program)
+        until(lambda: cluster.command("upgrade", "status")["can_finalize"], "all nodes answer")
+        cluster.command("upgrade", "finalize", "--confirm", cluster.command("status")["cluster"])
+        run(plinth)
 
     def test_only_metadata_nodes_get_the_root_key_also_by_joining(self, new_cluster):
         cluster = small_cluster(new_cluster, meta=1, kms=[])

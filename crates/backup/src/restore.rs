@@ -6,6 +6,7 @@
 //! | module | hides |
 //! | --- | --- |
 //! | `plan`, `deletion` | which time, which buckets, and what must be confirmed |
+//! | `left_out` | what was deleted shortly before a time that the operator has not named |
 //! | `check` | what can be known of a backup before the target is touched |
 //! | `accounts`, `buckets`, `objects` | the writing, in this order; the rules of buckets that act come last |
 //! | `lost` | living versions whose data can't be read |
@@ -15,6 +16,7 @@ mod accounts;
 mod buckets;
 mod check;
 mod deletion;
+mod left_out;
 mod lost;
 mod objects;
 mod order;
@@ -27,6 +29,7 @@ mod tombstones;
 
 pub use crate::restore_error::RestoreError;
 pub use order::{Count, Forecast, Order, Progress, Scope, When};
+pub use plan::has_made;
 pub use prepared::Restore;
 pub(crate) use source::Source;
 pub(crate) use target::ask;

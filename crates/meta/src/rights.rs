@@ -40,7 +40,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Disk(_) | Query::Directory(_) => &[Role::Gateway, Role::Admin],
         Query::JoinToken(_) => &[Role::Meta],
         Query::Plans(_) => &[Role::Admin],
-        Query::Restores => &[Role::Admin, Role::Restore],
+        Query::Restores => &[Role::Meta, Role::Admin, Role::Restore],
         Query::Fit(_) => &[Role::Gateway],
         Query::Quotas(_) => &[Role::Meta, Role::Admin],
         Query::Queues(_) => &[Role::Gateway, Role::Meta, Role::Admin],

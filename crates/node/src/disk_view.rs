@@ -301,6 +301,7 @@ mod tests {
             jobs: &[],
             backlogs: &[],
             backups: &[],
+            restores: &[],
             demo: false,
             stripes: None,
             replication: &[],

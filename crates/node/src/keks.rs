@@ -5,10 +5,12 @@
 use plinth_iam::kms::{Kms, KmsError, SecretKey};
 use plinth_meta::MetaNode;
 use plinth_protocol::encryption::{AddKek, KekLoan, KekQuery, KekRing, KekScope, KekVersion, KmsKey};
+use plinth_protocol::map::FEATURE_LEVEL;
 use plinth_protocol::meta::{GroupQuery, KeyCommand, MetaRequest, Outcome, Query, RefusalKind, Reply};
-use plinth_protocol::{ClusterId, Failure, FailureKind, GROUP_SYSTEM, HybridTime};
+use plinth_protocol::{ClusterId, Epoch, Failure, FailureKind, GROUP_SYSTEM, HybridTime};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -25,6 +27,8 @@ pub struct KeyService {
     pub root_key: Option<String>,
     /// How long a borrower may keep a KEK.
     pub keep: Duration,
+    /// The cluster's feature level as last seen. Providers wrap only in forms that all programs of that level open.
+    pub feature_level: Arc<AtomicU32>,
 }
 
 /// Why there is no KEK.
@@ -80,6 +84,15 @@ impl KeyService {
         self.kms(&version.kms_key.provider)?.unwrap_key(&version.kms_key.name, &version.wrapped).await
     }
 
+    /// Tells the providers the cluster's feature level, before they make or use a key for wrapping.
+    pub fn note_feature_level(&self, meta: &MetaNode) {
+        if self.feature_level.load(Ordering::Relaxed) < FEATURE_LEVEL
+            && let Some(map) = meta.own_map(Epoch(0))
+        {
+            self.feature_level.fetch_max(map.feature_level, Ordering::Relaxed);
+        }
+    }
+
     /// Returns a provider.
     pub fn kms(&self, provider: &str) -> Result<&dyn Kms, KmsError> {
         let unknown = || KmsError::Unavailable(format!("this node's configuration has no provider {provider}"));
@@ -97,6 +110,7 @@ impl KeyService {
             KekScope::Secrets => format!("plinth-{:032x}-secrets-{number}", self.cluster.0),
         };
         let (kms, name) = (self.kms(&self.provider)?, self.root_key.clone().unwrap_or_else(own_name));
+        self.note_feature_level(meta);
         if self.root_key.is_none() {
             kms.create(&name).await?;
         }

@@ -1,23 +1,16 @@
-//! What a metadata node answers operators about keys: whether its KMS is up, a new version, the certificate of a shred.
+//! What a metadata node answers operators about keys: a new version, the certificate of a shred.
 
 use crate::keks::{self, KekError, KeyService};
 use crate::key_queries;
 use crate::wording::time_text;
 use plinth_client::Client;
-use plinth_iam::kms::{KmsError, SecretKey};
 use plinth_meta::MetaNode;
 use plinth_protocol::destruction::{ShredBucket, ShredRow, ShredState, SignedDocument};
 use plinth_protocol::encryption::{KekScope, KmsKey};
-use plinth_protocol::rotation::ProviderState;
-use plinth_protocol::{Failure, FailureKind, JobId, NodeId};
+use plinth_protocol::{Failure, FailureKind, JobId};
 use plinth_transport::authority::Authority;
 use serde_json::{Value, json};
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 use tokio::time::Instant;
-
-/// Pause between two probes of the KMS.
-const PROBE_EVERY: Duration = Duration::from_secs(15);
 
 /// What a certificate says of itself.
 const STATEMENT: &str = "The KMS has confirmed the destruction of the keys that are listed. They wrapped every remaining \
@@ -25,32 +18,6 @@ const STATEMENT: &str = "The KMS has confirmed the destruction of the keys that 
     locked or unencrypted then. Not covered: names, sizes, tags and user metadata; the MD5s and checksums of objects of \
     SSE-S3; data that was stored unencrypted at an earlier time; copies of the keys that were made outside the cluster. The \
     backup domains that are listed could borrow these KEKs: each keeps its copies until it runs `plinth backup forget`.";
-
-/// Has the provider that wraps new versions wrap a key. Without a root key, the node keeps one of its own there for that.
-pub async fn probe(keys: &KeyService, node: NodeId) -> ProviderState {
-    let call = async {
-        let own = || format!("plinth-{:032x}-probe-{}", keys.cluster.0, node.0);
-        let (kms, name) = (keys.kms(&keys.provider)?, keys.root_key.clone().unwrap_or_else(own));
-        match kms.wrap(&name, &SecretKey::draw()).await {
-            Err(KmsError::NoSuchKey(_)) if keys.root_key.is_none() => kms.create(&name).await,
-            wrapped => wrapped.map(drop),
-        }
-    };
-    let error = call.await.err().map(|error| error.to_string());
-    ProviderState { name: keys.provider.clone(), has_own_keys: keys.root_key.is_none(), error }
-}
-
-/// Probes the KMS again and again, and notes whether it is up.
-pub async fn watch(keys: &KeyService, node: NodeId, is_up: &Mutex<Option<bool>>) {
-    loop {
-        let error = probe(keys, node).await.error;
-        let was_up = is_up.lock().unwrap_or_else(PoisonError::into_inner).replace(error.is_none());
-        if let Some(error) = error.filter(|_| was_up != Some(false)) {
-            tracing::error!(event = "kms_failed", error, "the KMS does not answer its probe");
-        }
-        tokio::time::sleep(PROBE_EVERY).await;
-    }
-}
 
 /// Gives a KEK a new version, and returns the number of its newest one.
 pub async fn add_version(

@@ -4,6 +4,7 @@
 
 mod device;
 mod file;
+mod gcm;
 mod pkcs11;
 pub mod settings;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use plinth_protocol::ClusterId;
 use settings::{KmsSection, Provider, is_key_name};
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -57,6 +59,7 @@ pub fn open(
     health: &Arc<KmsHealth>,
 ) -> Result<KeyService, Error> {
     let mut providers: BTreeMap<String, Arc<dyn Kms>> = BTreeMap::new();
+    let feature_level = Arc::<AtomicU32>::default();
     let mut add = |provider: Provider, kms: Result<Box<dyn Kms>, KmsError>| {
         let wrong = |error| Error::new(ErrorCode::Configuration, format!("provider {}: {error}", provider.name()));
         let guarded = Guarded { provider, kms: kms.map_err(wrong)?, health: health.clone() };
@@ -70,7 +73,7 @@ pub fn open(
         add(Provider::File, device::start(file::Folder(settings.clone())))?;
     }
     if let Some(settings) = &section.pkcs11 {
-        add(Provider::Pkcs11, device::start(pkcs11::Token::new(settings.clone())))?;
+        add(Provider::Pkcs11, device::start(pkcs11::Token::new(settings.clone(), feature_level.clone())))?;
     }
     if let Some(settings) = &section.vault {
         add(Provider::Vault, vault::Transit::open(settings).map(|transit| Box::new(transit) as _))?;
@@ -78,7 +81,7 @@ pub fn open(
     let provider = section.provider.name().to_owned();
     let root_key = if section.provider == Provider::WrappingKey { Some(&provider) } else { section.root_key.as_ref() };
     let (root_key, keep) = (root_key.cloned(), Duration::from_secs(section.cache_seconds));
-    Ok(KeyService { cluster, providers, provider, root_key, keep })
+    Ok(KeyService { cluster, providers, provider, root_key, keep, feature_level })
 }
 
 /// A provider that gets only sound names, is waited for only so long, and whose failures are noted.

@@ -308,6 +308,7 @@ impl SelfReport for PartMeasures {
             text: format!("requests fail once gateways' keys have expired: {failure}"),
             next: "bring the KMS back, or correct [kms] of this node".into(),
         }));
+        reasons.extend(self.service.parts.kms_probe.reason());
         let kms = self.service.parts.keys.get().map(|keys| keys.provider.clone());
         let (voters, refused_by) = (vec![], vec![]);
         let none = NodeReport {
@@ -442,6 +443,7 @@ impl PartMeasures {
             jobs: &[],
             backlogs: &[],
             backups: &[],
+            restores: &[],
             demo: false,
             stripes: None,
             replication: &[],
@@ -629,10 +631,10 @@ impl PartMeasures {
             let at_risk = map.as_ref().map_or(0, |map| self.verdict(map).metadata.at_risk);
             families.extend(meta_families(&stats, at_risk, lock(&self.outage).is_some()));
             families.push(lock(&self.lags).family(self.node));
-            let is_up = lock(&self.service.parts.kms_up).map(|is_up| (vec![], f64::from(u8::from(is_up))));
+            let is_up = self.service.parts.kms_probe.is_up().map(|is_up| (vec![], f64::from(u8::from(is_up))));
             families.push(gauge(
                 "plinth_kms_up",
-                "Whether the KMS has answered its last probe.",
+                "Whether the KMS has answered its last probe, and opens the stored KEKs.",
                 Vec::from_iter(is_up),
             ));
             if let Some(map) = map.filter(|_| overview::leads(&stats)) {

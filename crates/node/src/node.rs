@@ -518,8 +518,8 @@ async fn keep_level(client: Client, memory: Arc<Memory>, mut stop: watch::Receiv
 async fn keep_keys(client: Client, parts: Arc<Parts>, speed: u64, mut stop: watch::Receiver<bool>) {
     let Some((meta, keys)) = parts.meta.get().zip(parts.keys.get()) else { return };
     tokio::select! {
-        () = Keeper { meta: meta.clone(), keys: keys.clone(), client, speed }.run() => {}
-        () = crate::key_orders::watch(keys, meta.node(), &parts.kms_up) => {}
+        () = Keeper { meta: meta.clone(), keys: keys.clone(), client: client.clone(), speed }.run() => {}
+        () = parts.kms_probe.watch(keys, meta, &client) => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }
 }

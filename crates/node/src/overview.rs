@@ -99,6 +99,7 @@ pub struct Overview {
     quotas: crate::quotas::Counted,
     backlogs: Vec<crate::backlog::Backlog>,
     backups: Vec<crate::backups::Domain>,
+    restores: Vec<plinth_protocol::meta::RestoreRow>,
     replication: Vec<crate::replication::Backlog>,
     jobs: Vec<JobRow>,
     stripes: Option<Redundancy>,
@@ -125,6 +126,7 @@ impl Overview {
         overview.quotas = crate::quotas::ask(client, deadline).await.unwrap_or_default();
         overview.backlogs = crate::backlog::ask(client, deadline).await.unwrap_or_default();
         overview.backups = crate::backups::ask(client, deadline).await;
+        overview.restores = crate::restores::unfinished(client, deadline).await.unwrap_or_default();
         overview.replication = crate::replication::ask(client, deadline).await.unwrap_or_default();
         overview.garbage = crate::garbage::Garbage::ask(client).await;
         overview
@@ -159,6 +161,7 @@ impl Overview {
             jobs: &self.jobs,
             backlogs: &self.backlogs,
             backups: &self.backups,
+            restores: &self.restores,
             replication: &self.replication,
             demo: false,
         }

@@ -54,8 +54,8 @@ pub struct Parts {
     pub wrapping_key: OnceLock<WrappingKey>,
     /// How the calls to the KMS have ended.
     pub kms_health: Arc<KmsHealth>,
-    /// Whether it has answered its last probe.
-    pub kms_up: Mutex<Option<bool>>,
+    /// What its probes have found.
+    pub(crate) kms_probe: crate::kms_probe::KmsProbe,
     /// Where the cluster stands, by the settings of a metadata node.
     pub location: OnceLock<Location>,
     /// The storage role.
@@ -213,8 +213,9 @@ impl Parts {
             }
             AdminRequest::Restart => AdminReply::Done(Box::pin(self.restart()).await?),
             AdminRequest::ProbeKms => {
-                let node = started(&self.meta, "metadata")?.node();
-                AdminReply::Kms(key_orders::probe(started(&self.keys, "KMS")?, node).await)
+                let (keys, meta) = (started(&self.keys, "KMS")?, started(&self.meta, "metadata")?);
+                let client = self.peers.get().and_then(|peers| peers.client());
+                AdminReply::Kms(Box::pin(self.kms_probe.run(keys, meta, client)).await)
             }
             AdminRequest::AddKekVersion(scope) => {
                 let (keys, meta) = (started(&self.keys, "KMS")?, started(&self.meta, "metadata")?);

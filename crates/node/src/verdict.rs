@@ -53,6 +53,8 @@ pub struct Collected<'a> {
     pub backlogs: &'a [crate::backlog::Backlog],
     /// Grants for backups and restores, where they were asked for.
     pub backups: &'a [crate::backups::Domain],
+    /// Restores that have not ended, likewise.
+    pub restores: &'a [plinth_protocol::meta::RestoreRow],
     /// Versions that wait to be replicated, likewise.
     pub replication: &'a [crate::replication::Backlog],
     /// Whether the commands to run are a demo's.
@@ -167,7 +169,8 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     {
         found.warn(code, text, collected.command(&next));
     }
-    for (code, text, next) in collected.backups.iter().flat_map(crate::backups::Domain::warnings) {
+    let backups = collected.backups.iter().flat_map(crate::backups::Domain::warnings);
+    for (code, text, next) in backups.chain(collected.restores.iter().map(crate::restores::warning)) {
         found.warn(code, text, next);
     }
     if (FEATURE_LEVEL_FIVE..FEATURE_LEVEL).contains(&collected.map.feature_level) {
@@ -942,7 +945,8 @@ fn node_reasons(collected: &Collected<'_>, found: &mut Found) {
             for reason in report.reasons.iter().filter(|reason| !is_told(reason)) {
                 let next = advice::checked(collected.map, node, &reason.next);
                 let next = next.replacen("plinth ", &collected.command(""), 1);
-                found.warn(&reason.code, format!("{} says: {}", node.name, reason.text), next);
+                let severity = if reason.code == "K703" { "CRITICAL" } else { "WARN" };
+                found.add(severity, &reason.code, format!("{} says: {}", node.name, reason.text), next, Stops::Nothing);
             }
         }
         if collected.serves(node) || voters.contains(&node.node) {

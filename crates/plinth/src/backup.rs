@@ -1,5 +1,6 @@
 //! `plinth backup`: the commands of the backup domain, a machine with its own key, settings and repositories.
 
+mod abandon;
 mod copies;
 mod create;
 pub mod domain;
@@ -38,6 +39,8 @@ enum BackupCommand {
     Grant(grants::GrantArgs),
     /// At the cluster, as its operator: ends a grant, and revokes its certificates.
     Revoke(grants::RevokeArgs),
+    /// At the cluster, as its operator: gives up a restore that was interrupted. What it has written stays.
+    Abandon(abandon::AbandonArgs),
     /// Makes the backup key, the settings and a repository. Run it again to add a repository, or to use one that exists.
     ///
     /// Example: plinth backup init --folder /backups --source grant/profile.toml
@@ -65,7 +68,8 @@ enum BackupCommand {
     Verify(look::VerifyArgs),
     /// Restores a bucket, some of its keys, an account or the cluster, to any time that a backup covers.
     ///
-    /// The backup is checked before the target is touched. After a failure the same command resumes.
+    /// The backup is checked before the target is touched. After a failure the same command resumes. Exit 9: something was
+    /// left out, and the answer says what.
     ///
     /// Example: plinth backup restore bucket photos --to grant/profile.toml
     Restore(Box<restore::RestoreArgs>),
@@ -106,6 +110,7 @@ pub async fn run(args: BackupArgs, global: Global, environment: &[(String, Strin
     match &args.command {
         BackupCommand::Grant(grant) => grants::grant(&profile()?, grant).await,
         BackupCommand::Revoke(revoke) => grants::revoke(&profile()?, revoke).await,
+        BackupCommand::Abandon(abandon) => abandon::run(&profile()?, abandon).await,
         BackupCommand::Create(create) => create::create(&domain()?, create).await,
         BackupCommand::Schedule(schedule) => create::schedule(&domain()?, schedule, global.output).await,
         BackupCommand::Init(init) => init::run(&args.domain, init, environment).await,

@@ -67,7 +67,14 @@ impl Node {
         let (kms, keep): (Arc<dyn Kms>, _) = (place.kms.0, place.kms.1);
         let (cluster, provider) = (place.map.cluster, String::from("memory"));
         let providers = [(provider.clone(), kms)].into();
-        let _ = service.parts.keys.set(KeyService { cluster, providers, provider, root_key: None, keep });
+        let _ = service.parts.keys.set(KeyService {
+            cluster,
+            providers,
+            provider,
+            root_key: None,
+            keep,
+            feature_level: Default::default(),
+        });
         let config = MetaConfig {
             cluster: place.map.cluster,
             node: record.node,

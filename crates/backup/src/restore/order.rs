@@ -139,6 +139,8 @@ pub struct Forecast {
     pub lost: u64,
     /// Some of them, each with the reason.
     pub lost_names: Vec<String>,
+    /// Keys that were deleted shortly before a time that the restore has chosen itself, and the time before most of them.
+    pub left_out: Option<(u64, HybridTime)>,
     /// What is left out on purpose.
     pub notes: Vec<String>,
     /// The name that must be confirmed, because something living is written over.

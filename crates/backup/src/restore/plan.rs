@@ -1,6 +1,7 @@
 //! Deciding what a restore does: its time, its accounts and buckets, and what it writes over.
 
 use super::deletion::{before_deletion, before_namesake};
+use super::left_out::deleted_before;
 use super::order::{Forecast, Order, Progress, Scope, When};
 use super::prepared::{BucketPlan, Restore};
 use super::source::{Selection, Source};
@@ -33,6 +34,11 @@ pub(super) fn derived_id(fields: &[&[u8]]) -> u128 {
 pub(super) fn bucket_ids(record: &RestoreRow, name: &str) -> Vec<BucketId> {
     let id = |salt| derived_id(&[&record.id.to_le_bytes(), &record.began.0.to_le_bytes(), name.as_bytes(), &[salt]]);
     (0..BUCKET_IDS_MAX).map(|salt| BucketId(id(salt) as u64)).collect()
+}
+
+/// Returns whether a restore has created a bucket.
+pub fn has_made(record: &RestoreRow, bucket: &BucketRow) -> bool {
+    bucket_ids(record, &bucket.name).contains(&bucket.bucket)
 }
 
 /// Describes a scope. The cluster shows that to operators, so it has no key.
@@ -136,7 +142,7 @@ pub(super) async fn plan(
     let id = order_id(newest, &order.scope, order.when);
     let ids = [When::Unsaid, When::Latest, When::BeforeDeletes].map(|when| order_id(newest, &order.scope, when));
     let Reply::Restores(known) = ask(target, GROUP_SYSTEM, Query::Restores).await? else { return Err(unexpected()) };
-    let has_succeeded = known.iter().any(|row| row.succeeds.is_some());
+    let (succession, asked) = (known.iter().find(|row| row.succeeds.is_some()).cloned(), order.when);
     let unfinished = known.into_iter().find(|row| ids.contains(&row.id) && row.ended.is_none() && !order.only_lost);
     match (&unfinished, order.when) {
         (Some(row), When::Unsaid) => order.when = When::At(row.at),
@@ -151,7 +157,10 @@ pub(super) async fn plan(
         id,
         source: backup.contents.cluster,
         source_name: backup.contents.cluster_name.clone(),
-        subject: subject(&order.scope),
+        subject: match &order.scope {
+            Scope::Bucket { new_name: Some(name), .. } => format!("{} as {name}", subject(&order.scope)),
+            scope => subject(scope),
+        },
         at,
         began: HybridTime(0),
         ended: None,
@@ -176,11 +185,12 @@ pub(super) async fn plan(
     };
     let only_lost = restore.order.only_lost;
     if matches!(restore.order.scope, Scope::Cluster { .. }) && !restore.forecast.resumes && !only_lost {
-        restore.check_empty(has_succeeded).await?;
+        restore.check_empty(succession).await?;
     }
     let accesses = if only_lost { Vec::new() } else { restore.plan_accounts().await? };
     restore.plan_buckets(accesses).await?;
     restore.note_other_times(&backups).await?;
+    restore.note_left_out(&backups, asked).await?;
     Ok(restore)
 }
 
@@ -208,16 +218,46 @@ impl Restore {
         Ok(())
     }
 
-    async fn check_empty(&self, has_succeeded: bool) -> Result<()> {
+    /// Notes the deletions before a time that was found as `before-deletes`: a write in their midst makes it too late.
+    async fn note_left_out(&mut self, backups: &[Manifest], asked: When) -> Result<()> {
+        let (Scope::Bucket { name, .. }, [plan]) = (&self.order.scope, &self.buckets[..]) else { return Ok(()) };
+        let (repository, keys) = (&self.repository, &plan.selection.keys);
+        let is_found = match asked {
+            _ if self.order.only_lost => false,
+            When::At(_) | When::Latest => false,
+            When::BeforeDeletes => true,
+            // Its first try may have named the time.
+            When::Unsaid if self.forecast.resumes => {
+                self.at != self.backup.contents.latest
+                    && before_deletion(repository, backups, name, keys).await? == Some(self.at)
+            }
+            When::Unsaid => self.at != choose(backups, None)?.1,
+        };
+        if is_found && let Some(found) = deleted_before(repository, backups, plan.source.bucket, keys, self.at).await? {
+            self.forecast.notes.push(found.text(self.at));
+            self.forecast.left_out = Some((found.keys, found.time_before()));
+        }
+        Ok(())
+    }
+
+    async fn check_empty(&self, succession: Option<RestoreRow>) -> Result<()> {
         let buckets = self.target.buckets(BucketsQuery { prefix: String::new(), after: None, limit: 1, account: None });
         let (buckets, directory, map) = (buckets.await?, self.target.directory_now().await?, self.target.map());
         let has_accounts = directory.accounts().any(|account| &*account.name != ACCOUNT_ROOT);
+        let has_succeeded = succession.is_some();
         if map.cluster == self.backup.contents.cluster || has_succeeded || has_accounts || !buckets.buckets.is_empty() {
-            let advice = match has_succeeded {
-                true => {
-                    "a cluster has been restored into it. If that has not ended, it resumes with the same --at or none"
+            let advice = match succession {
+                Some(RestoreRow { source_name, ended: Some(ended), .. }) => {
+                    format!(
+                        "the restore of the cluster {source_name} into it has ended on {}",
+                        date_text(ended.millis())
+                    )
                 }
-                false => "a cluster is restored into one that was just founded",
+                Some(RestoreRow { source_name, at, .. }) => format!(
+                    "the restore of the cluster {source_name} to {} is unfinished. It resumes with the same --at or none",
+                    date_text(at.millis())
+                ),
+                None => "a cluster is restored into one that was just founded".into(),
             };
             return Err(failed(FailureKind::Conflict, format!("{} is in use: {advice}", map.name)));
         }
@@ -323,7 +363,7 @@ impl Restore {
         if plan.source.rules().lock.is_some() && living.rules().lock.is_none() {
             return conflict(format!("the living bucket {name} has no object lock, and the backup's has: use --as"));
         }
-        plan.is_over = !(self.forecast.resumes && bucket_ids(&self.record, name).contains(&living.bucket));
+        plan.is_over = !(self.forecast.resumes && has_made(&self.record, &living));
         if plan.is_over {
             self.forecast.over = Some(match &self.order.scope {
                 Scope::Account(account) => account.clone(),

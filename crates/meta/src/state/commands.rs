@@ -185,7 +185,7 @@ commands! { apply, request:
         ReplaceLost(repack) => Shards, &[Role::Restore], 8, apply.replace_lost(repack);
         ImportTombstones(import) => Shards, &[Role::Restore], 8, apply.import_tombstones(import);
         BeginRestore(row) => System, &[Role::Restore], 8, apply.begin_restore(row);
-        EndRestore(id) => System, &[Role::Restore], 8, apply.end_restore(*id);
+        EndRestore(id) => System, &[Role::Admin, Role::Restore], 8, apply.end_restore(*id);
     }
     Job(JobCommand) {
         FillIn(filled) => Shards, GATEWAYS, 1, apply.fill_in(filled);

@@ -1,19 +1,27 @@
-//! A token of a PKCS #11 module: AES-256 keys that can't be extracted, found by their labels, wrap by AES-KWP.
+//! A token of a PKCS #11 module: AES-256 keys that can't be extracted, found by their labels.
+//!
+//! From feature level 11 on a key encrypts KEKs as data, by AES-GCM ([`super::gcm`]). Before that, and with a key that may
+//! only wrap, a KEK is imported and wrapped by AES-KWP, which many HSMs forbid. The length tells the two forms apart.
 
 use super::device::Device;
+use super::gcm;
 use super::settings::Pkcs11Section;
 use crate::files;
 use bytes::Bytes;
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Function, Pkcs11};
 use cryptoki::error::{Error, RvError};
 use cryptoki::mechanism::Mechanism;
+use cryptoki::mechanism::aead::GcmParams;
 use cryptoki::object::{Attribute, AttributeType, KeyType, ObjectClass, ObjectHandle};
 use cryptoki::session::{Session, UserType};
 use cryptoki::types::AuthPin;
 use plinth_iam::kms::{BadKey, KmsError, SecretKey};
 use plinth_iam::secret::sha256;
-use plinth_protocol::encryption::KEY_BYTES;
-use zeroize::Zeroize;
+use plinth_protocol::encryption::{KEY_BYTES, WRAPPED_KEY_BYTES};
+use plinth_protocol::map::FEATURE_LEVEL_ELEVEN;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use zeroize::{Zeroize, Zeroizing};
 
 pub(super) struct Token {
     settings: Pkcs11Section,
@@ -22,6 +30,7 @@ pub(super) struct Token {
     session: Option<Session>,
     /// The digest of a PIN that the token has refused. It is not tried again: a few wrong ones lock a token.
     refused_pin: Option<[u8; 32]>,
+    feature_level: Arc<AtomicU32>,
 }
 
 fn failed(error: Error) -> KmsError {
@@ -33,8 +42,13 @@ fn failed(error: Error) -> KmsError {
 }
 
 impl Token {
-    pub(super) fn new(settings: Pkcs11Section) -> Self {
-        Token { settings, module: None, session: None, refused_pin: None }
+    pub(super) fn new(settings: Pkcs11Section, feature_level: Arc<AtomicU32>) -> Self {
+        Token { settings, module: None, session: None, refused_pin: None, feature_level }
+    }
+
+    /// Returns whether the cluster may still go back to a program that opens only AES-KWP.
+    fn needs_kwp(&self) -> bool {
+        self.feature_level.load(Ordering::Relaxed) < FEATURE_LEVEL_ELEVEN
     }
 
     /// Initialises the module anew, which has it look for its tokens again, and logs in.
@@ -120,6 +134,46 @@ fn take(session: &Session, key: ObjectHandle) -> Result<SecretKey, KmsError> {
     session.destroy_object(key).map_err(failed).and(taken)
 }
 
+fn may_encrypt(session: &Session, key: ObjectHandle) -> Result<bool, KmsError> {
+    let allowed = session.get_attributes(key, &[AttributeType::Encrypt, AttributeType::Decrypt]).map_err(failed)?;
+    Ok(matches!(allowed[..], [Attribute::Encrypt(true), Attribute::Decrypt(true)]))
+}
+
+fn aes_gcm(iv: &mut [u8]) -> Result<Mechanism<'_>, Error> {
+    GcmParams::new(iv, &[gcm::FORM], (8 * gcm::TAG_BYTES as std::ffi::c_ulong).into()).map(Mechanism::AesGcm)
+}
+
+fn encrypt(session: &Session, wrapping: ObjectHandle, key: &SecretKey) -> Result<Bytes, KmsError> {
+    gcm::seal(|iv| aes_gcm(iv).and_then(|gcm| session.encrypt(&gcm, wrapping, key.expose())).map_err(failed))
+}
+
+/// Opens either form; nothing if another key has wrapped it.
+fn open(session: &Session, wrapping: ObjectHandle, wrapped: &[u8]) -> Result<Option<SecretKey>, KmsError> {
+    use RvError::{
+        EncryptedDataInvalid, FunctionFailed, GeneralError, KeyFunctionNotPermitted, WrappedKeyInvalid,
+        WrappedKeyLenRange,
+    };
+    let opened = match gcm::split(wrapped) {
+        Some((sealed, iv)) => aes_gcm(&mut iv.to_vec())
+            .and_then(|gcm| session.decrypt(&gcm, wrapping, sealed))
+            .map(|bytes| SecretKey::new(&Zeroizing::new(bytes)).map_err(KmsError::from)),
+        None if wrapped.len() == WRAPPED_KEY_BYTES => {
+            session.unwrap_key(&Mechanism::AesKeyWrapPad, wrapping, wrapped, &readable()).map(|key| take(session, key))
+        }
+        None => return Ok(None),
+    };
+    match opened {
+        Ok(key) => key.map(Some),
+        // SoftHSM answers a failed integrity check with the general error.
+        Err(
+            Error::Pkcs11(WrappedKeyInvalid | WrappedKeyLenRange | GeneralError, Function::UnwrapKey)
+            | Error::Pkcs11(EncryptedDataInvalid | FunctionFailed | GeneralError, Function::Decrypt)
+            | Error::Pkcs11(KeyFunctionNotPermitted, _),
+        ) => Ok(None),
+        Err(error) => Err(failed(error)),
+    }
+}
+
 impl Device for Token {
     fn create(&mut self, name: &str) -> Result<(), KmsError> {
         let mut template = named(name);
@@ -128,10 +182,10 @@ impl Device for Token {
             Attribute::Private(true),
             Attribute::Sensitive(true),
             Attribute::Extractable(false),
-            Attribute::Wrap(true),
-            Attribute::Unwrap(true),
-            Attribute::Encrypt(false),
-            Attribute::Decrypt(false),
+            Attribute::Wrap(self.needs_kwp()),
+            Attribute::Unwrap(self.needs_kwp()),
+            Attribute::Encrypt(true),
+            Attribute::Decrypt(true),
             Attribute::Sign(false),
             Attribute::Verify(false),
         ]);
@@ -144,8 +198,12 @@ impl Device for Token {
     }
 
     fn wrap(&mut self, name: &str, key: &SecretKey) -> Result<Bytes, KmsError> {
+        let needs_kwp = self.needs_kwp();
         self.with_session(|session| {
             let (wrapping, mut template) = (find(session, name)?[0], readable());
+            if !needs_kwp && may_encrypt(session, wrapping)? {
+                return encrypt(session, wrapping, key);
+            }
             template.push(Attribute::Value(key.expose().to_vec()));
             let inside = session.create_object(&template);
             wipe(&mut template);
@@ -156,14 +214,10 @@ impl Device for Token {
     }
 
     fn unwrap_key(&mut self, name: &str, wrapped: &[u8]) -> Result<SecretKey, KmsError> {
-        use RvError::{GeneralError, WrappedKeyInvalid, WrappedKeyLenRange};
         self.with_session(|session| {
             for wrapping in find(session, name)? {
-                match session.unwrap_key(&Mechanism::AesKeyWrapPad, wrapping, wrapped, &readable()) {
-                    Ok(key) => return take(session, key),
-                    // SoftHSM answers a failed integrity check with the general error.
-                    Err(Error::Pkcs11(WrappedKeyInvalid | WrappedKeyLenRange | GeneralError, Function::UnwrapKey)) => {}
-                    Err(error) => return Err(failed(error)),
+                if let Some(key) = open(session, wrapping, wrapped)? {
+                    return Ok(key);
                 }
             }
             Err(BadKey::Unwrap.into())

@@ -6,16 +6,20 @@ use super::settings::{FileSection, Pkcs11Section, VaultSection};
 use super::*;
 use crate::files;
 use plinth_iam::kms::BadKey;
+use plinth_protocol::map::{FEATURE_LEVEL_ELEVEN, FEATURE_LEVEL_TEN};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 fn opened(section: &KmsSection) -> Arc<dyn Kms> {
     section.check().unwrap();
-    open(ClusterId(7), section, None, &Arc::default()).unwrap().providers[section.provider.name()].clone()
+    let service = open(ClusterId(7), section, None, &Arc::default()).unwrap();
+    service.feature_level.store(FEATURE_LEVEL_ELEVEN, Relaxed);
+    service.providers[section.provider.name()].clone()
 }
 
 #[track_caller]
@@ -142,9 +146,9 @@ fn assert_cannot_leave(module: &Path, name: &str) {
     let module = cryptoki::context::Pkcs11::new(module).unwrap();
     let session = module.open_ro_session(module.get_slots_with_initialized_token().unwrap()[0]).unwrap();
     let [key] = session.find_objects(&[Attribute::Label(name.into())]).unwrap()[..] else { panic!("not one key") };
-    let asked = [AttributeType::NeverExtractable, AttributeType::Value, AttributeType::Decrypt];
+    let asked = [AttributeType::NeverExtractable, AttributeType::Value, AttributeType::Wrap];
     let told = session.get_attributes(key, &asked).unwrap();
-    assert!(matches!(told[..], [Attribute::NeverExtractable(true), Attribute::Decrypt(false)]), "{told:?}");
+    assert!(matches!(told[..], [Attribute::NeverExtractable(true), Attribute::Wrap(false)]), "{told:?}");
     assert!(session.find_objects(&[Attribute::Token(false)]).unwrap().is_empty(), "no KEK stays in the token");
 }
 
@@ -174,6 +178,48 @@ async fn softhsm_keeps_the_contract() {
     kms.unwrap_key("kept", &kept).await.unwrap();
 }
 
+/// Puts the key with the bytes 0 to 31 into the token. It may either only wrap, as those of level 10, or only encrypt.
+fn import_key(module: &Path, name: &str, wraps: bool) {
+    use cryptoki::object::{Attribute::*, KeyType, ObjectClass};
+    let module = cryptoki::context::Pkcs11::new(module).unwrap();
+    let session = module.open_rw_session(module.get_slots_with_initialized_token().unwrap()[0]).unwrap();
+    let kind = [Class(ObjectClass::SECRET_KEY), KeyType(KeyType::AES), Token(true), Label(name.into())];
+    let usage = [Value((0..32).collect()), Wrap(wraps), Unwrap(wraps), Encrypt(!wraps), Decrypt(!wraps)];
+    session.create_object(&[&kind[..], &usage].concat()).unwrap();
+}
+
+#[tokio::test]
+async fn softhsm_encrypts_from_level_eleven_on_and_opens_both_forms() {
+    let Some(folder) = softhsm_folder() else { return };
+    let settings = Pkcs11Section { pin_file: folder.join("pin"), ..KmsSection::example().pkcs11.unwrap() };
+    files::write_secret(&settings.pin_file, b"12345678\n").unwrap();
+    let section = KmsSection { provider: Provider::Pkcs11, pkcs11: Some(settings.clone()), ..KmsSection::default() };
+    let service = open(ClusterId(7), &section, None, &Arc::default()).unwrap();
+    let (kms, key) = (&service.providers["pkcs11"], SecretKey::new(&Vec::from_iter(100..132)).unwrap());
+
+    service.feature_level.store(FEATURE_LEVEL_TEN, Relaxed);
+    kms.create("early").await.unwrap();
+    let early = kms.wrap("early", &key).await.unwrap();
+    assert_eq!(early.len(), 40, "the older program opens it");
+    service.feature_level.store(FEATURE_LEVEL_ELEVEN, Relaxed);
+    import_key(&settings.module, "wraps", true);
+    import_key(&settings.module, "encrypts", false);
+    assert_eq!(kms.unwrap_key("early", &early).await.unwrap().expose(), key.expose());
+    for (name, bytes) in [("early", 61), ("wraps", 40), ("encrypts", 61)] {
+        let wrapped = kms.wrap(name, &key).await.unwrap();
+        assert_eq!(wrapped.len(), bytes, "{name}");
+        assert_eq!(kms.unwrap_key(name, &wrapped).await.unwrap().expose(), key.expose());
+    }
+    for line in
+        include_str!("../../../../tests/format/pkcs11_wrapped_keks.hex").lines().filter(|it| !it.starts_with('#'))
+    {
+        let (name, hex) = line.split_once(' ').unwrap();
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+        let wrapped: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+        assert_eq!(kms.unwrap_key(name, &wrapped).await.unwrap().expose(), key.expose(), "{line}");
+    }
+}
+
 fn vault(url: String, folder: &Path, ca: Option<&str>) -> KmsSection {
     let (token_file, ca_certificate) = (folder.join("token"), ca.map(|name| folder.join(name)));
     let vault = Some(VaultSection { url, token_file, ca_certificate });
@@ -189,7 +235,7 @@ impl Drop for Running {
 }
 
 #[tokio::test]
-#[ignore = "needs the program vault in the PATH"]
+#[ignore = "needs the program vault in the PATH: make vault runs it"]
 async fn a_real_vault_keeps_the_contract() {
     let scratch = tempfile::tempdir().unwrap();
     let (folder, address) = (scratch.path(), TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap());
@@ -215,6 +261,8 @@ async fn a_real_vault_keeps_the_contract() {
 
     assert!(program("write -f transit/keys/kept/rotate").status().unwrap().success());
     kms.unwrap_key("kept", &kept).await.unwrap();
+    assert!(program("write transit/keys/kept/config min_decryption_version=2").status().unwrap().success());
+    assert_unavailable(kms.unwrap_key("kept", &kept).await, "min_decryption_version");
     assert_unavailable(at("misspelt", "vault-ca.pem").destroy("kept").await, "404");
     let other = plinth_transport::Authority::create(ClusterId(7), crate::clock::wall_clock()).unwrap();
     files::write_public(&folder.join("other.pem"), other.certificate_pem().as_bytes()).unwrap();

@@ -152,6 +152,13 @@ impl Kms for Transit {
                     let bytes = STANDARD.decode(Zeroizing::new(text).as_bytes()).map_err(|_| BadKey::Length)?;
                     Ok(SecretKey::new(&Zeroizing::new(bytes))?)
                 }
+                (StatusCode::BAD_REQUEST, Body { errors: Some(errors), .. })
+                    if errors.iter().any(|error| error.contains("too old")) =>
+                {
+                    Err(unavailable(format!(
+                        "Vault refuses an older version of {name}: lower its min_decryption_version"
+                    )))
+                }
                 (StatusCode::BAD_REQUEST, _) => self.require(name).await.and(Err(BadKey::Unwrap.into())),
                 (status, _) => Err(unexpected("decrypt", status)),
             }

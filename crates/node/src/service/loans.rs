@@ -54,6 +54,10 @@ impl Parts {
         let work = async move { keys.lend(&meta, asked, Instant::now() + WORK_TIME_MAX).await };
         let busy = || Failure::new(FailureKind::Busy, "the KEK is not ready yet");
         match tokio::time::timeout(ANSWER_TIME_MAX, self.loans.join(&query, work).ok_or_else(busy)?).await {
+            Ok(Ok(Reply::Absent(RefusalKind::KmsUnavailable))) => {
+                self.kms_probe.suspect(query.scope);
+                Ok(Reply::Absent(RefusalKind::KmsUnavailable))
+            }
             Ok(done) => done,
             Err(_) if !self.kms_health.failures().is_empty() => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
             // The asker comes again.

@@ -14,6 +14,7 @@ const FORMS: &[&str] = &[
     "plinth disk add NODE WORD",
     "plinth disk list",
     "plinth disk replace DISK",
+    "plinth explain K703",
     "plinth node list",
     "plinth raft remove NODE && plinth cluster token create --roles meta",
     "replace the files of gateway.tls_certificate and gateway.tls_private_key",

@@ -151,6 +151,7 @@ impl Scene {
             jobs: &[],
             backlogs: &[],
             backups: &[],
+            restores: &[],
             replication: &[],
             demo: false,
             stripes: None,

@@ -259,7 +259,8 @@ fn check_time_is_meant(args: &RestoreArgs, restore: &Restore, target: ClusterId)
 
 /// Tells what has been done, or without `progress` what would be.
 fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Progress>) -> Report {
-    let Forecast { accounts, buckets, versions, bytes, lost, lost_names, notes, over, resumes } = &restore.forecast;
+    let Forecast { accounts, buckets, versions, bytes, lost, lost_names, left_out, notes, over, resumes } =
+        &restore.forecast;
     let (at, backup, source) = (exact_text(restore.at), restore.backup.id, &restore.backup.contents.cluster_name);
     let verb = match (progress, resumes) {
         (None, _) if only_lost => "Would look for lost data of",
@@ -280,6 +281,8 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
     let mut value = json!({"source": source, "target": target, "backup": backup.to_string(), "at": at, "accounts": accounts,
         "buckets": buckets, "versions": versions, "bytes": bytes, "lost": lost, "lost_names": lost_names, "notes": notes,
         "over": over, "resumed": resumes, "dry_run": progress.is_none()});
+    let (left_out, earlier) = left_out.map_or((0, None), |(keys, time)| (keys, Some(exact_text(time))));
+    (value["left_out"], value["left_out_at"]) = (json!(left_out), json!(earlier));
     match (progress, over) {
         (Some(Progress { written, removed, .. }), _) => {
             (value["written"], value["removed"]) = (json!(written.get()), json!(removed.get()));
@@ -296,6 +299,7 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
     text.extend((*lost > 0).then(|| format!("LOST: {lost}, among them:\n  {}\n", lost_names.join("\n  "))));
     let unrepaired = progress.map_or(0, |progress| report_repairs(progress, &mut value, &mut text));
     let exit = match (*lost + unrepaired, progress) {
+        (0, Some(_)) if left_out > 0 => Exit::Partial,
         (0, _) => Exit::Done,
         (_, Some(_)) => Exit::Partial,
         (_, None) => Exit::Problem,

@@ -9,7 +9,7 @@ use plinth_node::backups;
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::verdict::{Answers, Collected};
 use plinth_protocol::map::{ClusterMap, NodeRecord};
-use plinth_protocol::meta::{AdminReply, AdminRequest, JobRow, NodeReport, Query, Reply, ShardStat};
+use plinth_protocol::meta::{AdminReply, AdminRequest, JobRow, NodeReport, Query, Reply, RestoreRow, ShardStat};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Epoch, Failure, FailureKind, Method, NodeId, Role};
 use plinth_transport::{Call, Peer};
@@ -39,6 +39,8 @@ pub struct Look {
     pub backlogs: Vec<Backlog>,
     /// Grants for backups and restores, where they were asked for.
     pub backups: Vec<backups::Domain>,
+    /// Restores that have not ended, likewise.
+    pub restores: Vec<RestoreRow>,
     /// Versions that wait to be replicated, likewise.
     pub replication: Vec<plinth_node::replication::Backlog>,
     /// Stripes by what they lack, where they were counted.
@@ -49,7 +51,7 @@ pub struct Look {
 impl Look {
     /// Returns what is known, for the verdict.
     pub fn collected<'a>(&'a self, shards: Option<&'a [ShardStat]>) -> Collected<'a> {
-        let Look { map, confirmed, answers, jobs, backlogs, backups, replication, stripes, demo } = self;
+        let Look { map, confirmed, answers, jobs, backlogs, backups, restores, replication, stripes, demo } = self;
         Collected {
             map,
             confirmed: *confirmed,
@@ -58,6 +60,7 @@ impl Look {
             jobs,
             backlogs,
             backups,
+            restores,
             replication,
             stripes: stripes.as_ref(),
             demo: *demo,
@@ -109,6 +112,7 @@ impl Operator {
                     jobs: vec![],
                     backlogs: vec![],
                     backups: vec![],
+                    restores: vec![],
                     replication: vec![],
                     stripes: None,
                     demo: self.demo,
@@ -122,6 +126,7 @@ impl Operator {
                 jobs: vec![],
                 backlogs: vec![],
                 backups: vec![],
+                restores: vec![],
                 replication: vec![],
                 stripes: None,
                 demo: self.demo,
@@ -170,7 +175,15 @@ impl Operator {
         backups::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await
     }
 
-    /// The same for the versions that wait to be replicated.
+    /// Asks for the restores that have not ended.
+    pub async fn restores(&self, look: &Look) -> Vec<RestoreRow> {
+        if !look.confirmed {
+            return Vec::new();
+        }
+        plinth_node::restores::unfinished(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
+    }
+
+    /// Asks all groups for the versions that wait to be replicated.
     pub async fn replication(&self, look: &Look) -> Vec<plinth_node::replication::Backlog> {
         if !look.confirmed {
             return Vec::new();

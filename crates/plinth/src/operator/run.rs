@@ -143,7 +143,8 @@ async fn bucket_list(operator: &Operator) -> Result<Report, Error> {
             }
         }
     }
-    let (mut items, mut rows, mut after) = (Vec::new(), Vec::new(), None);
+    let restores = plinth_node::restores::unfinished(&operator.client, deadline()).await?;
+    let (mut items, mut rows, mut after, mut notes) = (Vec::new(), Vec::new(), None, String::new());
     loop {
         let query =
             BucketsQuery { prefix: String::new(), after: after.clone(), limit: LIST_ENTRIES_MAX, account: None };
@@ -155,6 +156,10 @@ async fn bucket_list(operator: &Operator) -> Result<Report, Error> {
             let (objects, bytes) = usage.get(&bucket.bucket).copied().unwrap_or_default();
             let created = time_text(bucket.created.millis());
             let shard = map.shard(bucket.bucket, "").map(|shard| shard.group);
+            let is_unfinished = restores.iter().any(|restore| plinth_backup::restore::has_made(restore, bucket));
+            if is_unfinished {
+                notes += &format!("{}: its restore is unfinished; see plinth status\n", bucket.name);
+            }
             rows.push(vec![
                 bucket.name.clone(),
                 bucket.owner.clone(),
@@ -164,7 +169,8 @@ async fn bucket_list(operator: &Operator) -> Result<Report, Error> {
                 created.clone(),
             ]);
             items.push(json!({"name": bucket.name, "id": bucket.bucket.to_string(), "owner": bucket.owner,
-                "objects": objects, "bytes": bytes, "shard": shard.map(|group| group.0), "created": created}));
+                "objects": objects, "bytes": bytes, "shard": shard.map(|group| group.0), "created": created,
+                "restore_unfinished": is_unfinished}));
         }
         after = page.buckets.last().map(|bucket| bucket.name.clone());
         if !page.more || after.is_none() {
@@ -174,7 +180,7 @@ async fn bucket_list(operator: &Operator) -> Result<Report, Error> {
     Ok(Report::done(
         "BucketList",
         json!({ "items": items }),
-        table(&["BUCKET", "OWNER", "OBJECTS", "BYTES", "SHARD", "CREATED"], &rows),
+        table(&["BUCKET", "OWNER", "OBJECTS", "BYTES", "SHARD", "CREATED"], &rows) + &notes,
     ))
 }
 

@@ -20,6 +20,7 @@ pub async fn judge(operator: &Operator) -> Result<(Look, StatusView), Error> {
     );
     (look.jobs, look.backlogs) = (jobs, backlogs);
     look.backups = backups;
+    look.restores = operator.restores(&look).await;
     look.replication = operator.replication(&look).await;
     look.stripes = stripes::count(operator, &look, &shards).await;
     let status = view::status(&look.collected(look.confirmed.then_some(&shards[..])));
