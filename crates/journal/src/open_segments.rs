@@ -63,6 +63,7 @@ pub(crate) struct OpenSegments {
 }
 
 impl OpenSegments {
+    /// Counts one more disk of a process that may open so many files.
     pub fn new(open_files_max: usize) -> Self {
         DISKS.fetch_add(1, Ordering::Relaxed);
         OpenSegments { files: BTreeMap::new(), turns: VecDeque::new(), unsynced: 0, open_files_max }
@@ -72,6 +73,7 @@ impl OpenSegments {
         (self.open_files_max / OPEN_FILES_PARTS / DISKS.load(Ordering::Relaxed)).clamp(SYNCED_MIN, SYNCED_MAX)
     }
 
+    /// Returns a segment if it is open.
     pub fn get(&self, segment: SegmentIndex) -> Option<&OpenSegment> {
         self.files.get(&segment)
     }

@@ -3,7 +3,6 @@
 //! `before-deletes` goes back only to the last write. In a bucket that was written while it was being emptied, most deletions
 //! are earlier than that.
 
-use super::plan::derived_id;
 use crate::replay::{Keys, each_entry};
 use crate::repository::{Manifest, Repository};
 use crate::restore_error::Result;
@@ -13,6 +12,7 @@ use plinth_protocol::object::ObjectRow;
 use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime};
 use plinth_remote::date_text;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// How far back deletions are looked for.
 const WINDOW_MS: u64 = 24 * 3600 * 1000;
@@ -75,7 +75,7 @@ impl Deletions {
             let Some(place) = keys::parse(key).ok().filter(|it| it.bucket == bucket && wanted.contains(&it.key)) else {
                 continue;
             };
-            let hash = derived_id(&[place.key.as_bytes()]) as u64;
+            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&place.key);
             match value {
                 None => deleted.push(hash),
                 Some(row) if *family == Family::Objects => {
