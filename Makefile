@@ -162,6 +162,12 @@ vault: programs $(VENV)/ready ## Clusters whose keys are in a real Vault, from c
 	PATH=$(VAULT)/bin:$$PATH $(CARGO) test --workspace --lib -j $(JOBS) --quiet -- --ignored a_real_vault
 	PATH=$(VAULT)/bin:$$PATH $(PYTEST) tests/vault
 
+.PHONY: minio
+minio: programs $(VENV)/ready ## Replication and backups against a real MinIO, which micromamba installs (not part of `make test`)
+	@[ -x $(CLIENT_TOOLS)/minio/bin/minio ] || micromamba create --quiet --yes --prefix $(CLIENT_TOOLS)/minio --channel conda-forge \
+		minio-server=2025.01.20.14.49.07 minio-client=2025.08.13.08.35.41
+	$(PYTEST) tests/minio
+
 commands: ## The last stage of `make test`: fail unless its tests have carried out every command of the program
 	@python3 tests/ran.py $(TESTED) $(RAN)
 

@@ -12,7 +12,7 @@ import answers
 import ran
 from cluster import ANSWER_CHECKS, Cluster
 
-TITLES = {"s3": "S3 clients", "faults": "Faults", "deploy": "Deployment", "console": "Console", "vault": "Vault"}
+TITLES = {"s3": "S3 clients", "faults": "Faults", "deploy": "Deployment", "console": "Console", "vault": "Vault", "minio": "MinIO"}
 # Of a reason in a test's line; the whole of it is printed at the end.
 REASON_CHARACTERS_MAX = 240
 

@@ -33,7 +33,7 @@ pub enum RemoteError {
     Refused {
         /// The status; 200 if the error came in the body of a success.
         status: StatusCode,
-        /// S3's code, such as `NoSuchKey`; empty if there was no body, as after HEAD.
+        /// S3's code, such as `NoSuchKey`; empty if the endpoint names none, as most do after HEAD.
         code: String,
         /// The endpoint's words, shortened and without control characters.
         message: String,
@@ -45,11 +45,21 @@ pub enum RemoteError {
 impl RemoteError {
     pub(crate) fn refused(status: StatusCode, headers: HeaderMap, body: &[u8]) -> Self {
         let document = xml::parse(body).unwrap_or_default();
-        let text = |name| {
-            let characters = document.text_of(name).unwrap_or_default().chars();
-            characters.filter(|one| !one.is_control()).take(TEXT_CHARACTERS_MAX).collect()
+        let text = |name, header: &str| {
+            // The answer to a HEAD has no body. MinIO then says the same in headers.
+            let found = document.text_of(name).or_else(|| headers.get(header)?.to_str().ok());
+            found
+                .unwrap_or_default()
+                .chars()
+                .filter(|one| !one.is_control())
+                .take(TEXT_CHARACTERS_MAX)
+                .collect::<String>()
         };
-        RemoteError::Refused { status, code: text("Code"), message: text("Message"), headers: Box::new(headers) }
+        let (code, mut message) = (text("Code", "x-minio-error-code"), text("Message", "x-minio-error-desc"));
+        if code.is_empty() && message.is_empty() {
+            message = "it gives no reason".into();
+        }
+        RemoteError::Refused { status, code, message, headers: Box::new(headers) }
     }
 
     /// Returns whether the same request may succeed soon, without anybody's help.

@@ -141,6 +141,12 @@ impl Request {
         })
     }
 
+    /// Returns its method and the names of its parameters, such as `DELETE ?versionId`: what a permission is needed for.
+    pub fn kind(&self) -> String {
+        let names: Vec<&str> = self.query.iter().filter_map(|pair| pair.split('=').next()).collect();
+        format!("{}{}{}", self.method, if names.is_empty() { "" } else { " ?" }, names.join("&"))
+    }
+
     /// Returns whether an error may follow the status 200, as for a copy and the completion of an upload.
     pub(crate) fn may_fail_late(&self) -> bool {
         self.method == Method::POST || self.headers.contains_key("x-amz-copy-source")

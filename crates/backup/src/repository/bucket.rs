@@ -5,7 +5,7 @@ use super::error::{Damage, RepositoryError, Result};
 use super::target::{Removal, Stored, Target};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use plinth_remote::{Method, Remote, RemoteError, Request, date_text, decode, parse_date};
+use plinth_remote::{Answer, Method, Remote, RemoteError, Request, date_text, decode, parse_date};
 use std::ops::Range;
 
 /// Files of one listing: 64 TB in full packs.
@@ -36,6 +36,20 @@ impl Bucket {
         version.into_iter().fold(request, |request, version| request.query("versionId", version))
     }
 
+    /// Sends a request. A denial says which request it was, since S3 does not say which permission is missing.
+    async fn call(&self, request: Request) -> Result<Answer, RemoteError> {
+        let kind = request.kind();
+        self.remote.call(request).await.map_err(|mut error| {
+            if let RemoteError::Refused { code, message, .. } = &mut error
+                && code == "AccessDenied"
+            {
+                *message +=
+                    &format!(" (the request was {kind}; the manual lists the permissions of a repository's key)");
+            }
+            error
+        })
+    }
+
     fn about(&self, method: Method, file: &Stored) -> Request {
         self.request(method, &file.name, file.version.as_deref())
     }
@@ -55,7 +69,7 @@ impl Bucket {
         let request = Request::new(Method::GET, &self.bucket, "").query(kind.0, kind.1).query("encoding-type", "url");
         let request = request.query("prefix", format!("{}{prefix}", self.prefix));
         let request = markers.iter().fold(request, |request, (name, value)| request.query(name, value));
-        let page = self.remote.call(request).await?.document(root)?;
+        let page = self.call(request).await?.document(root)?;
         let is_encoded = page.text_of("EncodingType") == Some("url");
         let key = |text: &str| if is_encoded { decode(text) } else { text.to_owned() };
         let malformed = || RemoteError::Malformed("a listing lacks a name, a size or a marker".into());
@@ -80,7 +94,7 @@ impl Bucket {
 
     /// Returns whether a version's retention is in compliance mode, and when it ends.
     async fn retention(&self, file: &Stored) -> Result<Option<(bool, u64)>> {
-        match self.remote.call(self.about(Method::GET, file).query("retention", "")).await {
+        match self.call(self.about(Method::GET, file).query("retention", "")).await {
             Ok(answer) => {
                 let retention = answer.document("Retention")?;
                 let until_ms = retention.text_of("RetainUntilDate").and_then(parse_date);
@@ -108,7 +122,7 @@ impl Target for Bucket {
                 request = request.header("x-amz-object-lock-mode", "COMPLIANCE");
                 request = request.header("x-amz-object-lock-retain-until-date", date_text(until_ms));
             }
-            match self.remote.call(request.body_with_checksum(bytes)).await {
+            match self.call(request.body_with_checksum(bytes)).await {
                 Ok(_) => Ok(true),
                 Err(error) if error.status() == Some(412) => Ok(false),
                 Err(error) => Err(error.into()),
@@ -141,7 +155,7 @@ impl Target for Bucket {
             let bytes = (range.end - range.start) as usize;
             let request =
                 self.about(Method::GET, file).header("range", format!("bytes={}-{}", range.start, range.end - 1));
-            let answer = self.remote.call(request.answer_bytes_max(bytes)).await;
+            let answer = self.call(request.answer_bytes_max(bytes)).await;
             let body = answer.map_err(|error| about_file(file, error))?.body;
             if body.len() == bytes { Ok(body) } else { Err(Damage::Truncated.of(&file.name)) }
         })
@@ -149,7 +163,7 @@ impl Target for Bucket {
 
     fn remove<'a>(&'a self, file: &'a Stored) -> BoxFuture<'a, Result<Removal>> {
         Box::pin(async move {
-            match self.remote.call(self.about(Method::DELETE, file)).await {
+            match self.call(self.about(Method::DELETE, file)).await {
                 Ok(_) => Ok(Removal::Gone),
                 Err(error) if matches!(error.code(), Some("NoSuchKey" | "NoSuchVersion")) => Ok(Removal::Gone),
                 Err(error) if matches!(error.status(), Some(400 | 403)) => match self.retention(file).await {
@@ -172,7 +186,7 @@ impl Target for Bucket {
             let document =
                 format!("<Retention><Mode>COMPLIANCE</Mode><RetainUntilDate>{date}</RetainUntilDate></Retention>");
             let request = self.about(Method::PUT, file).query("retention", "").body_with_checksum(document);
-            let Err(error) = self.remote.call(request).await else { return Ok(()) };
+            let Err(error) = self.call(request).await else { return Ok(()) };
             // Another process may have extended it further.
             if suffices(self.retention(file).await?) { Ok(()) } else { Err(about_file(file, error)) }
         })

@@ -8,6 +8,7 @@ use super::upload::with_document;
 use plinth_protocol::HybridTime;
 use plinth_protocol::replication::{Lane, REMOTE_ID_BYTES_MAX};
 use plinth_remote::{Answer, Method, RemoteError, Request, xml};
+use std::sync::atomic::Ordering;
 
 /// Has `TIME.VERSION` of the source.
 const SOURCE_HEADER: &str = "x-amz-meta-plinth-source";
@@ -15,6 +16,10 @@ const VERSION_HEADER: &str = "x-amz-version-id";
 
 const OVERTAKEN: &str = "the destination has a newer version, and can't put an older one behind it";
 const ESCAPES: &str = "an endpoint that resolves the dots and slashes of the key would leave the bucket";
+const ALIASES: &str =
+    "the destination may store the key under another one: it has an empty segment, `.`, `..` or __XLDIR__";
+/// The id of an object that has no version at its destination.
+const NULL: &str = "null";
 
 /// Returns whether a key still names an object of its bucket where it is taken for the path of a file. The accounts of a
 /// target share one access key, so only the path keeps them apart.
@@ -27,6 +32,13 @@ fn stays_in_bucket(key: &str) -> bool {
     depth.is_some_and(|depth| depth > 0)
 }
 
+/// Returns whether a key stays the same where it is taken for the path of a file. MinIO stores `/a` as `a`, and `a/` as
+/// `a__XLDIR__`. Reading the object back does not reveal that, since the read is mapped too.
+fn has_no_alias(key: &str) -> bool {
+    let mut segments = key.strip_suffix('/').unwrap_or(key).split('/');
+    segments.all(|segment| !matches!(segment, "" | "." | "..") && !segment.ends_with("__XLDIR__"))
+}
+
 /// Returns nothing for what does not exist.
 fn found(answer: Result<Answer, RemoteError>) -> Result<Option<Answer>, RemoteError> {
     match answer {
@@ -35,14 +47,16 @@ fn found(answer: Result<Answer, RemoteError>) -> Result<Option<Answer>, RemoteEr
     }
 }
 
-fn id_of(answer: &Answer) -> Result<String, Miss> {
-    let id = answer.header(VERSION_HEADER).filter(|id| (1..=REMOTE_ID_BYTES_MAX).contains(&id.len()));
-    id.map(str::to_owned).ok_or_else(|| Miss::Error("the destination has named no version".into()))
-}
-
 impl Transfer<'_> {
     fn source(&self) -> String {
         format!("{}.{}", self.replica.origin.time.0, self.replica.version)
+    }
+
+    /// Returns the version that an answer names. MinIO keeps no versions of keys that end in a slash.
+    fn id_of(&self, answer: &Answer) -> Result<String, Miss> {
+        let id = answer.header(VERSION_HEADER).filter(|id| (1..=REMOTE_ID_BYTES_MAX).contains(&id.len()));
+        let id = id.or(self.key.ends_with('/').then_some(NULL));
+        id.map(str::to_owned).ok_or_else(|| Miss::Error("the destination has named no version".into()))
     }
 
     async fn ask(&self, request: Request) -> Result<Answer, RemoteError> {
@@ -54,9 +68,12 @@ impl Transfer<'_> {
         if !stays_in_bucket(self.key) {
             return Err(Miss::Refused(ESCAPES.into()));
         }
+        if !has_no_alias(self.key) && !self.route.target.keeps_keys.load(Ordering::Relaxed) {
+            return Err(Miss::Refused(ALIASES.into()));
+        }
         let was_there = stored.is_some();
         if let Some(id) = stored
-            && self.has_version(&id).await?
+            && self.has_own(&id).await?
         {
             return self.change(&id).await.map(|()| id);
         }
@@ -70,7 +87,7 @@ impl Transfer<'_> {
                 return Ok(error
                     .header(VERSION_HEADER)
                     .filter(|id| id.len() <= REMOTE_ID_BYTES_MAX)
-                    .unwrap_or("null")
+                    .unwrap_or(NULL)
                     .into());
             }
             answer => found(answer)?,
@@ -78,7 +95,7 @@ impl Transfer<'_> {
         let source = current.as_ref().and_then(|current| current.header(SOURCE_HEADER));
         if let Some(own) = current.as_ref().filter(|_| source == Some(&self.source())) {
             // An earlier try has arrived.
-            let id = self.verify(&id_of(own)?).await?;
+            let id = self.verify(&self.id_of(own)?).await?;
             return self.change(&id).await.map(|()| id);
         }
         let time = source.and_then(|source| source.split('.').next()?.parse().ok()).map(HybridTime);
@@ -94,13 +111,13 @@ impl Transfer<'_> {
         };
         if !self.view.row.marker {
             let written = self.upload(vec![(SOURCE_HEADER.into(), self.source())], Some(condition)).await??;
-            return self.verify(&id_of(&written)?).await;
+            return self.verify(&self.id_of(&written)?).await;
         }
         let delete = self.request(Method::DELETE);
         let deleted =
             self.ask(if current.is_some() { delete.header(condition.0, condition.1) } else { delete }).await?;
         match found(self.ask(self.request(Method::HEAD)).await)? {
-            None => Ok(id_of(&deleted).unwrap_or_else(|_| "null".into())),
+            None => Ok(self.id_of(&deleted).unwrap_or_else(|_| NULL.into())),
             Some(_) => Err(Miss::Error("the destination still has the object after its delete".into())),
         }
     }
@@ -111,6 +128,15 @@ impl Transfer<'_> {
             Err(error) if error.status() == Some(405) => Ok(true),
             answer => found(answer).map(|answer| answer.is_some()),
         }
+    }
+
+    /// Returns whether this version is there under the id. Each write of a key without versions takes the id `null` over.
+    async fn has_own(&self, id: &str) -> Result<bool, RemoteError> {
+        if id != NULL || self.view.row.marker {
+            return self.has_version(id).await;
+        }
+        let head = found(self.ask(self.request(Method::HEAD).query("versionId", id)).await)?;
+        Ok(head.is_some_and(|head| head.header(SOURCE_HEADER) == Some(&self.source())))
     }
 
     /// Returns whether a newer version of the key is known to be there, or is the one that `current` names.
@@ -190,5 +216,11 @@ mod tests {
     fn no_key_leads_to_another_bucket_or_to_the_bucket_itself() {
         assert!(["a", "a/", "/a", "a/../b", "a//./b", "...", "..a", "%2e%2e/a"].into_iter().all(stays_in_bucket));
         assert!(!["../b/a", "a/../../b/a", "//../b/a", "..\\b\\a", "a/..", ".", "/"].into_iter().any(stays_in_bucket));
+    }
+
+    #[test]
+    fn keys_that_a_file_system_would_rewrite_have_aliases() {
+        assert!(["a", "a/", "a/b/", "...", "a./.b", "a\\b"].into_iter().all(has_no_alias));
+        assert!(!["/a", "a//b", "a//", "./a", "a/../b", "a/.", "a__XLDIR__"].into_iter().any(has_no_alias));
     }
 }

@@ -3,12 +3,15 @@
 use super::allowance::{Allowance, Limits};
 use plinth_protocol::replication::{BucketGrants, PEER_HEADER, Peer};
 use plinth_remote::{Method, Remote, Request};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long one request to a shard may take.
 pub(super) const META_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a target may take to say what it is. It is less than a lease.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
+/// The `Server` headers of endpoints that are known to store every key as it is, without taking it for a path.
+const SERVERS_THAT_KEEP_KEYS: [&str; 2] = ["AmazonS3", "Plinth"];
 
 /// An endpoint to which operators allow buckets to be replicated.
 pub struct Target {
@@ -16,12 +19,14 @@ pub struct Target {
     pub(super) remote: Remote,
     pub(super) buckets: BucketGrants,
     pub(super) allowance: Allowance,
+    /// Whether its last answer came from one of [`SERVERS_THAT_KEEP_KEYS`].
+    pub(super) keeps_keys: AtomicBool,
 }
 
 impl Target {
     /// Makes one that has the name which rules use. Fails with a text for operators if a limit is out of range.
     pub fn new(name: &str, remote: Remote, buckets: BucketGrants, limits: Limits) -> Result<Self, String> {
-        Ok(Target { name: name.into(), remote, buckets, allowance: Allowance::new(limits)? })
+        Ok(Target { name: name.into(), remote, buckets, allowance: Allowance::new(limits)?, keeps_keys: false.into() })
     }
 
     /// Checks that a bucket has versioning. Returns what it says of itself, if it takes replicas as such.
@@ -34,6 +39,8 @@ impl Target {
         if document.text_of("Status") != Some("Enabled") {
             return Err("the destination bucket does not have versioning enabled".into());
         }
+        let keeps_keys = answer.header("server").is_some_and(|server| SERVERS_THAT_KEEP_KEYS.contains(&server));
+        self.keeps_keys.store(keeps_keys, Ordering::Relaxed);
         let peer = answer.header(PEER_HEADER);
         peer.map(|text| Peer::parse(text).ok_or_else(|| format!("its {PEER_HEADER} can't be read"))).transpose()
     }
