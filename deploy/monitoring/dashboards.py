@@ -132,6 +132,7 @@ S3 = {
         graph("Objects", "short", value("bucket_objects", "bucket")),
         graph("Quotas used", "percentunit", value("quota_used_ratio", "account, bucket")),
         graph("Requests that wait for their account's rates", "short", rate("s3_throttled_seconds_total", "instance")),
+        graph("Access keys that end within 14 days", "short", value("access_keys_ending", "instance")),
     ],
     "Events": [
         graph("Events that wait", "short", value("event_backlog_events", "target, account")),

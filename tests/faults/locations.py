@@ -102,6 +102,8 @@ class Location:
 
     def create(self, bucket=BUCKET):
         self.s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
+        if level_of(self.cluster.plinth) >= 11:
+            self.cluster.command("replication", "accept", bucket, "--from", "root")
 
     def replicate_to(self, other, bucket=BUCKET, existing="Disabled"):
         on = {"Status": "Enabled"}

@@ -28,6 +28,13 @@ impl Client {
 
     /// Returns an active bucket by name as group 0 has it now.
     pub async fn bucket_now(&self, name: &str) -> Result<Option<Arc<BucketRow>>, Failure> {
+        if self.tenant.account.is_empty() || self.inner.buckets.has_seen(name) {
+            return self.look_up(name).await;
+        }
+        Box::pin(self.inner.buckets.unknown.look_up(&self.tenant, name, self.look_up(name))).await
+    }
+
+    async fn look_up(&self, name: &str) -> Result<Option<Arc<BucketRow>>, Failure> {
         let row = self.bucket_row(name, Instant::now() + BUCKET_TIMEOUT).await?;
         let Some(row) = row.filter(|row| row.state == BucketState::Active).map(Arc::new) else {
             self.inner.buckets.forget(name);

@@ -55,6 +55,7 @@ pub(crate) struct BucketCache {
     entries: Mutex<HashMap<String, (Arc<BucketRow>, Instant)>>,
     documents: Mutex<Documents>,
     pub(crate) meter: OnceLock<DocumentMeter>,
+    pub(crate) unknown: crate::unknown_buckets::UnknownBuckets,
 }
 
 impl BucketCache {
@@ -67,6 +68,11 @@ impl BucketCache {
         let entries = self.lock();
         let (row, seen) = entries.get(name)?;
         (seen.elapsed() < CACHE_FOR).then(|| row.clone())
+    }
+
+    /// Returns whether the name had a bucket when it was last looked up, however long ago.
+    pub(crate) fn has_seen(&self, name: &str) -> bool {
+        self.lock().contains_key(name)
     }
 
     /// Remembers an active bucket.

@@ -273,6 +273,7 @@ fn empty_map() -> ClusterMap {
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
+        guards_replicas: false,
     }
 }
 

@@ -42,6 +42,11 @@ impl Client {
         }
     }
 
+    /// Returns the copy as it is, however old: for reports, never for a decision. It is empty until the directory is used.
+    pub fn directory_known(&self) -> Arc<Directory> {
+        self.inner.directory.current().0
+    }
+
     /// Returns the directory with every change that was acknowledged before the call. Concurrent calls share one query.
     ///
     /// # Errors

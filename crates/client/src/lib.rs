@@ -63,6 +63,7 @@ mod snapshots;
 mod streak;
 mod task;
 mod times;
+mod unknown_buckets;
 mod write;
 mod writer_id;
 mod writer_lease;

@@ -98,7 +98,8 @@ fn with_cookie(response: impl IntoResponse, name: &str, value: &str) -> Response
 }
 
 fn json(status: StatusCode, value: &Value) -> Response {
-    (status, [(header::CONTENT_TYPE, "application/json")], format!("{value}\n")).into_response()
+    let text = plinth_protocol::text::escape_json(&format!("{value}\n")).into_owned();
+    (status, [(header::CONTENT_TYPE, "application/json")], text).into_response()
 }
 
 fn refusal(refusal: &Refusal) -> Response {
@@ -200,10 +201,21 @@ fn view(console: &Arc<Console>, head: &Parts, given: Parameters) -> View {
     View::new(console.clone(), caller(head, true), language, head.uri.path().into(), given)
 }
 
+/// Replaces control and bidirectional characters in the text of a page. Attributes keep them: forms send those back.
+fn honest(html: &str) -> String {
+    let mut in_tag = false;
+    let shown = |one: char| {
+        in_tag = one == '<' || in_tag && one != '>';
+        let deceives = plinth_protocol::text::is_deceptive(one) && !one.is_ascii_whitespace();
+        if deceives && !in_tag { char::REPLACEMENT_CHARACTER } else { one }
+    };
+    html.chars().map(shown).collect()
+}
+
 fn render(reply: Reply) -> Response {
     match reply {
         Reply::Page(status, page) => {
-            (status, Html(page.render().expect("writing to a text does not fail"))).into_response()
+            (status, Html(honest(&page.render().expect("writing to a text does not fail")))).into_response()
         }
         Reply::Go(path, None) => Redirect::to(&path).into_response(),
         Reply::Go(path, Some(token)) => with_cookie(Redirect::to(&path), SESSION, &token),

@@ -3,6 +3,8 @@
 //! Every refusal is the same `AccessDenied`, and nothing is read of an object before the decision, except its row where
 //! its ACL or its tags decide. That row is the one that is served.
 
+mod counterparts;
+
 use http::HeaderValue;
 use http::header::{ALLOW, IF_MATCH, LAST_MODIFIED};
 use plinth_client::{Client, Delivery};
@@ -614,10 +616,10 @@ fn missing(question: Question<'_>, version: Option<&str>, marker: Option<ObjectR
 }
 
 /// Returns whether policies can test the tags of the existing object for an action. As in AWS they can't for writes and
-/// deletes, whose commit may meet another object.
+/// deletes, whose commit may meet another object. A replica is decided again on the row of the version that it names.
 fn sees_tags(action: Action) -> bool {
     use Action::*;
-    !matches!(action, PutObject | DeleteObject | AbortMultipartUpload | ListMultipartUploadParts)
+    !matches!(action, PutObject | DeleteObject | ReplicateObject | AbortMultipartUpload | ListMultipartUploadParts)
 }
 
 /// Returns the action that is needed instead when a request names a version.

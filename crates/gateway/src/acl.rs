@@ -1,8 +1,10 @@
 //! Access control lists as requests state them and answers show them. What they allow is decided in `plinth_iam`.
 
 use plinth_iam::directory::Directory;
+use plinth_iam::policy::ConditionKey;
 use plinth_protocol::iam::{AccountState, Acl, BucketAccess, Grantee, Ownership, Permission};
 use plinth_protocol::object::ACL_GRANTS_MAX;
+use std::collections::BTreeSet;
 
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::Head;
@@ -112,6 +114,40 @@ impl StatedAcl {
             StatedAcl::Document(..) => error,
         })
     }
+}
+
+/// Returns the headers that say what a document says, as condition keys: each canned ACL whose grants it has or exceeds,
+/// and each grant to somebody else than the owner.
+pub(crate) fn implied_headers(stated: &StatedAcl, bucket_owner: &str) -> Vec<(ConditionKey<'static>, String)> {
+    use Permission::{FullControl, Read, ReadAcp, Write, WriteAcp};
+    let StatedAcl::Document(owner, grants) = stated else { return Vec::new() };
+    let (mut names, mut headers) = (BTreeSet::new(), Vec::new());
+    for (grantee, permission) in grants {
+        let (canned, value): (&[&str], _) = match (grantee, permission) {
+            (Grantee::Account(name), _) if name == owner => continue,
+            (Grantee::Account(name), Read) if name == bucket_owner => (&["bucket-owner-read"], format!("id={name}")),
+            (Grantee::Account(name), FullControl) if name == bucket_owner => {
+                (&["bucket-owner-full-control"], format!("id={name}"))
+            }
+            (Grantee::Account(name), _) => (&[], format!("id={name}")),
+            (Grantee::AllUsers, Read | ReadAcp) => (&["public-read"], format!("uri={ALL_USERS}")),
+            (Grantee::AllUsers, _) => (&["public-read", "public-read-write"], format!("uri={ALL_USERS}")),
+            (Grantee::AuthenticatedUsers, _) => (&["authenticated-read"], format!("uri={AUTHENTICATED_USERS}")),
+            (Grantee::LogDelivery, _) => (&["log-delivery-write"], format!("uri={LOG_DELIVERY}")),
+        };
+        names.extend(canned.iter().copied());
+        let key = match permission {
+            Read => ConditionKey::GrantRead,
+            Write => ConditionKey::GrantWrite,
+            ReadAcp => ConditionKey::GrantReadAcp,
+            WriteAcp => ConditionKey::GrantWriteAcp,
+            FullControl => ConditionKey::GrantFullControl,
+        };
+        headers.push((key, value));
+    }
+    names.extend(headers.is_empty().then_some("private"));
+    headers.extend(names.into_iter().map(|name| (ConditionKey::Acl, name.to_owned())));
+    headers
 }
 
 /// Returns what a canned ACL grants beside the owner's full control.

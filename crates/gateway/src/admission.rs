@@ -1,4 +1,5 @@
-//! Bounds the request bodies that are in flight: admitted before they are read, or not at all.
+//! Bounds the request bodies that are in flight: admitted before they are read, or not at all. Documents count whole
+//! until their operation ends, and large answers until they are sent.
 //!
 //! A body counts with what it holds, not with its length: an entry when it is admitted, then what its sender has sent
 //! lately. One whose sender stalls counts as at its beginning, since what came has moved on; so many slow uploads hold
@@ -25,6 +26,10 @@ pub const BODY_BYTES_IN_FLIGHT: u64 = 1 << 30;
 pub const BODY_BYTES_IN_FLIGHT_MIN: u64 = 32 << 20;
 /// Bodies grow in such steps, so that not every piece asks for the lock.
 const GROWTH_BYTES: u64 = 256 << 10;
+/// A document counts so many times its length: its bytes, and what is parsed of them.
+pub const DOCUMENT_TIMES_LENGTH: u64 = 2;
+/// Answers up to this size count nothing: like a request's head, they are bounded by the number of connections.
+pub const ANSWER_FREE_BYTES_MAX: usize = 16 << 10;
 /// A source may hold so many times what is free: alone four fifths of the budget.
 const SOURCE_TIMES_FREE: u64 = 4;
 /// An account may hold so many times what is free: alone eight ninths of the budget.
@@ -131,6 +136,17 @@ impl Admission {
         Ok(Reservation { inner: Arc::clone(&self.inner), sender: sender.clone(), bytes })
     }
 
+    /// Reserves the bytes of an answer.
+    ///
+    /// # Errors
+    /// `SlowDown` where the budget, or the sender's share of it, is spent.
+    pub fn admit_answer(&self, bytes: u64, sender: &Tenant) -> S3Result<Reservation> {
+        let mut reservation = self.admit(bytes, sender)?;
+        reservation.grow_to(0, bytes)?;
+        reservation.cut_to(bytes);
+        Ok(reservation)
+    }
+
     /// Returns the bytes reserved now.
     pub fn held_bytes(&self) -> u64 {
         self.inner.lock().all
@@ -148,7 +164,7 @@ impl Reservation {
         if bytes <= self.bytes {
             return Ok(());
         }
-        let more = bytes.next_multiple_of(GROWTH_BYTES) - self.bytes;
+        let more = if bytes > BODY_ENTRY_BYTES { bytes.next_multiple_of(GROWTH_BYTES) } else { bytes } - self.bytes;
         let mut held = self.inner.lock();
         let free = self.inner.max.saturating_sub(held.all);
         if more > free || held.is_over_share(&self.sender, free.saturating_mul(GROWING_TIMES_SHARE)) {
@@ -159,13 +175,17 @@ impl Reservation {
         Ok(())
     }
 
+    /// Gives back all beyond these bytes. Returns whether the share covers them.
+    pub fn cut_to(&mut self, bytes: u64) -> bool {
+        let Some(less) = self.bytes.checked_sub(bytes) else { return false };
+        self.inner.lock().give(&self.sender, less);
+        self.bytes = bytes;
+        true
+    }
+
     /// Makes the share that of a body whose sender is silent; `waiting` bytes wait for a signature.
     pub fn shrink(&mut self, waiting: u64) {
-        let bytes = waiting.saturating_add(BODY_ENTRY_BYTES);
-        if let Some(less) = self.bytes.checked_sub(bytes) {
-            self.inner.lock().give(&self.sender, less);
-            self.bytes = bytes;
-        }
+        self.cut_to(waiting.saturating_add(BODY_ENTRY_BYTES));
     }
 }
 

@@ -1,6 +1,6 @@
 //! A request on its way through an operation: what the gateway has proved of it, and what operations need.
 
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, Response};
 use hyper::body::{Body as _, Incoming};
 use plinth_client::{Client, Tenant};
 use plinth_iam::Grant;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::access::{Access, Authorised};
 use crate::access_log::AccessLog;
 use crate::acl::{self, Owners};
-use crate::admission::Admission;
+use crate::admission::{Admission, DOCUMENT_TIMES_LENGTH, Reservation};
 use crate::config::GatewayConfig;
 use crate::error::{Code, S3Result};
 use crate::fairness::Fairness;
@@ -21,16 +21,19 @@ use crate::large_forms::LargeForms;
 use crate::metrics::Metrics;
 use crate::payload::{BodyTerms, Claims, Payload};
 use crate::post::File;
+use crate::reply::Body;
 use crate::request_trace::{RequestTrace, Stage};
 use crate::s3_context::Stated;
 use crate::signature::{PayloadProof, Verified, Verifier, hex};
 use crate::store::Store;
 use crate::support::{Document, Operation, check_document};
 use crate::throttle::Throttle;
-use crate::xml::{Element, XmlLimits, parse};
+use crate::xml::{Element, XmlLimits, escaped_bytes, parse};
 
 /// Largest body of an operation that has no use for one.
 const IDLE_BODY_BYTES_MAX: u64 = 64 << 10;
+/// What an answer has for each entry of its request beside the repeated text, at most.
+const ANSWER_ENTRY_BYTES: usize = 320;
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 /// What all requests of a gateway share.
@@ -64,6 +67,8 @@ pub(crate) struct Call<'a> {
     pub authorised: Authorised,
     pub store: Store,
     pub tenant: Tenant,
+    /// The share of the budget that covers the document of the request, and then its answer.
+    pub reserved: Option<Reservation>,
 }
 
 impl Call<'_> {
@@ -128,8 +133,34 @@ impl Call<'_> {
         self.trace.received(payload.received_bytes());
         self.trace.end(Stage::Body);
         let body = body?;
+        self.reserved = Some(payload.into_reservation());
         self.authorise_again().await?;
         Ok(body)
+    }
+
+    /// Makes room for an answer that repeats these texts of the document, before anything is changed.
+    ///
+    /// # Errors
+    /// `SlowDown`.
+    pub fn reserve_answer<'t>(&mut self, document: &[u8], texts: impl Iterator<Item = &'t str>) -> S3Result<()> {
+        let answer_bytes: usize = texts.map(|text| escaped_bytes(text) + ANSWER_ENTRY_BYTES).sum();
+        let bytes = document.len() as u64 * DOCUMENT_TIMES_LENGTH + answer_bytes as u64;
+        self.reserved.as_mut().map_or(Ok(()), |reserved| reserved.grow_to(0, bytes))
+    }
+
+    /// Makes an answer count against the budget until it is sent. The bytes of objects count in the read buffers instead.
+    ///
+    /// # Errors
+    /// `SlowDown`.
+    pub fn charge(&mut self, mut response: Response<Body>) -> S3Result<Response<Body>> {
+        if self.operation != Operation::GetObject {
+            response.body_mut().charge_result(&mut self.reserved);
+            response.body_mut().charge(|bytes| {
+                let covering = self.reserved.take_if(|reserved| reserved.cut_to(bytes));
+                covering.map_or_else(|| self.inner.admission.admit_answer(bytes, &self.tenant), Ok)
+            })?;
+        }
+        Ok(response)
     }
 
     /// Reads a configuration document, which is empty if the request has no body.

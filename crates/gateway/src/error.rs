@@ -147,6 +147,18 @@ codes! {
 const UNDECIDED: &str =
     "The outcome of the request is not known now. Repeat it; with a client token the repetition settles it.";
 
+/// Longest text that an answer repeats of its request, in bytes. A key fits.
+pub(crate) const ECHO_BYTES_MAX: usize = 1 << 10;
+
+/// Cuts a text that may come from the request to [`ECHO_BYTES_MAX`].
+pub(crate) fn echo(text: &str) -> &str {
+    &text[..text.floor_char_boundary(ECHO_BYTES_MAX)]
+}
+
+fn cut(text: Cow<'static, str>) -> Cow<'static, str> {
+    if text.len() > ECHO_BYTES_MAX { echo(&text).to_owned().into() } else { text }
+}
+
 /// Seconds that `Retry-After` names where the failure does not say.
 const RETRY_AFTER_S: u64 = 1;
 
@@ -193,7 +205,7 @@ impl S3Error {
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         S3Error(Box::new(Inner {
             code,
-            message: message.into(),
+            message: cut(message.into()),
             elements: Vec::new(),
             headers: Vec::new(),
             closes: false,
@@ -204,9 +216,7 @@ impl S3Error {
 
     /// Makes the refusal of something that is not implemented, by its name.
     pub fn not_implemented(what: &str) -> Self {
-        let mut error = S3Error::new(Code::NotImplemented, format!("{what} is not implemented."));
-        error.0.elements.push(("Header", what.to_owned()));
-        error
+        S3Error::new(Code::NotImplemented, format!("{what} is not implemented.")).element("Header", what)
     }
 
     /// Makes an `InvalidArgument` that names the argument and its value, unless that is a key.
@@ -217,7 +227,7 @@ impl S3Error {
 
     /// Adds an element after `<Message>`.
     pub fn element(mut self, name: &'static str, text: impl Into<String>) -> Self {
-        self.0.elements.push((name, text.into()));
+        self.0.elements.push((name, cut(Cow::Owned(text.into())).into_owned()));
         self
     }
 
@@ -308,7 +318,7 @@ impl S3Error {
         for (name, value) in &self.0.elements {
             xml.text(name, value);
         }
-        xml.text("Resource", resource);
+        xml.text("Resource", echo(resource));
         xml.text("RequestId", request_id);
         xml.text("HostId", host_id);
         xml.close("Error");

@@ -58,11 +58,10 @@ pub(crate) async fn answer<F: Future<Output = S3Error>>(
     unproved: impl FnOnce(S3Error) -> F,
 ) -> Response<Body> {
     let mut form = Form { inner, head, trace, address, service: Service::Iam, slot: None };
-    let (status, xml) = match form.perform(incoming, unproved).await {
-        Ok(xml) => (StatusCode::OK, xml),
-        Err(error) => form.refusal(error),
-    };
-    let mut response = reply::xml_with(status, xml);
+    let mut response = form.perform(incoming, unproved).await.unwrap_or_else(|error| {
+        let (status, xml) = form.refusal(error);
+        reply::xml_with(status, xml)
+    });
     let id = HeaderValue::try_from(form.trace.request_id()).expect("digits are a valid header value");
     response.headers_mut().insert("x-amzn-requestid", id);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/xml"));
@@ -85,7 +84,7 @@ impl Form<'_> {
         &mut self,
         incoming: &mut Option<Incoming>,
         unproved: impl FnOnce(S3Error) -> F,
-    ) -> ApiResult<Writer> {
+    ) -> ApiResult<Response<Body>> {
         let (inner, head, source) = (self.inner, self.head, source_of(self.address));
         let body = self.read(incoming).await.map_err(|error| self.translate(error))?;
         let params = parse(head, &body)?;
@@ -116,7 +115,7 @@ impl Form<'_> {
         let tenant = Tenant { source, account: account.cloned().unwrap_or_else(|| ANONYMOUS.into()) };
         limits::admit(inner, &tenant, head, self.trace).await.map_err(|error| self.translate(error))?;
         limits::overlap().await;
-        let client = inner.client.on_behalf_of(tenant).acting_as(verified.arn.clone(), self.address);
+        let client = inner.client.on_behalf_of(tenant.clone()).acting_as(verified.arn.clone(), self.address);
         let context = RequestContext { head, address: self.address, now_ms, region: &inner.config.region };
         let result = match self.service {
             Service::Sts => {
@@ -125,7 +124,9 @@ impl Form<'_> {
             }
             _ => perform_iam(inner, &client, &verified, &params, &context).await,
         };
-        Ok(self.success(params.action(), &result?))
+        let mut response = reply::xml(self.success(params.action(), &result?));
+        let charged = response.body_mut().charge(|bytes| inner.admission.admit_answer(bytes, &tenant));
+        charged.map(|()| response).map_err(|error| self.translate(error))
     }
 
     /// Reads the body. One that is refused for its length stays in `incoming`.

@@ -283,9 +283,21 @@ impl Gateway {
                 let (operation, store) = (support::check(head, row)?, Store::new(client.clone()));
                 access.check_bucket_exists()?;
                 let verified = &mut verified;
-                let mut call =
-                    Call { inner, head, verified, incoming, file, trace, operation, access, authorised, store, tenant };
-                ops::perform(&mut call).await
+                let mut call = Call {
+                    inner,
+                    head,
+                    verified,
+                    incoming,
+                    file,
+                    trace,
+                    operation,
+                    access,
+                    authorised,
+                    store,
+                    tenant,
+                    reserved: None,
+                };
+                ops::perform(&mut call).await.and_then(|response| call.charge(response))
             }
             Err(error) => Err(error),
         };

@@ -14,7 +14,7 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use crate::admission::{Admission, Reservation};
+use crate::admission::{Admission, DOCUMENT_TIMES_LENGTH, Reservation};
 use crate::checksum::{self, BodySums, ContentDigest};
 use crate::chunked::Decoder;
 use crate::error::{Code, S3Error, S3Result};
@@ -262,14 +262,25 @@ impl Payload {
         &self.trailers
     }
 
+    /// Returns the body's share of the budget, for as long as a document that was read stays in memory.
+    pub fn into_reservation(self) -> Reservation {
+        self.reservation
+    }
+
     /// Reads a whole document into memory and checks what the client says about it.
     ///
     /// # Errors
     /// As [`Payload::next`] and [`Claims::check`].
     pub async fn read_document(&mut self, claims: &Claims) -> S3Result<Vec<u8>> {
-        let mut out = Vec::with_capacity(usize::try_from(self.length).unwrap_or(0).min(1 << 20));
+        let mut out = Vec::new();
         let mut sums = BodySums::new(hashing::Running::alone(), None, claims.algorithm());
         while let Some(bytes) = self.next().await? {
+            let (wanted, length) = (out.len() + bytes.len(), usize::try_from(self.length).unwrap_or(usize::MAX));
+            if wanted > out.capacity() {
+                let capacity = wanted.next_power_of_two().min(length).max(wanted);
+                self.reservation.grow_to(0, capacity as u64 * DOCUMENT_TIMES_LENGTH + self.waiting_bytes())?;
+                out.reserve_exact(capacity - out.len());
+            }
             sums.update(&bytes).await;
             out.extend_from_slice(&bytes);
         }

@@ -12,6 +12,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 
+use crate::admission::{ANSWER_FREE_BYTES_MAX, Reservation};
 use crate::xml::Writer;
 
 /// How often white space is sent while a commit outlasts the first answer.
@@ -55,6 +56,19 @@ struct Waiting {
     declared: bool,
     rest: Pin<Box<dyn Future<Output = Vec<u8>> + Send>>,
     pause: Pin<Box<Sleep>>,
+    reservation: Option<Reservation>,
+}
+
+/// The bytes of an answer with their share of the budget. The HTTP server drops both once it has sent the last byte.
+struct Charged {
+    bytes: Vec<u8>,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 /// A body that broke off after its headers; the connection breaks with it (X3).
@@ -96,7 +110,30 @@ impl Body {
     /// (M4).
     pub fn waiting(rest: Pin<Box<dyn Future<Output = Vec<u8>> + Send>>) -> Self {
         let pause = Box::pin(tokio::time::sleep(KEEP_ALIVE_EVERY));
-        Body::of(Kind::Waiting(Box::new(Waiting { declared: false, rest, pause })))
+        Body::of(Kind::Waiting(Box::new(Waiting { declared: false, rest, pause, reservation: None })))
+    }
+
+    /// Makes a large document count against the budget until it is sent. `reserve` is given its size.
+    ///
+    /// # Errors
+    /// Those of `reserve`.
+    pub fn charge<E>(&mut self, reserve: impl FnOnce(u64) -> Result<Reservation, E>) -> Result<(), E> {
+        if let Kind::Whole(whole) = &mut self.kind
+            && whole.len() > ANSWER_FREE_BYTES_MAX
+        {
+            let _reservation = reserve(whole.len() as u64)?;
+            let mut bytes = Vec::from(std::mem::take(whole));
+            bytes.shrink_to_fit();
+            *whole = Bytes::from_owner(Charged { bytes, _reservation });
+        }
+        Ok(())
+    }
+
+    /// Has the result of an operation that is still running keep a share of the budget until it is sent.
+    pub fn charge_result(&mut self, reservation: &mut Option<Reservation>) {
+        if let Kind::Waiting(waiting) = &mut self.kind {
+            waiting.reservation = reservation.take();
+        }
     }
 
     /// Attaches what ends with the body.
@@ -150,7 +187,10 @@ impl Waiting {
             return Poll::Ready(Some(Bytes::from(Writer::document(0).into_vec())));
         }
         if let Poll::Ready(rest) = self.rest.as_mut().poll(cx) {
-            return Poll::Ready(Some(rest.into()));
+            return Poll::Ready(Some(match self.reservation.take() {
+                Some(_reservation) => Bytes::from_owner(Charged { bytes: rest, _reservation }),
+                None => rest.into(),
+            }));
         }
         ready!(self.pause.as_mut().poll(cx));
         self.pause.as_mut().reset(Instant::now() + KEEP_ALIVE_EVERY);

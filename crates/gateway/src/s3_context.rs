@@ -27,6 +27,12 @@ pub(crate) enum Item<'a> {
     Copy { expectation: Option<&'a Expectation>, source: &'a str, stated: &'a Stated },
     /// A listing that would show this key.
     Listing(&'a str),
+    /// A version whose tags or lock a replica would set.
+    Replica { version: &'a str, stated: &'a Stated },
+    /// What the path names, as if the request had the header of this key: its body says the same.
+    Implied(ConditionKey<'static>, &'a str),
+    /// All objects that have these tags.
+    Tagged(&'a Tags),
 }
 
 /// The tags and the lock that a request would give an object.
@@ -67,16 +73,18 @@ impl<'a> S3Context<'a> {
     /// Returns the version that the item names.
     pub fn version(&self) -> Option<&'a str> {
         match self.item {
-            Item::Target => self.request.head.query.get("versionId"),
+            Item::Target | Item::Implied(..) => self.request.head.query.get("versionId"),
             Item::Key { version, .. } => version,
-            Item::NewBucket(_) | Item::Copy { .. } | Item::Listing(_) => None,
+            Item::Replica { version, .. } => Some(version),
+            Item::NewBucket(_) | Item::Copy { .. } | Item::Listing(_) | Item::Tagged(_) => None,
         }
     }
 
     /// Returns a key about the tags or the lock that the request sets.
     fn of_stated(&self, key: &ConditionKey<'_>) -> Option<Values<'static>> {
         let Stated { tags, lock } = match (self.item, self.later) {
-            (Item::Copy { stated, .. }, _) | (_, Some(&Later { stated: Some(stated), .. })) => stated.clone(),
+            (Item::Copy { stated, .. } | Item::Replica { stated, .. }, _)
+            | (_, Some(&Later { stated: Some(stated), .. })) => stated.clone(),
             (_, later) => {
                 later.inspect(|later| later.asked_stated.store(true, Ordering::Relaxed));
                 // The operation refuses headers that can't be read.
@@ -165,6 +173,8 @@ impl Context for S3Context<'_> {
                 request.header("x-amz-content-sha256").or(Some("UNSIGNED-PAYLOAD".into()))
             }
             (ConditionKey::TlsVersion, _) => request.head.tls_version.map(Values::from),
+            (_, Item::Implied(implied, value)) if *key == implied => Some(value.into()),
+            (ConditionKey::ExistingObjectTag(name), Item::Tagged(tags)) => tag_value(tags, name).map(Values::from),
             (ConditionKey::ExistingObjectTag(name), _) => {
                 let later = self.later?;
                 later.asked_row.store(true, Ordering::Relaxed);
@@ -189,8 +199,8 @@ impl Context for S3Context<'_> {
             (ConditionKey::RequestObjectTag(_) | ConditionKey::RequestObjectTagKeys, Item::Copy { .. }) => {
                 self.of_stated(key)
             }
-            (_, Item::Target | Item::NewBucket(_)) => self.of_target(key),
-            (_, Item::Key { .. } | Item::Copy { .. } | Item::Listing(_)) => request.get(key),
+            (_, Item::Target | Item::NewBucket(_) | Item::Replica { .. } | Item::Implied(..)) => self.of_target(key),
+            (_, Item::Key { .. } | Item::Copy { .. } | Item::Listing(_) | Item::Tagged(_)) => request.get(key),
         }
     }
 }

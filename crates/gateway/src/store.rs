@@ -260,6 +260,16 @@ impl Store {
         if self.client.can_replicate() { Ok(()) } else { Code::NotImplemented.fail(text) }
     }
 
+    /// Returns whether every node knows a feature level.
+    pub fn has_level(&self, level: u32) -> bool {
+        self.client.map().feature_level >= level
+    }
+
+    /// Returns whether a bucket for which no senders are named refuses replicas.
+    pub fn guards_replicas(&self) -> bool {
+        self.client.map().guards_replicas
+    }
+
     /// Returns whether an object is encrypted for which nobody has chosen anything.
     pub fn encrypts_by_default(&self) -> bool {
         self.client.encrypts_by_default()

@@ -68,7 +68,7 @@ pub fn authorise(
         Resource::Bucket(bucket) => Target::Bucket(bucket.clone()),
         Resource::Object { bucket, key, .. } => Target::Object(bucket.clone(), key.into()),
         Resource::NewBucket(name) => Target::NewBucket(name.into()),
-        Resource::Account { .. } | Resource::Role { .. } => Target::Other,
+        Resource::Objects { .. } | Resource::Account { .. } | Resource::Role { .. } => Target::Other,
     };
     Ok(Grant { action, target })
 }
@@ -147,7 +147,9 @@ impl<'a> Request<'a> {
     ) -> Result<Self, Denial> {
         let caller = Resolved::find(directory, principal).filter(Resolved::is_active).ok_or(Denial::Inactive)?;
         let owner: &str = match resource {
-            Resource::Bucket(bucket) | Resource::Object { bucket, .. } => &bucket.owner,
+            Resource::Bucket(bucket) | Resource::Object { bucket, .. } | Resource::Objects { bucket, .. } => {
+                &bucket.owner
+            }
             Resource::Account { account, .. } | Resource::Role { account, .. } => account,
             Resource::NewBucket(_) => principal.account().ok_or(Denial::Implicit(Layer::Identity))?,
         };
@@ -162,7 +164,9 @@ impl<'a> Request<'a> {
         let mut evaluation =
             Evaluation { directory, caller, action, resource, context, matched, budget, arn: None, denied: None };
         match resource {
-            Resource::Bucket(bucket) => self.decide_in_bucket(evaluation, bucket, ObjectAcl::Known(None)),
+            Resource::Bucket(bucket) | Resource::Objects { bucket, .. } => {
+                self.decide_in_bucket(evaluation, bucket, ObjectAcl::Known(None))
+            }
             Resource::Object { bucket, acl, .. } => self.decide_in_bucket(evaluation, bucket, acl),
             Resource::Role { role, .. } => self.decide_trust(evaluation, role),
             // As in AWS, these need no permission: they give the caller nothing that it lacks.

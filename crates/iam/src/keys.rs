@@ -105,6 +105,16 @@ pub(crate) fn key_ends_ms(account: &Account, key: &KeyRow) -> u64 {
     idle_ms.min(key.expires_ms.unwrap_or(u64::MAX))
 }
 
+/// Returns when a working key will lock its holder out: when it expires or, if it has ever been used, becomes idle.
+/// Nothing if that is after `until_ms`, or if the holder has another key that lasts beyond it.
+pub fn locks_out_ms(account: &Account, key: &KeyRow, now_ms: u64, until_ms: u64) -> Option<u64> {
+    let works = |key: &KeyRow| key_state(account, key, now_ms) == KeyState::Active;
+    let is_used = account.activity.get(&key.id).is_some_and(|activity| activity.row.used_ms.is_some());
+    let ends_ms = if is_used { key_ends_ms(account, key) } else { key.expires_ms? };
+    let succeeds = |other: &KeyRow| works(other) && key_ends_ms(account, other) > until_ms;
+    (ends_ms <= until_ms && works(key) && !account.keys_of(&key.subject).any(succeeds)).then_some(ends_ms)
+}
+
 /// The credentials that a request names, before its signature is checked.
 #[derive(Clone, Copy)]
 pub struct Attempt<'a> {
@@ -224,6 +234,19 @@ impl Credential {
         })
     }
 
+    /// Reads a key that has expired or is idle, and says which and since when. The credential has ended: it only serves
+    /// to check a signature, so that nobody but the holder is told.
+    pub fn of_ended_key(directory: &Directory, attempt: &Attempt<'_>, wrapping_key: &[u8]) -> Option<EndedKey> {
+        let (account, key) = directory.key(attempt.access_key)?;
+        let state = Some(key_state(account, key, attempt.now_ms));
+        let state = state.filter(|state| matches!(state, KeyState::Expired | KeyState::Idle))?;
+        let ends_ms =
+            key.expires_ms.filter(|_| state == KeyState::Expired).unwrap_or_else(|| key_ends_ms(account, key));
+        let identity = Identity { account: account.name.clone(), subject: key.subject.clone(), session: None };
+        let secret = secret::unwrap(wrapping_key, &key.wrapped_secret).ok()?;
+        Some((Arc::new(Credential::of_identity(directory, identity, &key.id, secret, ends_ms)), state))
+    }
+
     /// Checks that the credential still works. A request that acts on a newer directory than it was authenticated by calls this.
     pub fn check(&self, directory: &Directory, now_ms: u64) -> Result<(), KeyError> {
         let works = |id: &str| {
@@ -261,6 +284,9 @@ impl fmt::Debug for Credential {
     }
 }
 
+/// A key that has ended by itself, and how.
+pub type EndedKey = (Arc<Credential>, KeyState);
+
 /// A future that a trait object returns.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -268,6 +294,11 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub trait KeyRing: Send + Sync + 'static {
     /// Finds the credential that a request names. The same `Arc` for the same key spares comparing secrets.
     fn find<'a>(&'a self, attempt: &'a Attempt<'a>) -> BoxFuture<'a, Result<Arc<Credential>, KeyError>>;
+
+    /// Finds a key that [`KeyRing::find`] refuses because it has expired or is idle.
+    fn find_ended<'a>(&'a self, _attempt: &'a Attempt<'a>) -> BoxFuture<'a, Option<EndedKey>> {
+        Box::pin(std::future::ready(None))
+    }
 
     /// Notes whether the request's signature was correct.
     fn record(&self, _credential: &Credential, _attempt: &Attempt<'_>, _is_correct: bool) {}

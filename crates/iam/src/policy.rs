@@ -4,6 +4,7 @@ mod action;
 mod compiled;
 mod compiler;
 mod context;
+mod for_all;
 mod json;
 mod operator;
 mod pattern;

@@ -107,6 +107,11 @@ impl Principal {
         }
     }
 
+    /// Returns `aws:PrincipalArn`: the ARN of the account, the user or the role behind the credentials.
+    pub fn principal_arn(&self, directory: &Directory) -> Option<String> {
+        Resolved::find(directory, self)?.arn()
+    }
+
     /// Returns the unique id that GetCallerIdentity reports.
     pub fn user_id(&self, directory: &Directory) -> String {
         match self {

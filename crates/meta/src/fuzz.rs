@@ -184,6 +184,7 @@ fn founding() -> Founding {
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
+        guards_replicas: false,
     };
     Founding { map, keys: Vec::new() }
 }

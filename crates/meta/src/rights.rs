@@ -18,7 +18,6 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Object(_)
         | Query::Versions(_)
         | Query::Body(_)
-        | Query::Documents(_)
         | Query::Parts(_)
         | Query::Upload(_)
         | Query::KeptParts(_)
@@ -34,7 +33,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Buckets(_) | Query::Jobs(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::ShardStat => &[Role::Gateway, Role::Meta, Role::Admin, Role::Backup],
         Query::Ticket(_) => &[Role::Storage],
-        Query::Bucket(_) | Query::Derivation(_) => &[Role::Gateway, Role::Admin],
+        Query::Bucket(_) | Query::Derivation(_) | Query::Documents(_) => &[Role::Gateway, Role::Admin],
         Query::State(_) => &[Role::Admin],
         Query::AccessKeys | Query::Voters | Query::JoinTokens | Query::Certificates => &[Role::Admin],
         Query::Disk(_) | Query::Directory(_) => &[Role::Gateway, Role::Admin],

@@ -5,7 +5,7 @@
 use plinth_client::Client;
 use plinth_iam::activity::Activity;
 use plinth_iam::directory::Directory;
-use plinth_iam::keys::{Attempt, KeyError};
+use plinth_iam::keys::{Attempt, EndedKey, KeyError};
 use plinth_iam::secret::{self, WrappingKey};
 use plinth_iam::session::SessionToken;
 use plinth_iam::{Credential, KeyRing};
@@ -192,6 +192,14 @@ impl KeyRing for ClusterKeys {
             }
             let credential = Box::pin(self.look_up(&directory, attempt)).await?;
             self.unless_locked(&self.state(), credential, attempt)
+        })
+    }
+
+    fn find_ended<'a>(&'a self, attempt: &'a Attempt<'a>) -> BoxFuture<'a, Option<EndedKey>> {
+        Box::pin(async move {
+            let directory = self.client.directory().await.ok()?;
+            let (_, row) = directory.key(attempt.access_key).filter(|_| attempt.token.is_none())?;
+            Credential::of_ended_key(&directory, attempt, self.key_for(&row.wrapped_secret).await.ok()?.expose())
         })
     }
 

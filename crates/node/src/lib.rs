@@ -18,6 +18,7 @@ pub mod disk_place;
 pub mod disk_view;
 pub mod disks;
 pub mod durability;
+mod ending_keys;
 pub mod error;
 pub mod export;
 pub mod files;

@@ -228,12 +228,16 @@ impl Form {
                     let _ = write!(line, "{before}\"{name}\":{value}");
                 }
                 line.push_str("}\n");
-                line
+                match plinth_protocol::text::escape_json(&line) {
+                    std::borrow::Cow::Owned(escaped) => escaped,
+                    std::borrow::Cow::Borrowed(_) => line,
+                }
             }
             Form::Text => {
                 let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_string);
                 let fields: String = fields.others.iter().map(|(name, value)| format!(" {name}={value}")).collect();
-                format!("{now} {level:>5} {target}: {}{fields}\n", plain(message))
+                let text = plain(message) + &fields;
+                format!("{now} {level:>5} {target}: {}\n", plinth_protocol::text::escape_json(&text))
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::config::{Config, RoleName};
 use crate::disks::Memory;
+use crate::ending_keys::EndingKeys;
 use crate::export::{
     WireSide, certificate_families, client_families, disk_families, gauge, meta_families, wire_families,
 };
@@ -182,6 +183,10 @@ impl Measures {
             self.tell(&mut told);
             if count % OVERVIEW_EVERY_PROBES == 0 {
                 lock(&self.parts.busy).look();
+                // A gateway without requests follows the directory too, to warn of keys that end.
+                if let Some(client) = self.parts.client().filter(|_| self.parts.is_gateway) {
+                    tokio::spawn(async move { client.directory().await.map(drop) });
+                }
             }
             tokio::select! {
                 () = tokio::time::sleep(PROBE_EVERY) => {}
@@ -309,6 +314,7 @@ impl SelfReport for PartMeasures {
             next: "bring the KMS back, or correct [kms] of this node".into(),
         }));
         reasons.extend(self.service.parts.kms_probe.reason());
+        reasons.extend(self.client().and_then(|client| self.ending_keys()?.reason(&client.map(), node)));
         let kms = self.service.parts.keys.get().map(|keys| keys.provider.clone());
         let (voters, refused_by) = (vec![], vec![]);
         let none = NodeReport {
@@ -332,6 +338,11 @@ impl SelfReport for PartMeasures {
 impl PartMeasures {
     fn client(&self) -> Option<Client> {
         lock(&self.client).clone()
+    }
+
+    /// Returns the access keys that end soon, on a gateway.
+    fn ending_keys(&self) -> Option<EndingKeys> {
+        self.client().filter(|_| self.is_gateway).map(|client| EndingKeys::of(&client))
     }
 
     /// Returns what the node has repaired since its start, where it has.
@@ -576,6 +587,9 @@ impl PartMeasures {
         if offset_ms.unsigned_abs() >= CLOCK_OFFSET_MS_WARN {
             found.insert(("S212".into(), "warning".into()));
         }
+        if self.ending_keys().is_some_and(|keys| keys.count > 0) {
+            found.insert((crate::ending_keys::CODE.into(), "warning".into()));
+        }
         let mut known: BTreeSet<(String, String)> =
             CHECKS.iter().map(|(code, severity)| (code.to_string(), severity.to_string())).collect();
         if let Some(map) = self.client().map(|client| client.map()).filter(|_| overview::leads(&lock(&self.meta))) {
@@ -613,6 +627,7 @@ impl PartMeasures {
         let values = modes.map(|(mode, ready)| (vec![("mode", mode.to_string())], f64::from(u8::from(ready))));
         families.push(gauge("plinth_node_ready", "Whether traffic may be sent here.", values.to_vec()));
         families.push(gauge("plinth_health_check", "Checks that found a problem: 1.", self.checks(&ready)));
+        families.extend(self.ending_keys().map(|keys| keys.family()));
         families.extend(process_metrics::families());
         families.extend([lock(&self.busy).family(), crate::export::span_family()]);
         let map = self.client().map(|client| client.map());

@@ -9,6 +9,7 @@ use plinth_meta::state::placement::{Candidate, slot_capacity};
 use plinth_protocol::Role;
 use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, State};
 use plinth_protocol::meta::ShardStat;
+use plinth_protocol::text::one_line;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -226,8 +227,8 @@ impl StatusView {
         };
         let mut text = format!("CLUSTER  {} ({}…)      HEALTH  {}{count}\n", self.cluster, &self.id[..4], self.health);
         for reason in &self.reasons {
-            text.push_str(&format!("  {} {}  {}\n", reason.severity, reason.code, reason.text));
-            text.push_str(&format!("             next: {}\n", reason.next));
+            text.push_str(&format!("  {} {}  {}\n", reason.severity, reason.code, one_line(&reason.text)));
+            text.push_str(&format!("             next: {}\n", one_line(&reason.next)));
         }
         let percent = |part: u64, whole: u64| if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 };
         if !self.authoritative {

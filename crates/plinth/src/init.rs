@@ -572,6 +572,7 @@ fn found_map(plan: &Plan, cluster: ClusterId, disks: Vec<DiskRecord>) -> Result<
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
+        guards_replicas: true,
     };
     if !plan.is_for_other_machines() {
         map.pgs = placement::plan(&map, plan.code).map_err(|error| usage(&error.to_string()))?.add;

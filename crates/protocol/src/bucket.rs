@@ -5,7 +5,7 @@
 
 use crate::ids::BucketId;
 use crate::lock::LockRule;
-use crate::replication::{Replication, ReplicationChange, Resync, Standing};
+use crate::replication::{Replication, ReplicationChange, Resync, Senders, Standing};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
 
@@ -45,6 +45,8 @@ record! {
         /// Absent until the first failover.
         131 => standing: Option<Box<Standing>>,
         132 => resync: Option<Resync>,
+        /// Absent until an operator names them.
+        133 => senders: Option<Box<Senders>>,
         /// Present in a snapshot or a clone, from its creation.
         140 => origin: Option<crate::snapshot::Origin>,
     }

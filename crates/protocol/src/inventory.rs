@@ -20,6 +20,8 @@ record! {
         5 => fields: Vec<InventoryField>,
         /// Otherwise daily.
         6 => weekly: bool,
+        /// Its author was allowed to list what it reports.
+        7 -> is_checked: bool,
     }
 }
 

@@ -50,6 +50,7 @@ pub mod secrets;
 pub mod snapshot;
 pub mod storage;
 pub mod stripe;
+pub mod text;
 pub mod versions;
 pub mod wire;
 

@@ -222,7 +222,7 @@ record! {
 /// | 8 | 0.1.0 of December 2026 (824b60b) | the archive for backups, restored versions, replication |
 /// | 9 | 0.1.0 of December 2026 (61702a0) | cordons and denials that end by themselves |
 /// | 10 | 0.1.0 of December 2026 (8861f64b) | upgrades as jobs, trace contexts in calls |
-/// | 11 | this version | records of damaged fragments, a latest repack job that is kept, KEKs that an HSM encrypts by AES-GCM |
+/// | 11 | this version | records of damaged fragments, a latest repack job that is kept, KEKs that an HSM encrypts by AES-GCM, named senders of replicas |
 ///
 /// A cluster is at the level that its map names. An operator has it raised once every node knows the next one. Until then
 /// nobody sends what an older node could not read, or would apply otherwise.
@@ -281,6 +281,8 @@ record! {
         17 -> revoked_certificates: Vec<u128>,
         /// New placement groups are numbered from here on, or from the highest number.
         18 -> next_pg: Option<PgId>,
+        /// A bucket takes replicas only once an operator has named their senders. Set in clusters founded at level 11 or later.
+        25 -> guards_replicas: bool,
     }
 }
 

@@ -27,6 +27,10 @@ pub const REMOTE_ID_BYTES_MAX: usize = 1024;
 pub const SOURCE_AHEAD_MS_MAX: u64 = 5 * 60 * 1000;
 /// How long a deleted version that replication knows is not taken again, in milliseconds.
 pub const TOMBSTONE_MS: u64 = 30 * 24 * 60 * 60 * 1000;
+/// Most principals that may send replicas to one bucket.
+pub const SENDERS_MAX: usize = 16;
+/// Longest ARN of such a principal, in bytes.
+const SENDER_BYTES_MAX: usize = 1024;
 /// After so many errors that concern one version it has failed.
 pub const COPY_TRIES_MAX: u32 = 8;
 
@@ -47,6 +51,8 @@ record! {
         /// The role's ARN as the client has stated it.
         3 => role: String,
         4 => rules: Vec<ReplicationRule>,
+        /// Its author was allowed to read all that the rules select. Never set below feature level 11.
+        5 => is_checked: bool,
     }
 }
 
@@ -186,6 +192,15 @@ record! {
     }
 }
 
+record! {
+    /// The principals from which a bucket takes replicas. Only operators name them.
+    #[derive(Default)]
+    pub struct Senders {
+        /// ARNs of users, roles or accounts' roots, as `aws:PrincipalArn` has them. Without any the bucket takes none.
+        1 => principals: Vec<String>,
+    }
+}
+
 choice! {
     /// A change of how a bucket replicates.
     pub enum ReplicationChange {
@@ -198,6 +213,8 @@ choice! {
         4 => Resynced(u64),
         /// Replaces the first standing by the second. Refused as `PreconditionFailed` if the bucket has another.
         5 => Stand((Standing, Standing)),
+        /// Replaces the senders of replicas.
+        6 => Accept(Senders),
     }
 }
 
@@ -207,6 +224,10 @@ impl ReplicationChange {
         match self {
             ReplicationChange::Configure(replication) => replication.check(),
             ReplicationChange::Stand((_, new)) => demand(new.heir.as_deref().is_none_or(is_name), "heir"),
+            ReplicationChange::Accept(Senders { principals }) => {
+                let fits = |arn: &String| (1..=SENDER_BYTES_MAX).contains(&arn.len());
+                demand(principals.len() <= SENDERS_MAX && principals.iter().all(fits), "principals")
+            }
             _ => Ok(()),
         }
     }
@@ -273,6 +294,8 @@ record! {
         5 => here: String,
         /// The sender may bypass governance retention. Nor is this.
         6 => bypass: bool,
+        /// A change of an existing version's tags or retention is an event. Set from feature level 11 on; not in the header.
+        7 => announces: bool,
     }
 }
 
@@ -289,6 +312,7 @@ impl Replica {
             changed: ChangeTimes { tags: stamp(tags)?, retention: stamp(retention)?, legal_hold: stamp(hold)? },
             here: String::new(),
             bypass: false,
+            announces: false,
         };
         replica.check().is_ok().then_some(replica)
     }

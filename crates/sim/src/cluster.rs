@@ -268,6 +268,7 @@ fn found_as(
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
+        guards_replicas: false,
     };
     let mut old = map.clone();
     old.disks.retain(|disk| Some(disk.node) != new);

@@ -57,6 +57,8 @@ impl Restore {
         if rules.standing.is_some() && rules.versioning == Some(Versioning::Enabled) && self.takes_place(plan) {
             changes.push(BucketChange::Replication(ReplicationChange::Stand((Default::default(), rules.standing()))));
         }
+        let senders = rules.senders.as_deref().filter(|_| self.takes_place(plan)).cloned();
+        changes.extend(senders.map(|senders| BucketChange::Replication(ReplicationChange::Accept(senders))));
         let documents = self.source.rows.documents(&plan.source)?.into_iter();
         changes.extend(documents.filter(|it| is_passive(it.name.kind)).map(BucketChange::PutDocument));
         for bucket in bucket_ids(record, &plan.name) {

@@ -217,6 +217,7 @@ fn map_of(shape: &Shape) -> ClusterMap {
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
+        guards_replicas: false,
     }
 }
 

@@ -166,7 +166,9 @@ fn word(text: &str) -> String {
 fn field(text: &str, bytes_max: usize, also: &[u8]) -> String {
     let mut out = String::from(if text.is_empty() { "-" } else { "" });
     for byte in text.bytes().take(bytes_max) {
-        if (b' '..=b'~').contains(&byte) && byte != b'"' && byte != b'\\' && !also.contains(&byte) {
+        // A spreadsheet would take the field for a formula.
+        let is_formula = out.is_empty() && b"=+-@".contains(&byte);
+        if (b' '..=b'~').contains(&byte) && !is_formula && byte != b'"' && byte != b'\\' && !also.contains(&byte) {
             out.push(byte.into());
         } else {
             write!(out, "%{byte:02X}").expect("a string takes any text");
@@ -189,6 +191,7 @@ mod tests {
     #[test]
     fn no_text_ends_its_field_or_its_line() {
         assert_eq!(word("a \"b\\\n\u{e9}"), "a%20%22b%5C%0A%C3%A9");
+        assert_eq!([word("=1-1"), word("-")], ["%3D1-1", "%2D"]);
         assert_eq!((word("").as_str(), word(&"x".repeat(5000)).len()), ("-", TEXT_BYTES_MAX));
     }
 }

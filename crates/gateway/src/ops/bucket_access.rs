@@ -135,6 +135,7 @@ pub(super) async fn put_acl(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let stated = StatedAcl::from_request(call.head, &body, call.access.directory())?;
     let owner = &call.bucket()?.owner;
     let new = stated.resolve(owner, owner)?;
+    call.access.check_implied(call.grant()?, &acl::implied_headers(&stated, owner), None)?;
     change(call, StatusCode::OK, |directory, settings| {
         if !acl::are_enabled(settings) {
             return Err(Code::AccessControlListNotSupported.into());

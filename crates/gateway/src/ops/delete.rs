@@ -13,7 +13,7 @@ use super::answer::{decided, put_replayed, put_version, unexpected};
 use super::object_lock::bypasses;
 use crate::call::Call;
 use crate::conditions;
-use crate::error::{Code, S3Result};
+use crate::error::{Code, S3Result, echo};
 use crate::payload::Claims;
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
@@ -93,6 +93,9 @@ pub(super) async fn delete_objects(call: &mut Call<'_>) -> S3Result<Response<Bod
         meter.batch(deletions.len(), DELETES_AT_ONCE).await;
     }
     let grants = authorise_each(call, &deletions).await?;
+    let repeated = deletions.iter().flat_map(|one| [&one.key].into_iter().chain(&one.version));
+    call.reserve_answer(&body, repeated.map(String::as_str))?;
+    drop(body);
     let mut results: Vec<Option<Deleted>> = deletions.iter().map(|_| None).collect();
     let mut running: JoinSet<(usize, Deleted)> = JoinSet::new();
     for (at, (one, grant)) in deletions.iter().zip(grants).enumerate() {
@@ -140,6 +143,9 @@ async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result
     let is_denied = |grant: &S3Result<_>| grant.as_ref().is_err_and(|error| error.code() == Code::AccessDenied);
     if grants.iter().any(is_denied) && grants.iter().all(Result::is_err) {
         Err(Code::AccessDenied.into())
+    } else if deletions.iter().any(|one| one.key.len() > KEY_BYTES_MAX) {
+        // The answer would repeat it.
+        Err(Code::KeyTooLongError.into())
     } else {
         Ok(grants)
     }
@@ -174,7 +180,7 @@ fn read_document(body: &[u8]) -> S3Result<(Vec<Deletion>, bool)> {
     let deletions = objects.into_iter().map(|object| {
         let key = object.child_text("Key")?.filter(|key| !key.is_empty()).ok_or(Code::MalformedXML)?.to_owned();
         let expectation = object.child_text("ETag")?.map(conditions::matching).transpose()?;
-        let version = object.child_text("VersionId")?.filter(|text| !text.is_empty()).map(str::to_owned);
+        let version = object.child_text("VersionId")?.filter(|text| !text.is_empty()).map(|text| echo(text).to_owned());
         Ok(Deletion { key, expectation, version })
     });
     Ok((deletions.collect::<S3Result<Vec<_>>>()?, is_quiet))

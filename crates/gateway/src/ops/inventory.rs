@@ -36,6 +36,7 @@ const FIELDS_REFUSED: [&str; 4] = [
 pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let id = id(call.head, "id")?;
     let inventory = read(&call.small_document().await?, id)?;
+    call.access.check_may_list_all(inventory.prefix.as_deref().unwrap_or_default(), inventory.all_versions)?;
     let folder = inventory.folder(&call.bucket()?.name, id);
     let destination = &inventory.destination;
     if destination.encryption.is_some() {
@@ -127,6 +128,7 @@ fn read(body: &[u8], id: &str) -> S3Result<Inventory> {
         all_versions: is_second(&root, "IncludedObjectVersions", ["Current", "All"])?,
         fields,
         weekly: is_second(required(&root, "Schedule")?, "Frequency", ["Daily", "Weekly"])?,
+        is_checked: true,
     })
 }
 

@@ -55,6 +55,10 @@ pub(super) fn part_number(head: &Head) -> S3Result<u16> {
 pub(super) async fn open_upload(call: &mut Call<'_>, upload: UploadId) -> S3Result<UploadRow> {
     let row = call.store.upload(call.grant()?, upload).await;
     call.trace.end(Stage::Row);
+    // Its parts will have the id and the time of a replica.
+    if row.as_ref().is_ok_and(|row| row.replica.is_some()) && call.head.method != http::Method::GET {
+        Box::pin(replica::check_sender(call)).await?;
+    }
     row
 }
 

@@ -70,6 +70,7 @@ pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
             return Ok(response);
         }
         let new = stated.resolve(owners.of(row.acl.as_deref()), &bucket.owner)?;
+        call.access.check_implied(call.grant()?, &acl::implied_headers(&stated, &bucket.owner), Some(&row))?;
         acl::check_new(&new, call.access.settings(bucket), call.access.directory())?;
         let new = acl::stored(new, &bucket.owner).map(Box::new);
         let version_id = crate::version_id::named(call.head)?;

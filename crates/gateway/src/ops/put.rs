@@ -117,13 +117,17 @@ pub(super) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     check_lock(call, &properties).await?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
     let algorithm = claims.algorithm().unwrap_or(ChecksumAlgorithm::Crc64Nvme);
-    let replica = replica::read(call, Action::ReplicateObject).await?;
+    let mut replica = replica::read(call, Action::ReplicateObject).await?;
     let version = replica.as_ref().map(|replica| replica.version).or_else(|| call.store.draw_version());
     let named = Named::read(call.head)?;
     let key = sealed::new_key(call, call.grant()?, &named).await?;
     let (digest, content) = receive(call, Piece::Object(version), &claims, algorithm, key.clone()).await?;
     if call.access.directory().epoch() != epoch {
         properties = Properties::read(call)?;
+    }
+    if replica.is_some() {
+        // The version may have arrived, or got other tags, during the body.
+        replica = replica::read(call, Action::ReplicateObject).await?;
     }
 
     let (kept, customer) = (sealed::kept(&digest, key.as_ref()), named.customer.as_ref());

@@ -3,6 +3,8 @@
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use plinth_iam::policy::Action;
 use plinth_protocol::bucket::BucketRules;
+use plinth_protocol::lock::{LegalHold, ObjectLock};
+use plinth_protocol::map::FEATURE_LEVEL_ELEVEN;
 use plinth_protocol::meta::{ChangeObject, ObjectChange, ObjectCommand, RefusalKind};
 use plinth_protocol::replication::{PEER_HEADER, Peer, REPLICA_HEADER, Replica, ReplicaState};
 
@@ -11,6 +13,7 @@ use crate::call::Call;
 use crate::error::{Code, S3Error, S3Result};
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
+use crate::s3_context::Stated;
 use crate::store::{GRANTED_BUCKET, GRANTED_KEY};
 use crate::{lock, tags};
 
@@ -47,18 +50,50 @@ async fn authorised(call: &Call<'_>, action: Action) -> S3Result<Replica> {
     if others.iter().any(|name| call.head.has(name)) || call.head.query.has("versionId") {
         return Code::InvalidRequest.fail("A replica has no condition, token, offset or versionId.");
     }
-    // These may change a version that exists.
-    for (time, action) in [
-        (replica.changed.tags, Action::ReplicateTags),
-        (replica.changed.tags, Action::PutObjectTagging),
-        (replica.changed.retention, Action::PutObjectRetention),
-        (replica.changed.legal_hold, Action::PutObjectLegalHold),
-    ] {
-        time.map_or(Ok(()), |_| demand(call, action))?;
-    }
+    check_sender(call).await?;
+    check_changes(call, &replica, action).await?;
     let version = replica.version.to_string();
     let bypass = replica.changed.retention.is_some() && call.access.may_bypass(call.grant()?, Some(&version)).await?;
-    Ok(Replica { here: call.inner.config.location.clone(), bypass, ..replica })
+    let announces = call.store.has_level(FEATURE_LEVEL_ELEVEN);
+    Ok(Replica { here: call.inner.config.location.clone(), bypass, announces, ..replica })
+}
+
+/// Checks that an operator has named the caller as a sender. Senders keep their versions pending after this refusal.
+pub(super) async fn check_sender(call: &Call<'_>) -> S3Result<()> {
+    let takes = |rules: &BucketRules| match &rules.senders {
+        Some(senders) => call.access.is_among(&senders.principals),
+        None => !call.store.guards_replicas(),
+    };
+    // The remembered row may be from before the operator's command.
+    if takes(call.bucket()?.rules()) || takes(&call.store.rules(call.grant()?).await?) {
+        return Ok(());
+    }
+    Code::InvalidBucketState.fail("The bucket takes no replicas from this principal: see plinth replication accept.")
+}
+
+/// Decides what a replica may change of a version that exists, as the S3 operations for tags and locks would be decided.
+async fn check_changes(call: &Call<'_>, replica: &Replica, action: Action) -> S3Result<()> {
+    let (tags, named) = (tags::from_header(call.head)?, lock::from_headers(call.head)?.unwrap_or_default());
+    let (changed, mut actions) = (replica.changed, Vec::new());
+    let locking = |lock| Stated { lock, ..Stated::default() };
+    if changed.tags.is_some() {
+        let stated = Stated { tags: tags.clone(), ..Stated::default() };
+        actions.extend([(Action::ReplicateTags, stated.clone()), (Action::PutObjectTagging, stated)]);
+    }
+    // The commit drops a retention that has ended, and takes a missing hold for a lifted one.
+    let retention = named.retention.filter(|retention| retention.until_ms > call.access.now_ms());
+    let legal_hold = named.legal_hold.or(changed.legal_hold.map(|_| LegalHold::Off));
+    if changed.retention.is_some() {
+        actions.push((Action::PutObjectRetention, locking(ObjectLock { retention, ..ObjectLock::default() })));
+    }
+    if changed.legal_hold.is_some() {
+        actions.push((Action::PutObjectLegalHold, locking(ObjectLock { legal_hold, ..ObjectLock::default() })));
+    }
+    if actions.is_empty() {
+        return Ok(());
+    }
+    actions.push((action, Stated { tags, lock: ObjectLock { retention, legal_hold, ..named } }));
+    call.access.check_on_version(call.grant()?, replica.version, &actions).await
 }
 
 /// UpdateReplica. It also tells the sender whether the key has the version.

@@ -39,8 +39,15 @@ pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
                 "The account has no such target, or no such bucket there.",
             ));
         }
+        if rule.enabled {
+            call.access.check_may_read_all(&rule.filter)?;
+        }
+        // A decision can take a millisecond.
+        tokio::task::yield_now().await;
     }
-    let replication = Replication { bucket: bucket.name.clone(), account: bucket.owner.clone(), role, rules };
+    let is_checked = call.store.has_level(plinth_protocol::map::FEATURE_LEVEL_ELEVEN);
+    let replication =
+        Replication { bucket: bucket.name.clone(), account: bucket.owner.clone(), role, rules, is_checked };
     if replication.check().is_err() {
         let text =
             format!("The rules take at most {REPLICATION_BYTES_MAX} bytes, and have {DESTINATIONS_MAX} destinations.");

@@ -117,6 +117,7 @@ pub(super) async fn commit(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
     let body = call.document(&Claims::read(call.head, call.verified.presigned)?, XmlLimits::LARGE).await?;
     let entries = read_document(&body)?;
+    call.reserve_answer(&body, entries.iter().map(|entry| &*entry.key))?;
     let lists_checksums = |entry: &Entry| matches!(&entry.kind, Kind::Put(put) if sealed_parts::has_checksums(put));
     let token = token.map(|token| {
         token.complete(|hash| {

@@ -28,8 +28,10 @@ fn status_name(versioning: Versioning) -> &'static str {
 /// Refuses a `versionId` other than `null` in a bucket that has never had versioning.
 pub(super) async fn check_named(call: &Call<'_>) -> S3Result<()> {
     let Some(id) = version_id::named(call.head)?.filter(|id| *id != VersionId::NULL) else { return Ok(()) };
+    // Where a policy asks for what the body sets, there is no grant yet. The commit then finds no such version.
+    let Some(grant) = &call.authorised.grant else { return Ok(()) };
     // The remembered row may be from before the first version.
-    if call.bucket()?.rules().versioning.is_none() && call.store.rules(call.grant()?).await?.versioning.is_none() {
+    if call.bucket()?.rules().versioning.is_none() && call.store.rules(grant).await?.versioning.is_none() {
         return Err(version_id::invalid("versionId", &version_id::show(id)));
     }
     Ok(())

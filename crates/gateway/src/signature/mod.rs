@@ -314,7 +314,17 @@ impl Verifier {
         }
         let attempt = Attempt { access_key, token, source, service, now_ms: now.0.unsigned_abs().saturating_mul(1000) };
         // A lock is found before the signature is looked at: neither the answer nor its time tells whether it was right.
-        let credential = self.keys.find(&attempt).await.map_err(|error| refusal(error, access_key, source))?;
+        let credential = match self.keys.find(&attempt).await {
+            Ok(credential) => credential,
+            Err(KeyError::UnknownKey) => {
+                // Key ids are public: only a right signature earns the reason.
+                let proved = self.keys.find_ended(&attempt).await.filter(|(key, _)| {
+                    check(&self.derived.get(key, claim.credential, scope.date, scope.region, service)).is_ok()
+                });
+                return Err(proved.map_or_else(|| refusal(KeyError::UnknownKey, access_key, source), ended));
+            }
+            Err(error) => return Err(refusal(error, access_key, source)),
+        };
         let key = self.derived.get(&credential, claim.credential, scope.date, scope.region, service);
         let checked = check(&key);
         self.keys.record(&credential, &attempt, checked.is_ok());
@@ -415,6 +425,19 @@ pub fn refusal(error: KeyError, access_key: &str, source: IpAddr) -> S3Error {
         KeyError::Failed(failure) => return failure.into(),
     };
     error.element("AWSAccessKeyId", access_key)
+}
+
+/// Tells the holder of a key that it has ended. The code is that of an unknown key, which clients know.
+fn ended((key, state): plinth_iam::keys::EndedKey) -> S3Error {
+    let at = Seconds::from_millis(key.ends_ms).xml();
+    let at = String::from_utf8_lossy(&at);
+    let text = match state {
+        plinth_iam::keys::KeyState::Idle => {
+            format!("The access key was switched off at {at}: it was unused for too long.")
+        }
+        _ => format!("The access key expired at {at}."),
+    };
+    Code::InvalidAccessKeyId.with(text).element("AWSAccessKeyId", &*key.access_key)
 }
 
 fn check_times(claim: &Claim<'_>, scope: &Scope<'_>, now: Seconds) -> S3Result<()> {

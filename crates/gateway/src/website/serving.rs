@@ -172,7 +172,7 @@ pub(crate) fn error_page(error: &S3Error, request_id: &str, host_id: &str) -> Re
     for (name, text) in
         front.into_iter().chain(error.elements()).chain([("RequestId", request_id), ("HostId", host_id)])
     {
-        let _ = writeln!(page, "<li>{name}: {}</li>", quick_xml::escape::escape(text));
+        let _ = writeln!(page, "<li>{name}: {}</li>", quick_xml::escape::escape(plinth_protocol::text::one_line(text)));
     }
     page.push_str("</ul>\n</body>\n</html>\n");
     let mut response = Response::new(Body::whole(page));

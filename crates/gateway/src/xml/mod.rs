@@ -6,4 +6,4 @@ pub mod samples;
 mod write;
 
 pub use read::{Element, XmlLimits, parse};
-pub use write::{UrlEncoded, Writer};
+pub use write::{UrlEncoded, Writer, escaped_bytes};

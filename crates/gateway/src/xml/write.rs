@@ -142,13 +142,22 @@ pub enum UrlEncoded {
     No,
 }
 
+/// Returns the most bytes that a text has once it is escaped.
+pub fn escaped_bytes(text: &str) -> usize {
+    text.bytes().map(|byte| if is_plain(byte) { 1 } else { "&quot;".len() }).sum()
+}
+
+fn is_plain(byte: u8) -> bool {
+    byte >= 0x20 && !matches!(byte, b'&' | b'<' | b'>' | b'"' | b'\'' | 0x7f)
+}
+
 /// Appends text with the characters that XML reserves escaped. Control characters become numeric
 /// references, so that a carriage return in a key survives the reader's newline folding.
 fn push_escaped(out: &mut Vec<u8>, text: &str) {
     let bytes = text.as_bytes();
     let mut done = 0;
     for (at, &byte) in bytes.iter().enumerate() {
-        if byte >= 0x20 && !matches!(byte, b'&' | b'<' | b'>' | b'"' | b'\'' | 0x7f) {
+        if is_plain(byte) {
             continue;
         }
         out.extend_from_slice(&bytes[done..at]);

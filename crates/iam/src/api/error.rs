@@ -28,7 +28,9 @@ pub type ApiResult<T> = Result<T, ApiError>;
 impl ApiError {
     /// Makes an error. The message is shortened, and characters that XML cannot carry are replaced.
     pub fn new(status: u16, code: &'static str, message: impl Into<String>) -> Self {
-        let shown = |c: char| if c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}') { '\u{fffd}' } else { c };
+        let shown = |c: char| {
+            if plinth_protocol::text::is_deceptive(c) || matches!(c, '\u{fffe}' | '\u{ffff}') { '\u{fffd}' } else { c }
+        };
         let message = message.into().chars().take(MESSAGE_CHARS_MAX).map(shown).collect();
         ApiError { status, code, message, failure: None }
     }

@@ -30,7 +30,7 @@ impl Evaluation<'_> {
         let resource = self.arn.get_or_insert_with(|| self.resource.arn(self.directory));
         let question = Question { action: self.action, resource, context: self.context, budget: self.budget };
         let mut allowed = Reach::None;
-        policy.evaluate(&question, naming, |index, effect, reach| {
+        let found = |index, effect, reach| {
             match effect {
                 Effect::Allow => allowed = allowed.max(reach),
                 Effect::Deny => self.denied = self.denied.or(Some(layer)),
@@ -39,7 +39,15 @@ impl Evaluation<'_> {
                 let (holder_kind, holder, sid) = (holder.0, holder.1.to_owned(), policy.sid(index).map(str::to_owned));
                 matched.push(Matched { layer, holder_kind, holder, policy: name.to_owned(), index, sid, effect });
             }
-        });
+        };
+        match self.resource {
+            Resource::Objects { bucket, except, .. } => {
+                let except: Vec<String> =
+                    except.iter().map(|prefix| crate::arn::object(&bucket.name, prefix)).collect();
+                policy.evaluate_for_all(&question, &except, naming, found);
+            }
+            _ => policy.evaluate(&question, naming, found),
+        }
         allowed
     }
 

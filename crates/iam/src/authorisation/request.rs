@@ -23,6 +23,16 @@ pub enum Resource<'a> {
         /// What is known of its ACL.
         acl: ObjectAcl<'a>,
     },
+    /// All objects below a prefix, present and future. An action on them is allowed only if no key or tag that one of
+    /// them could have would get it refused.
+    Objects {
+        /// Their bucket.
+        bucket: &'a Arc<BucketRow>,
+        /// What their keys begin with.
+        prefix: &'a str,
+        /// What their keys do not begin with.
+        except: &'a [String],
+    },
     /// The name of a bucket that the caller's account is to own.
     NewBucket(&'a str),
     /// Something that has no policy of its own, such as a user or the list of buckets. No other account can use it.
@@ -46,7 +56,9 @@ impl<'a> Resource<'a> {
     pub fn arn(&self, directory: &Directory) -> Cow<'a, str> {
         match *self {
             Resource::Bucket(bucket) => arn::bucket(&bucket.name).into(),
-            Resource::Object { bucket, key, .. } => arn::object(&bucket.name, key).into(),
+            Resource::Object { bucket, key, .. } | Resource::Objects { bucket, prefix: key, .. } => {
+                arn::object(&bucket.name, key).into()
+            }
             Resource::NewBucket(name) => arn::bucket(name).into(),
             Resource::Account { arn, .. } => arn.into(),
             Resource::Role { account, role } => {

@@ -104,7 +104,7 @@ impl Compiled {
         ConditionKey::decode(condition.key, self.string(condition.suffix))
     }
 
-    fn conditions_of(&self, statement: &Statement) -> &[Condition] {
+    pub(super) fn conditions_of(&self, statement: &Statement) -> &[Condition] {
         &self.conditions[statement.conditions.start.into()..statement.conditions.end.into()]
     }
 
@@ -121,21 +121,26 @@ impl Compiled {
 
     /// Says whether a statement matches, and how it names the caller.
     pub(super) fn reach(&self, statement: &Statement, question: &Question<'_>, naming: Naming<'_>) -> Reach {
-        let Statement { actions, resources, principals, .. } = statement;
+        let Statement { actions, resources, .. } = statement;
         if !actions.contains(question.action)
             || resources.strings.clone().any(|index| self.is_resource(index, question)) == resources.negated
         {
             return Reach::None;
         }
-        let mut names = principals.strings.clone().filter_map(|index| self.text(index));
-        let reach = match principals.negated {
+        let reach = self.names_caller(statement, naming);
+        let holds = |condition| self.holds(condition, question);
+        if reach != Reach::None && self.conditions_of(statement).iter().all(holds) { reach } else { Reach::None }
+    }
+
+    /// Says how the principals of a statement name the caller.
+    pub(super) fn names_caller(&self, statement: &Statement, naming: Naming<'_>) -> Reach {
+        let mut names = statement.principals.strings.clone().filter_map(|index| self.text(index));
+        match statement.principals.negated {
             // To be exempt from a denial is a permission.
             true if names.any(|name| naming(name, Effect::Allow) == Reach::Caller) => Reach::None,
             true => Reach::Caller,
             false => names.map(|name| naming(name, statement.effect)).max().unwrap_or_default(),
-        };
-        let holds = |condition| self.holds(condition, question);
-        if reach != Reach::None && self.conditions_of(statement).iter().all(holds) { reach } else { Reach::None }
+        }
     }
 
     fn is_resource(&self, index: u16, question: &Question<'_>) -> bool {
@@ -151,7 +156,7 @@ impl Compiled {
             }
     }
 
-    fn holds(&self, condition: &Condition, question: &Question<'_>) -> bool {
+    pub(super) fn holds(&self, condition: &Condition, question: &Question<'_>) -> bool {
         let Question { context, budget, .. } = *question;
         let Operator { comparison, negated, for_all, if_absent } = condition.operator;
         let values = budget.look_up(context, &self.key(condition));

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use plinth_protocol::events::{Event, EventKind};
+use plinth_protocol::text::escape_json;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::macros::format_description;
@@ -28,7 +29,7 @@ impl Message {
             _ => json!({ "Records": [record(event, account, region)] }),
         };
         let key = format!("{}/{}", event.bucket, event.key);
-        Message { key, at_ms: event.at.millis(), body: body.to_string().into() }
+        Message { key, at_ms: event.at.millis(), body: escape_json(&body.to_string()).into_owned().into() }
     }
 }
 

@@ -128,8 +128,10 @@ fn add_line(lines: &mut String, columns: &[Column], source: &Source, entry: &Ver
         lines.push_str(if index == 0 { "\"" } else { "\",\"" });
         match column.value(source, entry) {
             Some(Value::Text(key)) if *column == Column::Key => {
-                for byte in key.bytes() {
+                for (at, byte) in key.bytes().enumerate() {
                     match byte {
+                        // A spreadsheet would take the field for a formula.
+                        b'-' | b' ' if at == 0 => lines.push_str(&format!("%{byte:02X}")),
                         b' ' => lines.push('+'),
                         _ if byte.is_ascii_alphanumeric() || b"-._*/".contains(&byte) => lines.push(byte.into()),
                         _ => lines.push_str(&format!("%{byte:02X}")),

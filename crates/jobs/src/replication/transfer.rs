@@ -17,14 +17,13 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 /// Codes that say nothing of the object: all others would get them too.
-const CODES_OF_TARGET: [&str; 10] = [
+const CODES_OF_TARGET: [&str; 9] = [
     "InvalidAccessKeyId",
     "SignatureDoesNotMatch",
     "RequestTimeTooSkewed",
     "ExpiredToken",
     "NoSuchBucket",
     "InvalidBucketState",
-    "QuotaExceeded",
     "RequestTimeout",
     "SlowDown",
     "OperationAborted",
@@ -59,7 +58,8 @@ impl From<RemoteError> for Miss {
         match (&error, error.status().unwrap_or(0)) {
             (RemoteError::Broken(_), _) => Miss::Broken(text),
             (RemoteError::Unreachable(_), _) | (_, 300..=399 | 401 | 408 | 429 | 502..) => Miss::Later(text),
-            _ if CODES_OF_TARGET.contains(&code) => Miss::Later(text),
+            // Such as QuotaExceeded, or MinIO's XMinioAdminBucketQuotaExceeded with the status 400.
+            _ if CODES_OF_TARGET.contains(&code) || code.contains("Quota") => Miss::Later(text),
             _ if code == "StaleGeneration" => Miss::Refused(FENCED.into()),
             (RemoteError::Invalid(_), _) => Miss::Refused(text),
             (_, 400..=499 | 501) if !CODES_OF_TRY.contains(&code) => Miss::Refused(text),
@@ -175,6 +175,7 @@ impl Route {
             changed: known.changed,
             here: String::new(),
             bypass: false,
+            announces: false,
         };
         let lane = entry.from.unwrap_or(lane);
         let transfer = Transfer { route: self, key: &entry.key, view, replica, lane, is_replica };

@@ -200,6 +200,7 @@ mod tests {
             denied_nodes: vec![],
             revoked_certificates: vec![],
             next_pg: None,
+            guards_replicas: false,
         }
     }
 

@@ -13,7 +13,7 @@ use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::map::State;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::PartRow;
-use plinth_protocol::replication::{ChangeCopies, CopyChange, ReplicationChange};
+use plinth_protocol::replication::{ChangeCopies, CopyChange, Replica, ReplicationChange};
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, RequestId, Role};
 
 /// Which groups decide a command.
@@ -90,13 +90,13 @@ macro_rules! commands {
 commands! { apply, request:
     Object(ObjectCommand) {
         PutObject(put) => Shards, GATEWAYS, put_level(put), apply.put_object(request, put);
-        DeleteObject(delete) => Shards, GATEWAYS, if delete.replica.is_some() { 8 } else if delete.version.is_some() || delete.bypass { 6 } else { 1 }, apply.delete_object(request, delete);
+        DeleteObject(delete) => Shards, GATEWAYS, if let Some(replica) = &delete.replica { replica_level(replica) } else if delete.version.is_some() || delete.bypass { 6 } else { 1 }, apply.delete_object(request, delete);
         CreateUpload(create) => Shards, GATEWAYS, upload_level(create), apply.create_upload(request, create);
         PutPart(put) => Shards, GATEWAYS, part_level(&put.part, 1), apply.put_part(request, put);
         CompleteUpload(complete) => Shards, GATEWAYS, 1, apply.complete_upload(request, complete);
         AbortUpload(abort) => Shards, GATEWAYS, 1, apply.abort_upload(abort);
         SetObjectAcl(set) => Shards, GATEWAYS, if set.version_id.is_some() { 6 } else { 5 }, apply.set_object_acl(set);
-        ChangeObject(change) => Shards, GATEWAYS, match change.change { ObjectChange::Replica(_) => 8, ObjectChange::Envelope(_) => 7, _ => 6 }, apply.change_object(change);
+        ChangeObject(change) => Shards, GATEWAYS, match &change.change { ObjectChange::Replica(state) => replica_level(&state.replica), ObjectChange::Envelope(_) => 7, _ => 6 }, apply.change_object(change);
         AppendObject(append) => Shards, GATEWAYS, append.head.iter().fold(part_level(&append.part, 6), |level, head| part_level(head, level)), apply.append_object(request, append);
         Transact(transaction) => Shards, GATEWAYS, transaction_level(transaction), apply.transact(request, transaction);
     }
@@ -261,14 +261,14 @@ fn queue_callers(change: &QueueChange) -> &'static [Role] {
 /// Returns who may configure a bucket. Gateways follow the failovers of other locations.
 fn configurers(change: &BucketChange) -> &'static [Role] {
     match change {
-        BucketChange::Replication(ReplicationChange::Resync(_)) => OPERATORS,
+        BucketChange::Replication(ReplicationChange::Resync(_) | ReplicationChange::Accept(_)) => OPERATORS,
         BucketChange::Replication(ReplicationChange::Stand(_)) => GATEWAYS_AND_OPERATORS,
         _ => GATEWAYS,
     }
 }
 
 fn is_replicated(rules: &BucketRules) -> bool {
-    rules.replication.is_some() || rules.standing.is_some() || rules.resync.is_some()
+    rules.replication.is_some() || rules.standing.is_some() || rules.resync.is_some() || rules.senders.is_some()
 }
 
 fn is_derived(create: &CreateBucket) -> bool {
@@ -282,7 +282,16 @@ fn carriers(rules: &BucketRules) -> &'static [Role] {
 }
 
 fn rules_level(rules: &BucketRules) -> u32 {
-    if rules.origin.is_some() || is_replicated(rules) { 8 } else { 6 }
+    match &rules.replication {
+        _ if rules.senders.is_some() => 11,
+        Some(replication) if replication.is_checked => 11,
+        _ if rules.origin.is_some() || is_replicated(rules) => 8,
+        _ => 6,
+    }
+}
+
+fn replica_level(replica: &Replica) -> u32 {
+    if replica.announces { 11 } else { 8 }
 }
 
 fn bucket_level(create: &CreateBucket) -> u32 {
@@ -302,6 +311,8 @@ fn change_level(change: &BucketChange) -> u32 {
         {
             7
         }
+        BucketChange::Replication(ReplicationChange::Accept(_)) => 11,
+        BucketChange::Replication(ReplicationChange::Configure(replication)) if replication.is_checked => 11,
         BucketChange::Replication(_) => 8,
         _ => 6,
     }
@@ -329,8 +340,10 @@ fn transaction_level(transaction: &Transaction) -> u32 {
 }
 
 fn put_level(put: &PutObject) -> u32 {
+    if let Some(replica) = &put.replica {
+        return replica_level(replica);
+    }
     match put.acl {
-        _ if put.replica.is_some() => 8,
         _ if put.body.envelope.is_some() || put.body.compression.is_some() => 7,
         _ if put.version.is_some() || !put.tags.is_empty() || put.lock.is_some() => 6,
         Some(_) => 5,
@@ -339,8 +352,10 @@ fn put_level(put: &PutObject) -> u32 {
 }
 
 fn upload_level(create: &CreateUpload) -> u32 {
+    if let Some(replica) = &create.replica {
+        return replica_level(replica);
+    }
     match (&create.acl, &create.initiator) {
-        _ if create.replica.is_some() => 8,
         _ if create.envelope.is_some() => 7,
         _ if !create.tags.is_empty() || create.lock.is_some() => 6,
         (None, None) => 1,

@@ -263,6 +263,7 @@ pub(crate) mod tests {
             denied_nodes: vec![],
             revoked_certificates: vec![],
             next_pg: None,
+            guards_replicas: false,
         };
         map.pgs = placement::plan(&map, code).unwrap().add;
         map

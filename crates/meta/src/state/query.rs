@@ -415,6 +415,7 @@ fn bare_map<V: View>(view: &V, header: MapHeader) -> Result<ClusterMap, StateErr
         denied_nodes: header.denied,
         revoked_certificates: header.revoked.into_iter().map(|revoked| revoked.serial).collect(),
         next_pg: header.next_pg,
+        guards_replicas: header.guards_replicas,
     })
 }
 

@@ -248,6 +248,7 @@ mod tests {
             denied_nodes: vec![],
             revoked_certificates: vec![],
             next_pg: None,
+            guards_replicas: false,
         };
         grow(&mut map, nodes);
         map

@@ -97,6 +97,7 @@ impl<V: View> Apply<'_, V> {
             denied: map.denied_nodes.clone(),
             revoked: Vec::new(),
             next_pg: map.next_pg,
+            guards_replicas: map.guards_replicas,
         };
         self.put_header(&Kept::new(header));
         for node in &map.nodes {

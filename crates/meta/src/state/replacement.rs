@@ -257,6 +257,7 @@ mod tests {
             denied_nodes: vec![],
             revoked_certificates: vec![],
             next_pg: None,
+            guards_replicas: false,
         };
         map.pgs = placement::plan(&map, code).unwrap().add;
         map

@@ -47,6 +47,7 @@ pub(super) fn change_rules(rules: &mut BucketRules, change: &ReplicationChange) 
             rules.resync =
                 Some(Resync { revision, existing: due.existing || more.existing, since, all: due.all || more.all });
         }
+        ReplicationChange::Accept(senders) => rules.senders = Some(Box::new(senders.clone())),
         ReplicationChange::Resynced(done) => rules.resync = rules.resync.filter(|due| due.revision != *done),
         ReplicationChange::Stand((old, new)) => {
             if *old != rules.standing() || new.generation < old.generation {
@@ -248,6 +249,7 @@ impl<V: View> Apply<'_, V> {
         let (row, then) = (&mut version.row, replica.changed);
         let before = row.replicated.as_ref().map(|all| all.changed).unwrap_or_default();
         let (mut changed, mut lock) = (before, row.lock.as_deref().copied().unwrap_or_default());
+        let (has_other_tags, retention_before) = (row.tags != *tags, lock.retention);
         if wins((then.tags, tags), (before.tags, &row.tags)) {
             (row.tags, changed.tags) = (tags.clone(), then.tags);
         }
@@ -266,6 +268,14 @@ impl<V: View> Apply<'_, V> {
         }
         if row.marker {
             return Ok(refuse(RefusalKind::DeleteMarker, "it is a delete marker"));
+        }
+        let tagged = if row.tags.is_empty() { EventKind::TagsDeleted } else { EventKind::TagsPut };
+        let events = [
+            (has_other_tags && row.tags == *tags, tagged),
+            (lock.retention != retention_before, EventKind::RetentionPut),
+        ];
+        for (_, kind) in events.into_iter().filter(|(happened, _)| *happened && replica.announces) {
+            decided!(self.announce(bucket, key, kind, Subject::Object(row)));
         }
         if changed != ChangeTimes::default() {
             row.replicated.get_or_insert_default().changed = changed;

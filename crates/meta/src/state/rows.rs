@@ -404,6 +404,8 @@ record! {
         17 -> revoked: Vec<RevokedCertificate>,
         /// The lowest number of the next placement group; none = one more than the highest.
         18 -> next_pg: Option<PgId>,
+        /// As in the map.
+        25 -> guards_replicas: bool,
     }
 }
 

@@ -174,6 +174,7 @@ impl Cluster {
             denied_nodes: vec![],
             revoked_certificates: vec![],
             next_pg: None,
+            guards_replicas: false,
         };
         Cluster {
             network: LocalNetwork::new(),

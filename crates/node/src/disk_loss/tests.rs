@@ -51,6 +51,7 @@ fn cluster(nodes: u64, code: Code) -> ClusterMap {
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
+        guards_replicas: false,
     };
     map.pgs = placement::plan(&map, code).unwrap().add;
     map

@@ -71,6 +71,7 @@ pub fn map(disks: Vec<DiskRecord>) -> ClusterMap {
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
+        guards_replicas: false,
     }
 }
 

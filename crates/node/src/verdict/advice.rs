@@ -6,7 +6,7 @@
 use plinth_protocol::map::{ClusterMap, NodeRecord};
 
 /// All advice that nodes give (`measure`, `disks`). NODE stands for the node's name, DISK for the id of one of its disks, and
-/// WORD for a path or an address.
+/// WORD for a path, an address or the id of an access key.
 const FORMS: &[&str] = &[
     "bring the KMS back, or correct [kms] of this node",
     "free room on its file system",
@@ -26,6 +26,7 @@ const FORMS: &[&str] = &[
     "unmount the one that is not to be used, and start NODE again",
     "wait",
     "wait for its end",
+    "plinth key rotate WORD --grace 7d",
 ];
 
 /// Returns a node's advice if it has one of the known forms, and otherwise a command that only looks.

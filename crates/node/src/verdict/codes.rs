@@ -3,6 +3,7 @@
 /// Every code that a verdict may hold, with the severities that it may have: what metrics export, so that each can be
 /// alerted on before it has ever been seen. Codes of nodes' own reasons are among them.
 pub const CODES: &[(&str, &[&str])] = &[
+    ("A901", &["WARN"]),
     ("B801", &["WARN"]),
     ("B802", &["WARN"]),
     ("B803", &["WARN"]),

@@ -85,6 +85,7 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
+        guards_replicas: false,
     };
     let answers = map.nodes.iter().map(|node| (node.node, Ok(report(node.node)))).collect();
     let stat = ShardStat {

@@ -4,6 +4,7 @@ use crate::operator::buckets::command::{CloneArgs, RecoverArgs, SnapshotCommand}
 use crate::operator::durability::command::{FailureRate, bytes_a_second, time_span};
 use crate::operator::identities::command::IdentityCommand;
 use crate::operator::jobs::command::{CensusCommand, GcCommand, JobCommand};
+use crate::operator::reason;
 use clap::{Args, Subcommand, ValueEnum};
 use plinth_protocol::meta::PlanName;
 use plinth_protocol::scrub::ScrubPart;
@@ -233,7 +234,7 @@ pub enum NodeCommand {
         /// The node's name.
         name: String,
         /// Why; `node show` tells it.
-        #[arg(long, default_value = "")]
+        #[arg(long, default_value = "", value_parser = reason::any)]
         reason: String,
         /// The cluster ends the cordon by itself after this time, such as 90s or 2h; at most 30d.
         #[arg(long = "for", value_name = "TIME", value_parser = restriction_time)]
@@ -587,7 +588,7 @@ pub enum LayoutCommand {
         /// The plan's number and hash, as `layout plan` prints them.
         plan: PlanName,
         /// Why; it is kept with the plan.
-        #[arg(long, default_value = "")]
+        #[arg(long, default_value = "", value_parser = reason::any)]
         reason: String,
     },
     /// Lists the plans that were made: by whom, why, and what became of them.
@@ -622,7 +623,7 @@ pub struct LayoutArgs {
     #[arg(long)]
     pub apply: bool,
     /// Why; it is kept with the plan.
-    #[arg(long, default_value = "")]
+    #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }
 

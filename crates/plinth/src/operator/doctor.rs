@@ -70,6 +70,9 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report {
         let severity = if exposure.loss == Loss::Machine { Problem } else { Advice };
         found.add(severity, "layout", "", exposure.text.clone(), &exposure.remedy());
     }
+    if look.confirmed {
+        super::exports::check(operator, &look.map, &mut found).await;
+    }
     found.report("Doctor")
 }
 

@@ -484,7 +484,7 @@ pub(crate) async fn who(operator: &Operator) -> Result<String, Error> {
     let own = list.certificates.into_iter().find(|row| row.serial == operator.serial);
     let user = || std::env::var("USER").ok().filter(|user| !user.is_empty());
     let name = own.and_then(|row| row.operator).or_else(user).unwrap_or_else(|| "an operator".into());
-    Ok(name.chars().take(USER_CHARACTERS_MAX).collect())
+    Ok(plinth_protocol::text::one_line(&name).chars().take(USER_CHARACTERS_MAX).collect())
 }
 
 pub(crate) async fn steer(operator: &Operator, name: JobName, order: JobOrder, reason: &str) -> Result<Report, Error> {

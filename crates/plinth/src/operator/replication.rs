@@ -1,6 +1,7 @@
 //! `plinth replication`: backlogs and failed versions, resynchronisation, failover and failback.
 
 pub mod command;
+mod senders;
 
 use crate::operator::client::{Operator, deadline, refused};
 use crate::operator::report::{Report, table};
@@ -11,7 +12,9 @@ use plinth_node::wording::bytes_text;
 use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Outcome};
 use plinth_protocol::object::BucketRow;
-use plinth_protocol::replication::{CopiesQuery, CopyChange, CopyQueue, Lane, ReplicationChange, Resync, Standing};
+use plinth_protocol::replication::{
+    CopiesQuery, CopyChange, CopyQueue, Lane, ReplicationChange, Resync, Senders, Standing,
+};
 use plinth_protocol::{GroupId, HybridTime, VersionId};
 use serde_json::json;
 use std::time::Duration;
@@ -29,6 +32,13 @@ pub async fn run(operator: &Operator, command: &ReplicationCommand) -> Result<Re
     match command {
         ReplicationCommand::List => list(operator).await,
         ReplicationCommand::Show { bucket } => show(operator, &find(operator, bucket).await?).await,
+        ReplicationCommand::Accept { bucket, from, .. } => {
+            let row = find(operator, bucket).await?;
+            let principals = senders::find(operator, &row, from).await?;
+            let (value, text) = (json!({"bucket": bucket, "senders": principals}), senders::text(Some(&principals)));
+            change(operator, &row, ReplicationChange::Accept(Senders { principals })).await?;
+            Ok(Report::done("ReplicationAccept", value, text))
+        }
         ReplicationCommand::Retry { bucket, give_up } => {
             retry(operator, &find(operator, bucket).await?, *give_up).await
         }
@@ -144,7 +154,9 @@ async fn show(operator: &Operator, row: &BucketRow) -> Result<Report, Error> {
     let deferred = first_entries(operator, row, Lane::Deferred).await?;
     let Standing { generation, is_standby, .. } = row.rules().standing();
     let (takes, resyncs) = (if is_standby { "only replicas" } else { "writes" }, row.rules().resync.is_some());
-    let mut text = format!("{} takes {takes}, in generation {generation}.\n\n{}", row.name, backlog_table(&backlogs));
+    let mut text = format!("{} takes {takes}, in generation {generation}.\n", row.name);
+    let senders = senders::of(operator, row);
+    text += &format!("{}\n\n{}", senders::text(senders), backlog_table(&backlogs));
     if resyncs {
         text += "\nMore versions are to be queued: plinth job watch resync\n";
     }
@@ -157,7 +169,7 @@ async fn show(operator: &Operator, row: &BucketRow) -> Result<Report, Error> {
     let [deferred, failed] = [deferred, failed].map(|lines| Vec::from_iter(lines.iter().map(named)));
     let value = json!({
         "bucket": row.name, "standby": is_standby, "generation": generation, "resync": resyncs,
-        "destinations": backlogs, "deferred": deferred, "failed": failed,
+        "destinations": backlogs, "deferred": deferred, "failed": failed, "senders": senders,
     });
     Ok(Report::done("Replication", value, text))
 }

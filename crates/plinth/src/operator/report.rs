@@ -2,6 +2,7 @@
 
 use crate::operator::command::OutputFormat;
 use plinth_node::error::{Error, Exit};
+use plinth_protocol::text::{escape_json, is_deceptive};
 use serde_json::{Value, json};
 use std::fmt;
 use std::io::Write;
@@ -51,9 +52,9 @@ impl Report {
             OutputFormat::Table => table(),
             OutputFormat::Wide => self.items().and_then(wide).map_or_else(table, |text| harmless(&text)),
             OutputFormat::Name => self.names().map_or_else(table, lines),
-            OutputFormat::Json => format!("{:#}\n", self.whole()),
+            OutputFormat::Json => escape_json(&format!("{:#}\n", self.whole())).into_owned(),
             OutputFormat::Jsonl => match self.items() {
-                Some(items) => lines(items.iter().map(Value::to_string).collect()),
+                Some(items) => lines(items.iter().map(json_line).collect()),
                 None => lines(vec![self.json_line()]),
             },
             OutputFormat::Yaml => yaml(&self.whole()),
@@ -83,7 +84,7 @@ impl Report {
 
     /// Returns the report as one line of JSON, for commands that print several.
     pub fn json_line(&self) -> String {
-        self.whole().to_string()
+        json_line(&self.whole())
     }
 
     /// Returns the value with its version and kind.
@@ -100,7 +101,7 @@ impl Report {
 /// Prints an error on standard error.
 pub fn print_error(error: &Error, format: OutputFormat) {
     let text = match format {
-        OutputFormat::Json | OutputFormat::Jsonl => error.to_json().to_string(),
+        OutputFormat::Json | OutputFormat::Jsonl => json_line(&error.to_json()),
         OutputFormat::Yaml => yaml(&error.to_json()),
         _ => harmless(&error.to_string()),
     };
@@ -108,7 +109,13 @@ pub fn print_error(error: &Error, format: OutputFormat) {
 }
 
 fn yaml(value: &Value) -> String {
-    serde_norway::to_string(value).expect("a JSON value has a YAML form")
+    let text = serde_norway::to_string(value).expect("a JSON value has a YAML form");
+    // The library leaves bidirectional characters as they are. JSON is YAML too, and can escape them.
+    if text.contains(|one| is_deceptive(one) && one != '\n') { with_newline(json_line(value)) } else { text }
+}
+
+fn json_line(value: &Value) -> String {
+    escape_json(&value.to_string()).into_owned()
 }
 
 /// Returns a value as one cell of a table.
@@ -133,9 +140,9 @@ fn wide(items: &[Value]) -> Option<String> {
     (!header.is_empty()).then(|| table(&header.iter().map(String::as_str).collect::<Vec<_>>(), &rows))
 }
 
-/// Replaces control characters: names that clients and nodes choose are no orders for a terminal.
+/// Replaces control and bidirectional characters: names that clients and nodes choose are no orders for a terminal.
 pub fn harmless(text: &str) -> String {
-    text.chars().map(|one| if one.is_control() && one != '\n' { char::REPLACEMENT_CHARACTER } else { one }).collect()
+    text.chars().map(|one| if is_deceptive(one) && one != '\n' { char::REPLACEMENT_CHARACTER } else { one }).collect()
 }
 
 fn with_newline(mut text: String) -> String {

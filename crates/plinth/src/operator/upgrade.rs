@@ -62,8 +62,9 @@ async fn programs<'a>(operator: &Operator, look: &'a Look) -> Inspected<'a, Prog
 
 /// Returns the reasons of a verdict that hold an upgrade up, each with its remedy.
 fn obstacles(status: &StatusView, conditions: &Conditions) -> Vec<(String, String)> {
-    // A weak layout does not get worse by an upgrade, and each restart is checked by itself.
-    let counts = |code: &String| code != "M113" && code != "L402" && !conditions.accept.contains(code);
+    // Neither a weak layout nor keys that end get worse by an upgrade, and each restart is checked by itself.
+    let counts =
+        |code: &String| !["M113", "L402", "A901"].contains(&code.as_str()) && !conditions.accept.contains(code);
     let reasons = status.reasons.iter().filter(|reason| counts(&reason.code));
     let mut found: Vec<_> = reasons.map(|it| (format!("{} {}", it.code, it.text), it.next.clone())).collect();
     if found.is_empty() && status.owed_stripes != Some(0) {
@@ -151,7 +152,11 @@ async fn show(operator: &Operator) -> Result<Report, Error> {
         let step = job.result.clone().or(job.cursor.as_ref().map(|step| String::from_utf8_lossy(step).into()));
         let what =
             if is_driven || job.state.is_finished() { step.as_deref() } else { Some("to go on: plinth upgrade start") };
-        let reason = if job.changed.reason.is_empty() { String::new() } else { format!(" ({})", job.changed.reason) };
+        let reason = if job.changed.reason.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", plinth_protocol::text::one_line(&job.changed.reason))
+        };
         text += &format!(
             "UPGRADE        {} {} by {}{reason}: {}\n",
             job.id,

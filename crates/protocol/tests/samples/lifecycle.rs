@@ -71,14 +71,17 @@ fn inventories(samples: &mut Samples) {
         format: InventoryFormat::Parquet,
         encryption: None,
     };
-    samples.record([Inventory {
+    let inventory = Inventory {
         enabled: true,
         destination: destination.clone(),
         prefix: Some("k".into()),
         all_versions: true,
         fields: vec![InventoryField::Size],
         weekly: true,
-    }]);
+        is_checked: false,
+    };
+    samples.record([inventory.clone()]);
+    samples.grown("checked", Inventory { is_checked: true, ..inventory });
     let encryption = InventoryEncryption { kms_key_id: Some("i".into()) };
     samples.record([destination.clone(), InventoryDestination { encryption: Some(encryption.clone()), ..destination }]);
     samples.record([encryption]);

@@ -82,6 +82,7 @@ pub fn map() -> ClusterMap {
         denied_nodes: vec![NodeId(8)],
         revoked_certificates: vec![certificate().serial],
         next_pg: None,
+        guards_replicas: false,
     }
 }
 
@@ -180,6 +181,7 @@ pub fn samples(samples: &mut Samples) {
     samples.record([shard().start, ShardStart { bucket: plinth_protocol::BucketId(0), key: String::new() }]);
     samples.record([shard()]);
     samples.record([map(), bare_map(), ClusterMap { next_pg: Some(PgId(400)), ..bare_map() }]);
+    samples.grown("guarding replicas", ClusterMap { guards_replicas: true, ..bare_map() });
     samples.record([access_key(), AccessKeyRow { description: None, ..access_key() }]);
     samples.record([join_token(), JoinTokenRow { used: None, ..join_token() }]);
     samples.record([used_token()]);

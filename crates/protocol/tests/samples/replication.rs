@@ -37,8 +37,13 @@ pub fn samples(samples: &mut Samples) {
         kms_key: Some("key".into()),
         names_class: true,
     };
-    let all =
-        Replication { bucket: "logs".into(), account: "sales".into(), role: "r".into(), rules: vec![rule.clone()] };
+    let all = Replication {
+        bucket: "logs".into(),
+        account: "sales".into(),
+        role: "r".into(),
+        rules: vec![rule.clone()],
+        is_checked: false,
+    };
     let resync = Resync { revision: 3, existing: true, since: Some(TIME), all: true };
     let standing = Standing { generation: 9, is_standby: true, heir: Some("north".into()), since: Some(TIME) };
     samples.record([not]);
@@ -63,12 +68,25 @@ pub fn samples(samples: &mut Samples) {
     samples.record([ResyncCursor { bucket, after, done: 1, total: 2, queued: 1 }]);
     replicas(samples);
     queues(samples, &all);
+    samples.grown("checked", Replication { is_checked: true, ..all });
+    let senders = Senders { principals: vec!["arn:aws:iam::000000000000:user/north".into()] };
+    samples.record([senders.clone()]);
+    samples.choice([ReplicationChange::Accept(senders.clone())]);
+    samples.grown("with senders", BucketRules { senders: Some(Box::new(senders)), ..BucketRules::default() });
 }
 
 fn replicas(samples: &mut Samples) {
     let origin = Origin { time: TIME, location: "north".into() };
     let (version, here) = (VersionId(5), "south".into());
-    let replica = Replica { version, origin: origin.clone(), generation: 9, changed: CHANGED, here, bypass: true };
+    let replica = Replica {
+        version,
+        origin: origin.clone(),
+        generation: 9,
+        changed: CHANGED,
+        here,
+        bypass: true,
+        announces: false,
+    };
     let state =
         ReplicaState { replica: replica.clone(), tags: vec![("k".into(), "v".into())], lock: ObjectLock::default() };
     let copy = RemoteCopy { destination: destination(), lane: Lane::Done, since: TIME, stored: Some("id".into()) };
@@ -85,6 +103,7 @@ fn replicas(samples: &mut Samples) {
     samples.record([origin]);
     samples.record([CHANGED]);
     samples.record([replica.clone()]);
+    samples.grown("announced", Replica { announces: true, ..replica.clone() });
     samples.record([state.clone()]);
     samples.record([copy]);
     samples.record([replicated.clone()]);

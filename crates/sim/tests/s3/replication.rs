@@ -59,7 +59,7 @@ async fn a_configuration_needs_versioning_and_a_bucket_that_operators_have_given
     server.send(versioning("bucket", "Suspended")).await.expect_status(200);
     server.send(configuration(&server, "south", "copy")).await.expect_error(400, "InvalidRequest");
     server.send(versioning("bucket", "Enabled")).await.expect_status(200);
-    let actions = ["s3:PutReplicationConfiguration", "s3:GetReplicationConfiguration"];
+    let actions = ["s3:PutReplicationConfiguration", "s3:GetReplicationConfiguration", "s3:GetObject*"];
     let allowed = json!({"Effect": "Allow", "Action": actions, "Resource": "*"});
     let user = server.user_with("account-1", "u", allowed.clone()).await;
     let passes =

@@ -108,7 +108,8 @@ fn needs(server: &Server, row: &OperationRow) -> Vec<(String, String)> {
     let read = read.map(|path| ("s3:GetObject".into(), server.s3_arn(path)));
     let delivers = row.operation == Some(Operation::PutBucketInventoryConfiguration);
     let write = delivers.then(|| ("s3:PutObject".into(), server.s3_arn("bucket/inv/*")));
-    [(action, resource)].into_iter().chain(read).chain(write).collect()
+    let list = delivers.then(|| ("s3:ListBucketVersions".into(), server.s3_arn("bucket")));
+    [(action, resource)].into_iter().chain(read).chain(write).chain(list).collect()
 }
 
 /// A request that the bucket's owner would succeed with.
@@ -209,6 +210,30 @@ async fn p1_all_other_actions_and_resources_together_open_no_route_and_touch_not
             assert_eq!((answer.status, asked), (403, vec![]), "{} without {action}", row.name);
         }
     }
+}
+
+#[tokio::test]
+async fn p1_every_route_obeys_a_denial_on_each_key_that_all_requests_have() {
+    let server = Server::with_bucket().await;
+    server.send(request("PUT", "/empty")).await.expect_status(200);
+    let upload = fill(&server).await;
+    let all = json!({"Effect": "Allow", "Action": "*", "Resource": "*"});
+    let user = server.user_with("account-1", "u", all.clone()).await;
+    let with_headers = |ask: Request| ask.header("referer", "https://a.test/").header("user-agent", "test");
+    let mut present = 0;
+    for key in plinth_iam::policy::CONDITION_KEYS.iter().filter(|key| !key.ends_with('/')) {
+        let denial = json!({"Effect": "Deny", "Action": "*", "Resource": "*", "Condition": {"Null": {*key: "false"}}});
+        server.set_user("account-1", "u", json!([all, denial])).await;
+        if server.send_as(&user, with_headers(request("GET", "/bucket/k"))).await.status == 200 {
+            continue;
+        }
+        present += 1;
+        for row in rows() {
+            let answer = server.send_as(&user, with_headers(request_of(&server, row, "k", &upload))).await;
+            assert_eq!(answer.status, 403, "{} with {key}", row.name);
+        }
+    }
+    assert_eq!(present, 19);
 }
 
 #[tokio::test]

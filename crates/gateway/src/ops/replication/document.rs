@@ -253,7 +253,7 @@ mod tests {
         let root = parse(body, XmlLimits::SMALL)?;
         check_document(&root, &REPLICATION)?;
         let (role, rules) = read(&root, "new")?;
-        Ok(Replication { bucket: String::new(), account: String::new(), role, rules })
+        Ok(Replication { bucket: String::new(), account: String::new(), role, rules, is_checked: false })
     }
 
     #[test]

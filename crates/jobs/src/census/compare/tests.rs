@@ -58,6 +58,7 @@ fn map() -> ClusterMap {
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
+        guards_replicas: false,
     }
 }
 

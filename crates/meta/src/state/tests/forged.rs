@@ -147,6 +147,7 @@ fn forged_registry_never_stops_the_system_group() {
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
+        guards_replicas: false,
     };
     let found = system.mutation(Command::Cluster(ClusterCommand::Found(Box::new(Founding { map, keys: vec![] }))));
     assert_eq!(check(GROUP_SYSTEM, &found).unwrap_err().kind, FailureKind::Invalid);

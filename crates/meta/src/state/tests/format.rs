@@ -380,6 +380,7 @@ fn full_founding() -> Founding {
         denied_nodes: vec![NodeId(2)],
         revoked_certificates: vec![6],
         next_pg: None,
+        guards_replicas: false,
     };
     Founding { map, keys: vec![full_access_key()] }
 }
@@ -400,6 +401,7 @@ fn registry_rows_are_those_of_the_golden_file() {
         denied: vec![NodeId(2)],
         revoked: vec![RevokedCertificate { serial: 6, valid_until_s: 7 }],
         next_pg: None,
+        guards_replicas: false,
     };
     let bucket = BucketRow {
         bucket: BUCKET,
@@ -422,6 +424,7 @@ fn registry_rows_are_those_of_the_golden_file() {
         "meta_registry_rows.hex",
         &[
             ("header", rows::encode(&header)),
+            ("header-guarding-replicas", rows::encode(&MapHeader { guards_replicas: true, ..header.clone() })),
             ("node", rows::encode(&NodeRow { node: full_node(), public_key: Some([4; 32]) })),
             ("disk", rows::encode(&full_disk())),
             ("pg", rows::encode(&full_pg())),

@@ -126,6 +126,29 @@ fn each_change_leaves_one_event_and_what_changes_nothing_leaves_none() {
 }
 
 #[test]
+fn a_replica_that_changes_tags_leaves_one_event_from_level_eleven_on() {
+    use plinth_protocol::replication::{ChangeTimes, Origin, ReplicaState};
+    let mut shard = notifying(BucketRules { versioning: Some(Versioning::Enabled), ..BucketRules::default() });
+    let made = write(&mut shard, "a");
+    for (after_ms, value, announces) in [(1, "old", false), (2, "new", true), (2, "new", true)] {
+        let replica = plinth_protocol::replication::Replica {
+            version: made.version_id(),
+            origin: Origin { time: made.modified, location: "north".into() },
+            generation: 0,
+            changed: ChangeTimes { tags: Some(made.modified.after(after_ms)), ..ChangeTimes::default() },
+            here: String::new(),
+            bypass: false,
+            announces,
+        };
+        let state = ReplicaState { replica, tags: vec![("k".into(), value.into())], lock: Default::default() };
+        let change = ObjectChange::Replica(Box::new(state));
+        let change = ChangeObject { bucket: BUCKET, key: "a".into(), version: None, request: None, change };
+        assert_eq!(object_row(shard.run(ObjectCommand::ChangeObject(change).into())).tags[0].1, value);
+    }
+    assert_eq!(told(&shard), ["Put a", "TagsPut a"]);
+}
+
+#[test]
 fn events_name_versions_and_markers() {
     let mut shard = notifying(BucketRules { versioning: Some(Versioning::Enabled), ..BucketRules::default() });
     let made = write(&mut shard, "a");

@@ -31,7 +31,13 @@ fn rules() -> BucketRules {
         kms_key: None,
         names_class: false,
     };
-    let all = Replication { bucket: "logs".into(), account: "sales".into(), role: String::new(), rules: vec![rule] };
+    let all = Replication {
+        bucket: "logs".into(),
+        account: "sales".into(),
+        role: String::new(),
+        rules: vec![rule],
+        is_checked: false,
+    };
     let (versioning, lock) = (Some(Versioning::Enabled), Some(LockRule::default()));
     BucketRules { versioning, lock, replication: Some(Box::new(all)), ..BucketRules::default() }
 }
@@ -103,7 +109,15 @@ fn status(shard: &Shard, key: &str) -> Option<&'static str> {
 
 fn replica(id: u128, time: HybridTime, location: &str) -> Replica {
     let (origin, changed) = (Origin { time, location: location.into() }, ChangeTimes::default());
-    Replica { version: VersionId(id), origin, generation: 0, changed, here: "here".into(), bypass: false }
+    Replica {
+        version: VersionId(id),
+        origin,
+        generation: 0,
+        changed,
+        here: "here".into(),
+        bypass: false,
+        announces: false,
+    }
 }
 
 fn receive(shard: &mut Shard, replica: Replica) -> Outcome {

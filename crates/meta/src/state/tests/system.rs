@@ -55,6 +55,7 @@ pub fn founding() -> Founding {
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
+        guards_replicas: false,
     };
     Founding { map, keys: vec![access_key("first")] }
 }

@@ -1,5 +1,6 @@
 //! The command line of `plinth bucket snapshot`, `clone` and `recover`.
 
+use crate::operator::reason;
 use clap::{Args, Subcommand};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -43,7 +44,7 @@ pub struct CloneArgs {
     #[arg(long)]
     pub wait: bool,
     /// Why: `job list` shows it.
-    #[arg(long, default_value = "")]
+    #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }
 
@@ -68,7 +69,7 @@ pub struct RecoverArgs {
     #[arg(long)]
     pub wait: bool,
     /// Why: `job list` shows it.
-    #[arg(long, default_value = "")]
+    #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }
 

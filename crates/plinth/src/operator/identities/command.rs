@@ -348,6 +348,9 @@ pub struct NewKey {
     /// What the key is for.
     #[arg(long)]
     pub description: Option<String>,
+    /// Do not ask before creating the account of a root key.
+    #[arg(long)]
+    pub yes: bool,
 }
 
 /// Policy commands.

@@ -17,6 +17,7 @@ use plinth_protocol::iam::{AccountRow, Edit, Entity, KeyRow, Subject};
 use plinth_protocol::meta::{AccessKeyRow, Command, IamCommand, Query, Reply};
 use plinth_protocol::{GROUP_SYSTEM, HybridTime};
 use serde_json::json;
+use std::io::IsTerminal;
 use std::time::Duration;
 
 pub(super) async fn run(operator: &Operator, command: &KeyCommand) -> Result<Report, Error> {
@@ -56,9 +57,11 @@ fn created_by_api(account: &str, answer: &Value) -> Report {
 
 /// Creates a key that gateways of older versions know too, and its account if that is new.
 async fn create_root_key(operator: &Operator, new: &NewKey) -> Result<Report, Error> {
+    let is_new = all_keys(operator).await?.account(&new.account).is_none();
     // Older versions took any name.
-    if let Err(error) = check_name(&new.account) {
-        all_keys(operator).await?.account(&new.account).ok_or(error)?;
+    if is_new {
+        check_name(&new.account)?;
+        confirm_new_account(operator, new)?;
     }
     let fresh = draw_access_key();
     let wrapped = wrapping_key(operator).await?.wrap(&fresh.secret);
@@ -70,7 +73,26 @@ async fn create_root_key(operator: &Operator, new: &NewKey) -> Result<Report, Er
         description: new.description.clone(),
     };
     operator.change(Command::Iam(IamCommand::CreateAccessKey(row))).await?;
-    Ok(created(&new.account, &fresh.id, &fresh.secret, None))
+    let mut report = created(&new.account, &fresh.id, &fresh.secret, None);
+    report.value["account_created"] = is_new.into();
+    if is_new {
+        report.text += &format!("Created the account {}, without a quota. This is its root key.\n", new.account);
+    }
+    Ok(report)
+}
+
+/// Asks a person at a terminal: the name may be a typing error. Scripts and the console are not asked.
+fn confirm_new_account(operator: &Operator, new: &NewKey) -> Result<(), Error> {
+    let has_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    if new.yes || !has_terminal || !operator.output.is_for_people() || operator.acts_for.is_some() {
+        return Ok(());
+    }
+    eprint!("There is no account {}. Create it, with a root key that never expires? [y/N] ", new.account);
+    let mut answer = String::new();
+    if std::io::stdin().read_line(&mut answer).is_ok() && matches!(&*answer.trim().to_lowercase(), "y" | "yes") {
+        return Ok(());
+    }
+    Err(not_found("account", &new.account))
 }
 
 async fn create(operator: &Operator, new: &NewKey) -> Result<Report, Error> {

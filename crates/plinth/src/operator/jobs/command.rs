@@ -1,7 +1,7 @@
 //! The command line of `plinth job`, `plinth gc` and `plinth census`, as types.
 
+use crate::operator::reason;
 use clap::Subcommand;
-use clap::builder::NonEmptyStringValueParser;
 use plinth_protocol::meta::JobKind;
 use plinth_protocol::{JobId, StripeId};
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ pub enum JobCommand {
         #[arg(long)]
         new_keys: bool,
         /// Why: `job list` shows it.
-        #[arg(long, default_value = "")]
+        #[arg(long, default_value = "", value_parser = reason::any)]
         reason: String,
     },
     /// Shows a job: who wants it and why, which node has it, how far it is, and what came of it.
@@ -50,7 +50,7 @@ pub enum JobCommand {
         /// Kind or id.
         job: JobName,
         /// Why: `job list` and `status` show it.
-        #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+        #[arg(long, value_parser = reason::required)]
         reason: String,
     },
     /// Has a paused job go on from where it was.
@@ -58,7 +58,7 @@ pub enum JobCommand {
         /// Kind or id.
         job: JobName,
         /// Why.
-        #[arg(long, default_value = "")]
+        #[arg(long, default_value = "", value_parser = reason::any)]
         reason: String,
     },
     /// Ends a one-off job for good. Standing work can only be paused.
@@ -66,7 +66,7 @@ pub enum JobCommand {
         /// Kind or id.
         job: JobName,
         /// Why.
-        #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+        #[arg(long, value_parser = reason::required)]
         reason: String,
     },
     /// Limits how many bytes a second repair or a one-off job moves.
@@ -80,7 +80,7 @@ pub enum JobCommand {
         /// Bytes a second, 64KiB at least, such as 500KiB, 50MiB or 1GiB; `none` lifts the limit.
         rate: Rate,
         /// Why.
-        #[arg(long, default_value = "")]
+        #[arg(long, default_value = "", value_parser = reason::any)]
         reason: String,
     },
 }
@@ -104,13 +104,13 @@ pub enum GcCommand {
     /// Has the whole cluster stop within seconds to destroy what was deleted.
     Pause {
         /// Why: `status` shows it.
-        #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+        #[arg(long, value_parser = reason::required)]
         reason: String,
     },
     /// Has deleted objects destroyed again once their retention period is over.
     Resume {
         /// Why.
-        #[arg(long, default_value = "")]
+        #[arg(long, default_value = "", value_parser = reason::any)]
         reason: String,
     },
     /// Lists what failed uploads have left and a census has condemned: it is destroyed 14 days later.
@@ -158,7 +158,7 @@ pub enum CensusCommand {
         #[arg(long)]
         any_orphans: bool,
         /// Why: `job list` shows it.
-        #[arg(long, default_value = "")]
+        #[arg(long, default_value = "", value_parser = reason::any)]
         reason: String,
     },
     /// Shows the report of the last census that has ended; exits 8 unless everything was where it should be.

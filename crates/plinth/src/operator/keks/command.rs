@@ -1,6 +1,7 @@
 //! The command line of `plinth kms`, `plinth rekey` and `plinth shred`.
 
 use crate::operator::durability::command::time_span;
+use crate::operator::reason;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use plinth_protocol::JobId;
@@ -53,7 +54,7 @@ pub struct RekeyArgs {
     #[arg(long)]
     pub wait: bool,
     /// Why: `job list` shows it.
-    #[arg(long, default_value = "")]
+    #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }
 
@@ -89,7 +90,7 @@ pub enum KmsCommand {
         #[arg(long, value_name = "FILE")]
         secret_file: PathBuf,
         /// Why.
-        #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+        #[arg(long, value_parser = reason::required)]
         reason: String,
     },
     /// Ends a veto.
@@ -125,7 +126,7 @@ pub enum ShredCommand {
         #[arg(value_parser = shred_id)]
         id: JobId,
         /// Why.
-        #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+        #[arg(long, value_parser = reason::required)]
         reason: String,
     },
     /// Writes the certificate of a shred that is done, and beside it, as FILE.sig, the signature of the cluster's CA.
@@ -153,7 +154,7 @@ pub struct ShredArgs {
     #[arg(long)]
     pub erasure_request: bool,
     /// Why. It stands in the certificate, and is kept for ever.
-    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_parser = reason::required)]
     pub reason: Option<String>,
 }
 

@@ -18,6 +18,19 @@ pub enum ReplicationCommand {
         /// The bucket's name.
         bucket: String,
     },
+    /// Names the principals from which a bucket here takes replicas, in place of those named before.
+    ///
+    /// Example: plinth replication accept orders --from arn:aws:iam::123456789012:user/hanoi
+    Accept {
+        /// The bucket's name here.
+        bucket: String,
+        /// The ARN of a user, a role or an account's root; `root` is that of the bucket's account. May be repeated.
+        #[arg(long, value_name = "ARN", required_unless_present = "nobody")]
+        from: Vec<String>,
+        /// Take no replicas.
+        #[arg(long, conflicts_with = "from")]
+        nobody: bool,
+    },
     /// Sends the versions again that have failed, also those from before a failover.
     ///
     /// Example: plinth replication retry orders

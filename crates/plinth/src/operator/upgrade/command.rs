@@ -1,6 +1,7 @@
 //! The command lines of an upgrade.
 
 use crate::operator::durability::command::time_span;
+use crate::operator::reason;
 use clap::{Args, Subcommand};
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ pub enum UpgradeCommand {
     /// Has the upgrade stop after its present step. `upgrade start` goes on.
     Pause {
         /// Why; `upgrade status` tells it.
-        #[arg(long, default_value = "")]
+        #[arg(long, default_value = "", value_parser = reason::any)]
         reason: String,
     },
     /// Raises the feature level. Until then the older program can be started again; afterwards it is refused.
@@ -62,6 +63,6 @@ pub struct StartArgs {
     #[arg(long, value_name = "TIME", default_value = "30m", value_parser = time_span)]
     pub patience: Duration,
     /// Why; it is kept with the job.
-    #[arg(long, default_value = "")]
+    #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }

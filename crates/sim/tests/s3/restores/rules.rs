@@ -57,8 +57,13 @@ fn outward_rules(bucket: String, account: String) -> [BucketChange; 2] {
         kms_key: None,
         names_class: false,
     };
-    let replication =
-        Replication { bucket: bucket.clone(), account: account.clone(), role: "south".into(), rules: vec![rule] };
+    let replication = Replication {
+        bucket: bucket.clone(),
+        account: account.clone(),
+        role: "south".into(),
+        rules: vec![rule],
+        is_checked: false,
+    };
     [
         BucketChange::Notifications(Notifications { bucket, account, rules }),
         BucketChange::Replication(ReplicationChange::Configure(replication)),
