@@ -46,9 +46,9 @@ pub(crate) fn check_allowed(cluster: &Cluster) -> Result<()> {
 /// Says why a cluster is not steady: something is down, owed or full. Reasons with the codes `expected` don't count.
 pub(crate) fn unsteady(status: &Value, expected: &[&str]) -> Option<String> {
     let all_up = ["voters", "storage", "gateways"].iter().all(|kind| status[kind] == status[format!("{kind}_up")]);
-    // A901: the keys of a run end soon on purpose.
-    let is_healthy =
-        each(&status["reasons"]).all(|reason| expected.iter().chain(&["A901"]).any(|code| reason["code"] == *code));
+    // The keys of a run end soon on purpose (A901), and a dead disk whose data is rebuilt only waits to be retired (D208).
+    let is_healthy = each(&status["reasons"])
+        .all(|reason| expected.iter().chain(&["A901", "D208"]).any(|code| reason["code"] == *code));
     let is_steady = is_healthy && status["owed_stripes"] == 0 && all_up;
     (!is_steady).then(|| format!("{}; {} stripes owe fragments", summary(status), status["owed_stripes"]))
 }

@@ -4,6 +4,7 @@ PLINTH_CERTIFICATE_SECONDS: how long certificates are valid in the test under lo
 PLINTH_CERTIFICATE_LOAD_SECONDS: how long the load lasts (two renewals and a bit unless told).
 """
 
+import contextlib
 import os
 import subprocess
 import time
@@ -15,6 +16,7 @@ import pytest
 import wire
 from cluster import answer_of, url_of
 from load import Load
+from polling import until
 
 LIFETIME = float(os.environ.get("PLINTH_CERTIFICATE_SECONDS", "24"))
 # Renewal comes at 0.62 to 0.67 of a life, and once more after that.
@@ -176,3 +178,36 @@ class TestDenied(CertificateTest):
         file.write_text(token["token"])
         cluster.command("cluster", "token", "revoke", token["id"])
         join("s3", "storage", "withdrawn", 4)
+
+
+class TestFilesThatWouldNotStart:
+    client = "a certificate that does not match its key; a disk with a relative path"
+
+    def test_status_and_doctor_warn_until_the_pair_matches_again(self, new_cluster):
+        cluster = new_cluster(meta=1, storage=1)
+        gateway = cluster.node("g1")
+        pairs = [(cluster.folder / f"{name}.crt", cluster.folder / f"{name}.key") for name in ("first", "second")]
+        for certificate, key in pairs:
+            new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+            subprocess.run([*new, "-subj", "/CN=s3", "-keyout", key, "-out", certificate], check=True, capture_output=True)
+        gateway.settings |= {"PLINTH__GATEWAY__TLS_CERTIFICATE": str(pairs[0][0]), "PLINTH__GATEWAY__TLS_PRIVATE_KEY": str(pairs[0][1])}
+        cluster.start(cluster.nodes)
+
+        def is_told():
+            return "S215" in {reason["code"] for reason in cluster.command("status")["reasons"]}
+
+        pairs[1][0].replace(pairs[0][0])
+        until(is_told, "status warns", 30)
+        assert gateway.is_ready() and gateway.metric("plinth_health_check", code="S215") == [1]
+        assert "would not start again" in str(cluster.offline("--profile", cluster.profile, "doctor")[1])
+        pairs[1][1].replace(pairs[0][1])
+        until(lambda: not is_told(), "the warning ends", 30)
+
+    def test_a_node_that_joined_with_a_relative_disk_starts(self, new_cluster):
+        cluster = new_cluster(meta=1, storage=1)
+        cluster.start(cluster.nodes)
+        (cluster.folder / "drives" / "a").mkdir(parents=True)
+        with contextlib.chdir(cluster.folder):
+            node = cluster.admit("s2", "storage", options=["--disk", "drives/a"])
+        cluster.start([node])
+        assert (cluster.folder / "drives" / "a" / "superblock").exists()

@@ -190,6 +190,8 @@ class TestHealing(HealTest):
         self.wait_for(lambda _: self.state_of("s2", "node") == "DOWN", HEALED_SECONDS_MAX, "the node is down")
         self.cluster.command("node", "remove", "s2")
         self.cluster.nodes.remove(node)
+        assert "D208" in codes(self.cluster.command("status")), "the replaced disk is a warning until it is retired"
+        self.cluster.command("disk", "retire", "s1/d0", "--confirm", "s1/d0")
         status = self.wait_for(lambda status: status["health"] == "OK", HEALED_SECONDS_MAX, "all is well without it")
         assert status["storage"] == 8, status
 

@@ -3,6 +3,7 @@
 import concurrent.futures
 import os
 import pty
+import re
 import shutil
 import subprocess
 import threading
@@ -67,6 +68,7 @@ class TestThreeAtOnce(LossTest):
         print(f"    {len(reported)} of {STRIPES} stripes are lost; all other objects read", flush=True)
         assert self.reasons()["R305"]["next"] == "plinth disk replace s2/d0"
         wait_for("the metric", lambda: self.metric("plinth_stripes")[-1:] == [len(reported)], 30)
+        assert "too few other disks" in command("disk", "replace", "s2/d0", wanted=6)["message"]
         for verb in ("wipe", "retire"):
             refusal = str(command("disk", verb, "s1/d0", "--confirm", "s1/d0", wanted=6))
             assert f"{len(reported)} stripes are lost" in refusal and "loss/o/" in refusal, refusal
@@ -78,6 +80,22 @@ class TestThreeAtOnce(LossTest):
         command("disk", "retire", "s1/d0", "--confirm", "s1/d0")
         retired = self.disk("s1/d0")
         assert (retired["state"], retired["cause"]) == ("RETIRED", "it was retired by order")
+        self.replace_unneeded("s2", "s3", "s4")
+        assert all(self.read(key) == objects[key] for key in objects.keys() - reported)
+
+    def replace_unneeded(self, *names):
+        """Once no stripe is lost with them, disks can go although their groups have too few others."""
+        command = self.cluster.command
+        assert re.fullmatch(r"plinth disk replace s[234]/d0", self.reasons()["D202"]["next"])
+        for name in names:
+            command("disk", "add", "--create", name, self.cluster.node(name).folder / "new")
+        for name in names:
+            command("disk", "replace", f"{name}/d0")
+        for name in names:
+            wait_for("nothing needs the disk", lambda name=name: self.may_retire(f"{name}/d0"), HEALED_SECONDS_MAX)
+            assert "D208" in self.reasons(), "a dead disk is a warning until it is retired"
+            command("disk", "retire", f"{name}/d0", "--confirm", f"{name}/d0")
+        wait_for("health", lambda: self.status()["health"] == "OK", TOLD_SECONDS_MAX)
 
     def put_objects(self):
         s3 = self.s3()

@@ -157,3 +157,26 @@ class TestAllMetadataLost(FaultTest):
             key.unlink()
         report = cluster.offline("recover", "scan", "--to", cluster.folder / "stolen", *kms, *disks)[1]
         assert report["bytes"] == 0 and report["without_key"] == report["unreadable"] > 0, report
+
+
+class TestScanAfterRepack:
+    client = "recover scan after a repack"
+
+    def test_the_repacked_copy_of_an_older_write_is_not_taken_for_the_newest(self, new_cluster):
+        cluster = new_cluster(meta=1, storage=4)
+        cluster.start(cluster.nodes)
+        s3 = client_of(cluster, "old")
+        connect(cluster).put_bucket_versioning(Bucket="old", VersioningConfiguration={"Status": "Enabled"})
+        s3.put("old", "key", os.urandom(9000))
+        # The newer version has the new code from its start, so only the older one is written again, and later.
+        cluster.command("layout", "plan", "--code", "1+2", "--apply")
+        newest = os.urandom(9000)
+        cluster.node("g1").stop()
+        cluster.start([cluster.node("g1")])
+        s3.put("old", "key", newest)
+        cluster.command("layout", "plan", "--repack", "--apply")
+        until(lambda: cluster.command("job", "show", "repack")["state"] == "done", "the repack ends")
+        cluster.stop_all()
+        rescue = cluster.folder / "rescue"
+        cluster.offline("recover", "scan", "--to", rescue, "--kms", cluster.node("m1").config, *cluster.disk_folders())
+        assert [file.read_bytes() == newest for file in rescue.glob("objects/*/key")] == [True]

@@ -11,7 +11,6 @@ from polling import until
 
 BLOCK, BODY = 4096, 128
 FRAGMENT, ENTRIES, CHECKPOINT_PART = 16, 16, 18
-FULL = bool(os.environ.get("PLINTH_FULL"))
 
 
 def fill(s3, prefix="o"):
@@ -48,12 +47,10 @@ def assert_repaired(command, damage):
 
     for part, count in damage.items():
         until(lambda part=part, count=count: counted("found").get(part, 0) >= count, f"{part} is found", seconds=30)
-    if not FULL:
-        # Disks are asked for their damage only once a minute.
-        command("census", "run", "--wait")
-        assert command("census", "show")["stripes"]
-    until(lambda: counted("repaired") == damage, f"{damage} is repaired", seconds=150 if FULL else 30)
+    until(lambda: counted("repaired") == damage, f"{damage} is repaired", seconds=30)
     assert counted("found") == damage
+    command("census", "run", "--wait")
+    assert command("census", "show")["stripes"]
 
 
 class TestRotInADemo:

@@ -256,7 +256,7 @@ class Cluster:
         self.start([node])
         return node
 
-    def admit(self, name, *roles):
+    def admit(self, name, *roles, options=()):
         """Token and `plinth join` of a new node, which is not started."""
         token = self.command("cluster", "token", "create", "--roles", ",".join(roles))
         file = self.folder / f"{name}.token"
@@ -265,7 +265,7 @@ class Cluster:
         joined = self.command(
             "join", "--token-file", file, "--meta", token["meta"], "--roles", ",".join(roles), "--name", name,
             "--data", self.folder / "nodes" / name, "--listen", self.free_address(), "--health", health,
-            "--segment-mib", SEGMENT_MIB,
+            "--segment-mib", SEGMENT_MIB, *options,
         )
         node = Node(self.plinth, self.folder, {"name": name, "config": joined["config"], "health": f"http://{health}"})
         self.nodes.append(node)

@@ -1,6 +1,6 @@
 //! Drives lose power, fail, lie and slow down.
 
-use super::storage::replace_disk;
+use super::storage::{exchange_if_failing, replace_disk};
 use crate::cluster::Role;
 use crate::disk::{self, Grade, Survivors};
 use crate::error::{Error, Result};
@@ -176,6 +176,7 @@ pub(super) fn disk_errors(run: &mut Run) -> Result<()> {
         let fault = drive(run, &node, fault, 0.5);
         let (since, until) = run.suffer(fault, run.share(3))?;
         run.rebuild()?;
+        exchange_if_failing(run, &node)?;
         let whole = run.settle()? - until;
         let reads = run.requests().begun(since, until).stored_gets();
         let failed = run.requests().begun(since, until).that(|one| !one.verb.writes() && !one.ok).0.len();
@@ -215,18 +216,20 @@ fn lie_about_flushes(run: &mut Run, node: String, survivors: Survivors) -> Resul
     if !serves {
         replace_disk(run, &node)?;
     }
-    scrub_and_rebuild(run)
+    scrub_and_rebuild(run, &node)
 }
 
 /// A fragment whose head is right looks whole until it is read.
-fn scrub_and_rebuild(run: &mut Run) -> Result<()> {
+fn scrub_and_rebuild(run: &mut Run, node: &str) -> Result<()> {
+    exchange_if_failing(run, node)?;
     let since = run.all_ready()?;
     run.expect("the scrub has read everything again", |run| {
         let oldest =
             run.operator.status().ok().and_then(|status| status["scrub"]["oldest_unverified_seconds"].as_f64());
         oldest.is_some_and(|oldest| oldest + 2.0 < run.now() - since)
     })?;
-    run.rebuild().map(drop)
+    run.rebuild()?;
+    exchange_if_failing(run, node)
 }
 
 pub(super) fn disk_lies(run: &mut Run) -> Result<()> {
@@ -236,7 +239,7 @@ pub(super) fn disk_lies(run: &mut Run) -> Result<()> {
         let fault = Fault::Segments(node.clone(), lie, 0.1, run.seed());
         run.suffer(fault, run.share(8))?;
     }
-    scrub_and_rebuild(run)?;
+    scrub_and_rebuild(run, &node)?;
     run.see("the scrub has found damage", |run| {
         run.operator.status().is_ok_and(|status| status["scrub"]["found"]["fragment"].as_u64() > Some(0))
     })?;

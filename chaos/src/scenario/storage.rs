@@ -53,13 +53,26 @@ fn lose_disk(run: &mut Run, node: &str) -> Result<()> {
 
 /// Does what `docs/operations/repair.md` says.
 pub(super) fn replace_disk(run: &mut Run, node: &str) -> Result<()> {
+    add_disk(run, node)?;
+    run.order(&["disk", "replace", &format!("{node}/d0")]).map(drop)
+}
+
+/// Gives a node a new disk if the cluster has given its own up for too much damage.
+pub(super) fn exchange_if_failing(run: &mut Run, node: &str) -> Result<()> {
+    if run.reports("D209") || run.state("disk", &format!("{node}/d0")).as_deref() == Some("FAILED") {
+        add_disk(run, node)?;
+    }
+    Ok(())
+}
+
+fn add_disk(run: &mut Run, node: &str) -> Result<()> {
     let new = run.cluster.store(node)?.with_file_name("new");
     // An attempt whose answer came too late may have added it.
     run.expect(&format!("{node} has a new disk"), |run| {
         let added = run.operator.ask(&["disk", "add", "--create", node, &new.to_string_lossy()]);
         added.err().is_none_or(|refusal| refusal.to_string().contains("in service already"))
-    })?;
-    run.order(&["disk", "replace", &format!("{node}/d0")]).map(drop)
+    })
+    .map(drop)
 }
 
 pub(super) fn disk_replace(run: &mut Run) -> Result<()> {
@@ -204,10 +217,6 @@ pub(super) fn bitrot(run: &mut Run) -> Result<()> {
             run.operator.status().is_ok_and(|status| status["scrub"][result][name].as_u64() > Some(0))
         };
         run.expect(&format!("the damaged {name} is found"), |run| counts(run, "found"))?;
-        // Disks are asked for their damage only once a minute.
-        if part == Part::Data {
-            run.rebuild()?;
-        }
         times.push(run.expect(&format!("the damaged {name} is repaired"), |run| counts(run, "repaired"))? - since);
     }
     run.measure_times("bit-rot, from the start of the node until it is repaired", &times, Some(60.0));

@@ -56,7 +56,7 @@ impl Client {
 
     /// Asks a disk something that no client waits for. Other than on the way of data, a failure says nothing about the
     /// disk's health: a storage node of an older version refuses lists.
-    async fn inquire(&self, disk: DiskId, action: StorageAction) -> Result<StorageReply, Failure> {
+    pub(crate) async fn inquire(&self, disk: DiskId, action: StorageAction) -> Result<StorageReply, Failure> {
         let view = self.view();
         let unknown = || Failure::new(FailureKind::NotFound, "the disk is not on the map");
         let location = view.location(disk).ok_or_else(unknown)?;

@@ -85,6 +85,8 @@ pub(crate) struct Inner {
     pub(crate) extra_reads: ExtraShare,
     /// Damaged fragments that reads have come across, each with its stripe.
     pub(crate) damaged: Mutex<BTreeMap<FragmentId, StripeRef>>,
+    /// Stripes whose damage a failed read is having recorded.
+    pub(crate) unreadable: Mutex<std::collections::BTreeSet<plinth_protocol::StripeId>>,
 }
 
 /// What a client knows of its contact with the majority of the metadata nodes.
@@ -251,6 +253,7 @@ impl Inner {
             write_latency: Percentile95::new(WRITE_LATENCY_FIRST),
             extra_reads: ExtraShare::new(),
             damaged: Mutex::default(),
+            unreadable: Mutex::default(),
             config,
         }
     }

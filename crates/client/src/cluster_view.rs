@@ -28,7 +28,9 @@ pub(crate) struct Location {
     pub(crate) given_up: bool,
     /// Whether group 0 has it as slow or suspect: it is read last.
     pub(crate) ejected: bool,
-    /// Whether it is ejected or cordoned: new stripes go elsewhere if they can.
+    /// Whether it refuses all writes because of its damage.
+    pub(crate) failing: bool,
+    /// Whether it is ejected, cordoned or damaged: new stripes go elsewhere if they can.
     marked: bool,
     pub(crate) health: Arc<DiskHealth>,
 }
@@ -68,6 +70,7 @@ impl ClusterView {
                 readable: !silent(node_state) && !silent(disk.state),
                 given_up: matches!(disk.state, State::Failed | State::Retired),
                 ejected: disk.ejection().is_some(),
+                failing: disk.is_failing(),
                 marked: !disk.marks.is_empty(),
                 health: same.map_or_else(Arc::default, |location| location.health.clone()),
             };
@@ -227,7 +230,8 @@ impl ClusterView {
     fn bad_disks(&self, pg: &PlacementGroup, now_ms: u64, shunned: &[DiskId]) -> (usize, usize) {
         pg.disks.iter().fold((0, 0), |(bad, marked), disk| {
             let location = &self.locations[disk];
-            let is_bad = shunned.contains(disk) || !location.up || !location.health.takes_stripes(now_ms);
+            let is_bad =
+                shunned.contains(disk) || !location.up || location.failing || !location.health.takes_stripes(now_ms);
             (bad + usize::from(is_bad), marked + usize::from(location.marked))
         })
     }

@@ -12,6 +12,15 @@ use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, StripeId};
 /// Fragments that are written anew at a time: a small share of disks and network, clients come first.
 const MENDS_AT_A_TIME: usize = 4;
 
+/// What has come of one page of a disk's damaged fragments.
+#[derive(Debug, Clone, Copy)]
+pub struct MendedPage {
+    /// Its last fragment, if another page follows.
+    pub next: Option<FragmentId>,
+    /// Whether each fragment is recorded in its shard, or is needed by no row.
+    pub is_recorded: bool,
+}
+
 impl Client {
     /// Returns the disks that serve and have reported damage, as the map has it.
     pub fn damaged_disks(&self) -> Vec<DiskId> {
@@ -20,50 +29,59 @@ impl Client {
         damaged.map(|disk| disk.disk).filter(|disk| view.location(*disk).is_some_and(|location| location.up)).collect()
     }
 
-    /// Writes anew what a disk keeps as damaged: one page of it, after the given fragment. Returns the last fragment of
-    /// the page where another one follows.
+    /// Records one page of the fragments that a disk keeps as damaged, after the given one. With `may_mend`, also writes
+    /// them anew.
     ///
     /// What no row refers to stays as it is: its object may not be published yet, or its deletion waits for its time.
-    pub async fn mend_disk(&self, disk: DiskId, after: Option<FragmentId>) -> Result<Option<FragmentId>, Failure> {
+    pub async fn mend_disk(
+        &self,
+        disk: DiskId,
+        after: Option<FragmentId>,
+        may_mend: bool,
+    ) -> Result<MendedPage, Failure> {
         let view = self.view();
         let nowhere = || Failure::new(FailureKind::Unavailable, "the disk does not serve");
         let location = view.location(disk).filter(|location| location.up).ok_or_else(nowhere)?;
         let page = self.damaged_fragments(location, after).await?;
-        let last = page.fragments.last().map(|damaged| damaged.fragment);
+        let next = page.fragments.last().map(|damaged| damaged.fragment).filter(|_| page.more);
         let mend = |damaged: DamagedFragment| async move {
             let fragment = damaged.fragment;
-            match self.mend_damaged(disk, damaged).await {
-                Ok(true) => self.inner.counters.fragments_mended.add(1),
-                Ok(false) => {
-                    tracing::debug!(%fragment, %disk, "damaged fragment left: no row is known to need it here")
-                }
-                Err(failure) => tracing::debug!(%fragment, %disk, %failure, "damaged fragment not written anew"),
-            }
+            let traced = self.mend_damaged(disk, damaged, may_mend).await;
+            traced.inspect_err(|failure| tracing::debug!(%fragment, %disk, %failure, "damage not recorded")).is_ok()
         };
-        futures_util::stream::iter(page.fragments).for_each_concurrent(MENDS_AT_A_TIME, mend).await;
-        Ok(last.filter(|_| page.more))
+        let traced: Vec<bool> =
+            futures_util::stream::iter(page.fragments).map(mend).buffered(MENDS_AT_A_TIME).collect().await;
+        Ok(MendedPage { next, is_recorded: !traced.contains(&false) })
     }
 
-    /// Writes a damaged fragment anew where a row needs it on this disk; tells whether one does.
-    async fn mend_damaged(&self, disk: DiskId, damaged: DamagedFragment) -> Result<bool, Failure> {
+    /// Records a damaged fragment if a row needs it on this disk, and tries to write it anew. Fails if it may be needed
+    /// and is not recorded.
+    async fn mend_damaged(&self, disk: DiskId, damaged: DamagedFragment, may_mend: bool) -> Result<(), Failure> {
         let DamagedFragment { fragment, header } = damaged;
         let header = match header {
             Some(header) => Some(header),
             None => self.header_of_neighbour(&self.view(), disk, fragment).await,
         };
-        let Some(owner) = header.and_then(|header| header.owner) else { return Ok(false) };
-        let Some(stripe) = self.stripe_of(owner, fragment.stripe).await? else { return Ok(false) };
+        let nameless = || Failure::new(FailureKind::NotFound, "no fragment of the stripe names its owner");
+        let owner = header.and_then(|header| header.owner).ok_or_else(nameless)?;
+        let Some(stripe) = self.stripe_of(owner.clone(), fragment.stripe).await? else { return Ok(()) };
         check_stripe(&stripe)?;
         let is_here = stripe.indexes().any(|index| index == fragment.index)
             && self.view().fragment_location(&stripe, fragment.index).is_some_and(|location| location.disk == disk);
         if is_here {
-            self.mend_fragment(&stripe, fragment.index).await?;
+            self.record_damage(&owner, &stripe).await?;
         }
-        Ok(is_here)
+        if is_here
+            && may_mend
+            && let Err(failure) = self.mend_missing(&stripe, fragment.index).await
+        {
+            tracing::debug!(%fragment, %disk, %failure, "damaged fragment not written anew");
+        }
+        Ok(())
     }
 
     /// Asks the owner's row for a stripe; none where it doesn't refer to it, or no more.
-    async fn stripe_of(&self, owner: Owner, stripe: StripeId) -> Result<Option<StripeRef>, Failure> {
+    pub(crate) async fn stripe_of(&self, owner: Owner, stripe: StripeId) -> Result<Option<StripeRef>, Failure> {
         let stripes = self.stripes_of(self.group_of(owner.bucket, &owner.key), owner).await?;
         Ok(stripes.into_iter().find(|known| known.stripe == stripe))
     }

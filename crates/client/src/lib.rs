@@ -32,6 +32,7 @@ mod deliver;
 mod directory;
 mod directory_copy;
 mod disk;
+mod examine;
 mod fetch;
 mod fill_in;
 mod filling;
@@ -77,9 +78,11 @@ pub use config::{
     STRIPES_IN_FLIGHT_MAX, WRITE_BYTES_MAX, WRITER_AGE_MAX, WRITER_ROTATION,
 };
 pub use counters::{CALL_TIME_BOUNDS_US, CallTimes, CounterSnapshot};
+pub use damage::MendedPage;
 pub use decode::decode_stripe;
 pub use deliver::Delivery;
 pub use directory::DIRECTORY_AGE_MAX;
+pub use examine::Examined;
 pub use fill_in::{Unfilled, Worker};
 pub use import::StoredWriter;
 pub use keks::{KEK_DESTROYED, KEK_KEEP_MAX};

@@ -18,8 +18,8 @@ use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES};
 use plinth_protocol::map::FEATURE_LEVEL_FOUR;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectView, PartsPage, PartsQuery, Query, Reply};
 use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Compression, ObjectBody, PartRow, PartSpan};
-use plinth_protocol::stripe::StripeRef;
-use plinth_protocol::{BucketId, Failure, FailureKind, HybridTime, UploadId};
+use plinth_protocol::stripe::{Owner, StripeRef};
+use plinth_protocol::{BucketId, Failure, FailureKind, HybridTime, UploadId, VersionId};
 use plinth_transport::BoxFuture;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -60,6 +60,8 @@ impl Client {
             opened: Instant::now(),
             whose: (bucket, key.into()),
             version: view.row.made(),
+            body_id: view.row.link.as_ref().map_or(view.row.body_id(), |link| Some(link.version)),
+            upload: view.row.upload,
             alive: None,
             expanding: Expanding::default(),
             sources: VecDeque::new(),
@@ -137,6 +139,9 @@ struct Window {
     whose: (BucketId, String),
     /// When the object was committed.
     version: HybridTime,
+    /// With bucket and key, these name the rows that have the stripes.
+    body_id: Option<VersionId>,
+    upload: Option<UploadId>,
     /// Of a long read: its hold ends when this is dropped.
     alive: Option<oneshot::Sender<()>>,
     expanding: Expanding,
@@ -257,10 +262,22 @@ impl Window {
             }
             match ready!(self.fetches.poll_next_unpin(cx)) {
                 Some(Ok(chunk)) => self.cut(chunk),
-                Some(Err(failure)) => self.failure = Some(failure),
+                Some(Err(failure)) => {
+                    self.note_unreadable(&failure);
+                    self.failure = Some(failure);
+                }
                 None => {}
             }
         }
+    }
+
+    /// Has the damage of the stripe recorded whose fetch has just failed.
+    fn note_unreadable(&self, failure: &Failure) {
+        let Some((stripe, _)) = self.fetching.front() else { return };
+        let ((bucket, key), part) = (self.whose.clone(), stripe.part);
+        let version = self.body_id.filter(|id| *id != VersionId::NULL && part.is_none());
+        let owner = Owner { bucket, key, upload: part.and(self.upload), part, ordinal: 0, offset: 0, version };
+        self.client.note_unreadable(&stripe.reference, failure, owner);
     }
 
     /// Tells the log of a read that is cut because its object has gone meanwhile.

@@ -69,17 +69,25 @@ impl Client {
         }
     }
 
-    /// Returns the label that some fragment of the first stripe has. One that was rebuilt may have none.
+    /// Returns the label and the time that the fragments of the last stripe have. One that was rebuilt has the time of its
+    /// repair, and may have no label.
     async fn label_of(&self, stripes: &[StripeRef]) -> Option<Label> {
-        let (view, stripe) = (self.view(), stripes.first()?);
+        let (view, stripe, mut label) = (self.view(), stripes.last()?, Label::default());
         for index in stripe.indexes().filter(|index| !stripe.is_missing(*index)) {
             let Some(place) = view.fragment_location(stripe, index).filter(|place| place.readable) else { continue };
             let Ok(Some(header)) = self.fragment_header(place, stripe.fragment(index)).await else { continue };
+            label.made = Some(label.made.map_or(header.made, |made| made.min(header.made)));
             if header.envelope.is_some() || header.is_compressed {
-                return Some(Label { envelope: header.envelope, kek: header.kek, is_compressed: header.is_compressed });
+                // It is one of the write itself, so no other is older.
+                return Some(Label {
+                    envelope: header.envelope,
+                    kek: header.kek,
+                    is_compressed: header.is_compressed,
+                    ..label
+                });
             }
         }
-        None
+        Some(label)
     }
 
     async fn move_blocks<F: Future<Output = ()>>(

@@ -30,43 +30,57 @@ impl Client {
         }
     }
 
-    /// Writes the damaged fragments anew that reads have come across since the last time.
+    /// Records the damaged fragments that reads have come across since the last time, and writes them anew.
     pub async fn mend(&self) {
+        self.handle_noted(true).await;
+    }
+
+    /// As [`Client::mend`]; without `may_mend` the fragments are only recorded.
+    pub async fn handle_noted(&self, may_mend: bool) {
         let found = std::mem::take(&mut *self.inner.damaged.lock().unwrap_or_else(PoisonError::into_inner));
         let view = self.view();
         let is_in_place = |stripe: &StripeRef, index| {
             let places = view.fragment_location(stripe, index).zip(view.fragment_place(stripe, index));
             places.is_some_and(|(location, place)| location.disk == place.disk)
         };
-        // A reader with an old reference looks for fragments on disks that their slots have left. They must not come
-        // back there.
-        for (fragment, stripe) in found.into_iter().filter(|(fragment, stripe)| is_in_place(stripe, fragment.index)) {
-            match self.mend_fragment(&stripe, fragment.index).await {
-                Ok(()) => self.inner.counters.fragments_mended.add(1),
+        for (fragment, stripe) in found {
+            let (view, is_in_place) = (&view, is_in_place(&stripe, fragment.index));
+            let handled = async {
+                if let Some(owner) = self.other_header(view, &stripe, fragment.index).await?.owner {
+                    self.record_damage_of_read(&owner, stripe.stripe).await?;
+                }
+                // A reader with an old reference looks for fragments on disks that their slots have left. They must not
+                // come back there.
+                if may_mend && is_in_place { self.mend_missing(&stripe, fragment.index).await } else { Ok(()) }
+            };
+            if let Err(failure) = handled.await {
                 // Deleted meanwhile, or its disk is away: the next read tells.
-                Err(failure) => tracing::debug!(%fragment, %failure, "damaged fragment not written anew"),
+                tracing::debug!(%fragment, %failure, "damaged fragment not written anew");
             }
         }
+    }
+
+    /// Returns the header of another fragment of the stripe: it names the owner.
+    async fn other_header(&self, view: &ClusterView, stripe: &StripeRef, index: u8) -> Result<FragmentHeader, Failure> {
+        for other in stripe.indexes().filter(|other| *other != index && !stripe.is_missing(*other)) {
+            let Some(place) = view.fragment_location(stripe, other).filter(|place| place.readable) else { continue };
+            let header = self.fragment_header(place, stripe.fragment(other)).await.ok().flatten();
+            if let Some(header) = header.filter(|header| header.fragment == stripe.fragment(other)) {
+                return Ok(header);
+            }
+        }
+        Err(Failure::new(FailureKind::NotFound, "no other fragment of the stripe is there"))
     }
 
     /// Rebuilds a fragment and stores it where it belongs, over what its disk may keep of it as damaged. It is recorded
     /// as owed meanwhile, so that it is counted, and repair takes it over if this fails.
     pub(crate) async fn mend_fragment(&self, stripe: &StripeRef, index: u8) -> Result<(), Failure> {
         let view = self.view();
-        let nowhere = || Failure::new(FailureKind::Unavailable, "the damaged fragment's disk does not serve");
-        let location = view.fragment_location(stripe, index).filter(|location| location.up).ok_or_else(nowhere)?;
+        let nowhere = || Failure::new(FailureKind::Unavailable, "the damaged fragment's disk takes no writes");
+        let location = view.fragment_location(stripe, index).filter(|location| location.up && !location.failing);
+        let location = location.ok_or_else(nowhere)?;
         // Only the other fragments know whose the stripe is. The rest of the header comes from the row.
-        let mut like = None;
-        for other in stripe.indexes().filter(|other| *other != index && !stripe.is_missing(*other)) {
-            let Some(place) = view.fragment_location(stripe, other).filter(|place| place.readable) else { continue };
-            like = self.fragment_header(place, stripe.fragment(other)).await.ok().flatten();
-            like = like.filter(|header| header.fragment == stripe.fragment(other));
-            if like.is_some() {
-                break;
-            }
-        }
-        let like =
-            like.ok_or_else(|| Failure::new(FailureKind::NotFound, "no other fragment of the stripe is there"))?;
+        let like = self.other_header(&view, stripe, index).await?;
         let frames = self.rebuild_fragment(stripe, index).await?;
         // Not before: what can't be rebuilt would be owed for ever, and no move of slots would end.
         let owed = self.owe_damaged(location, like.owner.as_ref(), stripe, index).await;

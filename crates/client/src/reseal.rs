@@ -4,6 +4,7 @@
 
 use crate::client::{Client, unexpected};
 use crate::sealing::{DataKey, Protection};
+use crate::send::Label;
 use crate::write::Storing;
 use plinth_protocol::encryption::Envelope;
 use plinth_protocol::meta::{JobCommand, ObjectQuery, ObjectView, Outcome, PartsQuery, Query, Reply, UploadEntry};
@@ -148,7 +149,9 @@ impl<P: Fn(u64) -> F, F: Future<Output = ()>> Resealing<'_, P> {
         storing: Storing,
     ) -> Result<Content, Failure> {
         let mut reader = self.client.open(self.bucket, key, view, 0..view.row.size_bytes, old);
+        let label = Label { made: Some(view.row.made().0), ..Label::new(storing.key.as_ref(), storing.compresses) };
         let mut writer = self.client.write(owner, Some(view.row.size_bytes), storing);
+        writer.label = Some(label);
         while let Some(bytes) = reader.next().await.transpose()? {
             writer.write(&bytes).await?;
             (self.pace)(bytes.len() as u64).await;

@@ -53,6 +53,8 @@ pub(crate) struct Label {
     pub(crate) envelope: Option<Box<Envelope>>,
     pub(crate) kek: Option<Box<KekVersion>>,
     pub(crate) is_compressed: bool,
+    /// When the bytes were first written, if they are only written anew now. A scan orders the writes of a key by this time.
+    pub(crate) made: Option<u64>,
 }
 
 impl Label {
@@ -65,7 +67,7 @@ impl Label {
             envelope.to_wire().len() + kek.to_wire().len() <= LABEL_BYTES_MAX
         };
         let (envelope, kek) = keys.filter(fits).unzip();
-        Label { envelope, kek, is_compressed }
+        Label { envelope, kek, is_compressed, made: None }
     }
 }
 
@@ -132,7 +134,7 @@ impl Client {
         let data = closed.fragments.iter().filter(|(index, _)| *index < closed.code.k).count();
         let quorum = quorum(data, closed.fragments.len() - data);
         let spared = self.spared(&locations, locations.len() - quorum);
-        let made = self.made();
+        let made = label.made.unwrap_or_else(|| self.made());
         let puts: FuturesUnordered<_> = (closed.fragments.iter().zip(&locations).enumerate())
             .filter(|(position, _)| spared >> position & 1 == 0)
             .map(|(position, ((index, frames), location))| {

@@ -95,6 +95,8 @@ faults! {
     IgnoreFence,
     /// A shard reports orphans as condemned, and does not record them.
     ForgetOrphans,
+    /// A shard does not record the damage that is reported to it.
+    ForgetDamage,
     /// Garbage collection deletes a moved stripe instead of its old copies.
     DeleteMovedStripe,
     /// A gateway caches access keys for ever.

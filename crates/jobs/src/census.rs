@@ -1,7 +1,8 @@
 //! The census: counts what disks really hold, and compares it with the rows of the metadata.
 //!
 //! "Healed" means counted, not assumed. Counters of the metadata say what it knows as owed; only a census finds a fragment
-//! that is gone without anybody's knowledge, or one that nothing refers to. Missing fragments are written anew at once.
+//! that is gone without anybody's knowledge, or one that nothing refers to. Missing fragments are recorded in their
+//! shards, and written anew at once if that is possible.
 //! Nothing is ever deleted here. What nothing will ever refer to is condemned at the end (`census/orphans.rs`).
 //!
 //! # Parts
@@ -29,6 +30,7 @@ mod list;
 pub mod offline;
 mod orphans;
 mod report;
+mod sample;
 mod stripe_file;
 mod worker;
 
@@ -62,6 +64,8 @@ const LOOK_FRAGMENTS: u32 = 256;
 const LEFTOVERS_AT_A_TIME: usize = 16 << 10;
 /// How often a stripe is looked at again whose fragments move about meanwhile.
 const LOOKS_MAX: usize = 3;
+/// Stripes whose damage is recorded at a time.
+const RECORDS_AT_A_TIME: usize = 32;
 /// Missing fragments that are written anew at a time: clients come first.
 const HEALS_AT_A_TIME: usize = 4;
 /// How long a shard may be away before the census fails.
@@ -111,6 +115,7 @@ pub fn run<'a>(
         }
         let mut census = Census::new(client, limits);
         census.ask_totals().await;
+        let sampled = sample::verify(client, DISKS_AT_A_TIME).await;
         let mut from = StripeId(0);
         loop {
             // Before the lists: from now on nothing of older writers is published.
@@ -127,7 +132,10 @@ pub fn run<'a>(
             census.done += part.len() as u64;
             match part.to {
                 Some(next) => from = next,
-                None => return census.finish().await,
+                None => {
+                    sampled.unmark(client, |disk| !census.silent.contains_key(disk)).await;
+                    return census.finish().await;
+                }
             }
         }
     })
@@ -316,7 +324,7 @@ impl<'a> Census<'a> {
             (Seen::Absent, None) => Seen::Unknown,
             (listed, _) => listed,
         };
-        let (mut missing, mut open) = (Vec::new(), Vec::new());
+        let (mut damaged, mut missing, mut open) = (Vec::new(), Vec::new(), Vec::new());
         for row in rows {
             let now = patiently(|| client.stripes_now(group, &row)).await?;
             let mut again = Vec::new();
@@ -328,6 +336,9 @@ impl<'a> Census<'a> {
                     continue;
                 }
                 self.found.count(&judged);
+                if judged.missing != 0 {
+                    damaged.push((row.owner(), stripe.clone()));
+                }
                 if judged.verdict() == Verdict::Lost {
                     self.name_lost(&row, stripe, &judged);
                 } else {
@@ -338,6 +349,10 @@ impl<'a> Census<'a> {
             if !again.is_empty() {
                 open.push(StripesRow { stripes: again, ..row });
             }
+        }
+        for some in damaged.chunks(RECORDS_AT_A_TIME) {
+            let recorded = some.iter().map(|(owner, stripe)| patiently(|| client.record_damage(owner, stripe)));
+            join_all(Vec::from_iter(recorded)).await.into_iter().collect::<Result<(), Failure>>()?;
         }
         self.heal(missing).await;
         Ok(open)

@@ -87,6 +87,8 @@ mod tests {
     #[test]
     fn moves_end_when_nothing_is_left_to_write_nor_to_delete_on_disks_that_stay() {
         let rest = ShardStat {
+            damaged: None,
+            damaged_lost: None,
             objects: 1,
             object_bytes: 1,
             uploads: 0,

@@ -19,6 +19,7 @@
 
 pub mod census;
 mod configured;
+mod damage;
 mod emptied;
 mod encrypt;
 pub mod events;

@@ -7,22 +7,18 @@
 //! acknowledged. Work per round is bounded; what fails is retried in the next round. Operators may pause each
 //! kind, and limit the rate of the first one.
 
+use crate::damage::Damage;
 use crate::orders::Orders;
 use crate::repair::Repair;
 use plinth_client::Client;
-use plinth_protocol::map::FEATURE_LEVEL_THREE;
 use plinth_protocol::meta::{BucketsQuery, JobKind};
 use plinth_protocol::object::BucketState;
-use plinth_protocol::{BucketId, DiskId, Failure, FragmentId};
+use plinth_protocol::{BucketId, Failure};
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// How often disks are asked what they keep as damaged.
-const DAMAGE_INTERVAL: Duration = Duration::from_secs(60);
-/// Pages of damaged fragments, each of at most 32, that are written anew at such a time.
-const DAMAGE_PAGES_MAX: usize = 8;
 /// Pages of buckets that are looked at in one round.
 const BUCKET_PAGES_MAX: usize = 10;
 /// How long a bucket must have stood half-way before it counts as left there.
@@ -38,6 +34,7 @@ impl Maintenance {
     pub fn start(client: &Client) -> Maintenance {
         let mut rounds = Rounds::new(client);
         let repair = Repair::new(client).run();
+        let damage = Damage::new(client).run();
         let garbage = crate::garbage::run(client.clone());
         let others = async move {
             loop {
@@ -47,7 +44,7 @@ impl Maintenance {
         };
         // Side by side: nothing else that is slow or stuck delays repair.
         let task = tokio::spawn(async move {
-            tokio::join!(repair, garbage, others);
+            tokio::join!(repair, damage, garbage, others);
         });
         Maintenance { task }
     }
@@ -56,6 +53,7 @@ impl Maintenance {
     pub async fn run_once(client: &Client) {
         Repair::new(client).round().await;
         crate::garbage::run_once(client).await;
+        Damage::new(client).round().await;
         Rounds::new(client).run().await;
     }
 
@@ -76,10 +74,6 @@ impl Drop for Maintenance {
 /// Rounds of maintenance, and where each kind of work goes on in the next one.
 struct Rounds {
     client: Client,
-    /// Of each disk that keeps more damaged fragments than one time takes.
-    damage: HashMap<DiskId, FragmentId>,
-    /// When disks were last asked for them.
-    damage_asked: Option<Instant>,
     /// Since when each unfinished bucket has been seen.
     halfway: HashMap<BucketId, Instant>,
     orders: Orders,
@@ -87,55 +81,15 @@ struct Rounds {
 
 impl Rounds {
     fn new(client: &Client) -> Self {
-        Rounds {
-            client: client.clone(),
-            damage: HashMap::new(),
-            damage_asked: None,
-            halfway: HashMap::new(),
-            orders: Orders::default(),
-        }
+        Rounds { client: client.clone(), halfway: HashMap::new(), orders: Orders::default() }
     }
 
     async fn run(&mut self) {
-        if self.orders.allow(&self.client, JobKind::Repair).await {
-            self.client.mend().await;
-        }
         if let Err(failure) = crate::emptied::end_moves(&self.client).await {
             tracing::debug!(%failure, "emptied disks are looked for in the next round");
         }
-        if self.orders.allow(&self.client, JobKind::Repair).await {
-            self.mend_disks().await;
-        }
         if let Err(failure) = self.resume_buckets().await {
             tracing::info!(%failure, "interrupted bucket changes are retried in the next round");
-        }
-    }
-
-    /// Writes anew what disks keep as damaged, a bounded number of fragments in each interval.
-    async fn mend_disks(&mut self) {
-        let is_early = self.damage_asked.is_some_and(|at| at.elapsed() < DAMAGE_INTERVAL);
-        // Disks of older versions don't know the question.
-        if is_early || self.client.map().feature_level < FEATURE_LEVEL_THREE {
-            return;
-        }
-        self.damage_asked = Some(Instant::now());
-        let mut disks = self.client.damaged_disks();
-        // Gateways begin at different disks, and none at the same one every time.
-        let first = (self.client.draw() % disks.len().max(1) as u128) as usize;
-        disks.rotate_left(first);
-        let mut pages = 0;
-        for disk in disks {
-            while pages < DAMAGE_PAGES_MAX {
-                pages += 1;
-                match self.client.mend_disk(disk, self.damage.remove(&disk)).await {
-                    Ok(Some(last)) => drop(self.damage.insert(disk, last)),
-                    Ok(None) => break,
-                    Err(failure) => {
-                        tracing::info!(%disk, %failure, "damaged fragments are asked for again later");
-                        break;
-                    }
-                }
-            }
         }
     }
 

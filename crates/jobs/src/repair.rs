@@ -194,7 +194,7 @@ impl Repair {
                 let next = all.rows.last().filter(|_| all.more).map(|row| row.row.clone());
                 let mut page = RepairsPage { next, ..RepairsPage::EMPTY };
                 for row in all.rows {
-                    page.offer(&query, row.owner, row.stripe);
+                    page.offer(&query, row.owner, row.stripe, 0);
                 }
                 Ok((query, page))
             }

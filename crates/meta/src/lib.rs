@@ -39,6 +39,8 @@ pub use env::Env;
 pub use error::MetaError;
 pub use files::sim::{Fate, SimFiles};
 pub use files::{Files, SystemFiles};
-pub use node::{MetaNode, VoterReport, fsck, map_after_plan, mass_failure, rebalance_obstacle, survivor};
+pub use node::{
+    MetaNode, VoterReport, fsck, groups_that_need, map_after_plan, mass_failure, rebalance_obstacle, serves, survivor,
+};
 pub use rights::{check_caller, record_actor};
 pub use stats::{COMMIT_BUCKETS_MS, GroupStats, MetaStats, ReplicaState};

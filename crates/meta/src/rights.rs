@@ -27,6 +27,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         | Query::DueDeletes(_)
         | Query::Exposed(_)
         | Query::Repairs(_)
+        | Query::DamagedStripes(_)
         | Query::Snapshot(_)
         | Query::AccessKey(_) => &[Role::Gateway],
         Query::Stripes(_) | Query::FillIns(_) => &[Role::Gateway, Role::Meta, Role::Admin],

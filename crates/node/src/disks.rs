@@ -13,10 +13,12 @@
 mod folder;
 mod reporter;
 mod starts;
+mod watch;
 mod wipe;
 
 pub use reporter::Reporter;
 pub use starts::Starts;
+pub use watch::Watch;
 
 use crate::config::Config;
 use crate::disk_place;
@@ -103,6 +105,8 @@ pub struct Memory {
     obstacles: Mutex<BTreeMap<PathBuf, Obstacle>>,
     /// Disks of which the cluster needs nothing any more: that they are missing is no news.
     released: Mutex<BTreeSet<DiskId>>,
+    /// Disks that the cluster has given up or retired, whether or not other disks have their places yet.
+    given_up: Mutex<BTreeSet<DiskId>>,
     /// Held while a disk is added: two orders for one folder must not format it at once.
     adding: tokio::sync::Mutex<()>,
 }
@@ -133,8 +137,16 @@ impl Memory {
     }
 
     fn new(file: PathBuf, disks: Vec<KnownDisk>) -> Memory {
-        let (obstacles, released) = (Mutex::default(), Mutex::default());
-        Memory { file, disks: Mutex::new(disks), level: 0.into(), obstacles, released, adding: Default::default() }
+        let (obstacles, released, given_up) = Default::default();
+        Memory {
+            file,
+            disks: Mutex::new(disks),
+            level: 0.into(),
+            obstacles,
+            released,
+            given_up,
+            adding: Default::default(),
+        }
     }
 
     fn at(&self, path: &Path) -> Option<KnownDisk> {
@@ -248,9 +260,10 @@ impl Memory {
 
     /// Takes note of which missing disks the cluster still needs.
     fn note_map(&self, map: &ClusterMap) {
-        let is_released =
-            |disk: &&DiskRecord| matches!(disk.state, State::Failed | State::Retired) && map.groups_of(disk.disk) == 0;
-        *lock(&self.released) = map.disks.iter().filter(is_released).map(|disk| disk.disk).collect();
+        let is_given_up = |disk: &&DiskRecord| matches!(disk.state, State::Failed | State::Retired);
+        let given_up = || map.disks.iter().filter(is_given_up).map(|disk| disk.disk);
+        *lock(&self.released) = given_up().filter(|disk| map.groups_of(*disk) == 0).collect();
+        *lock(&self.given_up) = given_up().collect();
     }
 
     /// Returns what is known here of a disk; none where it is not this node's.
@@ -542,13 +555,12 @@ impl ProcessControl for OwnControl {
                 }
             };
             let path = PathBuf::from(folder.path);
+            if at(&storage, &path).is_some() {
+                // The disk there may have been given up a moment ago.
+                report_now(&reports).await;
+            }
             let disk = add(&storage, &memory, &config, &identity, &path, folder.create).await?;
-            let (order, reported) = oneshot::channel();
-            let report = match reports.try_send(ReportOrder::Report(order)) {
-                Ok(()) => tokio::time::timeout(REPORT_TIME_MAX, reported).await.ok().and_then(Result::ok),
-                Err(_) => None,
-            };
-            let registered = match report {
+            let registered = match report_now(&reports).await {
                 Some(taken) if taken.contains(&disk) => "registered",
                 Some(_) => "not registered yet: the node's log says why",
                 None => "not registered yet: the cluster did not answer",
@@ -559,6 +571,41 @@ impl ProcessControl for OwnControl {
             )))
         })
     }
+}
+
+/// Has all disks reported by the newest map; returns those that the system group has taken, if it answers.
+async fn report_now(reports: &mpsc::Sender<ReportOrder>) -> Option<BTreeSet<DiskId>> {
+    let (order, reported) = oneshot::channel();
+    reports.try_send(ReportOrder::Report(order)).ok()?;
+    tokio::time::timeout(REPORT_TIME_MAX, reported).await.ok()?.ok()
+}
+
+/// Closes the disk that a folder held before a new drive was mounted there. Refuses while the cluster counts on that disk:
+/// its open files may have the only copies of some fragments.
+async fn close_predecessor(storage: &StorageNode, memory: &Memory, path: &Path) -> Result<(), Failure> {
+    let Some(old) = at(storage, path) else { return Ok(()) };
+    let folder = path.to_path_buf();
+    let is_blank =
+        blocking(move || !files::exists(&folder) || files::list(&folder).is_ok_and(|all| files::is_blank(&all)));
+    let (is_blank, is_given_up) = (is_blank.await, old.fenced.is_some() || lock(&memory.given_up).contains(&old.disk));
+    let (path, disk) = (path.display(), old.disk);
+    let text = match (is_blank, is_given_up) {
+        (true, true) => {
+            storage.close_disk(disk).await;
+            return Ok(());
+        }
+        (false, false) => return Ok(()),
+        (true, false) => format!(
+            "{path} is empty, but the cluster still reads disk {disk} from the files that were there: add another folder \
+             to take its place, or give it up first: {}",
+            replace_command(disk)
+        ),
+        (false, true) => format!(
+            "{path} still holds disk {disk}, which is given up: mount the new drive there, or empty it: plinth disk wipe \
+             {disk}"
+        ),
+    };
+    Err(Failure::new(FailureKind::Conflict, text))
 }
 
 async fn add(
@@ -577,6 +624,7 @@ async fn add(
         require_folder(path, &config.node.name)?;
     }
     let _alone = memory.adding.lock().await;
+    close_predecessor(storage, memory, path).await?;
     let added = !config.storage.disks.iter().any(|known| known == path);
     let known = match at(storage, path) {
         // In service, but not in the file: writing it failed when the disk was added, and is made up for now.

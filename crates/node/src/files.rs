@@ -77,6 +77,11 @@ pub fn is_blank(entries: &[PathBuf]) -> bool {
     entries.iter().all(|entry| entry.file_name().is_some_and(|name| name == LOST_AND_FOUND))
 }
 
+/// Returns what the file system knows of a file or folder.
+pub fn metadata(path: &Path) -> io::Result<fs::Metadata> {
+    fs::metadata(path)
+}
+
 /// Whether a path exists.
 pub fn exists(path: &Path) -> bool {
     path.exists()

@@ -109,8 +109,10 @@ impl Https {
             }
             let (chain_file, key_file) = (self.chain_file.clone(), self.key_file.clone());
             let Ok(found) = tokio::task::spawn_blocking(move || read(&chain_file, &key_file)).await else { return };
-            match found.map_err(|error| error.text).and_then(|found| self.take(found)) {
-                Ok(false) => {}
+            let taken = found.map_err(|error| error.text).and_then(|found| self.take(found));
+            measures.set_unusable_certificate(taken.clone().err());
+            match taken {
+                Ok(false) => refused = None,
                 Ok(true) => {
                     refused = None;
                     self.measure(&measures);

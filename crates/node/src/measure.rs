@@ -34,7 +34,7 @@ const PROBE_EVERY: Duration = Duration::from_millis(500);
 /// How often the leader of the system group counts the whole cluster, in probes.
 const OVERVIEW_EVERY_PROBES: u32 = 20;
 /// Everything that can keep a node from being ready, with how bad it is. Those below S200 are the cluster's.
-pub const CHECKS: [(&str, &str); 21] = [
+pub const CHECKS: [(&str, &str); 22] = [
     ("M101", "critical"),
     ("M103", "critical"),
     ("L401", "critical"),
@@ -52,6 +52,7 @@ pub const CHECKS: [(&str, &str); 21] = [
     ("S212", "warning"),
     ("S213", "critical"),
     ("S214", "critical"),
+    ("S215", "warning"),
     ("M105", "critical"),
     ("D201", "warning"),
     ("D202", "critical"),
@@ -83,6 +84,8 @@ struct PartMeasures {
     disks: OnceLock<Arc<Memory>>,
     /// Purpose, first and last moment of each certificate.
     certificates: Mutex<Vec<(&'static str, SystemTime, SystemTime)>>,
+    /// Why the files of the S3 certificate can't be used, while that is so.
+    unusable_certificate: Mutex<Option<String>>,
     wires: Mutex<Vec<WireSide>>,
     lags: Mutex<Lags>,
     overview: Mutex<Overview>,
@@ -112,6 +115,7 @@ impl Measures {
             name: config.node.name.clone(),
             disks: OnceLock::new(),
             certificates: Mutex::default(),
+            unusable_certificate: Mutex::default(),
             wires: Mutex::default(),
             lags: Mutex::default(),
             overview: Mutex::default(),
@@ -161,6 +165,11 @@ impl Measures {
         let mut certificates = lock(&self.parts.certificates);
         certificates.retain(|(known, _, _)| *known != purpose);
         certificates.push((purpose, from, until));
+    }
+
+    /// Says why the files of the S3 certificate can't be used, or that they can.
+    pub fn set_unusable_certificate(&self, why: Option<String>) {
+        *lock(&self.parts.unusable_certificate) = why;
     }
 
     /// Adds a side of the node transport.
@@ -315,6 +324,11 @@ impl SelfReport for PartMeasures {
         }));
         reasons.extend(self.service.parts.kms_probe.reason());
         reasons.extend(self.client().and_then(|client| self.ending_keys()?.reason(&client.map(), node)));
+        reasons.extend(lock(&self.unusable_certificate).iter().map(|why| NodeReason {
+            code: "S215".into(),
+            text: format!("the files of its S3 certificate can't be used, so it would not start again: {why}"),
+            next: "replace the files of gateway.tls_certificate and gateway.tls_private_key".into(),
+        }));
         let kms = self.service.parts.keys.get().map(|keys| keys.provider.clone());
         let (voters, refused_by) = (vec![], vec![]);
         let none = NodeReport {
@@ -590,6 +604,7 @@ impl PartMeasures {
         if self.ending_keys().is_some_and(|keys| keys.count > 0) {
             found.insert((crate::ending_keys::CODE.into(), "warning".into()));
         }
+        found.extend(lock(&self.unusable_certificate).iter().map(|_| ("S215".into(), "warning".into())));
         let mut known: BTreeSet<(String, String)> =
             CHECKS.iter().map(|(code, severity)| (code.to_string(), severity.to_string())).collect();
         if let Some(map) = self.client().map(|client| client.map()).filter(|_| overview::leads(&lock(&self.meta))) {

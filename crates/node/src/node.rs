@@ -307,8 +307,10 @@ impl Node {
             let remembering = async { tokio::join!(keeping, denying, announcing, rotating, leveling) };
             match service.parts.storage.get().cloned() {
                 Some(storage) => {
+                    let watching =
+                        disks::Watch { client: client.clone(), storage: storage.clone(), node }.run(stop.clone());
                     let reporter = Reporter { client, storage, memory, node, name };
-                    tokio::join!(remembering, reporter.run(orders, stop));
+                    tokio::join!(remembering, watching, reporter.run(orders, stop));
                 }
                 None => drop(remembering.await),
             }

@@ -1,9 +1,10 @@
-//! Stripes by the redundancy that they have left, from their rows and the slots of the map (docs/decisions/0080).
+//! Stripes by the redundancy that they have left, from their rows, their damage records and the slots of the map.
 //!
 //! The shards' counters know of a disk only once it is given up. Before that, and to tell what would happen without some
 //! disks, the rows are read page by page. Nothing is written.
 
 use plinth_client::Client;
+use plinth_protocol::damage::BadFragment;
 use plinth_protocol::map::{ClusterMap, FragmentPlace, place_fragment};
 use plinth_protocol::meta::{Query, Reply, ShardStat, StripeHolder, StripesQuery, StripesRow};
 use plinth_protocol::stripe::StripeRef;
@@ -25,7 +26,7 @@ pub struct Redundancy {
     pub lacking: BTreeMap<u8, u64>,
     /// The same stripes by how many further losses they bear.
     pub remaining: BTreeMap<u8, u64>,
-    /// Stripes with too few fragments on disks that serve.
+    /// Stripes with too few whole fragments on disks that serve.
     pub lost: u64,
     /// Whether all stripes are counted. Otherwise the figures are those of the rows that were read.
     pub complete: bool,
@@ -51,6 +52,7 @@ impl Redundancy {
             (total(|shard| shard.fill_ins), total(|shard| shard.exposed.unwrap_or(0)), map.slot_moves());
         let is_told = gone.iter().all(|disk| map.groups_of(*disk) == 0)
             && shards.iter().all(|shard| shard.moves.unwrap_or(0) >= moves && shard.lost.unwrap_or(0) == 0)
+            && shards.iter().all(|shard| shard.damaged.is_none())
             // Two counters tell two degrees apart.
             && (owed == 0 || map.pgs.iter().all(|pg| pg.code.m == 2));
         let mut counts = Redundancy { complete: shards.len() >= map.shards.len(), ..Redundancy::default() };
@@ -136,7 +138,10 @@ impl<'a> Question<'a> {
                 survey.counts.complete = false;
                 continue;
             }
-            let holders = || stripe.indexes().map(|index| self.holder(stripe, index));
+            let record = row.damage.iter().find(|damage| damage.stripe == stripe.stripe);
+            let is_bad = |index, disk| record.is_some_and(|record| record.bad.contains(&BadFragment { index, disk }));
+            let holders =
+                || stripe.indexes().map(|index| self.holder(stripe, index).filter(|disk| !is_bad(index, *disk)));
             if !self.touching.is_empty() && !holders().flatten().any(|disk| self.touching.contains(&disk)) {
                 continue;
             }

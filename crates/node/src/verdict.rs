@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(crate) mod advice;
 mod codes;
+mod damage;
 mod jobs;
 mod lag;
 mod layout;
@@ -161,6 +162,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     }
     node_reasons(collected, &mut found);
     collected.state_reasons(&mut found);
+    collected.damage_reasons(&mut found);
     if let Some(text) = crate::backlog::describe_full(collected.backlogs) {
         found.critical("E701", text, collected.command("event list"), Stops::Nothing);
     }
@@ -638,7 +640,7 @@ struct Storage {
     best: usize,
     open: usize,
     owed: u64,
-    /// Stripes that would not survive another loss.
+    /// Stripes that may not survive another loss.
     exposed: u64,
     /// Object shards that still look for what their stripes owe since slots have moved.
     searching: usize,
@@ -665,7 +667,8 @@ impl Storage {
             best: 0,
             open: 0,
             owed,
-            exposed: total(|shard| shard.exposed.unwrap_or(0)),
+            // The counters don't tell how much a damaged stripe has to spare.
+            exposed: total(|shard| shard.exposed.max(shard.damaged).unwrap_or(0)),
             searching: shards.iter().filter(|shard| shard.moves.unwrap_or(0) < moves).count(),
             spare: None,
             ends_reads: BTreeMap::new(),
@@ -683,7 +686,8 @@ impl Storage {
             storage.count_reads(pg, &serving(&pg.disks), earlier.map(|disks| serving(&disks)).as_deref());
             let serving = serving(&pg.disks);
             if is_open(map, pg) {
-                let taking: Vec<&DiskRecord> = serving.iter().filter(|disk| !is_full(map, disk)).copied().collect();
+                let taking: Vec<&DiskRecord> =
+                    serving.iter().filter(|disk| !is_full(map, disk) && !disk.is_failing()).copied().collect();
                 storage.open += 1;
                 storage.best = storage.best.max(taking.len());
                 if taking.len() >= write_quorum(pg.code) {
@@ -745,7 +749,7 @@ impl Storage {
                 self.unreadable,
                 map.pgs.len()
             );
-            found.critical("D202", text, next.clone(), Stops::Nothing);
+            found.critical("D202", text, collected.replace_unneeded().unwrap_or(next.clone()), Stops::Nothing);
         }
         if self.open == 0 {
             let text = "no placement group takes new stripes".into();
@@ -798,6 +802,7 @@ impl Storage {
             let text = format!("{left} disks of a placement group would be left{owed}");
             answer.stops.push(("reads", text));
         }
+        answer.stops.extend(collected.uncounted_damage(&BTreeSet::from([node.node])));
         let takes_part =
             of_role(collected.map, Role::Storage).any(|one| one.node == node.node) && collected.serves(node);
         if self.ends_writes.contains(&node.node) {
@@ -876,7 +881,7 @@ fn disk_reasons(collected: &Collected<'_>, found: &mut Found) {
     let is_healing = is_healing(collected);
     let leaving =
         collected.map.disks.iter().filter(|disk| disk.leaving && !matches!(disk.state, State::Failed | State::Retired));
-    let leaving: Vec<&str> = leaving.map(|disk| disk.name.as_str()).collect();
+    let leaving: Vec<&str> = leaving.filter(|disk| !disk.is_failing()).map(|disk| disk.name.as_str()).collect();
     if !leaving.is_empty() {
         let away = collected.shards.into_iter().flatten().filter_map(|shard| shard.away).fold(0, u64::saturating_add);
         let names = leaving.join(", ");
@@ -893,7 +898,9 @@ fn disk_reasons(collected: &Collected<'_>, found: &mut Found) {
             let in_use = collected.map.pgs.iter().any(|pg| pg.disks.contains(&disk.disk));
             // Others have its place and all that it held.
             let is_replaced = disk.state == State::Failed && !in_use && !is_healing;
-            if !is_told && !is_replaced {
+            if is_replaced {
+                collected.dead_reason(disk, found);
+            } else if !is_told {
                 let mut text = format!("disk {} is {}", disk.name, state_text(disk.state));
                 let next = match node {
                     _ if disk.state == State::Failed && !in_use => {

@@ -216,6 +216,11 @@ fn check_reply(token: &JoinToken, key: &NodeKey, admitted: &JoinReply) -> Result
     Ok(())
 }
 
+/// Returns folders as the node must name them: it would look for a relative path below its own folder.
+fn absolute(folders: &[PathBuf]) -> Vec<PathBuf> {
+    folders.iter().map(|folder| std::path::absolute(folder).unwrap_or_else(|_| folder.clone())).collect()
+}
+
 fn write_node(
     args: &JoinArgs,
     folder: &Path,
@@ -241,7 +246,7 @@ fn write_node(
     };
     public("node.crt", admitted.certificate.as_bytes())?;
     let storage = args.roles.contains(&RoleName::Storage);
-    let disks = if storage && args.disk.is_empty() { vec![folder.join("d0")] } else { args.disk.clone() };
+    let disks = if storage && args.disk.is_empty() { vec![folder.join("d0")] } else { absolute(&args.disk) };
     for disk in &disks {
         files::make_folder(disk).map_err(|error| file_error(disk, error))?;
     }

@@ -14,6 +14,7 @@ pub mod archive;
 pub mod bucket;
 pub mod checksum;
 mod command;
+pub mod damage;
 pub mod destruction;
 pub mod encryption;
 pub mod events;

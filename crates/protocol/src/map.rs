@@ -33,6 +33,19 @@ numbered! {
         Suspect = 2,
         /// An operator has cordoned its node.
         Cordoned = 3,
+        /// It has found damage that the shards may not have recorded yet.
+        Damaged = 4,
+        /// It may lack fragments that only a census can name.
+        Incomplete = 5,
+        /// Its damage is beyond the bound, or its files are gone. It takes no writes, and is emptied.
+        Failing = 6,
+    }
+}
+
+impl DiskMark {
+    /// Returns whether the mark is that of a slow or suspect disk, which ends by itself.
+    pub const fn is_ejection(self) -> bool {
+        matches!(self, DiskMark::Slow | DiskMark::Suspect)
     }
 }
 
@@ -89,7 +102,17 @@ pub const WRITE_STOP_PERCENT: u64 = 85;
 impl DiskRecord {
     /// Returns the mark of a disk that is slow or suspect.
     pub fn ejection(&self) -> Option<DiskMark> {
-        self.marks.iter().copied().find(|mark| *mark != DiskMark::Cordoned)
+        self.marks.iter().copied().find(|mark| mark.is_ejection())
+    }
+
+    /// Returns whether the disk refuses all writes because of its damage.
+    pub fn is_failing(&self) -> bool {
+        self.marks.contains(&DiskMark::Failing)
+    }
+
+    /// Returns whether the disk may have damage that no shard has recorded yet.
+    pub fn has_uncounted_damage(&self) -> bool {
+        self.marks.iter().any(|mark| matches!(mark, DiskMark::Damaged | DiskMark::Incomplete))
     }
 
     /// Returns the used bytes from which on the disk takes no new objects.

@@ -310,6 +310,8 @@ choice! {
         130 => Ticket(NodeId),
         /// Of an object shard: stripes that have something to be written, by how much they have to spare.
         131 => Repairs(RepairsQuery),
+        /// The stripes with damage records, after a row key; answered as `Stripes`.
+        132 => DamagedStripes(Option<StripesPlace>),
         /// What has changed in the map. Below feature level 4 it is answered with the whole map.
         140 => MapChanges(MapCursor),
         /// One layout plan by its number, or all without their forecasts.
@@ -655,6 +657,8 @@ record! {
         7 => condemned: Option<HybridTime>,
         /// The id under which the object's body stands, if it has one.
         70 => version: Option<VersionId>,
+        /// The damage records of these stripes.
+        71 -> damage: Vec<crate::damage::StripeDamage>,
     }
 }
 
@@ -697,6 +701,9 @@ record! {
         30 -> recovered: Option<Recovery>,
         /// Condemned stripes. Each has a deferred delete, which is counted there too.
         40 -> condemned: Option<u64>,
+        /// Stripes with damage records, and those of them that had too few fragments when the record was written.
+        41 -> damaged: Option<u64>,
+        42 -> damaged_lost: Option<u64>,
     }
 }
 
@@ -782,6 +789,7 @@ choice! {
         170 => RetireDisk(RetireOrder),
         /// Which device a disk is. The disk's own node answers.
         171 => LocateDisk(DiskId),
+        172 => ReplaceUnneeded(crate::damage::ReplaceUnneeded),
         /// What the node's scrubs have found.
         180 => Scrub,
         /// Demo only: the same of all nodes of the process.

@@ -152,11 +152,14 @@ impl RepairsQuery {
     }
 
     /// Returns how many further losses a stripe would survive; none if nothing of it can be written now. One that
-    /// seems to have too few fragments counts as `u8::MAX`, so that it is tried last.
-    pub fn spare_of(&self, stripe: &StripeRef) -> Option<u8> {
+    /// seems to have too few fragments counts as `u8::MAX`, so that it is tried last. `bad` has the bits of its damage record.
+    pub fn spare_of(&self, stripe: &StripeRef, bad: u32) -> Option<u8> {
         self.writable(stripe).next()?;
-        let is_gone =
-            |index: &u8| stripe.is_missing(*index) || !stripe.is_away(*index) && self.is_parked(stripe, *index);
+        let is_gone = |index: &u8| {
+            stripe.is_missing(*index)
+                || bad.checked_shr((*index).into()).is_some_and(|bits| bits & 1 == 1)
+                || !stripe.is_away(*index) && self.is_parked(stripe, *index)
+        };
         Some(stripe.code.m.checked_sub(stripe.indexes().filter(is_gone).count() as u8).unwrap_or(u8::MAX))
     }
 }
@@ -177,8 +180,8 @@ impl RepairsPage {
     pub const EMPTY: RepairsPage = RepairsPage { stripes: Vec::new(), next: None, next_spare: None };
 
     /// Adds a stripe if the query asks for it; returns whether it does.
-    pub fn offer(&mut self, query: &RepairsQuery, owner: Owner, stripe: StripeRef) -> bool {
-        let Some(spare) = query.spare_of(&stripe) else { return false };
+    pub fn offer(&mut self, query: &RepairsQuery, owner: Owner, stripe: StripeRef, bad: u32) -> bool {
+        let Some(spare) = query.spare_of(&stripe, bad) else { return false };
         if spare > query.spare {
             self.next_spare = Some(self.next_spare.map_or(spare, |least| least.min(spare)));
         } else if spare == query.spare {

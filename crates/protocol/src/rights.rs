@@ -19,6 +19,7 @@ impl StorageAction {
             | StorageAction::List(_)
             | StorageAction::Stat(_)
             | StorageAction::Damaged(_)
+            | StorageAction::Verify(_)
             | StorageAction::Disk => &[Role::Gateway],
         }
     }

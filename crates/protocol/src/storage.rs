@@ -50,6 +50,9 @@ choice! {
         6 => Disk,
         /// List quarantined fragments in id order, each with its header where that is whole.
         7 => Damaged(ListDamaged),
+        /// Verify so many bytes at full speed, from where the scrub stands; at most the whole disk. Answered at once, so 0
+        /// only asks how far that is.
+        8 => Verify(u64),
     }
 }
 
@@ -107,6 +110,7 @@ choice! {
         5 => Header(FragmentHeader),
         6 => Disk(DiskStat),
         7 => Damaged(DamagedPage),
+        8 => Verification(crate::damage::Verification),
     }
 }
 

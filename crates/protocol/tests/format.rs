@@ -39,6 +39,7 @@ fn messages() -> Samples {
     samples::destruction::samples(&mut samples);
     samples::inspection::samples(&mut samples);
     samples::import::samples(&mut samples);
+    samples::damage::samples(&mut samples);
     samples
 }
 

@@ -224,6 +224,9 @@ impl Plan {
             before_census: &before_census,
             disks: disks.collect(),
         }));
+        if broken.is_empty() {
+            broken.extend(invariant::v18_loss_is_told::judge(&mut world).err().map(|text| format!("V18: {text}")));
+        }
         let coverage = Coverage::of(&history, &self.events);
         Run { history, report, broken, coverage, trace: world.trace.hash(), lasted: world.elapsed() }
     }

@@ -35,6 +35,11 @@ impl Records {
         History::new(self.0.borrow().clone()).expect("the clients write down what they mean")
     }
 
+    /// Returns whether some request was answered with 200.
+    pub(crate) fn has_success(&self) -> bool {
+        self.0.borrow().iter().any(|operation| operation.output.status == Some(200))
+    }
+
     /// Returns the ETag of a client's last acknowledged write of a key.
     fn last_etag(&self, key: &str) -> Option<String> {
         let records = self.0.borrow();

@@ -38,7 +38,7 @@ fn of_storage(action: &StorageAction) -> String {
             format!("{name} {}", fragments.join(" "))
         }
         StorageAction::Stat(fragment) => format!("{name} {fragment}"),
-        StorageAction::List(_) | StorageAction::Disk | StorageAction::Damaged(_) => name,
+        StorageAction::List(_) | StorageAction::Disk | StorageAction::Damaged(_) | StorageAction::Verify(_) => name,
     }
 }
 

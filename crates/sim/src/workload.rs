@@ -61,6 +61,17 @@ impl World {
         });
     }
 
+    /// Has one client read the first key, outside the run's history.
+    pub(crate) fn read_first_key(&mut self) -> Records {
+        let (records, durability) = (Records::default(), Durability::new(self.machines.clone(), self.map.clone()));
+        self.recording(0, &records, &durability, async |recorder| {
+            recorder.get(&key_name(0), Verb::Get).await;
+            // A gateway lives on after a request, and so does what the request has left to the background.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        });
+        records
+    }
+
     /// Has a client work that writes down its requests.
     fn recording<W>(
         &mut self,

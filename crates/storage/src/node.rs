@@ -19,7 +19,7 @@ use plinth_protocol::storage::{DiskStat, StorageAction, StorageReply, StorageReq
 use plinth_protocol::{Failure, FailureKind};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, RwLock};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -145,6 +145,8 @@ struct Port {
     boot: u64,
     log_end: u64,
     stats: Arc<DiskStats>,
+    /// Set while the disk is failing.
+    refuses_puts: AtomicBool,
     ended: Mutex<Option<Ended>>,
 }
 
@@ -271,6 +273,9 @@ impl StorageNode {
         if matches!(action, StorageAction::Disk) {
             return Ok((StorageReply::Disk(port.stat()), Vec::new()));
         }
+        if matches!(action, StorageAction::Put(_)) && port.refuses_puts.load(Relaxed) {
+            return Err(Failure::new(FailureKind::Unavailable, format!("disk {disk} is failing, and takes no writes")));
+        }
         let changes = matches!(action, StorageAction::Put(_) | StorageAction::Delete(_));
         // A read takes the memory for its frames when it begins: only its disk knows how many there are.
         let bytes = REQUEST_BYTES + payload.len();
@@ -302,6 +307,13 @@ impl StorageNode {
             Ok(Err(_)) => Err(if changes { unknown("the disk's thread ended") } else { ended() }),
             Err(_) if changes => Err(unknown("time ran out")),
             Err(_) => Err(Failure::new(FailureKind::Unavailable, "time ran out")),
+        }
+    }
+
+    /// Has a disk refuse all puts, or take them again. Reads and deletes go on.
+    pub fn refuse_puts(&self, disk: DiskId, refuses: bool) {
+        if let Some(port) = self.port(disk) {
+            port.refuses_puts.store(refuses, Relaxed);
         }
     }
 
@@ -447,5 +459,17 @@ fn open_port(shared: &Shared, config: DiskConfig) -> Result<(Port, RecoveryRepor
     let (handle, (identity, stats, report), ended) = spawn(executor, &format!("disk-{name}"), bounds, open)?;
     tracing::info!(disk = %identity.disk, fragments = report.fragments, replayed = report.replayed, "disk in service");
     let (boot, log_end) = (report.boot, report.log_end);
-    Ok((Port { path, identity, handle, boot, log_end, stats, ended: Mutex::new(Some(ended)) }, report))
+    Ok((
+        Port {
+            path,
+            identity,
+            handle,
+            boot,
+            log_end,
+            stats,
+            refuses_puts: false.into(),
+            ended: Mutex::new(Some(ended)),
+        },
+        report,
+    ))
 }

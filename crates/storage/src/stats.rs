@@ -165,6 +165,10 @@ counters! {
     scrub_corruptions,
     /// Fragments that were quarantined, whoever found them; with those that were so at the start.
     fragments_damaged,
+    /// Fragments that were quarantined at the start.
+    quarantined_at_start,
+    /// Damage that the start has found in the log or the checkpoint: fragments may be gone without a trace in the index.
+    gaps_at_start,
     /// Quarantined fragments whose place a whole copy has taken.
     fragments_repaired,
     /// Checkpoints of the index that were found damaged.

@@ -225,6 +225,46 @@ fn damaged_fragments_are_listed_with_the_headers_that_are_whole() {
     }
 }
 
+/// Has so many bytes verified; returns whether that is under way, and how many damaged fragments were found so far.
+fn verify(sim: &mut Sim, bytes: u64) -> (bool, u64) {
+    let number = sim.ask_as(IoClass::Background, StorageAction::Verify(bytes), Bytes::new());
+    match sim.wait(number) {
+        Ok((StorageReply::Verification(verification), _)) => (verification.is_running, verification.found),
+        other => panic!("a verification is answered as {other:?}"),
+    }
+}
+
+#[test]
+fn a_burst_of_damage_has_the_whole_disk_verified_at_once_and_single_rot_has_not() {
+    for (read, found) in [(3, 3), (4, 20)] {
+        let mut sim = sim_with(21 * DAY);
+        let contents = fill(&mut sim, (0..60).map(|stripe| Content::new(stripe, 9_000)));
+        contents.iter().step_by(3).for_each(|content| rot(&mut sim, content, 4096 + 77));
+        for content in contents.iter().step_by(3).take(read) {
+            let number = sim.read(content.id());
+            assert_eq!(sim.wait(number).unwrap_err().kind, FailureKind::Corrupt);
+        }
+        pass(&mut sim, Duration::from_secs(5));
+        assert_eq!(verify(&mut sim, 0), (false, found));
+        assert!(stats(&sim).scrub_verified_bytes <= stats(&sim).used_bytes, "one round is enough");
+    }
+}
+
+#[test]
+fn a_sample_is_as_large_as_was_asked_and_finds_a_disk_that_has_lost_everything() {
+    let mut sim = sim_with(21 * DAY);
+    let contents = fill(&mut sim, (0..60).map(|stripe| Content::new(stripe, 9_000)));
+    let each = stats(&sim).used_bytes / 60;
+    assert_eq!(verify(&mut sim, 5 * each), (true, 0));
+    pass(&mut sim, Duration::from_secs(5));
+    assert_eq!(verify(&mut sim, 0), (false, 0));
+    assert!((5..=6).contains(&(stats(&sim).scrub_verified_bytes / each)));
+    contents.iter().for_each(|content| rot(&mut sim, content, 4096 + 77));
+    verify(&mut sim, 5 * each);
+    pass(&mut sim, Duration::from_secs(5));
+    assert_eq!(verify(&mut sim, 0), (false, 60));
+}
+
 #[test]
 fn rot_in_a_superblock_is_repaired_within_a_day() {
     let mut sim = Sim::new(1, 1 << 20, 48, small_options());

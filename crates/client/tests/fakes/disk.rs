@@ -206,6 +206,10 @@ impl FakeDisk {
                 let fragments = page.collect();
                 Ok(reply_bytes(&StorageReply::Damaged(DamagedPage { fragments, more: rows.next().is_some() })))
             }
+            StorageAction::Verify(_) => {
+                let verification = plinth_protocol::damage::Verification { is_running: false, found: 0 };
+                Ok(reply_bytes(&StorageReply::Verification(verification)))
+            }
             StorageAction::List(list) => Ok(reply_bytes(&StorageReply::Fragments(self.list(&list)))),
             StorageAction::Disk => Ok(reply_bytes(&StorageReply::Disk(self.stat()))),
         }

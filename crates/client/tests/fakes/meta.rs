@@ -156,7 +156,7 @@ impl State {
             return refuse(RefusalKind::WriterFenced);
         }
         match mutation.command.clone() {
-            Command::Cluster(ClusterCommand::HintDisk(_)) => Outcome::Changed(0),
+            Command::Cluster(ClusterCommand::HintDisk(_) | ClusterCommand::MarkDisk(_)) => Outcome::Changed(0),
             Command::Cluster(ClusterCommand::RegisterWriter(_)) => {
                 self.writers += 1;
                 Outcome::Writer(WriterId(self.writers))
@@ -181,7 +181,7 @@ impl State {
                 self.parts.insert((put.upload, put.number), put.part.clone());
                 Outcome::Part(put.part)
             }
-            Command::Job(JobCommand::OweDamaged(_)) => Outcome::Changed(0),
+            Command::Job(JobCommand::OweDamaged(_) | JobCommand::RecordDamage(_)) => Outcome::Changed(0),
             Command::Job(JobCommand::FillIn(filled)) => {
                 let bodies = self.objects.values_mut().filter_map(|(_, body)| match &mut body.body {
                     Body::Stripes(stripes) => Some(stripes.iter_mut()),
@@ -417,6 +417,8 @@ impl State {
 
     fn stat(&self) -> ShardStat {
         ShardStat {
+            damaged: None,
+            damaged_lost: None,
             objects: self.objects.len() as u64,
             object_bytes: self.objects.values().map(|(row, _)| row.size_bytes).sum(),
             uploads: 0,
@@ -451,8 +453,17 @@ impl State {
             let (upload, part) = part.unzip();
             let stripes = of.iter().filter(|stripe| stripe.stripe >= query.from);
             let stripes = stripes.filter(|stripe| query.to.is_none_or(|to| stripe.stripe < to)).cloned().collect();
-            let row_of =
-                StripesRow { holder, bucket, key: key.into(), upload, part, stripes, condemned, version: None };
+            let row_of = StripesRow {
+                holder,
+                bucket,
+                key: key.into(),
+                upload,
+                part,
+                stripes,
+                condemned,
+                version: None,
+                damage: vec![],
+            };
             rows.push((StripesPlace { holder, row }, row_of));
         };
         for ((bucket, key), (_, body)) in &self.objects {

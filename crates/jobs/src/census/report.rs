@@ -120,6 +120,10 @@ impl CensusReport {
         let StripeCounts { owing, lost, .. } = self.stripes;
         let count = self.stripes.sum();
         match self.is_sound() {
+            true if self.fragments.healed > 0 => {
+                let (short, healed) = (self.stripes.short, self.fragments.healed);
+                format!("{short} of {count} stripes were short; all {healed} missing fragments were written anew")
+            }
             true if owing == 0 => format!("all {count} stripes are whole"),
             true => format!("{owing} of {count} stripes are being repaired, nothing is missing beyond that"),
             false => {

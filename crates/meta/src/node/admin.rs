@@ -33,6 +33,9 @@ pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<
         AdminRequest::ApplyLayout(order) => apply_layout(inner, &order).await.map(AdminReply::Layout),
         AdminRequest::MakePlan(order) => super::plans::make(inner, order).await.map(AdminReply::Plan),
         AdminRequest::ApplyPlan(approval) => super::plans::apply(inner, approval).await.map(AdminReply::Plan),
+        AdminRequest::ReplaceUnneeded(order) => {
+            super::lost_disks::replace_unneeded(inner, &order).await.map(AdminReply::Done)
+        }
         AdminRequest::ReplaceDisk(name) => super::lost_disks::replace(inner, &name).await.map(AdminReply::Done),
         AdminRequest::Drain(order) => super::leaving_disks::drain(inner, &order).await.map(AdminReply::Done),
         AdminRequest::ReturnDisk(name) => super::leaving_disks::take_back(inner, &name).await.map(AdminReply::Done),

@@ -5,7 +5,8 @@ use super::lost_disks::{COMMAND_MAX, move_slots, serves};
 use super::states::decide;
 use super::voter::Inner;
 use crate::state::replacement;
-use plinth_protocol::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_THREE, State};
+use plinth_protocol::damage::MarkDisk;
+use plinth_protocol::map::{ClusterMap, DiskMark, DiskRecord, FEATURE_LEVEL_THREE, State};
 use plinth_protocol::meta::{ClusterCommand, Command, DrainOrder, Member, Outcome, RetireOrder, SetLeaving};
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, Role};
 use std::collections::BTreeSet;
@@ -109,7 +110,7 @@ pub(super) async fn drain(inner: &Arc<Inner>, order: &DrainOrder) -> Result<Stri
     if let Outcome::Refused(refusal) = inner.command(GROUP_SYSTEM, leave, COMMAND_MAX).await? {
         return refuse(FailureKind::Conflict, refusal.text);
     }
-    move_slots(inner).await?;
+    move_slots(inner, None).await?;
     Ok(format!(
         "{names}: {what}. Leave the disk and its node running until plinth disk list shows RETIRED; plinth status tells how \
          much is left"
@@ -134,6 +135,11 @@ pub(super) async fn take_back(inner: &Arc<Inner>, name: &str) -> Result<String, 
         _ if disk.leaving => {}
         _ => return Ok(format!("{name} is neither given up nor being emptied: nothing was changed")),
     }
+    if disk.is_failing() {
+        let (disk, mark) = (disk.disk, DiskMark::Failing);
+        let unmark = MarkDisk { disk, mark, is_set: false, node: None, reason: String::new() };
+        inner.command(GROUP_SYSTEM, ClusterCommand::MarkDisk(unmark).into(), COMMAND_MAX).await?;
+    }
     if disk.leaving {
         let stay = SetLeaving { disks: vec![disk.disk], leaving: false };
         if let Outcome::Refused(refusal) =
@@ -148,6 +154,7 @@ pub(super) async fn take_back(inner: &Arc<Inner>, name: &str) -> Result<String, 
             decide(inner, Member::Disk(disk.disk), State::Down, "it was taken back by order").await?;
             "is taken back as soon as its node reports that it works, within seconds"
         }
+        _ if disk.is_failing() => "stays, if its node was restarted since it found the damage",
         _ => "stays",
     };
     Ok(format!(

@@ -7,6 +7,7 @@
 use super::states::decide;
 use super::voter::Inner;
 use crate::state::replacement;
+use plinth_protocol::damage::ReplaceUnneeded;
 use plinth_protocol::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_THREE, PlacementGroup, State};
 use plinth_protocol::meta::{ClusterCommand, Command, Member, Outcome};
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM};
@@ -24,7 +25,7 @@ const CHANGES_MAX: usize = 100;
 const DOMAINS_PARTS: usize = 20;
 
 /// Whether group 0 has a disk as serving, and its node.
-pub(super) fn serves(map: &ClusterMap, disk: &DiskRecord) -> bool {
+pub fn serves(map: &ClusterMap, disk: &DiskRecord) -> bool {
     let is_there = |state| !matches!(state, State::Down | State::Failed | State::Retired);
     is_there(disk.state) && map.node(disk.node).is_some_and(|node| is_there(node.state))
 }
@@ -32,8 +33,9 @@ pub(super) fn serves(map: &ClusterMap, disk: &DiskRecord) -> bool {
 /// Returns how many placement groups of a disk that does not serve have too few others to rebuild it from. Such a disk may
 /// hold what nothing else does: it is never given up. Disks that have taken a place count only once they hold what belongs
 /// there. While a slot moves, its stripes are spread over the disk before and the next one, and need both.
-pub(super) fn groups_that_need(map: &ClusterMap, disk: DiskId) -> usize {
-    let serving: BTreeSet<DiskId> = map.disks.iter().filter(|disk| serves(map, disk)).map(|disk| disk.disk).collect();
+pub fn groups_that_need(map: &ClusterMap, disk: DiskId) -> usize {
+    let is_sound = |disk: &&DiskRecord| serves(map, disk) && !disk.is_failing();
+    let serving: BTreeSet<DiskId> = map.disks.iter().filter(is_sound).map(|disk| disk.disk).collect();
     let has_to_do =
         |pg: &&PlacementGroup| pg.disks.contains(&disk) || pg.moved.iter().any(|moved| moved.from == Some(disk));
     let is_short = |pg: &&PlacementGroup| {
@@ -99,10 +101,10 @@ pub(super) async fn tend(inner: &Arc<Inner>, map: &ClusterMap, lost: &mut LostDi
 }
 
 /// Has other disks take the slots that are to be given away; returns of how many placement groups.
-pub(super) async fn move_slots(inner: &Arc<Inner>) -> Result<usize, Failure> {
+pub(super) async fn move_slots(inner: &Arc<Inner>, unneeded: Option<DiskId>) -> Result<usize, Failure> {
     let mut moved = 0;
     for _ in 0..CHANGES_MAX {
-        let Some(change) = replacement::plan(&inner.cluster_map().await?) else { break };
+        let Some(change) = replacement::plan_without(&inner.cluster_map().await?, unneeded) else { break };
         let groups = change.add.len();
         let command = Command::Cluster(ClusterCommand::ChangePlacement(change));
         // Where the map has moved on in between, the next plan is for the new one.
@@ -116,7 +118,6 @@ pub(super) async fn move_slots(inner: &Arc<Inner>) -> Result<usize, Failure> {
 /// Carries out an operator's order to give a disk up. Refuses it for a disk that serves, and where too few disks would be
 /// left to rebuild from.
 pub(super) async fn replace(inner: &Arc<Inner>, name: &str) -> Result<String, Failure> {
-    let refuse = |kind, text: String| Err(Failure::new(kind, format!("{text}. Nothing was changed")));
     let map = inner.cluster_map().await?;
     let Some(disk) = map.disks.iter().find(|disk| disk.name == name || disk.disk.to_string() == name) else {
         return refuse(FailureKind::NotFound, format!("no disk is named {name}; see plinth disk list"));
@@ -136,15 +137,47 @@ pub(super) async fn replace(inner: &Arc<Inner>, name: &str) -> Result<String, Fa
         );
         return refuse(FailureKind::Conflict, text);
     }
-    decide(inner, Member::Disk(disk.disk), State::Failed, "it was given up by order").await?;
-    let moved = move_slots(inner).await?;
+    give_up(inner, disk, None).await
+}
+
+/// Gives up a disk that is down or failing, whatever its placement groups have left: the operator's program has read the
+/// rows, and no stripe needs the disk.
+pub(super) async fn replace_unneeded(inner: &Arc<Inner>, order: &ReplaceUnneeded) -> Result<String, Failure> {
     let map = inner.cluster_map().await?;
+    let Some(disk) = map.disk(order.disk) else {
+        return refuse(FailureKind::NotFound, format!("there is no disk {}", order.disk));
+    };
+    if serves(&map, disk) && !disk.is_failing() {
+        return refuse(FailureKind::Conflict, format!("{} serves again", disk.name));
+    }
+    let was_counted_on = |other: &&DiskRecord| other.disk != order.disk && !order.without.contains(&other.disk);
+    if let Some(other) = map.disks.iter().filter(was_counted_on).find(|other| !serves(&map, other)) {
+        return refuse(FailureKind::Conflict, format!("{} has stopped serving meanwhile: try again", other.name));
+    }
+    give_up(inner, disk, Some(disk.disk)).await
+}
+
+fn refuse<T>(kind: FailureKind, text: String) -> Result<T, Failure> {
+    Err(Failure::new(kind, format!("{text}. Nothing was changed")))
+}
+
+async fn give_up(inner: &Arc<Inner>, disk: &DiskRecord, unneeded: Option<DiskId>) -> Result<String, Failure> {
+    decide(inner, Member::Disk(disk.disk), State::Failed, "it was given up by order").await?;
+    let moved = move_slots(inner, unneeded).await?;
+    let (map, name) = (inner.cluster_map().await?, &disk.name);
     let waiting = replacement::waiting(&map).filter(|pg| pg.disks.contains(&disk.disk)).count();
+    let again = if unneeded.is_some() { ", then repeat this command" } else { "" };
     let rest = match waiting {
         0 => "what it held is rebuilt there; plinth status tells how much is left".to_owned(),
-        _ => format!("{waiting} placement groups wait for a disk in another failure domain: add one (plinth disk add)"),
+        _ => format!(
+            "{waiting} placement groups wait for a disk in another failure domain: add one (plinth disk add){again}"
+        ),
     };
-    Ok(format!("{name} is given up: other disks have taken its place in {moved} placement groups; {rest}"))
+    Ok(match (moved, waiting) {
+        (0, 0) => format!("{name} is given up: other disks have its place already; {rest}"),
+        (0, _) => format!("{name} is given up: {rest}"),
+        _ => format!("{name} is given up: other disks have taken its place in {moved} placement groups; {rest}"),
+    })
 }
 
 #[cfg(test)]

@@ -247,6 +247,9 @@ async fn maintain(inner: &Arc<Inner>, leadership: &mut Leadership) {
             super::states::end_ejections(inner, &map).await;
             super::states::end_restrictions(inner, &map).await;
             lost_disks::tend(inner, &map, &mut leadership.lost_disks).await;
+            if let Err(failure) = super::incomplete_disks::tend(inner, &map).await {
+                tracing::debug!(%failure, "census not ordered yet; retrying");
+            }
             if let Err(failure) = super::rebalancing::tend(inner, &map).await {
                 tracing::debug!(%failure, "next round of the rebalance not begun yet; retrying");
             }

@@ -8,6 +8,7 @@ mod failure_detector;
 mod fences;
 pub mod fsck;
 mod groups;
+mod incomplete_disks;
 mod leaving_disks;
 mod levels;
 mod lost_disks;
@@ -28,7 +29,7 @@ pub mod survivor;
 mod voter;
 mod voter_file;
 
-pub use lost_disks::mass_failure;
+pub use lost_disks::{groups_that_need, mass_failure, serves};
 pub use plans::map_after_plan;
 pub use rebalancing::obstacle as rebalance_obstacle;
 

@@ -165,6 +165,9 @@ fn check_command(command: &Command) -> Checked {
         }
         Command::Cluster(ClusterCommand::EndRestrictions(_)) => Ok(()),
         Command::Cluster(ClusterCommand::HintDisk(_) | ClusterCommand::EndEjection(_)) => Ok(()),
+        Command::Cluster(ClusterCommand::MarkDisk(order)) => {
+            check_that(order.mark >= plinth_protocol::map::DiskMark::Damaged, "mark").and(check_reason(&order.reason))
+        }
         Command::Cluster(ClusterCommand::RegisterDisk(disk)) => check_disk(disk),
         Command::Cluster(ClusterCommand::SetDiskState(set)) => check_report(set),
         Command::Cluster(ClusterCommand::SetLeaving(set)) => check_that(set.disks.len() <= LEAVING_DISKS_MAX, "disks"),
@@ -419,6 +422,12 @@ fn check_job(command: &JobCommand) -> Checked {
         JobCommand::CreateJob(create) => create.check(),
         JobCommand::IssueTicket(scope) => scope.check(),
         JobCommand::OweDamaged(damaged) => check_owner(&damaged.owner).and(damaged.stripe.check()),
+        JobCommand::RecordDamage(found) => {
+            check_owner(&found.owner).and(found.stripe.check())?;
+            let is_stored = |index| found.stripe.indexes().any(|stored| stored == index);
+            let is_sorted = found.bad.is_sorted_by(|one, next| one.index < next.index);
+            check_that(is_sorted && found.bad.iter().all(|bad| is_stored(bad.index)), "bad")
+        }
         JobCommand::Repack(repack) => check_owner(&repack.owner).and(repack.body.check(repack.size_bytes)),
         JobCommand::Reseal(reseal) => check_key(&reseal.key).and(match &reseal.content.body {
             Body::Parts(spans) => check_that(spans.is_empty(), "parts"),

@@ -363,6 +363,8 @@ const EMPTY_SHARD: ShardRow = ShardRow {
     recovered: None,
     indexes_skipped: None,
     condemned: None,
+    damaged: None,
+    damaged_lost: None,
     jumped_ms: None,
     archive: None,
 };

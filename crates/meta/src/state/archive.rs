@@ -43,6 +43,7 @@ const STATE_LEFT_OUT: &[u8] = &[
     keys::KEPT_PART,
     keys::KEPT_UPLOAD,
     keys::PARKED_COUNT,
+    keys::DAMAGE,
     keys::GRANT,
     keys::REVOKED_GRANT,
 ];

@@ -9,8 +9,9 @@ use super::apply::Apply;
 use super::store::View;
 use plinth_protocol::archive::ArchiveCommand;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, BucketRules, DocumentKind};
+use plinth_protocol::damage::MarkDisk;
 use plinth_protocol::events::{ChangeQueue, QueueChange};
-use plinth_protocol::map::State;
+use plinth_protocol::map::{DiskMark, State};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::PartRow;
 use plinth_protocol::replication::{ChangeCopies, CopyChange, Replica, ReplicationChange};
@@ -137,6 +138,7 @@ commands! { apply, request:
         ChangePlacement(change) => System, NOBODY, if moves_slots(change) { 3 } else { 1 }, apply.change_placement(change);
         DecideState(decide) => System, NOBODY, 4, apply.decide_state(decide);
         HintDisk(hint) => System, GATEWAYS, 4, apply.hint_disk(hint);
+        MarkDisk(mark) => System, markers(mark), 11, apply.mark_disk(mark);
         EndEjection(disk) => System, NOBODY, 4, apply.end_ejection(*disk);
         Cordon(order) => System, OPERATORS, 4, apply.cordon(order);
         Restrict(order) => System, OPERATORS, 9, apply.restrict(order);
@@ -191,6 +193,7 @@ commands! { apply, request:
         FillIn(filled) => Shards, GATEWAYS, 1, apply.fill_in(filled);
         IssueTicket(scope) => System, GATEWAYS, 4, apply.issue_ticket(scope);
         OweDamaged(damaged) => Shards, GATEWAYS, 4, apply.owe_damaged(damaged);
+        RecordDamage(found) => Shards, GATEWAYS, 11, apply.record_damage(found);
         FinishDeletes(finish) => Shards, GATEWAYS, 1, apply.finish_deletes(finish);
         ParkDeletes(park) => Shards, GATEWAYS, 4, apply.park_deletes(park);
         AdvanceSafePoint(periods) => Shards, NOBODY, 4, apply.advance_safe_point(periods);
@@ -234,6 +237,15 @@ commands! { apply, request:
         CancelShred(cancel) => System, OPERATORS, 7, apply.cancel_shred(cancel);
         StepShred(step) => System, NOBODY, 7, apply.step_shred(step);
         SetGate(set) => Shards, METADATA, 7, apply.set_gate(set);
+    }
+}
+
+/// Returns who may change a mark of damage. A failing disk is emptied, so only its own node may call it that.
+fn markers(order: &MarkDisk) -> &'static [Role] {
+    match (order.node, order.mark) {
+        (Some(_), _) if order.is_set => STORAGE,
+        (None, DiskMark::Damaged | DiskMark::Incomplete) => GATEWAYS,
+        _ => NOBODY,
     }
 }
 
@@ -422,6 +434,7 @@ pub(crate) const fn speaks_of(command: &Command) -> Option<NodeId> {
         ClusterCommand::RecordDisk(boot) => Some(boot.node),
         ClusterCommand::AnnounceAddress(announced) => Some(announced.node),
         ClusterCommand::HintDisk(hint) => Some(hint.node),
+        ClusterCommand::MarkDisk(mark) => mark.node,
         ClusterCommand::SetNodeState(set) => Some(set.node),
         _ => None,
     }

@@ -57,6 +57,7 @@ impl<V: View> Apply<'_, V> {
     pub(super) fn forget_owed(&mut self, holder: Holder<'_>, body: &Body) -> Result<Vec<StripeRef>, StateError> {
         let Body::Stripes(stripes) = body else { return Ok(Vec::new()) };
         self.forget_lost(stripes)?;
+        self.forget_damage(stripes)?;
         if self.shard.record.searches || stripes.iter().any(|stripe| stripe.away.is_some()) {
             // They have fragments on disks that slots have left, or may have some.
             self.note_left();
@@ -154,6 +155,7 @@ impl<V: View> Apply<'_, V> {
         }
         if is_held {
             self.leave_copies(holder, &before, &after)?;
+            self.clear_damage(&after, filled.fragments & !(after.missing.unwrap_or(0) | after.away.unwrap_or(0)))?;
         }
         if is_held && after.has_work() {
             self.count_lacks(Some(&before), Some(&after));

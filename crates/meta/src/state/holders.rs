@@ -3,6 +3,7 @@
 //! Objects come first, then parts, then deferred deletes. A stripe passes from row to row only in this order, so a caller
 //! that asks for all pages meets each stripe that some row has had all the time, although clients write meanwhile.
 
+use super::damage::Records;
 use super::rows::{self, DeferredDelete};
 use super::store::{Cursor, Family, KeyRange, View};
 use super::{StateError, history, keys};
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use plinth_protocol::meta::{StripeHolder, StripesPage, StripesPlace, StripesQuery, StripesRow};
 use plinth_protocol::object::{Body, ObjectBody, PartRow};
 use plinth_protocol::stripe::StripeRef;
-use plinth_protocol::wire::WireError;
+use plinth_protocol::wire::{Wire, WireError};
 
 /// Rows that one page looks at; few in unit tests, so that all takes several pages.
 const PAGE_ROWS_MAX: usize = if cfg!(test) { 3 } else { 1_000 };
@@ -20,6 +21,7 @@ const PAGE_BYTES_MAX: usize = 512 << 10;
 /// A page that is being filled.
 struct Filling<'a> {
     query: &'a StripesQuery,
+    records: Records,
     rows: Vec<StripesRow>,
     /// Rows and bytes that have been read.
     read: usize,
@@ -28,7 +30,7 @@ struct Filling<'a> {
 
 /// Returns the next rows that refer to stripes of the range that is asked for.
 pub(super) fn stripes<V: View>(view: &V, query: &StripesQuery) -> Result<StripesPage, StateError> {
-    let mut page = Filling { query, rows: Vec::new(), read: 0, read_bytes: 0 };
+    let mut page = Filling { query, records: Records::of(view)?, rows: Vec::new(), read: 0, read_bytes: 0 };
     for &holder in StripeHolder::ALL {
         let after = match &query.after {
             Some(after) if after.holder > holder => continue,
@@ -64,8 +66,8 @@ impl Filling<'_> {
             }
             self.read += 1;
             match holder {
-                StripeHolder::Deleted => self.take_deleted(place, row)?,
-                _ => self.take_part(place, row)?,
+                StripeHolder::Deleted => self.take_deleted(view, place, row)?,
+                _ => self.take_part(view, place, row)?,
             }
             last = Bytes::copy_from_slice(place);
             cursor.step()?;
@@ -100,11 +102,14 @@ impl Filling<'_> {
         let parsed = keys::parse(place).map_err(rows::unreadable(Family::Objects))?;
         let version = keys::parse_body_id(parsed.suffix).map_err(rows::unreadable(Family::Bodies))?;
         let (holder, bucket, key) = (StripeHolder::Object, parsed.bucket, parsed.key);
-        self.add(StripesRow { holder, bucket, key, upload: None, part: None, stripes, condemned: None, version });
-        Ok(())
+        let damage = Vec::new();
+        self.add(
+            view,
+            StripesRow { holder, bucket, key, upload: None, part: None, stripes, condemned: None, version, damage },
+        )
     }
 
-    fn take_part(&mut self, place: &[u8], row: &[u8]) -> Result<(), StateError> {
+    fn take_part<V: View>(&mut self, view: &V, place: &[u8], row: &[u8]) -> Result<(), StateError> {
         self.read_bytes += row.len();
         let part: PartRow = rows::decode(Family::Parts, row)?;
         let Body::Stripes(stripes) = part.body else { return Ok(()) };
@@ -114,11 +119,14 @@ impl Filling<'_> {
         let upload = keys::parse_upload(&parsed.suffix[..parsed.suffix.len() - 2]).map_err(unreadable())?;
         let (holder, bucket, key) = (StripeHolder::Part, parsed.bucket, parsed.key);
         let (upload, part) = (Some(upload), Some(number));
-        self.add(StripesRow { holder, bucket, key, upload, part, stripes, condemned: None, version: None });
-        Ok(())
+        let damage = Vec::new();
+        self.add(
+            view,
+            StripesRow { holder, bucket, key, upload, part, stripes, condemned: None, version: None, damage },
+        )
     }
 
-    fn take_deleted(&mut self, place: &[u8], row: &[u8]) -> Result<(), StateError> {
+    fn take_deleted<V: View>(&mut self, view: &V, place: &[u8], row: &[u8]) -> Result<(), StateError> {
         self.read_bytes += row.len();
         let DeferredDelete { at, bucket, key, stripes, upload, part, copies, id, .. } =
             rows::decode(Family::Deletes, row)?;
@@ -127,29 +135,37 @@ impl Filling<'_> {
             return Ok(());
         }
         let condemned = keys::parse_condemned_delete(place).map(|_| at);
-        self.add(StripesRow {
-            holder: StripeHolder::Deleted,
-            bucket,
-            key,
-            upload,
-            part,
-            stripes,
-            condemned,
-            version: id,
-        });
-        Ok(())
+        self.add(
+            view,
+            StripesRow {
+                holder: StripeHolder::Deleted,
+                bucket,
+                key,
+                upload,
+                part,
+                stripes,
+                condemned,
+                version: id,
+                damage: Vec::new(),
+            },
+        )
     }
 
-    /// Takes a row with those of its stripes that are asked for, if there are any.
-    fn add(&mut self, mut row: StripesRow) {
+    /// Takes a row with those of its stripes that are asked for, if there are any, and with their damage records.
+    fn add<V: View>(&mut self, view: &V, mut row: StripesRow) -> Result<(), StateError> {
         let is_wanted = |stripe: &StripeRef| {
             stripe.stripe >= self.query.from && self.query.to.is_none_or(|end| stripe.stripe < end)
         };
         row.stripes.retain(is_wanted);
+        for stripe in &row.stripes {
+            row.damage.extend(self.records.get(view, stripe.stripe)?);
+        }
+        self.read_bytes += row.damage.iter().map(|damage| damage.to_wire().len()).sum::<usize>();
         if !row.stripes.is_empty() {
             // It is sent with each row, and a client chooses its length.
             self.read_bytes += row.key.len();
             self.rows.push(row);
         }
+        Ok(())
     }
 }

@@ -21,7 +21,7 @@
 //! | fill-ins     | stripe id 16, big-endian, then the key of the row that refers to the stripe       |
 //! | tokens       | kind 1 (1 request, 2 client token, 3 finished upload), id 16                      |
 //! | token-expiry | kind 1, expiry as hybrid time 8, id 16                                            |
-//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes; 60 and an account's name: its quota; 70 and a bucket id 8: its rules; 100 likewise: its floor and gate |
+//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes; 46 and a stripe id 16: damage record; 60 and an account's name: its quota; 70 and a bucket id 8: its rules; 100 likewise: its floor and gate |
 //! | state        | snapshots: 234, the bucket id 8 of a source and a hybrid time 8: a snapshot; 235 and a bucket id 8: what a snapshot or clone is made from; 236 and the key of a body: the links to it within its bucket |
 //! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8; 200 bucket id 8, kind 1 and id of a document; 210 versions of the KEK of a bucket id 8, or without one of the secrets; 211 key clock and vetoes; 212 shred 8; 213 an account's name: count of its deleted KEKs |
 //! | state, outbox | 220 and 221: grants and the archive; see `grants.rs` and `archive.rs` |
@@ -329,6 +329,8 @@ pub const KEPT_PART: u8 = 43;
 pub const KEPT_UPLOAD: u8 = 44;
 /// What the keys of the counts of parked deletes begin with in the state family.
 pub const PARKED_COUNT: u8 = 45;
+/// What the keys of damage records begin with in the state family.
+pub const DAMAGE: u8 = 46;
 /// What the keys of parked deletes begin with. No time begins with it, so they follow all other deletes.
 pub const PARKED: u8 = 0xff;
 
@@ -425,6 +427,11 @@ pub fn parked(disk: DiskId, deferred: &[u8]) -> Vec<u8> {
 pub fn parse_parked(bytes: &[u8]) -> Option<(DiskId, &[u8])> {
     let (disk, deferred) = bytes.strip_prefix(&[PARKED])?.split_first_chunk()?;
     Some((DiskId(u128::from_be_bytes(*disk)), deferred))
+}
+
+/// Returns the key of a stripe's damage record in the state family.
+pub fn damage(stripe: StripeId) -> Vec<u8> {
+    tagged(DAMAGE, &stripe.0.to_be_bytes())
 }
 
 /// Returns the key of a condemned stripe in the state family.

@@ -67,7 +67,9 @@ impl<V: View> Apply<'_, V> {
             let is_done = disk.record.leaving && !members.contains(&disk.record.disk);
             if is_done && disk.record.state != State::Retired {
                 let before = disk.record.clone();
-                disk.record.state = State::Retired;
+                // A failing disk is a dead drive: it stays a warning until an operator retires it.
+                (disk.record.state, disk.record.leaving) =
+                    if before.is_failing() { (State::Failed, false) } else { (State::Retired, true) };
                 self.rewrite(key, &disk);
                 self.note_disk_state(Some(&before), &disk.record)?;
                 is_changed = true;

@@ -36,6 +36,7 @@ mod certificates;
 mod condemned;
 mod configuration;
 mod copies;
+mod damage;
 mod decide;
 mod deduplication;
 mod deletes;

@@ -41,7 +41,7 @@ enum Since {
 }
 
 /// Returns how the row of a stripe must refer to it since slots have moved, whether its code bears that or not.
-fn catch_up(stripe: &StripeRef, slots: &[MovedSlot]) -> StripeRef {
+pub(super) fn catch_up(stripe: &StripeRef, slots: &[MovedSlot]) -> StripeRef {
     let (mut missing, mut away) = (stripe.missing.unwrap_or(0), 0);
     for index in stripe.indexes().filter(|index| !stripe.is_missing(*index)) {
         match place_fragment(slots, stripe, index) {

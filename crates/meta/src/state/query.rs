@@ -115,6 +115,7 @@ fn of_system(query: &Query) -> bool {
         | Query::Exposed(_)
         | Query::Repairs(_)
         | Query::Stripes(_)
+        | Query::DamagedStripes(_)
         | Query::Envelopes(_)
         | Query::Survey(_)
         | Query::Derivation(_)
@@ -172,6 +173,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Ticket(worker) => one(view, &keys::ticket(*worker), RefusalKind::NoSuchJob, Reply::Ticket),
         Query::Exposed(query) => exposed(view, query),
         Query::Stripes(query) => holders::stripes(view, query).map(Reply::Stripes),
+        Query::DamagedStripes(after) => super::damage::page(view, after.as_ref()).map(Reply::Stripes),
         Query::ShardStat => shard_stat(view),
         Query::Map(known) => map(view, *known).map(|reply| reply.unwrap_or(Reply::MapUnchanged)),
         Query::MapChanges(cursor) => map_changes(view, cursor),
@@ -365,6 +367,8 @@ fn shard_stat<V: View>(view: &V) -> Answered {
         leftovers: deletes::has_leftovers(view, shard.as_ref().and_then(|shard| shard.left_at))?,
         recovered: shard.as_ref().and_then(|shard| shard.recovered.clone()),
         condemned: shard.as_ref().and_then(|shard| shard.condemned),
+        damaged: shard.as_ref().and_then(|shard| shard.damaged),
+        damaged_lost: shard.as_ref().and_then(|shard| shard.damaged_lost),
         // What the last move means is known once all rows have been looked through.
         moves: shard.filter(|shard| !shard.searches).and_then(|shard| shard.moves),
     }))

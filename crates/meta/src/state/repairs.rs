@@ -6,6 +6,7 @@ use super::rows::{self, OwedFragments};
 use super::store::{Cursor, Family, KeyRange, View};
 use super::{StateError, keys};
 use bytes::Bytes;
+use plinth_protocol::damage::bits_of;
 use plinth_protocol::map::{DiskRecord, PlacementGroup};
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, Outcome, RefusalKind};
 use plinth_protocol::repair::{JobTicket, RepairsPage, RepairsQuery, TICKET_MS, TicketScope};
@@ -56,9 +57,11 @@ pub(super) fn page<V: View>(view: &V, query: &RepairsQuery) -> Result<RepairsPag
     let start = query.after.as_ref().map(|key| [key, &[0][..]].concat()).unwrap_or_default();
     let mut cursor = view.cursor(Family::FillIns, &KeyRange { start, end: None })?;
     let (mut page, mut seen, mut bytes) = (RepairsPage::EMPTY, 0, 0);
+    let records = super::damage::Records::of(view)?;
     while let Some((place, row)) = cursor.item() {
         let owed: OwedFragments = rows::decode(Family::FillIns, row)?;
-        if owed.at < query.before && page.offer(query, owed.owner, owed.stripe) {
+        let bad = records.get(view, owed.stripe.stripe)?.map_or(0, |damage| bits_of(&damage.bad));
+        if owed.at < query.before && page.offer(query, owed.owner, owed.stripe, bad) {
             bytes += row.len();
         }
         seen += 1;

@@ -66,10 +66,16 @@ pub fn settle(moved: &mut Vec<MovedSlot>) {
 
 /// Plans other disks for the slots of lost ones, for a bounded number of groups. None where nothing can be done.
 pub fn plan(map: &ClusterMap) -> Option<ChangePlacement> {
+    plan_without(map, None)
+}
+
+/// As [`plan`], and also for the groups with too few readable disks that have the disk `unneeded`: the caller knows that no
+/// stripe needs it.
+pub fn plan_without(map: &ClusterMap, unneeded: Option<DiskId>) -> Option<ChangePlacement> {
     let mut groups = waiting(map).peekable();
     groups.peek()?;
     let mut planner = Planner::new(map);
-    let add: Vec<PlacementGroup> = groups.filter_map(|pg| planner.replace(pg)).take(GROUPS_MAX).collect();
+    let add: Vec<PlacementGroup> = groups.filter_map(|pg| planner.replace(pg, unneeded)).take(GROUPS_MAX).collect();
     (!add.is_empty()).then(|| ChangePlacement { planned_on: map.epoch, add, close: Vec::new(), code: None })
 }
 
@@ -135,16 +141,15 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns a group with other disks in the slots of lost ones; none where no slot can move.
-    fn replace(&mut self, pg: &PlacementGroup) -> Option<PlacementGroup> {
+    fn replace(&mut self, pg: &PlacementGroup, unneeded: Option<DiskId>) -> Option<PlacementGroup> {
         // Disks that have got a slot count only once they hold what belongs there.
         let is_readable = |slot: &usize| pg.is_readable(*slot, |disk| self.serving.contains(&disk));
-        if (0..pg.disks.len()).filter(is_readable).count() < usize::from(pg.code.k) {
-            return None;
-        }
+        let is_short = (0..pg.disks.len()).filter(is_readable).count() < usize::from(pg.code.k);
+        let may_go = |disk: DiskId| !is_short || Some(disk) == unneeded;
         let mut next = pg.clone();
         next.generation = pg.generation.checked_add(1)?;
-        forget_sources(&mut next.moved, |disk| self.lost.contains(&disk));
-        for slot in 0..pg.disks.len() {
+        forget_sources(&mut next.moved, |disk| self.lost.contains(&disk) && may_go(disk));
+        for slot in (0..pg.disks.len()).filter(|slot| may_go(pg.disks[*slot])) {
             let before = pg.disks[slot];
             // What is still being written to a leaving disk must have arrived first.
             let is_leaving = self.leaving.contains(&before) && pg.is_settled(slot);
@@ -157,7 +162,8 @@ impl<'a> Planner<'a> {
             next.moved.push(MovedSlot { slot: slot as u32, since: next.generation, from, settled: false });
         }
         forget_sources(&mut next.moved, |_| false);
-        (next.disks != pg.disks || next.moved != pg.moved).then_some(next)
+        let is_planned = !is_short || unneeded.is_some();
+        (is_planned && (next.disks != pg.disks || next.moved != pg.moved)).then_some(next)
     }
 
     /// Returns how many of these slots each failure domain and each machine has.

@@ -80,6 +80,7 @@ fn check_state(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         keys::SNAPSHOT => read::<plinth_protocol::snapshot::Moment>(row),
         keys::DERIVATION => read::<plinth_protocol::snapshot::Derivation>(row),
         keys::LINK_COUNT => read::<rows::LinkCount>(row),
+        keys::DAMAGE => read::<rows::DamageRow>(row),
         keys::HOLD => read::<rows::HoldRow>(row),
         keys::KEPT_PART => read::<PartRow>(row),
         keys::KEPT_UPLOAD => read::<rows::KeptUpload>(row),

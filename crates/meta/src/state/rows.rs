@@ -142,6 +142,16 @@ record! {
 }
 
 record! {
+    /// The damage record of a stripe.
+    pub struct DamageRow {
+        1 => owner: Owner,
+        2 => bad: Vec<plinth_protocol::damage::BadFragment>,
+        /// Whether the stripe has too few fragments without the bad ones, and would have enough with them.
+        3 => is_lost: bool,
+    }
+}
+
+record! {
     /// The first outcome of a request, token or upload.
     pub struct Remembered {
         1 => expires: HybridTime,
@@ -230,6 +240,9 @@ record! {
         34 => safe_point: Option<SafePoint>,
         /// Rows of [`CondemnedStripe`]. Each has a deferred delete.
         40 -> condemned: Option<u64>,
+        /// Rows of [`DamageRow`], and those of them that are lost.
+        41 => damaged: Option<u64>,
+        42 => damaged_lost: Option<u64>,
         /// Milliseconds of all jumps of time, confirmed or not, since the shard has had a bucket with object lock.
         70 => jumped_ms: Option<u64>,
         /// Absent until a backup domain follows the group for the first time.

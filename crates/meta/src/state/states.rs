@@ -7,6 +7,7 @@ use super::apply::{Apply, decided, refuse};
 use super::rows::{Kept, NodeRow};
 use super::store::{Family, View};
 use super::{StateError, keys};
+use plinth_protocol::damage::MarkDisk;
 use plinth_protocol::map::{DiskMark, DiskRecord, FEATURE_LEVEL_FOUR, NodeRecord, State};
 use plinth_protocol::meta::{
     Cause, Cordon, DecideState, DenyNode, DiskHint, Ejection, Member, Outcome, RefusalKind, Restrict, SetDiskState,
@@ -29,6 +30,7 @@ pub(super) fn disk_reason(before: Option<&DiskRecord>, now: &DiskRecord) -> &'st
         _ if before.state == now.state => "it was taken back by order",
         State::Up | State::Draining => "its node has it in service again",
         State::Suspect | State::Down => "its node does not have it in service",
+        State::Failed if now.is_failing() => "it was failing, and has been emptied",
         State::Failed => "a write or sync has failed",
         State::Retired => "it was emptied by order",
     }
@@ -144,8 +146,30 @@ impl<V: View> Apply<'_, V> {
         if disk.record.state == State::Up {
             self.note_change(Member::Disk(id), "it is no longer avoided as slow or suspect")?;
         }
-        disk.record.marks.retain(|mark| *mark == DiskMark::Cordoned);
+        disk.record.marks.retain(|mark| !mark.is_ejection());
         self.rewrite(keys::disk(id), &disk);
+        self.bump_epoch(header);
+        Ok(Outcome::Changed(1))
+    }
+
+    /// Sets or removes a mark of damage. A failing disk is emptied, and is still read until that has ended.
+    pub(super) fn mark_disk(&mut self, order: &MarkDisk) -> Result<Outcome, StateError> {
+        let header = decided!(self.header());
+        let row = self.read_kept::<DiskRecord>(Family::Registry, &keys::disk(order.disk))?;
+        let Some(mut disk) = row.filter(|row| order.node.is_none_or(|node| node == row.record.node)) else {
+            return Ok(refuse(RefusalKind::NoSuchDisk, format!("disk {} is not registered there", order.disk)));
+        };
+        if disk.record.marks.contains(&order.mark) == order.is_set {
+            return Ok(Outcome::Changed(0));
+        }
+        disk.record.marks.retain(|mark| *mark != order.mark);
+        disk.record.marks.extend(order.is_set.then_some(order.mark));
+        disk.record.marks.sort();
+        if order.mark == DiskMark::Failing && order.is_set && !super::replacement::is_lost(&disk.record) {
+            disk.record.leaving = true;
+            self.note_change(Member::Disk(order.disk), &order.reason)?;
+        }
+        self.rewrite(keys::disk(order.disk), &disk);
         self.bump_epoch(header);
         Ok(Outcome::Changed(1))
     }
@@ -171,6 +195,7 @@ impl<V: View> Apply<'_, V> {
             };
             disk.record.marks.retain(|mark| *mark != DiskMark::Cordoned);
             disk.record.marks.extend(order.reason.as_ref().map(|_| DiskMark::Cordoned));
+            disk.record.marks.sort();
             self.rewrite(keys::disk(own.disk), &disk);
         }
         self.bump_epoch(header);

@@ -5,6 +5,7 @@ use crate::files;
 use plinth_journal::{Host, JournalError};
 use plinth_protocol::DiskId;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// How names of segments end, finished and unfinished ones.
@@ -71,6 +72,42 @@ pub fn disk_in(host: &Host, folder: &Path) -> Result<Option<DiskId>, JournalErro
     Ok(Some(plinth_journal::inspect(&mut disk)?.identity.disk))
 }
 
+/// The files of a disk in service, as far as their removal shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Files {
+    /// The superblock's device and inode.
+    superblock: (u64, u64),
+    segments: usize,
+    /// When the folder's entries last changed; they are counted only after a change.
+    changed: (i64, i64),
+}
+
+/// Fails, with the reason, if files of a disk in service have gone since the last look. The node would go on writing to
+/// them, and lose all of it at its next start. A disk never removes a segment itself. Any other error decides nothing.
+pub fn check_files(folder: &Path, before: Option<Files>) -> Result<Option<Files>, String> {
+    let look = || -> io::Result<Option<Files>> {
+        let (entries, superblock) = (files::metadata(folder)?, files::metadata(&folder.join(SUPERBLOCK))?);
+        let changed = (entries.mtime(), entries.mtime_nsec());
+        let is_segment = |path: &&PathBuf| path.extension().is_some_and(|end| end == SEGMENTS[0]);
+        let segments = match before.filter(|before| before.changed == changed) {
+            Some(before) => before.segments,
+            None => files::list(folder)?.iter().filter(is_segment).count(),
+        };
+        Ok((superblock.len() > 0).then_some(Files {
+            superblock: (superblock.dev(), superblock.ino()),
+            segments,
+            changed,
+        }))
+    };
+    match look() {
+        Ok(Some(now)) if before.is_none_or(|was| was.superblock == now.superblock && was.segments <= now.segments) => {
+            Ok(Some(now))
+        }
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Ok(before),
+        _ => Err("its files were removed, emptied or exchanged".into()),
+    }
+}
+
 /// Removes a disk's files from its folder, and nothing else. Once the first one is gone there is no disk any more.
 /// Returns how many there were.
 pub fn remove_disk(folder: &Path) -> io::Result<usize> {
@@ -97,6 +134,27 @@ mod tests {
         }
         assert_eq!(remove_disk(folder.path()).unwrap(), own.len());
         assert_eq!(files::list(folder.path()).unwrap(), [folder.path().join("holiday.jpg")]);
+    }
+
+    #[test]
+    fn removed_and_emptied_files_are_noticed_and_new_segments_are_not() {
+        let damages: [fn(&Path); 4] = [
+            |folder| files::remove_tree(folder).unwrap(),
+            |folder| files::remove(&folder.join("00000000.seg")).unwrap(),
+            |folder| std::fs::write(folder.join(SUPERBLOCK), b"").unwrap(),
+            |folder| files::write_public(&folder.join(SUPERBLOCK), b"another disk").unwrap(),
+        ];
+        for damage in damages {
+            let folder = tempfile::tempdir().unwrap();
+            let mut seen = None;
+            for name in [SUPERBLOCK, "00000000.seg", "00000001.seg"] {
+                files::write_public(&folder.path().join(name), b"x").unwrap();
+                // As if the folder had changed long before the next change.
+                seen = check_files(folder.path(), seen).unwrap().map(|files| Files { changed: (0, 0), ..files });
+            }
+            damage(folder.path());
+            assert!(check_files(folder.path(), seen).is_err());
+        }
     }
 
     #[test]

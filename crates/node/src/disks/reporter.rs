@@ -119,7 +119,8 @@ impl Reporter {
         if order.dry_run {
             return Ok(format!("{what} can be wiped: the cluster needs nothing of it. Nothing was changed"));
         }
-        if !self.storage.close_disk(order.disk).await {
+        let was_open = self.storage.close_disk(order.disk).await;
+        if !was_open {
             // Somebody may have mounted another one there.
             let (host, folder) = (self.storage.host().clone(), path.clone());
             let found = blocking(move || folder::disk_in(&host, &folder)).await;
@@ -130,7 +131,7 @@ impl Reporter {
             }
         }
         let removed = blocking(move || folder::remove_disk(&path)).await;
-        if removed.map_err(|error| failed(format!("{what}: {error}")))? == 0 {
+        if removed.map_err(|error| failed(format!("{what}: {error}")))? == 0 && !was_open {
             let text = format!("{what} is not there: it was wiped before, or is not mounted. Nothing was changed");
             return Err(Failure::new(FailureKind::NotFound, text));
         }

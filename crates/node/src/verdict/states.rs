@@ -14,7 +14,7 @@ impl Collected<'_> {
         let total = |of: fn(&ShardStat) -> Option<u64>| {
             self.shards.into_iter().flatten().filter_map(of).fold(0, u64::saturating_add)
         };
-        let (exposed, lost) = (total(|shard| shard.exposed), total(|shard| shard.lost));
+        let (exposed, lost) = (total(|shard| shard.exposed), total(|shard| shard.lost.max(shard.damaged_lost)));
         let Some(stripes) = self.stripes else { return (exposed, lost) };
         let counted = stripes.remaining.get(&0).copied().unwrap_or(0);
         (if stripes.complete { counted } else { counted.max(exposed) }, stripes.lost.max(lost))
@@ -25,7 +25,8 @@ impl Collected<'_> {
         let least = if self.stripes.is_some_and(|stripes| !stripes.complete) { "at least " } else { "" };
         if lost > 0 {
             let text = format!(
-                "{least}{lost} stripes have too few fragments: their objects can't be read whole unless disks come back"
+                "{least}{lost} stripes have too few fragments: their objects can't be read whole unless disks come back, \
+                 or a backup restores them"
             );
             found.critical("R303", text, self.command("repair queue --below 0"), Stops::Nothing);
         }

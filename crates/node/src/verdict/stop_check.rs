@@ -17,6 +17,7 @@ pub fn stop_together(collected: &Collected<'_>, nodes: &BTreeSet<NodeId>) -> Sto
         let text = format!("{} placement groups would have too few disks to read from{owed}", storage.unreadable);
         answer.stops.push(("reads", text));
     }
+    answer.stops.extend(collected.uncounted_damage(nodes));
     if is_concerned && storage.open > 0 && storage.writable == 0 {
         let needs = write_quorum(map.code);
         answer.stops.push(("writes", format!("code {} needs {needs} disks of a placement group", map.code)));

@@ -89,6 +89,8 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
     };
     let answers = map.nodes.iter().map(|node| (node.node, Ok(report(node.node)))).collect();
     let stat = ShardStat {
+        damaged: None,
+        damaged_lost: None,
         objects: 1,
         object_bytes: 1,
         uploads: 0,

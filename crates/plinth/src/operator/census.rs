@@ -8,6 +8,7 @@ use bytes::Bytes;
 use plinth_jobs::census::{ANY_ORPHANS, CensusReport};
 use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_protocol::JobId;
+use plinth_protocol::damage::CENSUS_REASON;
 use plinth_protocol::meta::{Command as Change, CreateJob, JobCommand, JobKind, JobRow, JobState, Outcome, Reply};
 use std::time::Duration;
 
@@ -26,10 +27,7 @@ pub(crate) async fn run(operator: &Operator, command: &CensusCommand) -> Result<
             let (by, reason) = (who(operator).await?, reason.clone());
             let cursor = any_orphans.then(|| Bytes::from_static(ANY_ORPHANS));
             let create = CreateJob { kind: JobKind::Census, by, reason, idle_ms: None, cursor };
-            let row = match operator.change(Change::Job(JobCommand::CreateJob(create))).await? {
-                Outcome::Job(row) => *row,
-                other => return Err(unexpected(&Reply::Outcome(other))),
-            };
+            let row = begin(operator, create, *wait).await?;
             if !wait {
                 let text = format!("census {} begins within seconds; to follow it: plinth job watch census", row.id);
                 return Ok(Report::done("JobChange", serde_json::json!({"id": row.id.to_string()}), text));
@@ -40,6 +38,27 @@ pub(crate) async fn run(operator: &Operator, command: &CensusCommand) -> Result<
                 false => wait_for(operator, row.id).await?,
             };
             if exit == Exit::Done { show(operator).await } else { Err(ended(row.id)) }
+        }
+    }
+}
+
+/// Orders a census. One that the cluster has ordered because of damage is no conflict: it is the answer for a caller who
+/// does not wait, and is waited for otherwise.
+async fn begin(operator: &Operator, create: CreateJob, waits: bool) -> Result<JobRow, Error> {
+    let is_own = |row: &JobRow| row.kind == JobKind::Census && row.created.reason == CENSUS_REASON;
+    let mut waited_for = None;
+    loop {
+        let refusal = match operator.change(Change::Job(JobCommand::CreateJob(create.clone()))).await {
+            Ok(Outcome::Job(row)) => return Ok(*row),
+            Ok(other) => return Err(unexpected(&Reply::Outcome(other))),
+            Err(error) if error.exit() == Exit::Conflict => error,
+            Err(error) => return Err(error),
+        };
+        let last = rows(operator, true, deadline()).await?.into_iter().rfind(|row| row.kind == JobKind::Census);
+        match last.filter(|row| is_own(row) && row.state != JobState::Paused && waited_for != Some(row.id)) {
+            Some(row) if waits => _ = wait_for(operator, *waited_for.insert(row.id)).await?,
+            Some(row) if create.cursor.is_none() => return Ok(row),
+            _ => return Err(refusal),
         }
     }
 }

@@ -9,7 +9,8 @@ use crate::operator::{nodes, stripes};
 use plinth_node::disk_view::{self, DiskFacts, OwedCount};
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::view;
-use plinth_protocol::map::{ClusterMap, DiskMark, DiskRecord, NodeRecord, State};
+use plinth_protocol::damage::ReplaceUnneeded;
+use plinth_protocol::map::{ClusterMap, DiskMark, DiskRecord, FEATURE_LEVEL_ELEVEN, NodeRecord, State};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, Cause, DiskDetails, DiskFolder, DrainOrder, DueQuery, LIST_ENTRIES_MAX, Member, Query,
     Reply, RetireOrder, WipeOrder,
@@ -25,7 +26,7 @@ pub async fn run(operator: &Operator, command: &DiskCommand) -> Result<Report, E
         DiskCommand::Prepare(_) => Err(super::client::works_on_files()),
         DiskCommand::Show { name } => show(operator, name).await,
         DiskCommand::Add { node, path, create } => add(operator, node, path, *create).await,
-        DiskCommand::Replace { name } => change(operator, name, AdminRequest::ReplaceDisk(name.clone())).await,
+        DiskCommand::Replace { name } => replace(operator, name).await,
         DiskCommand::Return { name } => change(operator, name, AdminRequest::ReturnDisk(name.clone())).await,
         DiskCommand::Retire { name, confirm } => retire(operator, name, confirm.as_deref()).await,
         DiskCommand::Locate { name } => locate(operator, name).await,
@@ -39,6 +40,24 @@ async fn change(operator: &Operator, name: &str, request: AdminRequest) -> Resul
         AdminReply::Done(text) => Ok(Report::done("DiskChange", json!({"disk": name, "message": text}), text)),
         _ => Err(unexpected_answer()),
     }
+}
+
+/// Gives a disk up. The leader judges by placement groups alone. If these can't tell, because a group is short of disks or
+/// fragments are damaged, the rows of the stripes decide.
+async fn replace(operator: &Operator, name: &str) -> Result<Report, Error> {
+    let look = operator.look_confirmed().await?;
+    let (map, by_groups) = (&look.map, AdminRequest::ReplaceDisk(name.into()));
+    let disk = find_disk(map, name)?;
+    let is_in_service = plinth_meta::serves(map, disk) && !disk.is_failing();
+    if map.feature_level < FEATURE_LEVEL_ELEVEN || is_in_service || disk.state == State::Retired {
+        return change(operator, name, by_groups).await;
+    }
+    let is_damaged = operator.shard_stats(&look).await.iter().any(|shard| shard.damaged.is_some());
+    if !is_damaged && !disk.is_failing() && plinth_meta::groups_that_need(map, disk.disk) == 0 {
+        return change(operator, name, by_groups).await;
+    }
+    let without = stripes::require_unneeded(operator, &look, disk).await?;
+    change(operator, name, AdminRequest::ReplaceUnneeded(ReplaceUnneeded { disk: disk.disk, without })).await
 }
 
 /// Has disks emptied, or all disks of nodes.

@@ -49,6 +49,11 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report {
             Err(error) => found.add(Problem, "nodes", &node.name, error.text.clone(), "plinth status"),
         }
     }
+    for (node, report) in look.answers.iter().filter_map(|(id, it)| Some((look.map.node(*id)?, it.as_ref().ok()?))) {
+        for reason in report.reasons.iter().filter(|reason| reason.code == "S215") {
+            found.add(Problem, "nodes", &node.name, reason.text.clone(), "plinth explain S215");
+        }
+    }
     let routes = machines.iter().flat_map(|(_, machine)| machine).flat_map(|machine| &machine.routes);
     let mtus: BTreeSet<u32> = routes.filter_map(|route| route.mtu).collect();
     found.ran("mtu");

@@ -126,6 +126,37 @@ pub(crate) async fn guard(operator: &Operator, look: &Look, disk: &DiskRecord) -
     Err(Error::new(ErrorCode::Conflict, format!("{text}. Worst off: {examples:?}. Nothing was changed")))
 }
 
+/// Reads all rows, and refuses to give a disk up if a stripe with a fragment there would have too few. Returns the other
+/// disks that were not counted on.
+pub(crate) async fn require_unneeded(
+    operator: &Operator,
+    look: &Look,
+    disk: &DiskRecord,
+) -> Result<Vec<DiskId>, Error> {
+    let (collected, name) = (look.collected(None), &disk.name);
+    let refuse = |text: String| Err(Error::new(ErrorCode::Conflict, format!("{text}. Nothing was changed")));
+    let is_uncounted =
+        |other: &&DiskRecord| other.disk != disk.disk && other.has_uncounted_damage() && collected.disk_serves(other);
+    if let Some(other) = look.map.disks.iter().find(is_uncounted) {
+        return refuse(format!("the damage on {} is not counted yet, so {name} may be needed: try again", other.name));
+    }
+    let touching = BTreeSet::from([disk.disk]);
+    let gone = &collected.gone_disks() | &touching;
+    let question = Question { map: &look.map, gone, touching, below: 0, names_max: EXAMPLES_MAX };
+    let survey = question.ask(&operator.client, None).await;
+    if let lost @ 1.. = survey.counts.lost {
+        let examples = names(operator, &survey).await?;
+        return refuse(format!(
+            "{lost} stripes have too few other disks to rebuild {name} from, such as those of {examples:?}: bring disks \
+             back (plinth disk list), or restore or delete the objects (plinth repair queue --below 0)"
+        ));
+    }
+    if !survey.counts.complete {
+        return refuse(format!("some object shards don't tell whether {name} is needed: try again"));
+    }
+    Ok(question.gone.into_iter().collect())
+}
+
 /// Says whether nodes may stop at the same time; exits 8 where something would stop with them.
 pub(crate) async fn stop_check(operator: &Operator, named: &[String]) -> Result<Report, Error> {
     let look = operator.look_confirmed().await?;

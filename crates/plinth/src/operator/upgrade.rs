@@ -62,9 +62,9 @@ async fn programs<'a>(operator: &Operator, look: &'a Look) -> Inspected<'a, Prog
 
 /// Returns the reasons of a verdict that hold an upgrade up, each with its remedy.
 fn obstacles(status: &StatusView, conditions: &Conditions) -> Vec<(String, String)> {
-    // Neither a weak layout nor keys that end get worse by an upgrade, and each restart is checked by itself.
-    let counts =
-        |code: &String| !["M113", "L402", "A901"].contains(&code.as_str()) && !conditions.accept.contains(code);
+    // A dead disk whose data is rebuilt, a weak layout and keys that end get no worse by an upgrade.
+    let harmless = ["M113", "D208", "L402", "A901"];
+    let counts = |code: &String| !harmless.contains(&code.as_str()) && !conditions.accept.contains(code);
     let reasons = status.reasons.iter().filter(|reason| counts(&reason.code));
     let mut found: Vec<_> = reasons.map(|it| (format!("{} {}", it.code, it.text), it.next.clone())).collect();
     if found.is_empty() && status.owed_stripes != Some(0) {

@@ -83,6 +83,8 @@ choice! {
         174 => Restrict(Restrict),
         /// Ends a node's cordon and denial if their time is over.
         175 => EndRestrictions(NodeId),
+        /// Answered with whether the disk's marks have changed, as 1 or 0.
+        176 => MarkDisk(crate::damage::MarkDisk),
     }
 }
 

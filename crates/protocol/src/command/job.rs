@@ -52,6 +52,8 @@ choice! {
         130 => IssueTicket(TicketScope),
         /// Records a damaged or absent fragment as owed; answered with whether it has, as 1 or 0.
         131 => OweDamaged(OweDamaged),
+        /// Replaces the damage record of a stripe; answered with whether that has changed, as 1 or 0.
+        132 => RecordDamage(crate::damage::RecordDamage),
         /// Moves a shard's safe point on, and forgets what has ended; answered with how many part rows have gone. The
         /// leader sends it.
         160 => AdvanceSafePoint(GarbagePeriods),

@@ -57,7 +57,7 @@ fn buckets_query() -> BucketsQuery {
     BucketsQuery { prefix: "a".into(), after: Some("a-bucket".into()), limit: 10, account: None }
 }
 
-fn stripes_place() -> StripesPlace {
+pub fn stripes_place() -> StripesPlace {
     StripesPlace { holder: StripeHolder::Part, row: Bytes::from_static(b"\x00row 3") }
 }
 
@@ -65,7 +65,7 @@ fn stripes_query() -> StripesQuery {
     StripesQuery { after: Some(stripes_place()), from: bare_stripe().stripe, to: Some(stripe().stripe) }
 }
 
-fn stripes_row() -> StripesRow {
+pub fn stripes_row() -> StripesRow {
     StripesRow {
         holder: StripeHolder::Part,
         bucket: BUCKET,
@@ -75,6 +75,7 @@ fn stripes_row() -> StripesRow {
         stripes: vec![bare_stripe(), stripe()],
         condemned: None,
         version: None,
+        damage: vec![],
     }
 }
 
@@ -187,8 +188,10 @@ fn usage() -> BucketUsage {
     BucketUsage { objects: 3, bytes: 5 << 30 }
 }
 
-fn shard_stat() -> ShardStat {
+pub fn shard_stat() -> ShardStat {
     ShardStat {
+        damaged: None,
+        damaged_lost: None,
         objects: 1_000,
         object_bytes: 5 << 40,
         uploads: 2,

@@ -170,7 +170,7 @@ pub fn samples(samples: &mut Samples) {
         DiskRecord { used_bytes: None, quarantined: None, ..disk() },
         DiskRecord { write_stop_bytes: Some(6 << 40), ..disk() },
         DiskRecord { leaving: true, ..disk() },
-        DiskRecord { marks: plinth_protocol::map::DiskMark::ALL[1..].to_vec(), ..disk() },
+        DiskRecord { marks: plinth_protocol::map::DiskMark::ALL[1..3].to_vec(), ..disk() },
     ]);
     samples.record([
         pg(),

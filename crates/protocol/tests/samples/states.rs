@@ -21,7 +21,7 @@ pub fn samples(samples: &mut Samples) {
     let retire = RetireOrder { disk, dry_run: true };
     let [mount_point, device, model, serial] = ["/disks/0", "/dev/sdb1", "ST16", "ZR5"].map(|text| Some(text.into()));
     let place = DiskPlace { path: "/disks/0/plinth".into(), mount_point, device, model, serial };
-    samples.numbered(DiskMark::ALL);
+    samples.numbered(&DiskMark::ALL[..3]);
     samples.choice([Member::Disk(disk), Member::Node(node)]);
     samples.record([decide.clone()]);
     samples.record([hint.clone()]);

@@ -111,7 +111,17 @@ fn rows(samples: &mut Samples) {
     let (holder, bucket, stripes) = (StripeHolder::Object, BUCKET, vec![stripe()]);
     samples.grown(
         LEVEL,
-        StripesRow { holder, bucket, key: key(), upload: None, part: None, stripes, condemned: None, version },
+        StripesRow {
+            holder,
+            bucket,
+            key: key(),
+            upload: None,
+            part: None,
+            stripes,
+            condemned: None,
+            version,
+            damage: vec![],
+        },
     );
     samples.grown(LEVEL, ObjectQuery { bucket, key: key(), body: true, version });
     samples.choice([Query::Body(Owner { version, ..owner() })]);

@@ -20,12 +20,13 @@ const COMPLETE_FROM: u64 = 300;
 const TWICE_EVERY: u64 = 15;
 /// Bugs of ours that the simulator must notice, each with the invariants that can; the suites of single crates notice the
 /// others.
-const FAULTS: [(InjectedFault, &[&str]); 12] = [
+const FAULTS: [(InjectedFault, &[&str]); 13] = [
     (InjectedFault::ReadWithoutConfirmation, &["V1", "V2", "V3", "V4"]),
     (InjectedFault::CountFragmentsUnderWay, &["V6"]),
     (InjectedFault::SkipSync, &["V6"]),
     (InjectedFault::DeleteMovedStripe, &["V7"]),
     (InjectedFault::ForgetOrphans, &["V8"]),
+    (InjectedFault::ForgetDamage, &["V18"]),
     (InjectedFault::TrustWallClock, &["V11"]),
     (InjectedFault::DeleteWithoutRetention, &["V11"]),
     (InjectedFault::LeakBytesInFlight, &["V14"]),

@@ -15,6 +15,7 @@
 //! | V15 | nothing panics; no error is logged but those that a fault explains | at the end |
 //! | V16 | usage counters are the sums of the rows | at the end |
 //! | V17 | each log entry is a step that the models of Plinth's protocols allow (`crate::follow`) | at each entry |
+//! | V18 | whenever a read has failed for good, the verdict is not OK and reports lost stripes; otherwise it reports none | after the end, on a cluster that is damaged for it |
 //! | stale caches | nothing is written to a bucket after its deletion; a revoked key ends within its bound | at the end |
 
 mod answers;
@@ -32,6 +33,7 @@ mod v14_bounds;
 mod v15_errors;
 mod v16_usage;
 mod v17_models;
+pub(crate) mod v18_loss_is_told;
 
 use crate::World;
 use crate::replica::Replica;

@@ -224,7 +224,17 @@ async fn a_repack_moves_blocks_that_only_a_customer_can_open() {
     assert!(encrypt(&server, true, false).await.contains("1 of SSE-C were left"));
     let stripes = rows.view("key", None).await.body.unwrap().body.stripes().to_vec();
     let (holder, key) = (StripeHolder::Object, "key".into());
-    let row = StripesRow { holder, bucket, key, upload: None, part: None, stripes, condemned: None, version: None };
+    let row = StripesRow {
+        holder,
+        bucket,
+        key,
+        upload: None,
+        part: None,
+        stripes,
+        condemned: None,
+        version: None,
+        damage: vec![],
+    };
     client.repack(client.group_of(bucket, "key"), &row, |_| async {}).await.unwrap();
 
     let view = rows.view("key", None).await;

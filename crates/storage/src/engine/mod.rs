@@ -10,6 +10,7 @@ mod compaction;
 mod damage;
 mod delete;
 mod fsck;
+mod hurry;
 mod progress;
 mod put;
 mod read;
@@ -39,7 +40,7 @@ use plinth_protocol::storage::{
 };
 use plinth_protocol::{Failure, FailureKind, FragmentId};
 use progress::{Admitted, Appended, Checkpointing, Compaction, Deletes, Effect, Pending, ReadWork, Waiter};
-use round::{SCRUB_EVERY, Scrub};
+use round::{Burst, SCRUB_EVERY, Scrub};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -126,6 +127,7 @@ pub struct Engine<T> {
     last_segment: u32,
     checkpointing: Checkpointing,
     scrub: Scrub,
+    burst: Burst,
     fenced: Option<String>,
     phase: Phase,
     /// More could be begun at once.
@@ -201,6 +203,10 @@ impl<T: Ticket> Engine<T> {
             StorageAction::List(list) => {
                 let page = self.list(list);
                 return self.answer(now, request, page);
+            }
+            StorageAction::Verify(bytes) => {
+                let verification = StorageReply::Verification(self.verify(now, *bytes));
+                return self.answer(now, request, Ok((verification, Bytes::new())));
             }
             StorageAction::Disk => {
                 let stat = StorageReply::Disk(self.stat());
@@ -289,7 +295,9 @@ impl<T: Ticket> Engine<T> {
             StorageAction::Stat(_) => self.begin_stat(now, bytes, admitted),
             StorageAction::Delete(_) => self.begin_delete(now, admitted.request),
             StorageAction::Damaged(_) => self.begin_damaged(now, admitted),
-            StorageAction::List(_) | StorageAction::Disk => unreachable!("answered on arrival"),
+            StorageAction::List(_) | StorageAction::Disk | StorageAction::Verify(_) => {
+                unreachable!("answered on arrival")
+            }
         }
     }
 
@@ -496,6 +504,7 @@ impl<T: Ticket> Engine<T> {
             self.reclaim(now);
             self.step_index_scrub(now);
             self.step_checkpoint(now);
+            self.watch_for_burst(now);
             self.step_scrub(now);
         }
         self.stop_if_drained(now);

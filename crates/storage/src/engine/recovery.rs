@@ -5,7 +5,7 @@
 
 use super::progress::{Checkpointing, Deletes};
 use super::request::Ticket;
-use super::round::{Scrub, start_byte};
+use super::round::{Burst, Scrub, start_byte};
 use super::{Engine, EngineOptions, Phase};
 use crate::admission::{FRAGMENT_BYTES_MAX, HEADER_BYTES_MAX};
 use crate::checkpoint::{
@@ -98,8 +98,15 @@ impl<T: Ticket> Engine<T> {
         let report = std::mem::take(&mut rebuild.report);
         let mut engine = rebuild.into_engine(now, journal, options, &report);
         add(&engine.stats.fragments_damaged, engine.index.quarantined() as u64);
+        add(&engine.stats.quarantined_at_start, engine.index.quarantined() as u64);
+        let gaps = report.damage.len() + usize::from(report.checkpoint_rejected.is_some());
+        add(&engine.stats.gaps_at_start, gaps as u64);
         if report.checkpoint_rejected.is_some() {
             engine.replace_checkpoint();
+        }
+        if !report.damage.is_empty() {
+            // A drive that has ignored flushes also leaves records whose heads are whole and whose frames are not.
+            engine.verify(now, u64::MAX);
         }
         let report = RecoveryReport { boot, log_end, fragments: engine.index.count(), ..report };
         engine.publish();
@@ -362,6 +369,7 @@ impl Rebuild {
         let superblock = journal.superblock();
         let segments = journal.size_bytes() / u64::from(superblock.segment_bytes);
         let start = space.segment_of_byte(start_byte(superblock.mount, space.live_bytes()));
+        let burst = Burst::new(now, self.index.quarantined() as u64);
         let scrub = Scrub::new(now, options.scrub_every, segments, start);
         Engine {
             disk: superblock.identity.disk,
@@ -390,6 +398,7 @@ impl Rebuild {
             last_segment: u32::MAX,
             checkpointing: Checkpointing::loaded(self.checkpoint_number, self.checkpoint_places, report.replayed),
             scrub,
+            burst,
             fenced: journal.fenced().map(str::to_owned),
             phase: Phase::Serving,
             turn_again: None,

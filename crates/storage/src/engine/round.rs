@@ -67,8 +67,32 @@ impl Search {
     }
 }
 
+/// Counts damaged fragments within a window of time.
+pub(super) struct Burst {
+    /// Fragments that the disk had quarantined at the last look, and when the window began.
+    pub(super) seen: u64,
+    pub(super) before_window: u64,
+    pub(super) window_ends: Instant,
+}
+
+impl Burst {
+    pub(super) fn new(now: Instant, found: u64) -> Burst {
+        Burst { seen: found, before_window: found, window_ends: now }
+    }
+}
+
+/// A stretch of the scrub without pauses.
+pub(super) struct Hurry {
+    /// Bytes that are still to be read; `u64::MAX` for the whole disk.
+    bytes: u64,
+    /// The cursor at the beginning, and whether the end of the disk has been passed since: one round is enough.
+    start: Option<Spot>,
+    has_wrapped: bool,
+}
+
 /// Where the scrub of a disk stands.
 pub(super) struct Scrub {
+    pub(super) hurry: Option<Hurry>,
     every: Duration,
     /// Segments that the disk may have.
     segments: u64,
@@ -100,6 +124,7 @@ impl Scrub {
     pub(super) fn new(now: Instant, every: Duration, segments: u64, start: u32) -> Self {
         let due = now + (every / PARTS as u32).min(FIRST_PAUSE_MAX);
         let mut scrub = Scrub {
+            hurry: None,
             every,
             segments: segments.max(1),
             cursor: Some((start, 0)),
@@ -117,6 +142,22 @@ impl Scrub {
         };
         scrub.part = scrub.part_of(start);
         scrub
+    }
+
+    /// Goes on without pauses for at least so many bytes, or for one round.
+    pub(super) fn begin_hurry(&mut self, now: Instant, bytes: u64) {
+        match &mut self.hurry {
+            Some(hurry) => hurry.bytes = hurry.bytes.max(bytes),
+            None => {
+                self.hurry = Some(Hurry { bytes, start: self.cursor, has_wrapped: false });
+                // An earlier search lacks the fragments that were written since.
+                (self.found, self.search, self.due) = (VecDeque::new(), None, now);
+            }
+        }
+    }
+
+    pub(super) fn is_hurrying_through_all(&self) -> bool {
+        self.hurry.as_ref().is_some_and(|hurry| hurry.bytes == u64::MAX)
     }
 
     fn part_of(&self, segment: u32) -> usize {
@@ -139,6 +180,13 @@ impl Scrub {
             self.found.clear();
         }
         let bytes = place.record_bytes();
+        // A hurry ends with the first record beyond it, so all of its own have been verified by then.
+        self.hurry.take_if(|hurry| hurry.bytes == 0 || hurry.has_wrapped && Some(spot_of(place)) > hurry.start);
+        if let Some(hurry) = &mut self.hurry {
+            hurry.bytes = if hurry.bytes == u64::MAX { u64::MAX } else { hurry.bytes.saturating_sub(bytes) };
+            (self.planned, self.due) = (now, now);
+            return;
+        }
         let round_ns = self.every.as_nanos() * u128::from(ROUND_PERCENT) / 100;
         let pause_ns = round_ns * u128::from(bytes) / u128::from(used_bytes.max(bytes).max(1));
         let pause = Duration::from_nanos(pause_ns.min(PAUSE_MAX.as_nanos()) as u64);
@@ -166,7 +214,9 @@ impl Scrub {
         // The end of the disk: on from its beginning.
         self.enter(now, PARTS);
         self.part = 0;
+        self.hurry.take_if(|hurry| std::mem::replace(&mut hurry.has_wrapped, true));
         if self.cursor.take().is_none() {
+            self.hurry = None;
             // Nothing is there at all.
             self.begun = [now; PARTS];
             self.due = now + (self.every / PARTS as u32).min(PAUSE_MAX);

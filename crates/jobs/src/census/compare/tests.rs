@@ -320,8 +320,17 @@ fn an_offline_census_in_several_parts_misses_nothing() {
     let lists: Vec<PathBuf> = files.keys().cloned().collect();
     let (bucket, stripes) = (plinth_protocol::BucketId(1), cluster.rows.into_iter().map(|row| row.0).collect());
     let (holder, key) = (StripeHolder::Object, "k".to_owned());
-    let rows =
-        vec![StripesRow { holder, bucket, key, upload: None, part: None, stripes, condemned: None, version: None }];
+    let rows = vec![StripesRow {
+        holder,
+        bucket,
+        key,
+        upload: None,
+        part: None,
+        stripes,
+        condemned: None,
+        version: None,
+        damage: vec![],
+    }];
     let mut writer = StripeFileWriter::begin(files.entry("rows".into()).or_default()).unwrap();
     writer.add(&Reply::Map(cluster.map)).unwrap();
     writer.add(&Reply::Stripes(StripesPage { rows, next: None })).unwrap();

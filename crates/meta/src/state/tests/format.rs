@@ -186,6 +186,8 @@ fn shard_rows_are_those_of_the_golden_file() {
         recovered: None,
         indexes_skipped: None,
         condemned: None,
+        damaged: None,
+        damaged_lost: None,
         jumped_ms: None,
         archive: None,
     };
@@ -219,6 +221,17 @@ fn shard_rows_are_those_of_the_golden_file() {
     let recovered = ShardRow { recovered: Some(recovery), indexes_skipped: Some(27), ..shard.clone() };
     let slots = MovedSlots { slots: vec![MovedSlot { slot: 1, since: 2, from: None, settled: false }], generation: 2 };
     let search = MoveSearch { parts: true, after: Some(Bytes::from_static(b"row")), lost: 3 };
+    let bad = vec![plinth_protocol::damage::BadFragment { index: 3, disk: DiskId(7) }];
+    let damage = rows::DamageRow { owner: full_owner(), bad, is_lost: true };
+    let damaged = ShardRow { damaged: Some(41), damaged_lost: Some(42), ..shard.clone() };
+    assert_golden(
+        "meta_damage_rows.hex",
+        &[
+            ("damage-key", keys::damage(full_stripe().stripe)),
+            ("damage", rows::encode(&damage)),
+            ("shard-with-damage", rows::encode(&damaged)),
+        ],
+    );
     assert_golden(
         "meta_shard_rows.hex",
         &[

@@ -6,6 +6,7 @@ mod bench;
 mod buckets;
 mod condemned;
 mod configuration;
+mod damage;
 mod deduplication;
 mod destruction;
 mod differential;
@@ -192,6 +193,10 @@ impl<S: Store> Replica<S> {
             row.0 == Family::Deletes && keys::parse_condemned_delete(&row.1).is_some()
         };
         assert_eq!(stat.condemned.unwrap_or(0), rows.iter().filter(is_condemned).count() as u64);
+        let records = rows.iter().filter(|row| row.0 == Family::State && row.1[0] == keys::DAMAGE);
+        let records = records.map(|row| super::rows::decode::<super::rows::DamageRow>(row.0, &row.2).unwrap().is_lost);
+        assert_eq!(stat.damaged.unwrap_or(0), records.clone().count() as u64);
+        assert_eq!(stat.damaged_lost.unwrap_or(0), records.filter(|is_lost| *is_lost).count() as u64);
         assert_eq!(self.rows(Family::Tokens), self.rows(Family::TokenExpiry));
         assert_eq!(objects, self.rows(Family::Bodies) as u64);
     }

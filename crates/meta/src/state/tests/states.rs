@@ -6,7 +6,7 @@ use plinth_protocol::map::{DiskMark, DiskRecord, State};
 
 const DISK: DiskId = DiskId(1);
 
-fn system(level: u32, disks: u128) -> Replica<MemoryStore> {
+pub(super) fn system(level: u32, disks: u128) -> Replica<MemoryStore> {
     let mut founding = founding();
     founding.map.feature_level = level;
     founding.map.disks = (1..=disks).map(|id| disk(id, 1)).collect();

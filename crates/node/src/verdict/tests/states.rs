@@ -32,6 +32,7 @@ fn row(key: &str, data_fragments: u64, missing: Option<u32>) -> StripesRow {
         stripes: vec![stripe],
         condemned: None,
         version: None,
+        damage: vec![],
     }
 }
 

@@ -28,8 +28,8 @@ plinth_finalize: false
 plinth_sysctl: false
 # The machine that runs the operator's commands. Name another one with a metadata node while the first is down.
 plinth_operator_host: "{{ plinth_meta_hosts | first }}"
-# Codes of `plinth status` that don't hold up a playbook. M113: an upgrade is not finalized. L402: the layout needs a plan.
-plinth_accepted_codes: [M113, L402]
+# Codes of `plinth status` that don't hold up a playbook. M113: an upgrade is not finalized.
+plinth_accepted_codes: [M113]
 # How long to wait for a node to be ready, and for the cluster to be healthy.
 plinth_wait_seconds: 600
 # For collect_diag.

@@ -1,0 +1,74 @@
+//! Damaged stripes, and disks that are damaged, failing or dead.
+
+use super::*;
+
+impl Collected<'_> {
+    /// Says that a dead disk is still part of the cluster.
+    pub(super) fn dead_reason(&self, disk: &DiskRecord, found: &mut Found) {
+        let name = &disk.name;
+        let text = format!(
+            "disk {name} is dead, and what it held is rebuilt on others. Exchange the drive (plinth disk locate {name}), \
+             then retire the disk"
+        );
+        found.warn("D208", text, self.command(&format!("disk retire {name} --confirm {name}")));
+    }
+
+    /// Returns the command that gives up a disk of a group that can't be read, once no stripe is lost with it. A disk
+    /// whose node is down is more likely to come back.
+    pub(super) fn replace_unneeded(&self) -> Option<String> {
+        self.stripes.filter(|stripes| stripes.complete && stripes.lost == 0)?;
+        let is_dead = |disk: &&DiskRecord| {
+            disk.state != State::Up && self.map.node(disk.node).is_some_and(|node| self.serves(node))
+        };
+        let disk = self.map.disks.iter().filter(is_dead).find(|disk| self.map.groups_of(disk.disk) > 0)?;
+        Some(self.command(&format!("disk replace {}", disk.name)))
+    }
+
+    /// Says why storage nodes must not stop while the damage of another node's disk is being counted.
+    pub(super) fn uncounted_damage(&self, stopping: &BTreeSet<NodeId>) -> Option<(&'static str, String)> {
+        let serving = || self.map.disks.iter().filter(|disk| self.disk_serves(disk));
+        let mut damaged = self.map.disks.iter().filter(|disk| disk.has_uncounted_damage() && self.disk_serves(disk));
+        let damaged = damaged.find(|disk| !stopping.contains(&disk.node))?;
+        serving().find(|disk| stopping.contains(&disk.node))?;
+        Some(("reads", format!("the damage on {} is not counted yet", damaged.name)))
+    }
+
+    pub(super) fn damage_reasons(&self, found: &mut Found) {
+        let damaged = self.shards.into_iter().flatten().filter_map(|shard| shard.damaged).fold(0, u64::saturating_add);
+        if damaged > 0 {
+            let (how, next) = match jobs::is_repair_paused(self.jobs) {
+                true => ("repair is paused", "job resume repair"),
+                false => ("repair rebuilds those that it can", "repair queue"),
+            };
+            found.warn(
+                "R306",
+                format!("{damaged} stripes have damaged or absent fragments; {how}"),
+                self.command(next),
+            );
+        }
+        for disk in self.map.disks.iter().filter(|disk| self.disk_serves(disk)) {
+            let name = &disk.name;
+            if disk.has_uncounted_damage() {
+                let text = format!(
+                    "disk {name} has damage that is still being counted: more stripes may lack fragments than are shown"
+                );
+                found.warn("D207", text, self.command(&format!("disk show {name}")));
+            }
+            if disk.is_failing() {
+                self.failing_reason(disk, found);
+            }
+        }
+    }
+
+    fn failing_reason(&self, disk: &DiskRecord, found: &mut Found) {
+        let text = format!("disk {} is failing: it takes no writes, and is read until no stripe needs it", disk.name);
+        let (how, next) = match self.map.pgs.iter().filter(|pg| pg.disks.contains(&disk.disk)).count() {
+            0 => ("Leave it running".into(), format!("disk show {}", disk.name)),
+            groups => (
+                format!("{groups} placement groups wait for another disk in its place"),
+                format!("disk add {} PATH", self.name(disk.node)),
+            ),
+        };
+        found.warn("D209", format!("{text}. {how}"), self.command(&next));
+    }
+}
