@@ -19,9 +19,9 @@ OBJECTS = 20
 class Rack(Cluster):
     """Machines of three disks in one rack, as `plinth init --file` founds them."""
 
-    def __init__(self, plinth, folder, machines, code=None):
+    def __init__(self, plinth, folder, machines, code):
         self.plinth, self.folder, self.keep = str(plinth), folder, False
-        text = f'name = "rack"\ndir = "nodes"\nplain_http = true\nport = {free_ports(machines[0])}\n' + (f'code = "{code}"\n' if code else "")
+        text = f'name = "rack"\ndir = "nodes"\nplain_http = true\nport = {free_ports(machines[0])}\ncode = "{code}"\n'
         for number, address in enumerate(machines):
             disks = [folder / f"disk{number}-{disk}" for disk in range(3)]
             for disk in disks:
@@ -80,7 +80,8 @@ class TestRacks:
 
     def test_a_code_that_is_too_wide_is_warned_of_until_the_named_plan_has_mended_it(self, plinth, tmp_path):
         with Rack(plinth, tmp_path, MACHINES[:2], "4+2") as rack:
-            warnings = [rack.facts["warning"], rack.plan()["warning"], rack.command("durability")["warning"], rack.reasons()["L402"]["text"]]
+            warnings = [rack.facts["warning"], rack.plan()["warning"], rack.command("durability")["warning"]]
+            warnings.append(rack.reasons()["L402"]["text"])
             warnings += [item["text"] for item in rack.command("doctor", wanted=8)["items"] if item["check"] == "layout"]
             assert len(warnings) == 5 and all("the loss of one machine would lose data" in warning for warning in warnings)
             assert rack.command(*rack.reasons()["L402"]["next"].split()[1:], "--apply")["warning"] is None

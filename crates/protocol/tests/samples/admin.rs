@@ -156,6 +156,10 @@ fn disk_details() -> DiskDetails {
     }
 }
 
+fn sights() -> [VoterSight; 3] {
+    [sight(), VoterSight { heard_ms: None, refused: None, ..sight() }, VoterSight { lag_ms: Some(2_500), ..sight() }]
+}
+
 pub fn samples(samples: &mut Samples) {
     samples.numbered(Role::ALL);
     samples.numbered(Method::ALL);
@@ -198,11 +202,7 @@ pub fn samples(samples: &mut Samples) {
     ]);
     samples
         .record([disk_details(), DiskDetails { stat: None, obstacle: Some("an old image".into()), ..disk_details() }]);
-    samples.record([
-        sight(),
-        VoterSight { heard_ms: None, refused: None, ..sight() },
-        VoterSight { lag_ms: Some(2_500), ..sight() },
-    ]);
+    samples.record(sights());
     samples.numbered(ScrubPart::ALL);
     samples.record([scrub_report().damage.remove(0)]);
     samples.record([scrub_report(), ScrubReport { damage: vec![], ..scrub_report() }]);
