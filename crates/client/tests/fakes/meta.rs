@@ -388,7 +388,7 @@ impl State {
             Query::Repairs(query) => {
                 let mut page = plinth_protocol::repair::RepairsPage::EMPTY;
                 for (_, owner, stripe) in self.fill_ins.values().filter(|row| row.0 == group) {
-                    page.offer(&query, owner.clone(), stripe.clone());
+                    page.offer(&query, owner.clone(), stripe.clone(), 0);
                 }
                 Reply::Repairs(page)
             }
@@ -411,6 +411,7 @@ impl State {
             Query::ShardStat => Reply::ShardStat(self.stat()),
             Query::Jobs(_) => Reply::Jobs(JobList { jobs: self.jobs.clone() }),
             Query::Stripes(stripes) => Reply::Stripes(self.stripes(group, &stripes)),
+            Query::DamagedStripes(_) => Reply::Stripes(StripesPage { rows: vec![], next: None }),
             other => panic!("the client does not ask {other:?} of {group} ({GROUP_SYSTEM})"),
         }
     }

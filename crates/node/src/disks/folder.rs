@@ -137,6 +137,7 @@ mod tests {
     }
 
     #[test]
+    #[allow(clippy::disallowed_methods, reason = "`files` replaces a file, and never empties it in place")]
     fn removed_and_emptied_files_are_noticed_and_new_segments_are_not() {
         let damages: [fn(&Path); 4] = [
             |folder| files::remove_tree(folder).unwrap(),
