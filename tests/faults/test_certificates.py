@@ -6,6 +6,7 @@ PLINTH_CERTIFICATE_LOAD_SECONDS: how long the load lasts (two renewals and a bit
 
 import contextlib
 import os
+import ssl
 import subprocess
 import time
 import urllib.error
@@ -196,6 +197,12 @@ class TestFilesThatWouldNotStart:
         def is_told():
             return "S215" in {reason["code"] for reason in cluster.command("status")["reasons"]}
 
+        def has_read_the_pair():
+            with contextlib.suppress(OSError):
+                return ssl.get_server_certificate(wire.S3(gateway.endpoint, "", "").socket_address[:2], timeout=10)
+            return None
+
+        until(has_read_the_pair, "the gateway shows its certificate")
         pairs[1][0].replace(pairs[0][0])
         until(is_told, "status warns", 30)
         assert gateway.is_ready() and gateway.metric("plinth_health_check", code="S215") == [1]

@@ -37,6 +37,7 @@ pub mod logging;
 pub mod map;
 pub mod map_changes;
 pub mod meta;
+mod node_report;
 pub mod object;
 pub mod quota;
 pub mod repair;

@@ -589,7 +589,8 @@ fn a_lost_disk_is_told_until_what_it_held_is_rebuilt() {
     let text = view::status(&scene.collected()).text();
     assert!(text.contains("REPAIR     5 stripes owe fragments   ETA not known"), "{text}");
     scene.shards[0] = ShardStat { fill_ins: 0, exposed: None, ..scene.shards[0].clone() };
-    assert_eq!(reasons(&scene), [], "all is on other disks");
+    let left: Vec<String> = scene.verdict().reasons.into_iter().map(|reason| reason.code).collect();
+    assert_eq!(left, ["D208"], "all is on other disks, and the dead one waits to be retired");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use crate::operator::command::OutputFormat;
 use crate::operator::identities::command::{IdentityCommand, KeyCommand, NewKey};
 use bytes::Bytes;
 use plinth_client::{Client, ClientConfig};
+use plinth_protocol::iam::{DirectoryEpoch, DirectoryPage};
 use plinth_protocol::map::{ClusterMap, NodeRecord, State};
 use plinth_protocol::meta::{
     ClusterCommand as ClusterChange, Command as Change, GroupQuery, IamCommand as IamChange, MetaRequest, NodeReport,
@@ -93,6 +94,10 @@ impl Voter {
                     false,
                 )
             }
+            MetaRequest::Query(GroupQuery { query: Query::Directory(_), .. }) => {
+                let epoch = DirectoryEpoch { history: 0, number: 1 };
+                (Reply::Directory(DirectoryPage { epoch, horizon: 0, rows: vec![], more: false }), false)
+            }
             MetaRequest::Query(GroupQuery { query, .. }) => panic!("nobody asks {query:?} here"),
         };
         if !is_timed {
@@ -143,7 +148,7 @@ async fn what_an_operator_makes_is_dated_by_the_clusters_time_not_by_a_clock_her
     for own_ms in [0, GROUP_MS - years_ms, GROUP_MS + years_ms] {
         let (operator, commits) = operator(own_ms).await;
         token_create(&operator, &[RoleChoice::Storage], 10).await.unwrap();
-        let new = NewKey { account: "a".into(), ..NewKey::default() };
+        let new = NewKey { account: "a".into(), yes: true, ..NewKey::default() };
         run(&operator, &Command::Identity(IdentityCommand::Key(KeyCommand::Create(new)))).await.unwrap();
         let commits = std::mem::take(&mut *commits.lock().unwrap());
         let [Change::Cluster(ClusterChange::CreateJoinToken(token)), Change::Iam(IamChange::CreateAccessKey(key))] =
