@@ -94,9 +94,9 @@ impl Voter {
                     false,
                 )
             }
-            MetaRequest::Query(GroupQuery { query: Query::Directory(_), .. }) => {
+            MetaRequest::Query(GroupQuery { query: Query::Directory(_), seen, .. }) => {
                 let epoch = DirectoryEpoch { history: 0, number: 1 };
-                (Reply::Directory(DirectoryPage { epoch, horizon: 0, rows: vec![], more: false }), false)
+                (Reply::Directory(DirectoryPage { epoch, horizon: 0, rows: vec![], more: false }), seen.is_some())
             }
             MetaRequest::Query(GroupQuery { query, .. }) => panic!("nobody asks {query:?} here"),
         };
