@@ -1,15 +1,21 @@
 """Options of the tests with real processes, and what they print: a line for each test with its seconds, then the counts."""
 
 import collections
+import io
 import json
 import os
 import pathlib
+import sys
 import time
 
+import botocore.handlers
 import pytest
 
 import answers
 import ran
+import scheduling
+import skips
+import wire
 from cluster import ANSWER_CHECKS, Cluster
 
 TITLES = {"s3": "S3 clients", "faults": "Faults", "deploy": "Deployment", "console": "Console", "vault": "Vault", "minio": "MinIO"}
@@ -40,7 +46,62 @@ def pytest_configure(config):
         if file := config.getoption("ran"):
             pathlib.Path(file).parent.mkdir(parents=True, exist_ok=True)
             ran.record(str(pathlib.Path(program).resolve()), file)
-    config.pluginmanager.register(Report(config))
+    # Every boto3 client gets this handler, which runs before a retry.
+    botocore.handlers.BUILTIN_HANDLERS.append(("response-received", refuse_500_of_boto3))
+    if is_worker(config):
+        # xdist discards a worker's output, so it travels with the reports.
+        sys.stdout = io.StringIO()
+    else:
+        config.pluginmanager.register(Report(config))
+
+
+def is_worker(config):
+    return hasattr(config, "workerinput")
+
+
+def refuse_500_of_boto3(response_dict, event_name, **_):
+    if response_dict and response_dict["status_code"] == 500:
+        raise wire.InternalError(f"{event_name}: {response_dict['body']}")
+
+
+def pytest_collection_modifyitems(config, items):
+    if is_worker(config):
+        scheduling.arrange(items)
+
+
+def pytest_runtest_setup(item):
+    if is_worker(item.config) and item.get_closest_marker("alone"):
+        pytest.fail("this test must run alone: give -n together with -m 'not alone'", pytrace=False)
+
+
+@pytest.fixture(autouse=True)
+def no_answer_is_500():
+    """Also where the error was caught, or raised in a thread that nobody asks."""
+    yield
+    seen, wire.InternalError.seen[:] = list(wire.InternalError.seen), []
+    assert not seen, f"{len(seen)} answers with status 500, the first: {seen[0]}"
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item, call):
+    """Adds what `Report` needs, which has no items where workers run the tests."""
+    report = refuse_unlisted_skip((yield), item.config)
+    words = item.originalname.removeprefix("test_").replace("_", " ")
+    report.title = f"{getattr(item.cls, 'client', item.path.stem)}: {words}{item.name.removeprefix(item.originalname)}"
+    if call.when == "teardown" and is_worker(item.config):
+        report.printed, sys.stdout = sys.stdout.getvalue(), io.StringIO()
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    return refuse_unlisted_skip((yield), collector.config)
+
+
+def refuse_unlisted_skip(report, config):
+    if report.skipped and not skips.is_listed(report.nodeid, reason_of(report), bool(config.getoption("endpoint"))):
+        report.longrepr, report.outcome = f"skipped, which tests/skips.py does not allow: {reason_of(report)}", "failed"
+    return report
 
 
 @pytest.fixture(scope="session")
@@ -58,18 +119,11 @@ class Report:
     def __init__(self, config):
         self.config = config
         self.began = time.monotonic()
-        self.names = {}
         self.folders = set()
         self.seconds = collections.Counter()
         # By test, where it did not pass: the word for it, and why it first did not.
         self.outcomes = {}
         self.counts = collections.Counter()
-
-    def pytest_collection_finish(self, session):
-        for item in session.items:
-            words = item.originalname.removeprefix("test_").replace("_", " ")
-            self.names[item.nodeid] = f"{item.cls.client}: {words}"
-            self.folders.add(item.path.parent.name)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_report_teststatus(self):
@@ -80,7 +134,8 @@ class Report:
     # After pytest's own, which fails a test whose subtests failed.
     @pytest.hookimpl(trylast=True)
     def pytest_runtest_logreport(self, report):
-        name = self.names[report.nodeid]
+        name = getattr(report, "title", report.nodeid)
+        self.folders.add(report.nodeid.partition("/")[0])
         if isinstance(report, pytest.SubtestReport):
             if report.failed:
                 self.line("FAIL", f"{name}, {report.context.msg or report.context.kwargs}", report.duration, reason_of(report))
@@ -88,7 +143,9 @@ class Report:
         self.seconds[report.nodeid] += report.duration
         if not report.passed:
             self.outcomes.setdefault(report.nodeid, ("SKIP" if report.skipped else "FAIL", reason_of(report)))
-        if report.when == "teardown":
+        # The report of a worker's crash has none of the three phases.
+        if report.when not in ("setup", "call"):
+            print(getattr(report, "printed", ""), end="", flush=True)
             outcome, reason = self.outcomes.get(report.nodeid, ("ok", ""))
             self.counts[outcome] += 1
             self.line(outcome, name, self.seconds[report.nodeid], reason)
@@ -104,7 +161,7 @@ class Report:
         if self.config.option.collectonly:
             return
         passed, failed, skipped = (self.counts[outcome] for outcome in ("ok", "FAIL", "SKIP"))
-        title = " and ".join(TITLES[folder] for folder in sorted(self.folders)) or "No tests"
+        title = " and ".join(TITLES.get(folder, folder.capitalize()) for folder in sorted(self.folders)) or "No tests"
         print(f"{title}: {passed} passed, {failed} failed, {skipped} skipped in {time.monotonic() - self.began:.0f} s", flush=True)
         if passed == 0 and session.exitstatus == pytest.ExitCode.OK:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED

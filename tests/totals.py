@@ -1,7 +1,7 @@
 """Adds up what the stages of `make test` counted, and prints one line that a machine can read.
 
-Usage: totals.py FOLDER. The folder holds rust.log (output of cargo test), clients.json and faults.json.
-Exit code 1 when a stage left nothing behind or counted a failure: silence is not success.
+Usage: totals.py FOLDER. The folder holds rust.log (output of cargo test) and a JSON file for each run of pytest.
+Exit code 1 when there are no counts, or when a file has a failure or no passed test: silence is not success.
 """
 
 import json
@@ -37,16 +37,12 @@ def print_caught(path):
 def main():
     folder = pathlib.Path(sys.argv[1])
     total = [0, 0, 0]
-    complete = True
-    for name, read in [("rust.log", rust_counts), ("clients.json", json_counts), ("faults.json", json_counts)]:
-        path = folder / name
-        if not path.exists():
-            print(f"  {name:14} did not run")
-            complete = False
-            continue
-        counts = read(path)
+    files = [*folder.glob("rust.log"), *sorted(folder.glob("*.json"))]
+    complete = bool(files)
+    for path in files:
+        counts = json_counts(path) if path.suffix == ".json" else rust_counts(path)
         complete &= counts[0] > 0
-        print(f"  {name:14} {counts[0]} passed, {counts[1]} failed, {counts[2]} skipped or ignored")
+        print(f"  {path.name:26} {counts[0]} passed, {counts[1]} failed, {counts[2]} skipped or ignored")
         total = [a + b for a, b in zip(total, counts, strict=True)]
     print_caught(folder / "caught.tsv")
     print(f"{total[0]} passed, {total[1]} failed, {total[2]} skipped")

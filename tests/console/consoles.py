@@ -12,7 +12,8 @@ import time
 
 import httpx
 
-from daemons import free_port, listens, running
+from daemons import listens, running
+from ports import free_port
 from wire import S3
 
 PASSWORD = "Tr4m-xanh-bien-7"

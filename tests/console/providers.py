@@ -16,7 +16,8 @@ import httpx
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from daemons import debian_files, free_port, libraries_of, listens, running
+from daemons import debian_files, libraries_of, listens, running
+from ports import free_port
 from proxies import certificates
 
 

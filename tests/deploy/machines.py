@@ -9,7 +9,8 @@ import os
 import pathlib
 import shutil
 import subprocess
-import time
+
+from polling import until
 
 PACKAGES = "systemd,systemd-sysv,dbus,udev,python3,python3-apt,iproute2,procps,openssh-server,xfsprogs"
 DRIVE_BYTES = 8 << 30
@@ -28,10 +29,7 @@ def run(*command, code=0, **options):
 
 
 def wait(is_done, what, seconds=180):
-    deadline = time.monotonic() + seconds
-    while not is_done():
-        assert time.monotonic() < deadline, f"no {what} within {seconds} s"
-        time.sleep(0.5)
+    until(is_done, what, seconds, every=0.5)
 
 
 def debian_root(folder):

@@ -14,6 +14,7 @@ import pytest
 import yaml
 
 import daemons
+from ports import free_port
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 FOLDER = ROOT / "deploy" / "monitoring"
@@ -109,7 +110,7 @@ class Programs:
 
     @contextlib.contextmanager
     def serve(self, program, *words, launcher=()):
-        address = f"127.0.0.1:{daemons.free_port()}"
+        address = f"127.0.0.1:{free_port()}"
         command = [*launcher, self.root / "usr/bin" / program, *words, f"--web.listen-address={address}"]
         with daemons.running(command, self.folder / f"{program}.log", lambda: answers(f"http://{address}/-/ready"), seconds=600):
             yield address

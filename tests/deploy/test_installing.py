@@ -11,12 +11,12 @@ import pathlib
 import re
 import ssl
 import tarfile
-import time
 
 import pytest
 import yaml
 
 from machines import DRIVE_BYTES, Machine, debian_root, network, run, wait
+from polling import let_pass
 from traffic import Access, load, proxy
 
 PROJECT = pathlib.Path(__file__).parents[2]
@@ -350,7 +350,7 @@ class TestByHand:
         assert read(third, access) == BODY
 
 
-@pytest.mark.skipif(not os.environ.get("PLINTH_OLD"), reason="PLINTH_OLD names no program of feature level 9")
+@pytest.mark.skipif(not os.environ.get("PLINTH_OLD"), reason="needs an earlier version of feature level 9: PLINTH_OLD=PROGRAM")
 class TestOlderVersion:
     client = "from level 9"
     machine_count = 3
@@ -366,8 +366,7 @@ class TestOlderVersion:
                 machine.sh(f"systemctl restart plinth@{node}")
                 wait(lambda machine=machine, node=node: is_ready(machine, node), f"ready {node}")
                 wait_until_healthy(machines[0], accepted=["M113"])
-                # HAProxy takes a gateway back after two checks, 2 s apart.
-                time.sleep(6 if role == "g" else 0)
+                let_pass(6 if role == "g" else 0, "HAProxy takes a gateway back after two checks, 2 s apart")
 
     def test_the_old_page_makes_a_cluster_of_the_old_package(self, machines, old_package, access):
         on_each, *on_first = blocks("bash", of_old_commit("docs/operations/installing.md"))

@@ -215,7 +215,7 @@ class TestScraped(monitoring.WithPrograms):
         once = wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key, attempts=1)
         # Refusals, and a slow request: its body comes late.
         assert wire.S3(cluster.endpoint, cluster.access_key, "wrong").once("GET", "/busy", "", b"", {})[0] == 403
-        once.once("PUT", "/busy/slow", "", (time.sleep(1.2) or b"x" for _ in "x"), {"content-length": "1"})
+        once.once("PUT", "/busy/slow", "", (polling.let_pass(1.2, "the body is late") or b"x" for _ in "x"), {"content-length": "1"})
         # A slow repair, and a job that has an end.
         cluster.node("s3").stop()
         for index in range(60):

@@ -11,7 +11,6 @@ import os
 import re
 import resource
 import threading
-import time
 
 import pytest
 
@@ -20,7 +19,7 @@ import wire
 from backups import Domain
 from cluster import Cluster
 from commands import eventually
-from polling import until
+from polling import let_pass, polls, until
 from test_rot import BLOCK, FRAGMENT, flip_in_record
 
 BUCKET = "rot"
@@ -129,11 +128,10 @@ class TestProvoked(monitoring.WithPrograms):
             self.s3.put(BUCKET, f"{prefix}{index}", os.urandom(20_000))
 
     def wait(self, holds, what):
-        deadline = time.monotonic() + SECONDS_MAX
-        while not holds(firing := self.prometheus.firing()):
-            assert time.monotonic() < deadline, f"{what}; firing: {sorted(firing)}"
-            time.sleep(0.5)
-        return firing
+        for _ in polls(SECONDS_MAX, every=0.5):
+            if holds(firing := self.prometheus.firing()):
+                return firing
+        pytest.fail(f"{what}; firing: {sorted(firing)}")
 
     def silent(self, *names):
         """Waits until these are neither firing nor about to."""
@@ -246,7 +244,7 @@ class TestProvoked(monitoring.WithPrograms):
             voters = [node for node in cluster.of_role("meta") if node is not leader]
             for node in voters:
                 node.pause()
-            time.sleep(0.8)
+            let_pass(0.8, "commits stall")
             for node in voters:
                 node.resume()
 

@@ -20,6 +20,7 @@ import time
 
 import wire
 from history import History, RecordedS3
+from polling import polls
 
 BUCKET = "faults"
 MIB = 1 << 20
@@ -86,7 +87,7 @@ class Client(threading.Thread):
             except Exception as error:  # A broken client must not look like a quiet one.
                 self.problems.append(f"client {self.number}: {error!r}")
                 return
-            time.sleep(self.load.rest_seconds)
+            self.load.ends.wait(self.load.rest_seconds)
 
     def step(self):
         if self.rng.random() < 0.1:
@@ -207,9 +208,7 @@ class Load:
             yield
 
     def wait_for_answers(self):
-        deadline = time.monotonic() + ANSWERED_SECONDS_MAX
-        while self.history.answered < ANSWERED_MIN and time.monotonic() < deadline:
-            time.sleep(0.02)
+        return any(self.history.answered >= ANSWERED_MIN for _ in polls(ANSWERED_SECONDS_MAX, every=0.02))
 
     def stop(self):
         self.ends.set()
@@ -224,20 +223,14 @@ class Load:
     def wait_for_acks(self, count, seconds=30):
         """Waits until `count` more writes were acknowledged; True when they came."""
         wanted = len(self.acks()) + count
-        deadline = time.monotonic() + seconds
-        while len(self.acks()) < wanted:
-            if time.monotonic() > deadline:
-                return False
-            time.sleep(0.02)
-        return True
+        return any(len(self.acks()) >= wanted for _ in polls(seconds, every=0.02))
 
     def wait_for_write_since(self, since, seconds, size_min=0):
         """Waits for an acknowledgement of a write of `size_min` bytes that began after `since`; its seconds, or None."""
-        while time.monotonic() < since + seconds:
+        for _ in polls(since + seconds - time.monotonic(), every=0.02):
             ends = [end for begin, end, size in self.acks() if begin >= since and size >= size_min]
             if ends:
                 return min(ends) - since
-            time.sleep(0.02)
         return None
 
     def seconds_without_write(self, since, until):

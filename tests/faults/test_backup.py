@@ -3,14 +3,13 @@
 import os
 import random
 import shutil
-import time
 
 import pytest
 
 import wire
 from backups import Domain
 from cluster import answer_of
-from polling import until
+from polling import let_pass, until
 
 SIZES = [0, 100, 5000, 70_000, 300_000]
 KILLS = 30 if os.environ.get("PLINTH_FULL") == "1" else 2
@@ -40,6 +39,7 @@ def unfinished_restores(cluster):
     return [reason for reason in cluster.command("status")["reasons"] if reason["code"] == "B805"]
 
 
+@pytest.mark.seconds(20)
 class TestRestore:
     client = "restores"
 
@@ -52,8 +52,7 @@ class TestRestore:
         for key in [*keys, "again"]:
             s3.put("audit", key, os.urandom(100_000))
         s3.delete("audit", "again")
-        # `--at` counts in milliseconds.
-        time.sleep(0.01)
+        let_pass(0.01, "`--at` counts in milliseconds")
         for key in keys[:9]:
             s3.delete("audit", key)
             s3.put("audit", "heartbeat", key.encode())
@@ -202,12 +201,12 @@ class TestRestore:
         for _ in range(KILLS):
             restore = domain.start("restore", "bucket", "photos", "--confirm", "photos", "--rate", "2MiB", "--no-read-first", *to)
             try:
-                time.sleep(chance.uniform(0, 1))
+                let_pass(chance.uniform(0, 1), "nodes die at a random moment")
                 victims = chance.sample(new.of_role("meta") + new.of_role("storage"), chance.randint(0, 4))
                 for node in victims:
                     node.kill()
                 new.start(victims)
-                time.sleep(chance.uniform(0, 0.5))
+                let_pass(chance.uniform(0, 0.5), "the restore dies at a random moment")
             finally:
                 restore.kill()
                 restore.communicate()

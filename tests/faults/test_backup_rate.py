@@ -38,6 +38,7 @@ def seconds_of(work):
 
 
 @takes_minutes
+@pytest.mark.alone
 class TestBackupRate:
     client = "the rate of backups"
 

@@ -294,6 +294,8 @@ class TestCanaries:
     client = "canaries"
 
     @pytest.mark.parametrize("place", PLACES)
+    @pytest.mark.system
+    @pytest.mark.seconds(20)
     def test_no_body_key_or_hidden_digest_is_found_where_the_control_is(self, found, place):
         if isinstance(found[place], str):
             pytest.skip(found[place])

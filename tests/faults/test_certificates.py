@@ -17,7 +17,7 @@ import pytest
 import wire
 from cluster import answer_of, url_of
 from load import Load
-from polling import until
+from polling import let_pass, polls, until
 
 LIFETIME = float(os.environ.get("PLINTH_CERTIFICATE_SECONDS", "24"))
 # Renewal comes at 0.62 to 0.67 of a life, and once more after that.
@@ -34,16 +34,11 @@ class CertificateTest:
     def clusters_of_its_own(self, new_cluster):
         self.cluster_of = lambda lifetime, **nodes: new_cluster(certificate_lifetime=lifetime, **nodes)
 
-    def until(self, what, seconds, holds):
-        deadline = time.monotonic() + seconds
-        while not holds():
-            assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
-            time.sleep(0.2)
-
     def renewals(self, node):
         return node.log.read_text(errors="replace").count('"certificate_taken"')
 
 
+@pytest.mark.alone
 class TestRenewal(CertificateTest):
     client = "certificates renewed"
 
@@ -52,10 +47,8 @@ class TestRenewal(CertificateTest):
         cluster.start(cluster.nodes)
         with Load(cluster, clients=4) as load:
             assert load.wait_for_acks(ACKS_MIN), f"no load: {load.problems()}"
-            began = time.monotonic()
-            while time.monotonic() < began + LOAD_SECONDS:
+            for _ in polls(LOAD_SECONDS, every=0.5):
                 assert load.wait_for_acks(1, seconds=10), f"writes stopped: {load.problems()}"
-                time.sleep(0.5)
         for node in cluster.nodes:
             assert self.renewals(node) >= 2, f"{node.name} renewed too seldom:\n{node.log_tail()}"
             [ratio] = node.metric("plinth_certificate_life_ratio")
@@ -70,6 +63,7 @@ class TestRenewal(CertificateTest):
         assert {row["owner"] for row in listed} - {"operator (of plinth init)"} == {n.name for n in cluster.nodes}
 
 
+@pytest.mark.seconds(25)
 class TestDark(CertificateTest):
     client = "certificates ended"
 
@@ -81,7 +75,7 @@ class TestDark(CertificateTest):
         s3.put("dark", "key", b"kept" * 5000)
         for node in cluster.nodes:
             node.stop()
-        time.sleep(17)
+        let_pass(17, "the certificates end")
         meta, gateway = cluster.of_role("meta")[0], cluster.of_role("gateway")[0]
         checked = subprocess.run(
             [cluster.plinth, "config", "check", "--config", meta.config], capture_output=True, text=True, timeout=30,
@@ -90,7 +84,7 @@ class TestDark(CertificateTest):
         assert "plinth cert reissue" in checked.stderr
         for node in cluster.nodes:
             node.start()
-        self.until("the gateway says why it is not ready", 20, lambda: "certificate ended" in self.readiness(gateway))
+        until(lambda: "certificate ended" in self.readiness(gateway), "the gateway says why it is not ready", 20)
         assert "certificate_ended" in gateway.log.read_text(errors="replace")
         folders = [word for node in cluster.nodes for word in ("--node", node.folder)]
         words = [cluster.plinth, "cert", "reissue", "--config", meta.config, "--days", "1", *map(str, folders)]
@@ -126,7 +120,7 @@ class TestDenied(CertificateTest):
         other.put("denied", "other", b"y")
 
         cluster.command("node", "deny", "g2")
-        self.until("the denied gateway is put out", DENIED_WITHIN_SECONDS, lambda: not second.is_ready())
+        until(lambda: not second.is_ready(), "the denied gateway is put out", DENIED_WITHIN_SECONDS)
         impatient = wire.S3(second.endpoint, cluster.access_key, cluster.secret_key, attempts=1)
         with pytest.raises((wire.Refused, wire.Unknown)):
             impatient.get("denied", "other")

@@ -12,6 +12,7 @@ import wire
 from cluster import url_of
 from faults import FAULT_SECONDS, RESUME_SECONDS_MAX, FaultTest
 from load import BUCKET, MIB, Load
+from polling import let_pass, until
 
 MINUTES_20_MS = 20 * 60 * 1000
 HOUR_MS = 60 * 60 * 1000
@@ -24,6 +25,7 @@ NEAR_SECONDS = 10
 OBJECT_BYTES = 96 * MIB
 
 
+@pytest.mark.seconds(60)
 class TestFastVoter(FaultTest):
     client = "one voter 20 minutes ahead"
 
@@ -62,11 +64,11 @@ class TestFastVoter(FaultTest):
             for _ in range(2):
                 leader = self.cluster.leader_of(BUCKET)
                 leader.pause()
-                time.sleep(PAUSE_SECONDS)
+                let_pass(PAUSE_SECONDS, "the others give the leader up")
                 leader.resume()
                 assert load.wait_for_acks(ACKS_MIN), f"no load after {leader.name} paused: {load.problems()}"
                 self.make_lead(fast)
-            time.sleep(FAULT_SECONDS)
+            let_pass(FAULT_SECONDS, "the load runs under the fast leader")
             # Nobody knows the time any more: the voters' clocks are all there is, and two of them are right.
             for node in self.cluster.of_role("meta"):
                 node.kill()
@@ -92,6 +94,7 @@ class TestFastVoter(FaultTest):
         self.assert_holds(problems)
 
 
+@pytest.mark.seconds(20)
 class TestFastGateway(FaultTest):
     client = "a gateway an hour ahead"
 
@@ -104,13 +107,9 @@ class TestFastGateway(FaultTest):
         gateway.stop()
         gateway.settings = {"PLINTH__TEST__CLOCK_OFFSET_MS": str(HOUR_MS)}
         gateway.start()
-        deadline = time.monotonic() + 15
-        while "S211" not in (answer := readiness(gateway)):
-            assert time.monotonic() < deadline, f"not told within 15 s: {answer}"
-            time.sleep(0.1)
+        until(lambda: "S211" in readiness(gateway), lambda: f"it tells of its clock: {readiness(gateway)}", 15)
         assert not gateway.is_ready()
-        # Several rounds of its maintenance, to which the deletion would seem an hour old.
-        time.sleep(12)
+        let_pass(12, "several rounds of its maintenance, to which the deletion would seem an hour old")
         waiting = self.cluster.command("status")["deferred_deletes"]
         assert waiting == 1, "deleted data is kept by the cluster's time"
         gateway.stop()
@@ -119,6 +118,7 @@ class TestFastGateway(FaultTest):
         self.cluster.wait_ready([gateway])
 
 
+@pytest.mark.seconds(25)
 class TestSlowReader(FaultTest):
     client = "a GET of an object that is deleted meanwhile"
 
@@ -140,7 +140,7 @@ class TestSlowReader(FaultTest):
             s3.delete(BUCKET, key)
             steps = 2 * seconds
             for _ in range(steps):
-                time.sleep(0.5)
+                let_pass(0.5, "the reader is slow")
                 piece = answer.read(OBJECT_BYTES // (steps * 4))
                 got += len(piece)
             status = self.cluster.command("gc", "status")
@@ -161,10 +161,7 @@ class TestSlowReader(FaultTest):
         assert got == OBJECT_BYTES
         assert (status["retention_seconds"], status["holds"], status["pending_bytes"]) == (4, 1, OBJECT_BYTES)
         assert 'g1 reads "kept"' in status["held_back"][0]
-        deadline = time.monotonic() + 30
-        while self.cluster.command("gc", "status")["pending_bytes"] != 0:
-            assert time.monotonic() < deadline, "it is destroyed once the read has ended"
-            time.sleep(0.2)
+        until(lambda: self.cluster.command("gc", "status")["pending_bytes"] == 0, "it is destroyed once the read has ended", 30)
         assert self.cluster.command("gc", "condemned", "list")["items"] == []
         self.cluster.command("job", "pause", "buckets", "--reason", "a test")
         assert self.cluster.command("job", "show", "buckets")["state"] == "paused"

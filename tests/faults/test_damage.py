@@ -91,7 +91,7 @@ class Scene:
 
     def is_readable(self, key):
         try:
-            content = self.s3(attempts=1).get("damage", key)
+            content = self.s3(attempts=1, reads_lost_data=True).get("damage", key)
         except (wire.Refused, wire.Unknown):
             return False
         assert content == OBJECTS[key], key
@@ -178,6 +178,9 @@ def check(cluster, how, count):
     assert scene.assert_heals(OBJECTS.keys() - lost) == (0 if how == "flipped" else count)
 
 
+# Most of these tests run three clusters at once, so they follow each other on one worker.
+@pytest.mark.xdist_group("damage")
+@pytest.mark.seconds(40)
 class TestDamageUnderRunningNodes:
     client = "disks damaged under running nodes"
 

@@ -9,17 +9,19 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 import wire
 from faults import FaultTest
 from polling import until
 from test_overload import PEAK_MIB_MAX, peak_mib
 
 FULL = bool(os.environ.get("PLINTH_FULL"))
-PAIRS = int(os.environ.get("PLINTH_PAIRS", "5" if FULL else "1"))
+PAIRS = int(os.environ.get("PLINTH_PAIRS", "5" if FULL else "3"))
 SAMPLE_SECONDS = 3 if FULL else 1.5
-# The promise takes a quiet machine and the median of several pairs. A short run compares the medians of the latencies,
-# which a flood raises more than tenfold without protection, and measures again if the machine has disturbed it.
-PERCENTILE, RATIO_MAX, ATTEMPTS = (99, 2.0, 1) if FULL else (50, 3.0, 4)
+# The verdict is the median of all pairs. The 99th percentile needs a quiet machine, so a short run compares the medians of
+# the latencies, which a flood raises more than tenfold without protection.
+PERCENTILE, RATIO_MAX = (99, 2.0) if FULL else (50, 3.0)
 SETTLE_SECONDS = 2
 SMALL, LARGE = 4 << 10, 1 << 20
 BODY = os.urandom(SMALL)
@@ -35,6 +37,7 @@ FLOODS = {
 } if FULL else {})
 
 
+@pytest.mark.alone
 class TestFlood(FaultTest):
     client = "latency of one account while another one floods"
 
@@ -48,7 +51,7 @@ class TestFlood(FaultTest):
         busy.put("flood", "large", os.urandom(LARGE))
         with ThreadPoolExecutor(16) as pool:
             list(pool.map(self.fill, range(16)))
-        missed = [name for name in FLOODS if not any(self.holds(light, busy, name) for _ in range(ATTEMPTS))]
+        missed = [name for name in FLOODS if not self.holds(light, busy, name)]
         peaks = {role: max(map(peak_mib, self.cluster.of_role(role))) for role in PEAK_MIB_MAX}
         print(f"    most MiB: {peaks}", flush=True)
         assert all(peaks[role] <= most for role, most in PEAK_MIB_MAX.items()), peaks

@@ -14,6 +14,7 @@ import pytest
 import wire
 from faults import FaultTest, takes_minutes
 from load import MIB, Load, body
+from polling import polls
 
 FULL = os.environ.get("PLINTH_FULL") == "1"
 OBJECTS = int(os.environ.get("PLINTH_HEAL_OBJECTS", "20000" if FULL else "400"))
@@ -77,14 +78,10 @@ class HealTest(FaultTest):
         self.assert_holds(load.problems() + load.check_everything()[0])
 
     def wait_for(self, holds, seconds, what):
-        deadline = time.monotonic() + seconds
-        while True:
-            status = self.cluster.command("status")
-            if holds(status):
+        for _ in polls(seconds, every=0.5 if FULL else 0.2):
+            if holds(status := self.cluster.command("status")):
                 return status
-            if time.monotonic() > deadline:
-                pytest.fail(f"not within {seconds} s: {what}; status: {status}")
-            time.sleep(0.5 if FULL else 0.2)
+        pytest.fail(f"not within {seconds} s: {what}; status: {status}")
 
     def lose_disk(self, name):
         """The node runs on with an empty folder where its disk was."""
@@ -95,6 +92,7 @@ class HealTest(FaultTest):
         node.start()
 
 
+@pytest.mark.seconds(200)
 class TestHealing(HealTest):
     client = "a lost disk, another code, three more nodes, one node less; after each two nodes lost"
 

@@ -4,9 +4,12 @@ import os
 import statistics
 import time
 
+import pytest
+
 import wire
 from faults import FAULT_SECONDS, RESUME_SECONDS_MAX, FaultTest
 from load import BUCKET, MIB, Load, body, digest
+from polling import let_pass, until
 
 # All three metadata nodes in turn: whichever leads is hit while it leads.
 VICTIMS = ["m1", "m2", "m3", "s1", "s4", "g1"]
@@ -20,6 +23,7 @@ FAILOVER_SECONDS_MEDIAN_MAX = 1.5
 ACKS_MIN = 50
 
 
+@pytest.mark.alone
 class TestKillOne(FaultTest):
     client = "kill -9 of one process"
 
@@ -41,7 +45,7 @@ class TestKillOne(FaultTest):
                 print(f"    {name} killed: writes go on after {seconds or -1:.2f} s", flush=True)
                 assert seconds is not None, f"no write at all after kill -9 of {name}"
                 assert seconds <= RESUME_SECONDS_MAX, f"after kill -9 of {name}"
-                time.sleep(max(0, killed + FAULT_SECONDS - time.monotonic()))
+                let_pass(killed + FAULT_SECONDS - time.monotonic(), "the load runs without the node")
                 if not node.is_running():
                     node.start()
                 self.cluster.wait_ready([node])
@@ -55,6 +59,7 @@ class TestKillOne(FaultTest):
         self.assert_holds(problems)
 
 
+@pytest.mark.alone
 class TestKillLeader(FaultTest):
     client = "kill -9 of the objects' leader, several times"
 
@@ -106,12 +111,10 @@ class TestTwoDead(FaultTest):
 
     def wait_until_whole(self, seconds=60):
         """A write may be acknowledged with one fragment owed; two losses are survived once it is filled in."""
-        deadline = time.monotonic() + seconds
-        while self.cluster.command("status")["owed_stripes"] > 0:
-            assert time.monotonic() < deadline, "owed fragments were not filled in"
-            time.sleep(0.1)
+        until(lambda: self.cluster.command("status")["owed_stripes"] == 0, "owed fragments are filled in", seconds)
 
 
+@pytest.mark.seconds(20)
 class TestKillAll(FaultTest):
     client = "kill -9 of all processes"
 
@@ -119,7 +122,9 @@ class TestKillAll(FaultTest):
         load = Load(self.cluster)
         with load:
             assert load.wait_for_acks(ACKS_MIN), f"no load: {load.problems()}"
-            time.sleep(FAULT_SECONDS)
+            let_pass(FAULT_SECONDS, "the load runs")
+            # A dead cluster adds no answers to the history.
+            load.wait_for_answers()
             self.cluster.kill_all()
             # Clients in the middle of a request learn only now that nobody answers.
             load.ends.set()

@@ -132,6 +132,7 @@ def assert_keys_open(cluster):
 class OutageTest:
     """What holds for every provider that the fixture `kms` gives."""
 
+    @pytest.mark.alone
     def test_an_outage_stops_requests_when_the_loan_ends_and_leaves_nothing_in_clear(self, new_cluster, kms):
         cluster = small_cluster(new_cluster, kms=["--kms", kms.file, "--security-profile", kms.profile])
         cluster.start(cluster.nodes)
@@ -302,7 +303,7 @@ class TestSecrets:
         with Cluster(os.environ["PLINTH_OLD"], meta=1, storage=1, kms=[]) as cluster:
             credentials, (gateway, meta, storage) = some_credentials(cluster, "old"), cluster.nodes
             if not (gateway.folder / "wrapping.key").exists():
-                pytest.skip("the earlier version gives gateways no wrapping key")
+                pytest.skip("needs an earlier version that gives gateways a wrapping key")
             cluster.plinth = plinth
             for node in (gateway, meta, storage):
                 node.plinth = plinth
@@ -330,6 +331,7 @@ class TestSecrets:
             assert_all_work(cluster, credentials)
             assert_reads(cluster, "kept")
 
+    @pytest.mark.alone
     def test_a_key_that_is_cached_goes_on_when_the_kms_fails_and_the_directory_changes(self, new_cluster):
         cluster = small_cluster(new_cluster, meta=1)
         cluster.node("m1").settings = {"PLINTH__KMS__CACHE_SECONDS": str(LOAN_SECONDS)}
@@ -375,7 +377,7 @@ class TestMemory:
         with subprocess.Popen([*launcher, "sh", "-c", "echo; read -r _"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
             other.stdout.readline()
             if not dumps(other):
-                pytest.skip("this machine writes no cores")
+                pytest.skip("no process may dump core here: a shell left none")
         cluster = small_cluster(new_cluster, meta=1)
         cluster.node("g1").launcher = launcher
         cluster.start(cluster.nodes)
@@ -383,6 +385,7 @@ class TestMemory:
         assert not dumps(cluster.node("g1").process)
         assert not files_with(tmp_path, MARK)
 
+    @pytest.mark.system
     def test_memory_is_locked_where_there_is_swap_in_clear(self, new_cluster, tmp_path):
         launcher, cluster = seeing_swap(tmp_path), small_cluster(new_cluster, meta=1)
         for node in cluster.nodes:
@@ -397,6 +400,7 @@ class TestMemory:
         assert s3.request("GET", "/kept/large")[2] == body
         assert [locked_bytes(cluster.node(name)) > 16 << 20 for name in ("g1", "m1", "s1")] == [True, True, False]
 
+    @pytest.mark.system
     def test_swap_in_clear_is_a_warning_or_a_refusal_where_memory_cannot_be_locked(self, new_cluster, tmp_path):
         launcher, cluster = seeing_swap(tmp_path, "--map-root-user"), small_cluster(new_cluster, meta=1)
         gateway = cluster.node("g1")

@@ -73,6 +73,7 @@ class PeakMemory(threading.Thread):
         return self.peak - self.idle
 
 
+@pytest.mark.seconds(50)
 class TestDailyJobs(FaultTest):
     client = "kill -9 of the gateway in an inventory and in a lifecycle job"
 

@@ -44,6 +44,7 @@ def applied(cluster, node):
     return sum(row["applied"] for row in rows if (row["node"], row["group"]) == (node.name, 1))
 
 
+@pytest.mark.alone
 class TestLinks:
     client = "slow links between voters"
 

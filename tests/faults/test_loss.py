@@ -7,12 +7,14 @@ import re
 import shutil
 import subprocess
 import threading
-import time
+
+import pytest
 
 import wire
 from cluster import ClusterError, answer_of
 from faults import FaultTest, takes_minutes
 from load import body
+from polling import until
 
 OBJECTS = 2_000 if os.environ.get("PLINTH_FULL") else 160
 # In the metadata, in one data fragment, and in three. None has more than one stripe.
@@ -23,10 +25,7 @@ HEALED_SECONDS_MAX = 120
 
 
 def wait_for(what, holds, seconds):
-    deadline = time.monotonic() + seconds
-    while not holds():
-        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
-        time.sleep(0.3)
+    until(holds, what, seconds, every=0.3)
 
 
 class LossTest(FaultTest):
@@ -46,6 +45,7 @@ class LossTest(FaultTest):
         return [value for node in self.cluster.of_role("meta") for value in node.metric(name)]
 
 
+@pytest.mark.seconds(60)
 class TestThreeAtOnce(LossTest):
     client = "one disk lost and rebuilt, then three at once"
 
@@ -145,7 +145,7 @@ class TestThreeAtOnce(LossTest):
 
     def read(self, key):
         try:
-            return self.s3(attempts=2).get("loss", key)
+            return self.s3(attempts=2, reads_lost_data=True).get("loss", key)
         except (wire.Refused, wire.Unknown):
             return None
 

@@ -5,13 +5,12 @@ import pathlib
 import re
 import shutil
 import subprocess
-import time
 
 import pytest
 
 from faults import FaultTest
 from load import MIB, Load
-from polling import until
+from polling import let_pass, until
 
 TRACED = "io_uring_enter,write,pwrite64,writev,pwritev,pwritev2,fsync,fdatasync,sync_file_range,syncfs,sync,msync"
 TRACE_SECONDS = 4
@@ -21,6 +20,7 @@ CALL = re.compile(r"^\d+\s+(?:<\.\.\. )?(\w+)(?:\((?:\d+<([^>]*)>)?)?")
 DATA_BYTES_MIN = MIB
 
 
+@pytest.mark.system
 class TestMeans(FaultTest):
     client = "proof of means (strace)"
 
@@ -37,7 +37,7 @@ class TestMeans(FaultTest):
                 ["strace", "-f", "-y", "-e", f"trace={TRACED}", "-o", str(trace), "-p", str(node.pid)],
                 stderr=subprocess.PIPE, text=True,
             )
-            time.sleep(TRACE_SECONDS)
+            let_pass(TRACE_SECONDS, "strace records the load")
             data = data_files(node)
             tracer.terminate()
             message = tracer.communicate(timeout=20)[1]

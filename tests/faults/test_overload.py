@@ -5,6 +5,8 @@ import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 import wire
 from faults import FaultTest
 from load import MIB, body
@@ -16,6 +18,7 @@ PEAK_MIB_MAX = {"gateway": 768, "storage": 300}
 NORMAL_SECONDS_MAX = 30
 
 
+@pytest.mark.alone
 class TestOverload(FaultTest):
     client = "a gibibyte of uploads at once"
 

@@ -12,6 +12,8 @@ import shutil
 import threading
 import time
 
+import pytest
+
 import wire
 from backups import Domain, time_text
 from cluster import Cluster
@@ -79,6 +81,7 @@ class Session(threading.Thread):
             self.written += 1
 
 
+@pytest.mark.seconds(50)
 class TestPointInTime:
     client = "a cluster restored to a second"
 
@@ -119,7 +122,11 @@ class TestPointInTime:
         passes, report = self.judge(new, old, load.history, moment_ns)
         print(f"    {report.splitlines()[-1]}", flush=True)
         assert passes, report
-        for other_ns in (moment_ns - 10**9, moment_ns + 10**9):
+        # A second away; more where a busy machine has acknowledged hardly any write in that second.
+        acks = [(int(began * 1e9), int(ended * 1e9)) for began, ended, _ in load.acks()]
+        earlier = [began for began, ended in acks if ended < moment_ns - CLOCK_DOUBT_NS][-5] - CLOCK_DOUBT_NS
+        later = [ended for began, ended in acks if began > moment_ns + CLOCK_DOUBT_NS][5] + CLOCK_DOUBT_NS
+        for other_ns in (min(moment_ns - 10**9, earlier), max(moment_ns + 10**9, later)):
             assert "BROKEN" in self.judge(new, old, load.history, other_ns)[1], "it would pass for another second too"
 
     def judge(self, new, old, history, moment_ns):

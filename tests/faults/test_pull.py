@@ -15,7 +15,7 @@ import wire
 from backups import Domain, time_text
 from cluster import answer_of
 from load import MIB, body
-from polling import until
+from polling import let_pass, until
 from test_heal import FULL, HealTest, codes, is_whole
 from test_versions import send_document
 
@@ -47,6 +47,7 @@ def running(domain, *words):
             process.kill()
 
 
+@pytest.mark.seconds(30)
 class TestPull:
     client = "backups pulled"
 
@@ -130,7 +131,7 @@ class TestKills:
         roots, name = set(), self.new_folder()
         for _ in range(KILLS):
             with running(self.domain, "create", "--repository", name) as process:
-                time.sleep(random.uniform(0, 1.2 * seconds))
+                let_pass(random.uniform(0, 1.2 * seconds), "the backup dies at a random moment")
             assert process.returncode in (0, -9)
             if FULL and self.domain.run("list", "--repository", name)["items"]:
                 roots.add(self.resume(name))
@@ -145,7 +146,7 @@ class TestKills:
         )
         with running(self.domain, "create", "--repository", name, "--rate", "16MiB") as process:
             until(lambda: s3.keys("vault", f"{name}/packs/"), "a pack is stored")
-            time.sleep(random.uniform(0, 0.5))
+            let_pass(random.uniform(0, 0.5), "the repository dies at a random moment")
             self.vault.kill_all()
             self.vault.start(self.vault.nodes)
             # It tries each request for some time, and may have outlasted the restart.
@@ -154,6 +155,7 @@ class TestKills:
         return self.resume(name)
 
 
+@pytest.mark.seconds(30)
 class TestChanges(HealTest):
     client = "a backup during deletes, expiry, garbage collection, a rekey, a repack, a lost disk and a failover"
 

@@ -8,9 +8,10 @@ import pytest
 import loopback
 import wire
 from backups import Domain
-from cluster import Cluster, Node, answer_of, free_ports
+from cluster import Cluster, Node, answer_of
 from daemons import needs_address
 from polling import until
+from ports import free_ports
 
 MACHINES = [loopback.other(number) for number in (41, 42, 43)]
 OBJECTS = 20
@@ -21,7 +22,8 @@ class Rack(Cluster):
 
     def __init__(self, plinth, folder, machines, code):
         self.plinth, self.folder, self.keep = str(plinth), folder, False
-        text = f'name = "rack"\ndir = "nodes"\nplain_http = true\nport = {free_ports(machines[0])}\ncode = "{code}"\n'
+        self.base_port = free_ports(machines[0])
+        text = f'name = "rack"\ndir = "nodes"\nplain_http = true\nport = {self.base_port}\ncode = "{code}"\n'
         for number, address in enumerate(machines):
             disks = [folder / f"disk{number}-{disk}" for disk in range(3)]
             for disk in disks:

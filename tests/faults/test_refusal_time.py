@@ -13,6 +13,7 @@ PAIRS = 300
 RATIO_MAX = 1.2
 
 
+@pytest.mark.alone
 class TestRefusalTime(FaultTest):
     client = "refusals across accounts"
 
@@ -28,7 +29,7 @@ class TestRefusalTime(FaultTest):
         asks["copy"] = lambda path: other.request("PUT", "/theirs/copy", headers={"x-amz-copy-source": path})
         ratios = {name: compare(ask) for name, ask in asks.items()}
         print(f"    time for a present key over that for an absent one: {ratios}", flush=True)
-        assert all(1 / RATIO_MAX <= ratio <= RATIO_MAX for ratio in ratios.values())
+        assert all(1 / RATIO_MAX <= ratio <= RATIO_MAX for ratio in ratios.values()), ratios
 
 
 def compare(ask):

@@ -1,29 +1,25 @@
 """Keys change while the cluster works: KEKs are rotated, certificates renewed and a bucket is shredded under load."""
 
 import base64
+import contextlib
+import fcntl
 import hashlib
 import json
+import os
+import signal
 import subprocess
-import time
 
 import pytest
 
 import wire
 from cluster import answer_of
 from load import BUCKET, Load
+from polling import until
 
 CERTIFICATE_SECONDS = 24
 # A day lasts a second: old versions wait for seven, an erasure for three.
 SETTINGS = {"PLINTH__TEST__KEY_DAY_SECONDS": "1", "PLINTH__KMS__CACHE_SECONDS": "4"}
-PATIENCE_SECONDS = 90
 ACKS_MIN = 30
-
-
-def until(what, holds):
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not holds():
-        assert time.monotonic() < deadline, f"not within {PATIENCE_SECONDS} s: {what}"
-        time.sleep(0.2)
 
 
 def started(cluster):
@@ -31,6 +27,24 @@ def started(cluster):
         node.settings.update(SETTINGS)
     cluster.start(cluster.nodes)
     return wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key)
+
+
+@contextlib.contextmanager
+def killed_at_the_next_key(node, kms_folder):
+    """Has the kernel kill a node once a new key is stored, which ends with the removal of its draft. Waits for that.
+
+    A rotation of a small bucket takes milliseconds, so a test that polls may kill too late.
+    """
+    folder = os.open(kms_folder, os.O_RDONLY)
+    try:
+        fcntl.fcntl(folder, fcntl.F_SETOWN, node.pid)
+        fcntl.fcntl(folder, fcntl.F_SETSIG, signal.SIGKILL)
+        fcntl.fcntl(folder, fcntl.F_NOTIFY, fcntl.DN_DELETE)
+        yield
+        until(lambda: not node.is_running(), "a key is stored")
+        assert node.process.returncode == -signal.SIGKILL
+    finally:
+        os.close(folder)
 
 
 def versions(cluster, bucket):
@@ -53,6 +67,7 @@ def is_signed(cluster, certificate):
 class TestRekey:
     client = "keys rotated and shredded"
 
+    @pytest.mark.alone
     def test_no_request_fails_and_nothing_is_lost_while_keys_change_and_the_leader_is_killed(self, new_cluster):
         cluster = new_cluster(meta=3, storage=5, certificate_lifetime=f"{CERTIFICATE_SECONDS}s")
         s3 = started(cluster)
@@ -65,20 +80,16 @@ class TestRekey:
             assert all(list(cluster.folder.rglob(f"{key}*")) for key in doomed)
             leader = cluster.leader_of_group(0)
             shred = cluster.command("shred", "bucket", "doomed", "--confirm", "doomed", "--reason", "a drill")["id"]
-            rekey = cluster.command("rekey", "--bucket", BUCKET)["id"]
-            deadline = time.monotonic() + PATIENCE_SECONDS
-            while not list(cluster.folder.glob(f"kms/{doomed[1][:-1]}2*")):
-                assert time.monotonic() < deadline, "the rotation does not begin"
-                time.sleep(0.005)
-            leader.kill()
-            until("the next leader ends the rotation", lambda: state(cluster, "job", rekey) == "done")
+            with killed_at_the_next_key(leader, cluster.folder / "kms"):
+                rekey = cluster.command("rekey", "--bucket", BUCKET)["id"]
+            until(lambda: state(cluster, "job", rekey) == "done", "the next leader ends the rotation", every=0.2)
             assert cluster.command("job", "show", rekey)["changed"]["by"] != leader.name
             cluster.start([leader])
             rekey = cluster.command("rekey", "--bucket", BUCKET)["id"]
-            until("two versions are destroyed", lambda: [it["number"] for it in versions(cluster, BUCKET)] == [3])
-            until("the shred is done", lambda: state(cluster, "shred", shred) == "done")
+            until(lambda: [it["number"] for it in versions(cluster, BUCKET)] == [3], "two versions are destroyed", every=0.2)
+            until(lambda: state(cluster, "shred", shred) == "done", "the shred is done", every=0.2)
             logs = [node.log for node in cluster.nodes]
-            until("all have renewed", lambda: all('"certificate_taken"' in log.read_text() for log in logs))
+            until(lambda: all('"certificate_taken"' in log.read_text() for log in logs), "all have renewed", every=0.2)
             assert load.wait_for_acks(ACKS_MIN), f"writes stopped: {load.problems()}"
         assert not any(list(cluster.folder.rglob(f"{key}*")) for key in doomed)
         # It forgets what it has borrowed.
@@ -99,7 +110,7 @@ class TestRekey:
             assert (refused.value.status, refused.value.code) == (403, "AccessDenied")
         assert s3.keys("doomed") == ["large", "small"]
         job = cluster.command("job", "start", "encrypt", "--bucket", "doomed", "--new-keys")["id"]
-        until("the job leaves the bucket out", lambda: state(cluster, "job", job) == "done")
+        until(lambda: state(cluster, "job", job) == "done", "the job leaves the bucket out", every=0.2)
         for name in ("large", "small"):
             s3.delete("doomed", name)
         s3.request("DELETE", "/doomed")
@@ -148,7 +159,7 @@ class TestRekey:
         cluster.command("kms", "lift", "backup", "--secret-file", secret)
         assert s3.get("plain", "k") == b"v"
         shred = cluster.command(*order, account)["id"]
-        until("the shred is done", lambda: state(cluster, "shred", shred) == "done")
+        until(lambda: state(cluster, "shred", shred) == "done", "the shred is done", every=0.2)
         for bucket in ("held", "plain"):
             with pytest.raises(wire.Refused):
                 s3.get(bucket, "k")

@@ -14,8 +14,9 @@ import archives
 import loopback
 from archives import ArchivedCluster, Callers, narrowed
 from backups import Domain
-from cluster import PORTS_MAX, level_of
+from cluster import level_of
 from polling import until
+from ports import PORTS_MAX, turn_at
 
 # The clock of the test begins so long after the archive was made.
 LATER_SECONDS = 60
@@ -60,7 +61,12 @@ def assert_all_is_there(cluster, callers, recorded):
 class TestReleased:
     client = "data of a release"
 
-    @pytest.mark.parametrize("name", archives.names())
+    @pytest.fixture(params=archives.names())
+    def name(self, request):
+        with turn_at(f"the archive {request.param}"):
+            yield request.param
+
+    @pytest.mark.seconds(25)
     def test_it_opens_is_upgraded_and_is_restored(self, name, plinth, new_cluster, tmp_path, monkeypatch):
         recorded, root = recorded_of(name), tmp_path / "archive"
         archives.unpack(name, root)

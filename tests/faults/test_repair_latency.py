@@ -16,7 +16,6 @@ import wire
 from faults import FaultTest
 from polling import until
 
-FULL = bool(os.environ.get("PLINTH_FULL"))
 PAIRS = 9
 # A median above the bound may be the machine's noise: it is taken over more pairs then, none of which is left out.
 PAIRS_MAX = 15
@@ -32,7 +31,8 @@ ORDER_SECONDS_MAX = 60
 P99_RATIO_MAX = 2.0
 
 
-@pytest.mark.skipif(not FULL, reason="it needs the processors to itself: make soak, or PLINTH_FULL=1")
+@pytest.mark.alone
+@pytest.mark.system
 class TestRepairLatency(FaultTest):
     client = "latency of clients during a repair"
 

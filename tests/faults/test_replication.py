@@ -9,7 +9,7 @@ import pytest
 
 from clients import FULL, MIB
 from locations import BUCKET, to_plain, two_ways
-from polling import until
+from polling import let_pass, until
 
 CUT_SECONDS = 600 if FULL else 6
 
@@ -50,7 +50,7 @@ def churn(location, rng, seconds):
         else:
             version = location.put(key, rng.randbytes(rng.choice([10, 20_000])))
         acknowledged[version] = time.monotonic()
-        time.sleep(0.02 if seconds < 10 else 0.2)
+        let_pass(0.02 if seconds < 10 else 0.2, "the writes have a rate")
     return acknowledged
 
 
@@ -59,6 +59,7 @@ def locations(new_cluster):
     return two_ways(new_cluster, single=not FULL)
 
 
+@pytest.mark.seconds(25)
 class TestReplication:
     client = "Replication"
 

@@ -17,7 +17,7 @@ from polling import until
 
 STUCK_KEYS = 5000 if FULL else 1600
 KILLS = 12 if FULL else 2
-long_only = pytest.mark.skipif(not FULL, reason="needs PLINTH_FULL=1")
+long_only = pytest.mark.skipif(not FULL, reason="takes minutes: make faults PLINTH_FULL=1")
 
 
 def put_all(location, keys, body):
@@ -68,6 +68,7 @@ def ids(histories):
     return {version for history in histories.values() for version, _, _ in history}
 
 
+@pytest.mark.seconds(20)
 class TestReplicationFaults:
     client = "Replication under faults"
 

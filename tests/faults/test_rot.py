@@ -4,10 +4,13 @@ import os
 import shutil
 import subprocess
 
+import pytest
+
 import wire
 from cluster import answer_of
 from faults import FaultTest
 from polling import until
+from ports import turn_at
 
 BLOCK, BODY = 4096, 128
 FRAGMENT, ENTRIES, CHECKPOINT_PART = 16, 16, 18
@@ -53,8 +56,14 @@ def assert_repaired(command, damage):
     assert command("census", "show")["stripes"]
 
 
+@pytest.mark.seconds(35)
 class TestRotInADemo:
     client = "bit-rot while nodes run"
+
+    @pytest.fixture(autouse=True)
+    def only_demo(self):
+        with turn_at("the demo"):
+            yield
 
     def test_the_scrub_finds_and_repairs_every_part(self, plinth, tmp_path, request):
         environment, folder = {**os.environ, "XDG_RUNTIME_DIR": str(tmp_path)}, tmp_path / "demo"
@@ -89,6 +98,7 @@ class TestRotInADemo:
             assert checked.returncode == 0, checked
 
 
+@pytest.mark.seconds(40)
 class TestRotAtRest(FaultTest):
     client = "bit-rot and an old image while nodes are stopped"
 

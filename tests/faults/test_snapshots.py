@@ -11,6 +11,7 @@ from polling import until
 OBJECTS = 250
 
 
+@pytest.mark.seconds(30)
 class TestSnapshots(FaultTest):
     client = "a snapshot, a clone and a recovery through kill -9 of everything"
 

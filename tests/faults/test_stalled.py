@@ -10,6 +10,8 @@ import re
 import resource
 import socket
 
+import pytest
+
 import wire
 from polling import until
 
@@ -43,6 +45,7 @@ def stall(s3, method, path, query, length, body):
     return connection
 
 
+@pytest.mark.alone
 class TestStalled:
     client = "Stalled connections"
 

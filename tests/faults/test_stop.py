@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from faults import FaultTest
 from load import Load
 
@@ -11,6 +13,7 @@ ACKS_MIN = 30
 STALL_SECONDS_MAX = 1.0
 
 
+@pytest.mark.alone
 class TestRollingRestart(FaultTest):
     client = "rolling restart"
 

@@ -17,6 +17,7 @@ import pytest
 
 import wire
 from cluster import Cluster
+from polling import polls
 
 TRUTH_SECONDS_MAX = 15.0
 # A node that stops in good order says so; nobody waits for its silence.
@@ -267,6 +268,12 @@ ROWS = [
 ]
 
 
+def case(row):
+    """A row runs alone where a busy machine would use up its time: a goodbye, a look without a majority, a slow wound."""
+    is_timed = row.seconds < TRUTH_SECONDS_MAX or not row.works[0] or row.hurt in (start_a_copy, fill_disks)
+    return pytest.param(row, id=row.name, marks=[pytest.mark.alone] if is_timed else [])
+
+
 class TestTruth:
     client = "what a hurt cluster says of itself"
 
@@ -276,15 +283,8 @@ class TestTruth:
         with contextlib.ExitStack() as self.at_the_end:
             yield
 
-    def test_every_wound_is_told_and_its_remedy_works(self, subtests):
-        pattern = os.environ.get("PLINTH_ROW", "")
-        for row in ROWS:
-            if not re.search(pattern, row.name):
-                continue
-            with subtests.test(row.name):
-                self.check(row)
-
-    def check(self, row):
+    @pytest.mark.parametrize("row", [case(row) for row in ROWS if re.search(os.environ.get("PLINTH_ROW", ""), row.name)])
+    def test_every_wound_is_told_and_its_remedy_works(self, row):
         with Cluster(self.program, **row.shape) as self.cluster:
             self.s3 = wire.S3(self.cluster.endpoint, self.cluster.access_key, self.cluster.secret_key, attempts=2)
             self.s3.make_bucket(BUCKET)
@@ -303,14 +303,10 @@ class TestTruth:
 
     def wait_for(self, problems, seconds):
         """Polls until nothing is wrong."""
-        deadline = time.monotonic() + seconds
-        while True:
-            found = problems()
-            if not found:
+        for _ in polls(seconds):
+            if not (found := problems()):
                 return
-            if time.monotonic() > deadline:
-                pytest.fail(f"after {seconds} s: " + "\n".join(map(str, found)))
-            time.sleep(0.1)
+        pytest.fail(f"after {seconds} s: " + "\n".join(map(str, found)))
 
     def plinth(self, *words):
         return [self.cluster.plinth, "--profile", self.cluster.profile, *map(str, words)]

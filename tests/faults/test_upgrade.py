@@ -2,7 +2,6 @@
 
 import os
 import subprocess
-import time
 
 import pytest
 
@@ -10,7 +9,7 @@ import wire
 from backups import Domain
 from cluster import Cluster, ClusterError, level_of
 from load import Load
-from polling import until
+from polling import let_pass, until
 from test_heal import HEALED_SECONDS_MAX, TOLD_SECONDS_MAX, HealTest, codes, is_whole
 from test_versions import ENABLED, put_version, send_document, versions
 
@@ -36,7 +35,7 @@ class TestUpgrade(HealTest):
     def test_there_is_a_way_back_until_it_is_finalized(self, plinth):
         cluster, old, new = self.cluster, level_of(OLD), level_of(plinth)
         if old == new or old < 9:
-            pytest.skip("needs a version of an earlier feature level, from 9 on")
+            pytest.skip("needs an earlier version of a lower feature level, from 9 on")
         cluster.plinth, written = plinth, []
         confirm = ["upgrade", "finalize", "--confirm", cluster.command("status")["cluster"]]
 
@@ -56,8 +55,7 @@ class TestUpgrade(HealTest):
         assert cluster.command("upgrade", "finalize")["changed"] is False
         if old < 10:
             assert "by hand" in cluster.command("upgrade", "start", wanted=6)["message"]
-        # Earlier leaders raised the level within seconds.
-        time.sleep(5)
+        let_pass(5, "earlier leaders raised the level within seconds")
         assert cluster.command("upgrade", "status")["feature_level"] == old
         self.restart_all(OLD)
         write_and_read()

@@ -85,6 +85,7 @@ class OverThreeGateways(FaultTest):
         return self.cluster.of_role("gateway")[number % 3].endpoint, self.cluster.access_key, self.cluster.secret_key
 
 
+@pytest.mark.seconds(60)
 class TestRaces(OverThreeGateways):
     client = "races over three gateways"
 
@@ -185,6 +186,7 @@ def snapshot(s3, generations):
     return seen
 
 
+@pytest.mark.seconds(30)
 class TestCommits(OverThreeGateways):
     client = "commits of many keys under kill -9"
 

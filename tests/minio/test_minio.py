@@ -16,6 +16,7 @@ from backups import Domain
 from cluster import Cluster
 from locations import BUCKET, ERRORS, Location
 from polling import until
+from ports import free_port
 from test_replication import change_every_kind
 
 MANUAL = pathlib.Path(__file__).parents[2] / "docs" / "operations"
@@ -30,7 +31,7 @@ class Minio:
     """A server on the loopback, which is told to call nobody."""
 
     def __init__(self, programs, folder):
-        self.programs, self.folder, self.port = programs, folder, daemons.free_port()
+        self.programs, self.folder, self.port = programs, folder, free_port()
         self.address = loopback.address(self.port, loopback.HOST)
         self.url = f"http://{self.address}"
         self.environment = {

@@ -14,6 +14,7 @@ import tempfile
 import pytest
 
 import wire
+from skips import OTHER_SERVER
 
 MIB = 1 << 20
 # Full sizes (1 GiB) are for the release; the ordinary run stays within minutes.
@@ -26,6 +27,9 @@ PROGRAMS = pathlib.Path(sys.executable).parent
 PROGRAM_SECONDS_MAX = 900 if FULL else 180
 # Where clients look for the authority of the server's certificate.
 AUTHORITY_VARIABLES = ("SSL_CERT_FILE", "CURL_CA_BUNDLE", "AWS_CA_BUNDLE")
+
+# What a gateway logs when it answers with status 500.
+LOGGED_500 = b"request failed inside the cluster"
 
 Proxied = collections.namedtuple("Proxied", "status method host target")
 
@@ -70,7 +74,14 @@ class ClientTest:
     def end_of_the_test(self):
         with contextlib.ExitStack() as self.at_the_end:
             self.proxy_log_start = self.server.proxy_log.stat().st_size if self.proxy else 0
+            gateways = self.server.cluster.of_role("gateway") if self.server.cluster else []
+            log_starts = {node.log: node.log.stat().st_size for node in gateways}
             yield
+        # Other people's programs retry a 500 without a word.
+        for log, start in log_starts.items():
+            with open(log, "rb") as lines:
+                lines.seek(start)
+                assert [line for line in lines if LOGGED_500 in line] == []
         if self.proxy:
             # Clients hide much by trying again, or another way.
             assert [request for request in self.proxied() if request.status >= 500] == []
@@ -122,7 +133,7 @@ class OfOurOwn(ClientTest):
     @classmethod
     def prepare(cls):
         if cls.server.plinth is None:
-            pytest.skip("only an S3 endpoint was given, no plinth program")
+            pytest.skip(OTHER_SERVER)
         cls.plinth = cls.server.plinth
 
 

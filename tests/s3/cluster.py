@@ -5,12 +5,10 @@ Nodes can be killed, stopped, paused and started one by one; leaving the `with` 
 (kept when PLINTH_KEEP is set or when the block ended with an error).
 """
 
-import collections
 import functools
 import json
 import os
 import pathlib
-import random
 import shutil
 import signal
 import subprocess
@@ -21,15 +19,13 @@ import urllib.error
 import urllib.request
 
 import loopback
+from polling import polls
+from ports import PORTS_MAX, free_ports, release
 
 READY_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 20
 # Small segments: founding a cluster writes them, and these clusters live for minutes.
 SEGMENT_MIB = 64
-# Ports of one cluster: every node has a few (peers, S3, health).
-PORTS_MAX = 60
-# The last ranges that were handed out. Their clusters may not have started yet, or be down for a while.
-GIVEN_PORTS = collections.deque(maxlen=40)
 # By program, what checks its answers. tests/conftest.py enters the program under test; other versions are not checked.
 ANSWER_CHECKS = {}
 
@@ -139,6 +135,8 @@ class Cluster:
 
     # Object shards of new clusters; the option --shards of the tests sets it.
     shards = 1
+    # For subclasses that claim no ports.
+    base_port = 0
 
     def __init__(self, plinth, meta=3, storage=6, gateway=1, single=False, options=(), certificate_lifetime=None, kms=None, host=None):
         """`kms`: the options of `plinth init` about keys; without any, a shared folder, so that keys can be shredded."""
@@ -211,12 +209,13 @@ class Cluster:
     def wait_ready(self, nodes=None, seconds=READY_SECONDS_MAX):
         deadline = time.monotonic() + seconds
         for node in nodes or self.nodes:
-            while not node.is_ready():
+            for _ in polls(deadline - time.monotonic(), every=0.05):
+                if node.is_ready():
+                    break
                 if not node.is_running():
                     raise ClusterError(f"{node.name} ended with {node.process.returncode}:\n{node.log_tail()}")
-                if time.monotonic() > deadline:
-                    raise ClusterError(f"{node.name} is not ready after {seconds} s:\n{node.log_tail()}")
-                time.sleep(0.05)
+            else:
+                raise ClusterError(f"{node.name} is not ready after {seconds} s:\n{node.log_tail()}")
 
     def command(self, *words, wanted=0):
         """Runs an operator's command and returns its JSON; any other exit code than `wanted` is an error."""
@@ -233,14 +232,11 @@ class Cluster:
 
     def leader_of_group(self, shard, seconds=30):
         """The same for a group by its number; 0 is the system group."""
-        deadline = time.monotonic() + seconds
-        while True:
+        for _ in polls(seconds):
             names = {row["leader"] for row in self.command("raft", "status")["items"] if row["group"] == shard}
             if len(names) == 1 and names != {"-"}:
                 return self.node(names.pop())
-            if time.monotonic() > deadline:
-                raise ClusterError(f"group {shard} has no leader after {seconds} s: {names}")
-            time.sleep(0.1)
+        raise ClusterError(f"group {shard} has no leader after {seconds} s: {names}")
 
     def free_port(self):
         """A port of this cluster's range that no node has; handed out from its end."""
@@ -339,6 +335,7 @@ class Cluster:
                 node.process.wait(max(0.1, deadline - time.monotonic()))
             except subprocess.TimeoutExpired:
                 node.kill()
+        release(self.base_port)
         if failed or self.keep:
             print(f"The cluster's folder and logs are kept: {self.folder}", file=sys.stderr)
         else:
@@ -360,16 +357,6 @@ def knows_kms(plinth):
 
 def url_of(address):
     return address.rstrip("/") if address.startswith("http") else "http://" + address
-
-
-def free_ports(host=loopback.HOST):
-    """The first of PORTS_MAX ports that nobody uses, below those that the kernel gives to clients."""
-    for _ in range(100):
-        base = random.randrange(11000, 30000, 100)
-        if base not in GIVEN_PORTS and all(loopback.can_bind(host, port) for port in range(base, base + PORTS_MAX)):
-            GIVEN_PORTS.append(base)
-            return base
-    raise ClusterError("no free range of ports found")
 
 
 def level_of(program):

@@ -6,9 +6,9 @@ import queue
 import subprocess
 import tempfile
 import threading
-import time
 
 from cluster import ClusterError, answer_of
+from polling import polls
 
 SECONDS_MAX = 120
 
@@ -82,11 +82,9 @@ def findings(answer, severity="problem"):
 
 def eventually(check):
     """Runs a function at once, and again until it passes. On a busy machine, commands take a slow node for a silent one."""
-    deadline = time.monotonic() + 60
-    while True:
+    for _ in polls(60, every=0.2):
         try:
             return check()
-        except (AssertionError, ClusterError):
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(0.2)
+        except (AssertionError, ClusterError) as error:
+            last = error
+    raise last

@@ -9,6 +9,8 @@ import subprocess
 
 import pytest
 
+from skips import OTHER_SERVER
+
 pytest.register_assert_rewrite("clients")
 
 import loopback  # noqa: E402
@@ -63,7 +65,7 @@ def server(request):
 @pytest.fixture(scope="session")
 def proxy_certificates(server):
     if server.cluster is None:
-        pytest.skip("no proxy: the runner did not make the cluster")
+        pytest.skip(OTHER_SERVER)
     return proxies.certificates(server.cluster.folder)
 
 

@@ -6,11 +6,11 @@ import pathlib
 import signal
 import socket
 import subprocess
-import time
 
 import pytest
 
 import loopback
+from polling import until
 
 START_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 20
@@ -35,11 +35,6 @@ def needs_address(host, why):
         pytest.skip(f"there is no address {host} here: {why}")
 
 
-def free_port():
-    with socket.create_server((loopback.HOST, 0), family=loopback.FAMILY) as probe:
-        return probe.getsockname()[1]
-
-
 def listens(port):
     with socket.socket(loopback.FAMILY) as probe:
         return probe.connect_ex((loopback.HOST, port)) == 0
@@ -53,11 +48,15 @@ def running(command, log, is_ready, seconds=START_SECONDS_MAX, **options):
             [str(word) for word in command], stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True, **options
         )
     try:
-        deadline = time.monotonic() + seconds
-        while not is_ready():
-            if process.poll() is not None or time.monotonic() > deadline:
-                pytest.fail(f"{command[0]} does not start:\n{log.read_text(errors='replace')[-3000:]}")
-            time.sleep(0.05)
+
+        def failure():
+            return f"{command[0]} starts:\n{log.read_text(errors='replace')[-3000:]}"
+
+        def has_started():
+            assert process.poll() is None, f"it has ended before {failure()}"
+            return is_ready()
+
+        until(has_started, failure, seconds, every=0.05)
         yield process
     finally:
         process.terminate()

@@ -8,7 +8,8 @@ import subprocess
 import urllib.parse
 
 import loopback
-from daemons import debian_files, free_port, libraries_of, listens, needs_address, running
+from daemons import debian_files, libraries_of, listens, needs_address, running
+from ports import free_port
 
 # The gateways' base domain. curl, and so most C and C++ clients, finds every name below `localhost` without DNS.
 DOMAIN = "s3.localhost"

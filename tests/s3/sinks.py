@@ -10,22 +10,15 @@ import socket
 import ssl
 import subprocess
 import threading
-import time
 
 import pytest
 
 import daemons
 import loopback
-from cluster import free_ports
+from polling import until
+from ports import free_ports
 
 SECRET = "a-secret-of-the-sink"
-
-
-def until(holds, what, seconds=120):
-    deadline = time.monotonic() + seconds
-    while not holds():
-        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
-        time.sleep(0.1)
 
 
 def certify(folder):

@@ -16,6 +16,7 @@ from botocore.exceptions import ClientError
 from cluster import Cluster
 from issuers import Realms
 from polling import until
+from skips import OTHER_SERVER
 
 PAGE = pathlib.Path(__file__).parents[2] / "docs" / "operations" / "accounts.md"
 LAKE, LANDING, DENIED = "sales-lake", "sales-landing", "AccessDenied"
@@ -93,7 +94,7 @@ class TestAccounts:
     @classmethod
     def cluster_of_the_page(cls, request):
         if request.config.getoption("endpoint"):
-            pytest.skip("needs a cluster of its own")
+            pytest.skip(OTHER_SERVER)
         cls.cluster = cluster = Cluster(request.getfixturevalue("plinth"), single=True)
         with Realms(cluster.folder) as cls.realms:
             page = PAGE.read_text().replace("id.example.com", cls.realms.url.removeprefix("https://") + "/staff")

@@ -3,12 +3,15 @@
 import json
 import os
 
+import pytest
+
 from clients import BIG_BYTES, PROGRAMS, SIZES, ClientTest, require
 
 # Modification time of files that are synchronised, in seconds since 1970.
 A_WHILE_AGO = 1_700_000_000
 
 
+@pytest.mark.seconds(15)
 class AwsTests:
     """Facts that hold for both; the subclasses name the program."""
 

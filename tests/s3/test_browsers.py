@@ -8,6 +8,7 @@ import pytest
 
 from clients import ClientTest
 from cluster import Cluster
+from skips import OTHER_SERVER
 
 try:
     import boto3
@@ -89,7 +90,7 @@ class TestBrowsers(ClientTest):
 
     def test_w3_a3_a_node_serves_websites_on_its_domain_to_the_addresses_that_the_policy_names(self):
         if self.server.plinth is None:
-            pytest.skip("it needs a node with other settings")
+            pytest.skip(OTHER_SERVER)
         cluster = Cluster(self.server.plinth, single=True)
         config = pathlib.Path(cluster.nodes[0].config)
         settings = '[gateway]\nwebsite_domains = ["web.test"]\ntrusted_proxies = ["127.0.0.0/8", "::/64"]'

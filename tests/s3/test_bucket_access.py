@@ -1,11 +1,12 @@
 """boto3: bucket policies, public access block, ownership controls and ACLs."""
 
 import json
-import time
 
 import pytest
 
 from clients import ClientTest
+from polling import until
+from skips import OTHER_SERVER
 
 try:
     import boto3
@@ -62,9 +63,10 @@ class TestBucketAccess(ClientTest):
         assert code(s3.get_bucket_policy, Bucket=bucket) == "NoSuchBucketPolicy"
         assert code(self.anybody.get_object, Bucket=bucket, Key="k") == "AccessDenied"
 
+    @pytest.mark.alone
     def test_a_policy_insists_on_tls_at_another_gateway(self):
         if not self.server.tls_endpoint:
-            pytest.skip("no gateway speaks TLS")
+            pytest.skip(OTHER_SERVER)
         s3, bucket = self.owner, self.bucket("tls")
         s3.put_object(Bucket=bucket, Key="k")
         s3.delete_public_access_block(Bucket=bucket)
@@ -75,10 +77,7 @@ class TestBucketAccess(ClientTest):
         assert code(secure.get_object, Bucket=bucket, Key="k") == "AccessDenied"
         condition = {"Bool": {"aws:SecureTransport": "true"}, "NumericGreaterThanEquals": {"s3:TlsVersion": 1.2}}
         s3.put_bucket_policy(Bucket=bucket, Policy=public_read(bucket, Condition=condition))
-        deadline = time.monotonic() + 5
-        while time.monotonic() < deadline and code(secure.get_object, Bucket=bucket, Key="k"):
-            time.sleep(0.05)
-        assert code(secure.get_object, Bucket=bucket, Key="k") is None
+        until(lambda: code(secure.get_object, Bucket=bucket, Key="k") is None, "the other gateway knows the policy", 5)
         assert code(self.anybody.get_object, Bucket=bucket, Key="k") == "AccessDenied"
 
     def test_acls_work_once_ownership_controls_allow_them(self):

@@ -14,6 +14,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from clients import MIB, ClientTest
+from skips import OTHER_SERVER
 
 ARN = "arn:aws:kms:us-east-1:111122223333:key/1234abcd"
 KEY = bytes(range(32))
@@ -43,7 +44,7 @@ class TestEncryption(ClientTest):
     @classmethod
     def prepare(cls):
         if cls.server.tls_endpoint is None:
-            pytest.skip("no S3 endpoint with TLS: the runner did not make the cluster")
+            pytest.skip(OTHER_SERVER)
         cls.api = cls.connect(cls.server.tls_endpoint)
         cls.http = urllib3.PoolManager(ssl_context=ssl.create_default_context(cafile=cls.server.tls_authority))
 

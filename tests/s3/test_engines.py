@@ -12,7 +12,8 @@ import urllib.request
 import pytest
 
 from clients import ClientTest, require
-from daemons import free_port, running
+from daemons import running
+from ports import free_port
 
 pytestmark = pytest.mark.warehouse
 

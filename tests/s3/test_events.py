@@ -11,11 +11,12 @@ import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 
 import boto3
+import pytest
 
 import sinks
 import wire
 from cluster import Cluster
-from sinks import until
+from polling import let_pass, until
 
 OUTAGE_SECONDS = 600 if os.environ.get("PLINTH_FULL") else 2
 EVENTS = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"]
@@ -50,7 +51,7 @@ def backlog(cluster, target):
 
 
 def drain(cluster, target):
-    until(lambda: backlog(cluster, target)["events"] == 0, f"{target} has all events")
+    until(lambda: backlog(cluster, target)["events"] == 0, f"{target} has all events", 120)
 
 
 def objects(messages):
@@ -66,6 +67,7 @@ def assert_whole_and_in_order(messages, written):
     assert all(list(sizes) == sorted(sizes) for sizes in firsts.values())
 
 
+@pytest.mark.seconds(20)
 class TestWebhooks:
     client = "notifications"
 
@@ -104,7 +106,7 @@ class TestWebhooks:
             until(lambda: sum(meta.metric("plinth_event_backlog_age_seconds")) > 0, "the metrics show the backlog")
             # The webhook is back, but slow: the second gateway dies with the lease, in the middle of the backlog.
             first.kill()
-            hook.inspect, hook.status, before = lambda _: time.sleep(1), 200, len(hook.received)
+            hook.inspect, hook.status, before = lambda _: let_pass(1, "the webhook is slow"), 200, len(hook.received)
             until(lambda: len(hook.received) > before, "the other gateway delivers")
             second.kill()
             cluster.start([first])
@@ -177,9 +179,12 @@ class TestBrokers:
                 drain(cluster, "broker")
                 assert_whole_and_in_order(broker.messages(), written)
 
+    @pytest.mark.system
     def test_nats_stores_every_event_in_order_across_its_crash(self, plinth, request, tmp_path):
         self.check(plinth, request, tmp_path, sinks.Nats, "no JetStream stream")
 
+    @pytest.mark.system
+    @pytest.mark.seconds(30)
     def test_rabbitmq_stores_every_event_in_order_across_its_crash(self, plinth, request, tmp_path):
         self.check(plinth, request, tmp_path, sinks.Amqp, "NO_ROUTE")
 

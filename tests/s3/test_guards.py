@@ -297,10 +297,10 @@ class TestGuards:
         _, report = cluster.offline("--profile", cluster.profile, "doctor")
         return [item["text"] for item in report["items"] if item["check"] == "buckets" and item["severity"] != "ok"]
 
-    @pytest.mark.skipif(not os.environ.get("PLINTH_OLD"), reason="PLINTH_OLD names no earlier release")
+    @pytest.mark.skipif(not os.environ.get("PLINTH_OLD"), reason="needs an earlier version: make clients PLINTH_OLD=PROGRAM")
     def test_an_upgraded_cluster_keeps_taking_replicas_and_doctor_says_so(self, plinth):
         if not 8 <= level_of(os.environ["PLINTH_OLD"]) <= 10:
-            pytest.skip("PLINTH_OLD is not of the feature levels 8 to 10")
+            pytest.skip("needs an earlier version of the feature levels 8 to 10")
         with add_target(Cluster(os.environ["PLINTH_OLD"], single=True)) as old:
             s3 = wire.S3(old.endpoint, old.access_key, old.secret_key)
             s3.request("PUT", "/old", headers={"x-amz-bucket-object-lock-enabled": "true"})

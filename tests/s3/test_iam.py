@@ -3,6 +3,7 @@
 import concurrent.futures
 import http.client
 import json
+import math
 import os
 import pathlib
 import random
@@ -21,6 +22,7 @@ import loopback
 from clients import FULL, OfOurOwn
 from cluster import Cluster
 from daemons import needs_address
+from polling import polls
 
 try:
     import boto3
@@ -55,12 +57,11 @@ def outcome(call, **arguments):
 def seconds_until(code, call, **arguments):
     """Polls. Only a request that began after the bound can fail the test, so a slow answer does not."""
     began = time.monotonic()
-    while True:
+    for _ in polls(math.inf, every=0.02):
         asked = time.monotonic() - began
         if (found := outcome(call, **arguments)) == code:
             return time.monotonic() - began
         assert asked <= VISIBLE_SECONDS_MAX, f"still {found}, not {code}"
-        time.sleep(0.02)
 
 
 def key_of(iam, user):
@@ -102,6 +103,7 @@ class IamTest(OfOurOwn):
 class TestIam(IamTest):
     client = "boto3 IAM"
 
+    @pytest.mark.alone
     def test_a_user_is_created_attached_simulated_rotated_and_deleted(self):
         iam, bucket, ann, team = self.iam, self.bucket("day"), {"UserName": "day-ann"}, {"GroupName": "day-team"}
         user = iam.create_user(**ann, Path="/day/", Tags=[{"Key": "büro", "Value": "a+b c"}])["User"]
@@ -180,6 +182,7 @@ class TestIam(IamTest):
         iam.delete_open_id_connect_provider(**provider)
         assert {"Arn": arn} not in iam.list_open_id_connect_providers()["OpenIDConnectProviderList"]
 
+    @pytest.mark.alone
     def test_a_service_account_has_no_more_than_its_user_has_now(self):
         attachment = {"UserName": "day-parent", "PolicyArn": BUILT_IN + "AdministratorAccess"}
         self.iam.create_user(UserName="day-parent")
@@ -278,6 +281,7 @@ class TestDirectory(IamTest):
             files = [file for file in cluster.node("m1").folder.rglob("*") if file.is_file()]
             assert [any(arn in file.read_bytes() for file in files) for arn in arns] == [False, True]
 
+    @pytest.mark.alone
     def test_a_change_of_a_large_account_reaches_another_gateway_in_time(self):
         users, policies = (10_000, 1000) if FULL else (120, 20)
         with Cluster(self.plinth, gateway=2) as cluster:

@@ -25,7 +25,7 @@ from cluster import Cluster, answer_of
 from collector import CLIENT, SERVER, Collector
 from commands import Shell, eventually, findings
 from daemons import needs_address
-from polling import until
+from polling import let_pass, until
 
 MIB = 1 << 20
 NODES = ["g1", "g2", "m1", "s1", "s2", "s3", "s4"]
@@ -85,7 +85,7 @@ def put_slowly(s3, path):
     def rest_first():
         # The gateway answers with 100 Continue when it asks for the body.
         s3.connection.sock.recv(1, socket.MSG_PEEK)
-        time.sleep(1.1)
+        let_pass(1.1, "the request counts as slow")
         yield b"ab"
 
     status, headers, _ = s3.once("PUT", path, "", rest_first(), {"content-length": "2"}, {"expect": "100-continue"})

@@ -3,7 +3,6 @@
 import hashlib
 import json
 import re
-import time
 import urllib.request
 
 import pytest
@@ -12,6 +11,7 @@ import loopback
 import wire
 from clients import OfOurOwn
 from cluster import Cluster, ClusterError, answer_of, url_of
+from polling import let_pass, polls, until
 
 WAIT_SECONDS_MAX = 60
 
@@ -27,6 +27,7 @@ def log_lines(node):
     return lines
 
 
+@pytest.mark.seconds(20)
 class TestLayout(OfOurOwn):
     client = "placement groups"
 
@@ -39,10 +40,7 @@ class TestLayout(OfOurOwn):
             early = cluster.command("layout", "plan", "--code", "1+2")["plan"]
             assert self.shares(cluster) == before
             cluster.node("s5").kill()
-            deadline = time.monotonic() + WAIT_SECONDS_MAX
-            while self.state(cluster, "s5") not in ("SUSPECT", "DOWN"):
-                assert time.monotonic() < deadline, "a dead node is not told as such"
-                time.sleep(0.2)
+            until(lambda: self.state(cluster, "s5") in ("SUSPECT", "DOWN"), "the dead node is told as such", WAIT_SECONDS_MAX)
             done = cluster.command("layout", "plan")
             assert (done["plan"], done["groups"]["code"], done["groups"]["down_and_kept"]) == (None, "3+2", ["s5/d0"]), done
             refused = cluster.command("layout", "plan", "--skip-down", wanted=6)
@@ -83,10 +81,10 @@ class TestLayout(OfOurOwn):
             self.wait_for_share(cluster, "s4/d0", 100)
 
     def wait_for_share(self, cluster, disk, groups):
-        deadline = time.monotonic() + WAIT_SECONDS_MAX
-        while (disk, groups) not in [(row["disk"], row["open_groups"]) for row in self.shares(cluster)["disks"]]:
-            assert time.monotonic() < deadline, f"{disk} is not in {groups} placement groups"
-            time.sleep(0.2)
+        def has_share():
+            return (disk, groups) in [(row["disk"], row["open_groups"]) for row in self.shares(cluster)["disks"]]
+
+        until(has_share, f"{disk} is in {groups} placement groups", WAIT_SECONDS_MAX)
 
     def state(self, cluster, name):
         return next(row for row in cluster.command("node", "list")["items"] if row["name"] == name)["state"]
@@ -156,6 +154,7 @@ class TestMistakes(OfOurOwn):
         self.s3().put(bucket, "some/key", b"x")
         hashed = hashlib.sha256(b"some/key").hexdigest()[:16]
         gateway = next(node for node in self.server.cluster.nodes if node.endpoint == self.server.endpoint)
+        until(lambda: any(line.get("key") == hashed for line in log_lines(gateway)), "the request is logged", WAIT_SECONDS_MAX)
         lines = [line for line in log_lines(gateway) if line.get("event") == "s3_request" and line.get("bucket") == bucket]
         line = next(line for line in lines if line["key"] == hashed)
         assert (line["source"], line["access_key"]) == (loopback.HOST, self.server.access_key)
@@ -167,10 +166,10 @@ class TestLogs(OfOurOwn):
 
     def test_a_voter_that_is_down_fills_no_log(self):
         with Cluster(self.server.plinth, meta=3, storage=1, gateway=1) as cluster:
-            time.sleep(3)
+            let_pass(3, "the lines of the start are written")
             cluster.node("m3").kill()
             before = {node.name: len(log_lines(node)) for node in cluster.nodes}
-            time.sleep(12)
+            let_pass(12, "the others try to reach the voter")
             for node in cluster.nodes:
                 if node.name == "m3":
                     continue
@@ -206,21 +205,15 @@ class TestFull(OfOurOwn):
             assert abs(written - stop) < size * 4 // 100, "where it was said to stop"
 
     def wait_for(self, cluster, code):
-        deadline = time.monotonic() + WAIT_SECONDS_MAX
-        while True:
+        for _ in polls(WAIT_SECONDS_MAX, every=0.5):
             reasons = cluster.command("status")["reasons"]
-            found = [reason for reason in reasons if reason["code"] == code]
-            if found:
+            if found := [reason for reason in reasons if reason["code"] == code]:
                 return found[0]
-            assert time.monotonic() < deadline, f"no {code}: {reasons}"
-            time.sleep(0.5)
+        pytest.fail(f"no {code}: {reasons}")
 
     def wait_for_metric(self, cluster, code):
         """The leader's metrics follow its own look at the cluster, every few seconds."""
-        deadline = time.monotonic() + WAIT_SECONDS_MAX
-        while not any(f'"{code}"' in line for line in self.failing(cluster)):
-            assert time.monotonic() < deadline, f"no {code}: {self.failing(cluster)}"
-            time.sleep(0.5)
+        until(lambda: f'"{code}"' in str(self.failing(cluster)), lambda: f"{code} in {self.failing(cluster)}", WAIT_SECONDS_MAX)
 
     def failing(self, cluster):
         """The checks that the leader's metrics show as failing."""

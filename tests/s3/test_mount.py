@@ -1,18 +1,20 @@
 """s3fs-fuse: a bucket mounted as a folder, and what people do in folders."""
 
 import os
+import pathlib
 import shutil
 import signal
 import subprocess
-import time
 
 import pytest
 
 from clients import MIB, ClientTest, require, sha256, tree, write_random
+from polling import until
 
 MOUNT_SECONDS_MAX = 20
 
 
+@pytest.mark.system
 class TestS3fs(ClientTest):
     client = "s3fs-fuse (Debian)"
 
@@ -43,18 +45,9 @@ class TestS3fs(ClientTest):
             "-o", f"retries={attempts}", "-o", f"endpoint={self.server.region}", "-o", "dbglevel=err",
         ]
         process = subprocess.Popen(command, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        deadline = time.monotonic() + MOUNT_SECONDS_MAX
-        while not os.path.ismount(folder):
-            if process.poll() is not None or time.monotonic() > deadline:
-                process.kill()
-                process.wait()
-                log.seek(0)
-                text = log.read().decode(errors="replace")[-500:]
-                if "fuse" in text and ("permitted" in text or "denied" in text):
-                    pytest.skip(f"mounting is not permitted here: {text.strip().splitlines()[-1]}")
-                pytest.fail(f"s3fs does not mount: {text}")
-            time.sleep(0.05)
         self.at_the_end.callback(self.unmount, folder, process, log)
+        until(lambda: os.path.ismount(folder) or process.poll() is not None, "s3fs mounts", MOUNT_SECONDS_MAX, every=0.05)
+        assert os.path.ismount(folder), f"s3fs does not mount: {pathlib.Path(log.name).read_text(errors='replace')[-500:]}"
         return folder
 
     def unmount(self, folder, process, log):

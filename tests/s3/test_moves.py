@@ -3,11 +3,13 @@
 import json
 import pathlib
 import re
-import time
+
+import pytest
 
 import wire
 from clients import OfOurOwn
 from cluster import Cluster, ClusterError
+from polling import polls
 
 WAIT_SECONDS_MAX = 60
 CONTENT = bytes(range(256)) * 4096
@@ -33,20 +35,19 @@ def move_all(cluster):
     return {node.name: move(cluster, node, files) for node in cluster.nodes}
 
 
+@pytest.mark.seconds(20)
 class TestMoves(OfOurOwn):
     client = "moved nodes"
 
     def wait_for(self, what, probe):
-        deadline, last = time.monotonic() + WAIT_SECONDS_MAX, None
-        while True:
+        for _ in polls(WAIT_SECONDS_MAX, every=0.2):
             try:
                 last = probe()
                 if last is True:
                     return
             except ClusterError as error:
                 last = error
-            assert time.monotonic() < deadline, f"never happened: {what}; last: {last}"
-            time.sleep(0.2)
+        pytest.fail(f"never happened: {what}; last: {last}")
 
     def is_known_at(self, cluster, addresses):
         nodes = {node["name"]: node for node in cluster.command("node", "list")["items"]}

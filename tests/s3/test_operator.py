@@ -14,15 +14,25 @@ import pytest
 
 import loopback
 import wire
-from clients import PROGRAMS, OfOurOwn
+from clients import PROGRAM_SECONDS_MAX, PROGRAMS, OfOurOwn
 from cluster import Cluster, ClusterError, answer_of, url_of
+from daemons import debian_files
+from polling import polls, until
+from ports import turn_at
 
 PROJECT = pathlib.Path(__file__).resolve().parents[2]
-DEMO_SECONDS_MAX = 60
 
 
+@pytest.mark.seconds(20)
 class TestDemo(OfOurOwn):
     client = "plinth demo"
+
+    @pytest.fixture(autouse=True)
+    def only_demo(self):
+        # A folder of its own for the demo's profile: the usual one is shared by all users of the machine.
+        self.environment["XDG_RUNTIME_DIR"] = str(self.folder)
+        with turn_at("the demo"):
+            yield
 
     def test_it_proves_itself_and_exits_0(self):
         text = self.program(self.plinth, "demo", "--exit-after-selftest")
@@ -72,7 +82,7 @@ class TestDemo(OfOurOwn):
         listing = re.search(r"(aws .*?) s3 cp", " ".join(pasted)).group(1) + f" s3 ls {bucket}"
         script = "\n".join(["set -e", *pasted, listing, broken, *pasted[-1:], listing])
         done = subprocess.run(
-            ["bash", "-c", script], env=environment, cwd=PROJECT, capture_output=True, text=True, timeout=DEMO_SECONDS_MAX,
+            ["bash", "-c", script], env=environment, cwd=PROJECT, capture_output=True, text=True, timeout=PROGRAM_SECONDS_MAX,
         )
         assert done.returncode == 0, f"{script}\n{done.stdout}\n{done.stderr}"
         assert done.stdout.count("README.md\n") == 2, done.stdout
@@ -80,9 +90,9 @@ class TestDemo(OfOurOwn):
         assert demo.wait(30) == 0, "SIGTERM ends a demo gracefully"
 
 
+    @pytest.mark.alone
     def test_stopped_nodes_start_again_without_a_majority(self):
-        # A folder of its own for the demo's profile: another demo may run on this machine.
-        environment = {**self.environment, "XDG_RUNTIME_DIR": str(self.folder)}
+        environment = self.environment
         demo = subprocess.Popen(
             [self.plinth, "--output", "json", "demo"], env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True,
         )
@@ -154,15 +164,14 @@ class TestCommands(OfOurOwn):
         assert fresh["access_key"] in [row["access_key"] for row in listed["items"]]
         assert fresh["secret_key"] not in json.dumps(listed), "a secret is shown once"
         cluster.command("key", "revoke", fresh["access_key"])
-        deadline = time.monotonic() + 10
-        while True:
+        for _ in polls(10):
             try:
                 s3.get(bucket, "mine")
             except wire.Refused as refused:
                 assert (refused.status, refused.code) == (403, "InvalidAccessKeyId")
                 break
-            assert time.monotonic() < deadline, "a revoked key still reads after 10 s"
-            time.sleep(0.1)
+        else:
+            pytest.fail("a revoked key still reads after 10 s")
 
     def test_exit_codes_are_an_interface(self):
         assert self.run_plinth("version").returncode == 0
@@ -281,31 +290,30 @@ class TestMetrics(OfOurOwn):
 
     def test_the_leader_exports_the_whole_cluster(self):
         wanted = {f"plinth_{name}" for name in self.OF_THE_LEADER}
-        deadline = time.monotonic() + 30
-        while True:
+        # A write of an earlier test may have left a fragment out, which is a warning until it is written.
+        healthy = 'plinth_cluster_health{state="ok"} 1'
+        for _ in polls(30, every=0.2):
             pages = [self.page(node) for node in self.server.cluster.of_role("meta")]
             leading = [page for page in pages if "plinth_node_state" in metric_lines(page)]
-            if leading and wanted <= metric_lines(leading[0]).keys():
+            if leading and wanted <= metric_lines(leading[0]).keys() and healthy in leading[0]:
                 break
-            found = [sorted(wanted - metric_lines(page).keys()) for page in pages]
-            assert time.monotonic() < deadline, f"missing: {found}"
-            time.sleep(0.2)
+        else:
+            pytest.fail(f"not healthy, or missing: {[sorted(wanted - metric_lines(page).keys()) for page in pages]}")
         # Every code that `status` may show can be alerted on before it has been seen.
         for code in "M101 M102 M103 M104 M105 M106 M107 N201 D201 D202 D203 D204 R301 L401 G501 S203".split():
             assert re.search(f'plinth_health_check{{code="{code}",severity="(warning|critical)"}} [01]', leading[0])
-        assert 'plinth_cluster_health{state="ok"} 1' in leading[0]
         assert "process_resident_memory_bytes " in leading[0]
         storage = self.page(self.server.cluster.node("s1"))
         assert 'plinth_disk_state{disk="s1/d0",state="up"} 1' in storage
         up = [line for line in leading[0].splitlines() if line.startswith("plinth_node_state") and line.endswith(" 1")]
         assert len(up) == len(self.server.cluster.nodes), up
 
+    @pytest.mark.system
     def test_prometheus_own_linter_finds_nothing(self):
-        if shutil.which("promtool") is None:
-            pytest.skip("promtool: not installed (Debian's package prometheus)")
+        promtool = debian_files(self.tools, "prometheus", "usr/bin/promtool") / "usr/bin/promtool"
         for node in self.server.cluster.nodes:
             checked = subprocess.run(
-                ["promtool", "check", "metrics"], input=self.page(node), capture_output=True, text=True, timeout=30,
+                [promtool, "check", "metrics"], input=self.page(node), capture_output=True, text=True, timeout=30,
             )
             assert (checked.returncode, checked.stderr) == (0, ""), f"{node.name}: {checked.stdout}"
 
@@ -330,6 +338,15 @@ class TestMetrics(OfOurOwn):
                         last[series] = value
 
 
+def wait_for_disks(cluster, count):
+    """A storage node tells the cluster of its disks with its next heartbeat."""
+
+    def disks():
+        return cluster.command("disk", "list")["items"]
+
+    until(lambda: sum(disk["state"] == "UP" for disk in disks()) >= count, lambda: f"{count} disks are up: {disks()}", 30)
+
+
 class TestGrowth(OfOurOwn):
     client = "growth in place"
 
@@ -343,7 +360,7 @@ class TestGrowth(OfOurOwn):
             cluster.join("s7", "storage")
             self.assert_token_is_used_up(cluster)
             cluster.command("disk", "add", "--create", "s1", cluster.folder / "nodes" / "s1" / "extra")
-            self.wait_for_disks(cluster, 8)
+            wait_for_disks(cluster, 8)
             cluster.command("layout", "plan", "--apply")
             shares = cluster.command("layout", "show")["disks"]
             assert len({row["disk"] for row in shares}) == 8, f"eight disks, eight names: {shares}"
@@ -366,13 +383,6 @@ class TestGrowth(OfOurOwn):
             "--data", self.folder / "s8", "--listen", loopback.address(9), "--health", loopback.address(11), ok=False,
         )
         assert again.returncode == 4, again.stderr
-
-    def wait_for_disks(self, cluster, count):
-        """A storage node tells the cluster of its disks with its next heartbeat."""
-        deadline = time.monotonic() + 30
-        while len([disk for disk in cluster.command("disk", "list")["items"] if disk["state"] == "UP"]) < count:
-            assert time.monotonic() < deadline, f"no {count} disks: {cluster.command('disk', 'list')}"
-            time.sleep(0.2)
 
     def write_until_used(self, cluster, s3, content):
         """Writes until every disk holds something; returns how many objects that took. Gateways learn of a new
@@ -405,10 +415,7 @@ class TestGrowth(OfOurOwn):
             node.start()
             cluster.wait_ready([node])
             assert len(node.metric("plinth_disk_used_bytes")) == 2, "both disks serve again"
-            deadline = time.monotonic() + 60
-            while cluster.command("status")["owed_stripes"] > 0:
-                assert time.monotonic() < deadline, "owed fragments were not filled in"
-                time.sleep(0.1)
+            until(lambda: cluster.command("status")["owed_stripes"] == 0, "owed fragments are filled in", 60)
             for other in cluster.of_role("storage")[1:]:
                 other.kill()
             # Now everything comes from the node with the added disk, or is rebuilt from it.
@@ -440,7 +447,7 @@ class TestGrowthOfOne(OfOurOwn):
 
             for name in ("s2", "s3"):
                 cluster.join(name, "storage")
-            self.wait_for_disks(cluster, 3)
+            wait_for_disks(cluster, 3)
             cluster.command("layout", "plan", "--apply")
             assert cluster.command("status")["code"] == "1+2"
             assert s3.get("growth", "one") == content, "written as 1+0"
@@ -459,9 +466,3 @@ class TestGrowthOfOne(OfOurOwn):
             for key in ("one", "three", "voters"):
                 assert s3.get("growth", key) == content, key
             s3.put("growth", "last", content)
-
-    def wait_for_disks(self, cluster, count):
-        deadline = time.monotonic() + 30
-        while len([disk for disk in cluster.command("disk", "list")["items"] if disk["state"] == "UP"]) < count:
-            assert time.monotonic() < deadline, f"no {count} disks: {cluster.command('disk', 'list')}"
-            time.sleep(0.2)

@@ -27,7 +27,9 @@ import test_tables
 import test_tools
 import wire
 from clients import MIB, ClientTest, require, tree
-from daemons import debian_files, free_port, libraries_of, listens, running
+from daemons import debian_files, libraries_of, listens, running
+from polling import until
+from ports import free_port
 from proxies import DOMAIN, DOTTED_SUFFIX
 from test_boto3 import ODD_KEYS
 
@@ -172,8 +174,7 @@ class TestRcloneThroughNginx(test_tools.TestRclone):
         self.rclone("sync", "--s3-upload-cutoff=5M", source, f"p:{bucket}")
         # S3 tells times in whole seconds: the second sync must come in a later one.
         between = int(time.time()) + 1
-        while time.time() < between + 1:
-            time.sleep(0.05)
+        until(lambda: time.time() >= between + 1, "the second has passed")
         self.file("versioned/changed é", 77)
         (source / "deleted").unlink()
         self.rclone("sync", source, f"p:{bucket}")
@@ -282,6 +283,7 @@ class TestTerraformThroughNginx(ClientTest):
         assert s3.keys(bucket) == ["state"] and b"applied" in s3.get(bucket, "state")
 
 
+@pytest.mark.system
 class TestRegistryThroughNginx(ClientTest):
     client, proxy = "docker-registry and skopeo (Debian), nginx", "nginx"
 
@@ -337,6 +339,7 @@ class TestRegistryThroughNginx(ClientTest):
         assert any("X-Amz-Signature" in request.target for request in self.proxied())
 
 
+@pytest.mark.system
 class TestPgBackRestThroughHaproxy(ClientTest):
     client, proxy = "pgBackRest and PostgreSQL (Debian), HAProxy, virtual hosts", "haproxy"
 

@@ -9,6 +9,7 @@ import pytest
 
 import wire
 from clients import MIB, OfOurOwn
+from polling import until
 
 
 @contextlib.contextmanager
@@ -16,13 +17,6 @@ def refused(code="QuotaExceeded"):
     with pytest.raises(wire.Refused) as caught:
         yield
     assert caught.value.code == code
-
-
-def until(holds):
-    deadline = time.monotonic() + 60
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
 
 
 class TestQuotas(OfOurOwn):
@@ -66,7 +60,7 @@ class TestQuotas(OfOurOwn):
         assert self.status("PUT", f"/{bucket}/large", headers={"content-length": str(100 * MIB), "expect": "100-continue"}) == 403
         [listed] = [item for item in self.cluster.command("quota", "list")["items"] if item["account"] == self.account]
         assert (listed["bucket"], listed["bytes"], listed["used_ratio"]) == (bucket, 100 << 10, 1)
-        until(lambda: any(1 in node.metric("plinth_quota_used_ratio") for node in self.cluster.of_role("meta")))
+        until(lambda: any(1 in node.metric("plinth_quota_used_ratio") for node in self.cluster.of_role("meta")), "the metric shows it")
         s3.put(bucket, first, b"smaller")
         for key in [first, *others]:
             s3.delete(bucket, key)
@@ -89,7 +83,7 @@ class TestQuotas(OfOurOwn):
         with refused("TooManyBuckets"):
             self.bucket("ninth")
         s3.delete(first, "key")
-        until(lambda: self.status("PUT", f"/{last}/key") == 200)
+        until(lambda: self.status("PUT", f"/{last}/key") == 200, "there is room again")
         shown = self.quota("set", "--objects", "none")
         assert (shown["objects_max"], shown["buckets_max"]) == (None, 8)
 
@@ -99,7 +93,7 @@ class TestQuotas(OfOurOwn):
         self.quota("set", "--requests-per-second", 1)
         assert self.quota("show")["requests_per_second"] == 1
         with ThreadPoolExecutor(12) as pool:
-            until(lambda: set(pool.map(self.status, ["GET"] * 12, [f"/{foreign}"] * 12)) == {403, 503})
+            until(lambda: set(pool.map(self.status, ["GET"] * 12, [f"/{foreign}"] * 12)) == {403, 503}, "the rate is used up")
         assert self.cluster.node("g1").metric("plinth_s3_rejected_requests_total", reason="rate") > [0], "they are no fault of ours"
 
     def test_uploads_downloads_and_copies_keep_to_the_bandwidth(self):
@@ -113,6 +107,7 @@ class TestQuotas(OfOurOwn):
         assert s3.get(bucket, "copy") == body
         assert time.monotonic() - began > 3, "4.5 MiB, of which one may go at once"
 
+    @pytest.mark.alone
     def test_a_throttled_upload_holds_no_stripe_buffer_while_it_waits(self):
         self.quota("set", "--bytes-per-second", "4MiB")
         self.key = self.cluster.command("key", "create", "--account", self.account)

@@ -133,6 +133,7 @@ class TestReports(ClientTest):
             found = self.api.get_object(**self.object, Range=f"bytes={asked}")
             assert (found["ContentRange"], found["Body"].read()) == (f"bytes {first}-9/10", b"0123456789"[first:])
 
+    @pytest.mark.alone
     def test_an_emptied_bucket_lists_at_once_and_can_be_deleted(self):
         # minio#10288, pgbackrest#1881
         keys = [f"d/{at % 50}/{at}" for at in range(1000)]

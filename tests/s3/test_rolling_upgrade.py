@@ -64,6 +64,9 @@ def writing(cluster, sizes):
     assert [key for key, content in written.items() if reader.get("load", key) != content] == []
 
 
+# Only root may see which program a node runs.
+@pytest.mark.seconds(20)
+@pytest.mark.system
 class TestRollingUpgrade:
     client = "plinth upgrade"
 

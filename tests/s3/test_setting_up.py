@@ -21,10 +21,11 @@ import pytest
 
 import loopback
 from clients import FULL
-from cluster import Cluster, Node, free_ports
+from cluster import Cluster, Node
 from commands import Shell
 from daemons import debian_files, libraries_of, needs_address
 from polling import until
+from ports import free_ports
 
 MACHINES = [loopback.other(number) for number in (31, 32, 33)]
 GIB = 1 << 30
@@ -196,6 +197,7 @@ class TestServiceManager:
             assert node.process.wait(60) == 0
 
 
+@pytest.mark.system
 class TestPrepare:
     client = "plinth disk prepare"
 

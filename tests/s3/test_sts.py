@@ -22,6 +22,7 @@ from cluster import Cluster
 from daemons import needs_address
 from issuers import AUDIENCE, Key, Realms, certificate, encoded, log_in, real_issuer
 from polling import until
+from skips import OTHER_SERVER
 
 CONFIG = Config(signature_version="v4", retries={"total_max_attempts": 1}, parameter_validation=False)
 REVOKED_SECONDS_MAX = 5
@@ -60,7 +61,7 @@ class TestSts:
     @classmethod
     def cluster_and_issuers(cls, request):
         if request.config.getoption("endpoint"):
-            pytest.skip("needs a cluster of its own")
+            pytest.skip(OTHER_SERVER)
         logging.getLogger("werkzeug").setLevel(logging.ERROR)
         cls.cluster = cluster = Cluster(request.getfixturevalue("plinth"), meta=1, gateway=3)
         with real_issuer() as real, Realms(cluster.folder) as cls.realms:
@@ -197,6 +198,7 @@ class TestSts:
         assert code(chain.assume_role, **second, SourceIdentity="other") == "ValidationError"
         assert code(chain.assume_role, **second, Tags=[{"Key": "TEAM", "Value": "ann"}]) == "InvalidParameterValue"
 
+    @pytest.mark.alone
     def test_a_session_of_a_user_ends_with_its_key_and_cannot_make_another(self):
         user = self.user("*")
         session = self.connect("sts", user).get_session_token()["Credentials"]
@@ -219,6 +221,7 @@ class TestSts:
             self.iam.update_access_key(**key, Status="Inactive")
             assert code(call, **arguments) == refusal
 
+    @pytest.mark.alone
     def test_revocations_reach_every_gateway_within_five_seconds(self):
         sts, role = self.connect("sts", self.user()), self.role(name="loader")
         with self.ends(sts.assume_role(**role)["Credentials"]):
@@ -311,6 +314,7 @@ class TestSts:
             assert [code(assume, **role, WebIdentityToken=forged) for forged in tokens] == [wanted] * len(tokens)
         assert not [path for path in realms.fetched if "unpinned" in path]
 
+    @pytest.mark.alone
     def test_claims_are_conditions_and_tags(self):
         url, assume = f"{self.realms.url}/claims", self.connect("sts", self.root).assume_role_with_web_identity
         provider, member = self.provider(url), {"ForAnyValue:StringEquals": {url.removeprefix("https://") + ":groups": "etl"}}

@@ -6,6 +6,7 @@ import random
 import pytest
 
 from clients import BIG_BYTES, FULL, MIB, PROGRAMS, SIZES, ClientTest, require
+from skips import OTHER_SERVER
 
 
 class OverTls(ClientTest):
@@ -14,7 +15,7 @@ class OverTls(ClientTest):
     @classmethod
     def prepare(cls):
         if cls.server.tls_endpoint is None:
-            pytest.skip("no S3 endpoint with TLS: the runner did not make the cluster")
+            pytest.skip(OTHER_SERVER)
 
     def there_and_back(self, path):
         bucket = self.bucket("tls")

@@ -1,4 +1,4 @@
-"""S3 by the standard library alone: SigV4 in the header, kept connections, retries as SDKs do them.
+"""S3 by the standard library alone: SigV4 in the header, kept connections, retries as SDKs do them, but none after a 500.
 
 Light, so that the load leaves the machine to the servers, and honest about outcomes: a request whose answer never came
 is *unknown*, neither done nor failed.
@@ -9,16 +9,17 @@ import hashlib
 import hmac
 import http.client
 import random
-import time
 import urllib.parse
 import xml.etree.ElementTree as xml
+
+from polling import let_pass
 
 EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 # As botocore's standard mode has it, a little longer: SDKs for data work raise it to 5 or more.
 ATTEMPTS_MAX = 6
 BACKOFF_SECONDS_MAX = 2.0
 REQUEST_SECONDS_MAX = 15
-RETRIED_STATUS = {408, 429, 500, 502, 503, 504}
+RETRIED_STATUS = {408, 429, 502, 503, 504}
 
 
 class Refused(Exception):
@@ -30,6 +31,16 @@ class Refused(Exception):
         self.code = code
 
 
+class InternalError(Exception):
+    """S3 answered with status 500. That fails the test, even if the error is caught: tests/conftest.py reads `seen`."""
+
+    seen = []
+
+    def __init__(self, message):
+        super().__init__(message)
+        self.seen.append(message)
+
+
 class Unknown(Exception):
     """No answer came in all attempts: the request may have taken effect, or may still do."""
 
@@ -37,13 +48,15 @@ class Unknown(Exception):
 class S3:
     """One client with one connection; not for several threads at a time."""
 
-    def __init__(self, endpoint, access_key, secret_key, region="us-east-1", attempts=ATTEMPTS_MAX):
+    def __init__(self, endpoint, access_key, secret_key, region="us-east-1", attempts=ATTEMPTS_MAX, reads_lost_data=False):
+        """`reads_lost_data`: the test has destroyed objects, so 500 is a right answer to a GET, and an ordinary refusal."""
         url = urllib.parse.urlsplit(endpoint)
         self.host, self.socket_address = url.netloc, (url.hostname, url.port)
         self.access_key = access_key
         self.secret_key = secret_key
         self.region = region
         self.attempts = attempts
+        self.reads_lost_data = reads_lost_data
         self.connection = None
         self.retries = 0
 
@@ -60,7 +73,7 @@ class S3:
         for attempt in range(self.attempts):
             if attempt:
                 self.retries += 1
-                time.sleep(random.uniform(0.5, 1) * min(BACKOFF_SECONDS_MAX, 0.1 * 2**attempt))
+                let_pass(random.uniform(0.5, 1) * min(BACKOFF_SECONDS_MAX, 0.1 * 2**attempt), "a retry backs off")
             try:
                 status, answer_headers, answer = self.once(method, path, query, body, headers or {})
             except (OSError, http.client.HTTPException) as error:
@@ -95,6 +108,8 @@ class S3:
         content = answer.read()
         if answer.headers.get("connection", "").lower() == "close":
             self.close()
+        if answer.status == 500 and not (self.reads_lost_data and method == "GET"):
+            raise InternalError(f"{method} {target}: {content[:500]!r}")
         return answer.status, answer.headers, content
 
     def presigned(self, method, path, expires=60, now=None, **query):

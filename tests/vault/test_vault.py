@@ -6,8 +6,9 @@ import subprocess
 
 import pytest
 
-from cluster import Cluster, free_ports
+from cluster import Cluster
 from polling import until
+from ports import free_ports
 from test_kms import OutageTest, assert_keys_do_not_open, assert_keys_open, assert_reads, configured, fill, small_cluster
 
 PAGE = pathlib.Path(__file__).parents[2] / "docs/operations/kms.md"
