@@ -18,6 +18,7 @@ import loopback
 import ports
 import skips
 import wire
+from clients import LOGGED_500
 
 TESTS = pathlib.Path(__file__).resolve().parents[1]
 ROOT = TESTS.parent
@@ -92,6 +93,9 @@ class TestHarness:
         with answering(503, 500, 200) as (url, left), pytest.raises(wire.InternalError):
             GETS[get](url)
         assert left == [200] and wire.InternalError.seen.pop()
+
+    def test_the_line_that_gives_a_500_away_is_the_gateways(self):
+        assert LOGGED_500 in (ROOT / "crates/gateway/src/error.rs").read_bytes()
 
     @pytest.mark.parametrize("workers", [0, 2])
     def test_a_hidden_500_and_an_unlisted_skip_fail_a_run(self, tmp_path, workers):
