@@ -48,11 +48,14 @@ def pytest_configure(config):
             ran.record(str(pathlib.Path(program).resolve()), file)
     # Every boto3 client gets this handler, which runs before a retry.
     botocore.handlers.BUILTIN_HANDLERS.append(("response-received", refuse_500_of_boto3))
-    if is_worker(config):
+    if not is_worker(config):
+        config.pluginmanager.register(Report(config))
+
+
+def pytest_sessionstart(session):
+    if is_worker(session.config):
         # xdist discards a worker's output, so it travels with the reports.
         sys.stdout = io.StringIO()
-    else:
-        config.pluginmanager.register(Report(config))
 
 
 def is_worker(config):
