@@ -43,7 +43,10 @@ pub fn worth_it_from() -> usize {
 
 /// Returns whether the processor rotates and mixes three words in one instruction each.
 fn has_rotate() -> bool {
-    is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vl")
+    #[cfg(target_arch = "x86_64")]
+    return is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vl");
+    #[cfg(not(target_arch = "x86_64"))]
+    false
 }
 
 /// Takes the first `blocks` blocks of each message into its chaining value; lanes beyond the messages
@@ -58,12 +61,7 @@ pub fn compress_many(messages: &mut [(State, &[u8])], blocks: usize) {
             words[lane] = *word;
         }
     }
-    if has_rotate() {
-        // SAFETY: the processor has the features.
-        unsafe { compress_with_rotate(&mut state, &data, blocks) };
-    } else {
-        compress_blocks(&mut state, &data, blocks);
-    }
+    compress_lanes(&mut state, &data, blocks);
     for (lane, (one, _)) in messages.iter_mut().enumerate() {
         for (words, word) in state.iter().zip(one) {
             *word = words[lane];
@@ -78,6 +76,26 @@ pub fn compress_one(state: &mut State, bytes: &[u8]) {
     *state = one.map(|[word]| word);
 }
 
+/// Chooses the widest instructions that this processor has.
+fn compress_lanes(state: &mut [Words<LANES>; 4], data: &[&[u8]; LANES], blocks: usize) {
+    #[cfg(target_arch = "x86_64")]
+    if has_rotate() {
+        // SAFETY: the processor has the features.
+        return unsafe { compress_with_rotate(state, data, blocks) };
+    } else if is_x86_feature_detected!("avx2") {
+        // SAFETY: the processor has the feature.
+        return unsafe { compress_with_avx2(state, data, blocks) };
+    }
+    compress_blocks(state, data, blocks);
+}
+
+#[cfg(target_arch = "x86_64")]
+#[target_feature(enable = "avx2")]
+fn compress_with_avx2(state: &mut [Words<LANES>; 4], data: &[&[u8]; LANES], blocks: usize) {
+    compress_blocks(state, data, blocks);
+}
+
+#[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx512f,avx512vl")]
 fn compress_with_rotate(state: &mut [Words<LANES>; 4], data: &[&[u8]; LANES], blocks: usize) {
     compress_blocks(state, data, blocks);
