@@ -27,6 +27,7 @@ mod mount;
 mod open_segments;
 pub mod record;
 mod recovery;
+mod ring;
 pub mod segment;
 pub mod sim;
 mod staging;
@@ -51,6 +52,7 @@ pub use record::{
     head_and_body_bytes, record_bytes,
 };
 pub use recovery::{Recovered, Recovery, format, inspect};
+pub use ring::try_io_uring;
 pub use sim::SimDisk;
 pub use superblock::{Checkpoint, DiskIdentity, Format, Mark, NOTE_BYTES_MAX, StreamEnd, Superblock};
 pub use table::{SegmentInfo, SegmentState};

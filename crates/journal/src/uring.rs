@@ -18,6 +18,7 @@ use crate::disk::{
 use crate::error::JournalError;
 use crate::folder::{Folder, NotOpen, SEGMENTS_WAIT_MAX, Use, is_shortage};
 use crate::open_segments::Usage;
+use crate::ring;
 use bytes::Bytes;
 use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
 use io_uring::{IoUring, opcode, squeue};
@@ -135,14 +136,8 @@ impl UringDisk {
             let what = what.to_string();
             move |source| JournalError::Folder { what, source }
         };
-        let ring = IoUring::builder()
-            .setup_single_issuer()
-            .setup_defer_taskrun()
-            .setup_taskrun_flag()
-            .build(ENTRIES)
-            .map_err(failed("make the ring"))?;
         Ok(UringDisk {
-            ring,
+            ring: ring::make(ENTRIES)?,
             folder,
             flights: (0..OPERATIONS_MAX).map(|_| None).collect(),
             free: (0..OPERATIONS_MAX).rev().collect(),

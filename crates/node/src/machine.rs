@@ -111,6 +111,14 @@ pub fn mount_of<'a>(mounts: &'a [Mount], path: &Path) -> Option<&'a Mount> {
     mounts.iter().filter(|mount| path.starts_with(&mount.point)).max_by_key(|mount| mount.point.as_os_str().len())
 }
 
+/// Checks that this process can use io_uring, if a role of the node needs it.
+pub fn check_io_uring(config: &Config) -> Result<(), String> {
+    if config.has_role(RoleName::Meta) || config.has_role(RoleName::Storage) {
+        plinth_journal::try_io_uring().map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
 impl Machine {
     /// Looks at this machine as a node with this configuration and these disks meets it. Blocks.
     pub fn look(config: &Config, disks: &[PathBuf]) -> Machine {

@@ -86,6 +86,9 @@ pub fn of_machine(config: &Config) -> Report {
     let disks = if config.has_role(RoleName::Storage) { &config.storage.disks[..] } else { &[] };
     let (machine, name, mut found) = (Machine::look(config, disks), &config.node.name, Findings::default());
     judge(&mut found, name, &machine);
+    if let Err(text) = plinth_node::machine::check_io_uring(config) {
+        found.add(Problem, "kernel", name, text, "allow io_uring: docs/operations/installing.md, What a machine needs");
+    }
     found.ran("settings");
     if let Err(error) = plinth_node::node::check(config) {
         found.add(Problem, "settings", name, error.text, "plinth config check --config FILE");
