@@ -1,5 +1,7 @@
 //! House rules as failing tests. Each failure lists file, line and what to do; the reasons are in CONTRIBUTING.md.
 
+mod words;
+
 use plinth_tests::Source;
 use plinth_tests::source::module_without_body;
 use plinth_tests::tree::{File, Tree, manifest_keys};
@@ -483,12 +485,50 @@ fn nothing_is_left_unfinished() {
             if called || marks.iter().any(|mark| line.text.contains(mark)) {
                 broken.push(format!("{}:{}: {}", file.path, index + 1, line.text.trim()));
             }
-            if line.code.trim() == "#[ignore]" {
-                broken.push(format!("{}:{}: #[ignore = \"reason\"]", file.path, index + 1));
-            }
         }
     }
     check("Nothing unfinished is left in the code:", broken);
+}
+
+/// The beginnings of the reasons for which a test may be ignored. Targets of the Makefile run all but the measurements.
+const IGNORE_REASONS: [&str; 3] = ["needs root", "needs the program vault", "a measurement"];
+
+#[test]
+fn tests_are_left_out_only_for_listed_reasons() {
+    let mut broken = Vec::new();
+    for file in rust_files(&Tree::read()) {
+        for (index, line) in file.source.lines.iter().enumerate() {
+            let is_listed = IGNORE_REASONS.iter().any(|reason| line.text.contains(&format!("#[ignore = \"{reason}")));
+            let prints_a_skip = line.test && line.code.contains("println!") && line.text.contains("SKIP");
+            if line.code.contains("#[ignore") && !is_listed || prints_a_skip {
+                broken.push(format!("{}:{}: {}", file.path, index + 1, line.text.trim()));
+            }
+        }
+    }
+    check("A test that can't run fails, or is ignored for one of IGNORE_REASONS:", broken);
+}
+
+#[test]
+fn each_crate_has_one_program_with_all_its_integration_tests() {
+    let (tree, mut broken) = (Tree::read(), Vec::new());
+    let mut programs: BTreeMap<&str, usize> = BTreeMap::new();
+    for file in tree.ending(".rs") {
+        let Some((package, inside)) = file.path.split_once("/tests/") else { continue };
+        let name = inside.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/main");
+        if name.contains('/') || tree.text(&format!("{package}/Cargo.toml")).is_none() {
+            continue;
+        }
+        match tree.text(&format!("{package}/tests/main.rs")) {
+            Some(main) if name != "main" && !main.contains(&format!("\nmod {name};")) => {
+                broken.push(format!("{}: never runs; add `mod {name};` to tests/main.rs", file.path));
+            }
+            Some(_) => {}
+            None => *programs.entry(package).or_default() += 1,
+        }
+    }
+    let several = programs.iter().filter(|(_, count)| **count > 1);
+    broken.extend(several.map(|(package, _)| format!("{package}: make its tests modules of tests/main.rs")));
+    check("Each further test program compiles and links the crates again:", broken);
 }
 
 #[test]

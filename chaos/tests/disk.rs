@@ -1,5 +1,4 @@
 //! Disks with real FUSE, loop devices and ext4. These tests need root: `make chaos-tool` runs them.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use plinth_chaos::disk::{Disks, Fault, Grade, Proof, Rule, Survivors};
 use plinth_chaos::footprint::{self, Lifetime};

@@ -1,5 +1,4 @@
 //! The network with real namespaces. These tests need root: `make chaos-tool` runs them.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use plinth_chaos::footprint::{self, Lifetime};
 use plinth_chaos::net::{CLIENT, Impairment, Link, Network};

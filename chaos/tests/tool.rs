@@ -1,6 +1,5 @@
 //! The program as an operator uses it, with real clusters. These tests need root, `plinth` in `PLINTH`, and one of them
 //! OpenSSH's server in `PLINTH_SSHD`: `make chaos-tool` runs them.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use std::fs;
 use std::path::{Path, PathBuf};

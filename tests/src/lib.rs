@@ -8,10 +8,12 @@
 
 mod catches;
 pub mod imports;
+mod own_process;
 pub mod seed;
 pub mod source;
 pub mod tree;
 
 pub use catches::{catches, note_caught};
+pub use own_process::in_own_process;
 pub use source::Source;
 pub use tree::Tree;

@@ -2,12 +2,7 @@
 //!
 //! Time is paused: it moves on only when nothing else can, so that waits are exact and cost nothing.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-mod fakes;
-mod slow_disks;
-
-use fakes::*;
+use crate::fakes::*;
 use plinth_client::Tenant;
 use plinth_protocol::map::State;
 use plinth_protocol::{Epoch, FailureKind, NodeId, WriterId};

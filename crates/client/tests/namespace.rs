@@ -1,10 +1,6 @@
 //! The way to the metadata: leaders that move, answers that get lost, buckets in steps, lists over shards.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-mod fakes;
-
-use fakes::*;
+use crate::fakes::*;
 use plinth_client::{Client, Tenant};
 use plinth_protocol::meta::{BucketCommand, Command, ListQuery, ObjectQuery, Outcome, Query, RefusalKind, Reply};
 use plinth_protocol::object::{Body, BucketState};

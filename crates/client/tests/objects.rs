@@ -1,10 +1,6 @@
 //! Objects of all sizes come back as they were, whatever range is asked for and whichever m disks are gone.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-mod fakes;
-
-use fakes::*;
+use crate::fakes::*;
 use plinth_protocol::meta::{ObjectCommand, ObjectView, Outcome};
 use plinth_protocol::object::{Body, INLINE_BYTES_MAX, PartRow};
 use plinth_protocol::stripe::Code;

@@ -1,11 +1,8 @@
 //! Sealed and compressed objects against a cluster of fakes, whose disks and rows a test can change.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-mod fakes;
-
+use crate::fakes;
+use crate::fakes::{BUCKET, Cluster, Shape, no_headers, noise, owner};
 use bytes::Bytes;
-use fakes::{BUCKET, Cluster, Shape, no_headers, noise, owner};
 use plinth_client::{Client, CustomerKey, DataKey, Kek, Protection, Storing, decode_stripe};
 use plinth_iam::kms::SecretKey;
 use plinth_protocol::encryption::{Envelope, KmsChoice};

@@ -2,12 +2,7 @@
 //!
 //! Time is paused: it moves on only when nothing else can, so that waits are exact and cost nothing.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-#[path = "../../client/tests/fakes/mod.rs"]
-mod fakes;
-
-use fakes::*;
+use crate::fakes::*;
 use plinth_client::Client;
 use plinth_jobs::Maintenance;
 use plinth_jobs::census::{self, CensusLimits, CensusReport, StripeCounts};

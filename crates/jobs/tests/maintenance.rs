@@ -2,14 +2,8 @@
 //!
 //! Time is paused: it moves on only when nothing else can, so that waits are exact and cost nothing.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-#[path = "../../client/tests/fakes/mod.rs"]
-mod fakes;
-mod repair;
-
+use crate::fakes::*;
 use bytes::Bytes;
-use fakes::*;
 use plinth_client::Client;
 use plinth_jobs::Maintenance;
 use plinth_protocol::map::MovedSlot;

@@ -2,8 +2,6 @@
 //!
 //! Time is paused: it moves on only when nothing else can.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::{Client, ClientConfig};

@@ -1,9 +1,7 @@
 //! Enumerated crash states: each moment between two I/Os of a run, with every subset of the writes
 //! that were not flushed and the newest survivor torn.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-mod harness;
-
+use crate::harness;
 use plinth_env::InjectedFault::{ReportBeforeDurable, SkipSync, TrustUnsyncedSuperblock, TrustUnsyncedTail};
 use plinth_tests::{catches, seed};
 

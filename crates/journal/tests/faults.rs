@@ -1,10 +1,7 @@
 //! Faults one by one: damage is told from a torn tail, errors fence, a full disk refuses.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-mod harness;
-
+use crate::harness::{IDENTITY, SEGMENT_BYTES, body, disk_format, formatted, options, payload};
 use bytes::Bytes;
-use harness::{IDENTITY, SEGMENT_BYTES, body, disk_format, formatted, options, payload};
 use plinth_journal::sim::{SimFaults, SimOp};
 use plinth_journal::superblock::{COPY_OFFSETS, SLOT_OFFSETS};
 use plinth_journal::*;

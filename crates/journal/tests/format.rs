@@ -1,12 +1,8 @@
 //! The bytes on disk, against golden files. `PLINTH_BLESS=1` writes them anew: only for a new version of a format.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-#[path = "../../../tests/format/golden.rs"]
-mod golden;
-mod harness;
-
+use crate::golden;
+use crate::harness::{IDENTITY, SEGMENT_BYTES, disk_format, formatted, options, payload};
 use bytes::Bytes;
-use harness::{IDENTITY, SEGMENT_BYTES, disk_format, formatted, options, payload};
 use plinth_journal::record::verify_record;
 use plinth_journal::superblock::{COPY_OFFSETS, SLOT_OFFSETS};
 use plinth_journal::*;

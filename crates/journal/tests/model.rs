@@ -1,8 +1,6 @@
 //! Random sequences of appends, crashes and recoveries against a model of what was promised.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-mod harness;
-
+use crate::harness;
 use plinth_env::InjectedFault::{
     AcceptStaleRecord, IgnoreRecordChecksum, ReportBeforeDurable, SkipSync, TrustUnsyncedHeads, TrustUnsyncedTail,
 };

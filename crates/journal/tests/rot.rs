@@ -1,10 +1,8 @@
 //! Random damage: recovery never panics, never returns wrong bytes, and never passes over a
 //! durable record in silence.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-mod harness;
-
-use harness::{IDENTITY, World, formatted, options};
+use crate::harness;
+use crate::harness::{IDENTITY, World, formatted, options};
 use plinth_journal::sim::Chance;
 use plinth_journal::*;
 use proptest::prelude::*;

@@ -1,10 +1,8 @@
 //! The real disk, on a temporary folder.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-mod harness;
-
+use crate::harness;
+use crate::harness::{IDENTITY, body, disk_format, options, payload};
 use bytes::Bytes;
-use harness::{IDENTITY, body, disk_format, options, payload};
 use plinth_journal::*;
 use std::path::Path;
 use std::time::{Duration, Instant};

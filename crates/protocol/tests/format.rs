@@ -1,15 +1,11 @@
 //! Every word of the protocol against golden files. `PLINTH_BLESS=1` writes them anew: a sample that
 //! is added, or a field that is new; bytes that stand in them already do not change.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-#[path = "../../../tests/format/golden.rs"]
-mod golden;
-mod samples;
-
+use crate::golden;
+use crate::samples;
+use crate::samples::{Form, Samples, read_hex};
 use plinth_protocol::frame::{CHECKSUM_CRC32, SEAL_BYTES, fold};
 use plinth_protocol::wire::{WireError, encode_field, encode_varint};
-use samples::{Form, Samples, read_hex};
 use std::collections::BTreeSet;
 use std::path::Path;
 

@@ -1,14 +1,8 @@
 //! The fuzz bodies on the golden files' bytes, on random changes of them, and on the bytes that once
 //! broke something.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-#[path = "../../../tests/format/mutate.rs"]
-mod mutate;
-#[allow(dead_code)]
-#[path = "samples/mod.rs"]
-mod samples;
-
+use crate::mutate;
+use crate::samples;
 use plinth_protocol::fuzz::{meta_message, storage_report, stripe_reference};
 
 const BODIES: [fn(&[u8]); 3] = [stripe_reference, storage_report, meta_message];

@@ -6,8 +6,6 @@
 //! that they take must be one that the saga's model allows (`crates/models/src/bucket_saga.rs`), whose states have all
 //! been visited.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
 use bytes::Bytes;
 use plinth_client::saga::{self, Groups};
 use plinth_meta::state::{LogPosition, Machine, MemoryStore};

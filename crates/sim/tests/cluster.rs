@@ -1,10 +1,6 @@
 //! The parts fit together: objects through a real client, real voters and real disks in one process.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-mod objects;
-
-use objects::{bucket, content, deadline, get, put};
+use crate::objects::{bucket, content, deadline, get, put};
 use plinth_client::Client;
 use plinth_jobs::Maintenance;
 use plinth_node::service::trespass;

@@ -2,11 +2,7 @@
 //!
 //! `PLINTH_FULL=1` gives 2,000 failed uploads and ten million stuck deletes.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-mod objects;
-
-use objects::{bucket, content, deadline, get, put};
+use crate::objects::{bucket, content, deadline, get, put};
 use plinth_client::{Client, ObjectReader};
 use plinth_env::InjectedFault;
 use plinth_jobs::Maintenance;

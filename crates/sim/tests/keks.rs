@@ -1,10 +1,6 @@
 //! The KEKs of buckets are lent, rotated and destroyed, in a whole cluster whose days last a fifth of a second.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-mod objects;
-
-use objects::{PATIENCE, content, deadline};
+use crate::objects::{PATIENCE, content, deadline};
 use plinth_client::{Client, DataKey, KEK_DESTROYED, Kek, Protection, Storing};
 use plinth_node::key_queries;
 use plinth_protocol::bucket::{BucketChange, Versioning};

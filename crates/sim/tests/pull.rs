@@ -1,15 +1,11 @@
 //! A backup domain pulls a whole cluster into a repository in memory.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-#[path = "pull/distrust.rs"]
 mod distrust;
-mod objects;
-#[path = "pull/tap.rs"]
+use crate::objects;
 mod tap;
 
+use crate::objects::{PATIENCE, bucket, commit, content, deadline};
 use bytes::Bytes;
-use objects::{PATIENCE, bucket, commit, content, deadline};
 use plinth_backup::contents::{BlobId, Changes, KekName, Rows};
 use plinth_backup::pull::{PullError, PullOptions, Pulled, pull};
 use plinth_backup::repository::{KekOwner, Manifest, Memory, Options, Repository, RepositoryError, Target};

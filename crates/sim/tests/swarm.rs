@@ -2,8 +2,6 @@
 //!
 //! The long run is `make sim`: each seed in a process of its own. These are a few.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
 use plinth_sim::{Plan, Trace};
 use plinth_tests::seed;
 use std::process::Command;

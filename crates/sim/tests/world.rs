@@ -1,13 +1,6 @@
 //! A cluster of simulated machines keeps what it acknowledged, whatever crashes.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-mod links;
-mod moves;
-mod objects;
-mod tickets;
-
-use objects::{bucket, commit, content, deadline, get, put};
+use crate::objects::{bucket, commit, content, deadline, get, put};
 use plinth_client::Client;
 use plinth_protocol::meta::{
     AdminRequest, DrainOrder, JobKind, JobState, JobsQuery, PlanOrder, Query, RebalanceOrder, Reply, ShardStat,
@@ -46,7 +39,7 @@ fn a_cluster_on_virtual_time_serves_and_survives_a_power_cut_everywhere() {
     assert!(world.run(Duration::from_secs(60)), "what was acknowledged is read back");
 }
 
-async fn shard_stat(client: &Client) -> ShardStat {
+pub async fn shard_stat(client: &Client) -> ShardStat {
     let group = client.map().shards[0].group;
     match client.query(group, Query::ShardStat, deadline()).await.unwrap() {
         Reply::ShardStat(stat) => stat,
@@ -187,7 +180,7 @@ fn a_repack_outlasts_crashes_and_gains_the_space_of_the_new_code() {
     assert!(world.run(Duration::from_secs(120)), "everything is read back");
 }
 
-async fn bucket_of(client: &Client) -> plinth_protocol::BucketId {
+pub async fn bucket_of(client: &Client) -> plinth_protocol::BucketId {
     client.bucket_now("warehouse").await.unwrap().expect("the bucket was made").bucket
 }
 

@@ -1,12 +1,8 @@
 //! Every crash state of a scenario of puts, deletes, checkpoints and compaction recovers.
 
-#![allow(clippy::disallowed_methods)]
-
-mod sim;
-
+use crate::sim::crash_states::enumerate;
 use plinth_env::InjectedFault::{AckFragmentBeforeDurable, AckTombstoneBeforeDurable, CheckpointMarkLate};
 use plinth_tests::{catches, seed};
-use sim::crash_states::enumerate;
 
 /// Crash states of one scenario in an ordinary run.
 const STATES: u64 = 1_500;

@@ -1,9 +1,7 @@
 //! What the engine promises, one fact a test.
 
-#![allow(clippy::disallowed_methods)]
-
-mod sim;
-
+use crate::sim;
+use crate::sim::{Content, IDENTITY, Sim, Slip, format_sim, small_options, start_of_time};
 use bytes::Bytes;
 use plinth_journal::sim::{SimFaults, SimOp};
 use plinth_journal::{Append, Area, JournalError, JournalOptions, Position, Recovery, SegmentIndex, SimDisk, Stream};
@@ -14,7 +12,6 @@ use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind};
 use plinth_storage::Engine;
 use plinth_storage::tombstone::KIND_FRAGMENT;
-use sim::{Content, IDENTITY, Sim, Slip, format_sim, small_options, start_of_time};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,14 +1,10 @@
-//! What a fresh disk writes for what it is given. Alone in its file: it counts the bytes of its whole process.
+//! What a fresh disk writes for what it is given. The test counts the bytes of its whole process.
 
-#![allow(clippy::disallowed_methods)]
-
-mod sim;
-
+use crate::sim::Content;
 use plinth_journal::Host;
 use plinth_protocol::storage::{IoClass, StorageAction, StorageRequest};
 use plinth_protocol::{ClusterId, DiskId, Incarnation};
 use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageNode, format_disk};
-use sim::Content;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -19,9 +15,15 @@ fn written_bytes() -> u64 {
     line.parse().expect("a number")
 }
 
-#[tokio::test]
-async fn large_fragments_are_written_once_on_a_fresh_disk() {
-    let root = tempfile::tempdir().expect("a folder for the test");
+#[test]
+fn large_fragments_are_written_once_on_a_fresh_disk() {
+    plinth_tests::in_own_process(fill_a_fresh_disk);
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn fill_a_fresh_disk() {
+    // In the build folder: the temporary folder may be in memory, where nothing is counted.
+    let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder for the test");
     let config = FormatConfig {
         path: root.path().join("d0"),
         cluster: ClusterId(7),
@@ -48,10 +50,7 @@ async fn large_fragments_are_written_once_on_a_fresh_disk() {
     node.shutdown().await;
     let written = written_bytes() - before;
     println!("{written} bytes written for {given} given: {:.3}", written as f64 / given as f64);
-    if written < given / 2 {
-        println!("SKIP: the file system of the temporary folder does not count what it writes");
-        return;
-    }
+    assert!(written >= given, "the file system of the build folder does not count what it writes");
     // The superblock's area, formatting and the last checkpoint are part of it.
     assert!(written * 100 <= given * 105 + 100 * (2 << 20), "{written} bytes written for {given}");
 }

@@ -1,11 +1,7 @@
 //! The bodies and tables of storage's records, against golden files. `PLINTH_BLESS=1` writes them
 //! anew: only for a new version of a format.
 
-#![allow(clippy::disallowed_methods)]
-
-#[path = "../../../tests/format/golden.rs"]
-mod golden;
-
+use crate::golden;
 use plinth_protocol::stripe::{Code, FragmentHeader, Owner, Sealing, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, FragmentId, PgId, StripeId, UploadId, WriterId};

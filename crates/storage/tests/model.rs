@@ -1,14 +1,10 @@
 //! Random sequences against the reference model.
 
-#![allow(clippy::disallowed_methods)]
-
-mod sim;
-
+use crate::sim::model::{SEQUENCES, run_sequences};
 use plinth_env::InjectedFault::{
     AckFragmentBeforeDurable, AckTombstoneBeforeDurable, CheckpointMarkLate, DropTombstoneEarly, IgnoreFrameChecksum,
 };
 use plinth_tests::{catches, seed};
-use sim::model::{SEQUENCES, run_sequences};
 
 /// Sequences within which an injected fault must show.
 const SEQUENCES_WITH_FAULT: u32 = 2_000;

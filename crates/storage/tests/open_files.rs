@@ -1,15 +1,11 @@
 //! A node with many more segments than it may open files. The limit is the process's, so this test has one of its own.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
-mod sim;
-
+use crate::sim::Content;
 use bytes::Bytes;
 use plinth_journal::Host;
 use plinth_protocol::storage::{IoClass, ReadFrames, StorageAction, StorageRequest};
 use plinth_protocol::{ClusterId, DiskId, Failure, FailureKind, Incarnation};
 use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageNode, format_disk};
-use sim::Content;
 use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -74,8 +70,13 @@ fn limit_open_files(soft: u64) {
     assert_eq!(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &limit) }, 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_256_open_files_a_node_writes_reads_restarts_and_scrubs_2000_segments() {
+#[test]
+fn with_256_open_files_a_node_writes_reads_restarts_and_scrubs_2000_segments() {
+    plinth_tests::in_own_process(use_2000_segments);
+}
+
+#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+async fn use_2000_segments() {
     limit_open_files(OPEN_FILES_MAX);
     let root = tempfile::tempdir().unwrap();
     let disks = (0..DISKS).map(|number| formatted(root.path(), number)).collect();

@@ -1,9 +1,6 @@
 //! The node on real folders: through the ring, with O_DIRECT, across restarts.
 
-#![allow(clippy::disallowed_methods)]
-
-mod sim;
-
+use crate::sim::Content;
 use bytes::Bytes;
 use plinth_journal::Host;
 use plinth_protocol::storage::{
@@ -11,7 +8,6 @@ use plinth_protocol::storage::{
 };
 use plinth_protocol::{ClusterId, DiskId, Failure, FailureKind, FragmentId, Incarnation};
 use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageNode, format_disk};
-use sim::Content;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,9 +1,7 @@
 //! Stored fragments are read again on time, and what is damaged is found, told and replaced.
 
-#![allow(clippy::disallowed_methods)]
-
-mod sim;
-
+use crate::sim;
+use crate::sim::{Content, Sim, small_options};
 use bytes::Bytes;
 use plinth_journal::sim::{SimFaults, SimOp};
 use plinth_journal::{Area, HEAD_BYTES, SegmentIndex};
@@ -11,7 +9,6 @@ use plinth_protocol::storage::{DAMAGED_FRAGMENTS_MAX, DamagedFragment, DamagedPa
 use plinth_protocol::storage::{StorageAction, StorageReply};
 use plinth_protocol::{FailureKind, FragmentId};
 use plinth_storage::{DiskStatsSnapshot, EngineOptions};
-use sim::{Content, Sim, small_options};
 use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);

@@ -1,13 +1,10 @@
 //! Calls over TCP and TLS, as their callers and services see them.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-mod rig;
-
+use crate::rig::*;
 use bytes::Bytes;
 use plinth_memory::buffer::BLOCK_BYTES;
 use plinth_protocol::{FailureKind, Method};
 use plinth_transport::{Link, PAYLOAD_BYTES_MAX};
-use rig::*;
 use std::sync::Arc;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

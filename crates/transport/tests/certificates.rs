@@ -1,16 +1,13 @@
 //! Certificates in the life of a connection: renewal under load, incarnations, peers that are no longer allowed.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-mod rig;
-
+use crate::rig::raw::{RawClient, failure_text, hello};
+use crate::rig::*;
 use plinth_protocol::{FailureKind, Incarnation, Method, NodeId, Role};
 use plinth_transport::frame::{FrameKind, Hello, OutFrame};
 use plinth_transport::{
     Allowed, Authority, Call, Credentials, Identity, Link, NodeCertificate, NodeName, Request, Response, Server,
     ServerConfig, Service, TlsLink, call_joining,
 };
-use rig::raw::{RawClient, failure_text, hello};
-use rig::*;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};

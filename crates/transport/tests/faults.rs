@@ -1,14 +1,11 @@
 //! What goes wrong on the way: every call ends, with the right word, and nobody's memory grows.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-mod rig;
-
+use crate::rig::raw::RawClient;
+use crate::rig::*;
 use bytes::Bytes;
 use plinth_protocol::{FailureKind, Incarnation, Method, NodeId, Role};
 use plinth_transport::frame::{Frame, FrameHead, FrameKind, OutFrame, PREFIX_BYTES};
 use plinth_transport::{Call, Link, NodeCertificate, Peer, Request, Response, Server, ServerConfig, Service, TlsLink};
-use rig::raw::RawClient;
-use rig::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, SystemTime};

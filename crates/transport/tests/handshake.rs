@@ -1,16 +1,13 @@
 //! Which peers may connect: all others are refused before a request is read.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-mod rig;
-
+use crate::rig::raw::{RawClient, failure_text, hello, hello_of_cluster};
+use crate::rig::*;
 use plinth_protocol::{ClusterId, FailureKind, Incarnation, Method, NodeId, Role};
 use plinth_transport::frame::{FrameKind, Hello, Lane, OutFrame};
 use plinth_transport::{
     Authority, Credentials, Fingerprint, Identity, Link, NodeCertificate, NodeKey, Peer, Request, Response, Server,
     ServerConfig, Service, TlsLink, call_joining,
 };
-use rig::raw::{RawClient, failure_text, hello, hello_of_cluster};
-use rig::*;
 use std::io::{Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};

@@ -1,15 +1,12 @@
 //! The in-process link keeps the rules of the one over the network.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-mod rig;
-
+use crate::rig::*;
 use bytes::Bytes;
 use plinth_memory::buffer::{AlignedBuf, BLOCK_BYTES};
 use plinth_protocol::{FailureKind, Incarnation, Method, NodeId, Role};
 use plinth_transport::{
     Call, Fault, HEADER_BYTES_MAX, Identity, Link, LocalNetwork, PAYLOAD_BYTES_MAX, Peer, Request, Response,
 };
-use rig::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;

@@ -1,11 +1,9 @@
 //! Nodes that are not where a caller thinks: other addresses are tried, and nobody else is taken for them.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
-mod rig;
-
+use crate::rig;
+use crate::rig::{Cluster, call, echo};
 use plinth_protocol::{FailureKind, Incarnation, Method, NodeId};
 use plinth_transport::{Link, Peer, TlsLink};
-use rig::{Cluster, call, echo};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 

@@ -1,14 +1,11 @@
 //! Unauthenticated peers can't exhaust a node that serves others.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
-mod rig;
-
+use crate::rig::raw::{RawClient, hello};
+use crate::rig::*;
 use bytes::Bytes;
 use plinth_protocol::{Incarnation, Method, NodeId, Role};
 use plinth_transport::frame::{FrameHead, FrameKind, Hello, Lane, OutFrame};
 use plinth_transport::{Call, Link, Request, Response, Server, ServerConfig, Service, UNAUTHENTICATED_MAX};
-use rig::raw::{RawClient, hello};
-use rig::*;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Who may call what. A refusal has no edits, by its type.
 
-use crate::world::{ALL, DENIED, World, allow, document, params, root, statement, texts};
+use crate::api::world::{ALL, DENIED, World, allow, document, params, root, statement, texts};
 use plinth_iam::Principal;
 use plinth_iam::api::OPERATIONS;
 use plinth_iam::policy::{Policy, PolicyKind};

@@ -1,6 +1,6 @@
 //! Calls that are wrong, by design and by chance.
 
-use crate::world::{World, params, root};
+use crate::api::world::{World, params, root};
 use plinth_iam::api::OPERATIONS;
 use plinth_iam::policy::{Policy, PolicyKind};
 use plinth_iam::secret::sha256;

@@ -1,6 +1,6 @@
 //! What calls do: limits, conflicts, pages and the lifetime of keys.
 
-use crate::world::{DENIED, WRAPPING_KEY, World, allow, document, params, root, texts};
+use crate::api::world::{DENIED, WRAPPING_KEY, World, allow, document, params, root, texts};
 use plinth_iam::api::{OPERATIONS, Value};
 use plinth_iam::secret;
 use plinth_protocol::iam::{Edit, Entity};

@@ -1,8 +1,8 @@
 //! Random policies and requests, decided by `authorise` and by the reference evaluator.
 
-use crate::mutate::Numbers;
-use crate::reference::{self, Caller, Request};
-use crate::world::*;
+use crate::policies::mutate::Numbers;
+use crate::policies::reference::{self, Caller, Request};
+use crate::policies::world::*;
 use plinth_iam::directory::account_id;
 use plinth_iam::policy::condition_operators;
 use plinth_iam::principal::Session;

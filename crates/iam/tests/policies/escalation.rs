@@ -1,6 +1,6 @@
 //! Ways to get more than was given. Each test also shows the case that is allowed.
 
-use crate::world::*;
+use crate::policies::world::*;
 use plinth_iam::authorisation::Layer;
 use plinth_iam::policy::PolicyKind;
 use plinth_iam::principal::{Session, bind_principals, managed_policy};

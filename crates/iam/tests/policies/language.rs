@@ -1,8 +1,8 @@
 //! Which documents are accepted, and what any document can cost.
 
-use crate::differential::Random;
-use crate::mutate::{self, Numbers};
-use crate::world::*;
+use crate::policies::differential::Random;
+use crate::policies::mutate::{self, Numbers};
+use crate::policies::world::*;
 use plinth_iam::Denial;
 use plinth_iam::policy::PolicyKind::{Bucket, Identity, Trust};
 use plinth_iam::policy::*;

@@ -1,7 +1,5 @@
 //! The policy language and `authorise`, from outside the crate.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
 mod differential;
 mod escalation;
 mod language;

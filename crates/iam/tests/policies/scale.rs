@@ -1,7 +1,7 @@
 //! What a decision costs. `--nocapture` shows the figures.
 
-use crate::mutate::Numbers;
-use crate::world::*;
+use crate::policies::mutate::Numbers;
+use crate::policies::world::*;
 use plinth_iam::policy::POLICY_BYTES_MAX;
 use plinth_iam::{Action, Principal};
 use plinth_protocol::iam::{Permissions, Subject};

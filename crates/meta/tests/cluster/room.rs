@@ -1,4 +1,4 @@
-//! Voters on a file system that another program fills. Needs root for a small file system; skipped elsewhere.
+//! Voters on a file system that another program fills. `make test-system` runs these tests, which mount one.
 
 use crate::harness::*;
 use plinth_meta::MetaLimits;
@@ -13,16 +13,12 @@ use std::time::Duration;
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts one; says why not where that is not allowed.
-    fn mount(path: &Path, mebibytes: u32) -> Result<SmallDisk, String> {
+    fn mount(path: &Path, mebibytes: u32) -> SmallDisk {
         std::fs::create_dir_all(path).unwrap();
         let size = format!("size={mebibytes}m");
-        let mount = Program::new("mount").args(["-t", "tmpfs", "-o", &size, "plinth-test"]).arg(path).output();
-        match mount {
-            Ok(output) if output.status.success() => Ok(SmallDisk(path.to_owned())),
-            Ok(output) => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
-            Err(error) => Err(error.to_string()),
-        }
+        let mount = Program::new("mount").args(["-t", "tmpfs", "-o", &size, "plinth-test"]).arg(path).output().unwrap();
+        assert!(mount.status.success(), "{}", String::from_utf8_lossy(&mount.stderr));
+        SmallDisk(path.to_owned())
     }
 
     /// Fills it, but for `left` bytes, as another program would.
@@ -47,11 +43,9 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Mounts a file system for each voter, or says on the output why the test is skipped.
-fn small_disks(cluster: &Cluster, voters: u64, mebibytes: u32) -> Option<Vec<SmallDisk>> {
-    let mounted: Result<Vec<_>, String> =
-        (1..=voters).map(|node| SmallDisk::mount(&cluster.folder(NodeId(node)), mebibytes)).collect();
-    mounted.inspect_err(|why| println!("SKIP: no small file system can be mounted: {why}")).ok()
+/// Mounts a file system for each voter.
+fn small_disks(cluster: &Cluster, voters: u64, mebibytes: u32) -> Vec<SmallDisk> {
+    (1..=voters).map(|node| SmallDisk::mount(&cluster.folder(NodeId(node)), mebibytes)).collect()
 }
 
 async fn put_once(cluster: &Cluster, node: NodeId, key: &str, bytes: usize) -> Result<Reply, Failure> {
@@ -80,10 +74,11 @@ fn delete(key: &str) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn full_file_system_refuses_growth_takes_deletes_and_resumes_by_itself() {
     let limits = MetaLimits { room_bytes_min: 24 << 20, ..quick_limits() };
     let cluster = Arc::new(Cluster::new(3, limits));
-    let Some(disks) = small_disks(&cluster, 3, 160) else { return };
+    let disks = small_disks(&cluster, 3, 160);
     for node in 1..=3 {
         cluster.start(NodeId(node)).await.unwrap();
     }
@@ -123,6 +118,7 @@ async fn full_file_system_refuses_growth_takes_deletes_and_resumes_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn database_that_found_no_space_is_opened_again_without_a_restart() {
     // No reserve at all, so that the database meets the end of the file system; a log that holds what is written.
     let limits = MetaLimits {
@@ -134,7 +130,7 @@ async fn database_that_found_no_space_is_opened_again_without_a_restart() {
         ..quick_limits()
     };
     let cluster = Arc::new(Cluster::new(1, limits));
-    let Some(disks) = small_disks(&cluster, 1, 400) else { return };
+    let disks = small_disks(&cluster, 1, 400);
     cluster.start(NodeId(1)).await.unwrap();
     cluster.open_bucket().await;
     // The log is not purged before 64 MiB. So it has segments for its reserve, and for more than a write buffer beside that.

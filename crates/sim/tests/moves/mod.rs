@@ -3,7 +3,7 @@
 mod large_map;
 
 use crate::objects::{bucket, content, deadline, get, put};
-use crate::{bucket_of, shard_stat};
+use crate::world::{bucket_of, shard_stat};
 use bytes::Bytes;
 use plinth_client::Client;
 use plinth_protocol::map::ClusterMap;

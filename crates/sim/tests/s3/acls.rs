@@ -1,8 +1,8 @@
 //! Object ownership and access control lists.
 
-use crate::callers::{ANONYMOUS, block, ownership};
-use crate::client::{ACCESS_KEY, OTHER_KEY, Request, Server, request};
-use crate::cluster::Asked;
+use crate::s3::callers::{ANONYMOUS, block, ownership};
+use crate::s3::client::{ACCESS_KEY, OTHER_KEY, Request, Server, request};
+use crate::s3::cluster::Asked;
 use plinth_protocol::FailureKind;
 use plinth_protocol::iam::Ownership;
 use plinth_protocol::meta::{Command, ObjectCommand};

@@ -1,7 +1,7 @@
 //! Who may do what, and that nobody can change a signed request.
 
-use crate::client::{ACCESS_KEY, MODES, Mode, OTHER_KEY, Request, SECRET, Server, request};
-use crate::objects::crc32_base64;
+use crate::s3::client::{ACCESS_KEY, MODES, Mode, OTHER_KEY, Request, SECRET, Server, request};
+use crate::s3::objects::crc32_base64;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -220,7 +220,7 @@ async fn c11_unauthenticated_requests_never_reach_the_backend() {
         assert_eq!(answer.expect_status(403).status, 403);
     }
     let finds_a_bucket =
-        |asked: &_| matches!(asked, crate::cluster::Asked::Query(plinth_protocol::meta::Query::Bucket(_)));
+        |asked: &_| matches!(asked, crate::s3::cluster::Asked::Query(plinth_protocol::meta::Query::Bucket(_)));
     assert!(server.wire.asked()[before.len()..].iter().all(finds_a_bucket), "anonymous requests touch no object");
     // Another tenant is denied whatever the state of the object, conditional or not.
     server.send(request("PUT", "/bucket/k").body("v")).await.expect_status(200);

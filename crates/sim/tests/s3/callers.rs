@@ -1,7 +1,7 @@
 //! What the tests of permissions share: callers, policies, and what a request has asked of the cluster.
 
-use crate::client::{Answer, Request, Server, request};
-use crate::cluster::Asked;
+use crate::s3::client::{Answer, Request, Server, request};
+use crate::s3::cluster::Asked;
 use base64::Engine as _;
 use md5::Digest as _;
 use plinth_protocol::iam::{Edit, Entity, Label, Subject, UserRow};

@@ -1,6 +1,6 @@
 //! A client of our own: it signs in every mode, and can be told to do it wrong.
 
-use crate::cluster::{SharedCluster, Wire};
+use crate::s3::cluster::{SharedCluster, Wire};
 use plinth_client::Client;
 use plinth_gateway::{Credential, Gateway, GatewayConfig, Metrics, StaticKeys, serve};
 use plinth_iam::keys::{Attempt, BoxFuture, KeyError};

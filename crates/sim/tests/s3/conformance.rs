@@ -1,9 +1,9 @@
 //! Small things in which other people's suites and clients expect what AWS does.
 
-use crate::callers::{policy, with_md5};
-use crate::client::{Answer, OTHER_KEY, Request, Server, request};
-use crate::objects::crc32_base64;
-use crate::websites::website;
+use crate::s3::callers::{policy, with_md5};
+use crate::s3::client::{Answer, OTHER_KEY, Request, Server, request};
+use crate::s3::objects::crc32_base64;
+use crate::s3::websites::website;
 use serde_json::json;
 
 async fn with_object() -> Server {
@@ -284,7 +284,7 @@ async fn a_bucket_that_never_had_versioning_knows_only_the_null_version() {
         other.send(request(method, &target)).await.expect_error(400, "InvalidArgument");
     }
     other.send(request("GET", "/bucket/k?versionId=null")).await.expect_status(200);
-    crate::lifecycle::enable_versions(&server).await;
+    crate::s3::lifecycle::enable_versions(&server).await;
     other.send(request("GET", &target)).await.expect_error(404, "NoSuchVersion");
 }
 

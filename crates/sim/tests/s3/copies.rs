@@ -1,6 +1,6 @@
 //! CopyObject and UploadPartCopy.
 
-use crate::client::{OTHER_KEY, Request, Server, request};
+use crate::s3::client::{OTHER_KEY, Request, Server, request};
 
 async fn put(server: &Server, key: &str, body: impl Into<Vec<u8>>) {
     let put = request("PUT", &format!("/bucket/{key}")).header("x-amz-meta-a", "1").header("content-type", "text/x");

@@ -1,7 +1,7 @@
 //! CORS: the rules of a bucket, preflights, and the headers of other answers.
 
-use crate::callers::{ANONYMOUS, with_md5};
-use crate::client::{Answer, Request, Server, request};
+use crate::s3::callers::{ANONYMOUS, with_md5};
+use crate::s3::client::{Answer, Request, Server, request};
 use std::time::Duration;
 
 pub const ANY_PAGE: &str = "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin>\

@@ -1,8 +1,8 @@
 //! What the cluster writes into buckets by itself: inventory reports and access logs.
 
-use crate::callers::{ANONYMOUS, policy, with_md5};
-use crate::client::{Answer, OTHER_KEY, Request, Server, request};
-use crate::lifecycle::{enable_versions, own_tour, put, run_job};
+use crate::s3::callers::{ANONYMOUS, policy, with_md5};
+use crate::s3::client::{Answer, OTHER_KEY, Request, Server, request};
+use crate::s3::lifecycle::{enable_versions, own_tour, put, run_job};
 use md5::Digest as _;
 use plinth_jobs::{InventoryWorker, Next, Progress, Worker};
 use plinth_protocol::inventory::InventoryCursor;
@@ -138,7 +138,7 @@ async fn a_report_tells_the_encryption_of_objects_and_has_that_of_its_configurat
     for (element, key_id) in [("", Some("default")), (named, Some("named")), (plain, None)] {
         let server = Server::with_bucket().await;
         server.send(request("PUT", "/out")).await.expect_status(200);
-        let default = crate::encryption::configuration(&crate::encryption::default("aws:kms", "default"));
+        let default = crate::s3::encryption::configuration(&crate::s3::encryption::default("aws:kms", "default"));
         server.send(Request { target: "/out?encryption".into(), ..default }).await.expect_status(200);
         put(&server, "a", "v").await;
         let kms = request("PUT", "/bucket/b").header("x-amz-server-side-encryption", "aws:kms");

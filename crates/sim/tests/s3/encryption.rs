@@ -1,9 +1,9 @@
 //! Server-side encryption as clients see it, and what shards are told of digests. A trusted proxy stands for TLS.
 
-use crate::callers::{ANONYMOUS, with_md5};
-use crate::client::{Answer, Request, Server, request};
-use crate::cluster::Asked;
-use crate::extensions::{append, commit, rename};
+use crate::s3::callers::{ANONYMOUS, with_md5};
+use crate::s3::client::{Answer, Request, Server, request};
+use crate::s3::cluster::Asked;
+use crate::s3::extensions::{append, commit, rename};
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

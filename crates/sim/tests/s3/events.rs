@@ -1,6 +1,6 @@
 //! Notifications: their configuration, and the events that requests leave in the outbox.
 
-use crate::client::{Answer, Server, request};
+use crate::s3::client::{Answer, Server, request};
 use plinth_protocol::events::QueueName;
 use std::time::Duration;
 use tokio::time::Instant;

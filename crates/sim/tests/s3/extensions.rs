@@ -1,8 +1,8 @@
 //! Append, rename and the commit of many keys.
 
-use crate::callers::with_md5;
-use crate::client::{Request, Server, request};
-use crate::versions::{upload, versioning};
+use crate::s3::callers::with_md5;
+use crate::s3::client::{Request, Server, request};
+use crate::s3::versions::{upload, versioning};
 use md5::{Digest as _, Md5};
 use serde_json::json;
 
@@ -88,9 +88,9 @@ async fn z2_a_rename_moves_no_bytes_and_frees_its_old_key() {
     let ask = rename(&format!("/{}/a", server.own("bucket")), "b").header("x-amz-rename-source-if-match", &etag);
     for replayed in [None, Some("true")] {
         let (answer, asked) =
-            server.watch(crate::client::ACCESS_KEY, ask.clone().header("x-amz-client-token", "t")).await;
+            server.watch(crate::s3::client::ACCESS_KEY, ask.clone().header("x-amz-client-token", "t")).await;
         assert_eq!(answer.expect_status(200).header("x-plinth-replayed"), replayed);
-        assert!(!asked.iter().any(crate::cluster::Asked::is_read_of_a_disk));
+        assert!(!asked.iter().any(crate::s3::cluster::Asked::is_read_of_a_disk));
     }
     put(&server, "a", vec![2; 70_000]).await;
     server.send(append("b", 70_000, &[3; 9_000])).await.expect_status(200);

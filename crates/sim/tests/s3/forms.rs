@@ -1,7 +1,7 @@
 //! PostObject: uploads from HTML forms.
 
-use crate::callers::{ANONYMOUS, ownership};
-use crate::client::{ACCESS_KEY, Answer, OTHER_KEY, Request, SECRET, Server, amz_date, request};
+use crate::s3::callers::{ANONYMOUS, ownership};
+use crate::s3::client::{ACCESS_KEY, Answer, OTHER_KEY, Request, SECRET, Server, amz_date, request};
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -188,7 +188,7 @@ async fn fields_that_never_end_are_given_up_and_hold_nothing_of_the_budget_of_bo
 #[tokio::test]
 async fn f3_the_answer_is_the_one_that_the_form_asks_for() {
     let server = Server::with_bucket().await;
-    server.set_cors(crate::cors::ANY_PAGE).await;
+    server.set_cors(crate::s3::cors::ANY_PAGE).await;
     let form = |name, value| Form::new(&server).field("key", "up/${filename}").allow(name, value).signed();
     for (asked, status) in [("200", 200), ("204", 204), ("404", 204)] {
         let ask = form("success_action_status", asked).request("/bucket").header("origin", "https://a.test");

@@ -1,7 +1,7 @@
 //! The connection: 100-continue, limits, framing, time.
 
-use crate::client::{Connection, Mode, Server, request};
-use crate::cluster::Asked;
+use crate::s3::client::{Connection, Mode, Server, request};
+use crate::s3::cluster::Asked;
 use plinth_gateway::Patience;
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,7 +164,7 @@ async fn bodies_beyond_the_limits_are_refused_unread() {
 #[tokio::test]
 async fn a_body_that_breaks_off_leaves_no_object() {
     let server = Server::with_bucket().await;
-    for mode in crate::client::MODES {
+    for mode in crate::s3::client::MODES {
         let put = request("PUT", "/bucket/k").mode(mode).body(vec![1; 50_000]);
         let (head, body) = put.sign_parts(&server);
         let mut connection = server.connect().await;

@@ -1,7 +1,7 @@
 //! Access keys of the directory: when they work, and what a flood of wrong signatures costs.
 
-use crate::callers::with_md5;
-use crate::client::{Answer, Server, key_row, request};
+use crate::s3::callers::with_md5;
+use crate::s3::client::{Answer, Server, key_row, request};
 use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::iam::*;

@@ -1,8 +1,8 @@
 //! Lifecycle configurations, their headers, and what their job deletes.
 
-use crate::callers::with_md5;
-use crate::client::{Answer, Server, request};
-use crate::cluster::Asked;
+use crate::s3::callers::with_md5;
+use crate::s3::client::{Answer, Server, request};
+use crate::s3::cluster::Asked;
 use bytes::Bytes;
 use plinth_jobs::{LifecycleWorker, Next, Progress, Worker};
 use plinth_protocol::lifecycle::{BucketTour, LifecycleCursor};

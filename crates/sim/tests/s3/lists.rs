@@ -1,7 +1,7 @@
 //! Buckets and listings.
 
-use crate::client::{OTHER_KEY, Server, request};
-use crate::cluster::Asked;
+use crate::s3::client::{OTHER_KEY, Server, request};
+use crate::s3::cluster::Asked;
 use plinth_protocol::meta::Query;
 
 async fn with_keys(keys: &[&str]) -> Server {

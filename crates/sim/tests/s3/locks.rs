@@ -1,8 +1,8 @@
 //! Object lock over HTTP: who may do what. `crates/meta/src/state/tests/locks.rs` has the clocks and garbage collection.
 
-use crate::callers::with_md5;
-use crate::client::{Request, Server, request};
-use crate::versions::{id, of, versioning};
+use crate::s3::callers::with_md5;
+use crate::s3::client::{Request, Server, request};
+use crate::s3::versions::{id, of, versioning};
 use serde_json::json;
 
 const UNTIL: &str = "2999-01-01T00:00:00.123Z";

@@ -3,8 +3,6 @@
 //!
 //! These are the gateway's tests. They are here because `plinth-gateway` can't take `plinth-sim`: it is on a lower layer.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
-
 mod acls;
 mod auth;
 mod callers;

@@ -1,8 +1,8 @@
 //! The multipart family.
 
-use crate::client::{Answer, Request, Server, request};
-use crate::cluster::Asked;
-use crate::objects::crc32_base64;
+use crate::s3::client::{Answer, Request, Server, request};
+use crate::s3::cluster::Asked;
+use crate::s3::objects::crc32_base64;
 use std::time::Duration;
 
 const PART: usize = 5 << 20;

@@ -1,7 +1,7 @@
 //! Reading: headers, ranges, conditions, checksums; and what broken reads look like.
 
-use crate::client::{Answer, Mode, Request, Server, request};
-use crate::cluster::Asked;
+use crate::s3::client::{Answer, Mode, Request, Server, request};
+use crate::s3::cluster::Asked;
 use plinth_protocol::FailureKind;
 
 async fn put(server: &Server, key: &str, body: &[u8]) -> Answer {
@@ -295,7 +295,7 @@ async fn missing_things_are_404_with_their_names() {
 async fn k5_every_payload_mode_stores_the_same_bytes() {
     let server = Server::with_bucket().await;
     let body: Vec<u8> = (0..50_000u32).map(|at| (at / 7) as u8).collect();
-    for mode in crate::client::MODES {
+    for mode in crate::s3::client::MODES {
         let mut put = request("PUT", "/bucket/k").mode(mode).body(body.clone());
         if matches!(mode, Mode::ChunkedTrailer | Mode::UnsignedTrailer) {
             put = put.trailer("x-amz-checksum-crc32", &crc32_base64(&body)).header("content-encoding", "aws-chunked");

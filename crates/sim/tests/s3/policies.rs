@@ -1,8 +1,8 @@
 //! Bucket policies, condition keys, decisions for single items, and how changes spread.
 
-use crate::callers::{ANONYMOUS, block, ownership, policy, with_md5};
-use crate::client::{ACCESS_KEY, Mode, OTHER_KEY, Request, Server, request};
-use crate::cluster::Asked;
+use crate::s3::callers::{ANONYMOUS, block, ownership, policy, with_md5};
+use crate::s3::client::{ACCESS_KEY, Mode, OTHER_KEY, Request, Server, request};
+use crate::s3::cluster::Asked;
 use plinth_iam::directory::account_id;
 use serde_json::{Value, json};
 use std::time::Duration;

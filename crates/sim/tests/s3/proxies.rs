@@ -1,7 +1,7 @@
 //! Forwarding headers: believed from the proxies that the configuration names, and from nobody else.
 
-use crate::client::{Request, Server, request};
-use crate::cluster::Asked;
+use crate::s3::client::{Request, Server, request};
+use crate::s3::cluster::Asked;
 use plinth_protocol::iam::Subject;
 use serde_json::json;
 

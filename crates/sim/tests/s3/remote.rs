@@ -1,6 +1,6 @@
 //! Our own S3 client against the gateway's verifier, and a backup repository in a bucket.
 
-use crate::client::{ACCESS_KEY, SECRET, Server, request};
+use crate::s3::client::{ACCESS_KEY, SECRET, Server, request};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use plinth_backup::repository::{Bucket, Removal, Stored, Target};

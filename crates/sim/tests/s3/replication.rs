@@ -1,7 +1,7 @@
 //! Replication: its configuration, who may write replicas, and versions on their way through the strict verifier.
 
-use crate::callers::with_md5;
-use crate::client::{ACCESS_KEY, Answer, Request, SECRET, Server, request};
+use crate::s3::callers::with_md5;
+use crate::s3::client::{ACCESS_KEY, Answer, Request, SECRET, Server, request};
 use plinth_jobs::replication::{Limits, Target, replicate};
 use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::replication::BucketGrants;
@@ -141,7 +141,7 @@ async fn versions_arrive_with_their_ids_times_and_headers_and_a_refused_one_stop
     let server = start().await;
     server.send(configuration(&server, "south", "copy")).await.expect_status(200);
     let all = json!({"Effect": "Deny", "Principal": "*", "Action": "s3:ReplicateObject", "Resource": server.s3_arn("copy/no")});
-    server.send(request("PUT", "/copy?policy").body(crate::callers::policy(all))).await.expect_status(204);
+    server.send(request("PUT", "/copy?policy").body(crate::s3::callers::policy(all))).await.expect_status(204);
     let odd = "a%20%2B%25/../%C3%A4//b";
     for (key, bytes) in [("no", 1), ("gone", 1), ("tmp/a", 1), ("empty", 0), (odd, 5), ("large", 3 << 20), (odd, 9000)]
     {
@@ -175,7 +175,7 @@ async fn versions_arrive_with_their_ids_times_and_headers_and_a_refused_one_stop
 
 #[tokio::test]
 async fn a_linked_object_is_sent_whole_and_a_snapshot_does_not_show_a_late_replica() {
-    use crate::snapshots::{derive, recover};
+    use crate::s3::snapshots::{derive, recover};
     use plinth_protocol::snapshot::OriginKind;
     let server = Server::start_with(|config| config.replication_targets = [("south".into(), grants())].into()).await;
     for bucket in ["first", "copy"] {

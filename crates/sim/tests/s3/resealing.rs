@@ -1,9 +1,9 @@
 //! Objects whose bytes are written again: by the job that encrypts, by a repack, and with compression.
 
-use crate::callers::with_md5;
-use crate::client::{Server, request};
-use crate::lifecycle::{own_tour, run_job};
-use crate::versions::versioning;
+use crate::s3::callers::with_md5;
+use crate::s3::client::{Server, request};
+use crate::s3::lifecycle::{own_tour, run_job};
+use crate::s3::versions::versioning;
 use plinth_client::{CustomerKey, Protection, Resealing};
 use plinth_jobs::EncryptWorker;
 use plinth_protocol::meta::{

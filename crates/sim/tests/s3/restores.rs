@@ -7,9 +7,9 @@ mod rules;
 #[path = "../objects/mod.rs"]
 mod without_gateway;
 
-use crate::callers::{ownership, with_md5};
-use crate::client::{Answer, Request, Server, request};
-use crate::extensions::{append, rename};
+use crate::s3::callers::{ownership, with_md5};
+use crate::s3::client::{Answer, Request, Server, request};
+use crate::s3::extensions::{append, rename};
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -426,7 +426,8 @@ async fn what_was_deleted_comes_back_without_a_time_being_named() {
         s3.over_tls(request("GET", &format!("/{copy}?lifecycle"))).await.expect_status(404);
         assert!(s3.done(request("GET", &format!("/{copy}?policy"))).await.text().contains("OnlyRoot"));
     }
-    let of_another = |method| Request { access_key: crate::client::OTHER_KEY.into(), ..request(method, "/history") };
+    let of_another =
+        |method| Request { access_key: crate::s3::client::OTHER_KEY.into(), ..request(method, "/history") };
     s3.done(of_another("PUT")).await;
     let confirmed = Order { confirm: Some(s3.own("history")), ..old.bucket("history", None, None) };
     assert!(old.restore(s3, confirmed).await.unwrap_err().to_string().contains("belongs to"));
@@ -463,7 +464,7 @@ async fn a_clone_comes_back_with_data_of_its_own_and_no_snapshot_changes() {
     let s3 = &old.s3;
     fill_history(s3).await;
     s3.keep_versions("history", "Enabled").await;
-    let lost = crate::versions::id(&s3.store("/history/lost", 9000).await);
+    let lost = crate::s3::versions::id(&s3.store("/history/lost", 9000).await);
     old.back_up().await;
     s3.done(request("DELETE", &format!("/history/lost?versionId={lost}"))).await;
     for (parent, kind, name) in [("history", OriginKind::Snapshot, "then"), ("then", OriginKind::Clone, "clone")] {

@@ -1,8 +1,8 @@
 //! Walks the support table: every operation needs its action and no other, and refuses all outsiders alike.
 
-use crate::callers::{ANONYMOUS, block, ownership, policy, with_md5};
-use crate::client::{Answer, OTHER_KEY, Request, Server, request};
-use crate::cluster::Asked;
+use crate::s3::callers::{ANONYMOUS, block, ownership, policy, with_md5};
+use crate::s3::client::{Answer, OTHER_KEY, Request, Server, request};
+use crate::s3::cluster::Asked;
 use plinth_gateway::support::{Authentication, Level, OPERATIONS, Operation, OperationRow};
 use plinth_protocol::meta::Query;
 use serde_json::json;
@@ -136,11 +136,13 @@ fn request_of(server: &Server, row: &OperationRow, key: &str, upload: &str) -> R
         Some(CopyObject | UploadPartCopy) => ask.header("x-amz-copy-source", "/bucket/source"),
         Some(DeleteObjects) => with_md5(ask.body(format!("<Delete><Object><Key>{key}</Key></Object></Delete>"))),
         Some(CompleteMultipartUpload) => ask.body(format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>")),
-        Some(PutBucketCors) => with_md5(ask.body(crate::cors::ANY_PAGE)),
-        Some(PutBucketWebsite) => with_md5(ask.body(crate::websites::website(""))),
+        Some(PutBucketCors) => with_md5(ask.body(crate::s3::cors::ANY_PAGE)),
+        Some(PutBucketWebsite) => with_md5(ask.body(crate::s3::websites::website(""))),
         Some(PutBucketRequestPayment) => with_md5(ask.body(payer("BucketOwner"))),
-        Some(PutBucketEncryption) => crate::encryption::configuration(&crate::encryption::default("AES256", "")),
-        Some(UpdateObjectEncryption) => with_md5(ask.body(crate::encryption::object_encryption("a"))),
+        Some(PutBucketEncryption) => {
+            crate::s3::encryption::configuration(&crate::s3::encryption::default("AES256", ""))
+        }
+        Some(UpdateObjectEncryption) => with_md5(ask.body(crate::s3::encryption::object_encryption("a"))),
         Some(RenameObject) => ask.header("x-amz-rename-source", "source"),
         Some(Commit) => with_md5(
             ask.body(format!("<Commit><Put><Key>{key}</Key><UploadId>{upload}</UploadId>{part}</Put></Commit>")),
@@ -149,7 +151,7 @@ fn request_of(server: &Server, row: &OperationRow, key: &str, upload: &str) -> R
         .header("x-amz-client-token", "once"),
         Some(GetObjectAttributes) => ask.header("x-amz-object-attributes", "ETag"),
         Some(PutBucketAcl | PutObjectAcl) => ask.header("x-amz-acl", "private"),
-        Some(PutBucketInventoryConfiguration) => ask.body(crate::deliveries::inventory(server, "a", "bucket")),
+        Some(PutBucketInventoryConfiguration) => ask.body(crate::s3::deliveries::inventory(server, "a", "bucket")),
         Some(PutBucketPolicy) => ask.body(idle_policy(server)),
         Some(PutPublicAccessBlock) => ask.body(block("BlockPublicAcls")),
         Some(PutBucketOwnershipControls) => ask.body(ownership("ObjectWriter")),
@@ -181,8 +183,8 @@ fn idle_policy(server: &Server) -> String {
 
 /// Makes all that the requests name, and returns the upload's id.
 async fn fill(server: &Server) -> String {
-    server.set_cors(crate::cors::ANY_PAGE).await;
-    server.set_website(&crate::websites::website("")).await;
+    server.set_cors(crate::s3::cors::ANY_PAGE).await;
+    server.set_website(&crate::s3::websites::website("")).await;
     for path in ["/bucket/k", "/bucket/source"] {
         server.send(request("PUT", path).body("v")).await.expect_status(200);
     }

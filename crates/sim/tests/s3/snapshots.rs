@@ -1,9 +1,9 @@
 //! Snapshots, clones and recoveries as S3 clients see them.
 
-use crate::callers::{ANONYMOUS, ownership, with_md5};
-use crate::client::{OTHER_KEY, Request, Server, request};
-use crate::lifecycle::run_job;
-use crate::versions::{id, upload, versioning};
+use crate::s3::callers::{ANONYMOUS, ownership, with_md5};
+use crate::s3::client::{OTHER_KEY, Request, Server, request};
+use crate::s3::lifecycle::run_job;
+use crate::s3::versions::{id, upload, versioning};
 use plinth_jobs::{CloneWorker, EncryptWorker, RecoverWorker};
 use plinth_protocol::BucketId;
 use plinth_protocol::lifecycle::BucketTour;
@@ -41,7 +41,7 @@ pub async fn recover(server: &Server, moment: Moment, is_dry_run: bool) -> Strin
     run_job(server, &RecoverWorker, state.to_bytes(), false).await
 }
 
-async fn ok(server: &Server, ask: Request) -> crate::client::Answer {
+async fn ok(server: &Server, ask: Request) -> crate::s3::client::Answer {
     let answer = server.send(ask).await;
     assert!(answer.status < 300, "{} {}", answer.status, answer.text());
     answer

@@ -1,7 +1,7 @@
 //! Tags of objects and buckets, and what else a bucket is created with.
 
-use crate::callers::with_md5;
-use crate::client::{Request, Server, request};
+use crate::s3::callers::with_md5;
+use crate::s3::client::{Request, Server, request};
 use plinth_iam::directory::account_id;
 use serde_json::json;
 
@@ -73,7 +73,7 @@ async fn wrong_tags_are_refused_and_nothing_is_stored() {
 #[tokio::test]
 async fn v2_a_delete_marker_has_no_tags_and_only_those_who_may_list_learn_of_it() {
     let server = Server::with_bucket().await;
-    server.send(crate::versions::versioning("Enabled")).await.expect_status(200);
+    server.send(crate::s3::versions::versioning("Enabled")).await.expect_status(200);
     server.send(request("DELETE", "/bucket/k")).await.expect_status(204);
     let tagger = json!({"Effect": "Allow", "Action": "s3:*Tagging", "Resource": "*"});
     let tagger = server.user_with("account-1", "u", tagger).await;

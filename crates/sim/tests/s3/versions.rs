@@ -1,8 +1,8 @@
 //! Versions over HTTP: ids, delete markers, listings, and every operation that takes a version.
 
-use crate::callers::{ownership, with_md5};
-use crate::client::{Answer, Request, Server, request};
-use crate::cluster::Asked;
+use crate::s3::callers::{ownership, with_md5};
+use crate::s3::client::{Answer, Request, Server, request};
+use crate::s3::cluster::Asked;
 use plinth_protocol::FailureKind;
 use plinth_protocol::meta::{BucketCommand, Command};
 use serde_json::json;

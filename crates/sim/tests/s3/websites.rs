@@ -1,7 +1,7 @@
 //! Static websites: their configuration, and what their domain answers.
 
-use crate::callers::{ANONYMOUS, with_md5};
-use crate::client::{Answer, Request, Server, request};
+use crate::s3::callers::{ANONYMOUS, with_md5};
+use crate::s3::client::{Answer, Request, Server, request};
 use serde_json::json;
 
 const HOST: &str = "bucket.web.s3.test:81";
@@ -77,7 +77,7 @@ async fn w2_pages_are_objects_and_folders_their_index_documents() {
     let head = server.browse(Request { method: "HEAD".into(), ..page("/") }).await.expect_status(200);
     assert_eq!(head.header("content-length"), Some("10"));
     server.browse(page("/").header("if-none-match", head.header("etag").unwrap())).await.expect_status(304);
-    server.set_cors(crate::cors::ANY_PAGE).await;
+    server.set_cors(crate::s3::cors::ANY_PAGE).await;
     let answer = server.browse(page("/").header("origin", "https://a.test")).await;
     assert_eq!(answer.header("access-control-allow-origin"), Some("*"));
 }

@@ -1,7 +1,7 @@
 //! Conditions, tokens and deletes.
 
-use crate::client::{Request, Server, request};
-use crate::cluster::Asked;
+use crate::s3::client::{Request, Server, request};
+use crate::s3::cluster::Asked;
 use base64::Engine as _;
 use md5::{Digest, Md5};
 use plinth_protocol::FailureKind;
@@ -133,7 +133,7 @@ async fn k8_delete_objects_needs_a_digest() {
     let body = "<Delete><Object><Key>a</Key></Object></Delete>";
     server.send(request("POST", "/bucket?delete").body(body)).await.expect_error(400, "InvalidRequest");
     server.send(delete_many(body)).await.expect_status(200);
-    let crc = crate::objects::crc32_base64(body.as_bytes());
+    let crc = crate::s3::objects::crc32_base64(body.as_bytes());
     server
         .send(request("POST", "/bucket?delete").header("x-amz-checksum-crc32", &crc).body(body))
         .await

@@ -97,7 +97,7 @@ fn a_gateway_rebuilds_what_a_worker_can_not() {
     world.kill(storages[0]);
     world.client(async |client| {
         put(&client, bucket(&client).await, "a", &content(1, 900_000)).await;
-        assert_eq!(crate::shard_stat(&client).await.fill_ins, 1);
+        assert_eq!(crate::world::shard_stat(&client).await.fill_ins, 1);
     });
     assert!(world.run(Duration::from_secs(60)));
     storages[1..].iter().for_each(|other| world.network.cut(storages[0], *other));

@@ -1,7 +1,7 @@
 //! Living versions whose data is lost.
 
 use super::*;
-use crate::snapshots::derive;
+use crate::s3::snapshots::derive;
 use plinth_client::Resealing;
 use plinth_protocol::meta::PartsQuery;
 use plinth_protocol::storage::{DeleteFragments, IoClass, StorageAction, StorageRequest};

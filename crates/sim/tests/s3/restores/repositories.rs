@@ -3,7 +3,7 @@
 //! `PLINTH_FULL=1` gives more than a page of buckets too, and damages each file at many places.
 
 use super::*;
-use crate::client::{ACCESS_KEY, SECRET};
+use crate::s3::client::{ACCESS_KEY, SECRET};
 use bytes::Bytes;
 use plinth_backup::replay::Replayed;
 use plinth_backup::repository::{Bucket, Options};

@@ -1,8 +1,8 @@
 //! What a restore makes of the rules of buckets, and of changes that were under way.
 
 use super::*;
-use crate::client::OTHER_KEY;
-use crate::snapshots::derive;
+use crate::s3::client::OTHER_KEY;
+use crate::s3::snapshots::derive;
 use plinth_protocol::bucket::{BucketChange, BucketRules, Versioning};
 use plinth_protocol::events::{EventKind, EventRule, Notifications};
 use plinth_protocol::lifecycle::FilterForm;
@@ -80,11 +80,11 @@ async fn rules_come_back_and_act_only_on_what_clients_write_afterwards() {
         s3.configure("bucket", change).await;
     }
     let held = with_md5(request("PUT", "/bucket/held").body("a")).header("x-amz-object-lock-legal-hold", "ON");
-    let held = crate::versions::id(&s3.done(held).await);
+    let held = crate::s3::versions::id(&s3.done(held).await);
     let default = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
         <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
     s3.set("/bucket?object-lock", default).await;
-    let retained = crate::versions::id(&s3.done(with_md5(request("PUT", "/bucket/retained").body("b"))).await);
+    let retained = crate::s3::versions::id(&s3.done(with_md5(request("PUT", "/bucket/retained").body("b"))).await);
     derive(s3, "bucket", OriginKind::Snapshot, "then").await;
     old.back_up().await;
     let (rules, bare) = (s3.rules("bucket").await, BucketRules::default());

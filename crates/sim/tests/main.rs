@@ -1,0 +1,16 @@
+//! The integration tests of whole simulated clusters, in one program.
+
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
+
+mod bucket_saga;
+mod cluster;
+mod garbage;
+mod keks;
+mod links;
+mod moves;
+mod objects;
+mod pull;
+mod s3;
+mod swarm;
+mod tickets;
+mod world;
