@@ -159,6 +159,7 @@ fn reason(collected: &Collected<'_>, disk: &DiskRecord, facts: &DiskFacts) -> Op
         _ if details.is_some_and(|details| details.obstacle.is_some()) => details?.obstacle.clone(),
         State::Failed => Some("it was given up; no other disk can take its place yet".into()),
         State::Up if !collected.disk_serves(disk) => Some("its node does not serve".into()),
+        _ if disk.leaving && disk.is_failing() => Some("it is failing, and is being emptied".into()),
         _ if disk.leaving => Some("it is being emptied by order".into()),
         State::Suspect | State::Down => Some("its node does not have it in service".into()),
         _ => None,

@@ -744,11 +744,12 @@ impl Storage {
             None => collected.command("disk list"),
         };
         if self.unreadable > 0 {
-            let text = format!(
-                "{} of {} placement groups have too few disks to read from: some objects can't be read",
-                self.unreadable,
-                map.pgs.len()
-            );
+            let effect = match collected.is_no_stripe_lost() {
+                true => ", but no stored object depends on them",
+                false => ": some objects can't be read",
+            };
+            let (unreadable, all) = (self.unreadable, map.pgs.len());
+            let text = format!("{unreadable} of {all} placement groups have too few disks to read from{effect}");
             found.critical("D202", text, collected.replace_unneeded().unwrap_or(next.clone()), Stops::Nothing);
         }
         if self.open == 0 {

@@ -143,12 +143,20 @@ impl Waits<'_> {
         backups.chain(self.confirmation()).chain(self.silent_disks()).collect()
     }
 
+    /// A lost stripe can't be copied, so it keeps its disks from being emptied.
+    fn lost_objects(&self) -> Option<String> {
+        let is_held = self.stats().iter().any(|it| it.away.unwrap_or(0) > 0 && it.damaged_lost.unwrap_or(0) > 0);
+        is_held.then(|| "lost objects to be restored or deleted: plinth repair queue --below 0".into())
+    }
+
     fn relocation(&self) -> Vec<String> {
         let moves = self.collected.map.slot_moves();
         // A shard that has not counted the latest moves yet reports nothing to copy.
         let is_copied = self.stats().iter().all(|it| it.moves.unwrap_or(0) >= moves && it.away.unwrap_or(0) == 0);
         if !is_copied || !self.collected.map.has_copies_to_delete() {
-            return self.disks(|disk| disk.leaving && disk.state != State::Retired);
+            let mut waits = self.disks(|disk| disk.leaving && disk.state != State::Retired);
+            waits.extend(self.lost_objects());
+            return waits;
         }
         let mut waits = self.deletion();
         waits.extend(self.resumption(JobKind::Garbage));

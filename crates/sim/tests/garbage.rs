@@ -380,3 +380,45 @@ async fn stuck_deletes_delay_neither_a_fill_in_nor_a_fresh_delete() {
     assert_eq!((stat(&client).await.fill_ins, fragments(&client).await), (0, 4));
     assert_eq!(garbage(&client).await.parked, [(cluster.map.disks[0].disk, stuck + 1)]);
 }
+
+/// Inventory reports and access logs, while the metadata refuses growth.
+mod deliveries_without_room {
+    use super::{bucket, content};
+    use plinth_client::Delivery;
+    use plinth_protocol::meta::Reply;
+    use plinth_protocol::wire::Wire;
+    use plinth_protocol::{Failure, FailureKind, Method};
+    use plinth_sim::{Cluster, Shape};
+    use plinth_transport::{BoxFuture, Call, Link, Peer};
+    use std::sync::Arc;
+
+    /// A link on which every answer of the metadata says that there is no room.
+    struct NoRoom(Arc<dyn Link>);
+
+    impl Link for NoRoom {
+        fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<plinth_transport::Reply, Failure>> {
+            Box::pin(async move {
+                let method = call.method;
+                let mut reply = self.0.call(peer, call).await?;
+                if method == Method::Meta
+                    && let Ok(Reply::Timed(mut timed)) = Reply::decode(&reply.header)
+                {
+                    timed.no_room = Some(true);
+                    reply.header = Reply::Timed(timed).to_bytes();
+                }
+                Ok(reply)
+            })
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn write_no_stripe_that_would_become_an_orphan() {
+        let cluster = Cluster::start(Shape { metas: 1, storages: 5, ..Shape::default() }).await;
+        let client = cluster.client_over(|link| Arc::new(NoRoom(link))).await;
+        bucket(&client).await;
+        assert!(client.is_growth_refused());
+        let delivery = Delivery { from: "root", bucket: "warehouse", owner: None, encryption: None };
+        let refused = client.deliver(delivery, "report", "text/csv", &content(1, 60_000)).await.unwrap_err();
+        assert_eq!((refused.kind, super::fragments(&client).await), (FailureKind::Full, 0));
+    }
+}

@@ -173,6 +173,9 @@ pub(super) async fn retire(inner: &Arc<Inner>, order: &RetireOrder) -> Result<St
     if disk.state == State::Retired {
         return Ok(format!("{name} was retired before: nothing was changed"));
     }
+    if groups > 0 && disk.leaving && serves(&map, disk) {
+        return refuse(FailureKind::Conflict, format!("{name} is still being emptied: plinth job show relocation"));
+    }
     if groups > 0 {
         let remedy = if serves(&map, disk) { "drain" } else { "replace" };
         let text = format!("{groups} placement groups would lose a disk: plinth disk {remedy} {name} first");

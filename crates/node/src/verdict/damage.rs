@@ -13,10 +13,17 @@ impl Collected<'_> {
         found.warn("D208", text, self.command(&format!("disk retire {name} --confirm {name}")));
     }
 
+    /// Returns whether all stripes were counted, and each can be read.
+    pub(super) fn is_no_stripe_lost(&self) -> bool {
+        self.stripes.is_some_and(|stripes| stripes.complete && stripes.lost == 0)
+    }
+
     /// Returns the command that gives up a disk of a group that can't be read, once no stripe is lost with it. A disk
     /// whose node is down is more likely to come back.
     pub(super) fn replace_unneeded(&self) -> Option<String> {
-        self.stripes.filter(|stripes| stripes.complete && stripes.lost == 0)?;
+        if !self.is_no_stripe_lost() {
+            return None;
+        }
         let is_dead = |disk: &&DiskRecord| {
             disk.state != State::Up && self.map.node(disk.node).is_some_and(|node| self.serves(node))
         };

@@ -776,3 +776,14 @@ fn a_shard_without_a_leader_stops_its_own_buckets_alone() {
     scene.shards.clear();
     assert!(!scene.verdict().reads(), "no shard serves");
 }
+
+#[test]
+fn an_upgrade_that_is_not_finalized_names_both_levels() {
+    let mut scene = scene(5, 3, 2);
+    for level in FEATURE_LEVEL_FIVE..FEATURE_LEVEL {
+        scene.map.feature_level = level;
+        let text = scene.verdict().reasons.remove(0).text;
+        let levels = format!("feature level {level}, without what level {FEATURE_LEVEL} adds");
+        assert!(text.contains(&levels) && !text.contains("bucket"), "{text}");
+    }
+}

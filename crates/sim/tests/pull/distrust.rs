@@ -190,3 +190,19 @@ async fn verification_finds_a_stripe_that_does_not_open_under_its_row() {
     assert_eq!(test.verify().await.0, [&object[1], &part[0]].map(|it| format!("stripe {}", it.stripe)));
     test.stop().await;
 }
+
+/// A backup believes the stripes of the rows that it finds in the repository, so a failed one must not leave such rows.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_backup_leaves_no_rows_that_vouch_for_a_forged_stripe() {
+    let mut test = Test::start(GrantLimits::default()).await;
+    // Every blob closes its pack, so it is stored at once.
+    let options = Options { pack_bytes: 1, ..Options::default() };
+    test.repository = Repository::open_with(test.target.clone(), &test.key, options).await.unwrap();
+    let clear = test.object(bucket(&test.gateway).await, "clear", None).await.remove(0);
+    test.plant(&clear, clear.payload_bytes as usize).await;
+    for _ in 0..3 {
+        let error = pull(&test.domain, &test.repository, FULL).await.unwrap_err();
+        assert!(error.to_string().contains(&format!("other bytes for the stripe {}", clear.stripe)), "{error}");
+    }
+    test.stop().await;
+}
