@@ -29,7 +29,7 @@ const RETIRED: [(&str, &str); 22] = [
 ];
 
 /// Where retired words may stand: in history, and in the list above.
-const EXEMPT: [&str; 3] = ["CHANGELOG.md", "docs/decisions/", "tests/words.rs"];
+const EXEMPT: [&str; 2] = ["docs/decisions/", "tests/words.rs"];
 
 /// Names that a library and a standard have chosen.
 const FOREIGN_NAMES: [&str; 3] = ["serde::de::Visitor", "SameSite", "sameSite"];
