@@ -2,12 +2,13 @@
 
 use crate::capacity::SAMPLE_EVERY_MS;
 use crate::console::{Caller, Console, in_file};
+use crate::refusal::Refusal;
 use crate::routes;
 use axum::Router;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use plinth_transport::{source_of, tls_provider};
+use plinth_transport::{refuse_plain_http, source_of, tls_provider};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -118,9 +119,20 @@ impl Server {
     }
 }
 
+/// Returns the API's error for a client that speaks plain HTTP.
+fn plain_http_error() -> Vec<u8> {
+    let text = "the console speaks only HTTPS: use https://, and trust the CA file s3-ca.crt that plinth console init \
+                has printed. The option --plain-http applies only to gateways";
+    Refusal::invalid(text).to_json().to_string().into_bytes()
+}
+
 async fn serve(stream: TcpStream, source: IpAddr, tls: TlsAcceptor, router: Router) {
     let _ = stream.set_nodelay(true);
-    let Ok(Ok(stream)) = tokio::time::timeout(HEAD_TIME_MAX, tls.accept(stream)).await else { return };
+    let handshake = async {
+        let stream = refuse_plain_http(stream, "application/json", plain_http_error).await?;
+        tls.accept(stream).await
+    };
+    let Ok(Ok(stream)) = tokio::time::timeout(HEAD_TIME_MAX, handshake).await else { return };
     let certificate =
         stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| plinth_sigv4::sha256_hex(leaf));
     let (caller, routes) =

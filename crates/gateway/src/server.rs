@@ -23,12 +23,13 @@ use tokio_rustls::rustls::ProtocolVersion;
 
 use crate::admission::slow_down;
 use crate::config::GatewayConfig;
-use crate::error::S3Result;
+use crate::error::{Code, S3Result};
 use crate::gateway::{DRAIN_BYTES_MAX, Gateway, Origin};
 use crate::guard::{Guarded, Watch};
 use crate::head::HEADER_COUNT_MAX;
 use crate::proxies::{Forwarded, is_proxy};
-use plinth_transport::{HandshakeGate, Pass, source_of};
+use crate::xml::Writer;
+use plinth_transport::{HandshakeGate, Pass, refuse_plain_http, source_of};
 
 /// How long a TLS handshake may take.
 pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
@@ -148,7 +149,11 @@ async fn accept(
     match tls {
         None => serve_stream(stream, origin(None), clients, gateway, stopped).await,
         Some(acceptor) => {
-            let shaken = tokio::time::timeout(HANDSHAKE_TIME_MAX, acceptor.accept(stream)).await;
+            let handshake = async {
+                let stream = refuse_plain_http(stream, "application/xml", plain_http_error).await?;
+                acceptor.accept(stream).await
+            };
+            let shaken = tokio::time::timeout(HANDSHAKE_TIME_MAX, handshake).await;
             drop(pass);
             match shaken {
                 Ok(Ok(stream)) => {
@@ -162,6 +167,17 @@ async fn accept(
             }
         }
     }
+}
+
+/// Returns the S3 error document for a client that speaks plain HTTP to the HTTPS port.
+fn plain_http_error() -> Vec<u8> {
+    let error = Code::InvalidRequest.with(
+        "This port speaks only HTTPS. Use https://, and trust the CA file, for example by AWS_CA_BUNDLE: plinth init \
+         writes s3-ca.crt into the operator's folder. For gateways without TLS, give plinth init cluster --plain-http.",
+    );
+    let mut xml = Writer::document(512);
+    error.write_xml(&mut xml, "/", "", "");
+    xml.into_vec()
 }
 
 /// Serves one connection over any stream. One from a trusted proxy has `clients`, where its requests count.

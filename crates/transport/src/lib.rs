@@ -30,6 +30,7 @@ mod heartbeat;
 mod link;
 mod local;
 mod name;
+mod plain_http;
 mod server;
 mod serving;
 mod session;
@@ -48,4 +49,5 @@ pub use gate::{HANDSHAKES_MAX, HANDSHAKES_PER_SECOND_MAX, HandshakeGate, Pass, s
 pub use link::{TlsLink, call_joining};
 pub use local::{Fault, Judge, LocalLink, LocalNetwork, Passage};
 pub use name::NodeName;
+pub use plain_http::refuse_plain_http;
 pub use server::{BYTES_IN_FLIGHT_MAX, Server, ServerConfig, UNAUTHENTICATED_MAX};
