@@ -203,7 +203,10 @@ impl Operation {
             match given.get(name).filter(|_| name != "confirm" && !PAGING.contains(&name)) {
                 Some(value) if is_in_path => arguments.push(value.clone()),
                 Some(value) if is_flag => words.extend((value == "true").then(|| format!("--{name}"))),
-                Some(value) if !value.is_empty() => words.push(format!("--{name}={value}")),
+                // An empty target of a confirmation is passed on and refused: it must not become the option's default.
+                Some(value) if !value.is_empty() || self.confirmed() == Some(name) => {
+                    words.push(format!("--{name}={value}"))
+                }
                 _ => {}
             }
         }

@@ -585,8 +585,8 @@ pub enum LayoutCommand {
     ///
     /// Example: plinth layout apply p42-9b1f03c2a7d45e68
     Apply {
-        /// The plan's number and hash, as `layout plan` prints them.
-        plan: PlanName,
+        /// The plan's number and hash, as `layout plan` prints them. Without it, the same as `layout plan --apply`.
+        plan: Option<PlanName>,
         /// Why; it is kept with the plan.
         #[arg(long, default_value = "", value_parser = reason::any)]
         reason: String,
@@ -596,7 +596,7 @@ pub enum LayoutCommand {
 }
 
 /// Options of `layout plan`.
-#[derive(Debug, Clone, PartialEq, Eq, Args)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Args)]
 pub struct LayoutArgs {
     /// Code of new stripes as K+M; without it the cluster's own, which grows with the failure domains.
     #[arg(long)]
@@ -639,9 +639,9 @@ mod tests {
     }
 
     #[test]
-    fn a_key_names_its_account() {
-        let error = Line::try_parse_from(["plinth", "key", "create"]).expect_err("whose key is it?");
-        assert!(error.to_string().contains("--account"), "{error}");
-        Line::try_parse_from(["plinth", "key", "create", "--account", "a"]).expect("complete");
+    fn a_key_belongs_to_the_root_account_unless_another_is_named() {
+        let parse = |line: &str| Line::try_parse_from(line.split(' ')).expect("complete").command;
+        assert_eq!(parse("plinth key create"), parse("plinth key create --account root"));
+        assert_ne!(parse("plinth key create"), parse("plinth key create --account a"));
     }
 }

@@ -33,7 +33,8 @@ pub(crate) async fn run(operator: &Operator, command: &LayoutCommand) -> Result<
             describe(operator, &look, find(&list.plans, *name)?, list.version).await
         }
         LayoutCommand::Plan(args) => plan(operator, args).await,
-        LayoutCommand::Apply { plan, reason } => apply(operator, *plan, reason).await,
+        LayoutCommand::Apply { plan: Some(name), reason } => apply(operator, *name, reason).await,
+        LayoutCommand::Apply { plan: None, reason } => plan_and_apply(operator, reason).await,
         LayoutCommand::History => history(operator).await,
     }
 }
@@ -132,6 +133,19 @@ async fn apply(operator: &Operator, name: PlanName, reason: &str) -> Result<Repo
     let warning = changed.then(|| warning(&look, &plan.order)).flatten();
     let value = json!({"plan": name.to_string(), "changed": changed, "version": version, "warning": warning});
     Ok(Report::done("LayoutChange", value, warning_text(&warning) + &text))
+}
+
+/// Carries out `layout apply` without a plan. Scripts for the first release expect a `LayoutChange` with a `message`,
+/// also when there is nothing to do.
+async fn plan_and_apply(operator: &Operator, reason: &str) -> Result<Report, Error> {
+    let args = LayoutArgs { apply: true, reason: reason.into(), ..LayoutArgs::default() };
+    let Report { kind, mut value, text, .. } = plan(operator, &args).await?;
+    if kind != "LayoutChange" {
+        let version = plans(operator, None).await?.version;
+        value = json!({"plan": null, "changed": false, "version": version, "warning": value["warning"]});
+    }
+    value["message"] = text.as_str().into();
+    Ok(Report::done("LayoutChange", value, text))
 }
 
 async fn history(operator: &Operator) -> Result<Report, Error> {

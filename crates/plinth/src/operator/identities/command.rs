@@ -334,7 +334,7 @@ pub struct KeyId {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Args)]
 pub struct NewKey {
     /// The key's account; `root` is the one that the cluster began with.
-    #[arg(long)]
+    #[arg(long, default_value = "root")]
     pub account: String,
     /// The user who holds it.
     #[arg(long)]
