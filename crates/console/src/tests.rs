@@ -324,6 +324,13 @@ async fn ten_thousand_buckets_and_three_hundred_nodes_make_pages_that_one_can_us
 }
 
 #[test]
+fn an_empty_account_does_not_become_the_root_account() {
+    let operation = OPERATIONS.iter().find(|operation| operation.id == "create_key").unwrap();
+    let given = BTreeMap::from(["account", "user", "confirm"].map(|name| (name.to_owned(), String::new())));
+    assert_eq!(operation.words("key create", &given), ["key", "create", "--account="]);
+}
+
+#[test]
 fn the_description_in_the_documentation_is_that_of_the_table() {
     let (made, file) = (crate::description(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/admin-api.json"));
     let schemas = made["components"]["schemas"].as_object().unwrap();
