@@ -7,6 +7,8 @@ import subprocess
 
 import pytest
 
+from ports import turn_at
+
 IO_URING_SETUP = 425
 PR_SET_SECCOMP, PR_SET_NO_NEW_PRIVS, SECCOMP_MODE_FILTER = 22, 38, 2
 LOAD_WORD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
@@ -30,6 +32,11 @@ def refuse_io_uring(error):
 
 class TestMachine:
     client = "machine"
+
+    @pytest.fixture(autouse=True)
+    def only_demo(self):
+        with turn_at("the demo"):
+            yield
 
     @pytest.mark.parametrize(("error", "cause"), [(errno.EPERM, "seccomp"), (errno.EINVAL, "Plinth needs 6.1")])
     def test_checks_and_starts_name_what_forbids_io_uring(self, plinth, tmp_path, error, cause):
