@@ -2,10 +2,12 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help demo plinth test unit sim sim-faults sim-shrink programs soak sim-soak clients clients-ipv6 warehouse rust-clients faults \
-	faults-long commands vault bench chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring console deb packaging \
-	fmt fmt-check lint lint-scripts deny doc \
-	monitoring-rules monitoring-scrape monitoring-tools console-tools packaging-tools build-packages test-packages client-tools env test-programs
+.PHONY: help demo plinth build test test-system unit unit-root sim sim-faults sim-shrink programs soak sim-soak \
+	clients clients-shared clients-alone clients-system clients-ipv6 warehouse rust-clients interfaces \
+	faults faults-shared faults-alone faults-system faults-long system-alone commands vault minio bench \
+	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb packaging \
+	fmt fmt-check lint lint-scripts deny doc env build-packages test-packages test-programs system-programs \
+	client-tools system-tools monitoring-tools console-tools packaging-tools
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
 .NOTPARALLEL:
 
@@ -17,19 +19,22 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/plinth/target
 export ROCKSDB_LIB_DIR := $(shell tests/rocksdb-library where)
 export ROCKSDB_STATIC := 1
 
-# ARGS: more arguments for the program that the target runs. JOBS: how many compilers at a time.
+# ARGS: more arguments for the program that the target runs. JOBS: how many compilers at a time. WORKERS: how many tests
+# with real processes at a time; they mostly wait.
 ARGS ?=
 JOBS ?= $(shell nproc)
+WORKERS ?= 4
 CARGO ?= cargo
 
 BUILD_PACKAGES := clang libclang-dev g++ make
-TEST_PACKAGES := awscli fuse3 git openssl restic s3cmd s3fs shellcheck skopeo softhsm2 sqlite3 strace python3-venv
+TEST_PACKAGES := awscli git openssl restic s3cmd shellcheck softhsm2 python3-venv
+SYSTEM_PACKAGES := fuse3 s3fs skopeo sqlite3 strace
 DENY_VERSION := 0.20.2
 
 TOOLS := $(CARGO_TARGET_DIR)/tools-$(DENY_VERSION)
 DENY := $(TOOLS)/bin/cargo-deny
 PLINTH := $(CARGO_TARGET_DIR)/release/plinth
-TOTALS := $(CARGO_TARGET_DIR)/totals
+TOTALS ?= $(CARGO_TARGET_DIR)/totals
 SIM := $(CARGO_TARGET_DIR)/debug/plinth-sim
 # The chaos tool's verdicts don't depend on times, so its scenarios can share the processors.
 CHAOS := tests/as-root $(CARGO_TARGET_DIR)/debug/plinth-chaos
@@ -39,7 +44,7 @@ HOURS ?= 1
 # Which suite caught which injected fault.
 CAUGHT := $(TOTALS)/caught.tsv
 # Which commands of the program the tests have carried out.
-RAN := $(TOTALS)/commands.jsonl
+RAN := $(CARGO_TARGET_DIR)/totals/commands.jsonl
 RUST_CLIENTS_TARGET := $(CARGO_TARGET_DIR)/rust-clients
 RUST_CLIENTS := $(RUST_CLIENTS_TARGET)/debug/plinth-rust-clients
 # One virtual environment per content of requirements.txt: a changed pin makes a new one.
@@ -53,43 +58,69 @@ SHARDS_OF_CLIENTS := 4
 # The tests with real processes run these: built with debug assertions, as the Rust tests are, and together with them.
 # With RELEASE=1 their clusters run the program that ships instead.
 TESTED := $(if $(RELEASE),$(PLINTH),$(CARGO_TARGET_DIR)/debug/plinth)
+# With a test among the targets, cargo gives the dependencies the same features as for all tests, and builds them once.
+AS_FOR_TESTS := --workspace --test tidy
 PROGRAMS := --bin plinth --bin plinth-chaos --bin plinth-history --bin plinth-sim
 # For pytest, ARGS are parts of tests' names; what begins with a dash is an option of its own.
 EMPTY :=
 PARTS = $(subst $(EMPTY) $(EMPTY), or ,$(strip $(filter-out -%,$(ARGS))))
 PYTEST = $(PYTHON) -m pytest --plinth=$(TESTED) --tools=$(CLIENT_TOOLS) --ran=$(RAN) $(if $(PARTS),-k '$(PARTS)') $(filter -%,$(ARGS))
+# Runs the tests that have the markers $(1) (tests/pytest.ini).
+clients-with = PLINTH_SHARDS=$${PLINTH_SHARDS:-$(SHARDS_OF_CLIENTS)} $(PYTEST) --rust-clients=$(RUST_CLIENTS) --totals=$(TOTALS)/$@.json \
+	-m '($(1)) and not warehouse' tests/s3
+faults-with = $(PYTEST) --totals=$(TOTALS)/$@.json -m '$(1)' tests/faults
 
 help: ## List every target
 	@echo "Plinth. Targets of this Makefile (make TARGET, optionally ARGS='...'):"
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## (.*)/  \1\t\2/' | expand -t 18
 	@echo "Builds go to $(CARGO_TARGET_DIR) (set CARGO_TARGET_DIR to change it)."
 
-demo: plinth ## Build, start a whole cluster in one process, prove it, print lines to paste (ARGS=--exit-after-selftest)
-	@$(PLINTH) demo $(ARGS)
+demo: build-packages ## Build, start a whole cluster in one process, prove it, print lines to paste (ARGS=--exit-after-selftest)
+	$(CARGO) build $(AS_FOR_TESTS) --bin plinth -j $(JOBS)
+	@$(CARGO_TARGET_DIR)/debug/plinth demo $(ARGS)
 
-plinth: build-packages ## Build what ships (the first time 15 to 20 minutes on 2 cores)
-	@[ -x $(PLINTH) ] || echo "First build: 10 to 15 more minutes on 2 cores."
+plinth: build-packages ## Build what ships: the fastest program, without injected faults
 	@# Only here: with the commit in them, the programs of the tests would be built anew after each one.
 	PLINTH_COMMIT=$$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown) $(CARGO) build --release -p plinth -j $(JOBS)
 
-# Each stage with its budget in minutes, as CONTRIBUTING.md has them; the one without only compiles. The fault tests
-# mostly wait, so the stages with a plus, whose results don't depend on time, use what they leave of the processors.
-STAGES := fmt-check=0.1 test-programs= lint-scripts=0.1 deny=0.1 unit=6 clients=10 \
-	faults=24 ++console ++monitoring-scrape +lint +doc +sim +sim-faults +packaging +monitoring-rules chaos=4.4 commands=0.1
+build: build-packages ## Build every crate
+	$(CARGO) build $(AS_FOR_TESTS) --lib --bins -j $(JOBS)
 
-test: ## All that must pass: format, lints, licences, all tests; what each took
+# Each stage with its budget in minutes; one without a budget only compiles or downloads. A stage with a plus runs beside the
+# one before it (tests/stages.py). `make -k` goes on after a stage has failed.
+STAGES := fmt-check=0.1 lint-scripts= deny= lint= doc= test-programs= unit=5 \
+	clients-shared=6 faults-shared=10 +sim +sim-faults interfaces=0.5 clients-alone=2 faults-alone=8
+SYSTEM_STAGES := system-programs= console=5 ++monitoring-scrape +packaging +monitoring-rules clients-system=3 ++minio \
+	faults-system=1 ++unit-root system-alone=3 vault=1 chaos=4.4
+
+test: ## All that needs no root: lints, Rust tests, simulator, real S3 clients, killed processes; what each took
 	@python3 tests/stages.py $(TOTALS) $(STAGES)
 
-# Compiled in a stage of its own, so that the times of the others are those of the tests.
-test-programs: build-packages rust-clients client-tools console-tools packaging-tools $(DENY)
+test-system: ## As root, with micromamba: chaos, the console in a browser, brokers, MinIO, Vault, packaging, monitoring
+	@TOTALS=$(TOTALS)/system python3 tests/stages.py $(TOTALS)/system $(SYSTEM_STAGES)
+
+# Stages of their own, so that the times of the others are those of the tests.
+test-programs: build-packages rust-clients client-tools
 	$(CARGO) test --workspace --no-run -j $(JOBS)
 	@$(MAKE) --no-print-directory programs
+
+system-programs: test-programs system-tools console-tools packaging-tools chaos-packages
+
+# cargo-nextest runs the tests of all crates side by side, and ends one that hangs. It does not run those in doc comments.
+RUST_TESTS = $(if $(shell command -v cargo-nextest),$(CARGO) nextest run --workspace --config-file tests/nextest.toml --build-jobs $(JOBS) \
+	&& $(CARGO) test --workspace --doc --quiet,$(CARGO) test --workspace --no-fail-fast) -j $(JOBS)
 
 unit: build-packages ## The Rust tests of all crates, tests/tidy.rs among them
 	@tests/debian-packages softhsm2
 	@mkdir -p $(TOTALS)
 	@rm -f $(CAUGHT)
-	set -o pipefail; PLINTH_CAUGHT=$(CAUGHT) $(CARGO) test --workspace -j $(JOBS) 2>&1 | tee $(TOTALS)/rust.log
+	set -o pipefail; export PLINTH_CAUGHT=$(CAUGHT); { $(RUST_TESTS); } 2>&1 | tee $(TOTALS)/rust.log
+
+AS_ROOT := --config "target.'cfg(unix)'.runner = '$(CURDIR)/tests/as-root'"
+
+unit-root: build-packages ## As root: the Rust tests that fill a file system of their own
+	@mkdir -p $(TOTALS)
+	set -o pipefail; $(CARGO) test --workspace --test cluster -j $(JOBS) $(AS_ROOT) -- --ignored room:: 2>&1 | tee $(TOTALS)/rust.log
 
 sim: programs ## Simulate 300 clusters under faults (SEEDS=n), or replay the run of one seed (SEED=7, ARGS=--trace)
 	@$(SIM) $(if $(SEED),run $(SEED) $(ARGS),swarm --seeds $(SEEDS) $(ARGS))
@@ -101,36 +132,47 @@ sim-faults: programs ## See whether the simulator notices bugs of ours that it i
 sim-shrink: programs ## Find the smallest part of a failing run that still fails (SEED=7)
 	@$(SIM) shrink $(or $(SEED),$(error say which run: make sim-shrink SEED=7)) $(ARGS)
 
-soak: chaos-tool chaos-bugs chaos-all ## What is too long for `make test`: all of the chaos tool, the latency during a repair, sim-soak
-	@$(MAKE) --no-print-directory faults PLINTH_FULL=1 ARGS=RepairLatency
+soak: chaos-tool chaos-bugs chaos-all ## What is too long for `make test`: all of the chaos tool, then sim-soak
 	@$(MAKE) --no-print-directory sim-soak
 
 sim-soak: programs ## Simulate clusters with new seeds for HOURS=n, and add the totals to those of earlier runs
 	@$(SIM) swarm --first $$(date +%s%N) --hours $(HOURS) --results $(CARGO_TARGET_DIR)/soak.jsonl
 
-# With a test, so that cargo gives their dependencies the same features as for all tests, and builds them once.
 programs: build-packages $(if $(RELEASE),plinth)
-	@[ -x $(SIM) ] || echo "First build of what the tests run: 10 to 15 minutes on 2 cores."
-	@$(CARGO) build --quiet --workspace $(PROGRAMS) --test swarm -j $(JOBS)
+	@$(CARGO) build $(AS_FOR_TESTS) $(PROGRAMS) -j $(JOBS)
 	$(if $(RELEASE),$(CARGO) build --release -p plinth-history -j $(JOBS))
 
-clients: programs client-tools rust-clients ## Real S3 clients against a cluster of separate processes (PLINTH_FULL=1: full sizes)
-	@mkdir -p $(TOTALS)
-	PLINTH_SHARDS=$${PLINTH_SHARDS:-$(SHARDS_OF_CLIENTS)} $(PYTEST) --rust-clients=$(RUST_CLIENTS) --totals=$(TOTALS)/clients.json \
-		-m 'not warehouse' tests/s3
+# With ARGS, the chosen tests run one after another.
+clients: $(if $(ARGS),programs client-tools system-tools rust-clients,clients-shared clients-alone clients-system) ## Real S3 clients against a cluster of separate processes (PLINTH_FULL=1: full sizes)
+	$(if $(ARGS),$(call clients-with,alone or not alone))
 
-clients-ipv6: programs client-tools rust-clients ## As root: the same on ::1, in a network namespace without IPv4 (not part of `make test`)
+clients-shared: programs client-tools rust-clients
+	$(call clients-with,not system and not alone) -n $(WORKERS)
+
+clients-alone: programs client-tools rust-clients
+	$(call clients-with,not system and alone)
+
+clients-system: programs client-tools system-tools rust-clients
+	$(call clients-with,system and not alone) -n $(WORKERS)
+
+interfaces: programs $(VENV)/ready ## Released commands, settings, metrics and JSON fields are still there (PLINTH_BLESS=1 lists new ones)
+	$(PYTEST) --totals=$(TOTALS)/$@.json tests/interfaces
+
+clients-ipv6: programs client-tools system-tools rust-clients ## As root: the same on ::1, in a network namespace without IPv4 (not part of `make test`)
 	@tests/debian-packages iproute2
 	tests/as-root tests/ipv6-only env PLINTH_SHARDS=$${PLINTH_SHARDS:-$(SHARDS_OF_CLIENTS)} PLINTH_FULL=$(PLINTH_FULL) \
 		$(PYTEST) --rust-clients=$(RUST_CLIENTS) -m 'not warehouse' tests/s3
 
 client-tools: $(VENV)/ready
 	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
+	@$(call python-unpack,model)
+
+system-tools: monitoring-tools
+	@tests/debian-packages $(SYSTEM_PACKAGES)
 	@tests/debian-unpack $(CLIENT_TOOLS)/registry docker-registry
 	@tests/debian-unpack $(CLIENT_TOOLS)/xfs xfsprogs
 	@tests/debian-unpack $(CLIENT_TOOLS)/brokers nats-server rabbitmq-server
 	@tests/debian-unpack $(CLIENT_TOOLS)/postgresql postgresql pgbackrest
-	@$(call python-unpack,model)
 
 warehouse: programs client-tools ## ClickHouse, Iceberg, Spark and Trino through a proxy (downloads 1.5 GB; not part of `make test`)
 	@tests/debian-packages default-jdk-headless
@@ -150,25 +192,35 @@ python-unpack = cmp --quiet tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/req
 rust-clients: build-packages ## Build the driver of the aws-sdk-s3 and object_store crates
 	$(CARGO) build --locked --manifest-path tests/s3/rust/Cargo.toml --target-dir $(RUST_CLIENTS_TARGET) -j $(JOBS)
 
-faults: programs $(VENV)/ready ## Kill processes of a real cluster under load, count what was acknowledged, trace the disk path
-	@mkdir -p $(TOTALS)
-	$(PYTEST) --totals=$(TOTALS)/faults.json tests/faults
+faults: $(if $(ARGS),programs system-tools,faults-shared faults-alone faults-system system-alone) ## Kill processes of a real cluster under load, count what was acknowledged, trace the disk path
+	$(if $(ARGS),$(call faults-with,alone or not alone))
+
+faults-shared: programs $(VENV)/ready
+	$(call faults-with,not system and not alone) -n $(WORKERS)
+
+faults-alone: programs $(VENV)/ready
+	$(call faults-with,not system and alone)
+
+faults-system: programs system-tools
+	$(call faults-with,system and not alone) -n $(WORKERS)
+
+system-alone: programs client-tools system-tools
+	$(call faults-with,system and alone) tests/s3
 
 VAULT_VERSION := 2.0.1
 VAULT := $(CLIENT_TOOLS)/vault-$(VAULT_VERSION)
 
-vault: programs $(VENV)/ready ## Clusters whose keys are in a real Vault, from conda-forge (needs micromamba; not part of `make test`)
+vault: programs $(VENV)/ready ## Clusters whose keys are in a real Vault, from conda-forge (needs micromamba)
 	@[ -x $(VAULT)/bin/vault ] || micromamba create --quiet --yes --prefix $(VAULT) --channel conda-forge vault=$(VAULT_VERSION)
 	PATH=$(VAULT)/bin:$$PATH $(CARGO) test --workspace --lib -j $(JOBS) --quiet -- --ignored a_real_vault
-	PATH=$(VAULT)/bin:$$PATH $(PYTEST) tests/vault
+	PATH=$(VAULT)/bin:$$PATH $(PYTEST) --totals=$(TOTALS)/$@.json tests/vault
 
-.PHONY: minio
-minio: programs $(VENV)/ready ## Replication and backups against a real MinIO, which micromamba installs (not part of `make test`)
+minio: programs $(VENV)/ready ## Replication and backups against a real MinIO, which micromamba installs
 	@[ -x $(CLIENT_TOOLS)/minio/bin/minio ] || micromamba create --quiet --yes --prefix $(CLIENT_TOOLS)/minio --channel conda-forge \
 		minio-server=2025.01.20.14.49.07 minio-client=2025.08.13.08.35.41
-	$(PYTEST) tests/minio
+	$(PYTEST) --totals=$(TOTALS)/$@.json tests/minio
 
-commands: ## The last stage of `make test`: fail unless its tests have carried out every command of the program
+commands: ## After `make test` and `make test-system`: fail unless their tests have carried out every command of the program
 	@python3 tests/ran.py $(TESTED) $(RAN)
 
 bench: plinth ## The bench table against a real cluster; writes bench/RESULTS.md (ARGS=--quick for a short one)
@@ -194,8 +246,7 @@ chaos-tool: programs chaos-packages ## As root: the tests of the chaos tool itse
 	@tests/debian-packages openssh-client
 	@tests/debian-unpack $(CLIENT_TOOLS)/ssh openssh-server
 	PLINTH=$(TESTED) PLINTH_SSHD=$(CLIENT_TOOLS)/ssh/files/usr/sbin/sshd \
-		$(CARGO) test --workspace --test net --test disk --test tool -j $(JOBS) \
-		--config "target.'cfg(unix)'.runner = '$(CURDIR)/tests/as-root'" -- --ignored --test-threads 2 $(ARGS)
+		$(CARGO) test --workspace --test integration -j $(JOBS) $(AS_ROOT) -- --ignored --test-threads 2 $(ARGS)
 
 chaos-packages:
 	@tests/debian-packages e2fsprogs iproute2 nftables
@@ -207,7 +258,7 @@ PYTEST_OF_PROGRAM = $(PYTEST) $(if $(PROGRAM),--plinth=$(PROGRAM))
 monitoring: $(UNDER_TEST) monitoring-tools ## Alert rules, routes, dashboards and runbooks against a real Prometheus (PLINTH_FULL=1: provoke each alert)
 	$(PYTEST_OF_PROGRAM) tests/deploy/test_monitoring*.py
 
-# Its two parts, for `make test`: only the second depends on time.
+# Its two parts, for `make test-system`: only the second depends on time.
 monitoring-rules: programs monitoring-tools
 	$(PYTEST) -k 'not TestScraped and not TestAlertmanager' tests/deploy/test_monitoring*.py
 
@@ -249,7 +300,7 @@ deb: plinth $(CARGO_DEB) ## Build the Debian package (docs/operations/installing
 packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH_FULL=1, as root: install and run it on booted Debian roots)
 	$(if $(PLINTH_FULL),@tests/debian-packages debootstrap iproute2 openssh-client procps)
 	@$(call pack,$(or $(PROGRAM),$(TESTED)),$(PACKAGING)/debian,--fast --compress-type gz)
-	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST_OF_PROGRAM) tests/deploy/test_{packaging,pages}.py \
+	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST_OF_PROGRAM) tests/deploy/test_{packaging,pages,role_scripts}.py \
 		tests/deploy/test_installing.py$(if $(PLINTH_FULL),,::TestPackage)
 
 packaging-tools: $(VENV)/ready $(PACKAGING)/venv/ready $(CARGO_DEB)
@@ -269,7 +320,7 @@ $(CARGO_DEB):
 	@CARGO_PROFILE_DEV_DEBUG=false $(CARGO) install --quiet --locked --debug --no-default-features cargo-deb@$(CARGO_DEB_VERSION) \
 		--root $(CARGO_DEB_ROOT) --target-dir $(CARGO_DEB_ROOT)/build -j $(JOBS) && rm -rf $(CARGO_DEB_ROOT)/build
 
-faults-long: programs $(VENV)/ready ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
+faults-long: programs system-tools ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
 	PLINTH_FAULT_SECONDS=$${PLINTH_FAULT_SECONDS:-120} $(PYTEST) tests/faults
 
 fmt: ## Format the Rust code
@@ -283,9 +334,10 @@ lint: build-packages ## clippy over all targets, every warning an error
 	@# The one crate with code of its own for builds without debug assertions (tests/tidy.rs).
 	$(CARGO) check --quiet --release -p plinth-env -j $(JOBS)
 
-lint-scripts: $(VENV)/ready ## shellcheck over all shell scripts, ruff over all Python files
+lint-scripts: $(VENV)/ready ## shellcheck over all shell scripts, ruff over all Python files, mypy over those that mypy.ini names
 	shellcheck $$(git grep --untracked -lE '^#!.*[ /](ba)?sh$$')
 	$(VENV)/bin/ruff check --no-cache
+	$(VENV)/bin/mypy --cache-dir $(CARGO_TARGET_DIR)/mypy
 
 deny: $(DENY) ## Licences, banned crates, sources and advisories, by cargo-deny (built once, about 2 minutes; PLINTH_SKIP_DENY=1 leaves it out)
 	@if [ -n "$$PLINTH_SKIP_DENY" ]; then echo "PLINTH_SKIP_DENY is set: licences, banned crates and advisories are NOT checked"; \
@@ -305,13 +357,13 @@ env: ## Print what cargo wants in its environment outside of make
 
 build-packages:
 	@tests/debian-packages $(BUILD_PACKAGES)
-	@CXX=clang++ tests/rocksdb-library build
+	@CXX=clang++ JOBS=$(JOBS) tests/rocksdb-library build
 
 test-packages:
 	@tests/debian-packages $(TEST_PACKAGES)
 
 $(VENV)/ready: tests/requirements.txt | test-packages
-	@echo "Installing pytest, ruff and the pinned S3 clients into $(VENV)"
+	@echo "Installing pytest, the linters and the pinned S3 clients into $(VENV)"
 	@python3 -m venv --clear $(VENV)
 	@$(VENV)/bin/pip install --quiet --disable-pip-version-check --no-deps --require-hashes --requirement tests/requirements.txt
 	@touch $@

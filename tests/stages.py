@@ -1,4 +1,4 @@
-"""Runs the stages of `make test` one after another until one fails; prints what each took, and what they counted.
+"""Runs the stages of `make test` or `make test-system` until one fails, under `make -k` all; prints what each took, and what they counted.
 
 Usage: stages.py TOTALS STAGE=MINUTES ... A stage is a target of the Makefile; the minutes are its budget, none where it
 only compiles. A stage written +STAGE runs beside the last one without a plus, on the processor time that this leaves; what
@@ -7,6 +7,7 @@ TOTALS is the folder in which the stages leave their counts (totals.py).
 """
 
 import contextlib
+import os
 import pathlib
 import shutil
 import subprocess
@@ -16,6 +17,8 @@ import time
 
 HERE = pathlib.Path(__file__).parent
 MAKE = ["make", "--no-print-directory"]
+# make passes its options of one letter on as the first word.
+KEEPS_GOING = "k" in os.environ.get("MAKEFLAGS", "").partition(" ")[0]
 
 
 def main():
@@ -27,14 +30,15 @@ def main():
         for name, budget, beside in grouped(stages):
             began = time.monotonic()
             # Written down before it ends, so that an interrupted stage is in the table too.
-            rows.append([", ".join([name, *targets(beside)]), budget, None])
-            status = run(name, beside)
-            rows[-1][2] = time.monotonic() - began
-            if status:
+            rows.append([", ".join([name, *targets(beside)]), budget, None, True])
+            code = run(name, beside)
+            rows[-1][2:] = time.monotonic() - began, code != 0
+            status = status or code
+            if status and not KEEPS_GOING:
                 break
     except KeyboardInterrupt:
         status = 130
-    print_table(rows, status)
+    print_table(rows)
     counted = subprocess.run([sys.executable, HERE / "totals.py", totals]).returncode
     return status or counted
 
@@ -78,18 +82,18 @@ def run(name, beside):
     return status
 
 
-def print_table(rows, status):
-    print(f"\n  {'stage':36} {'took':>8}  {'budget':>8}")
-    for name, budget, seconds in rows:
+def print_table(rows):
+    print(f"\n  {'stage':58} {'took':>8}  {'budget':>8}")
+    for name, budget, seconds, has_failed in rows:
         took = "–" if seconds is None else f"{seconds:.0f} s"
         note = "  over its budget" if seconds and budget and seconds > 60 * float(budget) else ""
-        if status and name == rows[-1][0]:
+        if has_failed:
             note = "  FAILED"
-        print(f"  {name:36} {took:>8}  {budget + ' min' if budget else '–':>8}{note}")
-    measured = [(seconds, float(budget)) for _, budget, seconds in rows if budget and seconds]
+        print(f"  {name:58} {took:>8}  {budget + ' min' if budget else '–':>8}{note}")
+    measured = [(seconds, float(budget)) for _, budget, seconds, _ in rows if budget and seconds]
     if measured:
         seconds, minutes = (sum(column) for column in zip(*measured, strict=True))
-        print(f"  {'all but builds':36} {seconds:6.0f} s  {minutes:4.0f} min")
+        print(f"  {'all but builds':58} {seconds:6.0f} s  {minutes:4.0f} min")
     # What follows is another process's.
     print(flush=True)
 

@@ -10,11 +10,14 @@ import re
 import sys
 
 RUST_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed; (\d+) ignored", re.MULTILINE)
+NEXTEST_LINE = re.compile(r"^ +Summary \[.*\] (\d+) tests? run: (\d+) passed.*?(\d+) skipped", re.MULTILINE)
 
 
 def rust_counts(path):
-    """Sums the result lines of cargo test; a crate that failed to compile leaves none and stops the stage itself."""
-    lines = RUST_LINE.findall(path.read_text(errors="replace"))
+    """Sums the result lines of cargo test and cargo-nextest; a crate that failed to compile leaves none and stops the stage itself."""
+    text = path.read_text(errors="replace")
+    # cargo-nextest indents the result lines of failed tests, so these count once.
+    lines = RUST_LINE.findall(text) + [(passed, int(run) - int(passed), skipped) for run, passed, skipped in NEXTEST_LINE.findall(text)]
     return tuple(sum(int(line[i]) for line in lines) for i in range(3))
 
 

@@ -16,7 +16,7 @@ BRAKE, BRAKED = ["--cluster", "a", "--profile", "b"], "give --cluster or --profi
 # A sentence may name a command or an option, and leave out the rest.
 INCOMPLETE = "required arguments were not provided|a value is required|requires a subcommand|invalid value '[A-Z_:]+'"
 # Pages that tell of earlier versions.
-HISTORY = ("docs/decisions/", "docs/bugs.md")
+HISTORY = ("docs/decisions/",)
 
 
 def commands_in(line):
