@@ -1,6 +1,5 @@
 //! What the engine promises, one fact a test.
 
-use crate::sim;
 use crate::sim::{Content, IDENTITY, Sim, Slip, format_sim, small_options, start_of_time};
 use bytes::Bytes;
 use plinth_journal::sim::{SimFaults, SimOp};

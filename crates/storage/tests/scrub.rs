@@ -1,6 +1,5 @@
 //! Stored fragments are read again on time, and what is damaged is found, told and replaced.
 
-use crate::sim;
 use crate::sim::{Content, Sim, small_options};
 use bytes::Bytes;
 use plinth_journal::sim::{SimFaults, SimOp};

@@ -4,8 +4,6 @@ mod again;
 mod lost;
 mod repositories;
 mod rules;
-#[path = "../objects/mod.rs"]
-mod without_gateway;
 
 use crate::s3::callers::{ownership, with_md5};
 use crate::s3::client::{Answer, Request, Server, request};
@@ -592,7 +590,7 @@ async fn bytes_that_were_wrong_when_they_were_backed_up_fail_a_drill_and_a_forgo
     let owner = Owner { bucket, key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
     let mut writer = client.write(owner, Some(9000), Default::default());
     writer.write(&content(9000)).await.unwrap();
-    without_gateway::commit(client, bucket, "k", 9000, writer.finish().await.unwrap()).await;
+    crate::objects::commit(client, bucket, "k", 9000, writer.finish().await.unwrap()).await;
     old.back_up().await;
     let target = new.wire.granted(Role::Restore, |link| link).await;
     let failed = drill(&old.repository, &target, &scratch, None, Arc::default()).await.unwrap_err();
