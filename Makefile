@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .PHONY: help demo plinth build test test-system unit unit-root sim sim-faults sim-shrink programs soak sim-soak \
 	clients clients-shared clients-alone clients-system clients-ipv6 warehouse rust-clients interfaces \
-	faults faults-shared faults-alone faults-system faults-long system-alone commands vault minio bench \
+	faults faults-shared faults-alone faults-system faults-long alone system-alone commands vault minio bench \
 	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb packaging \
 	fmt fmt-check lint lint-scripts deny doc env build-packages test-packages test-programs system-programs \
 	client-tools system-tools monitoring-tools console-tools packaging-tools
@@ -88,10 +88,10 @@ build: build-packages ## Build every crate
 
 # Each stage with its budget in minutes; one without a budget only compiles or downloads. A stage with a plus runs beside the
 # one before it (tests/stages.py). `make -k` goes on after a stage has failed.
-STAGES := fmt-check=0.1 lint-scripts= deny= lint= doc= test-programs= unit=5 \
-	clients-shared=6 faults-shared=10 +sim +sim-faults interfaces=0.5 clients-alone=2 faults-alone=8
-SYSTEM_STAGES := system-programs= console=5 ++monitoring-scrape +packaging +monitoring-rules clients-system=3 ++minio \
-	faults-system=1 ++unit-root system-alone=3 vault=1 chaos=4.4
+STAGES := fmt-check=0.1 lint-scripts= deny= lint= doc= test-programs= unit=9 \
+	clients-shared=7 faults-shared=11 ++interfaces alone=14 +sim +sim-faults
+SYSTEM_STAGES := system-programs= console=5 ++monitoring-scrape +packaging +monitoring-rules clients-system=1.5 ++minio \
+	faults-system=1.5 ++unit-root system-alone=3.5 vault=1.5 chaos=7
 
 test: ## All that needs no root: lints, Rust tests, simulator, real S3 clients, killed processes; what each took
 	@python3 tests/stages.py $(TOTALS) $(STAGES)
@@ -200,6 +200,8 @@ faults-shared: programs $(VENV)/ready
 
 faults-alone: programs $(VENV)/ready
 	$(call faults-with,not system and alone)
+
+alone: clients-alone faults-alone
 
 faults-system: programs system-tools
 	$(call faults-with,system and not alone) -n $(WORKERS)
