@@ -345,7 +345,8 @@ deny: $(DENY) ## Licences, banned crates, sources and advisories, by cargo-deny 
 	@if [ -n "$$PLINTH_SKIP_DENY" ]; then echo "PLINTH_SKIP_DENY is set: licences, banned crates and advisories are NOT checked"; \
 	else $(DENY) --locked check bans licenses sources && tests/advisories $(DENY); fi
 
-$(DENY):
+# cargo needs a linker and a C compiler for it.
+$(DENY): | build-packages
 	@if [ -n "$$PLINTH_SKIP_DENY" ]; then exit 0; fi; \
 	echo "Building cargo-deny $(DENY_VERSION), once (about 2 minutes on 2 cores)"; \
 	CARGO_PROFILE_DEV_DEBUG=false $(CARGO) install --quiet --locked --debug cargo-deny@$(DENY_VERSION) --root $(TOOLS) --target-dir $(TOOLS)/build -j $(JOBS) \
