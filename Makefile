@@ -18,6 +18,7 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/plinth/target
 # else RocksDB compiles again, the slow way.
 export ROCKSDB_LIB_DIR := $(shell tests/rocksdb-library where)
 export ROCKSDB_STATIC := 1
+export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc
 
 # ARGS: more arguments for the program that the target runs. JOBS: how many compilers at a time. WORKERS: how many tests
 # with real processes at a time; they mostly wait.
@@ -101,14 +102,15 @@ test-system: ## As root, with micromamba: chaos, the console in a browser, broke
 
 # Stages of their own, so that the times of the others are those of the tests.
 test-programs: build-packages rust-clients client-tools
-	$(CARGO) test --workspace --no-run -j $(JOBS)
+	$(CARGO) test --workspace --tests --no-run -j $(JOBS)
 	@$(MAKE) --no-print-directory programs
 
 system-programs: test-programs system-tools console-tools packaging-tools chaos-packages
 
 # cargo-nextest runs the tests of all crates side by side, and ends one that hangs. It does not run those in doc comments.
-RUST_TESTS = $(if $(shell command -v cargo-nextest),$(CARGO) nextest run --workspace --config-file tests/nextest.toml --build-jobs $(JOBS) \
-	&& $(CARGO) test --workspace --doc --quiet,$(CARGO) test --workspace --no-fail-fast) -j $(JOBS)
+# Some tests wait, so one more runs than there are processors.
+RUST_TESTS = $(if $(shell command -v cargo-nextest),$(CARGO) nextest run --workspace --tests --config-file tests/nextest.toml \
+	--build-jobs $(JOBS) --test-threads $$(($(JOBS) + 1)) && $(CARGO) test --workspace --doc --quiet,$(CARGO) test --workspace --no-fail-fast) -j $(JOBS)
 
 unit: build-packages ## The Rust tests of all crates, tests/tidy.rs among them
 	@tests/debian-packages softhsm2
@@ -356,7 +358,7 @@ doc: build-packages ## The API documentation of our crates, every warning an err
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc --workspace --no-deps -j $(JOBS)
 
 env: ## Print what cargo wants in its environment outside of make
-	@echo 'export CARGO_TARGET_DIR=$(CARGO_TARGET_DIR) ROCKSDB_LIB_DIR=$(ROCKSDB_LIB_DIR) ROCKSDB_STATIC=$(ROCKSDB_STATIC)'
+	@echo 'export CARGO_TARGET_DIR=$(CARGO_TARGET_DIR) ROCKSDB_LIB_DIR=$(ROCKSDB_LIB_DIR) ROCKSDB_STATIC=$(ROCKSDB_STATIC) RUSTC_WRAPPER=$(RUSTC_WRAPPER)'
 
 build-packages:
 	@tests/debian-packages $(BUILD_PACKAGES)
