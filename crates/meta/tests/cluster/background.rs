@@ -87,62 +87,72 @@ async fn await_strict_rules(cluster: &Cluster) {
     strict.await.expect("nobody has told the shard to decide by the strict rules");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_has_its_shard_decide_by_the_latest_rules_and_its_followers_go_on_by_them() {
-    let cluster = Cluster::started(3).await;
-    cluster.open_bucket().await;
-    await_strict_rules(&cluster).await;
-    // The next leader finds them in its rows: the first command that it decides is decided by them.
-    assert_eq!(cluster.run(SHARD, create_upload("k", UploadId(1))).await, Outcome::Done);
-    assert!(matches!(cluster.run(SHARD, put_part("k", UploadId(1), 1)).await, Outcome::Part(_)));
-    assert!(matches!(cluster.run(SHARD, complete_upload("k", UploadId(1))).await, Outcome::Object(_)));
-    cluster.kill(cluster.await_leader(SHARD).await);
-    let again = cluster.run(SHARD, create_upload("k", UploadId(1))).await;
-    assert!(matches!(again, Outcome::Refused(_)), "{again:?}");
+#[test]
+fn a_leader_has_its_shard_decide_by_the_latest_rules_and_its_followers_go_on_by_them() {
+    on_virtual_time(async {
+        let cluster = Cluster::started(3).await;
+        cluster.open_bucket().await;
+        await_strict_rules(&cluster).await;
+        // The next leader finds them in its rows: the first command that it decides is decided by them.
+        assert_eq!(cluster.run(SHARD, create_upload("k", UploadId(1))).await, Outcome::Done);
+        assert!(matches!(cluster.run(SHARD, put_part("k", UploadId(1), 1)).await, Outcome::Part(_)));
+        assert!(matches!(cluster.run(SHARD, complete_upload("k", UploadId(1))).await, Outcome::Object(_)));
+        cluster.kill(cluster.await_leader(SHARD).await);
+        let again = cluster.run(SHARD, create_upload("k", UploadId(1))).await;
+        assert!(matches!(again, Outcome::Refused(_)), "{again:?}");
+    });
 }
 
 /// Whoever leads takes apart what heavy commands put off.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dropped_uploads_are_taken_apart_by_whoever_leads() {
-    let cluster = Cluster::started(3).await;
-    cluster.open_bucket().await;
-    await_strict_rules(&cluster).await;
-    // Rounds from before the rules leave their uploads open.
-    let Reply::ShardStat(before) = cluster.query(SHARD, Query::ShardStat).await else { panic!("the shard's counts") };
-    let upload = UploadId(7);
-    let key = || "big".to_string();
-    assert_eq!(cluster.run(SHARD, create_upload("big", upload)).await, Outcome::Done);
-    for number in 1..=150u16 {
-        assert!(matches!(cluster.run(SHARD, put_part("big", upload, number)).await, Outcome::Part(_)));
-    }
-    let abort = AbortUpload { bucket: BUCKET, key: key(), upload };
-    assert_eq!(cluster.run(SHARD, Command::Object(ObjectCommand::AbortUpload(abort))).await, Outcome::Done);
-    cluster.kill(cluster.await_leader(SHARD).await);
-    let done = until(|| async {
-        let Reply::ShardStat(stat) = cluster.query(SHARD, Query::ShardStat).await else { return None };
-        // All parts are of one key: their stripes share a row.
-        (stat.discards.is_none() && stat.deferred_deletes > 0).then_some(stat)
+#[test]
+fn dropped_uploads_are_taken_apart_by_whoever_leads() {
+    on_virtual_time(async {
+        let cluster = Cluster::started(3).await;
+        cluster.open_bucket().await;
+        await_strict_rules(&cluster).await;
+        // Rounds from before the rules leave their uploads open.
+        let Reply::ShardStat(before) = cluster.query(SHARD, Query::ShardStat).await else {
+            panic!("the shard's counts")
+        };
+        let upload = UploadId(7);
+        let key = || "big".to_string();
+        assert_eq!(cluster.run(SHARD, create_upload("big", upload)).await, Outcome::Done);
+        for number in 1..=150u16 {
+            assert!(matches!(cluster.run(SHARD, put_part("big", upload, number)).await, Outcome::Part(_)));
+        }
+        let abort = AbortUpload { bucket: BUCKET, key: key(), upload };
+        assert_eq!(cluster.run(SHARD, Command::Object(ObjectCommand::AbortUpload(abort))).await, Outcome::Done);
+        cluster.kill(cluster.await_leader(SHARD).await);
+        let done = until(|| async {
+            let Reply::ShardStat(stat) = cluster.query(SHARD, Query::ShardStat).await else { return None };
+            // All parts are of one key: their stripes share a row.
+            (stat.discards.is_none() && stat.deferred_deletes > 0).then_some(stat)
+        });
+        let stat = done.await.expect("taken apart");
+        assert_eq!((stat.uploads, stat.deferred_deletes), (before.uploads, 1));
     });
-    let stat = done.await.expect("taken apart");
-    assert_eq!((stat.uploads, stat.deferred_deletes), (before.uploads, 1));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaders_fence_writers_that_were_handed_out_long_ago() {
-    let cluster = Cluster::new(3, MetaLimits { writer_age_ms: 1_000, ..quick_limits() });
-    for node in 1..=3 {
-        cluster.start(NodeId(node)).await.unwrap();
-    }
-    // Shards serve before the system group has founded the cluster.
-    cluster.map().await;
-    let register = || cluster.run(GROUP_SYSTEM, Command::Cluster(ClusterCommand::RegisterWriter(NodeId(1))));
-    let Outcome::Writer(first) = register().await else { panic!("a writer") };
-    let fenced = until(|| async {
-        // The system group's time goes on with its log.
-        let Outcome::Writer(last) = register().await else { panic!("a writer") };
-        let Reply::ShardStat(stat) = cluster.query(SHARD, Query::ShardStat).await else { panic!("the shard's counts") };
-        assert!(stat.fence.0 <= last.0 + 1, "whoever comes next is above it");
-        (stat.fence > first).then_some(())
+#[test]
+fn leaders_fence_writers_that_were_handed_out_long_ago() {
+    on_virtual_time(async {
+        let cluster = Cluster::new(3, MetaLimits { writer_age_ms: 1_000, ..quick_limits() });
+        for node in 1..=3 {
+            cluster.start(NodeId(node)).await.unwrap();
+        }
+        // Shards serve before the system group has founded the cluster.
+        cluster.map().await;
+        let register = || cluster.run(GROUP_SYSTEM, Command::Cluster(ClusterCommand::RegisterWriter(NodeId(1))));
+        let Outcome::Writer(first) = register().await else { panic!("a writer") };
+        let fenced = until(|| async {
+            // The system group's time goes on with its log.
+            let Outcome::Writer(last) = register().await else { panic!("a writer") };
+            let Reply::ShardStat(stat) = cluster.query(SHARD, Query::ShardStat).await else {
+                panic!("the shard's counts")
+            };
+            assert!(stat.fence.0 <= last.0 + 1, "whoever comes next is above it");
+            (stat.fence > first).then_some(())
+        });
+        fenced.await.expect("the first writer is fenced");
     });
-    fenced.await.expect("the first writer is fenced");
 }

@@ -146,140 +146,150 @@ async fn assert_holds_all(cluster: &Cluster, node: NodeId) {
     await_level(cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_stay_readable_while_the_leaders_database_rots_and_the_replica_comes_back() {
-    let cluster = flushed_cluster().await;
-    let leader = cluster.await_leader(SHARD).await;
-    rot(&cluster, leader);
-    // The copy comes slowly, until the status was told.
-    for other in cluster.running().into_iter().filter(|other| *other != leader) {
-        cluster.network.set_fault(leader, other, Fault::Delay(Duration::from_millis(30)));
-        cluster.network.set_fault(other, leader, Fault::Delay(Duration::from_millis(30)));
-    }
-    let told = {
-        let cluster = cluster.clone();
-        tokio::spawn(async move {
-            until(|| async { cluster.status(leader, SHARD).await.and_then(|status| status.condition) }).await
-        })
-    };
-    for number in 0..KEYS {
-        assert!(cluster.has(&key(number)).await, "{} is on two sound replicas", key(number));
-    }
-    let told = told.await.unwrap().expect("the status says so");
-    cluster.network.heal_all();
-    assert!(told.contains("damaged"), "{told}");
-    cluster.put("meanwhile", 100).await;
-    await_rebuilt(&cluster, leader).await;
-    assert_holds_all(&cluster, leader).await;
-    cluster.kill(leader);
-    cluster.start(leader).await.unwrap();
-    assert_holds_all(&cluster, leader).await;
+#[test]
+fn keys_stay_readable_while_the_leaders_database_rots_and_the_replica_comes_back() {
+    on_virtual_time(async {
+        let cluster = flushed_cluster().await;
+        let leader = cluster.await_leader(SHARD).await;
+        rot(&cluster, leader);
+        // The copy comes slowly, until the status was told.
+        for other in cluster.running().into_iter().filter(|other| *other != leader) {
+            cluster.network.set_fault(leader, other, Fault::Delay(Duration::from_millis(30)));
+            cluster.network.set_fault(other, leader, Fault::Delay(Duration::from_millis(30)));
+        }
+        let told = {
+            let cluster = cluster.clone();
+            tokio::spawn(async move {
+                until(|| async { cluster.status(leader, SHARD).await.and_then(|status| status.condition) }).await
+            })
+        };
+        for number in 0..KEYS {
+            assert!(cluster.has(&key(number)).await, "{} is on two sound replicas", key(number));
+        }
+        let told = told.await.unwrap().expect("the status says so");
+        cluster.network.heal_all();
+        assert!(told.contains("damaged"), "{told}");
+        cluster.put("meanwhile", 100).await;
+        await_rebuilt(&cluster, leader).await;
+        assert_holds_all(&cluster, leader).await;
+        cluster.kill(leader);
+        cluster.start(leader).await.unwrap();
+        assert_holds_all(&cluster, leader).await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn follower_that_can_not_apply_over_damaged_rows_is_rebuilt() {
-    let cluster = flushed_cluster().await;
-    let leader = cluster.await_leader(SHARD).await;
-    let follower = cluster.running().into_iter().find(|node| *node != leader).unwrap();
-    rot(&cluster, follower);
-    assert_rebuilt_under_writes(&cluster, follower).await;
+#[test]
+fn follower_that_can_not_apply_over_damaged_rows_is_rebuilt() {
+    on_virtual_time(async {
+        let cluster = flushed_cluster().await;
+        let leader = cluster.await_leader(SHARD).await;
+        let follower = cluster.running().into_iter().find(|node| *node != leader).unwrap();
+        rot(&cluster, follower);
+        assert_rebuilt_under_writes(&cluster, follower).await;
+    });
 }
 
 /// The replica is closed by then, and what was tried while it was open can't be tried again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_that_can_not_take_their_place_at_first_do_so_later() {
-    // The log keeps all: no replica is replaced before the damage.
-    let cluster = Arc::new(Cluster::new(3, MetaLimits { ..quick_limits() }));
-    for node in 1..=3 {
-        cluster.start(NodeId(node)).await.unwrap();
-    }
-    cluster.open_bucket().await;
-    for number in 0..KEYS {
-        cluster.put(&key(number), 900).await;
-    }
-    let leader = cluster.await_leader(SHARD).await;
-    let follower = cluster.running().into_iter().find(|node| *node != leader).unwrap();
-    flush(&cluster, follower).await;
-    // Where the next databases would lie stands something else.
-    for number in 2..40 {
-        let path = cluster.folder(follower).join("groups").join("1").join(format!("db.{number}"));
-        std::fs::create_dir(&path).unwrap();
-        std::fs::write(path.join("in the way"), b"x").unwrap();
-    }
-    rot(&cluster, follower);
-    assert_rebuilt_under_writes(&cluster, follower).await;
+#[test]
+fn rows_that_can_not_take_their_place_at_first_do_so_later() {
+    on_virtual_time(async {
+        // The log keeps all: no replica is replaced before the damage.
+        let cluster = Arc::new(Cluster::new(3, MetaLimits { ..quick_limits() }));
+        for node in 1..=3 {
+            cluster.start(NodeId(node)).await.unwrap();
+        }
+        cluster.open_bucket().await;
+        for number in 0..KEYS {
+            cluster.put(&key(number), 900).await;
+        }
+        let leader = cluster.await_leader(SHARD).await;
+        let follower = cluster.running().into_iter().find(|node| *node != leader).unwrap();
+        flush(&cluster, follower).await;
+        // Where the next databases would lie stands something else.
+        for number in 2..40 {
+            let path = cluster.folder(follower).join("groups").join("1").join(format!("db.{number}"));
+            std::fs::create_dir(&path).unwrap();
+            std::fs::write(path.join("in the way"), b"x").unwrap();
+        }
+        rot(&cluster, follower);
+        assert_rebuilt_under_writes(&cluster, follower).await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lone_voter_answers_what_it_can_read_of_a_damaged_database() {
-    let limits = MetaLimits { flush_entries: 20, ..quick_limits() };
-    let cluster = Arc::new(Cluster::new(1, limits));
-    cluster.start(NodeId(1)).await.unwrap();
-    cluster.open_bucket().await;
-    // Nothing of the leader's own is applied after the damage: apply, which reads damaged rows, ends a replica.
-    assert_eq!(cluster.run(SHARD, Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT))).await, Outcome::Done);
-    for number in 0..KEYS {
-        cluster.put(&key(number), 900).await;
-    }
-    flush(&cluster, NodeId(1)).await;
-    // No file has this one yet: it stays sound, whatever is damaged.
-    cluster.put("in memory", 900).await;
-    rot(&cluster, NodeId(1));
-    let failure = async |key: String| {
-        let query = Query::Object(ObjectQuery { bucket: BUCKET, key, body: true, version: None });
-        let request = MetaRequest::Query(GroupQuery { group: SHARD, query, seen: None });
-        cluster.ask(NodeId(1), request, Duration::from_secs(2)).await.err().map(|failure| failure.kind)
-    };
-    let mut answers = Vec::new();
-    for number in 0..KEYS {
-        answers.push(failure(key(number)).await);
-    }
-    assert!(answers.contains(&Some(FailureKind::Corrupt)), "no damage was read: {answers:?}");
-    // There is no other replica: a fence would only take away the rest.
-    assert_eq!(failure("in memory".to_owned()).await, None);
-    let condition = cluster.status(NodeId(1), SHARD).await.unwrap().condition.expect("the status says so");
-    assert!(condition.contains("damaged"), "{condition}");
+#[test]
+fn lone_voter_answers_what_it_can_read_of_a_damaged_database() {
+    on_virtual_time(async {
+        let limits = MetaLimits { flush_entries: 20, ..quick_limits() };
+        let cluster = Arc::new(Cluster::new(1, limits));
+        cluster.start(NodeId(1)).await.unwrap();
+        cluster.open_bucket().await;
+        // Nothing of the leader's own is applied after the damage: apply, which reads damaged rows, ends a replica.
+        assert_eq!(cluster.run(SHARD, Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT))).await, Outcome::Done);
+        for number in 0..KEYS {
+            cluster.put(&key(number), 900).await;
+        }
+        flush(&cluster, NodeId(1)).await;
+        // No file has this one yet: it stays sound, whatever is damaged.
+        cluster.put("in memory", 900).await;
+        rot(&cluster, NodeId(1));
+        let failure = async |key: String| {
+            let query = Query::Object(ObjectQuery { bucket: BUCKET, key, body: true, version: None });
+            let request = MetaRequest::Query(GroupQuery { group: SHARD, query, seen: None });
+            cluster.ask(NodeId(1), request, Duration::from_secs(2)).await.err().map(|failure| failure.kind)
+        };
+        let mut answers = Vec::new();
+        for number in 0..KEYS {
+            answers.push(failure(key(number)).await);
+        }
+        assert!(answers.contains(&Some(FailureKind::Corrupt)), "no damage was read: {answers:?}");
+        // There is no other replica: a fence would only take away the rest.
+        assert_eq!(failure("in memory".to_owned()).await, None);
+        let condition = cluster.status(NodeId(1), SHARD).await.unwrap().condition.expect("the status says so");
+        assert!(condition.contains("damaged"), "{condition}");
+    });
 }
 
 /// Apply reads the row that a write replaces. Where that is damaged and no other replica has it, nothing can be decided
 /// any more: nothing is acknowledged, and everybody is told why.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lone_voter_that_can_not_apply_a_write_acknowledges_nothing_and_says_why() {
-    let limits = MetaLimits { flush_entries: 20, ..quick_limits() };
-    let cluster = Arc::new(Cluster::new(1, limits));
-    cluster.start(NodeId(1)).await.unwrap();
-    cluster.open_bucket().await;
-    // As above: the leader must not meet the damage first.
-    assert_eq!(cluster.run(SHARD, Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT))).await, Outcome::Done);
-    for number in 0..KEYS {
-        cluster.put(&key(number), 900).await;
-    }
-    flush(&cluster, NodeId(1)).await;
-    rot(&cluster, NodeId(1));
-    let write = |number: u64| {
-        let request = MetaRequest::Mutate(cluster.mutation(SHARD, put_command(&key(number), 901)));
-        cluster.ask(NodeId(1), request, Duration::from_secs(2))
-    };
-    let mut failed = None;
-    for number in 0..KEYS {
-        failed = write(number).await.err();
-        if failed.is_some() {
-            break;
+#[test]
+fn lone_voter_that_can_not_apply_a_write_acknowledges_nothing_and_says_why() {
+    on_virtual_time(async {
+        let limits = MetaLimits { flush_entries: 20, ..quick_limits() };
+        let cluster = Arc::new(Cluster::new(1, limits));
+        cluster.start(NodeId(1)).await.unwrap();
+        cluster.open_bucket().await;
+        // As above: the leader must not meet the damage first.
+        assert_eq!(cluster.run(SHARD, Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT))).await, Outcome::Done);
+        for number in 0..KEYS {
+            cluster.put(&key(number), 900).await;
         }
-    }
-    let failed = failed.expect("a write meets the damage");
-    assert_eq!(failed.kind, FailureKind::Unknown, "it is in the log: {failed}");
-    let told = until(|| async {
-        let status = cluster.status(NodeId(1), SHARD).await?;
-        status.condition.filter(|_| status.stopped.is_some())
+        flush(&cluster, NodeId(1)).await;
+        rot(&cluster, NodeId(1));
+        let write = |number: u64| {
+            let request = MetaRequest::Mutate(cluster.mutation(SHARD, put_command(&key(number), 901)));
+            cluster.ask(NodeId(1), request, Duration::from_secs(2))
+        };
+        let mut failed = None;
+        for number in 0..KEYS {
+            failed = write(number).await.err();
+            if failed.is_some() {
+                break;
+            }
+        }
+        let failed = failed.expect("a write meets the damage");
+        assert_eq!(failed.kind, FailureKind::Unknown, "it is in the log: {failed}");
+        let told = until(|| async {
+            let status = cluster.status(NodeId(1), SHARD).await?;
+            status.condition.filter(|_| status.stopped.is_some())
+        });
+        let condition = told.await.expect("the status says that it has stopped and why");
+        assert!(condition.contains("damaged") && condition.contains("no other replica"), "{condition}");
+        let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key(KEYS - 1), body: true, version: None });
+        let read = MetaRequest::Query(GroupQuery { group: SHARD, query, seen: None });
+        let answers = [write(KEYS - 1).await, cluster.ask(NodeId(1), read, Duration::from_secs(2)).await];
+        for failure in answers.map(Result::unwrap_err) {
+            assert_eq!(failure.kind, FailureKind::Unavailable, "{failure}");
+            assert!(failure.text.contains("damaged"), "callers are told, and not sent to the same voter: {failure}");
+        }
     });
-    let condition = told.await.expect("the status says that it has stopped and why");
-    assert!(condition.contains("damaged") && condition.contains("no other replica"), "{condition}");
-    let query = Query::Object(ObjectQuery { bucket: BUCKET, key: key(KEYS - 1), body: true, version: None });
-    let read = MetaRequest::Query(GroupQuery { group: SHARD, query, seen: None });
-    let answers = [write(KEYS - 1).await, cluster.ask(NodeId(1), read, Duration::from_secs(2)).await];
-    for failure in answers.map(Result::unwrap_err) {
-        assert_eq!(failure.kind, FailureKind::Unavailable, "{failure}");
-        assert!(failure.text.contains("damaged"), "callers are told, and not sent to the same voter: {failure}");
-    }
 }

@@ -67,45 +67,49 @@ async fn await_sound(cluster: &Cluster, node: NodeId, group: GroupId) {
     sound.await.unwrap_or_else(|| panic!("{node} is not rebuilt: {status:?}"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_found_damaged_at_the_start_is_rebuilt_from_a_peer() {
-    type Damage = fn(&Path);
-    let cases: [(&str, Damage, GroupId); 4] = [
-        ("lost tables", tables_go, SHARD),
-        ("a manifest that rots", manifest_rots, SHARD),
-        ("a name that rots", name_rots, SHARD),
-        ("a manifest of the system group", manifest_rots, GROUP_SYSTEM),
-    ];
-    let cluster = filled_cluster(3).await;
-    let node = NodeId(1);
-    for (what, damage, group) in cases {
-        cluster.stop(node).await;
-        cluster.wait_unlocked(node).await;
-        let folder = group_folder(&cluster, node, group);
-        damage(&folder);
-        cluster.start(node).await.unwrap_or_else(|error| panic!("{what}: {error}"));
-        for group in [GROUP_SYSTEM, SHARD] {
-            await_sound(&cluster, node, group).await;
+#[test]
+fn a_database_found_damaged_at_the_start_is_rebuilt_from_a_peer() {
+    on_virtual_time(async {
+        type Damage = fn(&Path);
+        let cases: [(&str, Damage, GroupId); 4] = [
+            ("lost tables", tables_go, SHARD),
+            ("a manifest that rots", manifest_rots, SHARD),
+            ("a name that rots", name_rots, SHARD),
+            ("a manifest of the system group", manifest_rots, GROUP_SYSTEM),
+        ];
+        let cluster = filled_cluster(3).await;
+        let node = NodeId(1);
+        for (what, damage, group) in cases {
+            cluster.stop(node).await;
+            cluster.wait_unlocked(node).await;
+            let folder = group_folder(&cluster, node, group);
+            damage(&folder);
+            cluster.start(node).await.unwrap_or_else(|error| panic!("{what}: {error}"));
+            for group in [GROUP_SYSTEM, SHARD] {
+                await_sound(&cluster, node, group).await;
+            }
+            cluster.put(what, 100).await;
+            await_sound(&cluster, node, SHARD).await;
         }
-        cluster.put(what, 100).await;
-        await_sound(&cluster, node, SHARD).await;
-    }
-    // With another voter away, the rebuilt one is needed for every answer.
-    cluster.kill(NodeId(2));
-    for number in 0..KEYS {
-        assert!(cluster.has(&format!("k{number:03}")).await, "k{number:03}");
-    }
-    for (what, ..) in cases {
-        assert!(cluster.has(what).await, "{what}");
-    }
+        // With another voter away, the rebuilt one is needed for every answer.
+        cluster.kill(NodeId(2));
+        for number in 0..KEYS {
+            assert!(cluster.has(&format!("k{number:03}")).await, "k{number:03}");
+        }
+        for (what, ..) in cases {
+            assert!(cluster.has(what).await, "{what}");
+        }
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lone_voter_with_a_damaged_database_does_not_start() {
-    let cluster = filled_cluster(1).await;
-    cluster.stop(NodeId(1)).await;
-    cluster.wait_unlocked(NodeId(1)).await;
-    manifest_rots(&group_folder(&cluster, NodeId(1), SHARD));
-    let error = cluster.start(NodeId(1)).await.unwrap_err();
-    assert!(matches!(error, MetaError::DatabaseDamaged { group: SHARD, .. }), "{error}");
+#[test]
+fn a_lone_voter_with_a_damaged_database_does_not_start() {
+    on_virtual_time(async {
+        let cluster = filled_cluster(1).await;
+        cluster.stop(NodeId(1)).await;
+        cluster.wait_unlocked(NodeId(1)).await;
+        manifest_rots(&group_folder(&cluster, NodeId(1), SHARD));
+        let error = cluster.start(NodeId(1)).await.unwrap_err();
+        assert!(matches!(error, MetaError::DatabaseDamaged { group: SHARD, .. }), "{error}");
+    });
 }

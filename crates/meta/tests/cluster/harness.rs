@@ -1,5 +1,7 @@
 //! Voters in one process over the in-process link, each on a runtime of its own, with folders on disk.
 
+use crate::virtual_time::{Process, host};
+pub use crate::virtual_time::{on_virtual_time, wall_ms};
 use bytes::Bytes;
 use plinth_meta::{Env, MetaConfig, MetaError, MetaLimits, MetaNode};
 use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, NodeRecord, ShardRecord, ShardStart, State};
@@ -13,8 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
-use tokio::runtime::Runtime;
+use std::time::Duration;
 use tokio::time::Instant;
 
 pub const SHARD: GroupId = GroupId(1);
@@ -24,8 +25,6 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Bytes that a voter's databases may cache: little, so that reads meet the files.
 const DATABASE_CACHE_BYTES: usize = 1 << 20;
-
-static SEED: AtomicU64 = AtomicU64::new(1);
 
 /// Tag of the feature level in the headers of Raft messages.
 const LEVEL_TAG: u64 = 22;
@@ -100,8 +99,8 @@ impl Service for Door {
 }
 
 struct Voter {
-    runtime: Runtime,
     node: MetaNode,
+    process: Process,
 }
 
 /// A cluster of voters.
@@ -112,16 +111,13 @@ pub struct Cluster {
     founding: Founding,
     voters: Mutex<BTreeMap<NodeId, Voter>>,
     requests: AtomicU64,
+    seeds: AtomicU64,
     /// By how many milliseconds each voter's wall clock is ahead.
     skews: Mutex<BTreeMap<NodeId, Arc<AtomicI64>>>,
     /// Voters that tell no feature level, as those of the first version.
     pub mute: Arc<Mutex<BTreeSet<NodeId>>>,
     /// What is lost of the next calls that end a snapshot.
     pub snapshot_ends: Arc<Mutex<VecDeque<Lost>>>,
-}
-
-pub fn wall_ms() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis() as u64
 }
 
 pub fn quick_limits() -> MetaLimits {
@@ -183,6 +179,7 @@ impl Cluster {
             founding: Founding { map, keys: vec![] },
             voters: Mutex::default(),
             requests: AtomicU64::new(1),
+            seeds: AtomicU64::new(1),
             skews: Mutex::default(),
             mute: Arc::default(),
             snapshot_ends: Arc::default(),
@@ -211,6 +208,7 @@ impl Cluster {
 
     pub fn config(&self, node: NodeId) -> MetaConfig {
         let skew = self.skew(node);
+        let clock = Arc::new(move || wall_ms().saturating_add_signed(skew.load(Ordering::Relaxed)));
         let founds = self.founding.map.voters.contains(&node);
         MetaConfig {
             cluster: ClusterId(7),
@@ -218,11 +216,8 @@ impl Cluster {
             folder: self.folder(node),
             found: founds.then(|| self.founding.clone()),
             peers: Vec::new(),
-            env: Env::system(
-                Arc::new(move || wall_ms().saturating_add_signed(skew.load(Ordering::Relaxed))),
-                DATABASE_CACHE_BYTES,
-            ),
-            seed: SEED.fetch_add(1, Ordering::Relaxed) ^ 0xfeed_0000_0000,
+            env: Env { host: host(), ..Env::system(clock, DATABASE_CACHE_BYTES) },
+            seed: self.seeds.fetch_add(1, Ordering::Relaxed) ^ 0xfeed_0000_0000,
             limits: self.limits.clone(),
         }
     }
@@ -252,27 +247,24 @@ impl Cluster {
 
     /// Starts a voter; waits while its last life still holds the folder's locks.
     pub async fn start(&self, node: NodeId) -> Result<(), MetaError> {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let process = Process::start();
         let link = Arc::new(self.network.link(identity(node)));
         let deadline = Instant::now() + PATIENCE;
         loop {
             let (empty, mute) = (Mutex::new(None), self.mute.clone());
             let door = Arc::new(Door { node: empty, own: node, mute, snapshot_ends: self.snapshot_ends.clone() });
             let starting = MetaNode::start(self.config(node), link.clone());
-            match runtime.spawn(starting).await.unwrap() {
+            match process.handle().spawn(starting).await.unwrap() {
                 Ok(meta) => {
                     *door.node.lock().unwrap() = Some(meta.clone());
                     self.network.attach(identity(node), door);
-                    self.voters.lock().unwrap().insert(node, Voter { runtime, node: meta });
+                    self.voters.lock().unwrap().insert(node, Voter { node: meta, process });
                     return Ok(());
                 }
                 Err(error) if is_locked(&error) && Instant::now() < deadline => {
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
-                Err(error) => {
-                    runtime.shutdown_background();
-                    return Err(error);
-                }
+                Err(error) => return Err(error),
             }
         }
     }
@@ -281,16 +273,14 @@ impl Cluster {
     pub fn kill(&self, node: NodeId) {
         self.network.detach(node);
         let voter = self.voters.lock().unwrap().remove(&node).expect("runs");
-        drop(voter.node);
-        voter.runtime.shutdown_background();
+        drop(voter);
     }
 
     /// Stops a voter in good order.
     pub async fn stop(&self, node: NodeId) {
         let voter = self.voters.lock().unwrap().remove(&node).expect("runs");
-        voter.runtime.spawn(voter.node.shutdown()).await.unwrap();
+        voter.process.handle().spawn(voter.node.shutdown()).await.unwrap();
         self.network.detach(node);
-        voter.runtime.shutdown_background();
     }
 
     pub fn node(&self, node: NodeId) -> MetaNode {
@@ -300,7 +290,7 @@ impl Cluster {
     /// Returns a voter and the runtime that it lives on.
     pub fn voter(&self, node: NodeId) -> (MetaNode, tokio::runtime::Handle) {
         let voters = self.voters.lock().unwrap();
-        (voters[&node].node.clone(), voters[&node].runtime.handle().clone())
+        (voters[&node].node.clone(), voters[&node].process.handle().clone())
     }
 
     pub fn running(&self) -> Vec<NodeId> {
@@ -314,7 +304,7 @@ impl Cluster {
             let Some(voter) = voters.get(&node) else {
                 return Err(Failure::new(FailureKind::Unavailable, "is down"));
             };
-            (voter.node.clone(), voter.runtime.handle().clone())
+            (voter.node.clone(), voter.process.handle().clone())
         };
         let asked = handle.spawn(async move { meta.handle_meta(request, Instant::now() + wait).await });
         asked.await.unwrap_or_else(|_| Err(Failure::new(FailureKind::Unknown, "was killed")))
@@ -349,7 +339,7 @@ impl Cluster {
 
     pub fn mutation(&self, group: GroupId, command: Command) -> Mutation {
         // The time first, as clients do.
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
+        let now = u128::from(wall_ms());
         let request = RequestId(now << 80 | u128::from(self.requests.fetch_add(1, Ordering::Relaxed)));
         Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None }
     }
@@ -505,7 +495,7 @@ impl Cluster {
             let leader = self.await_leader(GROUP_SYSTEM).await;
             let (meta, handle) = {
                 let voters = self.voters.lock().unwrap();
-                (voters[&leader].node.clone(), voters[&leader].runtime.handle().clone())
+                (voters[&leader].node.clone(), voters[&leader].process.handle().clone())
             };
             let asked = request.clone();
             match handle.spawn(async move { meta.handle_admin(asked).await }).await.unwrap() {
@@ -531,8 +521,8 @@ impl Drop for Cluster {
         for node in self.running() {
             self.kill(node);
         }
-        let deadline = Instant::now() + PATIENCE;
-        while !held(self.root.path()).is_empty() && Instant::now() < deadline {
+        let began = std::time::Instant::now();
+        while !held(self.root.path()).is_empty() && began.elapsed() < PATIENCE {
             std::thread::sleep(Duration::from_millis(5));
         }
     }

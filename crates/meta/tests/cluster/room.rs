@@ -73,98 +73,102 @@ fn delete(key: &str) -> Command {
     }))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test]
 #[ignore = "needs root"]
-async fn full_file_system_refuses_growth_takes_deletes_and_resumes_by_itself() {
-    let limits = MetaLimits { room_bytes_min: 24 << 20, ..quick_limits() };
-    let cluster = Arc::new(Cluster::new(3, limits));
-    let disks = small_disks(&cluster, 3, 160);
-    for node in 1..=3 {
-        cluster.start(NodeId(node)).await.unwrap();
-    }
-    cluster.open_bucket().await;
-    for number in 0..20 {
-        cluster.put(&format!("k{number}"), 4000).await;
-    }
-    disks.iter().for_each(|disk| disk.fill(0));
-    let refused = until(|| async {
-        let leader = cluster.leader(SHARD).await?;
-        let failure = put_once(&cluster, leader, "more", 100).await.err()?;
-        (failure.kind == FailureKind::Full).then_some(failure)
+fn full_file_system_refuses_growth_takes_deletes_and_resumes_by_itself() {
+    on_virtual_time(async {
+        let limits = MetaLimits { room_bytes_min: 24 << 20, ..quick_limits() };
+        let cluster = Arc::new(Cluster::new(3, limits));
+        let disks = small_disks(&cluster, 3, 160);
+        for node in 1..=3 {
+            cluster.start(NodeId(node)).await.unwrap();
+        }
+        cluster.open_bucket().await;
+        for number in 0..20 {
+            cluster.put(&format!("k{number}"), 4000).await;
+        }
+        disks.iter().for_each(|disk| disk.fill(0));
+        let refused = until(|| async {
+            let leader = cluster.leader(SHARD).await?;
+            let failure = put_once(&cluster, leader, "more", 100).await.err()?;
+            (failure.kind == FailureKind::Full).then_some(failure)
+        });
+        let refused = refused.await.expect("growth is refused");
+        assert!(refused.text.contains("no room for growth"), "{refused}");
+        let told = until(|| async { asked_for_room(&cluster).await.filter(|no_room| *no_room) }).await;
+        assert!(told.is_some(), "whoever asks anything is told that growth is refused");
+        for number in 0..10 {
+            let deleted = cluster.run(SHARD, delete(&format!("k{number}"))).await;
+            assert!(!matches!(deleted, Outcome::Refused(_)), "deletes pass: {deleted:?}");
+        }
+        for node in cluster.running() {
+            let told = until(|| async { cluster.status(node, SHARD).await?.condition }).await;
+            assert!(told.is_some_and(|text| text.contains("no room")), "{node} tells");
+            assert_eq!(cluster.status(node, SHARD).await.unwrap().stopped, None, "it takes part all the while");
+        }
+        disks.iter().for_each(SmallDisk::empty);
+        cluster.put("again", 100).await;
+        for node in cluster.running() {
+            let told = until(|| async { cluster.status(node, SHARD).await?.condition.is_none().then_some(()) });
+            told.await.unwrap_or_else(|| panic!("{node} is well again and says so"));
+        }
+        assert_eq!(asked_for_room(&cluster).await, Some(false));
+        assert!(cluster.has("k15").await && cluster.has("again").await);
+        assert!(!cluster.has("k5").await);
+        drop(cluster);
     });
-    let refused = refused.await.expect("growth is refused");
-    assert!(refused.text.contains("no room for growth"), "{refused}");
-    let told = until(|| async { asked_for_room(&cluster).await.filter(|no_room| *no_room) }).await;
-    assert!(told.is_some(), "whoever asks anything is told that growth is refused");
-    for number in 0..10 {
-        let deleted = cluster.run(SHARD, delete(&format!("k{number}"))).await;
-        assert!(!matches!(deleted, Outcome::Refused(_)), "deletes pass: {deleted:?}");
-    }
-    for node in cluster.running() {
-        let told = until(|| async { cluster.status(node, SHARD).await?.condition }).await;
-        assert!(told.is_some_and(|text| text.contains("no room")), "{node} tells");
-        assert_eq!(cluster.status(node, SHARD).await.unwrap().stopped, None, "it takes part all the while");
-    }
-    disks.iter().for_each(SmallDisk::empty);
-    cluster.put("again", 100).await;
-    for node in cluster.running() {
-        let told = until(|| async { cluster.status(node, SHARD).await?.condition.is_none().then_some(()) });
-        told.await.unwrap_or_else(|| panic!("{node} is well again and says so"));
-    }
-    assert_eq!(asked_for_room(&cluster).await, Some(false));
-    assert!(cluster.has("k15").await && cluster.has("again").await);
-    assert!(!cluster.has("k5").await);
-    drop(cluster);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test]
 #[ignore = "needs root"]
-async fn database_that_found_no_space_is_opened_again_without_a_restart() {
-    // No reserve at all, so that the database meets the end of the file system; a log that holds what is written.
-    let limits = MetaLimits {
-        room_bytes_min: 0,
-        log_segment_bytes: 1 << 20,
-        log_segments_max: 200,
-        flush_bytes: 64 << 20,
-        log_keep_bytes: 4096,
-        ..quick_limits()
-    };
-    let cluster = Arc::new(Cluster::new(1, limits));
-    let disks = small_disks(&cluster, 1, 400);
-    cluster.start(NodeId(1)).await.unwrap();
-    cluster.open_bucket().await;
-    // The log is not purged before 64 MiB. So it has segments for its reserve, and for more than a write buffer beside that.
-    let fill = |name: &'static str, count: u64| {
-        let cluster = cluster.clone();
-        async move {
-            let mut written = Vec::new();
-            for number in 0..count {
-                let key = format!("{name}{number}");
-                match put_once(&cluster, NodeId(1), &key, 60_000).await {
-                    Ok(Reply::Outcome(Outcome::Object(_))) => written.push(key),
-                    _ if name == "before" => panic!("{key}"),
-                    _ => break,
+fn database_that_found_no_space_is_opened_again_without_a_restart() {
+    on_virtual_time(async {
+        // No reserve at all, so that the database meets the end of the file system; a log that holds what is written.
+        let limits = MetaLimits {
+            room_bytes_min: 0,
+            log_segment_bytes: 1 << 20,
+            log_segments_max: 200,
+            flush_bytes: 64 << 20,
+            log_keep_bytes: 4096,
+            ..quick_limits()
+        };
+        let cluster = Arc::new(Cluster::new(1, limits));
+        let disks = small_disks(&cluster, 1, 400);
+        cluster.start(NodeId(1)).await.unwrap();
+        cluster.open_bucket().await;
+        // The log is not purged before 64 MiB. So it has segments for its reserve, and for more than a write buffer beside that.
+        let fill = |name: &'static str, count: u64| {
+            let cluster = cluster.clone();
+            async move {
+                let mut written = Vec::new();
+                for number in 0..count {
+                    let key = format!("{name}{number}");
+                    match put_once(&cluster, NodeId(1), &key, 60_000).await {
+                        Ok(Reply::Outcome(Outcome::Object(_))) => written.push(key),
+                        _ if name == "before" => panic!("{key}"),
+                        _ => break,
+                    }
                 }
+                written
             }
-            written
+        };
+        let mut kept = fill("before", 1_200).await;
+        cluster.await_purge(NodeId(1), 200).await;
+        disks[0].fill(0);
+        kept.extend(fill("after", 2_000).await);
+        let found_none = until(|| async {
+            let condition = cluster.status(NodeId(1), SHARD).await?.condition?;
+            condition.contains("database found no space").then_some(())
+        });
+        let condition = cluster.status(NodeId(1), SHARD).await.and_then(|status| status.condition);
+        found_none.await.unwrap_or_else(|| panic!("{} objects, and the database goes on: {condition:?}", kept.len()));
+        disks[0].empty();
+        cluster.put("again", 100).await;
+        let well = until(|| async { cluster.status(NodeId(1), SHARD).await?.stopped.is_none().then_some(()) });
+        well.await.expect("the replica takes part again");
+        for key in kept {
+            assert!(cluster.has(&key).await, "{key} was acknowledged");
         }
-    };
-    let mut kept = fill("before", 1_200).await;
-    cluster.await_purge(NodeId(1), 200).await;
-    disks[0].fill(0);
-    kept.extend(fill("after", 2_000).await);
-    let found_none = until(|| async {
-        let condition = cluster.status(NodeId(1), SHARD).await?.condition?;
-        condition.contains("database found no space").then_some(())
+        drop(cluster);
     });
-    let condition = cluster.status(NodeId(1), SHARD).await.and_then(|status| status.condition);
-    found_none.await.unwrap_or_else(|| panic!("{} objects, and the database goes on: {condition:?}", kept.len()));
-    disks[0].empty();
-    cluster.put("again", 100).await;
-    let well = until(|| async { cluster.status(NodeId(1), SHARD).await?.stopped.is_none().then_some(()) });
-    well.await.expect("the replica takes part again");
-    for key in kept {
-        assert!(cluster.has(&key).await, "{key} was acknowledged");
-    }
-    drop(cluster);
 }
