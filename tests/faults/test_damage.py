@@ -158,6 +158,9 @@ def check(cluster, how, count):
     lost = set() if how == "removed" else beyond
     until(lambda: scene.named_lost() == lost, f"the queue names {sorted(lost)} before any GET", TOLD_SECONDS_MAX)
     assert scene.unreadable() == lost
+    # Before the repair resumes: it may end sooner than `status` answers.
+    status = scene.command("status")
+    assert status["health"] != "OK" and codes(status) & {"R303", "R306", "D209"}, status
     for job in ("repair", "relocation"):
         scene.command("job", "resume", job)
     if lost:
@@ -169,8 +172,6 @@ def check(cluster, how, count):
         for key in lost:
             scene.s3().delete("damage", key)
         assert scene.named_lost() == set()
-    elif how == "flipped":
-        assert scene.command("status")["health"] != "OK"
     if lost and how != "flipped":
         for disk in disks:
             give_up = ["--profile", cluster.profile, "disk", "replace", scene.name_of(disk)]

@@ -2,7 +2,8 @@
 
 use crate::s3::client::{Answer, Mode, Request, Server, request};
 use crate::s3::cluster::Asked;
-use plinth_protocol::FailureKind;
+use plinth_protocol::{FailureKind, GroupId};
+use std::time::Duration;
 
 async fn put(server: &Server, key: &str, body: &[u8]) -> Answer {
     server.send(request("PUT", &format!("/bucket/{key}")).body(body)).await.expect_status(200)
@@ -429,6 +430,14 @@ async fn a_read_that_loses_its_object_to_a_replacement_reads_the_new_one() {
 async fn a_read_that_cannot_start_is_worth_another_try_unless_the_bytes_are_gone() {
     let server = Server::with_bucket().await;
     put(&server, "k", &[7; 100_000]).await;
+    // A busy read lasts long enough to need a hold. A new shard grants none before its first safe point, which takes real time.
+    let mut looks = tokio::time::interval(Duration::from_millis(20));
+    let has_safe_point = async {
+        while server.client.garbage_stat(GroupId(1)).await.expect("an answer").safe_point.is_none() {
+            looks.tick().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), has_safe_point).await.expect("the shard sets a safe point");
     // A read goes on trying for some time.
     tokio::time::pause();
     for (kind, status, code) in [
