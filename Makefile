@@ -95,9 +95,11 @@ SYSTEM_STAGES := system-programs= console=5 ++monitoring-scrape +packaging +moni
 	faults-system=1.5 ++unit-root system-alone=3.5 vault=1.5 chaos=7
 
 test: ## All that needs no root: lints, Rust tests, simulator, real S3 clients, killed processes; what each took
+	@tests/debian-packages $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	@python3 tests/stages.py $(TOTALS) $(STAGES)
 
 test-system: ## As root, with micromamba: chaos, the console in a browser, brokers, MinIO, Vault, packaging, monitoring
+	@tests/debian-packages $(TEST_PACKAGES)
 	@TOTALS=$(TOTALS)/system python3 tests/stages.py $(TOTALS)/system $(SYSTEM_STAGES)
 
 # Stages of their own, so that the times of the others are those of the tests.
