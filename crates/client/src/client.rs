@@ -21,6 +21,7 @@ use plinth_protocol::{
 use plinth_transport::{BoxFuture, Link, Peer};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
@@ -60,8 +61,8 @@ pub(crate) struct Inner {
     /// Groups that nobody answered for, and when that was last seen.
     pub(crate) away: Mutex<HashMap<GroupId, Instant>>,
     pub(crate) majority: Majority,
-    /// Held while the map is refreshed; when that last happened.
-    pub(crate) refreshing: tokio::sync::Mutex<Option<Instant>>,
+    /// Held while the map is refreshed; when the last refresh began and ended.
+    pub(crate) refreshing: tokio::sync::Mutex<Option<Range<Instant>>>,
     pub(crate) times: GroupTimes,
     pub(crate) meta_calls: Shared,
     /// Calls of the metadata that are answered at a time, as far as they are answered soon.
@@ -294,7 +295,7 @@ async fn keep_map_fresh(inner: Weak<Inner>) {
             inner.pool.trim();
             inner.keks.forget_old();
         }
-        if let Err(failure) = Client::own(inner).refresh_map().await {
+        if let Err(failure) = Client::own(inner).refresh_old_map().await {
             tracing::debug!(%failure, "map not refreshed");
         }
     }

@@ -57,7 +57,7 @@ impl Client {
         Box::pin(async move {
             if !client.has_level(FEATURE_LEVEL_FIVE) {
                 // It may have been raised just now. If nobody says so, the empty directory grants nothing.
-                let _ = timeout_at(Instant::now() + DIRECTORY_AGE_MAX, client.refresh_map()).await;
+                let _ = timeout_at(Instant::now() + DIRECTORY_AGE_MAX, client.refresh_old_map()).await;
             }
             if client.has_level(FEATURE_LEVEL_FIVE) {
                 client.refresh_directory().await?;

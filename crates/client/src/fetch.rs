@@ -86,7 +86,7 @@ impl Client {
                 return Err(failure);
             }
             // The disks may have moved, or be coming back.
-            if let Err(failure) = self.refresh_map().await {
+            if let Err(failure) = self.refresh_old_map().await {
                 tracing::debug!(%failure, "map not refreshed");
             }
             tokio::time::sleep(self.inner.chance.jitter(ROUND_PAUSE * 2u32.pow(round - 1))).await;

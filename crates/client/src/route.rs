@@ -13,6 +13,7 @@ use plinth_protocol::meta::{
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, Method, NodeId, RequestId, WriterId};
 use plinth_transport::{Call, Peer};
+use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -33,7 +34,7 @@ const AWAY_AFTER: Duration = Duration::from_secs(4);
 const AWAY_FOR: Duration = Duration::from_secs(10);
 /// How long a request looks for a group that is away, so that requests do not pile up behind one that answers nobody.
 const AWAY_PATIENCE: Duration = Duration::from_millis(1500);
-/// Shortest time between two refreshes of the map.
+/// Shortest time between two refreshes of the map that requests cause.
 const REFRESH_GAP: Duration = Duration::from_millis(200);
 
 /// Returns a new request's id: when in the upper 48 bits, in milliseconds since 1970, chance in the lower 80. A group
@@ -280,18 +281,31 @@ impl Client {
     pub(crate) fn refresh_map_soon(&self) {
         if self.inner.refreshing.try_lock().is_ok() {
             let client = self.clone();
-            tokio::spawn(async move { client.refresh_map().await });
+            tokio::spawn(async move { client.refresh_old_map().await });
         }
     }
 
-    /// Asks group 0 whether there is a newer map and takes it. A failure leaves the map as it is.
+    /// Brings the map up to everything that was committed before the call. Concurrent calls share one query. A failure
+    /// leaves the map as it is.
     pub async fn refresh_map(&self) -> Result<(), Failure> {
+        let called = Instant::now();
+        self.refresh_map_unless(|last| last.start > called).await
+    }
+
+    /// Refreshes the map unless that was done within [`REFRESH_GAP`]: for paths that any request may take, and that
+    /// decide nothing by the map's age.
+    pub(crate) async fn refresh_old_map(&self) -> Result<(), Failure> {
+        self.refresh_map_unless(|last| last.end.elapsed() < REFRESH_GAP).await
+    }
+
+    async fn refresh_map_unless(&self, suffices: impl FnOnce(&Range<Instant>) -> bool) -> Result<(), Failure> {
         let mut last = self.inner.refreshing.lock().await;
-        if last.is_some_and(|at| at.elapsed() < REFRESH_GAP) {
+        if last.as_ref().is_some_and(suffices) {
             return Ok(());
         }
-        self.fetch_map(Instant::now() + REFRESH_TIMEOUT).await?;
-        *last = Some(Instant::now());
+        let began = Instant::now();
+        self.fetch_map(began + REFRESH_TIMEOUT).await?;
+        *last = Some(began..Instant::now());
         Ok(())
     }
 }

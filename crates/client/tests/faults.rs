@@ -588,3 +588,14 @@ async fn a_change_that_may_have_taken_effect_is_unknown_whatever_later_tries_ans
         assert_eq!(failure.kind, Unknown, "{kind:?}: {failure}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refresh_brings_what_has_changed_a_moment_after_the_last_one() {
+    let cluster = Cluster::new(Shape::default());
+    let client = cluster.client().await;
+    for epoch in [Epoch(2), Epoch(3)] {
+        cluster.meta.state.lock().unwrap().map.as_mut().unwrap().epoch = epoch;
+        client.refresh_map().await.unwrap();
+        assert_eq!(client.map().epoch, epoch);
+    }
+}
