@@ -81,14 +81,14 @@ class TestRepositories:
         assert self.thief.list_objects_v2(Bucket="vault")["KeyCount"] == 0
 
     def the_vault_repairs_the_folder(self):
-        pack = max((self.local / "packs").iterdir(), key=lambda file: file.stat().st_size)
-        # Most of it is the largest object of a bucket, which the newest backup needs. The blobs around that may be an older one's.
+        # Most of the first pack is the largest object of the first bucket, which both backups need.
+        pack = min((self.local / "packs").iterdir(), key=lambda file: file.stat().st_mtime_ns)
         content = bytearray(pack.read_bytes())
         content[len(content) // 2] ^= 1
         pack.write_bytes(content)
         [problem] = self.backup("verify", wanted=8)["problems"]
         assert problem["file"] == f"packs/{pack.name}" and "corrupt" in problem["reason"]
-        assert self.backup("copies", wanted=8)["repositories"][0]["backups"] < 2
+        assert self.backup("copies", wanted=8)["repositories"][0]["backups"] == 0
         self.backup("copy", "--all", "--repository", "vault", "--to", "local")
 
         newest = max((self.local / "chain").iterdir())
