@@ -28,7 +28,7 @@ WORKERS ?= 4
 CARGO ?= cargo
 
 BUILD_PACKAGES := clang libclang-dev g++ make
-TEST_PACKAGES := awscli git openssl restic s3cmd shellcheck softhsm2 python3-venv
+TEST_PACKAGES := awscli git openssl restic s3cmd shellcheck softhsm2 python3-venv xz-utils
 SYSTEM_PACKAGES := fuse3 s3fs skopeo sqlite3 strace
 DENY_VERSION := 0.20.2
 

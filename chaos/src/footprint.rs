@@ -326,8 +326,10 @@ mod tests {
         remove(folder.path()).unwrap();
         assert!(folder.path().join("file").exists());
         fs::write(folder.path().join(LOCK_FILE), "").unwrap();
+        let is_roots = fs::metadata(folder.path().join(LOCK_FILE)).unwrap().uid() == 0;
         remove(folder.path()).unwrap();
-        assert!(!folder.path().exists());
+        // Runs are root's. Any other user could make a lock file, so such a one proves nothing.
+        assert_eq!(folder.path().exists(), !is_roots);
     }
 
     #[test]
