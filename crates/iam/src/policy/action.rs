@@ -114,6 +114,24 @@ actions! {
     }
 }
 
+/// Names of S3's operations that documents use as actions, each with the action that the operation needs.
+const ALIASES: [(&str, Action); 14] = [
+    ("s3:CompleteMultipartUpload", Action::PutObject),
+    ("s3:CopyObject", Action::PutObject),
+    ("s3:CreateMultipartUpload", Action::PutObject),
+    ("s3:DeleteObjects", Action::DeleteObject),
+    ("s3:HeadBucket", Action::ListBucket),
+    ("s3:HeadObject", Action::GetObject),
+    ("s3:ListBuckets", Action::ListAllMyBuckets),
+    ("s3:ListMultipartUploads", Action::ListBucketMultipartUploads),
+    ("s3:ListObjects", Action::ListBucket),
+    ("s3:ListObjectsV2", Action::ListBucket),
+    ("s3:ListObjectVersions", Action::ListBucketVersions),
+    ("s3:ListParts", Action::ListMultipartUploadParts),
+    ("s3:UploadPart", Action::PutObject),
+    ("s3:UploadPartCopy", Action::PutObject),
+];
+
 static LOWER_CASE: LazyLock<Vec<String>> =
     LazyLock::new(|| Action::ALL.iter().map(|action| action.name().to_ascii_lowercase()).collect());
 
@@ -121,6 +139,11 @@ impl Action {
     /// Finds an action by a name such as `s3:GetObject`, in any case.
     pub fn parse(name: &str) -> Option<Action> {
         LOWER_CASE.binary_search(&name.to_ascii_lowercase()).ok().map(|index| Action::ALL[index])
+    }
+
+    /// Returns the action that an operation such as `s3:HeadBucket` needs. As at AWS, that name itself allows nothing.
+    pub(super) fn of_alias(name: &str) -> Option<Action> {
+        ALIASES.iter().find(|(alias, _)| alias.eq_ignore_ascii_case(name)).map(|(_, action)| *action)
     }
 
     /// Returns the name with its service.

@@ -218,6 +218,13 @@ impl Compiled {
             ConditionKey::PrincipalAccount | ConditionKey::PrincipalArn | ConditionKey::UserId => {
                 comparison.has_variables() && !value.eq_ignore_ascii_case("anonymous")
             }
+            // No request has these. AWS counts them as fixing, so a document from there is not public here either.
+            ConditionKey::PrincipalOrgId
+            | ConditionKey::SourceAccount
+            | ConditionKey::SourceArn
+            | ConditionKey::SourceOwner
+            | ConditionKey::SourceVpc
+            | ConditionKey::SourceVpce => comparison.has_variables(),
             _ => false,
         };
         !negated && !if_absent && condition.values.clone().all(|index| self.text(index).is_some_and(is_fixed))

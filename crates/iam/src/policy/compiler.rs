@@ -95,6 +95,13 @@ fn nothing_else(members: &Members) -> Checked<()> {
     members.keys().try_for_each(|name| require(false, "Unknown or prohibited field", name))
 }
 
+/// Says whether a word can name a service of AWS that Plinth is not.
+fn is_foreign(service: &str) -> bool {
+    !service.is_empty()
+        && service.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        && !["s3", "iam", "sts"].iter().any(|ours| ours.eq_ignore_ascii_case(service))
+}
+
 fn index(length: usize) -> Checked<u16> {
     u16::try_from(length).map_err(|_| PolicyError::TooLarge)
 }
@@ -102,6 +109,9 @@ fn index(length: usize) -> Checked<u16> {
 pub(super) fn compile(document: &str, kind: PolicyKind) -> Checked<Compiled> {
     if document.len() > POLICY_BYTES_MAX {
         return Err(PolicyError::TooLarge);
+    }
+    if document.starts_with('\u{feff}') {
+        return Err(PolicyError::Malformed("Policies must be valid JSON, without a byte order mark".into()));
     }
     let json = serde_json::from_str(document)
         .map_err(|error| PolicyError::Malformed(format!("Policies must be valid JSON: {error}")))?;
@@ -159,14 +169,14 @@ impl Compiler {
             "Deny" => Effect::Deny,
             other => return Err(PolicyError::about("Invalid effect", other)),
         };
-        let actions = self.actions(either(&mut members, "NotAction")?)?;
+        let actions = self.actions(either(&mut members, "NotAction")?, effect)?;
         let principals = match self.kind {
             PolicyKind::Identity => Selection::ALL,
             _ => self.principals(either(&mut members, "NotPrincipal")?, effect)?,
         };
         let resources = match self.kind {
             PolicyKind::Trust => Selection::ALL,
-            _ => self.resources(either(&mut members, "NotResource")?)?,
+            _ => self.resources(either(&mut members, "NotResource")?, effect)?,
         };
         let conditions = members.remove("Condition").map_or(Ok(0..0), |json| self.conditions(json))?;
         nothing_else(&members)?;
@@ -187,17 +197,26 @@ impl Compiler {
         index(self.output.strings.len())
     }
 
-    fn actions(&mut self, (json, negated): (Json, bool)) -> Checked<ActionSet> {
+    /// Compiles `Action` or `NotAction`. A name that matches nothing is accepted only where that allows less than its
+    /// author meant.
+    fn actions(&mut self, (json, negated): (Json, bool), effect: Effect) -> Checked<ActionSet> {
         let services: &[&str] = match self.kind {
             PolicyKind::Identity => &["s3:", "iam:", "sts:"],
             PolicyKind::Bucket => &["s3:"],
             PolicyKind::Trust => &["sts:"],
         };
-        let mut all = ActionSet::default();
+        let (mut all, grants) = (ActionSet::default(), effect == Effect::Allow && !negated);
         for name in texts(json, "Action")? {
             let lower = name.to_ascii_lowercase();
             let is_ours = name == "*" || services.iter().any(|service| lower.starts_with(service));
+            if grants && name.split_once(':').is_some_and(|(service, rest)| is_foreign(service) && !rest.is_empty()) {
+                continue;
+            }
             require(is_ours, "Policy has invalid action", &name)?;
+            if let Some(action) = Action::of_alias(&name) {
+                require(grants, &format!("Policy has invalid action, in place of {action}"), &name)?;
+                continue;
+            }
             if let Some(action) = Action::parse(&name) {
                 all.insert(action);
                 continue;
@@ -215,7 +234,9 @@ impl Compiler {
                 set
             });
             require(!self.budget.is_spent(), "Policy has too many wildcards in actions", &name)?;
-            require(*set != ActionSet::default(), "Policy has invalid action", &name)?;
+            // AWS checks the names in the policies of resources only.
+            let may_be_unknown = grants && self.kind == PolicyKind::Identity;
+            require(may_be_unknown || *set != ActionSet::default(), "Policy has invalid action", &name)?;
             all.add(set);
         }
         Ok(if negated { all.complement() } else { all })
@@ -252,7 +273,7 @@ impl Compiler {
         Ok(Selection { strings: start..self.next_string()?, negated })
     }
 
-    fn resources(&mut self, (json, negated): (Json, bool)) -> Checked<Selection> {
+    fn resources(&mut self, (json, negated): (Json, bool), effect: Effect) -> Checked<Selection> {
         let start = self.next_string()?;
         for resource in texts(json, "Resource")? {
             let is_valid = match resource.splitn(6, ':').collect::<Vec<_>>()[..] {
@@ -261,6 +282,8 @@ impl Compiler {
                 ["arn", "aws" | "*", "iam" | "sts" | "*", "" | "*", account, rest] => {
                     !rest.is_empty() && (arn::is_account_id(account) || matches!(account, "*" | "aws"))
                 }
+                // It goes with the actions of that service, and matches nothing.
+                ["arn", "aws" | "*", service, _, _, _] => is_foreign(service) && effect == Effect::Allow && !negated,
                 _ => false,
             };
             require(is_valid, "Policy has invalid resource", &resource)?;

@@ -33,8 +33,8 @@ fn what_is_not_understood_is_refused() {
             r#""*""#,
             &["{}", r#""ann""#, r#"{"AWS":[]}"#, r#"{"Aws":"*"}"#, r#"{"AWS":"arn:aws:iam::111122223333:user/*"}"#],
         ),
-        ("s3:GetObject", &["s3:GetObjects", "s3:Fetch*", "GetObject", "iam:GetUser", "ec2:*", "*:*", ""]),
-        ("arn:aws:s3:::lake", &["lake", "arn:aws:s3::lake", "arn:aws:s3:eu::lake", "arn:aws:sqs:::lake"]),
+        ("s3:GetObject", &["s3:GetObjects", "s3:Fetch*", "GetObject", "iam:GetUser", "ec2:", "*:*", ""]),
+        ("arn:aws:s3:::lake", &["lake", "arn:aws:s3::lake", "arn:aws:s3:eu::lake", "arn:aws:s*:::lake"]),
         ("StringLike", &["stringlike", "ForAll:StringLike", "NullIfExists", "Null", "Bool", "IpAddress", "DateEquals"]),
         ("StringLike", &["NumericEquals", "BinaryEquals", "ArnLike"]),
         (
@@ -42,7 +42,7 @@ fn what_is_not_understood_is_refused() {
             &[
                 "s3:prefixes",
                 "s4:prefix",
-                "aws:SourceVpc",
+                "aws:SourceVpn",
                 "aws:PrincipalTag/",
                 "id.example:email",
                 r#"s3:prefix":"y","S3:Prefix"#,
@@ -64,6 +64,34 @@ fn what_is_not_understood_is_refused() {
         (Ok(policy), Err(PolicyError::TooLarge))
     );
     assert!(Policy::parse(&"[".repeat(POLICY_BYTES_MAX), Bucket).is_err());
+}
+
+#[test]
+fn names_that_mean_nothing_here_are_stored_only_where_they_cannot_widen_access() {
+    let mut world = World::new();
+    for name in ["kms:DescribeKey", "ec2:Describe*", "s3:HeadObject", "s3:GetObjects", "iam:Fetch*"] {
+        let places = [("Allow", "Action"), ("Allow", "NotAction"), ("Deny", "Action"), ("Deny", "NotAction")];
+        let stored = places.map(|(effect, element)| {
+            Policy::parse(&document(&json!({"Effect": effect, element: name, "Resource": "*"})), Identity).is_ok()
+        });
+        assert_eq!(stored, [true, false, false, false], "{name}");
+        let user = world.user("own", "ann", inline(&allow(name)));
+        assert!(world.get(&user).is_err(), "{name} allows nothing");
+    }
+    let key = "arn:aws:kms:us-east-1:111122223333:key/*";
+    let on_key = |effect: &str, element: &str| json!({"Effect": effect, "Action": "*", element: key});
+    let user = world.user("own", "ann", inline(&on_key("Allow", "Resource")));
+    assert!(world.get(&user).is_err());
+    for refused in [on_key("Allow", "NotResource"), on_key("Deny", "Resource")] {
+        assert!(Policy::parse(&document(&refused), Identity).is_err(), "{refused}");
+    }
+    for (operator, is_allowed) in [("ArnLike", false), ("ArnNotLike", true)] {
+        let mut statement = conditional(json!({operator: {"aws:SourceArn": "arn:aws:s3:::lake"}}));
+        let user = world.user("own", "ann", inline(&statement));
+        assert_eq!(world.get(&user).is_ok(), is_allowed);
+        statement["Principal"] = "*".into();
+        assert_eq!(Policy::parse(&document(&statement), Bucket).unwrap().is_public(), is_allowed);
+    }
 }
 
 #[test]
