@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .PHONY: help demo plinth build test test-system unit unit-root sim sim-faults sim-shrink programs soak sim-soak \
 	clients clients-shared clients-alone clients-system clients-ipv6 warehouse rust-clients interfaces \
-	faults faults-shared faults-alone faults-system faults-long alone system-alone commands vault minio bench \
+	faults faults-shared faults-alone faults-system faults-long alone system-alone commands vault terraform minio bench \
 	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb packaging \
 	fmt fmt-check lint lint-scripts deny doc env build-packages test-packages test-programs system-programs \
 	client-tools system-tools monitoring-tools console-tools packaging-tools
@@ -28,7 +28,7 @@ WORKERS ?= 4
 CARGO ?= cargo
 
 BUILD_PACKAGES := clang libclang-dev g++ make
-TEST_PACKAGES := awscli git openssl restic s3cmd shellcheck softhsm2 python3-venv xz-utils
+TEST_PACKAGES := awscli git jq openssl restic s3cmd shellcheck softhsm2 python3-venv xz-utils
 SYSTEM_PACKAGES := fuse3 s3fs skopeo sqlite3 strace
 DENY_VERSION := 0.20.2
 
@@ -136,7 +136,7 @@ sim-faults: programs ## See whether the simulator notices bugs of ours that it i
 sim-shrink: programs ## Find the smallest part of a failing run that still fails (SEED=7)
 	@$(SIM) shrink $(or $(SEED),$(error say which run: make sim-shrink SEED=7)) $(ARGS)
 
-soak: chaos-tool chaos-bugs chaos-all ## What is too long for `make test`: all of the chaos tool, then sim-soak
+soak: terraform chaos-tool chaos-bugs chaos-all ## What is too long for `make test`: Terraform, all of the chaos tool, then sim-soak
 	@$(MAKE) --no-print-directory sim-soak
 
 sim-soak: programs ## Simulate clusters with new seeds for HOURS=n, and add the totals to those of earlier runs
@@ -220,6 +220,13 @@ vault: programs $(VENV)/ready ## Clusters whose keys are in a real Vault, from c
 	@[ -x $(VAULT)/bin/vault ] || micromamba create --quiet --yes --prefix $(VAULT) --channel conda-forge vault=$(VAULT_VERSION)
 	PATH=$(VAULT)/bin:$$PATH $(CARGO) test --workspace --lib -j $(JOBS) --quiet -- --ignored a_real_vault
 	PATH=$(VAULT)/bin:$$PATH $(PYTEST) --totals=$(TOTALS)/$@.json tests/vault
+
+TERRAFORM := $(CLIENT_TOOLS)/terraform
+
+terraform: programs client-tools ## Terraform and its AWS provider manage buckets and identities (micromamba installs 1 GiB)
+	@[ -x $(TERRAFORM)/bin/terraform ] || micromamba create --quiet --yes --prefix $(TERRAFORM) --channel conda-forge \
+		terraform=1.15.5 terraform-provider-aws=6.46.0
+	PLINTH_TERRAFORM=$(TERRAFORM)/bin/terraform PLINTH_TERRAFORM_PLUGINS=$(TERRAFORM)/plugins $(PYTEST) -k Terraform tests/s3
 
 minio: programs $(VENV)/ready ## Replication and backups against a real MinIO, which micromamba installs
 	@[ -x $(CLIENT_TOOLS)/minio/bin/minio ] || micromamba create --quiet --yes --prefix $(CLIENT_TOOLS)/minio --channel conda-forge \

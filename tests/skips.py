@@ -17,7 +17,7 @@ ON_REQUEST = {
         "faults/test_upgrade.py",
         "s3/test_guards.py::TestGuards::test_an_upgraded_cluster",
     ],
-    "PLINTH_TERRAFORM must name": ["s3/test_iam.py::TestTerraform"],
+    "PLINTH_TERRAFORM must name": ["s3/test_iam.py::TestTerraform", "s3/test_terraform.py"],
 }
 # The same for what `make` can't give a machine.
 BY_MACHINE = {

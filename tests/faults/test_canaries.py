@@ -308,3 +308,6 @@ class TestCanaries:
         gateway.settings = {"PLINTH__GATEWAY__UNENCRYPTED": "true", "PLINTH__SECURITY__PROFILE": "vn-l3"}
         with pytest.raises(ClusterError, match="vn-l3 forbids gateway.unencrypted"):
             cluster.start([gateway])
+        del gateway.settings["PLINTH__GATEWAY__UNENCRYPTED"]
+        with pytest.raises(ClusterError, match="vn-l3 forbids gateway.signature_v2"):
+            cluster.start([gateway])

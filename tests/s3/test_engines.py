@@ -11,8 +11,10 @@ import urllib.request
 
 import pytest
 
+import wire
 from clients import ClientTest, require
 from daemons import running
+from polling import until
 from ports import free_port
 
 pytestmark = pytest.mark.warehouse
@@ -69,6 +71,26 @@ class TestClickHouse(ClientTest):
         assert "RESTORED" in sql(f"RESTORE TABLE d.t AS d.restored FROM S3('{place}/backup', {keys})")
         assert sql(summary("d.restored")) == expected
         assert any("uploadId" in request.target for request in self.proxied()), "no file was large enough for parts"
+
+    def test_drop_leaves_no_object_of_a_disk_with_a_customer_key(self):
+        from chdb import session
+
+        bucket, config = self.bucket("sse-c"), self.folder / "sse-c.xml"
+        config.write_text(
+            f"<clickhouse><openSSL><client><caConfig>{self.server.tls_authority}</caConfig></client></openSSL>"
+            f"<storage_configuration><disks><lake><type>s3</type><endpoint>{self.server.endpoint}/{bucket}/disk/</endpoint>"
+            f"<access_key_id>{self.server.access_key}</access_key_id><secret_access_key>{self.server.secret_key}</secret_access_key>"
+            f"<server_side_encryption_customer_key_base64>{'A' * 43}=</server_side_encryption_customer_key_base64>"
+            "</lake></disks></storage_configuration></clickhouse>"
+        )
+        database = self.at_the_end.enter_context(session.Session(f"{self.folder}/sse-c?config-file={config}"))
+        database.query("CREATE DATABASE d")
+        database.query("CREATE TABLE d.t (id UInt64) ENGINE MergeTree ORDER BY id SETTINGS disk = 'lake'")
+        database.query("INSERT INTO d.t SELECT number FROM numbers(100000)")
+        with pytest.raises(wire.Refused, match="400"):
+            self.s3().get(bucket, self.s3().keys(bucket)[0])
+        database.query("DROP TABLE d.t SYNC")
+        until(lambda: not self.s3().keys(bucket), lambda: self.s3().keys(bucket), seconds=30)
 
 
 class TestIceberg(ClientTest):

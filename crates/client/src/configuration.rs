@@ -18,7 +18,18 @@ const DOCUMENTS_TIMEOUT: Duration = Duration::from_secs(10);
 impl Client {
     /// Changes the configuration of a bucket. The outcome is its new row, once every shard decides by it, or a refusal.
     pub async fn configure_bucket(&self, bucket: &BucketRow, change: BucketChange) -> Result<Outcome, Failure> {
-        let outcome = saga::configure(&self.groups(), bucket.bucket, change).await;
+        self.configure_bucket_at(bucket, change, None).await
+    }
+
+    /// As [`Client::configure_bucket`]. With a revision, it is refused as `PreconditionFailed` if the bucket has another.
+    pub async fn configure_bucket_at(
+        &self,
+        bucket: &BucketRow,
+        change: BucketChange,
+        revision: Option<u64>,
+    ) -> Result<Outcome, Failure> {
+        let configure = plinth_protocol::meta::ConfigureBucket { bucket: bucket.bucket, change, revision };
+        let outcome = saga::configure(&self.groups(), configure).await;
         self.inner.buckets.forget(&bucket.name);
         outcome
     }

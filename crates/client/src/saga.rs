@@ -17,7 +17,6 @@
 //! A change of its configuration has three steps, too: the row gets new rules and becomes unsettled, every shard learns
 //! them, the row becomes settled. A shard that opens a bucket learns its rules in the same commit.
 
-use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::meta::{
     BucketAttempt, BucketCommand, Command, ConfigureBucket, CreateBucket, LearnRules, OpenWithRules, Outcome, Refusal,
     RefusalKind, SettleRules,
@@ -89,9 +88,8 @@ pub async fn finish(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Fai
 }
 
 /// Changes the configuration of a bucket. The outcome is its row, or a refusal.
-pub async fn configure(groups: &impl Groups, bucket: BucketId, change: BucketChange) -> Result<Outcome, Failure> {
-    match groups.mutate(GROUP_SYSTEM, BucketCommand::ConfigureBucket(ConfigureBucket { bucket, change }).into()).await?
-    {
+pub async fn configure(groups: &impl Groups, configure: ConfigureBucket) -> Result<Outcome, Failure> {
+    match groups.mutate(GROUP_SYSTEM, BucketCommand::ConfigureBucket(configure).into()).await? {
         Outcome::Bucket(row) => settle(groups, row).await,
         refused => Ok(refused),
     }

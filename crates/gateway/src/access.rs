@@ -23,7 +23,7 @@ use crate::context::{DeliveryRequest, RequestContext};
 use crate::copy_source::CopySource;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
-use crate::head::is_bucket_name;
+use crate::head::{Entry, is_bucket_name};
 use crate::s3_context::{Item, Later, S3Context, Stated};
 use crate::signature::{Credential, Verified, refusal};
 use crate::store::{Found, GRANTED_BUCKET, Store, read_row, read_upload_envelope, settings_of};
@@ -118,8 +118,8 @@ impl<'a> Access<'a> {
             }
             _ => None,
         };
-        let (signed_at, presigned) = (verified.signed_at, verified.presigned);
-        let context = S3Context { request, operation, signed_at, presigned, item: Item::Target, later: None };
+        let &Verified { signed_at, presigned, is_v2, .. } = verified;
+        let context = S3Context { request, operation, signed_at, presigned, is_v2, item: Item::Target, later: None };
         let access = Access {
             client,
             directory: client.directory().await?,
@@ -151,6 +151,9 @@ impl<'a> Access<'a> {
             (ResourceKind::NewBucket | ResourceKind::EachKey, _) | (_, None) => return Ok(Authorised::default()),
             (ResourceKind::Bucket, Some(bucket)) => {
                 self.check_owner(EXPECTED_OWNER, bucket)?;
+                if head.entry == Entry::Control {
+                    return self.authorise_control(bucket);
+                }
                 Resource::Bucket(bucket)
             }
             (ResourceKind::Object, Some(bucket)) => {
@@ -164,6 +167,18 @@ impl<'a> Access<'a> {
             grant: Some(self.decide(self.action(), resource, Item::Target).map_err(refused)?),
             ..Authorised::default()
         })
+    }
+
+    /// Authorises an operation of S3 Control. One that changes tags is decided once it has stated them.
+    fn authorise_control(&self, bucket: &Arc<BucketRow>) -> S3Result<Authorised> {
+        self.check_owner(crate::control::ACCOUNT_HEADER, bucket)?;
+        let item = match &self.stated {
+            Some(stated) => Item::BucketTags(&stated.tags),
+            None if self.action() == Action::ListTagsForResource || self.is_closed_to_caller(bucket) => Item::Target,
+            None => return Ok(Authorised::default()),
+        };
+        let grant = self.decide(self.action(), Resource::Bucket(bucket), item).map_err(refused)?;
+        Ok(Authorised { grant: Some(grant), ..Authorised::default() })
     }
 
     fn check_credential(&self, directory: &Directory) -> S3Result<()> {

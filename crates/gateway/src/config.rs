@@ -19,6 +19,8 @@ pub struct GatewayConfig {
     pub region: String,
     /// Accepts only `region` in signatures.
     pub region_is_strict: bool,
+    /// Accepts signature version 2 too.
+    pub signature_v2: bool,
     /// Hosts under which buckets are subdomains, lower case, without ports.
     pub base_domains: Vec<String>,
     /// Hosts under which websites are subdomains. Each itself is the website of the bucket that has its name.
@@ -74,6 +76,7 @@ impl GatewayConfig {
         GatewayConfig {
             region: "us-east-1".into(),
             region_is_strict: false,
+            signature_v2: false,
             base_domains: Vec::new(),
             website_domains: Vec::new(),
             trusted_proxies: Vec::new(),

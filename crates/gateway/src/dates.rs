@@ -90,7 +90,7 @@ impl Seconds {
         Self::checked(n(0, 4)?, n(4, 6)?, n(6, 8)?, n(9, 11)?, n(11, 13)?, n(13, 15)?)
     }
 
-    /// Reads an HTTP date in any of the three forms of RFC 9110, section 5.6.7.
+    /// Reads an HTTP date in any of the three forms of RFC 9110, section 5.6.7. Signers of version 2 write `+0000` for GMT.
     pub fn parse_http(text: &str) -> Option<Self> {
         let words: Vec<&str> = text.split([' ', '-', ',']).filter(|word| !word.is_empty()).collect();
         let month = |word: &str| MONTHS.iter().position(|name| name.eq_ignore_ascii_case(word)).map(|at| at as i64 + 1);
@@ -99,7 +99,7 @@ impl Seconds {
             Some((fields.next()??, fields.next()??, fields.next()??)).filter(|_| fields.next().is_none())
         };
         match words.as_slice() {
-            [_, day, name, year, time, "GMT" | "UTC"] => {
+            [_, day, name, year, time, "GMT" | "UTC" | "+0000"] => {
                 let short = number(year.as_bytes())?;
                 let year = match year.len() {
                     4 => short,

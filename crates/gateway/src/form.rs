@@ -19,7 +19,7 @@ use crate::context::RequestContext;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::fairness::ANONYMOUS;
-use crate::head::{Head, decode};
+use crate::head::{Entry, Head, decode};
 use crate::large_forms::{FormSlot, SMALL_FORM_BYTES_MAX};
 use crate::limits;
 use crate::reply::{self, Body};
@@ -41,6 +41,7 @@ pub(crate) fn is_form(head: &Head) -> bool {
         media_type.is_some_and(|media_type| media_type.trim().eq_ignore_ascii_case("application/x-www-form-urlencoded"))
     };
     head.target.bucket.is_none()
+        && head.entry != Entry::Control
         && match head.method {
             Method::POST => has_form() || head.query.has("Action"),
             Method::GET => head.query.has("Action"),

@@ -50,6 +50,8 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long an answer waits for its bucket's CORS rules; then it leaves without their headers.
 const CORS_WAIT_MAX: Duration = Duration::from_secs(5);
 
+const REGION_HEADER: HeaderName = HeaderName::from_static("x-amz-bucket-region");
+
 /// The gateway; clones share everything.
 #[derive(Clone)]
 pub struct Gateway {
@@ -93,7 +95,8 @@ struct Sender {
 impl Gateway {
     /// Makes a gateway to the cluster of a client.
     pub fn new(config: GatewayConfig, client: Client, metrics: Metrics) -> Self {
-        let verifier = Verifier::new(config.region.clone(), config.region_is_strict, Arc::clone(&config.keys));
+        let verifier = Verifier::new(config.region.clone(), config.region_is_strict, Arc::clone(&config.keys))
+            .accepting_v2(config.signature_v2);
         let host_id =
             HeaderValue::try_from(hex(&client.draw().to_be_bytes())).expect("digits are a valid header value");
         let admission = Admission::new(config.in_flight_bytes_max);
@@ -262,6 +265,8 @@ impl Gateway {
         origin: &Origin,
     ) -> S3Result<Response<Body>> {
         let (inner, source) = (&self.inner, origin.source());
+        let rest = support::without_ignored(head, row).map(Box::new);
+        let head = rest.as_deref().unwrap_or(head);
         let account = verified.principal.account().cloned().unwrap_or_else(|| ANONYMOUS.into());
         let tenant = Tenant { source, account };
         limits::admit(inner, &tenant, head, trace).await?;
@@ -278,6 +283,10 @@ impl Gateway {
             trace.logged = Box::pin(inner.access_log.begin(bucket, asked)).await;
         }
         let bucket_id = access.bucket().map(|bucket| bucket.bucket);
+        // SDKs find a bucket's region by a request that they expect to be refused.
+        let tells_region = row.subresource.is_none() && row.needs.action == plinth_iam::Action::ListBucket;
+        let region = access.bucket().filter(|_| tells_region).map(|bucket| bucket.location.as_deref());
+        let region = region.map(|location| region_value(location.unwrap_or(&inner.config.region)));
         let answer = match access.authorise().await {
             Ok(authorised) => {
                 let (operation, store) = (support::check(head, row)?, Store::new(client.clone()));
@@ -309,7 +318,7 @@ impl Gateway {
                 return Err(Code::ServiceUnavailable.into());
             }
         }
-        Err(error)
+        Err(region.into_iter().fold(error, |error, region| error.header(REGION_HEADER, region)))
     }
 
     /// PostObject: the form's fields name its sender, and make a PutObject.
@@ -321,7 +330,7 @@ impl Gateway {
         trace: &mut RequestTrace,
         origin: &Origin,
     ) -> S3Result<Response<Body>> {
-        support::check(head, row)?;
+        support::check(support::without_ignored(head, row).as_ref().unwrap_or(head), row)?;
         let (upload, mut file) = Upload::read(head, incoming.as_mut().ok_or(Code::InternalError)?).await?;
         self.inner.metrics.received.inc_by(upload.received_bytes);
         trace.received(upload.received_bytes);
@@ -428,11 +437,14 @@ impl Gateway {
         if head.is_some_and(|head| head.entry == Entry::Website) {
             return error_page(&error, trace.request_id(), host_id);
         }
-        error.write_xml(&mut xml, resource, trace.request_id(), host_id);
+        match head.map(|head| head.entry) {
+            Some(Entry::Control) => crate::control::write_error(&mut xml, &error, trace.request_id(), host_id),
+            _ => error.write_xml(&mut xml, resource, trace.request_id(), host_id),
+        }
         let mut response = reply::xml_with(error.status(), xml);
         error.write_headers(response.headers_mut());
         if inner.config.region_is_strict {
-            response.headers_mut().insert("x-amz-bucket-region", region_value(&inner.config.region));
+            response.headers_mut().insert(REGION_HEADER, region_value(&inner.config.region));
         }
         response
     }

@@ -36,10 +36,12 @@ pub enum Entry {
     Form,
     /// To a website domain.
     Website,
+    /// As S3 Control defines it.
+    Control,
 }
 
 /// A request's head.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Head {
     /// The HTTP method.
     pub method: Method,
@@ -53,6 +55,8 @@ pub struct Head {
     pub query: Query,
     /// Bucket and key.
     pub target: Target,
+    /// Whether the host names the bucket, so that the path does not.
+    pub is_virtual_host: bool,
     /// Whether the client's connection is encrypted.
     pub encrypted: bool,
     /// The version of TLS on such a connection.
@@ -82,7 +86,14 @@ impl Head {
             Some(host) => host.to_str().map_err(|_| S3Error::from(Code::InvalidURI))?,
             None => "",
         };
-        let target = locate(host, &raw_path, base_domains)?;
+        let (target, is_virtual_host, entry) = match crate::control::locate(&headers, &raw_path)? {
+            Some(target) => (target, false, Entry::Control),
+            None => {
+                let bucket = virtual_bucket(host, base_domains);
+                let is_virtual_host = bucket.is_some();
+                (locate(bucket, &raw_path)?, is_virtual_host, Entry::Api)
+            }
+        };
         let query = Query::parse(&raw_query)?;
         Ok(Head {
             method,
@@ -91,9 +102,10 @@ impl Head {
             headers,
             query,
             target,
+            is_virtual_host,
             encrypted,
             tls_version: None,
-            entry: Entry::Api,
+            entry,
         })
     }
 
@@ -116,6 +128,7 @@ impl Head {
             headers,
             query: Query::default(),
             target: Target { bucket: Some(bucket), key: Some(key).filter(|key| !key.is_empty()) },
+            is_virtual_host: true,
             encrypted,
             tls_version: None,
             entry: Entry::Website,
@@ -132,6 +145,7 @@ impl Head {
             headers: HeaderMap::new(),
             query: Query::default(),
             target: Target { bucket: self.target.bucket.clone(), key: Some(key) },
+            is_virtual_host: self.is_virtual_host,
             encrypted: self.encrypted,
             tls_version: self.tls_version,
             entry: Entry::Api,
@@ -226,9 +240,9 @@ pub fn text_of(bytes: &[u8]) -> Cow<'_, str> {
     }
 }
 
-fn locate(host: &str, raw_path: &str, base_domains: &[String]) -> S3Result<Target> {
+fn locate(bucket_of_host: Option<String>, raw_path: &str) -> S3Result<Target> {
     let path = raw_path.strip_prefix('/').ok_or(Code::InvalidURI)?;
-    let (bucket, key) = match virtual_bucket(host, base_domains) {
+    let (bucket, key) = match bucket_of_host {
         Some(bucket) => (Some(bucket), path),
         None => match path.split_once('/') {
             Some((bucket, key)) => (Some(decode(bucket, false)?), key),
@@ -334,7 +348,7 @@ pub fn hex_byte(pair: &[u8]) -> Option<u8> {
 }
 
 /// The decoded query in the order sent.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Query {
     pairs: Vec<(String, String)>,
 }
@@ -385,6 +399,11 @@ impl Query {
         }
     }
 
+    /// Removes the pairs that `keep` does not accept.
+    pub fn retain(&mut self, keep: impl Fn(&str, &str) -> bool) {
+        self.pairs.retain(|(name, value)| keep(name, value));
+    }
+
     /// Returns all pairs in the order sent.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
@@ -409,7 +428,7 @@ mod tests {
 
     fn target(host: &str, path: &str) -> (Option<String>, Option<String>) {
         let domains = ["s3.example.com".to_owned()];
-        let target = locate(host, path, &domains).expect("valid");
+        let target = locate(virtual_bucket(host, &domains), path).expect("valid");
         (target.bucket, target.key)
     }
 
@@ -458,9 +477,9 @@ mod tests {
         assert_eq!(key("/b//a/./../c"), "/a/./../c");
         assert_eq!(key("/b/a%2Fb+c%2Bd%252F"), "a/b+c+d%2F");
         assert_eq!(key("/b/%C3%A9"), "é");
-        assert!(locate("h", "/b/%zz", &[]).is_err());
-        assert!(locate("h", "/b/%ff", &[]).is_err());
-        assert!(locate("h", "//k", &[]).is_err());
+        assert!(locate(None, "/b/%zz").is_err());
+        assert!(locate(None, "/b/%ff").is_err());
+        assert!(locate(None, "//k").is_err());
     }
 
     #[test]
@@ -478,7 +497,7 @@ mod tests {
 
         #[test]
         fn a_key_never_leaves_its_bucket(path in "/[a-z]{3}/.{1,40}") {
-            if let Ok(target) = locate("h", &path, &[]) {
+            if let Ok(target) = locate(None, &path) {
                 prop_assert_eq!(target.bucket.as_deref(), Some(&path[1..4]));
             }
         }

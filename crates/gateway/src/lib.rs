@@ -21,6 +21,7 @@ mod chunked;
 mod conditions;
 mod config;
 mod context;
+mod control;
 mod copy_source;
 mod cors;
 mod dates;

@@ -33,6 +33,8 @@ pub(crate) enum Item<'a> {
     Implied(ConditionKey<'static>, &'a str),
     /// All objects that have these tags.
     Tagged(&'a Tags),
+    /// A bucket that is to get or lose these tags.
+    BucketTags(&'a Tags),
 }
 
 /// The tags and the lock that a request would give an object.
@@ -65,6 +67,7 @@ pub(crate) struct S3Context<'a> {
     /// Absent for an anonymous request.
     pub signed_at: Option<Seconds>,
     pub presigned: bool,
+    pub is_v2: bool,
     pub item: Item<'a>,
     pub later: Option<&'a Later<'a>>,
 }
@@ -76,7 +79,7 @@ impl<'a> S3Context<'a> {
             Item::Target | Item::Implied(..) => self.request.head.query.get("versionId"),
             Item::Key { version, .. } => version,
             Item::Replica { version, .. } => Some(version),
-            Item::NewBucket(_) | Item::Copy { .. } | Item::Listing(_) | Item::Tagged(_) => None,
+            Item::NewBucket(_) | Item::Copy { .. } | Item::Listing(_) | Item::Tagged(_) | Item::BucketTags(_) => None,
         }
     }
 
@@ -112,7 +115,7 @@ impl<'a> S3Context<'a> {
         }
     }
 
-    /// Returns what headers and parameters say of the target. The support table refuses them where they mean nothing.
+    /// Returns what headers and parameters say of the target. The support table refuses or removes them where they mean nothing.
     fn of_target(&self, key: &ConditionKey<'_>) -> Option<Values<'_>> {
         let (request, head) = (&self.request, self.request.head);
         match key {
@@ -164,6 +167,7 @@ impl Context for S3Context<'_> {
             (ConditionKey::AuthType, _) if request.head.entry == Entry::Form => self.signed_at.map(|_| "POST".into()),
             (ConditionKey::AuthType, _) if self.presigned => Some("REST-QUERY-STRING".into()),
             (ConditionKey::AuthType, _) => self.signed_at.map(|_| "REST-HEADER".into()),
+            (ConditionKey::SignatureVersion, _) if self.is_v2 => Some("AWS".into()),
             (ConditionKey::SignatureVersion, _) => self.signed_at.map(|_| "AWS4-HMAC-SHA256".into()),
             (ConditionKey::SignatureAge, _) if self.presigned => {
                 let signed_ms = u64::try_from(self.signed_at?.0).unwrap_or(0).saturating_mul(1000);
@@ -179,6 +183,10 @@ impl Context for S3Context<'_> {
                 let later = self.later?;
                 later.asked_row.store(true, Ordering::Relaxed);
                 tag_value(&later.row?.tags, name).map(Values::from)
+            }
+            (ConditionKey::TagKeys, Item::BucketTags(tags)) => Some(tags.iter().map(|(key, _)| key).collect()),
+            (ConditionKey::RequestTag(name), Item::BucketTags(tags)) if self.operation == Some(TagResource) => {
+                tag_value(tags, name).map(Values::from)
             }
             (ConditionKey::VersionId, _) => self.version().map(Values::from),
             (ConditionKey::LocationConstraint, Item::NewBucket(location)) => location.map(Values::from),
@@ -200,7 +208,9 @@ impl Context for S3Context<'_> {
                 self.of_stated(key)
             }
             (_, Item::Target | Item::NewBucket(_) | Item::Replica { .. } | Item::Implied(..)) => self.of_target(key),
-            (_, Item::Key { .. } | Item::Copy { .. } | Item::Listing(_) | Item::Tagged(_)) => request.get(key),
+            (_, Item::Key { .. } | Item::Copy { .. } | Item::Listing(_) | Item::Tagged(_) | Item::BucketTags(_)) => {
+                request.get(key)
+            }
         }
     }
 }

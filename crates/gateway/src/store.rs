@@ -465,6 +465,30 @@ impl Store {
         }
     }
 
+    /// Reads the tags of the granted bucket for S3 Control, with the revision of its configuration.
+    pub async fn bucket_tags(&self, grant: &Grant) -> S3Result<(Tags, u64)> {
+        let bucket = bucket_of(grant, &[Action::ListTagsForResource, Action::TagResource, Action::UntagResource])?;
+        let from = DocumentName { kind: DocumentKind::Tags, id: String::new() };
+        let query = DocumentsQuery { bucket: bucket.bucket, from, limit: 1 };
+        let page = self.client.documents(query).await.map_err(listing_failure)?;
+        let tags = page.documents.first().map(|document| Tags::decode(&document.content)).transpose();
+        let tags = tags.map_err(|error| S3Error::from(Code::InternalError).because(error))?;
+        Ok((tags.unwrap_or_default(), page.revision))
+    }
+
+    /// Commits the tags that were made from those of a revision. Returns false if the bucket has changed since.
+    pub async fn change_bucket_tags(&self, grant: &Grant, change: BucketChange, revision: u64) -> S3Result<bool> {
+        let bucket = bucket_of(grant, &[Action::TagResource, Action::UntagResource])?;
+        if !self.has_level(plinth_protocol::map::FEATURE_LEVEL_ELEVEN) {
+            return Code::NotImplemented.fail("This needs feature level 11: the cluster's upgrade is not finalized.");
+        }
+        match self.client.configure_bucket_at(bucket, change, Some(revision)).await? {
+            Outcome::Refused(refusal) if refusal.kind == RefusalKind::PreconditionFailed => Ok(false),
+            Outcome::Refused(refusal) => Err(refusal.into()),
+            _ => Ok(true),
+        }
+    }
+
     /// Reads the rules of the granted bucket. Every later write follows them, also if their change was interrupted.
     pub async fn rules(&self, grant: &Grant) -> S3Result<BucketRules> {
         let granted = grant.bucket().ok_or_else(|| misused(grant))?;

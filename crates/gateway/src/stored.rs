@@ -95,11 +95,8 @@ pub fn copied(source: &StoredHeaders, given: StoredHeaders) -> StoredHeaders {
 
 /// Takes the transfer's own coding out of `Content-Encoding`; others stay (K5).
 fn without_aws_chunked(value: &str) -> String {
-    if !value.contains("aws-chunked") {
-        return value.to_owned();
-    }
-    let rest = value.split(',').map(str::trim).filter(|coding| !coding.eq_ignore_ascii_case("aws-chunked"));
-    rest.collect::<Vec<_>>().join(",")
+    let rest = value.split(',').filter(|coding| !coding.trim().eq_ignore_ascii_case("aws-chunked"));
+    rest.collect::<Vec<_>>().join(",").trim().to_owned()
 }
 
 /// Puts stored headers into a response.
@@ -163,7 +160,8 @@ mod tests {
     fn k5_aws_chunked_leaves_the_content_encoding() {
         assert_eq!(without_aws_chunked("aws-chunked"), "");
         assert_eq!(without_aws_chunked("gzip,aws-chunked"), "gzip");
-        assert_eq!(without_aws_chunked("aws-chunked, gzip, br"), "gzip,br");
+        assert_eq!(without_aws_chunked("aws-chunked, gzip, br"), "gzip, br");
+        assert_eq!(without_aws_chunked("deflate, gzip, aws-chunked"), "deflate, gzip");
         assert_eq!(without_aws_chunked("gzip"), "gzip");
     }
 }

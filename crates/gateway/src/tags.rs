@@ -34,7 +34,7 @@ pub(crate) fn check(key: &str, value: &str) -> S3Result<()> {
 }
 
 /// Checks a set of at most `most` tags, and orders it by key.
-fn checked(mut tags: Tags, most: usize) -> S3Result<Tags> {
+pub(crate) fn checked(mut tags: Tags, most: usize) -> S3Result<Tags> {
     if let Some((key, _)) = tags.iter().find(|(key, _)| most == BUCKET_TAGS_MAX && key.starts_with("aws:")) {
         return Err(Code::InvalidTag.with("System tags cannot be added/updated by requester").element("TagKey", key));
     }

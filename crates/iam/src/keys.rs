@@ -268,6 +268,11 @@ impl Credential {
         holds.then_some(()).ok_or(KeyError::RevokedToken)
     }
 
+    /// Returns the signature of version 2 for a text. That version derives no key from the secret.
+    pub fn sign_v2(&self, text: &str) -> hmac::Tag {
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.secret.as_bytes()), text.as_bytes())
+    }
+
     /// Returns whether the directory records uses and failures of this credential.
     pub fn is_tracked(&self) -> bool {
         self.sources.is_some()

@@ -230,6 +230,8 @@ pub struct GatewaySection {
     pub busy_keeps_percent: u8,
     /// Stores objects in clear unless their request or their bucket asks for encryption.
     pub unencrypted: bool,
+    /// Accepts signature version 2. `plinth init` switches it on in a cluster without a security profile.
+    pub signature_v2: bool,
     /// How old deleted data must be before this gateway destroys it, in seconds of the cluster's own time. It can only
     /// lengthen `meta.retention_seconds` of the metadata nodes.
     pub deferred_delete_seconds: u64,
@@ -296,6 +298,7 @@ impl Default for GatewaySection {
             body_bytes_max: plinth_gateway::BODY_BYTES_IN_FLIGHT,
             busy_keeps_percent: 1,
             unencrypted: false,
+            signature_v2: false,
             deferred_delete_seconds: plinth_client::RETENTION.as_secs(),
             lockout_failures: LockoutRules::default().failures,
             lockout_known_source_failures: LockoutRules::default().known_source_failures,
@@ -589,6 +592,9 @@ impl Config {
         }
         if self.gateway.unencrypted {
             profile.forbid("gateway.unencrypted")?;
+        }
+        if self.gateway.signature_v2 {
+            profile.forbid("gateway.signature_v2: set it to false")?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What a node that joins takes over from the one that admits it: the security profile and, on a metadata node, the KMS.
+//! What a node that joins takes over from the one that admits it: the security profile, the versions of signatures and, on a metadata node, the KMS.
 //!
 //! Key files of which each metadata node has a copy go along. PINs and tokens never do.
 
@@ -22,6 +22,9 @@ pub type KeyFiles = Vec<(String, Hidden<Bytes>)>;
 pub struct Inheritance {
     /// `security.profile`.
     pub profile: SecurityProfile,
+    /// `gateway.signature_v2`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub signature_v2: bool,
     /// `[kms]`.
     pub kms: KmsSection,
 }
@@ -33,7 +36,11 @@ fn failed(error: impl ToString) -> Error {
 impl Inheritance {
     /// Returns what a node has to pass on.
     pub fn of(config: &Config) -> Self {
-        Inheritance { profile: config.security.profile, kms: config.kms.clone() }
+        Inheritance {
+            profile: config.security.profile,
+            signature_v2: config.gateway.signature_v2,
+            kms: config.kms.clone(),
+        }
     }
 
     /// Returns the settings as TOML, and the keys, for a new node.
@@ -56,7 +63,7 @@ impl Inheritance {
             }
             None => {}
         }
-        Ok((toml::to_string(&Inheritance { profile: self.profile, kms }).map_err(failed)?, keys))
+        Ok((toml::to_string(&Inheritance { kms, ..*self }).map_err(failed)?, keys))
     }
 
     /// Reads the settings, and writes the keys below the new node's folder.

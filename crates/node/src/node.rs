@@ -351,6 +351,7 @@ impl Node {
                 section.replication_targets.iter().map(|target| (target.name.clone(), target.grants())).collect();
             settings.location = self.config.location.name.clone().unwrap_or_default();
             settings.region = section.region.clone();
+            settings.signature_v2 = section.signature_v2;
             settings.base_domains = section.base_domains.clone();
             settings.website_domains = section.website_domains.clone();
             settings.trusted_proxies = section.proxies().map_err(failed)?;

@@ -651,6 +651,8 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
         gateway: GatewaySection {
             listen: node.s3.map_or_else(|| GatewaySection::default().listen, |address| address.to_string()),
             deferred_delete_seconds: plan.deferred_delete_seconds,
+            // On every node: metadata nodes pass it on to gateways that join.
+            signature_v2: plan.keys.signature_v2,
             ..GatewaySection::default()
         },
         observability: ObservabilitySection { listen: node.health.to_string() },

@@ -279,6 +279,7 @@ fn write_node(
         storage: StorageSection { disks, segment_bytes: args.segment_mib << 20, capacity_bytes: 0 },
         gateway: GatewaySection {
             listen: args.s3.map_or_else(|| GatewaySection::default().listen, |address| address.to_string()),
+            signature_v2: inherited.signature_v2,
             ..GatewaySection::default()
         },
         observability: ObservabilitySection { listen: args.health.to_string() },

@@ -67,10 +67,11 @@ impl Line {
         let quoted = |text: &str| field(text, TEXT_BYTES_MAX, b"");
         let between =
             format!("\"{}\" \"{}\"", quoted(&without_secrets(&header("referer"))), quoted(&header("user-agent")));
+        let version = if verified.is_v2 { "SigV2" } else { "SigV4" };
         let (signature, place) = match (is_signed, verified.presigned) {
             (false, _) => ("-", "-"),
-            (true, false) => ("SigV4", "AuthHeader"),
-            (true, true) => ("SigV4", "QueryString"),
+            (true, false) => (version, "AuthHeader"),
+            (true, true) => (version, "QueryString"),
         };
         let tls = head.tls_version.map(|version| format!("TLSv{version}")).unwrap_or_default();
         let after = format!("{host_id} {signature} - {place} {} {} - -", word(&header("host")), word(&tls));

@@ -79,15 +79,18 @@ pub(super) async fn delete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
 /// PutBucketPolicy.
 pub(super) async fn put_policy(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let malformed = |error: PolicyError| Code::MalformedPolicy.with(error.to_string());
-    let document = String::from_utf8(call.small_document().await?).map_err(|_| Code::MalformedPolicy)?;
-    let policy = Policy::parse(&document, PolicyKind::Bucket).map_err(malformed)?;
+    let document = String::from_utf8(call.small_document().await?);
+    let document = document.map_err(|_| Code::MalformedPolicy.with("Policies must be valid JSON in UTF-8."))?;
+    // Editors on Windows begin a file with a byte order mark.
+    let document = document.trim_start_matches('\u{feff}');
+    let policy = Policy::parse(document, PolicyKind::Bucket).map_err(malformed)?;
     policy.check_bucket(&call.bucket()?.name).map_err(malformed)?;
     change(call, StatusCode::NO_CONTENT, |directory, settings| {
         if policy.is_public() && settings.public_access.is_some_and(|block| block.block_policy) {
             return Code::AccessDenied
                 .fail("Public policies are blocked by the BlockPublicPolicy setting of the bucket.");
         }
-        settings.policy = Some(bind_principals(directory, &document, PolicyKind::Bucket).map_err(malformed)?);
+        settings.policy = Some(bind_principals(directory, document, PolicyKind::Bucket).map_err(malformed)?);
         Ok(())
     })
     .await
@@ -99,11 +102,7 @@ pub(super) async fn put_public_access(call: &mut Call<'_>) -> S3Result<Response<
     if root.children.is_empty() {
         return Code::InvalidRequest.fail("Must specify at least one configuration.");
     }
-    let flag = |name: &str| match root.child_text(name)?.map(str::trim) {
-        None | Some("false" | "FALSE") => Ok(false),
-        Some("true" | "TRUE") => Ok(true),
-        Some(_) => Err(S3Error::from(Code::MalformedXML)),
-    };
+    let flag = |name: &str| root.child_flag(name).map(|flag| flag == Some(true));
     let block = PublicAccessBlock {
         block_acls: flag("BlockPublicAcls")?,
         ignore_acls: flag("IgnorePublicAcls")?,

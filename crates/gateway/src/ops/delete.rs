@@ -7,6 +7,7 @@ use plinth_protocol::meta::{ClientToken, DeleteObject, Expectation, ObjectComman
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_protocol::versions::Removal;
 use plinth_transport::trace;
+use std::collections::BTreeSet;
 use tokio::task::JoinSet;
 
 use super::answer::{decided, put_replayed, put_version, unexpected};
@@ -122,7 +123,8 @@ async fn take_result(running: &mut JoinSet<(usize, Deleted)>, results: &mut [Opt
     }
 }
 
-/// Authorises every key, and says whether its governance retention is bypassed. A caller who may delete none of them is refused as by any other operation.
+/// Authorises every key, and says whether its governance retention is bypassed. A caller of another account who may
+/// delete none of them is refused as by any other operation.
 async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result<Vec<S3Result<(Grant, bool)>>> {
     let mut grants = Vec::with_capacity(deletions.len());
     for one in deletions {
@@ -141,7 +143,8 @@ async fn authorise_each(call: &mut Call<'_>, deletions: &[Deletion]) -> S3Result
         tokio::task::yield_now().await;
     }
     let is_denied = |grant: &S3Result<_>| grant.as_ref().is_err_and(|error| error.code() == Code::AccessDenied);
-    if grants.iter().any(is_denied) && grants.iter().all(Result::is_err) {
+    let is_outsider = call.access.account() != call.access.bucket().map(|bucket| &*bucket.owner);
+    if is_outsider && grants.iter().any(is_denied) && grants.iter().all(Result::is_err) {
         Err(Code::AccessDenied.into())
     } else if deletions.iter().any(|one| one.key.len() > KEY_BYTES_MAX) {
         // The answer would repeat it.
@@ -168,11 +171,7 @@ async fn delete_one(store: &Store, grant: S3Result<(Grant, bool)>, one: Deletion
 fn read_document(body: &[u8]) -> S3Result<(Vec<Deletion>, bool)> {
     let root = parse(body, XmlLimits::LARGE)?;
     check_document(&root, &DELETE)?;
-    let is_quiet = match root.child_text("Quiet")?.map(str::trim) {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(_) => return Err(Code::MalformedXML.into()),
-    };
+    let is_quiet = root.child_flag("Quiet")? == Some(true);
     let objects: Vec<&Element> = root.children.iter().filter(|child| child.name == "Object").collect();
     if objects.is_empty() || objects.len() > KEYS_MAX {
         return Err(Code::MalformedXML.into());
@@ -183,7 +182,12 @@ fn read_document(body: &[u8]) -> S3Result<(Vec<Deletion>, bool)> {
         let version = object.child_text("VersionId")?.filter(|text| !text.is_empty()).map(|text| echo(text).to_owned());
         Ok(Deletion { key, expectation, version })
     });
-    Ok((deletions.collect::<S3Result<Vec<_>>>()?, is_quiet))
+    let (mut deletions, mut seen) = (deletions.collect::<S3Result<Vec<_>>>()?, BTreeSet::new());
+    // A repeated entry counts once: it must not add a second delete marker.
+    deletions.retain(|one| {
+        seen.insert((one.key.clone(), one.version.clone(), one.expectation.as_ref().map(|wanted| wanted.etag.clone())))
+    });
+    Ok((deletions, is_quiet))
 }
 
 fn write_result(deletions: &[Deletion], results: Vec<Option<Deleted>>, is_quiet: bool) -> Writer {
@@ -225,7 +229,10 @@ mod tests {
 
     #[test]
     fn d2_more_than_a_thousand_keys_are_malformed() {
-        let body = |count: usize| format!("<Delete>{}</Delete>", "<Object><Key>k</Key></Object>".repeat(count));
+        let body = |count: usize| {
+            let objects = (0..count).map(|key| format!("<Object><Key>{key}</Key></Object>"));
+            format!("<Delete>{}</Delete>", String::from_iter(objects))
+        };
         assert_eq!(read_document(body(1000).as_bytes()).expect("allowed").0.len(), 1000);
         for count in [0, 1001] {
             assert_eq!(read_document(body(count).as_bytes()).expect_err("refused").code(), Code::MalformedXML);

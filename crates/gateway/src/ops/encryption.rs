@@ -17,6 +17,7 @@ use crate::request_trace::Stage;
 use crate::store::{GRANTED_BUCKET, GRANTED_KEY};
 use crate::support::{BUCKET_ENCRYPTION, OBJECT_ENCRYPTION};
 use crate::version_id;
+use crate::xml::XmlLimits;
 use crate::xml::{Element, Writer};
 
 const KIND: DocumentKind = DocumentKind::Encryption;
@@ -25,7 +26,7 @@ const BLOCKED: &str = "BlockedEncryptionTypes";
 
 /// PutBucketEncryption.
 pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let root = call.xml(&BUCKET_ENCRYPTION).await?;
+    let root = call.any_xml(&BUCKET_ENCRYPTION, XmlLimits::SMALL).await?;
     let old = call.store.encryption_now(call.grant()?).await?;
     let new = read(&root, old.unwrap_or_default())?;
     call.store.check_can_encrypt()?;

@@ -122,7 +122,7 @@ fn read(body: &[u8], id: &str) -> S3Result<Inventory> {
         }
     }
     Ok(Inventory {
-        enabled: is_second(&root, "IsEnabled", ["false", "true"])?,
+        enabled: root.child_flag("IsEnabled")?.ok_or(Code::MalformedXML)?,
         destination: read_destination(required(required(&root, "Destination")?, "S3BucketDestination")?)?,
         prefix,
         all_versions: is_second(&root, "IncludedObjectVersions", ["Current", "All"])?,

@@ -154,7 +154,7 @@ pub(super) async fn list_v2(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let terms = terms(query)?;
     let start_after = term(query, "start-after")?;
     let token = query.get("continuation-token");
-    let fetch_owner = matches!(query.get("fetch-owner"), Some("true"));
+    let fetch_owner = query.get("fetch-owner").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     // Clients that page in a loop begin with an empty one.
     let place = match token.filter(|token| !token.is_empty()) {
         Some(token) => Some(decode_token(token)?),

@@ -12,13 +12,13 @@ use crate::head::is_bucket_name;
 use crate::reply::{self, Body};
 use crate::request_trace::Stage;
 use crate::support::LOGGING;
-use crate::xml::{Element, Writer};
+use crate::xml::{Element, Writer, XmlLimits};
 
 const KIND: DocumentKind = DocumentKind::Logging;
 
 /// PutBucketLogging: an empty status turns the log off.
 pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let change = match read(&call.xml(&LOGGING).await?)? {
+    let change = match read(&call.any_xml(&LOGGING, XmlLimits::SMALL).await?)? {
         Some(logging) => {
             if call.access.delivery(&logging.bucket, None, &logging.prefix).await? != Some(true) {
                 return Err(wrong_target(&logging.bucket));

@@ -247,7 +247,9 @@ fn read_part(element: &Element) -> S3Result<Listed> {
     let etag = element.child_text("ETag")?.ok_or(Code::MalformedXML)?.trim().trim_matches('"').to_owned();
     let mut found: Option<(ChecksumAlgorithm, Bytes)> = None;
     for algorithm in ALGORITHMS {
-        let Some(text) = element.child_text(checksum::element_name(algorithm))? else { continue };
+        // Encoders that write every field leave the unused ones empty.
+        let text = element.child_text(checksum::element_name(algorithm))?;
+        let Some(text) = text.filter(|text| !text.is_empty()) else { continue };
         let (value, _) = checksum::parse_value(algorithm, text.trim()).map_err(|_| {
             S3Error::argument(checksum::element_name(algorithm), "", "The checksum of a part cannot be read.")
         })?;

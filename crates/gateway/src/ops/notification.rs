@@ -2,6 +2,7 @@
 
 use http::{Response, StatusCode};
 use percent_encoding::percent_decode_str;
+use plinth_iam::directory::account_id;
 use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::events::{EVENT_RULES_MAX, EventKind, EventRule, NOTIFICATIONS_BYTES_MAX, Notifications};
 use std::collections::BTreeSet;
@@ -52,8 +53,8 @@ pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         }
         // Another account's target is refused as one that does not exist is.
         let accounts = config.event_targets.get(rule.target()).map_or(&[][..], Vec::as_slice);
-        if !["", &bucket.owner].contains(&parts[4]) || !accounts.iter().any(|name| name == "*" || *name == bucket.owner)
-        {
+        let is_own = ["", &bucket.owner, &account_id(&bucket.owner)].contains(&parts[4]);
+        if !is_own || !accounts.iter().any(|name| name == "*" || *name == bucket.owner) {
             let text = "Unable to validate the following destination configurations";
             return Err(S3Error::argument(&rule.arn, "The account has no such target.", text));
         }

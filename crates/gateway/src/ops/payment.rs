@@ -6,7 +6,7 @@ use crate::call::Call;
 use crate::error::{Code, S3Error, S3Result};
 use crate::reply::{self, Body};
 use crate::support::REQUEST_PAYMENT;
-use crate::xml::Writer;
+use crate::xml::{Writer, XmlLimits};
 
 /// GetBucketRequestPayment.
 pub(super) fn get() -> Response<Body> {
@@ -19,7 +19,7 @@ pub(super) fn get() -> Response<Body> {
 
 /// PutBucketRequestPayment.
 pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    match call.xml(&REQUEST_PAYMENT).await?.child_text("Payer")?.map(str::trim) {
+    match call.any_xml(&REQUEST_PAYMENT, XmlLimits::SMALL).await?.child_text("Payer")?.map(str::trim) {
         Some("BucketOwner") => Ok(reply::empty(StatusCode::OK)),
         Some("Requester") => Err(S3Error::not_implemented("The payer Requester")),
         _ => Err(Code::MalformedXML.into()),

@@ -12,9 +12,12 @@ use crate::call::Call;
 use crate::error::{Code, S3Result};
 use crate::reply::{self, Body};
 use crate::s3_context::Stated;
-use crate::support::TAGGING;
+use crate::support::{TAG_RESOURCE, TAGGING};
 use crate::tags::{self, BUCKET_TAGS_MAX};
-use crate::xml::Writer;
+use crate::xml::{Element, Writer, XmlLimits};
+
+/// How often a change of some of a bucket's tags may lose against another change of the bucket.
+const RACES_MAX: usize = 16;
 
 /// GetObjectTagging.
 pub(super) async fn get(call: &mut Call<'_>) -> S3Result<Response<Body>> {
@@ -26,7 +29,7 @@ pub(super) async fn get(call: &mut Call<'_>) -> S3Result<Response<Body>> {
 
 /// PutObjectTagging: the set is replaced.
 pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let tags = read(call, OBJECT_TAGS_MAX).await?;
+    let tags = read(&call.any_xml(&TAGGING, XmlLimits::SMALL).await?, OBJECT_TAGS_MAX)?;
     call.authorise_stated(Stated { tags: tags.clone(), ..Stated::default() }).await?;
     change_object(call, StatusCode::OK, ObjectChange::Tags(tags)).await
 }
@@ -44,13 +47,54 @@ pub(super) async fn get_of_bucket(call: &mut Call<'_>) -> S3Result<Response<Body
 
 /// PutBucketTagging.
 pub(super) async fn put_of_bucket(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let tags = read(call, BUCKET_TAGS_MAX).await?;
+    let tags = read(&call.xml(&TAGGING).await?, BUCKET_TAGS_MAX)?;
     configure(call, StatusCode::NO_CONTENT, bucket_change(&tags)?).await
 }
 
 /// DeleteBucketTagging.
 pub(super) async fn delete_of_bucket(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     configure(call, StatusCode::NO_CONTENT, bucket_change(&Tags::new())?).await
+}
+
+/// ListTagsForResource of S3 Control.
+pub(super) async fn list_of_bucket(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let (tags, _) = call.store.bucket_tags(call.grant()?).await?;
+    let mut xml = Writer::document(200 + tags.len() * 80);
+    xml.open_with("ListTagsForResourceResult", crate::control::NAMESPACE);
+    xml.open("Tags");
+    tags::write(&mut xml, &tags);
+    xml.close("Tags");
+    xml.close("ListTagsForResourceResult");
+    Ok(reply::xml(xml))
+}
+
+/// TagResource of S3 Control: the bucket keeps its tags with other keys.
+pub(super) async fn add_to_bucket(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let root = call.any_xml(&TAG_RESOURCE, XmlLimits::SMALL).await?;
+    let added = tags::from_xml(root.child("Tags")?.ok_or(Code::MalformedXML)?, BUCKET_TAGS_MAX)?;
+    replace_some(call, &added, &added).await
+}
+
+/// UntagResource of S3 Control.
+pub(super) async fn remove_from_bucket(call: &mut Call<'_>) -> S3Result<Response<Body>> {
+    let keys = call.head.query.pairs().filter(|(name, _)| *name == "tagKeys");
+    let removed: Tags = keys.map(|(_, key)| (key.to_owned(), String::new())).collect();
+    replace_some(call, &removed, &Tags::new()).await
+}
+
+/// Removes a bucket's tags that have the keys of `named`, and adds `added`.
+async fn replace_some(call: &mut Call<'_>, named: &Tags, added: &Tags) -> S3Result<Response<Body>> {
+    call.authorise_stated(Stated { tags: named.clone(), ..Stated::default() }).await?;
+    for _ in 0..RACES_MAX {
+        let (mut tags, revision) = call.store.bucket_tags(call.grant()?).await?;
+        tags.retain(|(key, _)| named.iter().all(|(other, _)| key != other));
+        tags.extend_from_slice(added);
+        let change = bucket_change(&tags::checked(tags, BUCKET_TAGS_MAX)?)?;
+        if call.store.change_bucket_tags(call.grant()?, change, revision).await? {
+            return Ok(reply::empty(StatusCode::NO_CONTENT));
+        }
+    }
+    Err(Code::OperationAborted.into())
 }
 
 /// Returns the change that gives a bucket these tags.
@@ -63,8 +107,8 @@ pub(super) fn bucket_change(tags: &Tags) -> S3Result<BucketChange> {
     })
 }
 
-async fn read(call: &mut Call<'_>, most: usize) -> S3Result<Tags> {
-    tags::from_xml(call.xml(&TAGGING).await?.child("TagSet")?.ok_or(Code::MalformedXML)?, most)
+fn read(root: &Element, most: usize) -> S3Result<Tags> {
+    tags::from_xml(root.child("TagSet")?.ok_or(Code::MalformedXML)?, most)
 }
 
 fn document(tags: &Tags) -> Response<Body> {

@@ -16,7 +16,7 @@ use crate::request_trace::Stage;
 use crate::store::GRANTED_BUCKET;
 use crate::support::VERSIONING;
 use crate::version_id;
-use crate::xml::{UrlEncoded, Writer};
+use crate::xml::{UrlEncoded, Writer, XmlLimits};
 
 fn status_name(versioning: Versioning) -> &'static str {
     match versioning {
@@ -53,7 +53,7 @@ pub(super) async fn get_status(call: &mut Call<'_>) -> S3Result<Response<Body>> 
 
 /// PutBucketVersioning. Every write that begins after the answer follows it.
 pub(super) async fn put_status(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let root = call.xml(&VERSIONING).await?;
+    let root = call.any_xml(&VERSIONING, XmlLimits::SMALL).await?;
     match root.child_text("MfaDelete")?.map(str::trim) {
         None | Some("Disabled") => {}
         Some("Enabled") => return Err(S3Error::not_implemented("MFA delete")),
@@ -61,7 +61,15 @@ pub(super) async fn put_status(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     }
     let status = root.child_text("Status")?.ok_or(Code::IllegalVersioningConfigurationException)?.trim();
     let versioning = Versioning::ALL.iter().find(|known| status_name(**known) == status).ok_or(Code::MalformedXML)?;
-    configure(call, StatusCode::OK, BucketChange::Versioning(*versioning)).await
+    let answer = configure(call, StatusCode::OK, BucketChange::Versioning(*versioning)).await;
+    let is_refused = answer.as_ref().is_err_and(|error| error.code() == Code::InvalidBucketState);
+    // Terraform destroys a locked bucket only if it finds these words.
+    if is_refused && call.store.rules(call.grant()?).await?.lock.is_some() {
+        return Code::InvalidBucketState.fail(
+            "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.",
+        );
+    }
+    answer
 }
 
 /// ListObjectVersions.

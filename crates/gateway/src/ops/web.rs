@@ -12,6 +12,7 @@ use crate::reply::{self, Body};
 use crate::request_trace::Stage;
 use crate::support::{CORS, Operation, WEBSITE};
 use crate::website::{WEBSITE_BYTES_MAX, Website};
+use crate::xml::XmlLimits;
 
 /// PutBucketCors and PutBucketWebsite.
 pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
@@ -19,7 +20,11 @@ pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::PutBucketCors => {
             (DocumentKind::Cors, Cors::read(&call.xml(&CORS).await?)?.to_bytes(), CORS_BYTES_MAX)
         }
-        _ => (DocumentKind::Website, Website::read(&call.xml(&WEBSITE).await?)?.to_bytes(), WEBSITE_BYTES_MAX),
+        _ => (
+            DocumentKind::Website,
+            Website::read(&call.any_xml(&WEBSITE, XmlLimits::SMALL).await?)?.to_bytes(),
+            WEBSITE_BYTES_MAX,
+        ),
     };
     if content.len() > bytes_max {
         return Err(

@@ -10,12 +10,14 @@ pub(super) const FIELDS_BYTES_MAX: usize = 20 << 10;
 const FILENAME: &str = "${filename}";
 
 /// Fields that say something of the form itself, or in another way than a header.
-const OWN: [&str; 13] = [
+const OWN: [&str; 15] = [
+    "awsaccesskeyid",
     "bucket",
     "file",
     "key",
     "policy",
     "redirect",
+    "signature",
     "success_action_redirect",
     "success_action_status",
     "tagging",
@@ -54,6 +56,9 @@ pub(super) enum Meaning<'a> {
     Header(&'a str),
     /// Its name says that it means nothing.
     Ignored,
+    /// It is the page's own, such as a web framework's token. It is not stored, but the policy must name it.
+    Foreign,
+    /// It asks for something that forms can't do here.
     Unknown,
 }
 
@@ -66,7 +71,8 @@ pub(super) fn meaning(name: &str) -> Meaning<'_> {
         _ if OWN.contains(&name) => Meaning::Own,
         _ if HEADERS.iter().any(names) => Meaning::Header(name),
         _ if name.starts_with("x-ignore-") => Meaning::Ignored,
-        _ => Meaning::Unknown,
+        _ if ["x-amz-", "x-plinth-", "if-"].iter().any(|start| name.starts_with(start)) => Meaning::Unknown,
+        _ => Meaning::Foreign,
     }
 }
 
@@ -75,7 +81,7 @@ pub(super) fn meaning(name: &str) -> Meaning<'_> {
 pub(super) struct Fields(BTreeMap<String, String>);
 
 impl Fields {
-    /// Takes fields as they were sent. Repeated metadata is joined with commas, as in headers.
+    /// Takes fields as they were sent. Repeated metadata and foreign fields are joined with commas, as in headers.
     ///
     /// # Errors
     /// `InvalidArgument` for any other repeated field, and for a value that is not UTF-8.
@@ -91,7 +97,9 @@ impl Fields {
             }
             let value = value.replace(FILENAME, filename);
             match fields.get_mut(&name) {
-                Some(known) if name.starts_with("x-amz-meta-") => *known = format!("{known},{value}"),
+                Some(known) if name.starts_with("x-amz-meta-") || meaning(&name) == Meaning::Foreign => {
+                    *known = format!("{known},{value}")
+                }
                 Some(_) => return Err(S3Error::argument(&name, "", "The form has this field twice.")),
                 None => drop(fields.insert(name, value)),
             }

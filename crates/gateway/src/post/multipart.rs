@@ -242,8 +242,7 @@ impl File {
         if let Stop::File(_) = reader.handle_bytes(&mut after)?.ok_or_else(malformed)? {
             return Err(not_one_file());
         }
-        let counts =
-            |name: &str| name.starts_with("x-amz-") || matches!(meaning(name), Meaning::Own | Meaning::Header(_));
+        let counts = |name: &str| !matches!(meaning(name), Meaning::Ignored | Meaning::Foreign);
         if let Some((name, _)) = reader.fields.iter().find(|(name, _)| counts(name)) {
             return Err(S3Error::argument(name, "", "The field has to stand before the file."));
         }

@@ -14,7 +14,7 @@ use crate::error::{Code, S3Error, S3Result, holds_a_key};
 /// A policy whose signature has been verified.
 #[derive(Debug)]
 pub(super) struct Policy {
-    expiration: Seconds,
+    pub expiration: Seconds,
     conditions: Vec<Condition>,
     /// The sizes of the file that all `content-length-range` conditions allow.
     pub file_bytes: RangeInclusive<u64>,
@@ -37,6 +37,27 @@ fn denied(why: &str) -> S3Error {
     Code::AccessDenied.with(format!("Invalid according to Policy: {why}"))
 }
 
+/// Removes what AWS allows in a policy beyond JSON: a comma before a closing bracket, and the backslash of `\$`.
+fn as_json(policy: &[u8]) -> Vec<u8> {
+    let (mut json, mut in_string, mut rest) = (Vec::with_capacity(policy.len()), false, policy);
+    while let [byte, after @ ..] = rest {
+        rest = after;
+        match (byte, after) {
+            (b'\\', [b'$', ..]) if in_string => {}
+            (b'\\', [escaped, after @ ..]) if in_string => {
+                json.extend([*byte, *escaped]);
+                rest = after;
+            }
+            (b',', _) if !in_string && matches!(after.trim_ascii_start(), [b']' | b'}', ..]) => {}
+            _ => {
+                in_string ^= *byte == b'"';
+                json.push(*byte);
+            }
+        }
+    }
+    json
+}
+
 impl Policy {
     /// Reads the field `policy`.
     ///
@@ -45,7 +66,7 @@ impl Policy {
     pub fn read(encoded: &str) -> S3Result<Self> {
         let encoded: Vec<u8> = encoded.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
         let json = BASE64.decode(encoded).map_err(|_| invalid("it is not base64."))?;
-        let Ok(Value::Object(members)) = serde_json::from_slice(&json) else {
+        let Ok(Value::Object(members)) = serde_json::from_slice(&as_json(&json)) else {
             return Err(invalid("it is not a JSON object."));
         };
         if let Some(name) = members.keys().find(|name| !matches!(name.as_str(), "expiration" | "conditions")) {
@@ -99,7 +120,7 @@ impl Policy {
         if now > self.expiration {
             return Err(denied("Policy expired."));
         }
-        let mut covered = vec!["policy".to_owned(), "x-amz-signature".to_owned()];
+        let mut covered = ["policy", "x-amz-signature", "awsaccesskeyid", "signature"].map(str::to_owned).to_vec();
         for Condition { is_prefix, subject, value } in &self.conditions {
             let name = subject.strip_prefix('$').map(str::to_ascii_lowercase);
             let holds = |name: &String| match if name == "bucket" { Some(bucket) } else { fields.get(name) } {
@@ -158,6 +179,12 @@ mod tests {
             assert_eq!(error.code(), Code::InvalidPolicyDocument, "{to}");
         }
         read("[".repeat(15_000).as_bytes()).expect_err("too deep, and no overflow of the stack");
+    }
+
+    #[test]
+    fn f1_a_policy_may_have_trailing_commas_and_escaped_dollars() {
+        let json = br#"{"expiration": "2030-01-01T00:00:00Z", "conditions": [["eq", "$key", "\$\\$\",]",] , ],}"#;
+        assert_eq!(read(json).expect("as AWS reads it").conditions[0].value, r#"$\$",]"#);
     }
 
     proptest! {

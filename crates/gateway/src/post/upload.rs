@@ -14,7 +14,7 @@ use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::{Entry, Head, encode, is_unreserved};
 use crate::reply::Body;
-use crate::signature::{PolicyClaim, outdated};
+use crate::signature::{PolicyClaim, PolicySigner, check_v2_expiry};
 use crate::xml::{XmlLimits, parse};
 
 /// How long the fields may take to arrive. Like a head, they are read before their sender is known, and outside the budget
@@ -72,26 +72,35 @@ impl<'a> Upload<'a> {
     /// Returns what the form says of its signature; nothing if it is anonymous.
     ///
     /// # Errors
-    /// `InvalidArgument` if some of the fields are missing, `InvalidRequest` for signature version 2.
+    /// `InvalidArgument` if some of the fields are missing, or are of both versions.
     pub fn claim(&self) -> S3Result<Option<PolicyClaim<'_>>> {
         let fields = &self.fields;
-        if fields.get("awsaccesskeyid").or(fields.get("signature")).is_some() {
-            return Err(outdated());
-        }
-        let token = fields.get("x-amz-security-token");
+        let token = fields.get("x-amz-security-token").filter(|token| !token.is_empty());
         let names = ["policy", "x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"];
+        if self.is_v2() {
+            if fields.get("x-amz-credential").or(fields.get("x-amz-signature")).is_some() {
+                return Err(S3Error::argument("AWSAccessKeyId", "", "Only one auth mechanism allowed."));
+            }
+            let signer = PolicySigner::V2 { access_key: fields.required("awsaccesskeyid")? };
+            let (signature, policy) = (fields.required("signature")?, fields.required("policy")?);
+            return Ok(Some(PolicyClaim { signer, signature, policy, token }));
+        }
         if token.is_none() && names.iter().all(|name| fields.get(name).is_none()) {
             return Ok(None);
         }
         let [policy, algorithm, credential, date, signature] = names.map(|name| fields.required(name));
-        let (algorithm, credential) = (algorithm?, credential?);
-        Ok(Some(PolicyClaim { algorithm, credential, date: date?, signature: signature?, policy: policy?, token }))
+        let signer = PolicySigner::V4 { algorithm: algorithm?, credential: credential?, date: date? };
+        Ok(Some(PolicyClaim { signer, signature: signature?, policy: policy?, token }))
+    }
+
+    fn is_v2(&self) -> bool {
+        self.fields.get("awsaccesskeyid").or(self.fields.get("signature")).is_some()
     }
 
     /// Holds the form to its policy, whose signature has been verified, and returns the PutObject that it stands for.
     ///
     /// # Errors
-    /// `InvalidPolicyDocument`, `AccessDenied`, `EntityTooLarge`; `NotImplemented` for an unknown field.
+    /// `InvalidPolicyDocument`, `AccessDenied`, `EntityTooLarge`; `NotImplemented` for an unknown field of S3's.
     pub fn put(&self, file: &mut File, now: Seconds) -> S3Result<Head> {
         let (fields, bucket) = (&self.fields, self.head.bucket());
         let key = fields.required("key")?;
@@ -104,6 +113,9 @@ impl<'a> Upload<'a> {
         let mut allowed = 0..=FILE_BYTES_MAX;
         if let Some(policy) = fields.get("policy").map(Policy::read).transpose()? {
             policy.check(fields, bucket, now)?;
+            if self.is_v2() {
+                check_v2_expiry(policy.expiration, now)?;
+            }
             allowed = *policy.file_bytes.start()..=FILE_BYTES_MAX.min(*policy.file_bytes.end());
         }
         let mut put = Head { entry: Entry::Form, ..self.head.derived(Method::PUT, key.to_owned()) };
@@ -111,7 +123,7 @@ impl<'a> Upload<'a> {
             match meaning(name) {
                 Meaning::Header(header) => add_header(&mut put, header, value)?,
                 Meaning::Own if name == "tagging" => add_header(&mut put, "x-amz-tagging", &tagging_header(value)?)?,
-                Meaning::Own | Meaning::Ignored => {}
+                Meaning::Own | Meaning::Ignored | Meaning::Foreign => {}
                 Meaning::Unknown => return Err(S3Error::not_implemented(&format!("The form field {name}"))),
             }
         }

@@ -1,10 +1,11 @@
-//! Proves who sent a request: one verifier for every form of SigV4.
+//! Proves who sent a request: one verifier for every form of SigV4, and for version 2 where it is switched on.
 //!
 //! Header and query credentials, plain and chunked payloads, with and without trailers: all of them
 //! pass [`Verifier::verify`], which returns who asked and how the body must be checked. Reference:
 //! "Authenticating Requests (AWS Signature Version 4)" of the S3 API.
 
 mod canonical;
+mod v2;
 
 use aws_lc_rs::{constant_time, digest, hmac};
 use http::header;
@@ -21,6 +22,7 @@ use plinth_iam::Directory;
 use plinth_iam::keys::{Attempt, DerivedKeys, KeyError, Service};
 use plinth_iam::principal::Principal;
 pub use plinth_iam::{Credential, KeyRing, StaticKeys};
+pub use v2::check_expiry as check_v2_expiry;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const TOKEN: &str = "x-amz-security-token";
@@ -96,6 +98,8 @@ pub struct Verified {
     pub payload: PayloadProof,
     /// Whether it was signed for later use by somebody else: in its query, or as a form.
     pub presigned: bool,
+    /// Whether it is signed with version 2.
+    pub is_v2: bool,
     /// Signs the chunks of a signed chunked body.
     pub chunks: Option<ChunkSigner>,
     signed_headers: String,
@@ -103,13 +107,18 @@ pub struct Verified {
 
 impl Verified {
     fn anonymous(head: &Head, service: Service) -> S3Result<Self> {
-        if head.has(TOKEN) {
+        if token(head)?.is_some() {
             return Err(Code::InvalidToken.into());
         }
+        Verified::without_signed_body(head, service)
+    }
+
+    /// Returns an anonymous request with the proof of its body that needs no signing key.
+    fn without_signed_body(head: &Head, service: Service) -> S3Result<Self> {
         let payload =
             head.header(PAYLOAD_HASH)?.map_or(Ok(PayloadProof::Unsigned), |text| PayloadProof::parse(&text))?;
         if matches!(payload, PayloadProof::Chunked { signed: true, .. }) {
-            return Code::AccessDenied.fail("Signed chunks need a signed request.");
+            return Code::AccessDenied.fail("Signed chunks need a request that is signed with version 4.");
         }
         Ok(Verified {
             principal: Arc::new(Principal::Anonymous),
@@ -119,9 +128,15 @@ impl Verified {
             credential: None,
             payload,
             presigned: false,
+            is_v2: false,
             chunks: None,
             signed_headers: String::new(),
         })
+    }
+
+    fn signed_by(self, credential: Arc<Credential>, at: Seconds) -> Self {
+        let (principal, arn) = (credential.principal.clone(), credential.arn.clone());
+        Verified { principal, arn, signed_at: Some(at), credential: Some(credential), ..self }
     }
 
     /// Checks that the credentials still work by a newer directory.
@@ -206,13 +221,17 @@ struct Claim<'a> {
 
 /// What the fields of a PostObject claim about its signature.
 pub struct PolicyClaim<'a> {
-    pub algorithm: &'a str,
-    pub credential: &'a str,
-    pub date: &'a str,
+    pub signer: PolicySigner<'a>,
     pub signature: &'a str,
     /// What is signed: the policy in base64.
     pub policy: &'a str,
     pub token: Option<&'a str>,
+}
+
+/// The fields of a PostObject that differ between the versions of signatures.
+pub enum PolicySigner<'a> {
+    V2 { access_key: &'a str },
+    V4 { algorithm: &'a str, credential: &'a str, date: &'a str },
 }
 
 struct Scope<'a> {
@@ -228,6 +247,7 @@ struct Scope<'a> {
 pub struct Verifier {
     region: String,
     region_is_strict: bool,
+    accepts_v2: bool,
     keys: Arc<dyn KeyRing>,
     derived: DerivedKeys,
 }
@@ -235,7 +255,12 @@ pub struct Verifier {
 impl Verifier {
     /// Makes a verifier. With `region_is_strict` only the configured region is accepted.
     pub fn new(region: String, region_is_strict: bool, keys: Arc<dyn KeyRing>) -> Self {
-        Verifier { region, region_is_strict, keys, derived: DerivedKeys::default() }
+        Verifier { region, region_is_strict, accepts_v2: false, keys, derived: DerivedKeys::default() }
+    }
+
+    /// Says whether S3 requests may be signed with version 2.
+    pub fn accepting_v2(self, accepts_v2: bool) -> Self {
+        Verifier { accepts_v2, ..self }
     }
 
     /// Proves the signature of an S3 request at the time `now`. A request without credentials is anonymous.
@@ -243,7 +268,19 @@ impl Verifier {
     /// # Errors
     /// The code that section 3 (SigV4) of the S3 contract names for each fault.
     pub async fn verify(&self, head: &Head, source: IpAddr, now: Seconds) -> S3Result<Verified> {
+        if self.accepts_v2 && v2::is_used(head) {
+            return Box::pin(self.verify_v2(head, source, now)).await;
+        }
         self.verify_request(head, None, source, now).await
+    }
+
+    async fn verify_v2(&self, head: &Head, source: IpAddr, now: Seconds) -> S3Result<Verified> {
+        let claim = v2::Claim::read(head)?;
+        let (signed_at, texts, token) = (claim.check_time(head, now)?, claim.strings_to_sign(head)?, token(head)?);
+        let unsigned = Verified::without_signed_body(head, Service::S3)?;
+        let attempt = attempt(claim.access_key, token.as_deref(), Service::S3, source, now);
+        let (credential, ()) = self.prove(&attempt, |key| v2::check(key, &texts, claim.signature)).await?;
+        Ok(Verified { is_v2: true, presigned: claim.expires.is_some(), ..unsigned }.signed_by(credential, signed_at))
     }
 
     /// Proves the signature of an IAM or STS request, which always covers the body.
@@ -267,24 +304,34 @@ impl Verifier {
     ) -> S3Result<Verified> {
         let unsigned = Verified { presigned: true, ..Verified::anonymous(head, Service::S3)? };
         let Some(form) = form else { return Ok(unsigned) };
-        if form.algorithm != ALGORITHM {
+        let (algorithm, credential, date) = match form.signer {
+            PolicySigner::V4 { algorithm, credential, date } => (algorithm, credential, date),
+            PolicySigner::V2 { .. } if !self.accepts_v2 => return Err(outdated()),
+            PolicySigner::V2 { access_key } => {
+                let (attempt, texts) =
+                    (attempt(access_key, form.token, Service::S3, source, now), [form.policy.into()]);
+                let (credential, ()) = self.prove(&attempt, |key| v2::check(key, &texts, form.signature)).await?;
+                return Ok(Verified { is_v2: true, ..unsigned }.signed_by(credential, v2::earliest_signing(now)));
+            }
+        };
+        if algorithm != ALGORITHM {
             let text = format!("X-Amz-Algorithm only supports \"{ALGORITHM}\"");
-            return Err(S3Error::argument("X-Amz-Algorithm", form.algorithm, text));
+            return Err(S3Error::argument("X-Amz-Algorithm", algorithm, text));
         }
-        let date = Seconds::parse_amz(form.date);
-        let date =
-            date.ok_or_else(|| S3Error::argument("X-Amz-Date", form.date, "The date is not yyyyMMddTHHmmssZ."))?;
+        let date = Seconds::parse_amz(date)
+            .ok_or_else(|| S3Error::argument("X-Amz-Date", date, "The date is not yyyyMMddTHHmmssZ."))?;
         // The policy has its own expiration. Beyond a week, a derived key that has leaked must be of no use.
         let expires = Some(PRESIGNED_S_MAX);
-        let claim = Claim { credential: form.credential, signed_headers: "", signature: form.signature, date, expires };
+        let claim = Claim { credential, signed_headers: "", signature: form.signature, date, expires };
         let in_a_field = |error: S3Error| match error.code() {
             Code::AccessDenied => error,
-            _ => S3Error::argument("X-Amz-Credential", form.credential, error.message().to_owned()),
+            _ => S3Error::argument("X-Amz-Credential", credential, error.message().to_owned()),
         };
         let scope = self.scope(&claim, &[Service::S3]).map_err(in_a_field)?;
         check_times(&claim, &scope, now).map_err(in_a_field)?;
-        let check = |key: &hmac::Key| {
-            let computed = hex(hmac::sign(key, form.policy.as_bytes()).as_ref());
+        let check = |credential: &Arc<Credential>| {
+            let key = self.signing_key(credential, &claim, &scope);
+            let computed = hex(hmac::sign(&key, form.policy.as_bytes()).as_ref());
             constant_time::verify_slices_are_equal(computed.as_bytes(), form.signature.as_bytes()).map_err(|_| {
                 S3Error::from(Code::SignatureDoesNotMatch)
                     .element("AWSAccessKeyId", scope.access_key)
@@ -292,43 +339,39 @@ impl Verifier {
                     .element("SignatureProvided", form.signature)
             })
         };
-        let (credential, _) = self.prove(&claim, &scope, form.token, source, now, check).await?;
-        let (principal, arn) = (credential.principal.clone(), credential.arn.clone());
-        Ok(Verified { principal, arn, signed_at: Some(date), credential: Some(credential), ..unsigned })
+        let (credential, ()) =
+            self.prove(&attempt(scope.access_key, form.token, scope.service, source, now), check).await?;
+        Ok(unsigned.signed_by(credential, date))
+    }
+
+    fn signing_key(&self, credential: &Arc<Credential>, claim: &Claim<'_>, scope: &Scope<'_>) -> Arc<hmac::Key> {
+        self.derived.get(credential, claim.credential, scope.date, scope.region, scope.service)
     }
 
     /// Finds the key that a claim names, has `check` compare the signature, and records the result for the lockout.
-    async fn prove(
+    async fn prove<T>(
         &self,
-        claim: &Claim<'_>,
-        scope: &Scope<'_>,
-        token: Option<&str>,
-        source: IpAddr,
-        now: Seconds,
-        check: impl FnOnce(&hmac::Key) -> S3Result<()>,
-    ) -> S3Result<(Arc<Credential>, Arc<hmac::Key>)> {
-        let &Scope { access_key, service, .. } = scope;
+        attempt: &Attempt<'_>,
+        check: impl FnOnce(&Arc<Credential>) -> S3Result<T>,
+    ) -> S3Result<(Arc<Credential>, T)> {
+        let &Attempt { access_key, source, .. } = attempt;
         // No key has such an id: nobody need be asked, and nothing remembered.
         if !is_access_key_id(access_key) {
             return Err(Code::InvalidAccessKeyId.into());
         }
-        let attempt = Attempt { access_key, token, source, service, now_ms: now.0.unsigned_abs().saturating_mul(1000) };
         // A lock is found before the signature is looked at: neither the answer nor its time tells whether it was right.
-        let credential = match self.keys.find(&attempt).await {
+        let credential = match self.keys.find(attempt).await {
             Ok(credential) => credential,
             Err(KeyError::UnknownKey) => {
                 // Key ids are public: only a right signature earns the reason.
-                let proved = self.keys.find_ended(&attempt).await.filter(|(key, _)| {
-                    check(&self.derived.get(key, claim.credential, scope.date, scope.region, service)).is_ok()
-                });
+                let proved = self.keys.find_ended(attempt).await.filter(|(key, _)| check(key).is_ok());
                 return Err(proved.map_or_else(|| refusal(KeyError::UnknownKey, access_key, source), ended));
             }
             Err(error) => return Err(refusal(error, access_key, source)),
         };
-        let key = self.derived.get(&credential, claim.credential, scope.date, scope.region, service);
-        let checked = check(&key);
-        self.keys.record(&credential, &attempt, checked.is_ok());
-        checked.map(|()| (credential, key))
+        let checked = check(&credential);
+        self.keys.record(&credential, attempt, checked.is_ok());
+        checked.map(|found| (credential, found))
     }
 
     async fn verify_request(
@@ -353,9 +396,13 @@ impl Verifier {
             }
         };
         let payload = PayloadProof::parse(&payload_text)?;
-        let token = head.header(TOKEN)?;
-        let check = |key: &hmac::Key| check_signature(head, &claim, &scope, &payload_text, key);
-        let (credential, key) = self.prove(&claim, &scope, token.as_deref(), source, now, check).await?;
+        let token = token(head)?;
+        let check = |credential: &Arc<Credential>| {
+            let key = self.signing_key(credential, &claim, &scope);
+            check_signature(head, &claim, &scope, &payload_text, &key).map(|()| key)
+        };
+        let (credential, key) =
+            self.prove(&attempt(scope.access_key, token.as_deref(), scope.service, source, now), check).await?;
         let chunks = matches!(payload, PayloadProof::Chunked { signed: true, .. }).then(|| ChunkSigner {
             key,
             date: claim.date.amz(),
@@ -370,6 +417,7 @@ impl Verifier {
             credential: Some(credential),
             payload,
             presigned,
+            is_v2: false,
             chunks,
             signed_headers: claim.signed_headers.to_owned(),
         })
@@ -412,6 +460,30 @@ impl Verifier {
     }
 }
 
+fn attempt<'a>(key: &'a str, token: Option<&'a str>, service: Service, source: IpAddr, now: Seconds) -> Attempt<'a> {
+    Attempt { access_key: key, token, source, service, now_ms: now.0.unsigned_abs().saturating_mul(1000) }
+}
+
+/// Returns the session token. Clients send an empty one if their setting is empty.
+fn token(head: &Head) -> S3Result<Option<Cow<'_, str>>> {
+    Ok(head.header(TOKEN)?.filter(|token| !token.is_empty()))
+}
+
+fn iso(at: Seconds) -> String {
+    String::from_utf8_lossy(&at.xml()).into_owned()
+}
+
+fn expired(at: Seconds, now: Seconds) -> S3Error {
+    Code::AccessDenied.with("Request has expired").element("Expires", iso(at)).element("ServerTime", iso(now))
+}
+
+fn skewed(at: Seconds, now: Seconds) -> S3Error {
+    S3Error::from(Code::RequestTimeTooSkewed)
+        .element("RequestTime", at.amz())
+        .element("ServerTime", iso(now))
+        .element("MaxAllowedSkewMilliseconds", (SKEW_S_MAX * 1000).to_string())
+}
+
 /// Returns the answer to credentials that do not work.
 pub fn refusal(error: KeyError, access_key: &str, source: IpAddr) -> S3Error {
     let error: S3Error = match error {
@@ -429,8 +501,7 @@ pub fn refusal(error: KeyError, access_key: &str, source: IpAddr) -> S3Error {
 
 /// Tells the holder of a key that it has ended. The code is that of an unknown key, which clients know.
 fn ended((key, state): plinth_iam::keys::EndedKey) -> S3Error {
-    let at = Seconds::from_millis(key.ends_ms).xml();
-    let at = String::from_utf8_lossy(&at);
+    let at = iso(Seconds::from_millis(key.ends_ms));
     let text = match state {
         plinth_iam::keys::KeyState::Idle => {
             format!("The access key was switched off at {at}: it was unused for too long.")
@@ -454,20 +525,13 @@ fn check_times(claim: &Claim<'_>, scope: &Scope<'_>, now: Seconds) -> S3Result<(
             text,
         ));
     }
-    let iso = |at: Seconds| String::from_utf8_lossy(&at.xml()).into_owned();
     let age = now.0 - claim.date.0;
     match claim.expires {
-        Some(expires) if age > expires => Err(Code::AccessDenied
-            .with("Request has expired")
-            .element("Expires", iso(Seconds(claim.date.0 + expires)))
-            .element("ServerTime", iso(now))),
+        Some(expires) if age > expires => Err(expired(Seconds(claim.date.0 + expires), now)),
         Some(_) if age < -SKEW_S_MAX => {
             Err(Code::AccessDenied.with("Request is not yet valid").element("ServerTime", iso(now)))
         }
-        None if age.abs() > SKEW_S_MAX => Err(S3Error::from(Code::RequestTimeTooSkewed)
-            .element("RequestTime", amz)
-            .element("ServerTime", iso(now))
-            .element("MaxAllowedSkewMilliseconds", (SKEW_S_MAX * 1000).to_string())),
+        None if age.abs() > SKEW_S_MAX => Err(skewed(claim.date, now)),
         _ => Ok(()),
     }
 }
@@ -521,10 +585,7 @@ fn claim(head: &Head) -> S3Result<Option<Claim<'_>>> {
     if authorizations.next().is_some() {
         return Code::InvalidArgument.fail("Only one Authorization header is allowed.");
     }
-    let in_query = ["x-amz-algorithm", "x-amz-credential", "x-amz-signature"]
-        .iter()
-        .any(|name| head.query.get_folded(name).is_some());
-    match (authorization, in_query) {
+    match (authorization, has_credentials_in_query(head)) {
         (Some(value), true) => {
             let text = String::from_utf8_lossy(value.as_bytes());
             let scheme = text.split(' ').next().unwrap_or_default();
@@ -544,8 +605,12 @@ fn claim(head: &Head) -> S3Result<Option<Claim<'_>>> {
     }
 }
 
-/// Returns the answer to signature version 2.
-pub fn outdated() -> S3Error {
+fn has_credentials_in_query(head: &Head) -> bool {
+    ["x-amz-algorithm", "x-amz-credential", "x-amz-signature"].iter().any(|name| head.query.get_folded(name).is_some())
+}
+
+/// Returns the answer to signature version 2 where it is not accepted. Clients that know these words switch to version 4.
+fn outdated() -> S3Error {
     Code::InvalidRequest
         .with("The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256.")
 }

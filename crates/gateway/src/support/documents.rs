@@ -29,6 +29,15 @@ const fn unknown(path: &'static str, code: Code) -> ElementRow {
     ElementRow { path, support: Refused(code) }
 }
 
+/// Other names of root elements, after the names that they stand for. Some SDKs write the name of their own type.
+pub const OTHER_ROOTS: &[(&str, &str)] = &[
+    ("CompleteMultipartUpload", "CompletedMultipartUpload"),
+    ("CreateBucketConfiguration", "CreateBucketConstraint"),
+    ("LegalHold", "ObjectLockLegalHold"),
+    ("LifecycleConfiguration", "BucketLifecycleConfiguration"),
+    ("Retention", "ObjectLockRetention"),
+];
+
 /// The body of CompleteMultipartUpload.
 pub const COMPLETE: Document = Document {
     root: "CompleteMultipartUpload",
@@ -36,6 +45,9 @@ pub const COMPLETE: Document = Document {
         known("Part"),
         known("Part/PartNumber"),
         known("Part/ETag"),
+        // Clients that resume an upload send the entries of ListParts.
+        ElementRow { path: "Part/LastModified", support: Harmless },
+        ElementRow { path: "Part/Size", support: Harmless },
         known("Part/ChecksumCRC32"),
         known("Part/ChecksumCRC32C"),
         known("Part/ChecksumCRC64NVME"),
@@ -364,6 +376,12 @@ pub const TAGGING: Document = Document {
     elements: &[known("TagSet"), known("TagSet/Tag"), known("TagSet/Tag/Key"), known("TagSet/Tag/Value")],
 };
 
+/// The body of S3 Control's TagResource.
+pub const TAG_RESOURCE: Document = Document {
+    root: "TagResourceRequest",
+    elements: &[known("Tags"), known("Tags/Tag"), known("Tags/Tag/Key"), known("Tags/Tag/Value")],
+};
+
 /// The body of PutObjectLockConfiguration.
 pub const OBJECT_LOCK: Document = Document {
     root: "ObjectLockConfiguration",
@@ -436,6 +454,7 @@ pub const ELEMENTS: &[&Document] = &[
     &OWNERSHIP_CONTROLS,
     &VERSIONING,
     &TAGGING,
+    &TAG_RESOURCE,
     &OBJECT_LOCK,
     &RETENTION,
     &LEGAL_HOLD,

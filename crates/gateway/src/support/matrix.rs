@@ -78,6 +78,9 @@ fn operations(out: &mut String) {
     for row in OPERATIONS.iter().filter(|row| row.support == Support::Implemented) {
         let _ = writeln!(out, "| {} | {} | {} |", row.name, request(row), needs(row.needs));
     }
+    for row in CONTROL_OPERATIONS {
+        let _ = writeln!(out, "| {} | `{} /v20180820/tags/ARN` | {} |", row.name, row.method, needs(row.needs));
+    }
     out.push_str("\n| refused | request | answer |\n| --- | --- | --- |\n");
     for row in OPERATIONS {
         if let Support::Refused(code) = row.support {
@@ -124,7 +127,8 @@ fn known_to(operations: &[Operation]) -> String {
         [] => "every operation".to_owned(),
         // Some operations of S3 are one to the gateway.
         some => {
-            let rows = OPERATIONS.iter().filter(|row| row.operation.is_some_and(|operation| some.contains(&operation)));
+            let rows = OPERATIONS.iter().chain(CONTROL_OPERATIONS);
+            let rows = rows.filter(|row| row.operation.is_some_and(|operation| some.contains(&operation)));
             rows.map(|row| row.name).collect::<Vec<_>>().join(", ")
         }
     }
@@ -136,6 +140,11 @@ fn headers(out: &mut String) {
         let values = match row.values {
             Values::Any => String::new(),
             Values::OneOf(values, code) => format!("`{}`, else {}", values.join("`, `"), answer(code)),
+        };
+        let values = match (row.may_be_empty, values.is_empty()) {
+            (true, true) => "may be empty".to_owned(),
+            (true, false) => format!("empty, {values}"),
+            (false, _) => values,
         };
         let elsewhere = match (row.operations, row.harmless_because) {
             ([], _) => String::new(),
@@ -174,7 +183,7 @@ fn elements(out: &mut String) {
     out.push_str("\n### Elements of request documents\n\n| document | supported | refused |\n| --- | --- | --- |\n");
     for document in ELEMENTS {
         let (known, refused): (Vec<_>, Vec<_>) =
-            document.elements.iter().partition(|row| row.support == Support::Implemented);
+            document.elements.iter().partition(|row| !matches!(row.support, Support::Refused(_)));
         let names = |rows: Vec<&ElementRow>| rows.iter().map(|row| format!("`{}`", row.path)).collect::<Vec<_>>();
         let _ = writeln!(out, "| `{}` | {} | {} |", document.root, names(known).join(", "), names(refused).join(", "));
     }

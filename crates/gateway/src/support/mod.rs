@@ -1,11 +1,12 @@
 //! The support table: what the gateway does with every word of S3's vocabulary.
 //!
-//! Principle 1 of the S3 contract: refuse, never ignore. Each operation, header, query parameter
+//! Principle 1 of the S3 contract: refuse what a client could rely on, accept what is harmless. Each operation, header, query parameter
 //! and XML element stands in a table here as implemented, harmless or refused; the router, the
 //! checks and the published matrix all read the same rows. What is not in a table and looks like a
 //! word of ours (`x-amz-*`, `x-plinth-*`, an XML element) is refused too.
 
 mod documents;
+mod ignored;
 mod table;
 mod vocabulary;
 
@@ -14,16 +15,23 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::LazyLock;
 
 use crate::error::{Code, S3Error, S3Result};
-use crate::head::Head;
+use crate::head::{Entry, Head};
 use crate::xml::Element;
 pub use documents::*;
-pub use table::{HEADERS, HeaderRow, OPERATIONS, OperationRow, PARAMETERS, ParameterRow};
+pub use ignored::without_ignored;
+pub use table::{
+    CONTROL_OPERATIONS, HEADERS, HeaderRow, OPERATIONS, OperationRow, PARAMETERS, ParameterRow, SUBRESOURCES,
+};
 pub use vocabulary::{Authentication, Level, Needs, Operation, ResourceKind, Support, Values};
 
 impl Operation {
     /// Returns the name as in S3's API reference; also the `api` label of metrics.
     pub fn name(self) -> &'static str {
-        OPERATIONS.iter().find(|row| row.operation == Some(self)).map_or("Unknown", |row| row.name)
+        OPERATIONS
+            .iter()
+            .chain(CONTROL_OPERATIONS)
+            .find(|row| row.operation == Some(self))
+            .map_or("Unknown", |row| row.name)
     }
 }
 
@@ -33,6 +41,11 @@ impl Operation {
 /// `InvalidArgument` for several subresources at once (A2), `MethodNotAllowed` for a method that
 /// the resource does not have.
 pub fn route(head: &Head) -> S3Result<&'static OperationRow> {
+    if head.entry == Entry::Control {
+        let found = CONTROL_OPERATIONS.iter().find(|row| head.target.bucket.is_some() && row.method == head.method);
+        return found
+            .ok_or_else(|| Code::NotImplemented.with("Of S3 Control, only the tags of buckets are implemented."));
+    }
     let level = match (&head.target.bucket, &head.target.key) {
         (None, _) => Level::Service,
         (Some(_), None) => Level::Bucket,
@@ -90,7 +103,7 @@ fn subresource(head: &Head) -> S3Result<Option<&'static str>> {
     Ok(found)
 }
 
-/// Checks a request against the tables: operation, headers, query parameters.
+/// Checks a request against the tables: operation, headers, query parameters. [`without_ignored`] comes first.
 ///
 /// # Errors
 /// The code of the first row that refuses, naming the word.
@@ -162,14 +175,12 @@ fn check_header(head: &Head, name: &str, operation: Operation) -> S3Result<()> {
         Support::Refused(Code::NotImplemented) => Err(not_here("header", name, operation)),
         Support::Refused(code) => Err(code.with(format!("{} ({name})", code.text())).element("Header", name)),
         Support::Harmless => Ok(()),
-        Support::Implemented if !row.is_known_to(operation) && row.harmless_because.is_none() => {
-            Err(match row.elsewhere {
-                Code::NotImplemented => not_here("header", name, operation),
-                code => code
-                    .with(format!("The header {name} is not valid for {}.", operation.name()))
-                    .element("Header", name),
-            })
-        }
+        Support::Implemented if !row.is_known_to(operation) => Err(match row.elsewhere {
+            Code::NotImplemented => not_here("header", name, operation),
+            code => {
+                code.with(format!("The header {name} is not valid for {}.", operation.name())).element("Header", name)
+            }
+        }),
         Support::Implemented => match row.values {
             Values::Any => Ok(()),
             Values::OneOf(values, code) => {
@@ -194,7 +205,7 @@ fn check_header(head: &Head, name: &str, operation: Operation) -> S3Result<()> {
 /// # Errors
 /// `MalformedXML` for another root, `NotImplemented` naming an element that is not in the table.
 pub fn check_document(root: &Element, document: &Document) -> S3Result<()> {
-    if root.name != document.root {
+    if root.name != document.root && !OTHER_ROOTS.contains(&(document.root, &root.name)) {
         return Err(Code::MalformedXML.into());
     }
     let mut path = String::new();

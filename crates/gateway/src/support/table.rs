@@ -276,6 +276,14 @@ pub const OPERATIONS: &[OperationRow] = &[
     refused("PutBucketAbac", "PUT", B, "abac", signed(A::PutBucketAbac, Bucket)),
 ];
 
+/// The operations of S3 Control, which differ by their method alone.
+#[rustfmt::skip] // One line for each row.
+pub const CONTROL_OPERATIONS: &[OperationRow] = &[
+    done(ListTagsForResource, "ListTagsForResource", "GET", B, Some("tagging"), signed(A::ListTagsForResource, Bucket)),
+    done(TagResource, "TagResource", "POST", B, Some("tagging"), signed(A::TagResource, Bucket)),
+    done(UntagResource, "UntagResource", "DELETE", B, Some("tagging"), signed(A::UntagResource, Bucket)),
+];
+
 /// Names in a query that make another operation of a request; two of them conflict.
 pub const SUBRESOURCES: &[&str] = &[
     "abac",
@@ -351,17 +359,26 @@ pub struct HeaderRow {
     pub support: Support,
     /// The values it may have.
     pub values: Values,
-    /// Why accepting it promises nothing: everywhere for a harmless header, on the operations that are not listed for
-    /// an implemented one. Without a reason, an implemented header is refused elsewhere.
+    /// Why accepting it promises nothing: everywhere for a harmless header, where it is ignored for an
+    /// implemented one.
     pub harmless_because: Option<&'static str>,
-    /// The code of that refusal.
+    /// Which of the operations that are not listed ignore it.
+    pub ignored_on: fn(&OperationRow) -> bool,
+    /// The code with which the others refuse it.
     pub elsewhere: Code,
+    /// Whether an empty value counts as none. Clients send one for a setting that is empty.
+    pub may_be_empty: bool,
 }
 
 impl HeaderRow {
     /// Returns whether the operation gives the header a meaning.
     pub fn is_known_to(&self, operation: Operation) -> bool {
         self.operations.is_empty() || self.operations.contains(&operation)
+    }
+
+    /// Returns whether an operation goes on as if the header had not been sent.
+    pub fn is_ignored_on(&self, row: &OperationRow) -> bool {
+        row.operation.is_some_and(|operation| !self.is_known_to(operation)) && (self.ignored_on)(row)
     }
 }
 
@@ -372,7 +389,9 @@ const fn header(name: &'static str, operations: &'static [Operation]) -> HeaderR
         support: Implemented,
         values: Values::Any,
         harmless_because: None,
+        ignored_on: |_| false,
         elsewhere: NotImplemented,
+        may_be_empty: false,
     }
 }
 
@@ -395,7 +414,33 @@ const fn refuses(name: &'static str, code: Code) -> HeaderRow {
 
 /// A header that clients also send where it has no meaning.
 const fn elsewhere_harmless(row: HeaderRow, because: &'static str) -> HeaderRow {
-    HeaderRow { harmless_because: Some(because), ..row }
+    HeaderRow { harmless_because: Some(because), ignored_on: |_| true, ..row }
+}
+
+/// A header that describes an object. Clients that are configured with one send it with every request.
+const fn of_objects(row: HeaderRow) -> HeaderRow {
+    let because = "no object is created, but by a form, a rename or a commit, which refuse it";
+    let ignored_on = |row: &OperationRow| {
+        !matches!(row.operation, Some(PostObject | RenameObject | Commit | UpdateReplica | UpdateObjectEncryption))
+    };
+    HeaderRow { harmless_because: Some(because), ignored_on, ..row }
+}
+
+/// A header that a write must not ignore, because its sender could rely on it.
+const fn harmless_on_reads(row: HeaderRow) -> HeaderRow {
+    HeaderRow {
+        harmless_because: Some("on GET and HEAD, which change nothing; others refuse it"),
+        ignored_on: reads,
+        ..row
+    }
+}
+
+const fn or_empty(row: HeaderRow) -> HeaderRow {
+    HeaderRow { may_be_empty: true, ..row }
+}
+
+fn reads(row: &OperationRow) -> bool {
+    matches!(row.method, "GET" | "HEAD")
 }
 
 /// A header that S3 itself refuses where it has no meaning.
@@ -451,6 +496,7 @@ const BODIES: &[Operation] = &[
     PutBucketEncryption,
     UpdateObjectEncryption,
     PutBucketReplication,
+    TagResource,
 ];
 const WITH_ACL: &[Operation] =
     &[PutObject, CopyObject, CreateMultipartUpload, CreateBucket, PutBucketAcl, PutObjectAcl];
@@ -491,8 +537,8 @@ const MUTATIONS: &[Operation] = &[
 pub const HEADERS: &[HeaderRow] = &[
     // Standard headers.
     header("if-match", CONDITIONAL),
-    header("if-none-match", CONDITIONAL),
-    header("if-modified-since", CONDITIONAL),
+    harmless_on_reads(header("if-none-match", CONDITIONAL)),
+    harmless_on_reads(header("if-modified-since", CONDITIONAL)),
     header("if-unmodified-since", CONDITIONAL),
     header("range", ALL),
     header("if-range", ALL),
@@ -508,52 +554,59 @@ pub const HEADERS: &[HeaderRow] = &[
     header("x-amz-date", ALL),
     header("x-amz-content-sha256", ALL),
     header("x-amz-security-token", ALL),
-    header("x-amz-decoded-content-length", BODIES),
+    header("x-amz-decoded-content-length", ALL),
     header("x-amz-trailer", BODIES),
     // AWS's C++ SDK (pyarrow) names the one version that this API ever had.
     one_of("x-amz-api-version", ALL, &["2006-03-01"], NotImplemented),
     // Checksums.
-    header("x-amz-sdk-checksum-algorithm", ALL),
+    or_empty(header("x-amz-sdk-checksum-algorithm", ALL)),
     elsewhere_harmless(
-        header("x-amz-checksum-algorithm", &[PutObject, CopyObject, CreateMultipartUpload, UploadPart]),
+        or_empty(header("x-amz-checksum-algorithm", &[PutObject, CopyObject, CreateMultipartUpload, UploadPart])),
         "names a checksum of stored bytes, and none are sent",
     ),
     elsewhere_harmless(
-        header("x-amz-checksum-type", &[CreateMultipartUpload, CompleteMultipartUpload]),
+        or_empty(header("x-amz-checksum-type", &[CreateMultipartUpload, CompleteMultipartUpload])),
         "says how the checksums of parts are combined, which is fixed when an upload is created",
     ),
     // The C++ SDK (pyarrow) sends it in lower case.
-    one_of("x-amz-checksum-mode", READS, &["ENABLED", "enabled"], InvalidArgument),
-    header("x-amz-checksum-crc32", BODIES),
-    header("x-amz-checksum-crc32c", BODIES),
-    header("x-amz-checksum-crc64nvme", BODIES),
-    header("x-amz-checksum-sha1", BODIES),
-    header("x-amz-checksum-sha256", BODIES),
+    elsewhere_harmless(
+        or_empty(one_of("x-amz-checksum-mode", READS, &["ENABLED", "enabled"], InvalidArgument)),
+        "asks for the checksum of an object that is not read",
+    ),
+    harmless_on_reads(header("x-amz-checksum-crc32", BODIES)),
+    harmless_on_reads(header("x-amz-checksum-crc32c", BODIES)),
+    harmless_on_reads(header("x-amz-checksum-crc64nvme", BODIES)),
+    harmless_on_reads(header("x-amz-checksum-sha1", BODIES)),
+    harmless_on_reads(header("x-amz-checksum-sha256", BODIES)),
     refuses("x-amz-checksum-sha512", Code::InvalidRequest),
     refuses("x-amz-checksum-md5", Code::InvalidRequest),
     refuses("x-amz-checksum-xxhash*", Code::InvalidRequest),
     // Objects.
-    header("x-amz-meta-*", CREATES),
-    header("x-amz-website-redirect-location", CREATES),
-    one_of("x-amz-storage-class", CREATES, &["STANDARD"], InvalidStorageClass),
-    one_of("x-amz-acl", WITH_ACL, CANNED_ACLS, InvalidArgument),
-    header("x-amz-grant-read", WITH_ACL),
-    header("x-amz-grant-write", WITH_ACL),
-    header("x-amz-grant-read-acp", WITH_ACL),
-    header("x-amz-grant-write-acp", WITH_ACL),
-    header("x-amz-grant-full-control", WITH_ACL),
-    header("x-amz-tagging", WITH_PROPERTIES),
-    header("x-amz-object-lock-mode", WITH_PROPERTIES),
-    header("x-amz-object-lock-retain-until-date", WITH_PROPERTIES),
-    header("x-amz-object-lock-legal-hold", WITH_PROPERTIES),
-    one_of(
-        "x-amz-bypass-governance-retention",
-        &[DeleteObject, DeleteObjects, PutObjectRetention],
-        BOOLEANS,
-        InvalidArgument,
+    of_objects(header("x-amz-meta-*", CREATES)),
+    of_objects(or_empty(header("x-amz-website-redirect-location", CREATES))),
+    of_objects(or_empty(one_of("x-amz-storage-class", CREATES, &["STANDARD"], InvalidStorageClass))),
+    of_objects(or_empty(one_of("x-amz-acl", WITH_ACL, CANNED_ACLS, InvalidArgument))),
+    of_objects(or_empty(header("x-amz-grant-read", WITH_ACL))),
+    of_objects(or_empty(header("x-amz-grant-write", WITH_ACL))),
+    of_objects(or_empty(header("x-amz-grant-read-acp", WITH_ACL))),
+    of_objects(or_empty(header("x-amz-grant-write-acp", WITH_ACL))),
+    of_objects(or_empty(header("x-amz-grant-full-control", WITH_ACL))),
+    of_objects(header("x-amz-tagging", WITH_PROPERTIES)),
+    harmless_on_reads(header("x-amz-object-lock-mode", WITH_PROPERTIES)),
+    harmless_on_reads(header("x-amz-object-lock-retain-until-date", WITH_PROPERTIES)),
+    harmless_on_reads(header("x-amz-object-lock-legal-hold", WITH_PROPERTIES)),
+    elsewhere_harmless(
+        one_of(
+            "x-amz-bypass-governance-retention",
+            &[DeleteObject, DeleteObjects, PutObjectRetention],
+            BOOLEANS,
+            InvalidArgument,
+        ),
+        "no retention is in the way",
     ),
-    header("x-amz-client-token", MUTATIONS),
+    harmless_on_reads(header("x-amz-client-token", MUTATIONS)),
     header("x-amz-expected-bucket-owner", ALL),
+    header("x-amz-account-id", &[ListTagsForResource, TagResource, UntagResource]),
     // Copies.
     header("x-amz-copy-source", COPIES),
     header("x-amz-copy-source-range", &[UploadPartCopy]),
@@ -563,36 +616,41 @@ pub const HEADERS: &[HeaderRow] = &[
     header("x-amz-copy-source-if-unmodified-since", COPIES),
     header("x-amz-source-expected-bucket-owner", COPIES),
     elsewhere_harmless(
-        one_of("x-amz-metadata-directive", &[CopyObject], &["COPY", "REPLACE"], InvalidArgument),
+        or_empty(one_of("x-amz-metadata-directive", &[CopyObject], &["COPY", "REPLACE"], InvalidArgument)),
         "says what a copy does with its source's metadata; without a source nothing is copied (s3fs-fuse, libs3)",
     ),
     elsewhere_harmless(
-        one_of("x-amz-tagging-directive", &[CopyObject], &["COPY", "REPLACE"], InvalidArgument),
+        or_empty(one_of("x-amz-tagging-directive", &[CopyObject], &["COPY", "REPLACE"], InvalidArgument)),
         "says what a copy does with its source's tags; without a source nothing is copied",
     ),
     // No object has annotations: copying them and leaving them out come to the same.
     one_of("x-amz-object-annotation-directive", &[CopyObject], &["COPY", "EXCLUDE"], InvalidArgument),
     // Encryption.
-    elsewhere_invalid(one_of("x-amz-server-side-encryption", WRITES, &["AES256", "aws:kms"], InvalidArgument)),
+    elsewhere_invalid(or_empty(one_of(
+        "x-amz-server-side-encryption",
+        WRITES,
+        &["AES256", "aws:kms"],
+        InvalidArgument,
+    ))),
     elsewhere_invalid(header("x-amz-server-side-encryption-aws-kms-key-id", WRITES)),
-    elsewhere_invalid(header("x-amz-server-side-encryption-context", WRITES)),
+    elsewhere_invalid(or_empty(header("x-amz-server-side-encryption-context", WRITES))),
     elsewhere_invalid(one_of("x-amz-server-side-encryption-bucket-key-enabled", WRITES, BOOLEANS, InvalidArgument)),
-    one_of(
+    of_objects(one_of(
         "x-amz-server-side-encryption-customer-algorithm",
         WITH_CUSTOMER_KEY,
         &["AES256"],
         Code::InvalidEncryptionAlgorithmError,
-    ),
-    header("x-amz-server-side-encryption-customer-key", WITH_CUSTOMER_KEY),
-    header("x-amz-server-side-encryption-customer-key-md5", WITH_CUSTOMER_KEY),
-    one_of(
+    )),
+    of_objects(header("x-amz-server-side-encryption-customer-key", WITH_CUSTOMER_KEY)),
+    of_objects(header("x-amz-server-side-encryption-customer-key-md5", WITH_CUSTOMER_KEY)),
+    of_objects(one_of(
         "x-amz-copy-source-server-side-encryption-customer-algorithm",
         COPIES,
         &["AES256"],
         Code::InvalidEncryptionAlgorithmError,
-    ),
-    header("x-amz-copy-source-server-side-encryption-customer-key", COPIES),
-    header("x-amz-copy-source-server-side-encryption-customer-key-md5", COPIES),
+    )),
+    of_objects(header("x-amz-copy-source-server-side-encryption-customer-key", COPIES)),
+    of_objects(header("x-amz-copy-source-server-side-encryption-customer-key-md5", COPIES)),
     // Appends, renames and commits.
     header("x-amz-write-offset-bytes", &[PutObject]),
     header("x-amz-rename-source", &[RenameObject]),
@@ -628,6 +686,7 @@ pub const HEADERS: &[HeaderRow] = &[
     one_of("x-plinth-bucket-scope", &[CreateBucket], &["atomic"], InvalidArgument),
     // Harmless: accepting them promises nothing.
     harmless("x-amz-user-agent", "names the client"),
+    harmless("x-amz-bucket-region", "repeats what an answer has said"),
     harmless("x-amz-te", "offers response trailers, which need not be used"),
     harmless("x-amz-request-payer", "nobody is charged"),
     harmless("x-amz-bucket-object-lock-token", "AWS once asked for it to enable object lock on an existing bucket"),
@@ -649,10 +708,31 @@ pub struct ParameterRow {
     pub operations: &'static [Operation],
     /// What the gateway does.
     pub support: Support,
+    /// Which of the operations that are not listed ignore it. The others refuse it.
+    pub ignored_on: fn(&OperationRow) -> bool,
+    /// Whether they all ignore it if it is empty.
+    pub ignored_if_empty: bool,
 }
 
+/// A parameter that names a part of the resource, so that no operation may ignore it.
+const fn selector(name: &'static str, operations: &'static [Operation]) -> ParameterRow {
+    ParameterRow { name, operations, support: Implemented, ignored_on: |_| false, ignored_if_empty: false }
+}
+
+/// A parameter that shapes the answer of a read. Other reads ignore it.
 const fn parameter(name: &'static str, operations: &'static [Operation]) -> ParameterRow {
-    ParameterRow { name, operations, support: Implemented }
+    ParameterRow { ignored_on: reads, ignored_if_empty: true, ..selector(name, operations) }
+}
+
+/// A place in a listing. Another listing must refuse it, or its client would get the first page for ever.
+const fn marker(name: &'static str, operations: &'static [Operation]) -> ParameterRow {
+    let ignored_on = |row: &OperationRow| reads(row) && !row.name.starts_with("List");
+    ParameterRow { ignored_on, ..parameter(name, operations) }
+}
+
+/// A parameter that sets a header of an object's answer. Presigners add it to other requests too.
+const fn response(name: &'static str) -> ParameterRow {
+    ParameterRow { ignored_on: |_| true, ..parameter(name, READS) }
 }
 
 const LISTS: &[Operation] = &[ListObjects, ListObjectsV2, ListObjectVersions, ListMultipartUploads];
@@ -665,24 +745,24 @@ pub const PARAMETERS: &[ParameterRow] = &[
     parameter("delimiter", LISTS),
     parameter("encoding-type", &[ListObjects, ListObjectsV2, ListObjectVersions, ListMultipartUploads, ListParts]),
     parameter("max-keys", &[ListObjects, ListObjectsV2, ListObjectVersions]),
-    parameter("marker", &[ListObjects]),
-    parameter(
+    marker("marker", &[ListObjects]),
+    marker(
         "continuation-token",
         &[ListObjectsV2, ListBuckets, GetBucketConfiguration, GetBucketInventoryConfiguration],
     ),
-    parameter("start-after", &[ListObjectsV2]),
+    marker("start-after", &[ListObjectsV2]),
     parameter("fetch-owner", &[ListObjectsV2]),
     parameter("max-buckets", &[ListBuckets]),
     parameter("bucket-region", &[ListBuckets]),
-    parameter("key-marker", &[ListMultipartUploads, ListObjectVersions]),
-    parameter("version-id-marker", &[ListObjectVersions]),
-    parameter("upload-id-marker", &[ListMultipartUploads]),
+    marker("key-marker", &[ListMultipartUploads, ListObjectVersions]),
+    marker("version-id-marker", &[ListObjectVersions]),
+    marker("upload-id-marker", &[ListMultipartUploads]),
     parameter("max-uploads", &[ListMultipartUploads]),
-    parameter("uploadId", UPLOADS),
-    parameter("partNumber", &[UploadPart, UploadPartCopy, GetObject, HeadObject]),
-    parameter("part-number-marker", &[ListParts]),
+    selector("uploadId", UPLOADS),
+    selector("partNumber", &[UploadPart, UploadPartCopy, GetObject, HeadObject]),
+    marker("part-number-marker", &[ListParts]),
     parameter("max-parts", &[ListParts]),
-    parameter(
+    selector(
         "versionId",
         &[
             GetObject,
@@ -701,12 +781,12 @@ pub const PARAMETERS: &[ParameterRow] = &[
             UpdateObjectEncryption,
         ],
     ),
-    parameter("response-content-type", READS),
-    parameter("response-content-language", READS),
-    parameter("response-expires", READS),
-    parameter("response-cache-control", READS),
-    parameter("response-content-disposition", READS),
-    parameter("response-content-encoding", READS),
+    response("response-content-type"),
+    response("response-content-language"),
+    response("response-expires"),
+    response("response-cache-control"),
+    response("response-content-disposition"),
+    response("response-content-encoding"),
     parameter(
         "id",
         &[
@@ -716,9 +796,9 @@ pub const PARAMETERS: &[ParameterRow] = &[
             DeleteBucketInventoryConfiguration,
         ],
     ),
-    ParameterRow { name: "x-id", operations: &[], support: Harmless },
-    ParameterRow { name: "max-directory-buckets", operations: &[], support: Refused(NotImplemented) },
-    ParameterRow { name: "annotationName", operations: &[], support: Refused(NotImplemented) },
-    ParameterRow { name: "part", operations: &[], support: Refused(NotImplemented) },
-    ParameterRow { name: "allow-unordered", operations: &[], support: Refused(NotImplemented) },
+    ParameterRow { support: Harmless, ..selector("x-id", ALL) },
+    ParameterRow { support: Refused(NotImplemented), ..selector("max-directory-buckets", ALL) },
+    ParameterRow { support: Refused(NotImplemented), ..selector("annotationName", ALL) },
+    ParameterRow { support: Refused(NotImplemented), ..selector("part", ALL) },
+    ParameterRow { support: Refused(NotImplemented), ..selector("allow-unordered", ALL) },
 ];

@@ -13,6 +13,11 @@ fn head(method: &str, uri: &str, headers: &[(&str, &str)]) -> Head {
     Head::read(Method::from_bytes(method.as_bytes()).expect("a method"), &uri, map, &[], false).expect("a head")
 }
 
+/// Checks a request as the gateway does.
+fn check(head: &Head, row: &'static OperationRow) -> S3Result<Operation> {
+    super::check(without_ignored(head, row).as_ref().unwrap_or(head), row)
+}
+
 /// A request that looks like a row.
 fn request_of(row: &OperationRow, extra: &[(&str, &str)], query: &str) -> Head {
     let path = match row.level {
@@ -65,7 +70,8 @@ fn every_header_does_what_its_row_says_for_every_operation() {
             match header.support {
                 Support::Implemented if known => assert!(result.is_ok(), "{name} on {}", operation.name),
                 Support::Harmless => assert!(result.is_ok(), "{name} on {}", operation.name),
-                Support::Implemented if header.harmless_because.is_some() => {
+                Support::Implemented if header.is_ignored_on(row) => {
+                    assert!(!without_ignored(&request, row).expect("it has one").has(&name));
                     assert!(result.is_ok(), "{name} on {}", operation.name);
                 }
                 Support::Implemented => {
@@ -98,6 +104,9 @@ fn every_parameter_does_what_its_row_says_for_every_operation() {
             let result = check(&request, row);
             match parameter.support {
                 Support::Implemented if known => assert!(result.is_ok(), "{} on {}", parameter.name, operation.name),
+                Support::Implemented if (parameter.ignored_on)(row) => {
+                    assert!(result.is_ok(), "{} on {}", parameter.name, operation.name);
+                }
                 Support::Harmless => assert!(result.is_ok(), "{} on {}", parameter.name, operation.name),
                 Support::Implemented | Support::Refused(_) => {
                     let error = result.expect_err(parameter.name);
@@ -130,14 +139,36 @@ fn a_directive_without_a_copy_source_is_harmless() {
         for name in ["x-amz-metadata-directive", "x-amz-tagging-directive"] {
             let request = head(method, uri, &[(name, "REPLACE")]);
             check(&request, route(&request).expect("routed")).expect(name);
-            let request = head(method, uri, &[(name, "PERHAPS")]);
-            let error = check(&request, route(&request).expect("routed")).expect_err("no such value");
-            assert_eq!(error.code(), Code::InvalidArgument);
         }
         // What changes the meaning of a plain upload is still refused.
         let request = head(method, uri, &[("x-amz-copy-source-if-match", "e")]);
         let error = check(&request, route(&request).expect("routed")).expect_err("no source to compare");
         assert_eq!(error.code(), Code::NotImplemented);
+    }
+}
+
+#[test]
+fn what_a_client_could_rely_on_is_never_ignored() {
+    const KEY: &str = "x-amz-server-side-encryption-customer-key";
+    for (method, uri, header, is_accepted) in [
+        ("GET", "/b?list-type=2", (KEY, "k"), true),
+        ("DELETE", "/b/k", (KEY, "k"), true),
+        ("POST", "/b", (KEY, "k"), false),
+        ("POST", "/b?plinth-commit", (KEY, "k"), false),
+        ("POST", "/b/k?uploadId=u", ("x-amz-meta-a", "b"), true),
+        ("POST", "/b/k?uploadId=u", ("x-amz-object-lock-mode", "COMPLIANCE"), false),
+        ("GET", "/b", ("if-none-match", "*"), true),
+        ("POST", "/b/k?uploads", ("if-none-match", "*"), false),
+        ("PUT", "/b/k?X-Amz-Storage-Class=", ("x-amz-acl", ""), true),
+        ("PUT", "/b/k", ("x-amz-server-side-encryption-customer-algorithm", ""), false),
+        ("GET", "/b/k?id=5&max-keys=1&marker=a", ("a", ""), true),
+        ("GET", "/b?list-type=2&marker=", ("a", ""), true),
+        ("GET", "/b?list-type=2&marker=a", ("a", ""), false),
+        ("DELETE", "/b?prefix=a", ("a", ""), false),
+        ("PUT", "/b/k?versionId=", ("a", ""), false),
+    ] {
+        let request = head(method, uri, &[header]);
+        assert_eq!(check(&request, route(&request).expect("routed")).is_ok(), is_accepted, "{method} {uri} {header:?}");
     }
 }
 

@@ -158,4 +158,7 @@ pub enum Operation {
     PutBucketReplication,
     DeleteBucketReplication,
     UpdateReplica,
+    ListTagsForResource,
+    TagResource,
+    UntagResource,
 }

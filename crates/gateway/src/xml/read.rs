@@ -118,11 +118,9 @@ fn element(start: &BytesStart<'_>) -> S3Result<Element> {
         if at >= XML_ATTRIBUTES_MAX {
             return Err(malformed());
         }
+        // Encoders choose their own prefix for `xsi`, and add attributes that mean nothing to S3.
         let name: &str = attribute.key.as_ref();
-        if name != "xmlns" && !name.starts_with("xmlns:") && !name.starts_with("xsi:") {
-            return Err(malformed());
-        }
-        if name == "xsi:type" {
+        if name.rsplit(':').next() == Some("type") && !name.starts_with("xmlns") {
             kind = Some(Box::from(&*attribute.value));
         }
     }
@@ -179,6 +177,15 @@ impl Element {
             None => Ok(None),
         }
     }
+
+    /// Returns the only child of this name as `true` or `false` in any letter case, or nothing.
+    ///
+    /// # Errors
+    /// `MalformedXML` for any other text, and as [`Element::child_text`].
+    pub fn child_flag(&self, name: &str) -> S3Result<Option<bool>> {
+        let parse = |text: &str| text.trim().to_ascii_lowercase().parse().map_err(|_| malformed());
+        self.child_text(name)?.map(parse).transpose()
+    }
 }
 
 #[cfg(test)]
@@ -210,7 +217,6 @@ mod tests {
             "<a>&lol;</a>",
             "<!DOCTYPE a [<!ENTITY b 'c'>]><a>&b;</a>",
             "<a><b/>text</a>",
-            "<a b='c'/>",
             "<a>&#0;</a>",
             "<a>&#xD800;</a>",
             deep.as_str(),

@@ -114,7 +114,7 @@ commands! { apply, request:
         ActivateAttempt(change) => System, GATEWAYS_AND_OPERATORS, 2, apply.activate_attempt(change);
         BeginDeleteAttempt(bucket) => System, GATEWAYS_AND_OPERATORS, 2, apply.begin_delete_attempt(*bucket);
         ReopenBucket(change) => System, GATEWAYS, 2, apply.reopen_bucket(change);
-        ConfigureBucket(configure) => System, configurers(&configure.change), change_level(&configure.change), apply.configure_bucket(configure);
+        ConfigureBucket(configure) => System, configurers(&configure.change), configure_level(configure), apply.configure_bucket(configure);
         RemoveAttempt(change) => System, GATEWAYS_AND_OPERATORS, 2, apply.remove_attempt(change);
         LearnRules(learn) => Shards, carriers(&learn.rules), rules_level(&learn.rules), apply.learn_rules(learn.bucket, &learn.rules);
         SettleRules(settle) => System, GATEWAYS_AND_OPERATORS, 6, apply.settle_rules(settle);
@@ -313,6 +313,10 @@ fn bucket_level(create: &CreateBucket) -> u32 {
         (None, true) => 2,
         (None, false) => 1,
     }
+}
+
+fn configure_level(configure: &ConfigureBucket) -> u32 {
+    if configure.revision.is_some() { 11 } else { change_level(&configure.change) }
 }
 
 fn change_level(change: &BucketChange) -> u32 {

@@ -66,6 +66,9 @@ impl<V: View> Apply<'_, V> {
             ));
         }
         let mut rules = row.record.rules().clone();
+        if configure.revision.is_some_and(|revision| revision != rules.revision) {
+            return Ok(refuse(RefusalKind::PreconditionFailed, "the bucket's configuration has changed"));
+        }
         if let Err(refusal) = change_rules(&mut rules, &configure.change) {
             return Ok(Outcome::Refused(refusal));
         }

@@ -87,7 +87,11 @@ pub async fn plan(folder: &Path, shards: u64) -> Result<Plan, Error> {
         deferred_delete_seconds: DEFERRED_DELETE_SECONDS,
         certificate_life: CERTIFICATE_LIFE,
         // Beside the nodes' folders, wherever a kept demo is moved.
-        keys: Inheritance { kms: KmsSection::of_shared_folder("../kms".into()), ..Inheritance::default() },
+        keys: Inheritance {
+            kms: KmsSection::of_shared_folder("../kms".into()),
+            signature_v2: true,
+            ..Inheritance::default()
+        },
         https: Default::default(),
         domains: Default::default(),
     })

@@ -47,7 +47,8 @@ impl KeyArgs {
             (None, None) => KmsSection::of_root_file(),
         };
         kms.check().and_then(|()| self.security_profile.check_kms(&kms)).map_err(usage)?;
-        Ok(Inheritance { profile: self.security_profile, kms })
+        let profile = self.security_profile;
+        Ok(Inheritance { profile, signature_v2: profile == SecurityProfile::None, kms })
     }
 }
 

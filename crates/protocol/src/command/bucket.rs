@@ -77,6 +77,8 @@ record! {
     pub struct ConfigureBucket {
         1 => bucket: BucketId,
         2 => change: BucketChange,
+        /// Refused as `PreconditionFailed` unless the configuration has this revision. From feature level 11 on.
+        3 => revision: Option<u64>,
     }
 }
 

@@ -26,7 +26,7 @@ fn with_bucket(changes: Vec<BucketChange>) -> System {
 }
 
 fn configure(system: &mut System, change: BucketChange) -> Outcome {
-    system.run(BucketCommand::ConfigureBucket(ConfigureBucket { bucket: BUCKET, change }).into())
+    system.run(BucketCommand::ConfigureBucket(ConfigureBucket { bucket: BUCKET, change, revision: None }).into())
 }
 
 fn inventory(number: usize) -> DocumentName {

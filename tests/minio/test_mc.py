@@ -1,0 +1,46 @@
+"""A day's work with MinIO's client, with its default settings."""
+
+import json
+import os
+import pathlib
+import shlex
+import subprocess
+
+import urllib3
+
+from cluster import Cluster
+
+
+def test_a_days_work_with_mc(request, plinth, tmp_path):
+    program = pathlib.Path(request.config.getoption("tools")) / "minio" / "bin" / "mc"
+    environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "MC_UPDATE": "off"}
+
+    def mc(line):
+        done = subprocess.run([program, *shlex.split(line)], env=environment, cwd=tmp_path, capture_output=True, text=True, timeout=120)
+        assert done.returncode == 0, f"mc {line}: {done.stdout} {done.stderr}"
+        return done.stdout
+
+    files = {"a b+é.txt": b"text", "deep/empty": b"", "deep/parts": os.urandom(20 << 20)}
+    for name, content in files.items():
+        (tmp_path / "up" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "up" / name).write_bytes(content)
+    with Cluster(plinth, single=True) as cluster:
+        mc(f"alias set p {cluster.endpoint} {cluster.access_key} {cluster.secret_key}")
+        for line in [
+            "mb p/work", "mb --with-lock p/locked", "mirror up p/work", "cp -r p/work/ p/locked/copy/", "version enable p/work",
+            "cp --attr a=b --tags c=d up/deep/empty p/work/k", "mv p/work/k p/work/moved", "undo p/work/k", "stat p/work/k", "stat p/work",
+            "tag set p/work team=one", "tag set p/work/k e=f", "tag remove p/work/k", "encrypt set sse-s3 p/work", "encrypt info p/work",
+            "ilm rule add --prefix tmp/ --expire-days 3 --noncurrent-expire-days 1 p/work", "ilm rule ls p/work",
+            "retention set governance 1d p/locked/copy/deep/empty", "retention clear p/locked/copy/deep/empty",
+            "legalhold set p/locked/copy/deep/empty", "legalhold clear p/locked/copy/deep/empty",
+            "retention set --default governance 1d p/locked", "ls --versions -r p/work", "ls --incomplete p/work", "du p/work", "tree p/work",
+            "find p/work --name '*.txt'", "anonymous get p/work", "mirror p/work/deep down",
+        ]:
+            mc(line)
+        assert (tmp_path / "down" / "parts").read_bytes() == files["deep/parts"]
+        assert mc("diff up p/locked/copy") == ""
+        link = json.loads(mc("share download --json 'p/work/a b+é.txt'"))["share"]
+        assert urllib3.request("GET", link).data == b"text"
+        mc("rm -r --force --versions --bypass p/locked")
+        mc("rb --force p/work p/locked")
+        assert mc("ls p") == ""
