@@ -34,6 +34,14 @@ const ISSUER_AHEAD_S_MAX: u64 = 15 * 60;
 const ALGORITHM: Algorithm = Algorithm::ES256;
 const ISSUER: &str = "plinth-sts";
 const AUDIENCE: &str = "plinth";
+/// What the access key id of a session begins with, and its length in bytes.
+const ID_PREFIX: &str = "PLS";
+const ID_BYTES: usize = 20;
+
+/// Returns whether an access key id has the form of a session's.
+pub fn is_session_id(id: &str) -> bool {
+    id.len() == ID_BYTES && id.starts_with(ID_PREFIX)
+}
 
 /// Draws a signing key.
 pub fn draw_session_key(wrapping_key: &WrappingKey, now_ms: u64) -> Result<SessionKeyRow, SecretError> {
@@ -129,7 +137,7 @@ impl SessionClaims {
         SessionClaims {
             iss: ISSUER.into(),
             aud: AUDIENCE.into(),
-            jti: secret::draw_access_key().id.replacen("PLK", "PLS", 1),
+            jti: secret::draw_access_key().id.replacen("PLK", ID_PREFIX, 1),
             nbf: now_ms / 1000,
             exp: now_ms / 1000 + duration_s,
             issued_ms: now_ms,

@@ -10,6 +10,7 @@ pub use faults::TestSection;
 
 use crate::issuers::IssuerSection;
 use crate::kms::settings::{KmsSection, Provider};
+use crate::quantities::{self, Unit};
 use crate::replication::ReplicationTargetSection;
 use crate::residency::LocationSection;
 use crate::security_profile::SecurityProfile;
@@ -135,7 +136,7 @@ pub struct SecuritySection {
     pub wrapping_key: Option<PathBuf>,
     /// How long the certificates are valid that a metadata node signs, in seconds: 10 seconds to 400 days. Nodes
     /// renew theirs at two thirds of it.
-    #[serde(default = "certificate_lifetime_seconds")]
+    #[serde(default = "certificate_lifetime_seconds", deserialize_with = "quantities::seconds")]
     pub certificate_lifetime_seconds: u64,
     /// The standard whose demands the node checks when it starts. Give all nodes the same.
     #[serde(default)]
@@ -168,9 +169,11 @@ pub struct ClusterSection {
 pub struct MetaSection {
     /// Bytes of rows that the node keeps in memory, over all its shards: 16 MiB to 64 GiB. Rows that do not fit
     /// are read from files again; about 350 bytes an object keep all of them.
+    #[serde(deserialize_with = "quantities::bytes")]
     pub cache_bytes: u64,
     /// How long deleted and overwritten data is kept, in seconds of the cluster's own time. The leader of each shard goes
     /// by its own value, so give all metadata nodes the same.
+    #[serde(deserialize_with = "quantities::seconds")]
     pub retention_seconds: u64,
 }
 
@@ -192,8 +195,10 @@ pub struct StorageSection {
     /// Disk folders, each on a disk of its own. Empty folders are formatted and registered at start.
     pub disks: Vec<PathBuf>,
     /// Segment size in bytes of disks that are formatted from now on: 16 MiB to 256 MiB.
+    #[serde(deserialize_with = "quantities::bytes")]
     pub segment_bytes: u64,
     /// Bytes that each disk may take, 0 = what the file system has.
+    #[serde(deserialize_with = "quantities::bytes")]
     pub capacity_bytes: u64,
 }
 
@@ -225,6 +230,7 @@ pub struct GatewaySection {
     pub tls_private_key: Option<PathBuf>,
     /// Body bytes in flight, all requests together, each counted with at most 12 MiB; beyond it `SlowDown`. At least
     /// 32 MiB.
+    #[serde(deserialize_with = "quantities::bytes")]
     pub body_bytes_max: u64,
     /// Percent of its throughput that a busy account keeps while it slows down light ones. With 100 none is held back.
     pub busy_keeps_percent: u8,
@@ -232,6 +238,7 @@ pub struct GatewaySection {
     pub unencrypted: bool,
     /// How old deleted data must be before this gateway destroys it, in seconds of the cluster's own time. It can only
     /// lengthen `meta.retention_seconds` of the metadata nodes.
+    #[serde(deserialize_with = "quantities::seconds")]
     pub deferred_delete_seconds: u64,
     /// Consecutive wrong signatures that lock an access key for an address from which it has not succeeded lately;
     /// 0 = never. Give all gateways the same lockout settings.
@@ -239,6 +246,7 @@ pub struct GatewaySection {
     /// The same for an address from which it has.
     pub lockout_known_source_failures: u32,
     /// How long a lock lasts, in seconds: 1 second to 7 days.
+    #[serde(deserialize_with = "quantities::seconds")]
     pub lockout_seconds: u64,
     /// The OpenID Connect issuers whose tokens accounts may trust.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -355,6 +363,7 @@ impl From<OwnershipName> for plinth_protocol::iam::Ownership {
 #[serde(deny_unknown_fields, default)]
 pub struct ScrubSection {
     /// Within which time all of it is read again, in seconds: 1 second to 90 days.
+    #[serde(deserialize_with = "quantities::seconds")]
     pub every_seconds: u64,
 }
 
@@ -638,14 +647,22 @@ pub fn layers(file: &Path, environment: &[(String, String)]) -> Result<Vec<(Stri
 /// Reads another TOML file than a node's. An unknown key is refused with its line and the nearest known one.
 pub fn read_strictly<T: serde::de::DeserializeOwned>(file: &Path) -> Result<T, ConfigError> {
     let text = crate::files::read_text(file).map_err(|source| ConfigError::Read { file: file.into(), source })?;
-    toml::from_str(&text).map_err(|error| {
+    parse_strictly(file, &text)
+}
+
+/// As [`read_strictly`], for a text that has been read.
+pub fn parse_strictly<T: serde::de::DeserializeOwned>(file: &Path, text: &str) -> Result<T, ConfigError> {
+    toml::from_str(text).map_err(|error| {
         // Serde names the unknown key, then the known ones.
         let mut named = error.message().split('`').skip(1).step_by(2);
         let unknown = named.next().filter(|_| error.message().starts_with("unknown field"));
         let nearest = unknown.and_then(|key| Some((key, named.min_by_key(|known| distance(known, key))?)));
         let what = nearest.map(|(key, nearest)| format!("unknown key `{key}`; nearest is `{nearest}`"));
-        let line = error.span().map_or(0, |span| line_of(&text, span.start));
-        ConfigError::Invalid { file: file.into(), line, text: what.unwrap_or_else(|| error.message().into()) }
+        let line = error.span().map_or(0, |span| line_of(text, span.start));
+        // The line itself is not shown: somebody may have put a secret there.
+        let mut what = what.unwrap_or_else(|| error.message().into());
+        what.extend(crate::text::lookalike(text, line).map(|hint| format!("; {hint}")));
+        ConfigError::Invalid { file: file.into(), line, text: what }
     })
 }
 
@@ -775,11 +792,7 @@ fn toml_files(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {
 fn read_layer(file: &Path) -> Result<toml::Table, ConfigError> {
     let text =
         crate::files::read_text(file).map_err(|source| ConfigError::Read { file: file.to_path_buf(), source })?;
-    let table: toml::Table = toml::from_str(&text).map_err(|error| ConfigError::Invalid {
-        file: file.to_path_buf(),
-        line: error.span().map_or(0, |span| line_of(&text, span.start)),
-        text: error.message().to_string(),
-    })?;
+    let table: toml::Table = parse_strictly(file, &text)?;
     let known: toml::Table = toml::from_str(&default_text()).expect("the default text is TOML");
     check_keys(file, &text, &table, &known, "")?;
     Ok(table)
@@ -797,6 +810,9 @@ fn check_keys(
         match (known.get(key), value) {
             (Some(toml::Value::Table(inner)), toml::Value::Table(given)) => {
                 check_keys(file, text, given, inner, &format!("{prefix}{key}."))?;
+            }
+            (Some(toml::Value::Integer(_)), toml::Value::String(given)) if let Some(unit) = Unit::of_setting(key) => {
+                unit.read(given).map_err(|why| invalid(file, text, prefix, key, format!("{prefix}{key}: {why}")))?;
             }
             (Some(expected), given) => {
                 let same = std::mem::discriminant(expected) == std::mem::discriminant(given);

@@ -32,7 +32,7 @@ struct Drive {
 }
 
 fn notes_in(file: &Path) -> BTreeMap<String, Drive> {
-    let notes = files::read_text(file).ok().and_then(|text| toml::from_str::<Notes>(&text).ok());
+    let notes = files::read_verbatim(file).ok().and_then(|text| toml::from_str::<Notes>(&text).ok());
     notes.filter(|notes| notes.version == FILE_VERSION).unwrap_or_default().drive
 }
 
@@ -82,7 +82,7 @@ fn look(path: &str, is_open: bool) -> DiskPlace {
         // A partition's folder lies in that of its drive.
         let places =
             names.iter().flat_map(|name| [".", ".."].map(|up| format!("/sys/dev/block/{numbers}/{up}/{name}")));
-        let texts = places.filter_map(|place| files::read_text(Path::new(&place)).ok());
+        let texts = places.filter_map(|place| files::read_verbatim(Path::new(&place)).ok());
         texts.map(|text| text.trim().to_owned()).find(|text| !text.is_empty())
     };
     let (model, serial) = (read(&["device/model"]), read(&["serial", "device/serial", "wwid", "device/wwid"]));
@@ -112,7 +112,7 @@ mod tests {
         let (own, successor) = (place(Some("/dev/sdb"), Some("OLD")), place(Some("/dev/sdb"), Some("NEW")));
         files::write_secret(&file, b"damaged").unwrap();
         note(&file, "a", own.clone());
-        assert_eq!(files::read_text(&file).unwrap(), "version = 1\n\n[drive.a]\nserial = \"OLD\"\n");
+        assert_eq!(files::read_verbatim(&file).unwrap(), "version = 1\n\n[drive.a]\nserial = \"OLD\"\n");
         note(&file, "a", place(None, None));
         assert_eq!(with_notes(&file, "a", place(None, None), false), place(None, Some("OLD")));
         assert_eq!(with_notes(&file, "a", successor.clone(), false), place(None, Some("OLD")));

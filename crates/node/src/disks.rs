@@ -118,7 +118,7 @@ impl Memory {
         if !files::exists(&file) {
             return Ok(Memory::new(file, Vec::new()));
         }
-        let text = files::read_text(&file).map_err(|error| file_error(&file, error))?;
+        let text = files::read_verbatim(&file).map_err(|error| file_error(&file, error))?;
         let wrong = |what: String| Error::new(ErrorCode::DiskList, format!("{}: {what}", file.display()));
         let content: DiskFile = toml::from_str(&text).map_err(|error| wrong(error.message().to_string()))?;
         if content.version != FILE_VERSION {

@@ -2,6 +2,7 @@
 //! touches the file system directly.
 #![allow(clippy::disallowed_methods)]
 
+use crate::text;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -13,8 +14,13 @@ pub fn real_path(path: &Path) -> io::Result<PathBuf> {
     fs::canonicalize(path)
 }
 
-/// Reads a text file.
+/// Reads a text file that a person may have written or copied, as [`text::lines`] does.
 pub fn read_text(file: &Path) -> io::Result<String> {
+    text::lines(&fs::read(file)?).map(|mut text| std::mem::take(&mut *text))
+}
+
+/// Reads a text file of the system, or one that only Plinth writes, byte for byte.
+pub fn read_verbatim(file: &Path) -> io::Result<String> {
     fs::read_to_string(file)
 }
 
@@ -35,12 +41,30 @@ pub fn read_secret(file: &Path) -> io::Result<Vec<u8>> {
     fs::read(file)
 }
 
-/// As [`read_secret`], for a password or a token: one line.
+/// As [`read_text`], for a file that must be readable by its owner alone.
+pub fn read_secret_text(file: &Path) -> io::Result<Zeroizing<String>> {
+    text::lines(&Zeroizing::new(read_secret(file)?))
+}
+
+/// Characters of the secrets that Plinth, AWS and MinIO draw for access keys.
+const DRAWN_SECRET_CHARACTERS: usize = 40;
+
+/// As [`read_secret`], for a password: one line, with the spaces around it.
 pub fn read_secret_line(file: &Path) -> io::Result<Zeroizing<String>> {
-    let bytes = Zeroizing::new(read_secret(file)?);
-    match std::str::from_utf8(&bytes).map(|text| text.trim_end_matches(['\r', '\n'])) {
-        Ok(line) if !line.is_empty() && !line.contains(char::is_control) => Ok(line.to_owned().into()),
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "it must hold one line")),
+    let line = text::password(&Zeroizing::new(read_secret(file)?))?;
+    if line.trim().len() < line.len() {
+        tracing::warn!(file = %file.display(), "a secret begins or ends with a blank, which counts as part of it");
+    }
+    Ok(line)
+}
+
+/// As [`read_secret_line`], for the secret of an S3 access key. Blanks around one that a store has drawn are no part of it.
+pub fn read_access_secret(file: &Path) -> io::Result<Zeroizing<String>> {
+    let text = read_secret_text(file)?;
+    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/".contains(&byte);
+    match text.trim() {
+        drawn if drawn.len() == DRAWN_SECRET_CHARACTERS && drawn.bytes().all(is_base64) => Ok(drawn.to_owned().into()),
+        _ => read_secret_line(file),
     }
 }
 
@@ -249,6 +273,17 @@ mod tests {
             assert_eq!(folder_of(Path::new(file)), Path::new(folder), "{file}");
             assert!(fs::File::open(folder_of(Path::new(file))).is_ok() || folder == "a", "{file}");
         }
+    }
+
+    #[test]
+    fn blanks_are_dropped_only_where_they_cannot_be_part_of_a_secret() {
+        let root = tempfile::tempdir().unwrap();
+        let (file, drawn) = (root.path().join("secret"), "aB3+/".repeat(8));
+        write_secret(&file, format!("{drawn} \r\n").as_bytes()).unwrap();
+        assert_eq!(*read_access_secret(&file).unwrap(), drawn);
+        assert_eq!(*read_secret_line(&file).unwrap(), format!("{drawn} "));
+        write_secret(&file, b"chosen by a person \n").unwrap();
+        assert_eq!(*read_access_secret(&file).unwrap(), "chosen by a person ");
     }
 
     #[test]

@@ -73,8 +73,8 @@ fn at(file: &std::path::Path, text: String) -> Error {
 
 fn read(chain_file: &std::path::Path, key_file: &std::path::Path) -> Result<Files, Error> {
     let chain_pem = files::read_text(chain_file).map_err(|error| file_error(chain_file, error))?;
-    let key_pem = files::read_secret(key_file).map_err(|error| file_error(key_file, error))?;
-    Ok(Files { chain_pem, key_pem: key_pem.into() })
+    let key_pem = files::read_secret_text(key_file).map_err(|error| file_error(key_file, error))?;
+    Ok(Files { chain_pem, key_pem: key_pem.as_bytes().to_vec().into() })
 }
 
 /// Checks that a chain and a key, both PEM, can serve HTTPS.

@@ -145,8 +145,7 @@ pub fn fingerprint(pem: &str) -> Result<[u8; 32], String> {
 }
 
 fn read_secret_text(file: &Path) -> Result<Zeroizing<String>, SecretsError> {
-    let bytes = files::read_secret(file).map_err(|source| SecretsError::File { file: file.into(), source })?;
-    String::from_utf8(bytes).map(Zeroizing::new).map_err(|_| content(file, "not text"))
+    files::read_secret_text(file).map_err(|source| SecretsError::File { file: file.into(), source })
 }
 
 fn content(file: &Path, text: impl ToString) -> SecretsError {

@@ -82,7 +82,7 @@ pub struct Certificate {
 }
 
 fn text(file: &str) -> String {
-    files::read_text(Path::new(file)).unwrap_or_default()
+    files::read_verbatim(Path::new(file)).unwrap_or_default()
 }
 
 /// Returns the number after a name in a file of `/proc`.

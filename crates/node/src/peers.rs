@@ -81,7 +81,7 @@ impl PeerCheck {
     /// Reads whom the node with this data folder last knew as denied.
     pub fn of_node(data: &Path) -> PeerCheck {
         let file: PathBuf = data.join(FILE);
-        let last = Denied::parse(&files::read_text(&file).unwrap_or_default());
+        let last = Denied::parse(&files::read_verbatim(&file).unwrap_or_default());
         PeerCheck { client: Arc::default(), file: file.into(), last: Arc::new(last) }
     }
 

@@ -22,7 +22,7 @@ struct Figures {
 
 /// Exports the process, as far as `/proc` can be read.
 pub fn families() -> Vec<MetricFamily> {
-    let read = |file: &str| files::read_text(Path::new(file)).unwrap_or_default();
+    let read = |file: &str| files::read_verbatim(Path::new(file)).unwrap_or_default();
     let one = |value: f64| vec![(vec![], value)];
     let mut families = Vec::new();
     if let Some(figures) = figures(&read("/proc/self/stat")) {

@@ -146,7 +146,7 @@ impl Launch {
             format!("{settings:x?}"),
         ];
         let file = config.node.data.join(LAST_START);
-        let last = files::read_text(&file).unwrap_or_default();
+        let last = files::read_verbatim(&file).unwrap_or_default();
         let differing = last.lines().zip(&now).zip(["program", "settings"]).filter(|((last, now), _)| last != now);
         let changed: Vec<&str> = differing.map(|(_, what)| what).collect();
         tracing::info!(event = "node_started", version = %Version::own(), changed = changed.join(", "), "node started");

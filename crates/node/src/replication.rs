@@ -43,8 +43,10 @@ pub struct ReplicationTargetSection {
     /// For each account here, the buckets there that it may write. A name that ends in `*` stands for all that begin so.
     pub buckets: BTreeMap<String, Vec<String>>,
     /// Most bytes of objects that this gateway sends there in a second. Without it there is no limit.
+    #[serde(default, deserialize_with = "crate::quantities::bytes_per_second")]
     pub bytes_per_second_max: Option<u64>,
     /// Most bytes of objects that this gateway holds on their way there, unless it is 64 MiB.
+    #[serde(default, deserialize_with = "crate::quantities::bytes")]
     pub in_flight_bytes_max: Option<u64>,
 }
 
@@ -75,7 +77,7 @@ impl ReplicationTargetSection {
         named.check().map_err(|_| "a name has 1 to 80 letters, digits, - and _")?;
         let unreadable = |file: &PathBuf, error| format!("{}: {error}", file.display());
         let secret =
-            files::read_secret_line(&self.secret_file).map_err(|error| unreadable(&self.secret_file, error))?;
+            files::read_access_secret(&self.secret_file).map_err(|error| unreadable(&self.secret_file, error))?;
         let mut settings = Settings::new(&self.url, &self.access_key, &secret);
         settings.region = self.region.clone().unwrap_or(settings.region);
         let pem =

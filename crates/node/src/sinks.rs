@@ -51,6 +51,7 @@ pub struct TargetSection {
     /// The certificates of the CAs that may sign the target's certificate, PEM. It turns TLS on; `https` needs it.
     pub ca_certificate: Option<PathBuf>,
     /// Bytes of one account's events that may wait in one shard, from 4 KiB on. Beyond it changes are refused.
+    #[serde(default, deserialize_with = "crate::quantities::bytes")]
     pub backlog_bytes_max: Option<u64>,
 }
 

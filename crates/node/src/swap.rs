@@ -33,7 +33,7 @@ fn clear_areas(root: &Path, device_of: impl Fn(&str) -> Option<(u32, u32)>) -> V
     if may_not_swap(root) {
         return Vec::new();
     }
-    let table = match files::read_text(&root.join("proc/swaps")) {
+    let table = match files::read_verbatim(&root.join("proc/swaps")) {
         Ok(table) => table,
         // A kernel without swap.
         Err(_) if !files::exists(&root.join("proc/swaps")) && files::exists(&root.join("proc/meminfo")) => {
@@ -50,15 +50,15 @@ fn clear_areas(root: &Path, device_of: impl Fn(&str) -> Option<(u32, u32)>) -> V
 
 /// Returns whether the process's control group, or one above it, may use no swap.
 fn may_not_swap(root: &Path) -> bool {
-    let groups = files::read_text(&root.join("proc/self/cgroup")).unwrap_or_default();
+    let groups = files::read_verbatim(&root.join("proc/self/cgroup")).unwrap_or_default();
     let own = groups.lines().filter_map(|line| line.strip_prefix("0::/"));
-    let limit = |group: &Path| files::read_text(&root.join("sys/fs/cgroup").join(group).join("memory.swap.max"));
+    let limit = |group: &Path| files::read_verbatim(&root.join("sys/fs/cgroup").join(group).join("memory.swap.max"));
     own.flat_map(|group| Path::new(group).ancestors()).any(|group| limit(group).is_ok_and(|bytes| bytes.trim() == "0"))
 }
 
 /// Returns whether a block device, by its folder in sysfs, encrypts or stays in memory, or all below it do.
 fn hides(device: &Path, layer: u32) -> bool {
-    let says = |file: &str| files::read_text(&device.join(file)).unwrap_or_default();
+    let says = |file: &str| files::read_verbatim(&device.join(file)).unwrap_or_default();
     // Not CRYPT-INTEGRITY or CRYPT-VERITY.
     if ["CRYPT-LUKS", "CRYPT-PLAIN"].iter().any(|kind| says("dm/uuid").starts_with(kind)) {
         return true;

@@ -37,7 +37,7 @@ impl Voters {
     }
 
     fn load(file: PathBuf) -> Voters {
-        let text = files::read_text(&file).unwrap_or_default();
+        let text = files::read_verbatim(&file).unwrap_or_default();
         let lines = text.lines().filter(|line| parse_meta_peer(line).is_some()).map(str::to_string).collect();
         Voters { file, lines }
     }

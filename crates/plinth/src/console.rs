@@ -299,7 +299,7 @@ impl Files for OwnFiles {
     }
 
     fn read_secret(&self, file: &Path) -> io::Result<Zeroizing<String>> {
-        String::from_utf8(files::read_secret(file)?).map(Zeroizing::new).map_err(|_| io::ErrorKind::InvalidData.into())
+        files::read_secret_text(file)
     }
 
     fn update(&self, file: &Path, change: &mut dyn FnMut(&str) -> Option<String>) -> io::Result<()> {

@@ -22,6 +22,7 @@ use plinth_node::config::ScrubSection;
 use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
 use plinth_node::logging;
+use plinth_node::quantities::Unit;
 use plinth_protocol::Hidden;
 use selftest::{SelfTest, Step};
 use serde_json::json;
@@ -41,7 +42,7 @@ pub struct DemoArgs {
     #[arg(long)]
     env_file: Option<PathBuf>,
     /// Seconds within which everything that is stored is verified again. A real cluster takes 21 days.
-    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(ScrubSection::SECONDS))]
+    #[arg(long, default_value_t = 300, value_parser = Unit::Seconds.within::<u64>(ScrubSection::SECONDS))]
     scrub_seconds: u64,
     /// Ends after the self-test: exit 0 where it passed.
     #[arg(long)]

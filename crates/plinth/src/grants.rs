@@ -2,7 +2,6 @@
 
 use crate::operate::Session;
 use crate::operator::client::Operator;
-use crate::operator::durability::command::time_span;
 use crate::operator::quota::command::{Limit, size};
 use crate::operator::{OutputFormat, Report, certificates};
 use crate::profile::{PROFILE_FILE, Profile};
@@ -10,6 +9,7 @@ use clap::Args;
 use plinth_client::{Client, ClientConfig};
 use plinth_node::admission::grant_id;
 use plinth_node::error::{Error, ErrorCode};
+use plinth_node::quantities::{Unit, duration};
 use plinth_node::wording::bytes_text;
 use plinth_protocol::archive::{ArchiveCommand, Grant, GrantLimits};
 use plinth_protocol::map::ClusterMap;
@@ -39,10 +39,10 @@ pub struct GrantArgs {
     #[arg(long, value_name = "HEX", value_parser = recipient, conflicts_with = "restore")]
     recipient: Option<[u8; 32]>,
     /// How long the certificate is valid. It is renewed when it is used in the last third of that.
-    #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u64).range(1..=400))]
+    #[arg(long, default_value_t = 90, value_parser = Unit::Days.within::<u64>(1..=400))]
     days: u64,
     /// The domain must begin anew if it confirms no backup for so long. A first backup must fit into it [default: 72h].
-    #[arg(long, value_parser = time_span, conflicts_with = "restore")]
+    #[arg(long, value_parser = duration, conflicts_with = "restore")]
     hold: Option<Duration>,
     /// The same, if so much deleted data waits for it in one shard [default: a tenth of the disks, over all shards].
     #[arg(long, value_parser = size, conflicts_with = "restore")]
@@ -51,10 +51,10 @@ pub struct GrantArgs {
     #[arg(long, value_parser = size, conflicts_with = "restore")]
     archive_bytes: Option<Limit>,
     /// `plinth status` warns when changes have not been backed up for so long [default: 26h].
-    #[arg(long, value_parser = time_span, conflicts_with = "restore")]
+    #[arg(long, value_parser = duration, conflicts_with = "restore")]
     warn_lag: Option<Duration>,
     /// `plinth status` warns when no drill has passed for so long [default: 31d].
-    #[arg(long, value_parser = time_span, conflicts_with = "restore")]
+    #[arg(long, value_parser = duration, conflicts_with = "restore")]
     warn_drill: Option<Duration>,
 }
 
@@ -65,8 +65,8 @@ pub struct RevokeArgs {
     name: String,
 }
 
-fn recipient(text: &str) -> Result<[u8; 32], &'static str> {
-    plinth_backup::repository::from_hex(text).ok_or("a recipient has 64 hexadecimal digits")
+fn recipient(text: &str) -> Result<[u8; 32], String> {
+    plinth_node::text::hexadecimal(text).map(|key| *key)
 }
 
 impl GrantArgs {

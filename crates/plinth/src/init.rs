@@ -19,6 +19,7 @@ use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
 use plinth_node::founding;
 use plinth_node::inheritance::Inheritance;
+use plinth_node::quantities::{Unit, duration};
 use plinth_protocol::map::*;
 use plinth_protocol::meta::{AccessKeyRow, Founding};
 use plinth_protocol::stripe::Code;
@@ -136,10 +137,10 @@ pub struct ClusterArgs {
     #[arg(long)]
     code: Option<Code>,
     /// Segment size of the disks in MiB.
-    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u64).range(16..=256))]
+    #[arg(long, default_value_t = 256, value_parser = Unit::Mib.within::<u64>(16..=256))]
     segment_mib: u64,
     /// Bytes in MiB that each disk may take; 0 = what its file system has.
-    #[arg(long, default_value_t = 0)]
+    #[arg(long, default_value_t = 0, value_parser = Unit::Mib.within::<u64>(0..=u64::MAX >> 20))]
     capacity_mib: u64,
     /// Object shards, 1 to 16: each serves an equal part of the buckets and costs memory and processor time on every metadata node. The number can't be changed later.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=shards::SHARDS_MAX))]
@@ -156,20 +157,10 @@ pub struct ClusterArgs {
     https: https::HttpsArgs,
 }
 
-/// Reads a certificate's lifetime: a number with s, m, h or d behind it, 10 seconds to 400 days.
+/// Reads a certificate's lifetime.
 pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
-    let invalid = || "a lifetime is a number and s, m, h or d: 90d, 24h, 5m; between 10s and 400d".to_string();
-    let unit = text.chars().last().ok_or_else(invalid)?;
-    let seconds: u64 = match unit {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        'd' => 24 * 3600,
-        _ => return Err(invalid()),
-    };
-    let number: u64 = text[..text.len() - 1].parse().map_err(|_| invalid())?;
-    let lifetime = number.checked_mul(seconds).filter(|lifetime| CERTIFICATE_LIFETIMES.contains(lifetime));
-    lifetime.map(Duration::from_secs).ok_or_else(invalid)
+    let lifetime = Some(duration(text)?).filter(|lifetime| CERTIFICATE_LIFETIMES.contains(&lifetime.as_secs()));
+    lifetime.ok_or_else(|| "wanted a time from 10s to 400d".into())
 }
 
 /// Reads an address, or asks the system for those of a host name.
@@ -438,6 +429,9 @@ fn plan_cluster(args: ClusterArgs) -> Result<Plan, Error> {
 
 /// Lays out a cluster: writes every node's folder, the operator's profile, and formats the disks.
 pub fn lay(plan: &Plan) -> Result<Laid, Error> {
+    if plan.name.trim().is_empty() {
+        return Err(Error::new(ErrorCode::Plan, "the cluster's name is empty"));
+    }
     refuse_occupied(plan)?;
     let cluster = ClusterId(u128::from_le_bytes(draw()));
     let mut disks = draw_disks(plan);

@@ -13,6 +13,7 @@ use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
 use plinth_node::identity::{self, authority_pem};
 use plinth_node::inheritance::Inheritance;
+use plinth_node::quantities::Unit;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;
@@ -68,8 +69,22 @@ pub struct JoinArgs {
     #[arg(long)]
     domain: Option<String>,
     /// Segment size of new disks in MiB.
-    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u64).range(16..=256))]
+    #[arg(long, default_value_t = 256, value_parser = Unit::Mib.within::<u64>(16..=256))]
     segment_mib: u64,
+}
+
+/// Reads a token, also one that a terminal or a mail has broken into lines, or that was copied with its quotation marks.
+fn read_token(file: &Path) -> Result<JoinToken, Error> {
+    let mut text = files::read_text(file).map_err(|error| file_error(file, error))?;
+    text.retain(|letter| !letter.is_whitespace() && !"\"'".contains(letter));
+    JoinToken::parse(&text).ok_or_else(|| {
+        let cause = match text.find("plj1.") {
+            None => "a token begins with plj1.",
+            Some(0) => "it is cut short or mistyped, or other text follows it",
+            Some(_) => "other text precedes plj1.",
+        };
+        Error::new(ErrorCode::JoinArguments, format!("{} holds no token: {cause}", file.display()))
+    })
 }
 
 /// Joins a cluster and writes this node's configuration.
@@ -79,9 +94,7 @@ pub async fn run(args: JoinArgs) -> Result<Report, Error> {
         return Err(Error::new(ErrorCode::Occupied, format!("{} is not empty", folder.display())));
     }
     check_args(&args)?;
-    let text = files::read_text(&args.token_file).map_err(|error| file_error(&args.token_file, error))?;
-    let token = JoinToken::parse(&text)
-        .ok_or_else(|| Error::new(ErrorCode::JoinArguments, format!("{} holds no token", args.token_file.display())))?;
+    let token = read_token(&args.token_file)?;
     let failed = |error: plinth_transport::TransportError| Error::new(ErrorCode::NotLaidOut, error.to_string());
     let key = NodeKey::generate().map_err(failed)?;
     let request = JoinRequest {

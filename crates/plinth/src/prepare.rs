@@ -121,7 +121,7 @@ fn check_mount_point(folder: &Path, fstab: &Path) -> Result<(), Error> {
     if let Some(mount) = machine::mounts().iter().find(|mount| mount.point == real) {
         return refuse(format!("{} is mounted at {}", mount.device, folder.display()));
     }
-    let table = files::read_text(fstab).map_err(|error| file_error(fstab, error))?;
+    let table = files::read_verbatim(fstab).map_err(|error| file_error(fstab, error))?;
     if !files::real_path(fstab).is_ok_and(|file| file.parent().is_some_and(files::is_writable)) {
         return refuse(format!("{} can't be written", fstab.display()));
     }
@@ -155,7 +155,7 @@ impl Drive {
         let (major, minor) = files::device_of(&path).map_err(|error| file_error(&path, error))?;
         let system = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
         let read = |names: &[&str]| {
-            let texts = names.iter().filter_map(|name| files::read_text(&system.join(name)).ok());
+            let texts = names.iter().filter_map(|name| files::read_verbatim(&system.join(name)).ok());
             texts.map(|text| text.trim().to_owned()).find(|text| !text.is_empty())
         };
         let bytes = read(&["size"]).and_then(|sectors| sectors.parse::<u64>().ok()).unwrap_or(0).saturating_mul(512);
@@ -192,7 +192,7 @@ impl Drive {
         // A node must not start before its drives are mounted, and must start without one that is dead.
         let node = folder.strip_prefix("/srv/plinth/").and_then(|rest| Some(rest.split_once('/')?.0));
         let before = node.map(|node| format!(",x-systemd.before=plinth@{node}.service")).unwrap_or_default();
-        let table = files::read_text(fstab).map_err(|error| file_error(fstab, error))?;
+        let table = files::read_verbatim(fstab).map_err(|error| file_error(fstab, error))?;
         let gap = if table.is_empty() || table.ends_with('\n') { "" } else { "\n" };
         let table = format!("{table}{gap}UUID={uuid} {folder} xfs {MOUNT_OPTIONS},nofail{before} 0 0\n");
         files::real_path(fstab)

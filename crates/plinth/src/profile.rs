@@ -3,7 +3,7 @@
 use crate::operator::Report;
 use crate::operator::report::table;
 use clap::Subcommand;
-use plinth_node::config::{parse_meta_peer, read_strictly};
+use plinth_node::config::{parse_meta_peer, parse_strictly, read_strictly};
 use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
 use serde::{Deserialize, Serialize};
@@ -38,9 +38,7 @@ impl Profile {
                 format!("{}: {error}; name a profile with --profile, --cluster or PLINTH_PROFILE", file.display());
             Error::new(ErrorCode::NoProfile, what)
         })?;
-        let mut profile: Profile = toml::from_str(&text).map_err(|error| {
-            Error::new(ErrorCode::Configuration, format!("{}: {}", file.display(), error.message()))
-        })?;
+        let mut profile: Profile = parse_strictly(file, &text).map_err(crate::settings::unusable)?;
         if let Some(bad) = profile.meta.iter().find(|peer| parse_meta_peer(peer).is_none()) {
             let what = format!("{}: \"{bad}\" is not <node id>@<host>:<port>", file.display());
             return Err(Error::new(ErrorCode::Configuration, what));

@@ -1,7 +1,7 @@
 //! `plinth size`: what a planned cluster would hold, how it would heal, and what memory it needs.
 
 use crate::operator::Report;
-use crate::operator::durability::command::{FailureRate, bytes_a_second, time_span};
+use crate::operator::durability::command::{FailureRate, bytes_a_second};
 use clap::Args;
 use plinth_meta::state::placement::MEMBERSHIPS;
 use plinth_node::config::MetaSection;
@@ -9,6 +9,7 @@ use plinth_node::disk_loss::span_text;
 use plinth_node::durability::{Assumptions, estimate, rebuild_time};
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::files::SPACE_PERCENT;
+use plinth_node::quantities::{self, duration};
 use plinth_node::wording::bytes_text;
 use plinth_protocol::map::WRITE_STOP_PERCENT;
 use plinth_protocol::stripe::Code;
@@ -51,22 +52,16 @@ pub struct SizeArgs {
     #[arg(long, value_name = "PERCENT", default_value = "1.6")]
     failure_rate: FailureRate,
     /// Time until a lost disk is given up.
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = time_span)]
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
     notice: Duration,
     /// Time until there is a new drive for a lost one. It counts only if the other disks can't take over.
-    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = time_span)]
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = duration)]
     new_disk: Duration,
 }
 
-/// Reads a size from 1 KiB to 1 PiB, in units of 1,000 as drives are sold, or of 1,024.
-fn size(text: &str) -> Result<u64, &'static str> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let units = ["K", "M", "G", "T"].into_iter().zip(1..).flat_map(|(letter, power)| {
-        [(format!("{letter}B"), 1000f64.powi(power)), (format!("{letter}iB"), 1024f64.powi(power))]
-    });
-    let factor = units.into_iter().find(|(name, _)| name == unit).map(|(_, factor)| factor);
-    let bytes = number.trim().parse::<f64>().ok().zip(factor).map(|(number, factor)| (number * factor) as u64);
-    bytes.filter(|bytes| (1 << 10..=1 << 50).contains(bytes)).ok_or("wanted a size such as 16TB, 3.5TiB or 512KiB")
+fn size(text: &str) -> Result<u64, String> {
+    let bytes = Some(quantities::size(text)?).filter(|bytes| (1 << 10..=1 << 50).contains(bytes));
+    bytes.ok_or_else(|| "wanted a size from 1KiB to 1PiB".into())
 }
 
 /// Carries out `plinth size`.

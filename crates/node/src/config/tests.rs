@@ -125,6 +125,22 @@ fn deliberate_faults_are_refused_beyond_the_loopback() {
 }
 
 #[test]
+fn every_size_and_duration_can_be_written_with_its_unit() {
+    let with_unit = |line: &str| match line.split_once(" = ").map(|(key, count)| (key, count, Unit::of_setting(key))) {
+        Some((key, count, Some(Unit::Seconds))) => format!("{key} = \"{count} seconds\"\n"),
+        Some((key, count, Some(_))) => format!("{key} = \"{count} B\"\n"),
+        _ => format!("{line}\n"),
+    };
+    let (_folder, file) = write(&default_text());
+    let plain = Config::load(&file, &[]).unwrap();
+    crate::files::write_public(&file, default_text().lines().map(with_unit).collect::<String>().as_bytes()).unwrap();
+    assert_eq!(Config::load(&file, &[]).unwrap(), plain);
+    let cache = |value: &str| Config::load(&file, &[("PLINTH__META__CACHE_BYTES".to_string(), value.to_string())]);
+    assert_eq!(cache("10GiB").unwrap().meta.cache_bytes, 10 << 30);
+    assert!(cache("10G").unwrap_err().to_string().contains("meta.cache_bytes: 10G is ambiguous"));
+}
+
+#[test]
 fn later_files_win() {
     let (folder, file) = write(&default_text());
     crate::files::make_folder(&folder.path().join("conf.d")).unwrap();

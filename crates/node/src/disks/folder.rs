@@ -54,7 +54,7 @@ pub fn require_accepted(path: &Path) -> Result<(), Error> {
     if !files::exists(&mark) {
         return Ok(());
     }
-    let why = files::read_text(&mark).map_err(|error| file_error(&mark, error))?;
+    let why = files::read_verbatim(&mark).map_err(|error| file_error(&mark, error))?;
     Err(Error::new(ErrorCode::DiskRefused, why.trim_end()))
 }
 

@@ -17,6 +17,7 @@ pub struct KmsSection {
     /// Its key that wraps all KEKs. Without one, each KEK version gets a key of its own, and can be shredded.
     pub root_key: Option<String>,
     /// How long a gateway keeps a KEK, in seconds: 2 seconds to 1 hour.
+    #[serde(deserialize_with = "crate::quantities::seconds")]
     pub cache_seconds: u64,
     /// A folder of key files.
     pub file: Option<FileSection>,

@@ -75,8 +75,12 @@ impl Transit {
 
     async fn token(&self) -> Result<HeaderValue, AnyError> {
         let file = self.token_file.clone();
-        let line = tokio::task::spawn_blocking(move || files::read_secret_line(&file)).await?;
+        let line = tokio::task::spawn_blocking(move || files::read_secret_text(&file)).await?;
         let line = line.map_err(|error| format!("{}: {error}", self.token_file.display()))?;
+        let line = line.trim();
+        if line.is_empty() || line.contains(char::is_control) {
+            return Err(format!("{}: it must hold one line", self.token_file.display()).into());
+        }
         let mut token = HeaderValue::from_maybe_shared(Bytes::from_owner(Zeroizing::new(line.as_bytes().to_vec())))?;
         token.set_sensitive(true);
         Ok(token)

@@ -6,12 +6,12 @@ use super::domain::{Domain, repository_error};
 use super::look::{chosen, merged, summary_value};
 use super::settings::{RepositorySection, invalid};
 use crate::operator::Report;
-use crate::operator::durability::command::time_span;
 use crate::operator::report::table;
 use clap::Args;
 use plinth_backup::repository::{BackupId, Summary};
 use plinth_node::clock;
 use plinth_node::error::{Error, Exit};
+use plinth_node::quantities::duration;
 use plinth_node::wording::{bytes_text, time_text};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ pub struct CopyArgs {
 #[derive(Debug, Args)]
 pub struct CopiesArgs {
     /// How old the newest backup that meets 3-2-1 may be.
-    #[arg(long, value_name = "TIME", value_parser = time_span, default_value = "26h")]
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "26h")]
     within: Duration,
 }
 

@@ -2,7 +2,7 @@
 
 use super::domain::{Domain, repository_error};
 use super::settings::invalid;
-use crate::operator::durability::command::{bytes_a_second, time_span};
+use crate::operator::durability::command::bytes_a_second;
 use crate::operator::{OutputFormat, Report};
 use clap::Args;
 use plinth_backup::pull::{Progress, PullError, PullOptions, Pulled, pull_with_progress};
@@ -10,6 +10,7 @@ use plinth_backup::repository::Repository;
 use plinth_client::Client;
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::error::{Error, ErrorCode, Exit, file_error};
+use plinth_node::quantities::duration;
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::Role;
 use serde_json::json;
@@ -58,9 +59,11 @@ pub struct ScheduleArgs {
     rate: Option<u64>,
 }
 
-fn period(text: &str) -> Result<Duration, &'static str> {
+fn period(text: &str) -> Result<Duration, String> {
     let year = Duration::from_secs(366 * 24 * 3600);
-    Some(time_span(text)?).filter(|span| !span.is_zero() && *span <= year).ok_or("wanted a time from 1s to 366d")
+    Some(duration(text)?)
+        .filter(|span| !span.is_zero() && *span <= year)
+        .ok_or_else(|| "wanted a time from 1s to 366d".into())
 }
 
 fn pull_error(error: PullError) -> Error {

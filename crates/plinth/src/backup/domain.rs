@@ -6,10 +6,10 @@ use clap::Args;
 use plinth_backup::repository::{Damage, Folder, Options, Problem, Repository, RepositoryError};
 use plinth_iam::kms::SecretKey;
 use plinth_node::error::{Error, ErrorCode};
+use plinth_node::text::hexadecimal;
 use plinth_node::{clock, files};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use zeroize::Zeroizing;
 
 /// What every command of the backup domain is told.
 #[derive(Debug, Clone, Args)]
@@ -54,11 +54,9 @@ pub struct Domain {
 
 /// Reads a backup key: 64 hexadecimal digits, so that it can be kept on paper.
 pub(super) fn read_key(file: &Path) -> Result<SecretKey, Error> {
-    let line = files::read_secret_line(file).map_err(|error| secret_error(file, error))?;
-    let byte = |at| line.get(at..at + 2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-    let bytes = (0..line.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>().map(Zeroizing::new);
-    let bytes = bytes.ok_or_else(|| secret_error(file, "a backup key has 64 hexadecimal digits"))?;
-    SecretKey::new(&bytes).map_err(|error| secret_error(file, error))
+    let text = files::read_secret_text(file).map_err(|error| secret_error(file, error))?;
+    let bytes = hexadecimal::<32>(&text).map_err(|why| secret_error(file, format!("not a backup key: {why}")))?;
+    SecretKey::new(&*bytes).map_err(|error| secret_error(file, error))
 }
 
 impl Domain {

@@ -8,6 +8,7 @@ use plinth_backup::repository::{PublicKey, Repository, RepositoryError, recipien
 use plinth_iam::kms::SecretKey;
 use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
+use plinth_node::quantities::Unit;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -41,7 +42,7 @@ pub struct InitArgs {
     #[arg(long, conflicts_with = "folder", value_name = "FILE")]
     secret_key_file: Option<PathBuf>,
     /// Nobody can delete a backup for so many days. The bucket must have object lock.
-    #[arg(long, conflicts_with = "folder", value_name = "DAYS")]
+    #[arg(long, conflicts_with = "folder", value_name = "DAYS", value_parser = Unit::Days.within::<u32>(0..=u32::MAX.into()))]
     lock_days: Option<u32>,
     /// What the repository is stored on [default: disk for a folder, s3 for a bucket].
     #[arg(long)]

@@ -27,8 +27,9 @@ pub struct VerifyArgs {
     folder: Option<PathBuf>,
 }
 
-fn public_key(text: &str) -> Result<PublicKey, &'static str> {
-    PublicKey::parse(text).ok_or("a public key has 64 hexadecimal digits")
+fn public_key(text: &str) -> Result<PublicKey, String> {
+    let key = plinth_node::text::hexadecimal::<32>(text)?;
+    Ok(PublicKey::parse(&hex(&*key)).expect("32 bytes have 64 digits"))
 }
 
 /// Returns a backup as scripts read it.

@@ -3,11 +3,11 @@
 use super::domain::{Domain, repository_error};
 use super::look::{merged, summary_value};
 use crate::operator::Report;
-use crate::operator::durability::command::time_span;
 use crate::operator::report::table;
 use clap::{ArgGroup, Args, Subcommand};
 use plinth_backup::repository::{Forgotten, Keep, KekOwner, Repository};
 use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::quantities::duration;
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::BucketId;
 use plinth_protocol::encryption::KekScope;
@@ -23,7 +23,7 @@ pub struct PruneArgs {
     #[arg(long, group = "rule", value_name = "COUNT")]
     keep_last: Option<usize>,
     /// Keeps the backups that are younger, such as 7d.
-    #[arg(long, group = "rule", value_name = "TIME", value_parser = time_span)]
+    #[arg(long, group = "rule", value_name = "TIME", value_parser = duration)]
     keep_within: Option<Duration>,
     /// Keeps the newest backup of each of so many days that have one.
     #[arg(long, group = "rule", value_name = "COUNT")]
@@ -35,7 +35,7 @@ pub struct PruneArgs {
     #[arg(long, group = "rule", value_name = "COUNT")]
     keep_monthly: Option<usize>,
     /// Keeps what a backup that runs, or was interrupted, has written in this time.
-    #[arg(long, value_name = "TIME", value_parser = time_span, default_value = "7d")]
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "7d")]
     keep_unfinished: Duration,
     /// Says what would be dropped, and changes nothing.
     #[arg(long, group = "mode")]

@@ -10,6 +10,7 @@ use plinth_backup::repository::BackupId;
 use plinth_backup::restore::{Forecast, Order, Progress, Restore, RestoreError, Scope, When};
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::quantities::moment;
 use plinth_node::residency::LocationSection;
 use plinth_node::residency::check_egress;
 use plinth_node::wording::{bytes_text, count_text, time_text};
@@ -18,8 +19,6 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::time::Instant;
 
 /// Time between two lines of progress.
@@ -36,7 +35,7 @@ pub struct RestoreArgs {
     /// Where that cluster stands, such as VN/hanoi. Required if the settings have allowed_places.
     #[arg(long, global = true, value_name = "PLACE")]
     place: Option<String>,
-    /// 2031-05-04T09:30:00Z; now: the end of the newest backup; before-deletes: before the deletions that followed the last
+    /// 2031-05-04T09:30:00Z or "5m ago"; now: the end of the newest backup; before-deletes: before the deletions that followed the last
     /// write [default: now, or before-deletes for what is gone by then].
     #[arg(long, global = true, value_name = "TIME", value_parser = when)]
     at: Option<When>,
@@ -126,15 +125,12 @@ fn path(text: &str) -> Result<(String, String), &'static str> {
     Ok((bucket.into(), key.into()))
 }
 
-fn when(text: &str) -> Result<When, &'static str> {
+fn when(text: &str) -> Result<When, String> {
     let milliseconds = match text {
         "now" => return Ok(When::Latest),
         "before-deletes" => return Ok(When::BeforeDeletes),
-        _ => OffsetDateTime::parse(text, &Rfc3339).map(|time| time.unix_timestamp_nanos() / 1_000_000),
+        _ => moment(text, wall_clock_ms()).map_err(|why| format!("{why}; now and before-deletes are times too"))?,
     };
-    let milliseconds = milliseconds.ok().and_then(|ms| u64::try_from(ms).ok());
-    let forms = "a time is now, before-deletes, or a date and time with its zone: 2031-05-04T09:30:00Z, 2031-05-04T16:30:00+07:00";
-    let milliseconds = milliseconds.ok_or(forms)?;
     // With all of that millisecond: within one, the times of two shards have no order.
     Ok(When::At(HybridTime(HybridTime::from_millis(milliseconds + 1).0 - 1)))
 }

@@ -1,6 +1,7 @@
 //! The settings of a backup domain: one TOML file. Relative paths start at its folder. Secrets are in files of their own.
 
 use plinth_backup::repository::{Bucket, Folder, Target};
+use plinth_node::config::parse_strictly;
 use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::residency::{LocationSection, check_egress};
 use plinth_node::{clock, files};
@@ -44,6 +45,7 @@ pub struct RepositorySection {
     #[serde(default)]
     pub offsite: bool,
     /// For how many days object lock protects each backup. The bucket must have object lock.
+    #[serde(default, deserialize_with = "plinth_node::quantities::days")]
     pub lock_days: Option<u32>,
     /// Its folder.
     pub folder: Option<PathBuf>,
@@ -79,11 +81,7 @@ pub fn invalid(text: impl Into<String>) -> Error {
 impl Settings {
     /// Reads the text of a settings file, and makes its paths start at that file's folder.
     pub fn parse(file: &Path, text: &str) -> Result<Settings, Error> {
-        let mut settings: Settings = toml::from_str(text).map_err(|error| {
-            // The line itself is not shown: somebody may have put a secret there.
-            let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
-            invalid(format!("{}:{line}: {}", file.display(), error.message()))
-        })?;
+        let mut settings: Settings = parse_strictly(file, text).map_err(|error| invalid(error.to_string()))?;
         let base = file.parent().unwrap_or(Path::new(""));
         let mut paths = vec![&mut settings.key_file, &mut settings.state];
         paths.extend(&mut settings.source);
@@ -158,7 +156,7 @@ impl RepositorySection {
     pub fn target(&self) -> Result<Arc<dyn Target>, Error> {
         let Some(s3) = &self.s3 else { return Ok(Arc::new(Folder::new(self.folder.clone().unwrap_or_default()))) };
         let secret =
-            files::read_secret_line(&s3.secret_key_file).map_err(|error| secret_error(&s3.secret_key_file, error))?;
+            files::read_access_secret(&s3.secret_key_file).map_err(|error| secret_error(&s3.secret_key_file, error))?;
         let mut settings = plinth_remote::Settings::new(&s3.url, &s3.access_key, &secret);
         if let Some(file) = &s3.ca_certificate {
             settings.ca_pem = Some(files::read_text(file).map_err(|error| file_error(file, error))?);
@@ -201,7 +199,7 @@ mod tests {
     fn unknown_keys_and_impossible_repositories_are_refused() {
         let second = "folder = 'x'\n[[repository]]\nmedium = 'tape'\n";
         for (rest, reason) in [
-            ("folder = 'x'\nsecret_key = 'canary'".to_owned(), "backup.toml:7: unknown field `secret_key`"),
+            ("folder = 'x'\nsecret_key = 'canary'".to_owned(), "backup.toml:7: unknown key `secret_key`"),
             (String::new(), "either folder or s3"),
             ("folder = 'x'\nlock_days = 3".into(), "no object lock"),
             (format!("{second}name = 'a'\nfolder = 'y'"), "this name"),

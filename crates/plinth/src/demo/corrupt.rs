@@ -59,7 +59,7 @@ fn with_extension(folder: &Path, wanted: &str) -> io::Result<Vec<PathBuf>> {
 /// Damages all tables of a group's database: a compaction may be about to replace any single one. Returns whether there
 /// was one.
 fn damage_tables(group: &Path) -> io::Result<bool> {
-    let database = group.join(files::read_text(&group.join("CURRENT"))?.trim());
+    let database = group.join(files::read_verbatim(&group.join("CURRENT"))?.trim());
     let mut has_tables = false;
     for file in with_extension(&database, "sst")? {
         match change_byte(&(file, 0), false) {

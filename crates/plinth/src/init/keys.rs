@@ -2,6 +2,7 @@
 
 use clap::Args;
 use plinth_iam::kms::SecretKey;
+use plinth_node::config::parse_strictly;
 use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::files;
 use plinth_node::inheritance::Inheritance;
@@ -38,8 +39,7 @@ impl KeyArgs {
         let kms = match (&self.kms, &self.kms_folder) {
             (Some(file), _) => {
                 let text = files::read_text(file).map_err(|error| file_error(file, error))?;
-                let read = toml::from_str::<KmsFile>(&text);
-                let mut kms = read.map_err(|error| usage(format!("{}: {}", file.display(), error.message())))?.kms;
+                let mut kms = parse_strictly::<KmsFile>(file, &text).map_err(|error| usage(error.to_string()))?.kms;
                 kms.start_paths_at(absolute(file)?.parent().unwrap_or(Path::new("/")));
                 kms
             }

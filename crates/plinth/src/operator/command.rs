@@ -1,11 +1,12 @@
 //! The operator's command line, as types. Help shows examples first.
 
 use crate::operator::buckets::command::{CloneArgs, RecoverArgs, SnapshotCommand};
-use crate::operator::durability::command::{FailureRate, bytes_a_second, time_span};
+use crate::operator::durability::command::{FailureRate, bytes_a_second};
 use crate::operator::identities::command::IdentityCommand;
 use crate::operator::jobs::command::{CensusCommand, GcCommand, JobCommand};
 use crate::operator::reason;
 use clap::{Args, Subcommand, ValueEnum};
+use plinth_node::quantities::{Unit, duration};
 use plinth_protocol::meta::PlanName;
 use plinth_protocol::scrub::ScrubPart;
 use plinth_protocol::stripe::Code;
@@ -160,10 +161,10 @@ pub struct DurabilityArgs {
     #[arg(long, value_name = "PERCENT", default_value = "1.6")]
     pub failure_rate: FailureRate,
     /// Time until a lost disk is given up, such as 30m or 2h; by default what the cluster waits for a silent disk.
-    #[arg(long, value_name = "TIME", value_parser = time_span)]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
     pub notice: Option<Duration>,
     /// Time until there is a new disk for a lost one. It counts only if the other disks can't take over.
-    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = time_span)]
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = duration)]
     pub new_disk: Duration,
     /// Bytes a second that repair writes in the whole cluster, such as 200MiB, instead of what was measured.
     #[arg(long, value_name = "BYTES", value_parser = bytes_a_second)]
@@ -307,7 +308,7 @@ pub enum CertCommand {
         #[arg(long)]
         dir: PathBuf,
         /// Days until the certificate ends: 1 to 400.
-        #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=400))]
+        #[arg(long, default_value_t = 365, value_parser = Unit::Days.within::<u64>(1..=400))]
         days: u64,
         /// Copies the file wrapping.key too, which `key create` needs while nodes of a version before encryption run.
         #[arg(long)]
@@ -337,7 +338,7 @@ pub enum CertCommand {
         #[arg(long)]
         node: Vec<PathBuf>,
         /// How long the certificates are valid, in days: 1 to 400; unless told, as the metadata node is configured.
-        #[arg(long, value_parser = clap::value_parser!(u64).range(1..=400))]
+        #[arg(long, value_parser = Unit::Days.within::<u64>(1..=400))]
         days: Option<u64>,
     },
 }
@@ -438,9 +439,9 @@ pub enum DiskCommand {
     },
 }
 
-fn restriction_time(text: &str) -> Result<Duration, &'static str> {
+fn restriction_time(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_millis(plinth_protocol::meta::RESTRICTION_MS_MAX);
-    Some(time_span(text)?).filter(|time| allowed.contains(time)).ok_or("wanted a time from 1s to 30d")
+    Some(duration(text)?).filter(|time| allowed.contains(time)).ok_or_else(|| "wanted a time from 1s to 30d".into())
 }
 
 fn scrub_part(text: &str) -> Result<ScrubPart, &'static str> {
@@ -513,7 +514,7 @@ pub enum TokenCommand {
         #[arg(long, value_enum, required = true, value_delimiter = ',')]
         roles: Vec<RoleChoice>,
         /// Minutes until the token expires: 1 to 1440.
-        #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=1440))]
+        #[arg(long, default_value_t = 60, value_parser = Unit::Minutes.within::<u64>(1..=1440))]
         minutes: u64,
     },
     /// Lists tokens that have not expired, without their secrets.

@@ -6,6 +6,7 @@ mod calls;
 pub mod command;
 mod entities;
 mod fields;
+mod key_file;
 mod keys;
 mod simulation;
 
@@ -130,7 +131,12 @@ fn boundary(account: &Account, attributes: &Attributes) -> Result<Option<String>
 }
 
 fn document(file: &Path) -> Result<String, Error> {
-    plinth_node::files::read_text(file).map_err(|error| file_error(file, error))
+    let text = plinth_node::files::read_text(file).map_err(|error| file_error(file, error))?;
+    let broken_line = serde_json::from_str::<serde::de::IgnoredAny>(&text).err().map(|error| error.line());
+    match broken_line.and_then(|line| Some((line, plinth_node::text::lookalike(&text, line)?))) {
+        Some((line, cause)) => Err(invalid(format!("{}:{line}: {cause}", file.display()))),
+        None => Ok(text),
+    }
 }
 
 async fn user(users: Entities<'_>, command: &UserCommand) -> Result<Report, Error> {

@@ -21,11 +21,11 @@ choice! {
 /// Longest id of an access key in bytes.
 pub const ACCESS_KEY_ID_BYTES_MAX: usize = 128;
 
-/// Returns whether an access key can have this id: letters, digits, `-`, `_` and `.`, at most
+/// Returns whether an access key can have this id: letters, digits, `-`, `_`, `.` and `@`, at most
 /// [`ACCESS_KEY_ID_BYTES_MAX`]. What is no id is never looked up.
 pub fn is_access_key_id(id: &str) -> bool {
     (1..=ACCESS_KEY_ID_BYTES_MAX).contains(&id.len())
-        && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
+        && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'@'))
 }
 
 record! {

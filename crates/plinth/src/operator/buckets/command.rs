@@ -2,8 +2,8 @@
 
 use crate::operator::reason;
 use clap::{Args, Subcommand};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use plinth_node::clock::wall_clock_ms;
+use plinth_node::quantities::moment;
 
 /// Snapshot commands.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
@@ -53,7 +53,7 @@ pub struct CloneArgs {
 pub struct RecoverArgs {
     /// The bucket. It must have versioning enabled.
     pub bucket: String,
-    /// The time to go back to, such as 2026-03-01T12:00:00Z.
+    /// The time to go back to, such as 2026-03-01T12:00:00Z or "5m ago".
     #[arg(long, value_name = "TIME", value_parser = milliseconds, required_unless_present = "snapshot")]
     pub at: Option<u64>,
     /// Go back to the time of this snapshot of the bucket.
@@ -74,7 +74,5 @@ pub struct RecoverArgs {
 }
 
 fn milliseconds(text: &str) -> Result<u64, String> {
-    let time = OffsetDateTime::parse(text, &Rfc3339).ok();
-    let ms = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok());
-    ms.ok_or_else(|| "wanted a time such as 2026-03-01T12:00:00Z or 2026-03-01T19:00:00+07:00".into())
+    moment(text, wall_clock_ms())
 }

@@ -1,7 +1,7 @@
 //! The command line of `plinth event`.
 
-use crate::operator::durability::command::time_span;
 use clap::{Args, Subcommand};
+use plinth_node::quantities::duration;
 use std::time::Duration;
 
 /// Commands for bucket notifications.
@@ -26,7 +26,7 @@ pub enum EventCommand {
         #[command(flatten)]
         queues: Queues,
         /// The age of the oldest event to send, such as 30m or 2h.
-        #[arg(long, value_name = "TIME", value_parser = time_span)]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
         since: Duration,
     },
     /// Gives up the events that wait for a target, so that its buckets accept changes again.

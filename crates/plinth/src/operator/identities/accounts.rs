@@ -31,17 +31,18 @@ pub(super) async fn run(operator: &Operator, command: &AccountCommand) -> Result
         }
         AccountCommand::Resume(AccountName { name }) => (name, set_state(operator, name, AccountState::Active).await),
         AccountCommand::RevokeSessions(AccountName { name }) => {
-            let revoke = |row: &mut AccountRow| {
-                row.revoke_before_ms =
-                    Some(row.revoke_before_ms.unwrap_or(0).max(operator.cluster_ms()).saturating_add(1))
-            };
-            (name, update(operator, name, revoke).await)
+            (name, update(operator, name, |row| end_sessions(operator, row)).await)
         }
         AccountCommand::Delete { name, confirm } => (name, delete(operator, name, confirm).await),
     };
     changed?;
     let shown = read(operator).await?.account(name).map(describe);
     Ok(fields::one("Account", shown.ok_or_else(|| not_found("account", name))?))
+}
+
+/// Ends all sessions that an account has now.
+pub(super) fn end_sessions(operator: &Operator, row: &mut AccountRow) {
+    row.revoke_before_ms = Some(row.revoke_before_ms.unwrap_or(0).max(operator.cluster_ms()).saturating_add(1));
 }
 
 fn describe(account: &Account) -> Fields {

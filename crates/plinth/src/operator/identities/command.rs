@@ -1,7 +1,7 @@
 //! The command lines for accounts and all that is in them.
 
-use crate::operator::durability::command::time_span;
 use clap::{Args, Subcommand};
+use plinth_node::quantities::{Unit, duration};
 use plinth_protocol::iam::{ACCOUNT_ROOT, DIRECTORY_BYTES_MAX};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub enum IdentityCommand {
     /// OpenID Connect issuers that an account trusts.
     #[command(subcommand)]
     Provider(ProviderCommand),
-    /// Access keys: create (the secret is shown once), list, rotate, disable, revoke.
+    /// Access keys: create (the secret is shown once), import, list, rotate, disable, revoke.
     #[command(subcommand)]
     Key(KeyCommand),
     /// Policies: create, attach, and find out which statement decides a request.
@@ -84,13 +84,13 @@ pub struct AccountSettings {
     #[arg(long)]
     pub description: Option<String>,
     /// How long new keys of users and service accounts are valid; 0 is for ever. At first 90.
-    #[arg(long, value_name = "DAYS")]
+    #[arg(long, value_name = "DAYS", value_parser = Unit::Days.within::<u32>(0..=u32::MAX.into()))]
     pub key_lifetime_days: Option<u32>,
     /// Refuses keys, root keys too, that were not used for so long; 0 is never. At first 45, and never for root keys.
-    #[arg(long, value_name = "DAYS")]
+    #[arg(long, value_name = "DAYS", value_parser = Unit::Days.within::<u32>(0..=u32::MAX.into()))]
     pub key_idle_days: Option<u32>,
     /// Space for the account's identities and policies.
-    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=DIRECTORY_BYTES_MAX >> 20))]
+    #[arg(long, value_name = "MIB", value_parser = Unit::Mib.within::<u64>(1..=DIRECTORY_BYTES_MAX >> 20))]
     pub directory_mib: Option<u64>,
 }
 
@@ -219,7 +219,7 @@ pub enum RoleCommand {
         #[arg(long, value_name = "FILE")]
         trust: PathBuf,
         /// The longest session: 1h, the default, to 12h.
-        #[arg(long, value_name = "TIME", value_parser = time_span)]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
         max_session: Option<Duration>,
     },
     /// Changes a role. Sessions that have begun outlast a change of its trust policy.
@@ -230,7 +230,7 @@ pub enum RoleCommand {
         #[arg(long, value_name = "FILE")]
         trust: Option<PathBuf>,
         /// The longest session: 1h to 12h.
-        #[arg(long, value_name = "TIME", value_parser = time_span)]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
         max_session: Option<Duration>,
     },
     /// Ends all sessions that the role has now.
@@ -299,6 +299,13 @@ pub enum KeyCommand {
     ///
     /// Example: plinth key create --account sales --user ann
     Create(NewKey),
+    /// Imports an access key of another store, so that its clients need no new one.
+    ///
+    /// The key comes from a file or standard input: its id and its secret on two lines, JSON with accessKey and secretKey,
+    /// or lines that set aws_access_key_id and aws_secret_access_key. The holder's sessions end; with --root, the account's.
+    ///
+    /// Example: plinth key import --account sales --user ann --file credentials.json
+    Import(ImportedKey),
     /// Lists access keys with their state and last use, without secrets.
     List {
         /// Only those of this account.
@@ -312,7 +319,7 @@ pub enum KeyCommand {
         /// The old key's id.
         id: String,
         /// Lets the old key expire after this time at the latest.
-        #[arg(long, value_name = "TIME", value_parser = time_span)]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
         grace: Option<Duration>,
     },
     /// Refuses a key until it is enabled.
@@ -343,7 +350,7 @@ pub struct NewKey {
     #[arg(long, conflicts_with = "user")]
     pub service_account: Option<String>,
     /// How long it is valid, such as 12h or 30d. By default as long as the account allows, and a root key for ever.
-    #[arg(long, value_name = "TIME", value_parser = time_span)]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
     pub expires_in: Option<Duration>,
     /// What the key is for.
     #[arg(long)]
@@ -351,6 +358,40 @@ pub struct NewKey {
     /// Do not ask before creating the account of a root key.
     #[arg(long)]
     pub yes: bool,
+}
+
+/// Options of `key import`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ImportedKey {
+    /// The key's file, which only its owner may read; without it, standard input.
+    #[arg(long)]
+    pub file: Option<PathBuf>,
+    /// The key's account, which must exist.
+    #[arg(long, default_value = ACCOUNT_ROOT)]
+    pub account: String,
+    #[command(flatten)]
+    pub holder: KeyHolder,
+    /// How long it is valid, such as 12h or 30d. By default as long as the account allows, and a root key for ever.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub expires_in: Option<Duration>,
+    /// What the key is for.
+    #[arg(long)]
+    pub description: Option<String>,
+}
+
+/// Who holds an imported key.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+#[group(required = true, multiple = false)]
+pub struct KeyHolder {
+    /// The user who holds it.
+    #[arg(long)]
+    pub user: Option<String>,
+    /// The service account that holds it.
+    #[arg(long)]
+    pub service_account: Option<String>,
+    /// Makes it a root key, which may do everything in its account.
+    #[arg(long)]
+    pub root: bool,
 }
 
 /// Policy commands.

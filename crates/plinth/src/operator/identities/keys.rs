@@ -1,9 +1,10 @@
 //! `plinth key`. Root keys can be created, listed and revoked at every feature level.
 
-use super::accounts::check_name;
+use super::accounts::{check_name, end_sessions};
 use super::calls::{change, decide, find_account, not_found, perform, read};
-use super::command::{KeyCommand, KeyId, NewKey};
+use super::command::{ImportedKey, KeyCommand, KeyId, NewKey};
 use super::fields::{self, Fields};
+use super::key_file;
 use crate::operator::client::{Operator, deadline, unexpected};
 use crate::operator::report::Report;
 use crate::operator::secrets::wrapping_key;
@@ -20,12 +21,16 @@ use serde_json::json;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+/// An imported secret of fewer bytes was probably chosen by a person.
+const STRONG_SECRET_BYTES_MIN: usize = 20;
+
 pub(super) async fn run(operator: &Operator, command: &KeyCommand) -> Result<Report, Error> {
     match command {
         KeyCommand::Create(new @ NewKey { user: None, service_account: None, expires_in: None, .. }) => {
             create_root_key(operator, new).await
         }
         KeyCommand::Create(new) => create(operator, new).await,
+        KeyCommand::Import(new) => import(operator, new).await,
         KeyCommand::List { account } => list(operator, account.as_deref()).await,
         KeyCommand::Rotate { id, grace } => rotate(operator, id, *grace).await,
         KeyCommand::Disable(KeyId { id }) => set_status(operator, id, "Inactive").await,
@@ -108,6 +113,57 @@ async fn create(operator: &Operator, new: &NewKey) -> Result<Report, Error> {
         decide(operator, directory, account, &calls, Some(&wrapping_key))
     });
     Ok(created_by_api(account, &answer.await?))
+}
+
+/// Imports a key that clients have already. The IAM API has no such call: ids are unique in the cluster, so a tenant could
+/// take another's.
+async fn import(operator: &Operator, new: &ImportedKey) -> Result<Report, Error> {
+    let (id, secret) = key_file::read(new.file.as_deref())?;
+    let wrapping_key = wrapping_key(operator).await?;
+    let wrapped = wrapping_key.wrap(&secret).map_err(|error| Error::new(ErrorCode::NotWrapped, error.to_string()))?;
+    let create = Params::new("CreateAccessKey")
+        .with_some("UserName", new.holder.user.as_ref())
+        .with_some("ServiceAccountName", new.holder.service_account.as_ref())
+        .with_some("Description", new.description.as_ref())
+        .with_some("DurationSeconds", new.expires_in.map(|time| time.as_secs().to_string()));
+    let imported = change(operator, &new.account, |directory| {
+        let account = find_account(directory, &new.account)?;
+        if let Some((owner, _)) = directory.key(&id) {
+            let text = format!("the account {} has an access key {id} already", owner.name);
+            return Err(Error::new(ErrorCode::Conflict, text));
+        }
+        // A session of GetSessionToken names its key by the id alone. One of a revoked key would work again, with the
+        // rights of the new holder, unless that holder's sessions end now.
+        let revoke = user_of(account, new).map(|name| Params::new("RevokeUserSessions").with("UserName", name));
+        let calls: Vec<_> = [create.clone()].into_iter().chain(revoke).collect();
+        let (mut edits, _) = decide(operator, directory, &new.account, &calls, Some(&wrapping_key))?;
+        for edit in &mut edits {
+            if let Edit::Put(Entity::Key(key)) = edit {
+                (key.id, key.wrapped_secret) = (id.clone(), wrapped.clone().into());
+            }
+        }
+        if new.holder.root {
+            let mut row = account.row.clone();
+            end_sessions(operator, &mut row);
+            edits.push(Edit::Put(Entity::Account(row)));
+        }
+        Ok((edits, ()))
+    });
+    imported.await?;
+    let directory = read(operator).await?;
+    let (account, key) = find(&directory, &id)?;
+    let mut report = fields::one("AccessKeyChange", describe(account, key, operator.cluster_ms()));
+    if secret.len() < STRONG_SECRET_BYTES_MIN {
+        report.text +=
+            "The secret is short: whoever sees one signed request can try to guess it. Rotate this key soon.\n";
+    }
+    Ok(report)
+}
+
+/// Returns the user who holds the key, or whose service account does.
+fn user_of<'a>(account: &'a Account, new: &'a ImportedKey) -> Option<&'a String> {
+    let Some(name) = &new.holder.service_account else { return new.holder.user.as_ref() };
+    Some(&account.users.by_id(&account.service_accounts.get(name)?.row.parent)?.row.label.name)
 }
 
 fn find<'a>(directory: &'a Directory, id: &str) -> Result<(&'a Account, &'a KeyRow), Error> {

@@ -1,7 +1,7 @@
 //! The command lines that look into a running cluster.
 
-use crate::operator::durability::command::time_span;
 use clap::{Args, Subcommand, ValueEnum};
+use plinth_node::quantities::duration;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -98,8 +98,10 @@ pub struct TopArgs {
     pub limit: usize,
 }
 
-fn window(text: &str) -> Result<Duration, &'static str> {
-    Some(time_span(text)?).filter(|time| (1..=3_600).contains(&time.as_secs())).ok_or("wanted a time from 1s to 1h")
+fn window(text: &str) -> Result<Duration, String> {
+    Some(duration(text)?)
+        .filter(|time| (1..=3_600).contains(&time.as_secs()))
+        .ok_or_else(|| "wanted a time from 1s to 1h".into())
 }
 
 /// Commands for slow requests.

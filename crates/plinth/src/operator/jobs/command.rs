@@ -2,6 +2,7 @@
 
 use crate::operator::reason;
 use clap::Subcommand;
+use plinth_node::quantities::rate;
 use plinth_protocol::meta::JobKind;
 use plinth_protocol::{JobId, StripeId};
 use std::path::PathBuf;
@@ -217,16 +218,7 @@ impl FromStr for Rate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text == "none" {
-            return Ok(Rate(None));
-        }
-        let units = [("KiB", 10), ("MiB", 20), ("GiB", 30)];
-        let found = units.iter().find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, *shift)));
-        let (digits, shift) = found.unwrap_or((text, 0));
-        let bytes = digits.trim().parse::<u64>().ok().and_then(|number| number.checked_mul(1 << shift));
-        bytes
-            .map(|bytes| Rate(Some(bytes)))
-            .ok_or_else(|| "wanted none, or a size such as 500KiB, 50MiB or 1GiB".into())
+        (text != "none").then(|| rate(text)).transpose().map(Rate).map_err(|why| format!("{why}; none is no limit"))
     }
 }
 
@@ -242,7 +234,7 @@ mod tests {
         assert_eq!("none".parse(), Ok(Rate(None)));
         assert_eq!("50MiB".parse(), Ok(Rate(Some(50 << 20))));
         assert_eq!("70000".parse(), Ok(Rate(Some(70_000))));
-        for wrong in ["", "fast", "-1", "1TB", "99999999999GiB"] {
+        for wrong in ["", "fast", "-1", "1T", "99999999999GiB"] {
             assert!(wrong.parse::<Rate>().is_err(), "{wrong}");
         }
     }

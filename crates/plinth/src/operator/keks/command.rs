@@ -1,9 +1,9 @@
 //! The command line of `plinth kms`, `plinth rekey` and `plinth shred`.
 
-use crate::operator::durability::command::time_span;
 use crate::operator::reason;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use plinth_node::quantities::duration;
 use plinth_protocol::JobId;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub struct RekeyArgs {
     #[command(flatten)]
     pub target: Target,
     /// Only KEKs whose newest version is older, such as 90d.
-    #[arg(long, value_name = "TIME", value_parser = time_span)]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
     pub older_than: Option<Duration>,
     /// Says which buckets would get a new version, and does nothing.
     #[arg(long, conflicts_with = "wait")]
@@ -84,7 +84,7 @@ pub enum KmsCommand {
         #[command(flatten)]
         target: Target,
         /// Ends it by itself after this time. Without it, a veto whose secret is lost stands for ever.
-        #[arg(long = "for", value_name = "TIME", value_parser = time_span)]
+        #[arg(long = "for", value_name = "TIME", value_parser = duration)]
         lasts: Option<Duration>,
         /// The new file that its secret is written to.
         #[arg(long, value_name = "FILE")]

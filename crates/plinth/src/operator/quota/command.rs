@@ -1,6 +1,7 @@
 //! The command line of `plinth quota`.
 
 use clap::{Args, Subcommand};
+use plinth_node::quantities;
 
 /// Lowest bandwidth that can be set. Below it, clients would give up on their bodies.
 const BYTES_PER_S_MIN: u64 = 1 << 20;
@@ -76,16 +77,15 @@ fn count(text: &str) -> Result<Limit, String> {
 
 /// Reads a number of bytes, or `none`.
 pub fn size(text: &str) -> Result<Limit, String> {
-    let mut units = ["KiB", "MiB", "GiB", "TiB", "PiB"].into_iter().zip(1..);
-    let limit = match units.find_map(|(unit, power)| Some((text.strip_suffix(unit)?, 1024u64.pow(power)))) {
-        Some((digits, unit)) => digits.parse().ok().and_then(|number| unit.checked_mul(number)).map(Some).map(Limit),
-        None => count(text).ok(),
-    };
-    limit.ok_or_else(|| "wanted none, or a size such as 50MiB, 500GiB or 2TiB".into())
+    limit(text, quantities::size)
 }
 
 fn bandwidth(text: &str) -> Result<Limit, String> {
-    at_least(size(text)?, BYTES_PER_S_MIN)
+    at_least(limit(text, quantities::rate)?, BYTES_PER_S_MIN)
+}
+
+fn limit(text: &str, read: fn(&str) -> Result<u64, String>) -> Result<Limit, String> {
+    (text != "none").then(|| read(text)).transpose().map(Limit).map_err(|why| format!("{why}; none is no limit"))
 }
 
 fn at_least(limit: Limit, min: u64) -> Result<Limit, String> {

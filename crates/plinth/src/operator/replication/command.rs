@@ -1,7 +1,7 @@
 //! The command line of `plinth replication`.
 
-use crate::operator::durability::command::time_span;
 use clap::Subcommand;
+use plinth_node::quantities::duration;
 use std::time::Duration;
 
 /// Commands for the replication of buckets.
@@ -68,7 +68,7 @@ pub enum ReplicationCommand {
         #[arg(long, value_name = "NAME")]
         location: Option<String>,
         /// How long to wait for the backlog, such as 30s or 10m. After that the bucket takes writes again.
-        #[arg(long, value_name = "TIME", value_parser = time_span, default_value = "2m")]
+        #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2m")]
         wait: Duration,
         /// Take writes here again afterwards, for replication in both directions.
         #[arg(long)]

@@ -1,8 +1,8 @@
 //! The command lines of an upgrade.
 
-use crate::operator::durability::command::time_span;
 use crate::operator::reason;
 use clap::{Args, Subcommand};
+use plinth_node::quantities::duration;
 use std::time::Duration;
 
 /// The steps of an upgrade. Install the new package on all machines first: that restarts nothing.
@@ -57,10 +57,10 @@ pub struct StartArgs {
     #[command(flatten)]
     pub conditions: Conditions,
     /// Pause after each step, in which load balancers find a gateway again.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_span)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     pub settle: Duration,
     /// How long it waits for a node to be back, or for the cluster to be healthy, before it gives up.
-    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = time_span)]
+    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = duration)]
     pub patience: Duration,
     /// Why; it is kept with the job.
     #[arg(long, default_value = "", value_parser = reason::any)]
