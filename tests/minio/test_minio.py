@@ -65,12 +65,16 @@ class Minio:
         return self.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read()
 
 
-@pytest.fixture(scope="module")
-def minio(request, tmp_path_factory):
+def programs_of(request):
     programs = pathlib.Path(request.config.getoption("tools") or ".") / "minio" / "bin"
     if not (programs / "minio").exists():
         pytest.fail(f"{programs} has no minio: run make minio")
-    server = Minio(programs, tmp_path_factory.mktemp("minio"))
+    return programs
+
+
+@pytest.fixture(scope="module")
+def minio(request, tmp_path_factory):
+    server = Minio(programs_of(request), tmp_path_factory.mktemp("minio"))
     with server.running():
         server.s3.create_bucket(Bucket=BUCKET, ObjectLockEnabledForBucket=True)
         server.add_user("replicator", policy_of("replication.md"))
