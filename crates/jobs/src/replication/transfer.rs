@@ -186,7 +186,10 @@ impl Route {
             stored => transfer.as_replica(stored.is_some()).await,
         };
         match sent {
-            Err(Miss::Broken(reason)) if self.target.probe(&self.queue.name.destination.bucket).await.is_err() => {
+            // A key that was revoked or has expired since the turn began is refused just as one object may be.
+            Err(Miss::Broken(reason) | Miss::Refused(reason))
+                if self.target.probe(&self.queue.name.destination.bucket).await.is_err() =>
+            {
                 Err(Miss::Later(reason))
             }
             sent => sent.map(|id| Some((known.changed, id))),
