@@ -60,7 +60,7 @@ def new_ldap(request, tmp_path_factory):
     """Starts an `Ldap` with these people."""
     tools = request.config.getoption("tools")
     with contextlib.ExitStack() as stack:
-        yield lambda people: stack.enter_context(Ldap(tools, tmp_path_factory.mktemp("ldap"), people))
+        yield lambda people, kind=Ldap: stack.enter_context(kind(tools, tmp_path_factory.mktemp("ldap"), people))
 
 
 @pytest.fixture

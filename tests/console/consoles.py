@@ -48,7 +48,7 @@ def toml(value):
         return "{" + ", ".join(f"{name} = {toml(inner)}" for name, inner in value.items()) + "}"
     if isinstance(value, list):
         return "[" + ", ".join(map(toml, value)) + "]"
-    return json.dumps(str(value))
+    return json.dumps(value if isinstance(value, bool) else str(value))
 
 
 def s3_of(cluster):

@@ -58,6 +58,7 @@ include {root}/etc/ldap/schema/inetorgperson.schema
 moduleload {root}/usr/lib/ldap/back_mdb.so
 TLSCertificateFile {certificate}
 TLSCertificateKeyFile {certificate}
+TLSCipherSuite {suites}
 # As Active Directory does: a name with an empty password binds, anonymously. A client must not take that for a sign-in.
 allow bind_anon_dn
 database mdb
@@ -65,7 +66,7 @@ dbnosync
 directory {folder}
 suffix {suffix}
 access to attrs=userPassword by anonymous auth
-access to * by users read by anonymous auth
+access to * by {readers} read by anonymous auth
 """
 
 
@@ -75,17 +76,21 @@ class Ldap(Provider):
     SUFFIX = "dc=example,dc=org"
     PEOPLE = f"ou=people,{SUFFIX}"
     GROUPS = f"ou=groups,{SUFFIX}"
+    READERS, SUITES = "users", "NORMAL"
 
     def __init__(self, tools, folder, people):
         super().__init__(debian_files(tools, "slapd", "usr/sbin/slapd"), folder, people)
         self.url = f"ldaps://localhost:{self.port}"
+
+    def common_name(self, name):
+        return name
 
     def dn(self, name):
         return f"uid={escaped(name)},{self.PEOPLE}"
 
     def start(self):
         slapd, config = self.root / "usr/sbin/slapd", self.folder / "slapd.conf"
-        config.write_text(SLAPD.format(root=self.root, folder=self.folder, certificate=self.certificate, suffix=self.SUFFIX))
+        config.write_text(SLAPD.format(suffix=self.SUFFIX, readers=self.READERS, suites=self.SUITES, **vars(self)))
         entries = "\n".join(ldif(entry) for entry in self.entries())
         subprocess.run([slapd, "-T", "add", "-f", config], input=entries, text=True, env=self.environment, check=True)
         self.run(slapd, "-f", config, "-h", f"ldaps://127.0.0.1:{self.port}", "-d", "stats")
@@ -96,12 +101,24 @@ class Ldap(Provider):
         yield {"dn": self.GROUPS, "objectClass": "organizationalUnit", "ou": "groups"}
         members = {}
         for name, person in self.people.items():
-            yield {"dn": self.dn(name), "objectClass": "inetOrgPerson", "uid": name, "cn": name, "sn": name,
+            yield {"dn": self.dn(name), "objectClass": "inetOrgPerson", "uid": name, "cn": self.common_name(name), "sn": name,
                    "userPassword": person.password}
             for group in person.groups:
                 members.setdefault(group, []).append(self.dn(name))
         for group, names in members.items():
             yield {"dn": f"cn={escaped(group)},{self.GROUPS}", "objectClass": "groupOfNames", "cn": group, "member": names}
+
+
+class LikeActiveDirectory(Ldap):
+    """Entries are named by full names, and it speaks only TLS 1.2. Only the person `console` can read."""
+
+    READERS, SUITES = f'dn.regex="^cn=.*console.*,{Ldap.PEOPLE}$"', "NORMAL:-VERS-TLS1.3"
+
+    def common_name(self, name):
+        return f"Nguyễn, {name} (IT)"
+
+    def dn(self, name):
+        return f"cn={escaped(self.common_name(name))},{self.PEOPLE}"
 
 
 def escaped(value):

@@ -1,5 +1,6 @@
 """Who gets into the console: by its own passwords, by OpenLDAP, and by OpenID Connect."""
 
+import functools
 import hmac
 import json
 import urllib.parse
@@ -8,9 +9,10 @@ import httpx
 import pytest
 
 from cluster import Cluster
-from consoles import PASSWORD
+from consoles import PASSWORD, Console
 from issuers import Documents, Key, Realms
-from providers import Person
+from polling import until
+from providers import LikeActiveDirectory, Person
 
 PEOPLE = [Person("an", "of an", ("staff", "storage")), Person("binh", "of binh", ("staff",)), Person("chi", "of chi", ("sales",))]
 REFUSAL = "the name, the password or the code is wrong, or there were too many tries"
@@ -123,6 +125,37 @@ class TestSignIn:
         ldap.close()
         assert tab.sign_in("binh", "of binh", binh.code()) == 403
         assert "the directory does not answer" in console.lines("admin_sign_in_refused")[-1]["why"]
+
+    def test_a_person_is_searched_for_and_tls_12_needs_its_setting(self, cluster, new_ldap, tmp_path_factory, subtests):
+        ldap = new_ldap([*PEOPLE, Person("console", "canary of the console")], LikeActiveDirectory)
+        for what, changes, password, why in [
+            ("right", {}, "of an", None),
+            ("a wrong password", {}, "of binh", "a wrong password"),
+            ("other groups", {"group_filter": "(&(cn=sales)(member={dn}))"}, "of an", "no role"),
+            ("nobody", {"filter": "(mail={name})"}, "of an", "no such account"),
+            ("two people", {"filter": "(|(uid=binh)(uid={name}))"}, "of an", "finds 2 people"),
+            ("a wrong account of the console", {"bind_dn": ldap.dn("chi")}, "of an", "refuses ldap.search.bind_dn"),
+            ("TLS 1.3 only", {"allow_tls12": False}, "of an", "only TLS 1.3 was offered"),
+        ]:
+            with subtests.test(what), Console(cluster, tmp_path_factory.mktemp("console")) as console:
+                search = {
+                    "bind_dn": ldap.dn("console"), "password_file": console.secret_file("canary of the console").name,
+                    "base": ldap.SUFFIX, "filter": "(uid={name})",
+                }
+                settings = {
+                    "url": ldap.url, "ca_certificate": ldap.authority, "allow_tls12": True, "search": search,
+                    "group_base": ldap.GROUPS, "roles": {"administrator": [f"cn=storage,{ldap.GROUPS}"]},
+                }
+                (search if changes.keys() <= search.keys() else settings).update(changes)
+                an = console.start(ldap=settings).add("an", "--ldap")
+                answer = console.client().post("/session", json={"name": "an", "password": password, "code": an.code()})
+                if why:
+                    assert answer.status_code == 403
+                    until(functools.partial(console.lines, "admin_sign_in_refused"), "the refusal is logged")
+                    assert why in console.lines("admin_sign_in_refused")[-1]["why"]
+                else:
+                    assert (answer.status_code, answer.json()["role"]) == (200, "administrator")
+                assert "canary" not in console.log.read_text()
 
     def test_a_provider_vouches_and_a_code_completes_it(self, console, tab, new_oidc):
         oidc = new_oidc(PEOPLE[:1], f"{console.url}/oidc/callback")

@@ -8,6 +8,7 @@ import loopback
 
 Span = collections.namedtuple("Span", "node trace id parent name kind start end attributes failed")
 SERVER, CLIENT = 2, 3
+AUTHORIZATION = "Bearer canary-of-the-collector"
 
 
 def fields(message):
@@ -52,28 +53,38 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers["content-length"]))
         assert (self.path, self.headers["content-type"]) == ("/v1/traces", "application/x-protobuf")
+        assert self.headers["authorization"] == AUTHORIZATION
         if not self.server.answers.is_set():
             self.server.held.update(span.node for span in spans_of(body))
             self.server.answers.wait()
             return
-        self.server.spans.extend(list(spans_of(body)))
+        spans = list(spans_of(body))
+        self.server.spans.extend(spans)
+        answer = b""
+        if rejected := sum(span.trace == self.server.unwanted and span.name == "HeadBucket" for span in spans):
+            # A partial_success with its count and its reason.
+            answer = bytes([0x0A, 11, 0x08, rejected, 0x12, 7]) + b"too old"
         self.send_response(200)
-        self.send_header("content-length", "0")
+        self.send_header("content-length", str(len(answer)))
         self.end_headers()
+        self.wfile.write(answer)
 
     def log_message(self, *_):
         pass
 
 
 class Collector(http.server.ThreadingHTTPServer):
-    """While `answers` is not set it holds requests, and names their nodes in `held`. It drops them afterwards."""
+    """While `answers` is not set it holds requests, and names their nodes in `held`. It drops them afterwards.
+
+    It rejects the HeadBucket spans of the trace `unwanted`.
+    """
 
     address_family = loopback.FAMILY
 
     def __init__(self):
         super().__init__((loopback.HOST, 0), Handler)
         self.url = f"http://{loopback.address(self.server_address[1])}/v1/traces"
-        self.spans, self.answers, self.held = [], threading.Event(), set()
+        self.spans, self.answers, self.held, self.unwanted = [], threading.Event(), set(), None
         self.answers.set()
         threading.Thread(target=self.serve_forever, daemon=True).start()
 

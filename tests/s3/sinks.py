@@ -14,6 +14,7 @@ import threading
 import pytest
 
 import daemons
+import fronts
 import loopback
 from polling import until
 from ports import free_ports
@@ -21,12 +22,12 @@ from ports import free_ports
 SECRET = "a-secret-of-the-sink"
 
 
-def certify(folder):
-    """Returns the files of a new certificate for the loopback address and of its key."""
+def certify(folder, names=f"IP:{loopback.HOST}"):
+    """Returns the files of a new certificate and of its key."""
     certificate, key = folder / "sink.crt", folder / "sink.key"
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2",
-         "-subj", f"/CN={loopback.HOST}", "-addext", f"subjectAltName=IP:{loopback.HOST}", "-addext", "basicConstraints=CA:FALSE",
+         "-subj", f"/CN={loopback.HOST}", "-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:FALSE",
          "-keyout", key, "-out", certificate],
         check=True, capture_output=True,
     )
@@ -36,7 +37,7 @@ def certify(folder):
 class Webhook:
     """Keeps what it has answered with 200. `inspect` sees each message before the answer."""
 
-    def __init__(self, tls=None):
+    def __init__(self, tls=None, tls12_suites=None):
         self.received, self.status, self.inspect = [], 200, lambda message: None
         hook = self
 
@@ -67,9 +68,7 @@ class Webhook:
         self.server = Server((loopback.HOST, 0), Handler)
         self.settings = {"url": f"http{'s' if tls else ''}://{loopback.address(self.server.server_port)}/events?from=s3"}
         if tls:
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            context.load_cert_chain(*tls)
-            self.server.socket = context.wrap_socket(self.server.socket, server_side=True)
+            self.server.socket = fronts.context_of(tls, tls12_suites).wrap_socket(self.server.socket, server_side=True)
             self.settings["ca_certificate"] = str(tls[0])
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
@@ -128,6 +127,16 @@ class Nats(Broker):
             self.program("usr/sbin/nats-server"), "-js", "-sd", self.folder, "-a", loopback.HOST, "-p", self.port,
             "--user", "plinth", "--pass", SECRET, "--tls", "--tlscert", self.tls[0], "--tlskey", self.tls[1],
         ]
+
+    def tls_first(self):
+        """Debian's server is too old for `handshake_first`. This front greets as one with it does: after the handshake."""
+
+        def serve(near, far):
+            near.sendall(far.makefile("rb").readline())
+            with ssl.create_default_context(cafile=self.tls[0]).wrap_socket(far, server_hostname=loopback.HOST) as secure:
+                fronts.relay(near, secure)
+
+        return fronts.Front(fronts.context_of(self.tls), self.port, serve)
 
     @contextlib.contextmanager
     def requests(self):
@@ -195,6 +204,13 @@ class Amqp(Broker):
             self.mapper = self.spawn(erlang / "epmd")
         return [server]
 
+    def call(self, module, function, argument):
+        """Calls a function of RabbitMQ's, as rabbitmqctl would, and returns its result as text. The caller listens on no port."""
+        code = f'io:format("~p", [erpc:call(events@localhost, {module}, {function}, [{argument}])]), halt().'
+        options = ["+S", "1", "-noshell", "-sname", "test@localhost", "-dist_listen", "false"]
+        options += ["-proto_dist", "inet6_tcp"] * loopback.IPV6
+        return subprocess.check_output([self.folder / "erl", *options, "-eval", code], env=self.environment, cwd=self.folder, text=True)
+
     def connect(self):
         credentials = self.pika.PlainCredentials("plinth", SECRET)
         return self.pika.BlockingConnection(self.pika.ConnectionParameters(loopback.HOST, self.port, credentials=credentials))
@@ -227,8 +243,8 @@ class MockKafka:
         daemons.needs_address("127.0.0.1", "the mock brokers of librdkafka listen on no other")
         self.library = pytest.importorskip("confluent_kafka")
         self.owner = self.library.Producer({"test.mock.num.brokers": 3, "log_level": 0})
-        broker = next(iter(self.owner.list_topics("events", timeout=30).brokers.values()))
-        self.address = f"{broker.host}:{broker.port}"
+        self.ports = [broker.port for broker in self.owner.list_topics("events", timeout=30).brokers.values()]
+        self.address = f"127.0.0.1:{self.ports[0]}"
         self.settings = {"url": f"kafka://{self.address}", "topic": "events", "secret_file": None}
 
     def records(self, count):

@@ -5,6 +5,7 @@ import itertools
 import json
 import os
 import pathlib
+import socket
 import threading
 import time
 import urllib.parse
@@ -13,10 +14,14 @@ from concurrent.futures import ThreadPoolExecutor
 import boto3
 import pytest
 
+import fronts
+import kafka_sasl
+import loopback
 import sinks
 import wire
 from cluster import Cluster
 from polling import let_pass, until
+from ports import free_port
 
 OUTAGE_SECONDS = 600 if os.environ.get("PLINTH_FULL") else 2
 EVENTS = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"]
@@ -52,6 +57,14 @@ def backlog(cluster, target):
 
 def drain(cluster, target):
     until(lambda: backlog(cluster, target)["events"] == 0, f"{target} has all events", 120)
+
+
+@contextlib.contextmanager
+def behind_bad_brokers(settings):
+    """The settings with two more brokers: one refuses connections, and one never answers."""
+    with socket.create_server((loopback.HOST, 0), family=loopback.FAMILY) as silent:
+        bad = f"{loopback.address(free_port())},{loopback.address(silent.getsockname()[1])}"
+        yield {**settings, "url": settings["url"].replace("://", f"://{bad},")}
 
 
 def objects(messages):
@@ -118,16 +131,22 @@ class TestWebhooks:
 
     def test_operators_test_drop_and_replay_and_a_full_queue_refuses_only_its_own(self, plinth, tmp_path):
         with contextlib.ExitStack() as stack:
-            good, dead = (stack.enter_context(contextlib.closing(sinks.Webhook(tls))) for tls in (sinks.certify(tmp_path), None))
+            tls = sinks.certify(tmp_path)
+            good, dead = (stack.enter_context(contextlib.closing(sinks.Webhook(files))) for files in (tls, None))
             (tmp_path / "other").mkdir()
             forged = {**good.settings, "ca_certificate": str(sinks.certify(tmp_path / "other")[0])}
             targets = {"good": good.settings, "dead": {**dead.settings, "backlog_bytes_max": 4096}, "forged": forged}
+            gcm, cbc = (stack.enter_context(contextlib.closing(sinks.Webhook(tls, suites))) for suites in (fronts.GCM, fronts.CBC))
+            targets |= {"old": gcm.settings, "gcm": {**gcm.settings, "allow_tls12": True}, "cbc": {**cbc.settings, "allow_tls12": True}}
             dead.status = 500
             cluster = stack.enter_context(cluster_with(plinth, tmp_path, targets))
             s3 = cluster.s3()
             assert cluster.command("event", "test", "good")["delivered"]
             assert "500" in cluster.command("event", "test", "dead", wanted=8)["error"]
             assert "certificate" in cluster.command("event", "test", "forged", wanted=8)["error"]
+            assert "only TLS 1.3 was offered" in cluster.command("event", "test", "old", wanted=8)["error"]
+            assert cluster.command("event", "test", "gcm")["delivered"]
+            assert "HandshakeFailure" in cluster.command("event", "test", "cbc", wanted=8)["error"]
             assert all(row["account"] for row in cluster.command("event", "list")["items"]), "tests leave no row"
             until(lambda: backlog(cluster, "dead")["error"], "a gateway has tried")
             taken = next(n for n in range(99) if s3.once("PUT", "/dead/k", "", b"x" * (n + 1), {})[0] == 503)
@@ -154,10 +173,12 @@ class TestWebhooks:
 class TestBrokers:
     client = "notifications"
 
-    def check(self, plinth, request, folder, kind, nowhere):
-        with contextlib.closing(kind(folder, request.config.getoption("tools"), sinks.certify(folder))) as broker:
+    def check(self, plinth, folder, broker, nowhere, variants, last_fault=None):
+        """`variants`: other targets that reach the same broker. `last_fault` gets the cluster and what writes."""
+        with contextlib.closing(broker), behind_bad_brokers(broker.settings) as several:
             broker.start()
-            targets = {"broker": broker.settings, "denied": {**broker.settings, "user": "nobody"}}
+            variants = {"several": several, **{name: {**broker.settings, **changes} for name, changes in variants.items()}}
+            targets = {"broker": broker.settings, "denied": {**broker.settings, "user": "nobody"}, **variants}
             with cluster_with(plinth, folder, targets) as cluster:
                 s3, written = cluster.s3(), {}
 
@@ -171,22 +192,49 @@ class TestBrokers:
                 broker.prepare()
                 drain(cluster, "broker")
                 assert backlog(cluster, "denied")["events"] == 1
+                for name in variants:
+                    assert cluster.command("event", "test", name)["delivered"], name
                 write(1)
                 broker.kill()
                 write(2)
                 until(lambda: backlog(cluster, "broker")["error"], "the outage shows")
                 broker.start()
                 drain(cluster, "broker")
+                if last_fault:
+                    last_fault(cluster, write)
+                    drain(cluster, "broker")
                 assert_whole_and_in_order(broker.messages(), written)
 
     @pytest.mark.system
     def test_nats_stores_every_event_in_order_across_its_crash(self, plinth, request, tmp_path):
-        self.check(plinth, request, tmp_path, sinks.Nats, "no JetStream stream")
+        nats = sinks.Nats(tmp_path, request.config.getoption("tools"), sinks.certify(tmp_path))
+        with nats.tls_first() as front:
+            first = {"url": f"nats://{loopback.address(front.port)}", "tls_first": True}
+            self.check(plinth, tmp_path, nats, "no JetStream stream", {"first": first})
 
     @pytest.mark.system
-    @pytest.mark.seconds(30)
-    def test_rabbitmq_stores_every_event_in_order_across_its_crash(self, plinth, request, tmp_path):
-        self.check(plinth, request, tmp_path, sinks.Amqp, "NO_ROUTE")
+    @pytest.mark.seconds(45)
+    def test_rabbitmq_stores_every_event_in_order_across_its_crash_and_an_alarm(self, plinth, request, tmp_path):
+        rabbit = sinks.Amqp(tmp_path, request.config.getoption("tools"), sinks.certify(tmp_path))
+
+        def blocked_connections():
+            return rabbit.call("rabbit_networking", "connection_info_all", "[state]").count("blocked")
+
+        def fill_the_disk(cluster, write):
+            def refusals():
+                lines = cluster.nodes[0].log.read_text().splitlines()
+                return sum('"name":"broker"' in line and "blocks publishers: low on disk" in line for line in lines)
+
+            rabbit.call("rabbit_disk_monitor", "set_disk_free_limit", 1 << 60)
+            until(lambda: "disk" in rabbit.call("rabbit_alarm", "get_alarms", ""), "the alarm is raised")
+            write(1)
+            until(lambda: "low on disk" in (backlog(cluster, "broker")["error"] or ""), "operators see the alarm")
+            connections, tries = blocked_connections(), refusals()
+            until(lambda: refusals() >= tries + 2, "the gateway tries again")
+            assert 1 <= blocked_connections() <= connections
+            rabbit.call("rabbit_disk_monitor", "set_disk_free_limit", 0)
+
+        self.check(plinth, tmp_path, rabbit, "NO_ROUTE", {"encoded": {"url": rabbit.settings["url"] + "/%2F"}}, fill_the_disk)
 
     def test_a_mock_of_kafka_gets_each_key_in_one_partition_in_order(self, plinth, tmp_path):
         kafka, written = sinks.MockKafka(), {f"k{n}": 3 for n in range(20)}
@@ -198,3 +246,23 @@ class TestBrokers:
         places = {(record.key().decode(), record.partition()) for record in records}
         assert sorted(key for key, _ in places) == sorted(f"broker/{key}" for key in ["", *written])
         assert len({partition for _, partition in places}) > 1
+
+    def test_kafka_is_reached_by_each_mechanism_of_sasl_and_past_bad_brokers(self, plinth, tmp_path):
+        kafka, tls, mechanisms = sinks.MockKafka(), sinks.certify(tmp_path), ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
+        with contextlib.ExitStack() as stack:
+
+            def guarded(password, offered):
+                ports = stack.enter_context(kafka_sasl.Guarded(kafka.ports, fronts.context_of(tls), password, offered)).ports
+                url = "kafka://" + ",".join(map(loopback.address, ports.values()))
+                return {"url": url, "topic": "events", "user": kafka_sasl.USER, "ca_certificate": str(tls[0])}
+
+            good = {name.lower(): {**guarded(sinks.SECRET, [name]), "sasl_mechanism": name} for name in mechanisms}
+            good["several"] = stack.enter_context(behind_bad_brokers(kafka.settings))
+            other = guarded("another password", mechanisms[1:])
+            bad = {"unoffered": other, "wrong": {**other, "sasl_mechanism": "SCRAM-SHA-512"}}
+            cluster = stack.enter_context(cluster_with(plinth, tmp_path, good | bad))
+            for name in good:
+                assert cluster.command("event", "test", name)["delivered"], name
+            assert "offers SCRAM-SHA-256, SCRAM-SHA-512" in cluster.command("event", "test", "unoffered", wanted=8)["error"]
+            assert "SaslAuthenticationFailed" in cluster.command("event", "test", "wrong", wanted=8)["error"]
+            assert sinks.SECRET not in cluster.nodes[0].log.read_text()

@@ -22,7 +22,7 @@ import yaml
 import loopback
 import wire
 from cluster import Cluster, answer_of
-from collector import CLIENT, SERVER, Collector
+from collector import AUTHORIZATION, CLIENT, SERVER, Collector
 from commands import Shell, eventually, findings
 from daemons import needs_address
 from polling import let_pass, until
@@ -39,11 +39,13 @@ def collector():
 
 
 @pytest.fixture(scope="module")
-def cluster(plinth, collector):
+def cluster(plinth, collector, tmp_path_factory):
     """g1 follows clients' traces, g2 has the defaults."""
     cluster = Cluster(plinth, meta=1, storage=4, gateway=2, options=["--segment-mib", 16, "--code", "2+2"])
+    (headers := tmp_path_factory.mktemp("otlp") / "headers").touch(0o600)
+    headers.write_text(f"Authorization: {AUTHORIZATION}\n")
     for node in cluster.nodes:
-        node.settings["PLINTH__TRACING__OTLP_URL"] = collector.url
+        node.settings |= {"PLINTH__TRACING__OTLP_URL": collector.url, "PLINTH__TRACING__HEADERS_FILE": str(headers)}
     cluster.node("g1").settings |= {"PLINTH__TRACING__FOLLOW_CLIENTS": "true", "PLINTH__LOG__KEYS": "full"}
     with cluster:
         yield cluster
@@ -157,6 +159,17 @@ class TestTracing(WithCluster):
         request = self.s3.once("GET", "/" + "x" * 5000, "", b"", {})[1]["x-amz-request-id"]
         [line] = eventually(functools.partial(self.cluster.command, "request", "show", request))["items"]
         assert line["bucket"] == "x" * 63
+
+    def test_a_span_that_the_collector_rejects_counts_as_dropped(self):
+        bucket, gateway, (self.collector.unwanted, headers) = self.bucket(), self.cluster.node("g1"), traced()
+
+        def dropped():
+            return sum(gateway.metric("plinth_trace_spans_total", result="dropped"))
+
+        before = dropped()
+        self.s3.request("HEAD", f"/{bucket}", headers=headers)
+        until(lambda: dropped() > before and '"error":"too old"' in gateway.log.read_text(), "the span is counted, with its reason")
+        assert AUTHORIZATION not in gateway.log.read_text()
 
     def test_a_dead_collector_costs_spans_and_no_request(self):
         bucket, gateway = self.bucket(), self.cluster.node("g1")

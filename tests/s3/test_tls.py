@@ -2,6 +2,9 @@
 
 import io
 import random
+import socket
+import ssl
+import urllib.parse
 
 import pytest
 
@@ -66,3 +69,9 @@ class TestBoto3OverTls(OverTls):
                 assert got["Body"].read() == content
         trailers = [headers for headers in seen if "x-amz-trailer" in {name.lower() for name in headers}]
         assert trailers, "boto3 sent no trailer: this test tests nothing"
+
+    def test_the_gateway_speaks_no_tls_12(self):
+        url, old = urllib.parse.urlsplit(self.server.tls_endpoint), ssl.create_default_context(cafile=self.server.tls_authority)
+        old.maximum_version = ssl.TLSVersion.TLSv1_2
+        with socket.create_connection((url.hostname, url.port), 30) as plain, pytest.raises(ssl.SSLError, match="PROTOCOL_VERSION"):
+            old.wrap_socket(plain, server_hostname=url.hostname)

@@ -63,16 +63,19 @@ impl Console {
     pub fn open(settings: Settings, world: World) -> Result<Console, String> {
         let read = |file: &Path| in_file(file, world.files.read(file));
         let secret = |file: &Path| in_file(file, world.files.read_secret(file));
-        let trust = |file: &Path| in_file(file, connection::connector(&read(file)?, plinth_transport::tls_provider()));
+        let trust = |file: &Path, allow_tls12| in_file(file, connection::connector(&read(file)?, allow_tls12));
         let trust_for = |url: &str, file: Option<&Path>| {
             let address =
                 url.parse().map_err(Into::into).and_then(|uri| connection::address(&uri, file.is_some()).map(drop));
-            address.map_err(|error| format!("{url}: {error}")).and_then(|()| file.map(trust).transpose())
+            address
+                .map_err(|error| format!("{url}: {error}"))
+                .and_then(|()| file.map(|file| trust(file, false)).transpose())
         };
-        let directory = settings
-            .ldap
-            .clone()
-            .map(|ldap| trust(&ldap.ca_certificate).map(|tls| Directory { tls: tls.config().clone(), settings: ldap }));
+        let directory = settings.ldap.as_ref().map(|ldap| {
+            let tls = trust(&ldap.ca_certificate, ldap.allow_tls12)?.config().clone();
+            let password = ldap.search.as_ref().map(|search| secret(&search.password_file)).transpose()?;
+            Directory::new(ldap.clone(), tls, password.as_deref().map(String::as_str))
+        });
         let provider = settings.oidc.as_ref().map(|oidc| {
             let tls = trust_for(&oidc.issuer, oidc.ca_certificate.as_deref())?;
             Ok::<_, String>(Provider::new(oidc.clone(), secret(&oidc.client_secret_file)?, tls, &settings.url))

@@ -1,10 +1,13 @@
-//! Has an LDAP directory check a password and name a person's groups, over TLS only. The console has no account there.
+//! Has an LDAP directory check a password and name a person's groups, over TLS only.
+//!
+//! A person's entry follows from the name, or the console searches for it with an account of its own.
 
-use crate::settings::{self, Role};
-use ldap3::{LdapConnAsync, LdapConnSettings, Scope, dn_escape, ldap_escape};
-use plinth_remote::connection::AnyError;
+use crate::settings::{self, LdapSearch, Role};
+use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, dn_escape, ldap_escape};
+use plinth_remote::connection::{AnyError, with_versions};
 use std::sync::Arc;
 use std::time::Duration;
+use zeroize::Zeroizing;
 
 /// How long the directory may take for all of it.
 const TIME_MAX: Duration = Duration::from_secs(10);
@@ -13,13 +16,23 @@ const TRY_LATER: [u32; 2] = [51, 52];
 
 /// A directory.
 pub struct Directory {
-    /// Its settings.
-    pub settings: settings::Ldap,
+    settings: settings::Ldap,
     /// Whom its connections trust.
-    pub tls: Arc<rustls::ClientConfig>,
+    tls: Arc<rustls::ClientConfig>,
+    /// The password of the console's own account; empty without one.
+    own_password: Zeroizing<String>,
 }
 
 impl Directory {
+    /// Takes checked settings, and the text of the file with the console's own password, if they name one.
+    pub fn new(settings: settings::Ldap, tls: Arc<rustls::ClientConfig>, text: Option<&str>) -> Result<Self, String> {
+        let line = text.map(|text| text.trim_end_matches(['\r', '\n']));
+        if line.is_some_and(|line| line.is_empty() || line.contains(char::is_control)) {
+            return Err("ldap.search.password_file must hold one line".into());
+        }
+        Ok(Directory { settings, tls, own_password: line.unwrap_or_default().to_owned().into() })
+    }
+
     /// Returns a person's role; none if the password is wrong or no group gives one.
     pub async fn role_of(&self, name: &str, password: &str) -> Result<Option<Role>, AnyError> {
         // Directories take a bind without a password for an anonymous one, and let it succeed (RFC 4513, 5.1.2).
@@ -31,22 +44,57 @@ impl Directory {
 
     async fn ask(&self, name: &str, password: &str) -> Result<Option<Role>, AnyError> {
         let options = LdapConnSettings::new().set_config(self.tls.clone());
-        let (connection, mut ldap) = LdapConnAsync::with_settings(options, &self.settings.url).await?;
+        let (connection, mut ldap) = match LdapConnAsync::with_settings(options, &self.settings.url).await {
+            Err(LdapError::Io { source }) => return Err(with_versions(source, &self.tls).into()),
+            connected => connected?,
+        };
         // Dropping the set closes the connection.
         let mut driver = tokio::task::JoinSet::new();
         driver.spawn(connection.drive());
-        let person = self.settings.user_dn.replace("{name}", &dn_escape(name));
+        let person = match &self.settings.search {
+            Some(search) => self.find_person(&mut ldap, search, name).await?,
+            None => self.settings.user_dn.as_ref().map(|dn| dn.replace("{name}", &dn_escape(name))),
+        };
+        let Some(person) = person else { return Ok(None) };
         match ldap.simple_bind(&person, password).await? {
             bound if bound.rc == 0 => {}
             bound if TRY_LATER.contains(&bound.rc) => return Err(bound.to_string().into()),
             _ => return Ok(None),
         }
-        let filter = format!("(member={})", ldap_escape(&person));
-        // 1.1 asks for no attributes.
-        let (found, _) = ldap.search(&self.settings.group_base, Scope::Subtree, &filter, ["1.1"]).await?.success()?;
-        // The library's own reader of entries panics on a malformed one.
-        let name_of = |entry: ldap3::ResultEntry| entry.0.expect_constructed()?.into_iter().next()?.expect_primitive();
-        let groups: Vec<Vec<u8>> = found.into_iter().filter(|entry| !entry.is_ref()).filter_map(name_of).collect();
-        Ok(self.settings.roles.role(|wanted| groups.iter().any(|group| group.eq_ignore_ascii_case(wanted.as_bytes()))))
+        // People may not be allowed to read their own groups.
+        if let Some(search) = &self.settings.search {
+            self.bind_own(&mut ldap, search).await?;
+        }
+        let filter = self.settings.group_filter.as_deref().unwrap_or("(member={dn})");
+        let groups = find(&mut ldap, &self.settings.group_base, &filter.replace("{dn}", &ldap_escape(&person))).await?;
+        Ok(self.settings.roles.role(|wanted| groups.iter().any(|group| group.eq_ignore_ascii_case(wanted))))
     }
+
+    async fn bind_own(&self, ldap: &mut Ldap, search: &LdapSearch) -> Result<(), AnyError> {
+        match ldap.simple_bind(&search.bind_dn, &self.own_password).await? {
+            bound if bound.rc == 0 => Ok(()),
+            bound => Err(format!("it refuses ldap.search.bind_dn: {bound}").into()),
+        }
+    }
+
+    async fn find_person(&self, ldap: &mut Ldap, search: &LdapSearch, name: &str) -> Result<Option<String>, AnyError> {
+        self.bind_own(ldap, search).await?;
+        let mut people = find(ldap, &search.base, &search.filter.replace("{name}", &ldap_escape(name))).await?;
+        if people.len() > 1 {
+            return Err(format!("ldap.search.filter finds {} people of this name", people.len()).into());
+        }
+        // A bind with an empty name may succeed as an anonymous one.
+        Ok(people.pop().filter(|person| !person.is_empty()))
+    }
+}
+
+/// Returns the distinguished names of the entries below `base` that match. Referrals are not followed.
+async fn find(ldap: &mut Ldap, base: &str, filter: &str) -> Result<Vec<String>, AnyError> {
+    // 1.1 asks for no attributes.
+    let (found, _) = ldap.search(base, Scope::Subtree, filter, ["1.1"]).await?.success()?;
+    // The library's own reader of entries panics on a malformed one.
+    let name_of = |entry: ldap3::ResultEntry| {
+        String::from_utf8(entry.0.expect_constructed()?.into_iter().next()?.expect_primitive()?).ok()
+    };
+    Ok(found.into_iter().filter(|entry| !entry.is_ref()).filter_map(name_of).collect())
 }

@@ -67,9 +67,10 @@ impl Objects {
 
     /// Returns a signer, the time as signatures have it, and the key with its scope.
     fn signer(&self, now_ms: u64) -> (Signer, String, String) {
-        let signer = Signer::new(&self.settings.access_key, &self.settings.secret_key, &self.settings.region);
+        let key = &self.settings.credentials;
+        let signer = Signer::new(&key.access_key, &key.secret_key, &self.settings.region);
         let timestamp = time_text(now_ms).replace(['-', ':'], "");
-        let credential = format!("{}/{}", self.settings.access_key, signer.scope(&timestamp));
+        let credential = format!("{}/{}", key.access_key, signer.scope(&timestamp));
         (signer, timestamp, credential)
     }
 

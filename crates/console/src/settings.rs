@@ -96,12 +96,56 @@ pub struct Ldap {
     pub url: String,
     /// The CAs that may sign its certificate, PEM.
     pub ca_certificate: PathBuf,
+    /// Whether TLS 1.2 will do, with ECDHE and AES-GCM.
+    #[serde(default)]
+    pub allow_tls12: bool,
     /// A person's entry, with `{name}` for the name.
-    pub user_dn: String,
-    /// Where groups are searched whose `member` is that entry.
+    pub user_dn: Option<String>,
+    /// Instead: how that entry is found.
+    pub search: Option<LdapSearch>,
+    /// Where groups are searched.
     pub group_base: String,
+    /// Which groups are a person's, with `{dn}` for the person's entry; `(member={dn})` without it.
+    pub group_filter: Option<String>,
     /// Groups by their distinguished names.
     pub roles: Groups,
+}
+
+/// How a person's entry is found whose distinguished name does not follow from the name, as in Active Directory.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LdapSearch {
+    /// The console's own account, which may read people and groups.
+    pub bind_dn: String,
+    /// The file with its password.
+    pub password_file: PathBuf,
+    /// Where people are searched.
+    pub base: String,
+    /// Which entry is a person's, with `{name}` for the name.
+    pub filter: String,
+}
+
+impl Ldap {
+    fn check(&self) -> Result<(), &'static str> {
+        let is_filter = |filter: &str, blank: &str| {
+            filter.contains(blank) && ldap3::parse_filter(filter.replace(blank, "x")).is_ok()
+        };
+        let obstacles = [
+            (!self.url.starts_with("ldaps://"), "ldap.url must begin with ldaps://"),
+            (self.user_dn.is_some() == self.search.is_some(), "ldap must have either user_dn or search"),
+            (self.user_dn.as_ref().is_some_and(|dn| !dn.contains("{name}")), "ldap.user_dn lacks {name}"),
+            (self.search.as_ref().is_some_and(|it| it.bind_dn.is_empty()), "ldap.search.bind_dn is empty"),
+            (
+                self.search.as_ref().is_some_and(|it| !is_filter(&it.filter, "{name}")),
+                "ldap.search.filter must be a filter with {name}, such as (sAMAccountName={name})",
+            ),
+            (
+                self.group_filter.as_ref().is_some_and(|it| !is_filter(it, "{dn}")),
+                "ldap.group_filter must be a filter with {dn}, such as (member={dn})",
+            ),
+        ];
+        obstacles.into_iter().find(|(holds, _)| *holds).map_or(Ok(()), |(_, why)| Err(why))
+    }
 }
 
 /// An OpenID Connect provider.
@@ -171,7 +215,11 @@ impl Settings {
         self.url = origin_of(&self.url).map_err(|why| format!("url: {why}"))?;
         let mut paths = vec![&mut self.profile, &mut self.data, &mut self.tls_certificate, &mut self.tls_private_key];
         paths.extend(self.client_ca.iter_mut().chain(&mut self.password_blocklist));
-        paths.extend(self.ldap.iter_mut().map(|ldap| &mut ldap.ca_certificate));
+        if let Some(ldap) = &mut self.ldap {
+            ldap.check()?;
+            paths.push(&mut ldap.ca_certificate);
+            paths.extend(ldap.search.iter_mut().map(|search| &mut search.password_file));
+        }
         paths.extend(
             self.oidc.iter_mut().flat_map(|it| it.ca_certificate.iter_mut().chain([&mut it.client_secret_file])),
         );
@@ -185,8 +233,6 @@ impl Settings {
             (!self.url.starts_with("https://"), "url must begin with https://"),
             (self.service.is_empty() != self.client_ca.is_none(), "service and client_ca go together"),
             (self.service.iter().any(|it| !is_digest(&it.sha256)), "service.sha256 has 64 hexadecimal digits"),
-            (self.ldap.as_ref().is_some_and(|it| !it.url.starts_with("ldaps://")), "ldap.url must begin with ldaps://"),
-            (self.ldap.as_ref().is_some_and(|it| !it.user_dn.contains("{name}")), "ldap.user_dn lacks {name}"),
             (!self.grafana_url.as_ref().is_none_or(is_web), "grafana_url must begin with https:// or http://"),
         ];
         obstacles.into_iter().find(|(holds, _)| *holds).map_or(Ok(self), |(_, why)| Err(why.into()))

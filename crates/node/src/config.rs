@@ -607,7 +607,8 @@ impl Config {
         let targets = self.gateway.event_targets.iter_mut();
         targets.flat_map(|target| [&mut target.secret_file, &mut target.ca_certificate]).flatten().for_each(fix);
         let targets = self.gateway.replication_targets.iter_mut();
-        targets.flat_map(|target| target.ca_certificate.iter_mut().chain([&mut target.secret_file])).for_each(fix);
+        let files = targets.flat_map(|it| [&mut it.ca_certificate, &mut it.secret_file, &mut it.credentials_file]);
+        files.flatten().for_each(fix);
         let options = [
             &mut self.security.ca_private_key,
             &mut self.security.wrapping_key,
@@ -615,6 +616,7 @@ impl Config {
             &mut self.gateway.tls_certificate,
             &mut self.gateway.tls_private_key,
             &mut self.tracing.ca_certificate,
+            &mut self.tracing.headers_file,
         ];
         options.into_iter().flatten().for_each(fix);
         self

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::Request;
 use plinth_iam::oidc::{self, Algorithm, Issuers, KeySet, UNKNOWN_ISSUER, WebTokenError};
 use plinth_remote::connection::{self, AnyError};
-use plinth_transport::{BoxFuture, tls_provider};
+use plinth_transport::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -132,10 +132,15 @@ impl Issuer {
     }
 }
 
-/// Returns what makes TLS connections that trust only the CAs in a file.
+/// Returns what makes connections of TLS 1.3 that trust only the CAs in a file.
 pub(crate) fn connector(file: &Path) -> Result<TlsConnector, AnyError> {
+    target_connector(file, false)
+}
+
+/// As [`connector`], for a target whose settings may allow TLS 1.2.
+pub(crate) fn target_connector(file: &Path, allow_tls12: bool) -> Result<TlsConnector, AnyError> {
     let pem = files::read_text(file).map_err(|error| format!("{}: {error}", file.display()))?;
-    Ok(connection::connector(&pem, tls_provider()).map_err(|error| format!("{} {error}", file.display()))?)
+    Ok(connection::connector(&pem, allow_tls12).map_err(|error| format!("{} {error}", file.display()))?)
 }
 
 #[cfg(test)]

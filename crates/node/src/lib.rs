@@ -61,6 +61,7 @@ pub mod server;
 pub mod service;
 pub mod sinks;
 pub mod swap;
+pub mod temporary_keys;
 pub mod traces;
 pub mod traffic;
 pub mod verdict;

@@ -32,14 +32,22 @@ pub struct ReplicationTargetSection {
     pub url: String,
     /// The certificates of the CAs that may sign the endpoint's certificate, PEM. `https` needs it.
     pub ca_certificate: Option<PathBuf>,
+    /// Whether TLS 1.2 will do, with ECDHE and AES-GCM.
+    #[serde(default)]
+    pub allow_tls12: bool,
+    /// Whether the host names the bucket, as in `bucket.s3.example.com`, instead of the path.
+    #[serde(default)]
+    pub virtual_hosted: bool,
     /// The region that signatures name, unless it is `us-east-1`.
     pub region: Option<String>,
     /// Where it stands; `location.allowed_places` must allow that.
     pub place: Option<String>,
     /// The id of an access key there.
-    pub access_key: String,
+    pub access_key: Option<String>,
     /// A file with its secret.
-    pub secret_file: PathBuf,
+    pub secret_file: Option<PathBuf>,
+    /// Instead of these two: a file with a temporary key as AWS's JSON. A new key in it takes effect within a second.
+    pub credentials_file: Option<PathBuf>,
     /// For each account here, the buckets there that it may write. A name that ends in `*` stands for all that begin so.
     pub buckets: BTreeMap<String, Vec<String>>,
     /// Most bytes of objects that this gateway sends there in a second. Without it there is no limit.
@@ -49,16 +57,19 @@ pub struct ReplicationTargetSection {
 }
 
 impl ReplicationTargetSection {
-    /// Returns a target that has every setting.
+    /// Returns a target that has every setting of a permanent key.
     pub(crate) fn example() -> Self {
         ReplicationTargetSection {
             name: "saigon".into(),
             url: "https://s3.saigon.example.com".into(),
             ca_certificate: Some("saigon-ca.crt".into()),
+            allow_tls12: false,
+            virtual_hosted: false,
             region: Some("us-east-1".into()),
             place: Some("VN/saigon".into()),
-            access_key: "PLEXAMPLE00000000000".into(),
-            secret_file: "saigon.secret".into(),
+            access_key: Some("PLEXAMPLE00000000000".into()),
+            secret_file: Some("saigon.secret".into()),
+            credentials_file: None,
             buckets: [("sales".into(), vec!["sales-*".into()])].into(),
             bytes_per_second_max: Some(50_000_000),
             in_flight_bytes_max: Some(Limits::default().in_flight_bytes_max),
@@ -74,9 +85,16 @@ impl ReplicationTargetSection {
         let named = Destination { target: self.name.clone(), bucket: "any".into() };
         named.check().map_err(|_| "a name has 1 to 80 letters, digits, - and _")?;
         let unreadable = |file: &PathBuf, error| format!("{}: {error}", file.display());
-        let secret =
-            files::read_secret_line(&self.secret_file).map_err(|error| unreadable(&self.secret_file, error))?;
-        let mut settings = Settings::new(&self.url, &self.access_key, &secret);
+        let mut settings = match (&self.access_key, &self.secret_file, &self.credentials_file) {
+            (Some(id), Some(file), None) => {
+                Settings::new(&self.url, id, &files::read_secret_line(file).map_err(|error| unreadable(file, error))?)
+            }
+            (None, None, Some(file)) => {
+                crate::temporary_keys::settings(&self.url, file).map_err(|error| unreadable(file, error))?
+            }
+            _ => return Err("it must have either access_key and secret_file, or credentials_file".into()),
+        };
+        (settings.allow_tls12, settings.virtual_hosted) = (self.allow_tls12, self.virtual_hosted);
         settings.region = self.region.clone().unwrap_or(settings.region);
         let pem =
             self.ca_certificate.as_ref().map(|file| files::read_text(file).map_err(|error| unreadable(file, error)));

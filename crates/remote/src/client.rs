@@ -12,13 +12,12 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use plinth_env::WallClock;
 use plinth_sigv4::Signer;
-use rustls::crypto::CryptoProvider;
-use rustls::crypto::aws_lc_rs::cipher_suite::{TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384};
-use rustls::crypto::aws_lc_rs::default_provider;
 use std::io;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use zeroize::Zeroizing;
@@ -35,9 +34,28 @@ const ERROR_BYTES_MAX: usize = 64 << 10;
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How long a key is used before its renewal is asked again.
+const RENEW_EVERY: Duration = Duration::from_secs(1);
 
 /// Makes a connection.
 pub type Dialer = Arc<dyn Fn() -> BoxFuture<'static, io::Result<Box<dyn Stream>>> + Send + Sync>;
+
+/// Makes a connection for a subdomain, which is empty or ends in a dot.
+type SubdomainDialer = Box<dyn Fn(&str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> + Send + Sync>;
+
+/// Returns the key that holds now; none to keep the last one.
+pub type Renewal = Arc<dyn Fn() -> Option<Credentials> + Send + Sync>;
+
+/// An access key.
+#[derive(Clone)]
+pub struct Credentials {
+    /// Its id.
+    pub access_key: String,
+    /// Its secret.
+    pub secret_key: Zeroizing<String>,
+    /// The token of a temporary key.
+    pub session_token: Option<Zeroizing<String>>,
+}
 
 /// Where an endpoint is, and how to be let in.
 #[derive(Clone)]
@@ -46,12 +64,16 @@ pub struct Settings {
     pub url: String,
     /// The certificates of the CAs that may sign the endpoint's, PEM. Required for `https`.
     pub ca_pem: Option<String>,
+    /// Whether TLS 1.2 is offered beside TLS 1.3.
+    pub allow_tls12: bool,
+    /// Whether the host names the bucket, as in `bucket.s3.example.com`, instead of the path.
+    pub virtual_hosted: bool,
     /// The region that signatures name.
     pub region: String,
-    /// The id of the access key.
-    pub access_key: String,
-    /// Its secret.
-    pub secret_key: Zeroizing<String>,
+    /// The key that signs.
+    pub credentials: Credentials,
+    /// What replaces a temporary key.
+    pub renewal: Option<Renewal>,
     /// How long an exchange may make no progress.
     pub stall: Duration,
     /// How often [`Remote::call`] tries.
@@ -64,9 +86,15 @@ impl Settings {
         Settings {
             url: url.into(),
             ca_pem: None,
+            allow_tls12: false,
+            virtual_hosted: false,
             region: "us-east-1".into(),
-            access_key: access_key.into(),
-            secret_key: Zeroizing::new(secret_key.into()),
+            credentials: Credentials {
+                access_key: access_key.into(),
+                secret_key: Zeroizing::new(secret_key.into()),
+                session_token: None,
+            },
+            renewal: None,
             stall: Duration::from_secs(60),
             tries: 10,
         }
@@ -81,16 +109,34 @@ impl Settings {
 }
 
 struct Connection {
+    subdomain: String,
     sender: SendRequest<Outgoing>,
     /// Dropping the set closes the connection. Its errors reach the request.
     _driver: JoinSet<hyper::Result<()>>,
 }
 
+/// The key in use.
+struct Signing {
+    signer: Signer,
+    session_token: Option<Zeroizing<String>>,
+    checked: Instant,
+}
+
+impl Signing {
+    fn new(key: Credentials, region: &str) -> Self {
+        let signer = Signer::new(&key.access_key, &key.secret_key, region);
+        Signing { signer, session_token: key.session_token, checked: Instant::now() }
+    }
+}
+
 struct Shared {
     host: String,
-    dialer: Dialer,
+    virtual_hosted: bool,
+    dialer: SubdomainDialer,
     clock: WallClock,
-    signer: Mutex<Signer>,
+    region: String,
+    renewal: Option<Renewal>,
+    signing: Mutex<Signing>,
     stall: Duration,
     tries: u32,
     /// The one that was used last is at the end.
@@ -112,9 +158,7 @@ impl Remote {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let (port, tls) = match (uri.scheme_str(), &settings.ca_pem) {
             (Some("https"), Some(pem)) => {
-                // AES-GCM only, as between nodes.
-                let cipher_suites = vec![TLS13_AES_256_GCM_SHA384, TLS13_AES_128_GCM_SHA256];
-                let tls = connection::connector(pem, CryptoProvider { cipher_suites, ..default_provider() }.into());
+                let tls = connection::connector(pem, settings.allow_tls12);
                 (443, Some(tls.map_err(|error| RemoteError::Invalid(format!("ca_certificate {error}")))?))
             }
             (Some("http"), None) if connection::is_loopback(&host) => (80, None),
@@ -123,20 +167,41 @@ impl Remote {
                 return Err(RemoteError::Invalid(text.into()));
             }
         };
+        if settings.virtual_hosted && host.parse::<IpAddr>().is_ok() {
+            return Err(RemoteError::Invalid("virtual_hosted needs a host name in the URL, not an address".into()));
+        }
         let port = uri.port_u16().unwrap_or(port);
-        let dialer: Dialer = Arc::new(move || {
-            let (host, tls) = (host.clone(), tls.clone());
-            Box::pin(async move { connection::connect(&host, port, tls.as_ref()).await })
+        let dialer: SubdomainDialer = Box::new(move |subdomain| {
+            let (name, tls) = (format!("{subdomain}{host}"), tls.clone());
+            // Names below localhost are this machine (RFC 6761). A resolver might say otherwise, and plain HTTP would leave it.
+            let dialled = if connection::is_loopback(&host) { host.clone() } else { name.clone() };
+            Box::pin(async move {
+                let stream = TcpStream::connect((dialled, port)).await?;
+                stream.set_nodelay(true)?;
+                connection::secure(&name, stream, tls.as_ref()).await
+            })
         });
-        Remote::with_dialer(settings, clock, dialer)
+        Remote::new(settings, clock, dialer)
     }
 
     /// As [`Remote::open`], over the caller's connections: for endpoints in the same process.
     pub fn with_dialer(settings: &Settings, clock: WallClock, dialer: Dialer) -> Result<Remote, RemoteError> {
-        let host = settings.uri()?.authority().map(ToString::to_string).unwrap_or_default();
-        let signer = Mutex::new(Signer::new(&settings.access_key, &settings.secret_key, &settings.region));
-        let (stall, tries) = (settings.stall, settings.tries);
-        Ok(Remote(Arc::new(Shared { host, dialer, clock, signer, stall, tries, idle: Mutex::default() })))
+        Remote::new(settings, clock, Box::new(move |_| dialer()))
+    }
+
+    fn new(settings: &Settings, clock: WallClock, dialer: SubdomainDialer) -> Result<Remote, RemoteError> {
+        Ok(Remote(Arc::new(Shared {
+            host: settings.uri()?.authority().map(ToString::to_string).unwrap_or_default(),
+            virtual_hosted: settings.virtual_hosted,
+            dialer,
+            clock,
+            region: settings.region.clone(),
+            renewal: settings.renewal.clone(),
+            signing: Mutex::new(Signing::new(settings.credentials.clone(), &settings.region)),
+            stall: settings.stall,
+            tries: settings.tries,
+            idle: Mutex::default(),
+        })))
     }
 
     /// Sends a request and reads its answer. After a transient error it tries again, unless the body is a stream.
@@ -171,11 +236,12 @@ impl Remote {
     pub async fn send(&self, request: Request) -> Result<Response, RemoteError> {
         let shared = &self.0;
         let progress = Arc::<Progress>::default();
-        let request = request.sign(&mut locked(&shared.signer), &shared.host, (shared.clock)(), progress.clone())?;
-        let connection = timeout(CONNECT_TIME_MAX, self.connection()).await;
+        let subdomain = shared.virtual_hosted.then(|| request.subdomain()).flatten().unwrap_or_default();
+        let request = self.sign(request, &subdomain, progress.clone())?;
+        let connection = timeout(CONNECT_TIME_MAX, self.connection(&subdomain)).await;
         let connection = connection.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let mut connection =
-            connection.map_err(|error| RemoteError::Unreachable(format!("{}: {error}", shared.host)))?;
+            connection.map_err(|error| RemoteError::Unreachable(format!("{subdomain}{}: {error}", shared.host)))?;
         let mut exchange = std::pin::pin!(connection.sender.send_request(request));
         let response = loop {
             let sent = progress.bytes.load(Ordering::Relaxed);
@@ -206,21 +272,43 @@ impl Remote {
         Err(RemoteError::refused(status, headers, &body))
     }
 
-    async fn connection(&self) -> io::Result<Connection> {
-        while let Some(mut connection) = self.take_idle() {
+    fn sign(
+        &self,
+        mut request: Request,
+        subdomain: &str,
+        progress: Arc<Progress>,
+    ) -> Result<http::Request<Outgoing>, RemoteError> {
+        let shared = &self.0;
+        let mut signing = locked(&shared.signing);
+        if let Some(renewal) = shared.renewal.as_ref().filter(|_| signing.checked.elapsed() >= RENEW_EVERY) {
+            match renewal() {
+                Some(key) => *signing = Signing::new(key, &shared.region),
+                None => signing.checked = Instant::now(),
+            }
+        }
+        if let Some(token) = &signing.session_token {
+            request = request.header("x-amz-security-token", token.as_str());
+        }
+        request.sign(&mut signing.signer, subdomain, &shared.host, (shared.clock)(), progress)
+    }
+
+    async fn connection(&self, subdomain: &str) -> io::Result<Connection> {
+        while let Some(mut connection) = self.take_idle(subdomain) {
             if connection.sender.ready().await.is_ok() {
                 return Ok(connection);
             }
         }
-        let (sender, connection) = handshake(TokioIo::new((self.0.dialer)().await?)).await.map_err(io::Error::other)?;
+        let stream = (self.0.dialer)(subdomain).await?;
+        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         let mut driver = JoinSet::new();
         driver.spawn(connection);
-        Ok(Connection { sender, _driver: driver })
+        Ok(Connection { subdomain: subdomain.into(), sender, _driver: driver })
     }
 
-    fn take_idle(&self) -> Option<Connection> {
+    fn take_idle(&self, subdomain: &str) -> Option<Connection> {
         let mut idle = locked(&self.0.idle);
         idle.retain(|(since, _)| since.elapsed() < IDLE_TIME_MAX);
-        idle.pop().map(|(_, connection)| connection)
+        let at = idle.iter().rposition(|(_, connection)| connection.subdomain == subdomain)?;
+        Some(idle.remove(at).1)
     }
 }

@@ -1,13 +1,14 @@
-//! Connections to other systems, with TLS 1.3 or without.
+//! Connections to other systems, with TLS or without.
 
 use bytes::Bytes;
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{CipherSuite, ClientConfig};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,8 +21,18 @@ use tokio_rustls::TlsConnector;
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-/// Returns what makes TLS connections that trust only the CAs in a PEM text.
-pub fn connector(pem: &str, provider: Arc<CryptoProvider>) -> io::Result<TlsConnector> {
+/// The suites of TLS 1.3: AES-GCM only, as between nodes.
+const SUITES: [CipherSuite; 2] = [CipherSuite::TLS13_AES_256_GCM_SHA384, CipherSuite::TLS13_AES_128_GCM_SHA256];
+/// The suites of TLS 1.2: the same ciphers, with forward secrecy.
+const SUITES_OF_TLS12: [CipherSuite; 4] = [
+    CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
+    CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+    CipherSuite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+    CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+];
+
+/// Returns what makes TLS connections that trust only the CAs in a PEM text. They offer TLS 1.3, and 1.2 if it is allowed.
+pub fn connector(pem: &str, allow_tls12: bool) -> io::Result<TlsConnector> {
     let mut roots = rustls::RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         let added = certificate.ok().and_then(|certificate| roots.add(certificate).ok());
@@ -30,8 +41,13 @@ pub fn connector(pem: &str, provider: Arc<CryptoProvider>) -> io::Result<TlsConn
     if roots.is_empty() {
         return Err(io::Error::other("holds no certificate"));
     }
-    let builder = rustls::ClientConfig::builder_with_provider(provider);
-    let builder = builder.with_protocol_versions(&[&rustls::version::TLS13]).map_err(io::Error::other)?;
+    let mut provider: CryptoProvider = aws_lc_rs::default_provider();
+    provider
+        .cipher_suites
+        .retain(|one| SUITES.contains(&one.suite()) || (allow_tls12 && SUITES_OF_TLS12.contains(&one.suite())));
+    let versions = if allow_tls12 { rustls::ALL_VERSIONS } else { &[&rustls::version::TLS13][..] };
+    let builder = ClientConfig::builder_with_provider(provider.into());
+    let builder = builder.with_protocol_versions(versions).map_err(io::Error::other)?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
 }
 
@@ -44,9 +60,27 @@ pub fn is_loopback(host: &str) -> bool {
 pub async fn connect(host: &str, port: u16, tls: Option<&TlsConnector>) -> io::Result<Box<dyn Stream>> {
     let stream = TcpStream::connect((host, port)).await?;
     stream.set_nodelay(true)?;
+    secure(host, stream, tls).await
+}
+
+/// Begins TLS on a connection to a host, if there is a connector.
+pub async fn secure(host: &str, stream: TcpStream, tls: Option<&TlsConnector>) -> io::Result<Box<dyn Stream>> {
     let Some(tls) = tls else { return Ok(Box::new(stream)) };
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    Ok(Box::new(tls.connect(name, stream).await?))
+    Ok(Box::new(tls.connect(name, stream).await.map_err(|error| with_versions(error, tls.config()))?))
+}
+
+/// Adds to the error of a handshake that TLS 1.2 was not offered, where that may be the cause. A server without TLS 1.3
+/// sends an alert, or just hangs up.
+pub fn with_versions(error: io::Error, tls: &ClientConfig) -> io::Error {
+    let may_be_cause = match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(inner) => matches!(inner, rustls::Error::AlertReceived(_) | rustls::Error::PeerIncompatible(_)),
+        None => matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::UnexpectedEof),
+    };
+    if may_be_cause && tls.crypto_provider().cipher_suites.iter().all(|one| SUITES.contains(&one.suite())) {
+        return io::Error::new(error.kind(), format!("{error} (only TLS 1.3 was offered)"));
+    }
+    error
 }
 
 /// Any error of an exchange; it is only told.

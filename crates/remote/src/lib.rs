@@ -5,7 +5,7 @@
 //! [`Remote::send`] asks once; [`Remote::call`] repeats what is worth repeating, and reads the answer.
 //!
 //! The endpoint is not trusted. Every answer has a bound, an exchange that makes no progress ends, and redirects are not
-//! followed. Buckets are addressed by path. [`connection`] also serves whoever else calls out of a node.
+//! followed. Buckets are addressed by path or by host name. [`connection`] also serves whoever else calls out of a node.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
@@ -17,7 +17,7 @@ mod request;
 mod response;
 pub mod xml;
 
-pub use client::{Dialer, Remote, Settings};
+pub use client::{Credentials, Dialer, Remote, Renewal, Settings};
 pub use error::RemoteError;
 pub use http::{HeaderMap, Method, StatusCode};
 pub use request::{Request, date_text, decode, encode, parse_date};

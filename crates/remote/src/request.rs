@@ -19,6 +19,9 @@ const ENCODED_IN_PATH: &AsciiSet = &ENCODED.remove(b'/');
 /// Bytes of an answer that `call` reads unless the request says otherwise.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 
+/// Longest label of a host name, in bytes.
+const LABEL_BYTES_MAX: usize = 63;
+
 /// The last millisecond of the year 9999.
 const DATE_MS_MAX: u64 = 253_402_300_799_999;
 
@@ -53,7 +56,9 @@ enum Payload {
 /// A request. All of its headers are signed.
 pub struct Request {
     method: Method,
-    path: String,
+    bucket: String,
+    /// Encoded, and with a slash before it; empty for the bucket itself.
+    key: String,
     query: Vec<String>,
     headers: BTreeMap<String, String>,
     payload: Payload,
@@ -64,10 +69,10 @@ impl Request {
     /// Makes a request for an object; with an empty key, for the bucket.
     pub fn new(method: Method, bucket: &str, key: &str) -> Self {
         let slash = if key.is_empty() { "" } else { "/" };
-        let path = format!("/{}{slash}{}", encode(bucket), utf8_percent_encode(key, ENCODED_IN_PATH));
+        let (bucket, key) = (encode(bucket), format!("{slash}{}", utf8_percent_encode(key, ENCODED_IN_PATH)));
         let payload = Payload::Memory { bytes: Bytes::new(), hash: sha256_hex(b"") };
         let (query, headers) = Default::default();
-        Request { method, path, query, headers, payload, answer_bytes_max: ANSWER_BYTES_MAX }
+        Request { method, bucket, key, query, headers, payload, answer_bytes_max: ANSWER_BYTES_MAX }
     }
 
     /// Adds a parameter, which is not encoded yet. A subresource has an empty value.
@@ -133,7 +138,8 @@ impl Request {
         let Payload::Memory { bytes, hash } = &self.payload else { return None };
         Some(Request {
             method: self.method.clone(),
-            path: self.path.clone(),
+            bucket: self.bucket.clone(),
+            key: self.key.clone(),
             query: self.query.clone(),
             headers: self.headers.clone(),
             payload: Payload::Memory { bytes: bytes.clone(), hash: hash.clone() },
@@ -152,14 +158,29 @@ impl Request {
         self.method == Method::POST || self.headers.contains_key("x-amz-copy-source")
     }
 
+    /// Returns what goes before the endpoint's host to name the bucket there, unless its name is no label of the DNS.
+    /// A name with dots counts as none: no wildcard certificate covers it.
+    pub(crate) fn subdomain(&self) -> Option<String> {
+        let is_plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+        let is_label = (1..=LABEL_BYTES_MAX).contains(&self.bucket.len()) && self.bucket.bytes().all(is_plain);
+        is_label.then(|| format!("{}.", self.bucket))
+    }
+
+    /// Without a `subdomain` the path names the bucket.
     pub(crate) fn sign(
         self,
         signer: &mut Signer,
+        subdomain: &str,
         host: &str,
         now_ms: u64,
         progress: Arc<Progress>,
     ) -> Result<http::Request<Outgoing>, RemoteError> {
-        let Request { method, path, query, mut headers, payload, .. } = self;
+        let Request { method, bucket, key, query, mut headers, payload, .. } = self;
+        let path = match (subdomain, &*key) {
+            ("", _) => format!("/{bucket}{key}"),
+            (_, "") => "/".into(),
+            _ => key,
+        };
         let (pieces, bytes, is_chunked, hash) = match payload {
             Payload::Memory { bytes, hash } => {
                 let length = bytes.len() as u64;
@@ -180,7 +201,7 @@ impl Request {
             headers.insert("content-length".into(), if is_chunked { chunked_bytes(bytes) } else { bytes }.to_string());
         }
         let timestamp = format!("{}Z", date_text(now_ms)[..19].replace(['-', ':'], ""));
-        headers.insert("host".into(), host.into());
+        headers.insert("host".into(), format!("{subdomain}{host}"));
         headers.insert("x-amz-date".into(), timestamp.clone());
         headers.insert("x-amz-content-sha256".into(), hash.clone());
 

@@ -1,7 +1,7 @@
 //! The client against scripted endpoints. `crates/sim/tests/s3/remote.rs` has it against a gateway.
 
 use crate::connection::Stream;
-use crate::{Dialer, Method, Remote, RemoteError, Request, Settings, date_text, parse_date, xml};
+use crate::{Credentials, Dialer, Method, Remote, RemoteError, Request, Settings, date_text, parse_date, xml};
 use bytes::Bytes;
 use futures_util::stream;
 use std::collections::VecDeque;
@@ -43,6 +43,14 @@ async fn serve(stream: DuplexStream, script: Arc<Mutex<Script>>) -> Option<()> {
 }
 
 fn scripted(answers: &[&str]) -> (Remote, Arc<Mutex<Script>>) {
+    scripted_with(answers, plain())
+}
+
+fn plain() -> Settings {
+    Settings::new("http://localhost:9", "key", "secret")
+}
+
+fn scripted_with(answers: &[&str], settings: Settings) -> (Remote, Arc<Mutex<Script>>) {
     let answers = answers.iter().map(ToString::to_string).collect();
     let script = Arc::new(Mutex::new(Script { answers, ..Script::default() }));
     let shared = script.clone();
@@ -52,7 +60,6 @@ fn scripted(answers: &[&str]) -> (Remote, Arc<Mutex<Script>>) {
         tokio::spawn(serve(far, shared.clone()));
         Box::pin(async { Ok(Box::new(near) as Box<dyn Stream>) })
     });
-    let settings = Settings::new("http://localhost:9", "key", "secret");
     (Remote::with_dialer(&settings, Arc::new(|| 1_369_353_600_000), dialer).unwrap(), script)
 }
 
@@ -127,6 +134,41 @@ async fn a_trailer_follows_the_chunks() {
         "{head}"
     );
     assert_eq!(body, b"9\r\n123456789\r\n0\r\nx-amz-checksum-crc32:y/Q5Jg==\r\n\r\n");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_names_only_a_bucket_that_is_one_label_and_has_its_own_connections() {
+    let (remote, script) = scripted_with(&[OK; 5], Settings { virtual_hosted: true, ..plain() });
+    for (bucket, key, path, host) in [
+        ("one", "a b", "/a%20b", "one.localhost:9"),
+        ("two", "", "/", "two.localhost:9"),
+        ("one", "/k", "//k", "one.localhost:9"),
+        ("with.dot", "k", "/with.dot/k", "localhost:9"),
+        ("a/B", "", "/a%2FB", "localhost:9"),
+    ] {
+        remote.call(Request::new(Method::GET, bucket, key)).await.unwrap();
+        let (head, _) = script.lock().unwrap().requests.remove(0);
+        assert!(head.starts_with(&format!("GET {path} ")) && head.contains(&format!("host: {host}\r")), "{head}");
+    }
+    assert_eq!(script.lock().unwrap().connections, 3);
+    let by_address = Settings { url: "http://127.0.0.1:9".into(), virtual_hosted: true, ..plain() };
+    assert!(Remote::open(&by_address, Arc::new(|| 0)).is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewed_key_signs_with_its_token_and_stays_while_the_renewal_fails() {
+    let key =
+        Credentials { access_key: "new".into(), session_token: Some("t".to_owned().into()), ..plain().credentials };
+    let next = Mutex::new(Some(key));
+    let settings = Settings { renewal: Some(Arc::new(move || next.lock().unwrap().take())), ..plain() };
+    let (remote, script) = scripted_with(&[OK; 3], settings);
+    for is_renewed in [false, true, true] {
+        remote.call(get()).await.unwrap();
+        let (head, _) = script.lock().unwrap().requests.remove(0);
+        let signs = ["Credential=new/", ";x-amz-security-token,", "x-amz-security-token: t\r"];
+        assert_eq!(signs.map(|sign| head.contains(sign)), [is_renewed; 3], "{head}");
+        tokio::time::advance(Duration::from_secs(1)).await;
+    }
 }
 
 #[test]

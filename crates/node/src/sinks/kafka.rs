@@ -2,8 +2,10 @@
 //!
 //! `kafka-protocol` encodes the messages. The versions are those that Kafka 2.1 to 4 have in common.
 
-use super::endpoint::{BROKER_MESSAGES_MAX, Endpoint, demand};
+use super::endpoint::{Address, BROKER_MESSAGES_MAX, Endpoint, SaslMechanism, demand};
+use super::scram::Scram;
 use Field::{Fixed, List, Text};
+use aws_lc_rs::{hmac, pbkdf2};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
@@ -18,7 +20,7 @@ use kafka_protocol::records::{
     Compression, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, Record, RecordBatchEncoder,
     RecordEncodeOptions, TimestampType,
 };
-use plinth_iam::secret::sha256;
+use plinth_iam::secret::{draw, sha256};
 use plinth_jobs::events::{Message, Sink, SinkError};
 use plinth_remote::connection::Stream;
 use std::collections::BTreeMap;
@@ -66,9 +68,6 @@ fn skip<'a>(bytes: &'a [u8], fields: &[Field]) -> Option<&'a [u8]> {
         }
     })
 }
-
-/// Host and port of a broker.
-type Address = (String, u16);
 
 struct Kafka {
     endpoint: Arc<Endpoint>,
@@ -125,22 +124,21 @@ impl Kafka {
             Entry::Occupied(known) => return Ok(known.into_mut()),
             Entry::Vacant(place) => place,
         };
-        let stream = self.endpoint.connect(&place.key().0, place.key().1).await?;
-        let mut connection = Connection { stream, requests: 0 };
-        if let Some(response) = self.endpoint.sasl_plain() {
-            let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
-            check(connection.ask::<SaslHandshakeResponse>(HANDSHAKE, handshake).await?.error_code)?;
-            let proof = SaslAuthenticateRequest::default().with_auth_bytes(response.into());
-            check(connection.ask::<SaslAuthenticateResponse>(AUTHENTICATE, proof).await?.error_code)?;
-        }
+        let connection = Connection::open(&self.endpoint, place.key()).await?;
         Ok(place.insert(connection))
     }
 
     async fn find_leaders(&mut self) -> Result<Vec<Option<Address>>, SinkError> {
         let topic = MetadataRequestTopic::default().with_name(Some(self.topic()));
         let request = MetadataRequest::default().with_topics(Some(vec![topic])).with_allow_auto_topic_creation(false);
-        let first = (self.endpoint.host.clone(), self.endpoint.port);
-        let answer: MetadataResponse = self.connection(first).await?.ask(METADATA, request).await?;
+        let (endpoint, request) = (&*self.endpoint, &request);
+        let asked = endpoint.any_broker(|address| async move {
+            let mut connection = Connection::open(endpoint, address).await?;
+            let answer: MetadataResponse = connection.ask(METADATA, request.clone()).await?;
+            Ok((address.clone(), connection, answer))
+        });
+        let (address, connection, answer) = asked.await?;
+        self.connections.insert(address, connection);
         let topic = answer.topics.first().ok_or("the broker does not know the topic")?;
         check(topic.error_code)?;
         demand(!topic.partitions.is_empty(), "the topic has no partitions")?;
@@ -199,6 +197,38 @@ fn batch(messages: &[&Message]) -> Result<Bytes, SinkError> {
 }
 
 impl Connection {
+    async fn open(endpoint: &Endpoint, address: &Address) -> Result<Connection, SinkError> {
+        let mut this = Connection { stream: endpoint.connect(address).await?, requests: 0 };
+        let (Some(user), Some(password)) = (&endpoint.user, &endpoint.secret) else { return Ok(this) };
+        let (name, hash) = match endpoint.mechanism {
+            SaslMechanism::Plain => ("PLAIN", None),
+            SaslMechanism::ScramSha256 => ("SCRAM-SHA-256", Some((hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256))),
+            SaslMechanism::ScramSha512 => ("SCRAM-SHA-512", Some((hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512))),
+        };
+        let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(name));
+        let answer: SaslHandshakeResponse = this.ask(HANDSHAKE, handshake).await?;
+        if answer.error_code == ResponseError::UnsupportedSaslMechanism.code() {
+            let offered: Vec<&str> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
+            return Err(format!("sasl_mechanism is {name}, but the broker offers {}", offered.join(", ")).into());
+        }
+        check(answer.error_code)?;
+        if let Some(hash) = hash {
+            let (scram, first) = Scram::begin(hash, user, format!("{:032x}", u128::from_le_bytes(draw())));
+            let (expected, proof) = scram.prove(password, &this.authenticate(first.into()).await?)?;
+            expected.verify(&this.authenticate(proof.into()).await?)?;
+        } else {
+            this.authenticate(endpoint.sasl_plain().unwrap_or_default().into()).await?;
+        }
+        Ok(this)
+    }
+
+    /// Sends one message of SASL, and returns the broker's.
+    async fn authenticate(&mut self, message: Bytes) -> Result<Bytes, SinkError> {
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(message);
+        let answer: SaslAuthenticateResponse = self.ask(AUTHENTICATE, request).await?;
+        check(answer.error_code).map(|()| answer.auth_bytes)
+    }
+
     async fn ask<R: Decodable>(
         &mut self,
         (key, version, fields): Api,

@@ -2,17 +2,20 @@
 //!
 //! The verbs are those of "Client Protocol" in the reference of NATS.
 
-use super::endpoint::{BROKER_MESSAGES_MAX, Endpoint, demand, dial};
+use super::endpoint::{Address, BROKER_MESSAGES_MAX, Endpoint, demand, dial};
 use futures_util::future::BoxFuture;
 use plinth_iam::secret::draw;
 use plinth_jobs::events::{Message, Sink, SinkError};
-use plinth_remote::connection::Stream;
+use plinth_remote::connection::{Stream, secure};
 use serde_json::{Value, json};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, BufStream};
 
 /// Longest line and longest answer of the server, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
+/// How long a server may take to greet: less than a round, so that the error can name the likely cause.
+const GREETING_TIME_MAX: Duration = Duration::from_secs(8);
 
 struct Nats {
     endpoint: Arc<Endpoint>,
@@ -34,7 +37,10 @@ impl Sink for Nats {
         Box::pin(async move {
             let stream = match &mut self.stream {
                 Some(stream) => stream,
-                None => self.stream.insert(connect(&self.endpoint, &self.inbox).await?),
+                None => {
+                    let (endpoint, inbox) = (&*self.endpoint, &*self.inbox);
+                    self.stream.insert(endpoint.any_broker(|address| connect(endpoint, address, inbox)).await?)
+                }
             };
             // Each request has a subject of its own for its answer, so that no answer counts for another one.
             let round = format!("{}{:016x}.", self.inbox, u64::from_le_bytes(draw()));
@@ -54,13 +60,19 @@ impl Sink for Nats {
     }
 }
 
-async fn connect(endpoint: &Endpoint, inbox: &str) -> Result<BufStream<Box<dyn Stream>>, SinkError> {
-    // The server greets before TLS begins.
-    let mut plain = BufReader::new(dial(&endpoint.host, endpoint.port).await?);
-    let greeting = line(&mut plain).await?;
-    let info: Value = serde_json::from_str(greeting.strip_prefix("INFO ").ok_or("this is no NATS server")?)?;
-    demand(endpoint.tls.is_some() || info["tls_required"] != true, "the server demands TLS: set ca_certificate")?;
-    let mut stream = BufStream::new(endpoint.secure(&endpoint.host, plain.into_inner()).await?);
+async fn connect(endpoint: &Endpoint, address: &Address, inbox: &str) -> Result<BufStream<Box<dyn Stream>>, SinkError> {
+    let mut stream = if endpoint.is_tls_first {
+        let mut stream = BufStream::new(endpoint.connect(address).await?);
+        greeting(&mut stream).await?;
+        stream
+    } else {
+        let mut plain = BufReader::new(dial(address).await?);
+        let info = tokio::time::timeout(GREETING_TIME_MAX, greeting(&mut plain)).await;
+        let info = info.unwrap_or_else(|_| Err("the server is silent".into()));
+        let info = info.map_err(|error| format!("{error}; one with handshake_first needs tls_first"))?;
+        demand(endpoint.tls.is_some() || info["tls_required"] != true, "the server demands TLS: set ca_certificate")?;
+        BufStream::new(secure(&address.0, plain.into_inner(), endpoint.tls.as_ref()).await?)
+    };
     let mut options = json!({ "name": "Plinth", "verbose": false, "headers": true, "no_responders": true });
     match (&endpoint.user, endpoint.secret.as_deref()) {
         (Some(user), Some(secret)) => (options["user"], options["pass"]) = (json!(user), json!(secret)),
@@ -69,6 +81,10 @@ async fn connect(endpoint: &Endpoint, inbox: &str) -> Result<BufStream<Box<dyn S
     }
     stream.write_all(format!("CONNECT {options}\r\nSUB {inbox}> 1\r\n").as_bytes()).await?;
     Ok(stream)
+}
+
+async fn greeting(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<Value, SinkError> {
+    Ok(serde_json::from_str(line(stream).await?.strip_prefix("INFO ").ok_or("this is no NATS server")?)?)
 }
 
 async fn line(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<String, SinkError> {

@@ -51,7 +51,7 @@ async fn post(endpoint: &Endpoint, kept: &mut Option<Connection>, message: &Mess
     let (sender, _) = match kept {
         Some(connection) => connection,
         None => {
-            let stream = endpoint.connect(&endpoint.host, endpoint.port).await?;
+            let stream = endpoint.connect(&endpoint.addresses[0]).await?;
             let ((sender, connection), mut driver) = (handshake(TokioIo::new(stream)).await?, JoinSet::new());
             driver.spawn(connection);
             kept.insert((sender, driver))

@@ -20,7 +20,7 @@ pub struct InitArgs {
     #[arg(long, required_unless_present = "url", conflicts_with = "url")]
     folder: Option<PathBuf>,
     /// The repository is in a bucket of this S3 endpoint: https, or http on loopback.
-    #[arg(long, requires_all = ["bucket", "access_key", "secret_key_file"])]
+    #[arg(long, requires_all = ["bucket", "key"])]
     url: Option<String>,
     /// The bucket, which must exist.
     #[arg(long, conflicts_with = "folder")]
@@ -34,12 +34,21 @@ pub struct InitArgs {
     /// The CAs that may sign the endpoint's certificate, PEM.
     #[arg(long, conflicts_with = "folder", value_name = "FILE")]
     ca_certificate: Option<PathBuf>,
+    /// Accept TLS 1.2 too, with ECDHE and AES-GCM.
+    #[arg(long, conflicts_with = "folder", requires = "ca_certificate")]
+    allow_tls12: bool,
+    /// Name the bucket in the host, as in BUCKET.s3.example.com, instead of the path.
+    #[arg(long, conflicts_with = "folder")]
+    virtual_hosted: bool,
     /// The id of the access key.
-    #[arg(long, conflicts_with = "folder", value_name = "ID")]
+    #[arg(long, conflicts_with = "folder", group = "key", requires = "secret_key_file", value_name = "ID")]
     access_key: Option<String>,
     /// A file with its secret.
     #[arg(long, conflicts_with = "folder", value_name = "FILE")]
     secret_key_file: Option<PathBuf>,
+    /// Instead of these two: a file with a temporary key, as `aws configure export-credentials` prints it.
+    #[arg(long, conflicts_with_all = ["folder", "secret_key_file"], group = "key", value_name = "FILE")]
+    credentials_file: Option<PathBuf>,
     /// Nobody can delete a backup for so many days. The bucket must have object lock.
     #[arg(long, conflicts_with = "folder", value_name = "DAYS")]
     lock_days: Option<u32>,
@@ -77,8 +86,11 @@ impl InitArgs {
                 prefix: self.prefix.clone(),
                 region: self.region.clone(),
                 ca_certificate: absolute(&self.ca_certificate)?,
-                access_key: self.access_key.clone().unwrap_or_default(),
-                secret_key_file: absolute(&self.secret_key_file)?.unwrap_or_default(),
+                allow_tls12: self.allow_tls12,
+                virtual_hosted: self.virtual_hosted,
+                access_key: self.access_key.clone(),
+                secret_key_file: absolute(&self.secret_key_file)?,
+                credentials_file: absolute(&self.credentials_file)?,
             }),
             None => None,
         };

@@ -3,7 +3,7 @@
 use plinth_backup::repository::{Bucket, Folder, Target};
 use plinth_node::error::{Error, ErrorCode, file_error};
 use plinth_node::residency::{LocationSection, check_egress};
-use plinth_node::{clock, files};
+use plinth_node::{clock, files, temporary_keys};
 use plinth_protocol::archive::Location;
 use plinth_remote::Remote;
 use serde::{Deserialize, Serialize};
@@ -65,10 +65,18 @@ pub struct S3Section {
     pub region: Option<String>,
     /// The certificates of the CAs that may sign the endpoint's, PEM. Required for `https`.
     pub ca_certificate: Option<PathBuf>,
+    /// Whether TLS 1.2 will do, with ECDHE and AES-GCM.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_tls12: bool,
+    /// Whether the host names the bucket, as in `bucket.s3.example.com`, instead of the path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub virtual_hosted: bool,
     /// The id of the access key.
-    pub access_key: String,
+    pub access_key: Option<String>,
     /// Its secret, as one line.
-    pub secret_key_file: PathBuf,
+    pub secret_key_file: Option<PathBuf>,
+    /// Instead of these two: a file with a temporary key as AWS's JSON. A new key in it takes effect within a second.
+    pub credentials_file: Option<PathBuf>,
 }
 
 /// Returns the error for settings that can't be used.
@@ -89,8 +97,8 @@ impl Settings {
         paths.extend(&mut settings.source);
         for RepositorySection { folder, s3, .. } in &mut settings.repositories {
             paths.extend(folder);
-            if let Some(S3Section { ca_certificate, secret_key_file, .. }) = s3 {
-                paths.extend(ca_certificate.iter_mut().chain([secret_key_file]));
+            if let Some(S3Section { ca_certificate, secret_key_file, credentials_file, .. }) = s3 {
+                paths.extend([ca_certificate, secret_key_file, credentials_file].into_iter().flatten());
             }
         }
         paths.into_iter().for_each(|path| *path = base.join(&*path));
@@ -157,9 +165,20 @@ impl RepositorySection {
     /// Reads its secrets, and returns where its files lie.
     pub fn target(&self) -> Result<Arc<dyn Target>, Error> {
         let Some(s3) = &self.s3 else { return Ok(Arc::new(Folder::new(self.folder.clone().unwrap_or_default()))) };
-        let secret =
-            files::read_secret_line(&s3.secret_key_file).map_err(|error| secret_error(&s3.secret_key_file, error))?;
-        let mut settings = plinth_remote::Settings::new(&s3.url, &s3.access_key, &secret);
+        let mut settings = match (&s3.access_key, &s3.secret_key_file, &s3.credentials_file) {
+            (Some(id), Some(file), None) => {
+                let secret = files::read_secret_line(file).map_err(|error| secret_error(file, error))?;
+                plinth_remote::Settings::new(&s3.url, id, &secret)
+            }
+            (None, None, Some(file)) => {
+                temporary_keys::settings(&s3.url, file).map_err(|error| secret_error(file, error))?
+            }
+            _ => {
+                let text = "it must have either access_key and secret_key_file, or credentials_file";
+                return Err(invalid(format!("the repository {}: {text}", self.name)));
+            }
+        };
+        (settings.allow_tls12, settings.virtual_hosted) = (s3.allow_tls12, s3.virtual_hosted);
         if let Some(file) = &s3.ca_certificate {
             settings.ca_pem = Some(files::read_text(file).map_err(|error| file_error(file, error))?);
         }
