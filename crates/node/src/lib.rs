@@ -62,6 +62,7 @@ pub mod server;
 pub mod service;
 pub mod sinks;
 pub mod swap;
+pub mod temporary_keys;
 pub mod text;
 pub mod traces;
 pub mod traffic;
