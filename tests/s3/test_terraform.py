@@ -35,6 +35,7 @@ class TestTerraformBucket(OfOurOwn):
                 url = "{hook.settings["url"]}"
                 accounts = ["*"]
                 secret_file = "hook"
+                place = "VN/north"
 
                 [[gateway.replication_targets]]
                 name = "south"
