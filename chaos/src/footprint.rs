@@ -326,10 +326,10 @@ mod tests {
         remove(folder.path()).unwrap();
         assert!(folder.path().join("file").exists());
         fs::write(folder.path().join(LOCK_FILE), "").unwrap();
-        let is_roots = fs::metadata(folder.path().join(LOCK_FILE)).unwrap().uid() == 0;
+        let owner = fs::metadata(folder.path().join(LOCK_FILE)).unwrap().uid();
         remove(folder.path()).unwrap();
-        // Runs are root's. Any other user could make a lock file, so such a one proves nothing.
-        assert_eq!(folder.path().exists(), !is_roots);
+        // Only a lock file that root owns marks the folder of a run, because any user can make one.
+        assert_eq!(folder.path().exists(), owner != 0);
     }
 
     #[test]
