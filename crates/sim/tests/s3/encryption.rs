@@ -225,7 +225,7 @@ async fn wrong_headers_are_refused_and_no_error_repeats_a_key() {
         plain.clone().header(KEY_ID, "a"),
         plain.clone().header(CONTEXT, "e30="),
         plain.clone().header(SSE, "aws:kms:dsse"),
-        plain.clone().header(SSE, ""),
+        plain.clone().header(SSE, "").header(KEY_ID, "a"),
         kms.clone().header(KEY_ID, "a b"),
         kms.clone().header(KEY_ID, &"a".repeat(513)),
         kms.clone().header(CONTEXT, &BASE64.encode(r#"{"a":1}"#)),

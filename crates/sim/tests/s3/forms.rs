@@ -271,7 +271,7 @@ async fn f5_a_signature_is_verified_like_any_other_and_wrong_ones_lock_the_key()
         ("X-Amz-Algorithm", "MD5", 400, "InvalidArgument"),
         ("X-Amz-Date", "20000101T000000Z", 400, "InvalidArgument"),
         ("X-Amz-Credential", "a", 400, "InvalidArgument"),
-        ("AWSAccessKeyId", "a", 400, "InvalidRequest"),
+        ("AWSAccessKeyId", "a", 400, "InvalidArgument"),
         ("x-amz-security-token", "a", 400, "InvalidToken"),
         ("Policy", &other_policy, 403, "SignatureDoesNotMatch"),
     ] {

@@ -378,8 +378,9 @@ async fn a_directive_without_a_copy_is_harmless_to_uploads() {
     let back = server.send(request("GET", "/bucket/k")).await.expect_status(200);
     assert_eq!((back.header("x-amz-meta-mode"), &back.body[..]), (Some("33188"), &b"hello"[..]));
     server.send(tagged(request("POST", "/bucket/m?uploads"))).await.expect_status(200);
-    let bad = request("PUT", "/bucket/k").header("x-amz-metadata-directive", "OTHER");
-    server.send(bad).await.expect_error(400, "InvalidArgument");
+    let other = request("PUT", "/bucket/k").header("x-amz-metadata-directive", "OTHER");
+    server.send(other.clone().header("x-amz-copy-source", "/bucket/k")).await.expect_error(400, "InvalidArgument");
+    server.send(other).await.expect_status(200);
 }
 
 #[tokio::test]

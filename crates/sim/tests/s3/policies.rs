@@ -244,15 +244,18 @@ async fn p4_a_body_that_is_held_back_does_not_outlive_its_permission() {
     let user = server.user_with("account-1", "u", everything()).await;
     let many = request("POST", "/bucket?delete").body("<Delete><Object><Key>k</Key></Object></Delete>");
     let open = request("PUT", "/bucket?policy").body(policy(share(&server, "s3:*", "bucket/*")));
-    for ask in [with_md5(many), open, request("DELETE", "/bucket/k").body("idle"), put()] {
+    let one = request("DELETE", "/bucket/k").body("idle");
+    for (ask, status) in [(with_md5(many), 200), (open, 403), (one, 403), (put(), 403)] {
         server.set_user("account-1", "u", everything()).await;
         let (head, body) =
             Request { access_key: user.clone(), ..ask }.header("expect", "100-continue").sign_parts(&server);
         let mut connection = server.connect().await;
         assert_eq!(connection.exchange(&head, false).await.status, 100);
         server.set_user("account-1", "u", json!({"Effect": "Deny", "Action": "*", "Resource": "*"})).await;
-        connection.exchange(&body, false).await.expect_error(403, "AccessDenied");
+        let answer = connection.exchange(&body, false).await;
+        assert_eq!((answer.status, answer.element("Code").as_deref()), (status, Some("AccessDenied")));
     }
+    assert_eq!(server.keys().await, ["k"]);
 }
 
 /// Asks as the second account until the answer has a status. A slow answer fails nothing, only a late wrong one.

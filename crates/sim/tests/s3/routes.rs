@@ -197,6 +197,14 @@ async fn fill(server: &Server) -> String {
     upload
 }
 
+/// DeleteObjects tells a user of the bucket's account of the denial key by key.
+fn is_denied(row: &OperationRow, answer: &Answer) -> bool {
+    if row.operation != Some(Operation::DeleteObjects) {
+        return answer.status == 403;
+    }
+    answer.status == 200 && answer.element("Code").as_deref() == Some("AccessDenied") && !answer.text().contains("<Deleted>")
+}
+
 #[tokio::test]
 async fn p1_all_other_actions_and_resources_together_open_no_route_and_touch_nothing() {
     let server = Server::with_bucket().await;
@@ -209,7 +217,7 @@ async fn p1_all_other_actions_and_resources_together_open_no_route_and_touch_not
             all_else.extend(row.operation.map(|_| json!({"Effect": "Allow", "Action": "*", "NotResource": resource})));
             server.set_user("account-1", "u", all_else.into()).await;
             let (answer, asked) = server.watch(&user, request_of(&server, row, "k", &upload)).await;
-            assert_eq!((answer.status, asked), (403, vec![]), "{} without {action}", row.name);
+            assert_eq!((is_denied(row, &answer), asked), (true, vec![]), "{} without {action}", row.name);
         }
     }
 }
@@ -232,7 +240,7 @@ async fn p1_every_route_obeys_a_denial_on_each_key_that_all_requests_have() {
         present += 1;
         for row in rows() {
             let answer = server.send_as(&user, with_headers(request_of(&server, row, "k", &upload))).await;
-            assert_eq!(answer.status, 403, "{} with {key}", row.name);
+            assert!(is_denied(row, &answer), "{} with {key}", row.name);
         }
     }
     assert_eq!(present, 19);
