@@ -2,6 +2,7 @@
 
 import base64
 import concurrent.futures
+import hashlib
 import json
 import os
 import time
@@ -87,6 +88,16 @@ class TestVersion2(Everyday):
             assert fetch("PUT", f"{put}&{added}", body=b"other").status == 403, added
         assert self.s3().get(bucket, "k") == b"v"
 
+    def test_s13_only_a_digest_binds_the_body_and_nothing_binds_a_prefix(self):
+        bucket = self.bucket("unsigned")
+        digest = base64.b64encode(hashlib.md5(b"meant").digest()).decode()
+        bound = self.link("put_object", bucket, "bound", ContentMD5=digest)
+        assert b"BadDigest" in fetch("PUT", bound, body=b"other", headers={"Content-MD5": digest}).data
+        assert fetch("PUT", bound, body=b"meant", headers={"Content-MD5": digest}).status == 200
+        assert fetch("PUT", self.link("put_object", bucket, "free"), body=b"other").status == 200
+        listing = self.api.generate_presigned_url("list_objects", {"Bucket": bucket, "Prefix": "bound"})
+        assert b"<Key>free</Key>" in fetch("GET", listing.replace("prefix=bound", "prefix=free")).data
+
     def test_s10_a_default_form_stores_its_file_with_the_fields_of_a_web_framework(self):
         bucket = self.bucket("forms")
         form = self.api.generate_presigned_post(bucket, "up/${filename}", Conditions=[["starts-with", "$utf8", ""]])
@@ -144,15 +155,15 @@ class TestS3cmd(Everyday):
 
     @pytest.mark.parametrize("signing", [[], ["--signature-v2"]], ids=["version 4", "version 2"])
     def test_links_websites_and_access_logs(self, signing):
-        bucket, logs, file = self.bucket("site"), self.bucket("logs"), self.file("page", 5000)
+        bucket, logs, file = self.bucket("pages"), self.bucket("logs"), self.file("page", 5000)
         self.s3cmd(*signing, "put", file, f"s3://{bucket}/a b+é")
         assert "a b+é" in self.s3cmd(*signing, "ls", f"s3://{bucket}/")
         link = self.s3cmd("signurl", f"s3://{bucket}/a b+é", int(time.time()) + 600).strip()
         assert fetch("GET", link).data == file.read_bytes()
         self.s3cmd(*signing, "ws-create", f"s3://{bucket}")
         assert self.api.get_bucket_website(Bucket=bucket)["IndexDocument"] == {"Suffix": "index.html"}
-        self.s3cmd(*signing, "accesslog", f"--access-logging-target-prefix=s3://{logs}/site-", f"s3://{bucket}")
-        assert self.api.get_bucket_logging(Bucket=bucket)["LoggingEnabled"] == {"TargetBucket": logs, "TargetPrefix": "site-"}
+        self.s3cmd(*signing, "accesslog", f"--access-logging-target-prefix=s3://{logs}/pages-", f"s3://{bucket}")
+        assert self.api.get_bucket_logging(Bucket=bucket)["LoggingEnabled"] == {"TargetBucket": logs, "TargetPrefix": "pages-"}
 
 
 class TestS3Control(Everyday):

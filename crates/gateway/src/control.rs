@@ -5,8 +5,7 @@
 use http::HeaderMap;
 use plinth_iam::arn::S3_PREFIX;
 
-use crate::error::{S3Error, S3Result};
-use crate::head::{Target, decode};
+use crate::error::S3Error;
 use crate::xml::Writer;
 
 /// Names the account that owns the resource. No request of S3 itself has it.
@@ -14,16 +13,16 @@ pub(crate) const ACCOUNT_HEADER: &str = "x-amz-account-id";
 /// The attribute of the root element of an answer.
 pub(crate) const NAMESPACE: &str = "xmlns=\"http://awss3control.amazonaws.com/doc/2018-08-20/\"";
 
-/// Returns what a request of S3 Control is about: the bucket whose tags it names, if any. Nothing for other requests.
+/// Returns the route of a request of S3 Control, still encoded. Nothing for other requests.
 ///
 /// The host is not looked at, because SDKs put the account's id before it.
-pub(crate) fn locate(headers: &HeaderMap, raw_path: &str) -> S3Result<Option<Target>> {
-    let Some(route) = raw_path.strip_prefix("/v20180820/").filter(|_| headers.contains_key(ACCOUNT_HEADER)) else {
-        return Ok(None);
-    };
-    let route = decode(route, false)?;
-    let bucket = route.strip_prefix("tags/").and_then(|arn| arn.strip_prefix(S3_PREFIX));
-    Ok(Some(Target { bucket: bucket.map(str::to_owned), key: None }))
+pub(crate) fn route<'a>(headers: &HeaderMap, raw_path: &'a str) -> Option<&'a str> {
+    raw_path.strip_prefix("/v20180820/").filter(|_| headers.contains_key(ACCOUNT_HEADER))
+}
+
+/// Returns the bucket whose tags a decoded route names.
+pub(crate) fn bucket(route: &str) -> Option<String> {
+    route.strip_prefix("tags/")?.strip_prefix(S3_PREFIX).map(str::to_owned)
 }
 
 /// Writes an error as S3 Control does. SDKs find no code in the form of S3.

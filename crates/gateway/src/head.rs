@@ -86,8 +86,10 @@ impl Head {
             Some(host) => host.to_str().map_err(|_| S3Error::from(Code::InvalidURI))?,
             None => "",
         };
-        let (target, is_virtual_host, entry) = match crate::control::locate(&headers, &raw_path)? {
-            Some(target) => (target, false, Entry::Control),
+        let (target, is_virtual_host, entry) = match crate::control::route(&headers, &raw_path) {
+            Some(route) => {
+                (Target { bucket: crate::control::bucket(&decode(route, false)?), key: None }, false, Entry::Control)
+            }
             None => {
                 let bucket = virtual_bucket(host, base_domains);
                 let is_virtual_host = bucket.is_some();

@@ -247,12 +247,8 @@ fn write_node(
         files::write_secret(&file, content).map_err(|error| file_error(&file, error))
     };
     secret("node.key", key.key_pem().as_bytes())?;
-    if let Some(wrapping_key) = &admitted.wrapping_key {
-        secret("wrapping.key", wrapping_key)?;
-    }
-    if let Some(ca_private_key) = &admitted.ca_private_key {
-        secret("ca.key", ca_private_key)?;
-    }
+    admitted.wrapping_key.iter().try_for_each(|key| secret("wrapping.key", key))?;
+    admitted.ca_private_key.iter().try_for_each(|key| secret("ca.key", key))?;
     let public = |name: &str, content: &[u8]| {
         let file = folder.join(name);
         files::write_public(&file, content).map_err(|error| file_error(&file, error)).map(|()| file)

@@ -151,6 +151,26 @@ pub fn check_headers_are_signed(head: &Head, signed_headers: &str) -> S3Result<(
         .element("HeadersNotSigned", unsigned.join(", ")))
 }
 
+/// Returns a canonical request without the keys of SSE-C in its query and its headers. Clients log errors.
+///
+/// Cookies are left out too. Browsers send those of a host to all its ports, and a tenant's page must not read them here.
+pub(super) fn without_keys(request: &str) -> String {
+    let hide = |text: &str, joint: char| match text.split_once(joint) {
+        Some((name, _)) if crate::error::holds_a_key(name) || name == "cookie" => format!("{name}{joint}XXXX"),
+        _ => text.to_owned(),
+    };
+    let shown = |(at, line): (usize, &str)| match at {
+        2 => line.split('&').map(|pair| hide(pair, '=')).collect::<Vec<_>>().join("&"),
+        _ => hide(line, ':'),
+    };
+    request.split('\n').enumerate().map(shown).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns whether the query holds a part of a version 4 signature.
+pub(super) fn has_credentials_in_query(head: &Head) -> bool {
+    ["x-amz-algorithm", "x-amz-credential", "x-amz-signature"].iter().any(|name| head.query.get_folded(name).is_some())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

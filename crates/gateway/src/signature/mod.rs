@@ -6,6 +6,7 @@
 
 mod canonical;
 mod v2;
+mod validity;
 
 use aws_lc_rs::{constant_time, digest, hmac};
 use http::header;
@@ -17,20 +18,17 @@ use std::sync::Arc;
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::Head;
-use canonical::{canonical_request, check_headers_are_signed};
+use canonical::{canonical_request, check_headers_are_signed, has_credentials_in_query, without_keys};
 use plinth_iam::Directory;
 use plinth_iam::keys::{Attempt, DerivedKeys, KeyError, Service};
 use plinth_iam::principal::Principal;
 pub use plinth_iam::{Credential, KeyRing, StaticKeys};
 pub use v2::check_expiry as check_v2_expiry;
+use validity::{PRESIGNED_S_MAX, SKEW_S_MAX, expired, iso, skewed};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const TOKEN: &str = "x-amz-security-token";
 const PAYLOAD_HASH: &str = "x-amz-content-sha256";
-/// Largest difference between a header-signed request's time and ours.
-const SKEW_S_MAX: i64 = 15 * 60;
-/// Longest life of a presigned URL: 7 days.
-const PRESIGNED_S_MAX: i64 = 604_800;
 
 /// How the body is proved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -469,21 +467,6 @@ fn token(head: &Head) -> S3Result<Option<Cow<'_, str>>> {
     Ok(head.header(TOKEN)?.filter(|token| !token.is_empty()))
 }
 
-fn iso(at: Seconds) -> String {
-    String::from_utf8_lossy(&at.xml()).into_owned()
-}
-
-fn expired(at: Seconds, now: Seconds) -> S3Error {
-    Code::AccessDenied.with("Request has expired").element("Expires", iso(at)).element("ServerTime", iso(now))
-}
-
-fn skewed(at: Seconds, now: Seconds) -> S3Error {
-    S3Error::from(Code::RequestTimeTooSkewed)
-        .element("RequestTime", at.amz())
-        .element("ServerTime", iso(now))
-        .element("MaxAllowedSkewMilliseconds", (SKEW_S_MAX * 1000).to_string())
-}
-
 /// Returns the answer to credentials that do not work.
 pub fn refusal(error: KeyError, access_key: &str, source: IpAddr) -> S3Error {
     let error: S3Error = match error {
@@ -556,21 +539,6 @@ fn check_signature(head: &Head, claim: &Claim<'_>, scope: &Scope<'_>, payload: &
         .element("CanonicalRequest", without_keys(&String::from_utf8_lossy(&request))))
 }
 
-/// Returns a canonical request without the keys of SSE-C in its query and its headers. Clients log errors.
-///
-/// Cookies are left out too. Browsers send those of a host to all its ports, and a tenant's page must not read them here.
-fn without_keys(request: &str) -> String {
-    let hide = |text: &str, joint: char| match text.split_once(joint) {
-        Some((name, _)) if crate::error::holds_a_key(name) || name == "cookie" => format!("{name}{joint}XXXX"),
-        _ => text.to_owned(),
-    };
-    let shown = |(at, line): (usize, &str)| match at {
-        2 => line.split('&').map(|pair| hide(pair, '=')).collect::<Vec<_>>().join("&"),
-        _ => hide(line, ':'),
-    };
-    request.split('\n').enumerate().map(shown).collect::<Vec<_>>().join("\n")
-}
-
 /// Returns the forms of path and query that a signature may cover: the canonical one; and, where it differs, the path
 /// as sent, because some clients sign what they send. Both name one object.
 fn forms(head: &Head) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
@@ -603,10 +571,6 @@ fn claim(head: &Head) -> S3Result<Option<Claim<'_>>> {
         (None, false) if head.query.has("AWSAccessKeyId") || head.query.has("Signature") => Err(outdated()),
         (None, false) => Ok(None),
     }
-}
-
-fn has_credentials_in_query(head: &Head) -> bool {
-    ["x-amz-algorithm", "x-amz-credential", "x-amz-signature"].iter().any(|name| head.query.get_folded(name).is_some())
 }
 
 /// Returns the answer to signature version 2 where it is not accepted. Clients that know these words switch to version 4.

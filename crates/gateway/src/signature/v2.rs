@@ -8,9 +8,11 @@ use aws_lc_rs::constant_time;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderName, header};
+use plinth_iam::Credential;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Credential, PRESIGNED_S_MAX, SKEW_S_MAX, canonical, expired, skewed, without_keys};
+use super::canonical::{self, has_credentials_in_query, without_keys};
+use super::validity::{PRESIGNED_S_MAX, SKEW_S_MAX, expired, skewed};
 use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
 use crate::head::Head;
@@ -43,7 +45,7 @@ pub(super) struct Claim<'a> {
 pub(super) fn is_used(head: &Head) -> bool {
     match head.headers.get(header::AUTHORIZATION) {
         Some(value) => value.as_bytes().starts_with(b"AWS "),
-        None => is_link(head) && !super::has_credentials_in_query(head),
+        None => is_link(head) && !has_credentials_in_query(head),
     }
 }
 
@@ -56,7 +58,7 @@ impl<'a> Claim<'a> {
     pub fn read(head: &'a Head) -> S3Result<Self> {
         let mut authorizations = head.headers.get_all(header::AUTHORIZATION).iter();
         let Some(value) = authorizations.next() else { return Claim::of_link(head) };
-        if authorizations.next().is_some() || is_link(head) || super::has_credentials_in_query(head) {
+        if authorizations.next().is_some() || is_link(head) || has_credentials_in_query(head) {
             return Err(S3Error::argument("Authorization", "AWS", "Only one auth mechanism allowed."));
         }
         let parts = value.to_str().ok().and_then(|text| text.strip_prefix("AWS ")?.trim().rsplit_once(':'));

@@ -202,7 +202,9 @@ fn is_denied(row: &OperationRow, answer: &Answer) -> bool {
     if row.operation != Some(Operation::DeleteObjects) {
         return answer.status == 403;
     }
-    answer.status == 200 && answer.element("Code").as_deref() == Some("AccessDenied") && !answer.text().contains("<Deleted>")
+    answer.status == 200
+        && answer.element("Code").as_deref() == Some("AccessDenied")
+        && !answer.text().contains("<Deleted>")
 }
 
 #[tokio::test]
