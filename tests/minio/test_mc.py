@@ -27,20 +27,20 @@ def test_a_days_work_with_mc(request, plinth, tmp_path):
     with Cluster(plinth, single=True) as cluster:
         mc(f"alias set p {cluster.endpoint} {cluster.access_key} {cluster.secret_key}")
         for line in [
-            "mb p/daily", "mb --with-lock p/locked", "mirror up p/daily", "cp -r p/daily/ p/locked/copy/", "version enable p/daily",
-            "cp --attr a=b --tags c=d up/deep/empty p/daily/k", "mv p/daily/k p/daily/moved", "undo p/daily/k", "stat p/daily/k", "stat p/daily",
-            "tag set p/daily team=one", "tag set p/daily/k e=f", "tag remove p/daily/k", "encrypt set sse-s3 p/daily", "encrypt info p/daily",
-            "ilm rule add --prefix tmp/ --expire-days 3 --noncurrent-expire-days 1 p/daily", "ilm rule ls p/daily",
+            "mb p/day", "mb --with-lock p/locked", "mirror up p/day", "cp -r p/day/ p/locked/copy/", "version enable p/day",
+            "cp --attr a=b --tags c=d up/deep/empty p/day/k", "mv p/day/k p/day/moved", "undo p/day/k", "stat p/day/k", "stat p/day",
+            "tag set p/day team=one", "tag set p/day/k e=f", "tag remove p/day/k", "encrypt set sse-s3 p/day", "encrypt info p/day",
+            "ilm rule add --prefix tmp/ --expire-days 3 --noncurrent-expire-days 1 p/day", "ilm rule ls p/day",
             "retention set governance 1d p/locked/copy/deep/empty", "retention clear p/locked/copy/deep/empty",
             "legalhold set p/locked/copy/deep/empty", "legalhold clear p/locked/copy/deep/empty",
-            "retention set --default governance 1d p/locked", "ls --versions -r p/daily", "ls --incomplete p/daily", "du p/daily", "tree p/daily",
-            "find p/daily --name '*.txt'", "anonymous get p/daily", "mirror p/daily/deep down",
+            "retention set --default governance 1d p/locked", "ls --versions -r p/day", "ls --incomplete p/day", "du p/day", "tree p/day",
+            "find p/day --name '*.txt'", "anonymous get p/day", "mirror p/day/deep down",
         ]:
             mc(line)
         assert (tmp_path / "down" / "parts").read_bytes() == files["deep/parts"]
         assert mc("diff up p/locked/copy") == ""
-        link = json.loads(mc("share download --json 'p/daily/a b+é.txt'"))["share"]
+        link = json.loads(mc("share download --json 'p/day/a b+é.txt'"))["share"]
         assert urllib3.request("GET", link).data == b"text"
         mc("rm -r --force --versions --bypass p/locked")
-        mc("rb --force p/daily p/locked")
+        mc("rb --force p/day p/locked")
         assert mc("ls p") == ""

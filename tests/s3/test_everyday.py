@@ -207,7 +207,8 @@ class TestAsAwsAnswers(Everyday):
 
     def test_the_headers_of_a_customer_key_are_ignored_where_no_bytes_are_touched(self):
         bucket, s3, name = self.bucket("sse-c"), self.s3(), "x-amz-server-side-encryption-customer"
-        key = {f"{name}-algorithm": "AES256", f"{name}-key": base64.b64encode(bytes(32)).decode(), f"{name}-key-md5": "cLyPS3KoaSFGi/joRB3OUQ=="}
+        key = {f"{name}-algorithm": "AES256", f"{name}-key": base64.b64encode(bytes(32)).decode()}
+        key[f"{name}-key-md5"] = "cLyPS3KoaSFGi/joRB3OUQ=="
         s3.put(bucket, "k", b"v")
         upload = self.api.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
         assert b"<Key>k</Key>" in s3.request("GET", f"/{bucket}", {"list-type": 2}, headers=key)[2]
@@ -235,7 +236,8 @@ class TestAsAwsAnswers(Everyday):
         upload = self.api.create_multipart_upload(Bucket=bucket, Key="parts")["UploadId"]
         etag = self.api.upload_part(Bucket=bucket, Key="parts", UploadId=upload, PartNumber=1, Body=b"v")["ETag"]
         part = f"<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag><Size>1</Size><ChecksumCRC32/></Part>"
-        s3.request("POST", f"/{bucket}/parts", {"uploadId": upload}, f"<CompletedMultipartUpload>{part}</CompletedMultipartUpload>".encode())
+        document = f"<CompletedMultipartUpload>{part}</CompletedMultipartUpload>".encode()
+        s3.request("POST", f"/{bucket}/parts", {"uploadId": upload}, document)
         assert s3.get(bucket, "parts") == b"v"
 
     def test_d2_each_key_of_a_deletion_has_one_entry(self):
