@@ -5,14 +5,18 @@ import socket
 import socketserver
 import ssl
 import threading
+from collections.abc import Callable
+from pathlib import Path
 
 import loopback
 
 # Suites of TLS 1.2, in OpenSSL's words.
 GCM, CBC = "ECDHE+AESGCM", "ECDHE+AES:!AESGCM:!AESCCM"
 
+Serve = Callable[[socket.socket, socket.socket], None]
 
-def context_of(files, tls12_suites=None):
+
+def context_of(files: tuple[Path, Path], tls12_suites: str | None = None) -> ssl.SSLContext:
     """With suites it speaks TLS 1.2 only."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*files)
@@ -22,7 +26,7 @@ def context_of(files, tls12_suites=None):
     return context
 
 
-def relay(near, far):
+def relay(near: socket.socket, far: socket.socket) -> None:
     """Until one side closes. Each read is larger than a record of TLS, so no bytes wait where `select` can't see them."""
     while True:
         for source in select.select([near, far], [], [])[0]:
@@ -44,18 +48,19 @@ class Front(socketserver.ThreadingTCPServer):
 
     address_family, daemon_threads = loopback.FAMILY, True
 
-    def __init__(self, context, port, serve=relay):
-        super().__init__((loopback.HOST, 0), None)
+    def __init__(self, context: ssl.SSLContext, port: int, serve: Serve = relay) -> None:
+        super().__init__((loopback.HOST, 0), socketserver.BaseRequestHandler)
         self.context, self.behind, self.serve, self.port = context, port, serve, self.server_address[1]
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
 
-    def finish_request(self, request, address):
+    def finish_request(self, request: object, address: object) -> None:
+        assert isinstance(request, socket.socket)
         with self.context.wrap_socket(request, server_side=True) as near, socket.create_connection((loopback.HOST, self.behind)) as far:
             self.serve(near, far)
 
-    def handle_error(self, request, address):
+    def handle_error(self, request: object, address: object) -> None:
         """Clients hang up, and some handshakes are meant to fail."""
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.shutdown()
         self.server_close()

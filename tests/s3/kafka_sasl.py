@@ -6,19 +6,24 @@ import hashlib
 import hmac
 import os
 import re
+import socket
+import ssl
+from collections.abc import Callable, Generator, Sequence
+from typing import BinaryIO
 
 from fronts import Front
 
 HANDSHAKE, AUTHENTICATE = 17, 36
 UNSUPPORTED_MECHANISM, AUTHENTICATION_FAILED = 33, 58
 USER = "a,b=c"
+Exchange = Generator[str, str, str]
 
 
-def sized(data, width=4):
+def sized(data: bytes, width: int = 4) -> bytes:
     return len(data).to_bytes(width) + data
 
 
-def read(stream):
+def read(stream: BinaryIO) -> bytes:
     length = stream.read(4)
     if not length:
         raise ConnectionError
@@ -29,15 +34,15 @@ class Refused(Exception):
     pass
 
 
-def plain(password):
-    if (yield) != f"\0{USER}\0{password}":
+def plain(password: str) -> Exchange:
+    if (yield "") != f"\0{USER}\0{password}":
         raise Refused
     return ""
 
 
-def scram(password, digest):
+def scram(password: str, digest: str) -> Exchange:
     """Gets each message of the client, and yields or returns the answer."""
-    first = re.fullmatch(r"n,,(n=a=2Cb=3Dc,r=([^,]+))", (yield))
+    first = re.fullmatch(r"n,,(n=a=2Cb=3Dc,r=([^,]+))", (yield ""))
     if not first:
         raise Refused
     nonce, salt = first[2] + os.urandom(8).hex(), os.urandom(16)
@@ -54,12 +59,12 @@ def scram(password, digest):
 class Guarded(contextlib.ExitStack):
     """A front for each broker. Their answers name the fronts as the brokers."""
 
-    def __init__(self, ports, context, password, mechanisms):
+    def __init__(self, ports: Sequence[int], context: ssl.SSLContext, password: str, mechanisms: Sequence[str]) -> None:
         super().__init__()
         self.password, self.mechanisms = password, mechanisms
         self.ports = {port: self.enter_context(Front(context, port, self.serve)).port for port in ports}
 
-    def serve(self, near, far):
+    def serve(self, near: socket.socket, far: socket.socket) -> None:
         requests, answers = near.makefile("rb"), far.makefile("rb")
         self.authenticate(requests, near)
         while True:
@@ -67,8 +72,8 @@ class Guarded(contextlib.ExitStack):
             answer = re.sub(rb"(?s)(?<=127\.0\.0\.1)....", lambda port: self.ports[int.from_bytes(port[0])].to_bytes(4), read(answers))
             near.sendall(sized(answer))
 
-    def authenticate(self, requests, near):
-        def receive(key):
+    def authenticate(self, requests: BinaryIO, near: socket.socket) -> None:
+        def receive(key: int) -> tuple[bytes, Callable[[int, bytes], None]]:
             """Returns the body, and what answers it with an error code and more."""
             request = read(requests)
             assert int.from_bytes(request[:2]) == key
