@@ -1,7 +1,9 @@
-//! What a backup consists of (decision 114).
+//! The contents of a backup: the records for each Raft group's rows and archived changes, and the names of stripes and
+//! KEK versions.
 //!
-//! The rows of a group are read page by page while it goes on, so they are of no single moment. Replaying the entries that
-//! were archived meanwhile makes them so, and each later entry moves them on.
+//! A group's rows are read page by page while the group keeps changing, so the pages are not consistent with each
+//! other. Replaying the log entries that were archived meanwhile makes them consistent, and each later entry advances
+//! them in time.
 
 use plinth_iam::secret::sha256;
 use plinth_protocol::archive::{ArchivedEntry, Location, RowChange};

@@ -1,7 +1,9 @@
-//! Drills (C43): the metadata and a sample of the objects are restored into a scratch cluster, read back and compared.
+//! Restore drills: a drill restores the metadata and a sample of the objects into a scratch cluster, reads them back
+//! and compares them.
 //!
-//! Every object is compared with the backup block by block. It is also opened, and compared with the ETag and the checksum that
-//! were recorded when it was written. Nobody has the keys of SSE-C, so those objects are only compared with the backup.
+//! Every sampled object is compared with the backup block by block. It is also decrypted, and compared with the ETag
+//! and the checksum that were recorded when it was written. The keys of SSE-C are not available, so those objects are
+//! only compared with the backup.
 
 use crate::replay::{Scratch, Version};
 use crate::repository::{BackupId, Repository};

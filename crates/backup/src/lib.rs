@@ -1,6 +1,8 @@
-//! Backups: another trust domain pulls rows, their changes and stripes into a repository, and restores them to any second.
+//! Backup and restore. A backup agent, a separate machine with its own credential and key, pulls a cluster's metadata
+//! rows, their changes and its stripes into a repository. A restore brings back the state of any second that the
+//! backups cover.
 //!
-//! [`contents`] says what a backup consists of, [`pull`] makes one, and [`repository`] keeps backups.
+//! [`contents`] defines the records of a backup, [`pull`] makes a backup, and [`repository`] stores backups.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

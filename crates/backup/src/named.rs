@@ -1,4 +1,5 @@
-//! What a row needs beside itself: stripes, with what opens them, and versions of KEKs.
+//! Finds the data to which a metadata row refers, and which a backup must hold too: stripes, their wrapped data keys
+//! (DEKs), and versions of KEKs.
 
 use crate::contents::KekName;
 use crate::repository::KekOwner;

@@ -1,13 +1,14 @@
-//! The pull: a backup domain copies a cluster into a repository (decision 114).
+//! The pull: one run of a backup agent, which copies a cluster into a repository as a full or an incremental backup.
 //!
 //! ```text
 //! full         mark ─▶ rows ─▶ mark (earliest) ─▶ mark (latest) ─▶ archive ─▶ manifest ─▶ confirm
 //! incremental                                     mark (latest) ─▶ archive ─▶ manifest ─▶ confirm
 //! ```
 //!
-//! The stripes and KEKs that a row names are copied as the row passes by. Until the confirmation the cluster keeps the archive and
-//! all that was deleted, so any step may be the last one. `start` decides between the two, `rows` which rows must be sent,
-//! `times` which of the source's times are believed, and `copier` moves the bytes.
+//! The stripes and KEKs to which a row refers are copied when the row is read. Until the confirmation, the cluster
+//! keeps its archive of changes and all deleted data, so a pull may be interrupted at any step. `start` chooses between
+//! full and incremental, `rows` decides which rows must be sent, `times` checks the source's timestamps, and `copier`
+//! moves the bytes.
 
 mod copier;
 mod outcome;

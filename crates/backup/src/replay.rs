@@ -1,7 +1,9 @@
-//! The rows of a cluster as they were at one time: a backup's pages and changes, replayed into scratch databases.
+//! Reconstructs a cluster's metadata at a point in time, by replaying a backup's pages of rows and its changes into
+//! scratch databases.
 //!
-//! Each group takes all entries up to the same hybrid time. So each key has a prefix of its history, and what a client has
-//! done after it saw something is never there without that. The rows are read by the queries of the metadata itself.
+//! Each Raft group applies all entries up to the same hybrid time. So each key has a prefix of its history, and
+//! causality holds: a client's write never appears without the writes that the client had seen before. The rows are
+//! then read with the metadata's own queries.
 
 mod places;
 

@@ -1,4 +1,4 @@
-//! The repository: where backups are kept, sealed and signed, on a target that is not trusted (decision 115).
+//! The backup repository: encrypted and signed backups on an untrusted target, which is a folder or an S3 bucket.
 //!
 //! | files | content | module |
 //! | --- | --- | --- |

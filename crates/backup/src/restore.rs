@@ -1,15 +1,15 @@
-//! Restores: what a backup had at one time is written into a living cluster by ordinary commits (decision 116).
+//! Restore: writes a backup's state at a point in time into a running cluster, by ordinary commits.
 //!
-//! [`Restore::prepare`] replays the rows, decides what goes where, and checks the backup. It changes nothing.
-//! [`Restore::run`] writes. Every step of it may be repeated, so the same order resumes a restore that was killed.
+//! [`Restore::prepare`] replays the rows, plans the restore and checks the backup. It changes nothing. [`Restore::run`]
+//! writes. Each of its steps is idempotent, so repeating the request resumes a restore that was killed.
 //!
-//! | module | hides |
+//! | module | subject |
 //! | --- | --- |
-//! | `plan`, `deletion` | which time, which buckets, and what must be confirmed |
-//! | `left_out` | what was deleted shortly before a time that the operator has not named |
-//! | `check` | what can be known of a backup before the target is touched |
-//! | `accounts`, `buckets`, `objects` | the writing, in this order; the rules of buckets that act come last |
-//! | `lost` | living versions whose data can't be read |
+//! | `plan`, `deletion` | the time, the buckets, and the confirmations that the operator must give |
+//! | `left_out` | keys deleted shortly before a time that the operator has not named |
+//! | `check` | checks of the backup before the target is changed |
+//! | `accounts`, `buckets`, `objects` | the writing, in this order; bucket rules that act on objects come last |
+//! | `lost` | existing versions whose data cannot be read |
 //! | `tombstones` | deleted versions that replication must not bring back |
 
 mod accounts;

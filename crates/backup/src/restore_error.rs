@@ -1,4 +1,4 @@
-//! What can go wrong with a replay, a restore or a drill.
+//! The errors of a replay, a restore or a drill.
 
 use crate::repository::RepositoryError;
 use plinth_protocol::meta::Refusal;

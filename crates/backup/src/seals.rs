@@ -1,6 +1,6 @@
-//! Verifying that the stripes of backups are those of their rows: each is opened with the DEK that its row has (decision 119).
+//! Verifies that the stripes in a backup belong to their rows, by decrypting each with the data key (DEK) of its row.
 //!
-//! A repository's own seals and hashes show only that it has what the source has sent.
+//! The repository's own seals and hashes prove only that it holds the bytes that the source sent.
 
 use crate::contents::{BlobId, Changes, KekName, Rows, StripeName};
 use crate::named::{Named, RowReader};

@@ -1,5 +1,5 @@
-//! Prints the processor time of puts and gets through the in-process link, with disks that only
-//! verify what they get: what the client itself costs, hashing and networking apart.
+//! Measures the client's own processor time for puts and gets, without hashing and networking. It uses the in-process
+//! link, and disks that only verify the fragments they receive.
 //!
 //! `cargo run -p plinth-client --example throughput`
 

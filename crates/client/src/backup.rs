@@ -1,4 +1,4 @@
-//! What backups ask of a cluster: grants, reports, and stripes as they are stored.
+//! The client calls that backups use: managing grants, reporting results, and reading stripes as they are stored.
 
 use crate::client::{Client, unexpected};
 use crate::config::CHUNK_BYTES_MAX;

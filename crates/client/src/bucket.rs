@@ -1,4 +1,5 @@
-//! Buckets: rows in group 0 that every shard has to know of. How they come and go is [`crate::saga`]'s to say.
+//! Looks up, lists, creates and deletes buckets. A bucket is a row in the system group that every shard must know of;
+//! [`crate::saga`] has the steps that keep them in agreement.
 
 use crate::client::{Client, unexpected};
 use crate::saga::{self, Groups};

@@ -1,4 +1,5 @@
-//! Buckets by name as group 0 had them a moment ago, so that not every request asks it.
+//! A short-lived cache of bucket rows and their configuration documents, so that not every request queries the system
+//! group.
 
 use crate::share::Tenant;
 use plinth_protocol::BucketId;

@@ -1,4 +1,4 @@
-//! What a bucket has configured about the encryption of its new objects (decision 109).
+//! A bucket's default encryption: the configuration that applies to new objects whose requests choose none.
 
 use crate::client::Client;
 use crate::sealing::{DataKey, Protection};

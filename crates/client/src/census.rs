@@ -1,6 +1,7 @@
-//! What a census asks: disks for the fragments that they have, shards for the rows that refer to stripes.
+//! The queries of a census, the job that compares disks with the metadata: they list the fragments on a disk, and the
+//! rows of a shard that refer to stripes.
 //!
-//! Answers are checked here, so that no answer can make a census go round in circles.
+//! Replies are validated here, so that no reply can make a census loop forever.
 
 use crate::client::{Client, unexpected};
 use crate::read::check_stripe;

@@ -1,4 +1,4 @@
-//! Chance: every random draw of the client, from the seed that it was given.
+//! The client's random number generator (`Chance`). All tasks share it, and it starts from the configured seed.
 
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};

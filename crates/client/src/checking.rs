@@ -1,7 +1,8 @@
-//! Reading a stripe for a backup without believing its disks (decision 119).
+//! Reads a stripe for a backup, and detects fragments that were altered on their disks.
 //!
-//! Whoever alters a fragment writes a new checksum too. The seals show that, where their key is at hand. Otherwise the parity
-//! does: it is on other disks.
+//! Checksums are not enough, because an attacker who alters a fragment writes a new checksum too. If the stripe's key
+//! is available, the seals (authentication tags) reveal the change. Otherwise the parity does, since it is on other
+//! disks.
 
 use crate::client::Client;
 use crate::config::CHUNK_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! The client itself: one per process, shared by all its tasks.
+//! The `Client` type and its start-up. A process has one client, which all its tasks share.
 
 use crate::bucket_cache::BucketCache;
 use crate::chance::Chance;

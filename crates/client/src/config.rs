@@ -1,4 +1,4 @@
-//! What a client is told at its start, and the limits that it keeps.
+//! The client's configuration and its default limits.
 
 use plinth_protocol::NodeId;
 use plinth_transport::Peer;

@@ -1,4 +1,4 @@
-//! The configuration of buckets: changing it, and reading its documents.
+//! Changes the configuration of a bucket, and reads its configuration documents.
 
 use crate::client::{Client, unexpected};
 use crate::saga;

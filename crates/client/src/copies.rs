@@ -1,4 +1,4 @@
-//! The queues of replication in the object shards.
+//! Client calls that list, read and change the replication queues in the object shards.
 
 use crate::client::{Client, unexpected};
 use plinth_protocol::map::FEATURE_LEVEL_EIGHT;

@@ -1,4 +1,4 @@
-//! Counters: what the client has done since its start.
+//! The client's counters and latency histograms, counted since its start.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! What disks keep aside as damaged, because their scrub, a read or a start found it so: written anew in place, out of the
-//! other fragments of the stripe. The metadata decides what is still needed; a fragment only says where to ask.
+//! Repairs the fragments that a disk has quarantined as damaged, after a scrub, a read or a start found the damage.
+//!
+//! Each is rebuilt in place from the other fragments of its stripe. The metadata decides whether a fragment is still
+//! needed; the fragment itself only names the row to look up.
 
 use crate::client::Client;
 use crate::cluster_view::ClusterView;

@@ -1,4 +1,4 @@
-//! The bytes of a stripe from whole fragments that are at hand, without a cluster.
+//! Decodes the payload of a stripe from whole fragments that the caller supplies, without a cluster.
 
 use crate::filling::{codec_of, coded_bytes};
 use crate::sealing::{DataKey, FramePlace};

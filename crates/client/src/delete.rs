@@ -1,5 +1,7 @@
-//! Carrying deferred deletes out. A row goes when all of its disks have acknowledged; otherwise it is parked for one
-//! that has not. Every step may be repeated.
+//! Executes deferred deletes: removes the fragments of deleted stripes from their disks.
+//!
+//! A delete's row is removed once all its disks have acknowledged. Otherwise it is parked in the queue of a disk that
+//! has not. Every step is idempotent.
 
 use crate::client::Client;
 use crate::cluster_view::{ClusterView, Location};

@@ -1,4 +1,4 @@
-//! Objects that the cluster writes by itself for an account: inventory reports and access logs (decision 104).
+//! Writes the objects that the cluster itself produces on behalf of an account: inventory reports and access logs.
 
 use crate::client::{Client, unexpected};
 use md5::{Digest, Md5};

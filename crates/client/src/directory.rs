@@ -1,4 +1,4 @@
-//! Follows and changes the IAM directory of the system group.
+//! Keeps the client's copy of the IAM directory up to date, and commits changes to the directory in the system group.
 //!
 //! A client that has used the directory once asks for its changes four times a second. A copy that the system group has
 //! not confirmed for [`DIRECTORY_AGE_MAX`] is not used, so a gateway that is cut off grants nothing that was revoked.

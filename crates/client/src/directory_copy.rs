@@ -1,4 +1,4 @@
-//! What a client keeps of the IAM directory.
+//! The client's cached copy of the IAM directory, and the state of its refresh.
 
 use plinth_iam::directory::{Directory, Follower};
 use plinth_protocol::Failure;

@@ -1,4 +1,5 @@
-//! Calls to one disk, and what their outcomes say about it.
+//! Calls to a single disk: storing, reading, listing and deleting fragments. Their outcomes update the client's record
+//! of the disk's health.
 
 use crate::client::{Client, Inner, unexpected};
 use crate::cluster_view::Location;

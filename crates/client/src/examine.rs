@@ -1,7 +1,7 @@
-//! Recording damage: a stripe's disks are asked for their fragments, and its shard is told which are damaged or absent.
+//! Records the damage of a stripe: asks its disks for their fragments, and tells its shard which are damaged or absent.
 //!
-//! Reads, scrubs and censuses only name the stripe. The answer of the fragment's own disk decides, so an old reference or a
-//! bad link records nothing.
+//! Reads, scrubs and censuses only name the suspect stripe. The reply of the fragment's own disk decides, so a stale
+//! reference or a bad network link records no damage.
 
 use crate::client::{Client, unexpected};
 use crate::read::check_stripe;

@@ -1,10 +1,10 @@
-//! Fetching rows of one fragment: from its disk, or rebuilt from the same rows of others.
+//! Fetches a range of frames (`Rows`) of one fragment: from its disk, or by rebuilding them from the same range of the
+//! stripe's other fragments.
 //!
-//! The plain read comes first. When it fails, the rows are rebuilt; when it is merely slow, the
-//! rebuilding starts beside it and the first answer wins. Slow means later than the 95th percentile
-//! of recent reads, as long as such extra reads stay below two in a hundred; far later than that
-//! (a stall) is reason enough alone, and costs the disk a strike, so that the reads after this one
-//! don't wait for it at all.
+//! The plain read comes first. If it fails, the frames are rebuilt. If it is only slow, it is hedged: a rebuild starts
+//! beside it, and the first result wins. Slow means later than the 95th percentile of recent reads, as long as hedges
+//! stay below 2% of reads. A stall, which is far later than that, is always hedged. It also costs the disk a strike, so
+//! that later reads do not wait for that disk at all.
 
 use crate::client::Client;
 use crate::cluster_view::{ClusterView, Location};

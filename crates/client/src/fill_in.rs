@@ -1,7 +1,8 @@
-//! Writing one fragment that a stripe owes, or that is still on the disk that its slot has left.
+//! Writes one fragment to the disk where it belongs: a missing (`owed`) fragment, or one that is still on the former
+//! disk of a slot that has moved.
 //!
-//! A gateway orders the node that has the fragment's disk to do it, so that the data does not pass through gateways. If that
-//! worker fails, the gateway does it itself. Either way the gateway records the result.
+//! A gateway asks the storage node of the destination disk to do the work, so that the data does not pass through
+//! gateways. If that node fails, the gateway does the work itself. Either way the gateway records the result.
 
 use crate::client::{Client, unexpected};
 use crate::cluster_view::{ClusterView, Location};

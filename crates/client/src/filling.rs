@@ -1,5 +1,7 @@
-//! Filling a stripe: bytes are copied once, straight to their place in a frame. A full frame is sealed and gets
-//! its checksum trailer at once, and a full row its parity, while the bytes are still in the processor's cache.
+//! Builds a stripe from an object's bytes, which are copied once, straight to their place in a frame.
+//!
+//! A full frame is sealed and gets its checksum trailer at once, and a full row of frames gets its parity, while the
+//! bytes are still in the processor's cache.
 
 use crate::layout::{StripeShape, frame_range};
 use crate::sealing::{DataKey, FramePlace};

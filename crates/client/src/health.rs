@@ -1,10 +1,9 @@
-//! What this client has seen of each disk: load, latency, strikes.
+//! The client's record of each disk's recent health: load, latency, and strikes (failures and stalls).
 //!
-//! Only group 0 decides a disk's state; this is the client's own memory of the last seconds, so that
-//! a dead, slow or full disk costs one request a wait, not every request. A disk that failed or
-//! stalled is avoided for a while that doubles with every further strike. When the while is over,
-//! one read tries the disk again and the others go on avoiding it until that one succeeded. Writes
-//! never try: they do without the disk until a probe in the background has been answered.
+//! Only the system group decides a disk's state. This record is local and covers the last seconds, so that a dead, slow
+//! or full disk delays one request instead of all. A disk that failed or stalled is avoided for a period that doubles
+//! with every further strike. After that period one read tries the disk again, and the others avoid it until that read
+//! has succeeded. Writes never try: they avoid the disk until it has answered a background probe.
 
 use crate::streak::Streak;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Hints to the system group about disks that keep stalling or failing. It decides what follows.
+//! Reports disks that keep stalling or failing to the system group. The reports are only hints: the system group
+//! decides on any action.
 
 use crate::client::{Client, Inner};
 use plinth_protocol::map::FEATURE_LEVEL_FOUR;

@@ -1,8 +1,9 @@
-//! Holds: how a read that takes long keeps its object from being destroyed (decision 76).
+//! Holds for long reads. A hold keeps garbage collection from destroying an object that is deleted while it is being
+//! read.
 //!
-//! A read does nothing for that itself. Once a second the client looks for readers that were open at its last look, too.
-//! Each of them gets a task, which takes a hold after a quarter of the shard's retention period and renews it. If the
-//! hold can't be had in time, the task breaks the read off.
+//! A read does not take a hold itself. Once a second the client looks for readers that were already open at its
+//! previous look. Each of them gets a task, which takes a hold after a quarter of the shard's retention period and
+//! renews it. If the hold is not granted in time, the task aborts the read.
 
 use crate::client::{Client, Inner, unexpected};
 use crate::readers::{LongRead, Reclaimable};

@@ -1,6 +1,7 @@
-//! Writing bytes as another cluster has stored them: for a restore (decision 116).
+//! Writes an object's bytes in the form in which another cluster stored them, for a restore.
 //!
-//! Sealed blocks and compressed chunks go through the ordinary writer as they are, as in a repack. Nothing is opened.
+//! Sealed blocks and compressed chunks pass through the ordinary writer unchanged, as in a repack. Nothing is
+//! decrypted.
 
 use crate::client::Client;
 use crate::saga;

@@ -1,4 +1,4 @@
-//! The KEKs that a client has borrowed, each until its loan ends.
+//! The client's cache of leased key-encryption keys (KEKs). Each is kept until its key lease (`Loan`) ends.
 
 use crate::sealing::Kek;
 use plinth_protocol::Failure;

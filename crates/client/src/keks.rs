@@ -1,7 +1,8 @@
-//! Borrowing KEKs from the system group's leader, and making and opening DEKs with them.
+//! Leases key-encryption keys (KEKs) from the system group's leader, and uses them to create and unwrap the data keys
+//! (DEKs) of objects.
 //!
-//! A KEK is kept for as long as its lender has said, and is asked for again in the background after half of that. So while
-//! the KMS is down, reads and writes go on until that time is over; then both fail with `Unavailable`.
+//! The leader sets the length of a key lease, and the client renews it in the background after half of that time. So
+//! while the KMS is down, reads and writes continue until the lease ends; then both fail with `Unavailable`.
 
 use crate::client::{Client, unexpected};
 use crate::kek_cache::{Entry, Loan, Name};

@@ -1,15 +1,14 @@
-//! Puts and gets objects across meta and storage nodes.
+//! The cluster's client library: it puts and gets objects across metadata nodes and storage nodes.
 //!
-//! A [`Client`] learns the cluster map and keeps it fresh, finds the leader of the group that owns
-//! a key, and repeats a request under one id until it is answered. An [`ObjectWriter`] turns the
-//! bytes of an object into stripes: copied once into frames, erasure-coded while warm, sent to a
-//! placement group's disks and answered at the write quorum. An [`ObjectReader`] is the mirror: it
-//! reads just the frames of a range, verifies each, and rebuilds from any k others what is
-//! missing, slow or corrupt.
+//! A [`Client`] keeps a current copy of the cluster map, finds the leader of the Raft group that owns a key, and
+//! retries a request under one id until it is answered. An [`ObjectWriter`] turns an object's bytes into stripes: it
+//! copies them once into frames, erasure-codes them while they are in the processor's cache, sends the fragments to the
+//! disks of a placement group, and returns at the write quorum. An [`ObjectReader`] reads only the frames of a range
+//! and verifies each. It rebuilds a missing, slow or corrupt fragment from any k others.
 //!
-//! Read `route` for the way to the metadata, `layout` and `filling` for how a stripe is laid out
-//! and made, `sealing` and `keks` for encryption, `send` for the quorum, `fetch` for degraded and hedged reads, `share` for what
-//! bounds it all.
+//! Read `route` for requests to the metadata, `layout` and `filling` for how a stripe is laid out and built, `sealing`
+//! and `keks` for encryption, `send` for the write quorum, `fetch` for degraded and hedged reads, and `share` for the
+//! memory budgets.
 
 mod backup;
 mod bucket;

@@ -1,4 +1,5 @@
-//! Listings over all shards: each owns a range, so that they follow one another in order.
+//! Lists the keys, versions and open uploads of a bucket across shards. Each shard owns a key range, so reading the
+//! shards one after the other gives key order.
 
 use crate::client::{Client, unexpected};
 use plinth_protocol::map::ShardRecord;

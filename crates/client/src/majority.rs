@@ -1,6 +1,8 @@
-//! Notices that a gateway is cut off from the majority of the metadata nodes, and then ends the requests that wait.
+//! Detects that a gateway is cut off from the majority of the metadata nodes, and then fails the waiting requests
+//! early.
 //!
-//! During an election no leader answers either, but a majority of the voters does: requests wait for its end.
+//! An election does not count as being cut off: no leader answers, but a majority of the voters does, so requests wait
+//! for the election to end.
 
 use crate::client::{Client, Inner};
 use futures_util::StreamExt;

@@ -1,4 +1,5 @@
-//! Keeping the map up to date: by its changes where the cluster tells them, else by the whole map.
+//! Updates the client's copy of the cluster map: by fetching only the changes where the cluster offers them, otherwise
+//! the whole map.
 
 use crate::client::{Client, unexpected};
 use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_FOUR};

@@ -1,7 +1,8 @@
-//! Opening the frames that a read has fetched.
+//! Decrypts and authenticates (opens) the frames that a read has fetched.
 //!
-//! A checksum shows accidents. Whoever changes a frame on purpose writes a new checksum too, and only its seal shows that. Such
-//! frames are rebuilt from the other fragments for the read. They are not repaired: their disk is not to be trusted.
+//! A checksum detects only accidents. An attacker who alters a frame writes a new checksum too, and only the frame's
+//! seal reveals that. Such a frame is rebuilt from the other fragments for the read. It is not repaired, because its
+//! disk cannot be trusted.
 
 use crate::client::Client;
 use crate::fetch::Rows;

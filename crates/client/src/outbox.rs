@@ -1,4 +1,4 @@
-//! The queues of events in the object shards.
+//! Client calls that list, read and change the event queues (the outbox) in the object shards.
 
 use crate::client::Client;
 use plinth_protocol::events::{ChangeQueue, EventsPage, QueueChange, QueueName, QueueRow, QueuesQuery};

@@ -1,4 +1,4 @@
-//! Reading an object: pieces of its stripes, fetched ahead, handed out in order.
+//! The object reader: it fetches pieces of an object's stripes ahead of its caller, and returns their bytes in order.
 
 use crate::client::{Client, unexpected};
 use crate::compression::Expanding;

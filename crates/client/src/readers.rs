@@ -1,9 +1,9 @@
-//! The readers that are open, and how those that stall give their memory back.
+//! The registry of open object readers, which reclaims read-ahead memory from stalled ones.
 //!
-//! A reader fetches ahead into memory that all readers share. One whose caller takes nothing, because its own client
-//! hardly reads, would hold that memory for as long as it likes. So each reader holds a share of what is free at most,
-//! and where memory is scarce the others take back what stalled readers have fetched: they fetch it again when they are
-//! asked. What a caller has already been given is not touched.
+//! All readers share one memory budget for reading ahead. A reader whose S3 client hardly reads could hold that memory
+//! indefinitely. So each reader holds at most a share of the free memory, and when memory is scarce, other readers
+//! discard a stalled reader's read-ahead. The stalled reader fetches it again on demand. Bytes that a caller has
+//! already received are not affected.
 
 use plinth_protocol::{BucketId, Failure, HybridTime};
 use std::collections::BTreeMap;

@@ -1,6 +1,7 @@
-//! Rewriting one object or part with the code of new stripes: through the ordinary writer.
+//! Repacks one object or part: rewrites it through the ordinary writer, with the erasure code that new stripes get.
 //!
-//! Sealed blocks are moved as they are. That needs no key, and nobody has the keys of SSE-C.
+//! Sealed blocks are copied unchanged. That needs no key, which matters because the cluster does not have the keys of
+//! SSE-C.
 
 use crate::client::{Client, unexpected};
 use crate::config::CHUNK_BYTES_MAX;

@@ -1,5 +1,7 @@
-//! What background jobs do to single stripes: writing the fragments that a hedged write left out.
-//! When and where it is done is decided by the jobs; every step may be repeated.
+//! Repair of single fragments: copies or rebuilds a fragment's bytes, and replaces the fragments that reads have found
+//! damaged or absent.
+//!
+//! The background jobs decide when and where this runs. Every step is idempotent.
 
 use crate::client::Client;
 use crate::cluster_view::{ClusterView, Location};

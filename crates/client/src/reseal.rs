@@ -1,6 +1,7 @@
-//! Writing the bytes of an object or an upload again under new DEKs: what is in clear, or what a leaked DEK opens.
+//! Re-encrypts an object or an open upload under new data keys (DEKs), because it is stored in clear or its DEK has
+//! leaked.
 //!
-//! Each part gets a DEK of its own in a commit of its own, so an object of any size can be read all the time.
+//! Each part gets its own DEK in its own commit, so an object of any size stays readable throughout.
 
 use crate::client::{Client, unexpected};
 use crate::sealing::{DataKey, Protection};

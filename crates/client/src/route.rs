@@ -1,4 +1,5 @@
-//! The way to the metadata: to the leader of a group, with retries that the group recognises.
+//! Sends metadata commands and queries to the leader of a Raft group. Retries of a command carry the same request id,
+//! so that the group applies it only once.
 
 use crate::client::Client;
 use crate::cluster_view::ClusterView;

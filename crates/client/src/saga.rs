@@ -1,9 +1,10 @@
-//! How a bucket comes and goes: the steps, apart from the network that carries them.
+//! The sagas that create, delete and configure a bucket: sequences of commits in the system group (group 0) and in
+//! every shard. This file has the steps; the caller supplies the network.
 //!
-//! A change (creation, deletion, a deletion turned round) has a number from group 0, which goes with
-//! each of its steps. Groups refuse a step of a change that a later one has overtaken, so that a
-//! request which was on its way for minutes, or a gateway that slept, undoes nothing. Any number of
-//! actors may share one change, or take up one that another left half-way: each step may be repeated.
+//! Group 0 numbers each change (a creation, a deletion, or the rollback of a deletion), and each step carries that
+//! number. Groups refuse a step of a change that a later change has overtaken, so a request that was delayed for
+//! minutes, or a gateway that was suspended, undoes nothing. Every step is idempotent, so any number of gateways may
+//! work on one change, or resume an interrupted one.
 //!
 //! | step   | create                          | delete                                            |
 //! |--------|---------------------------------|---------------------------------------------------|
@@ -11,11 +12,11 @@
 //! | 2      | every shard opens the bucket    | every shard closes it, which proves it empty there |
 //! | 3      | row becomes `Active`            | row goes; or, not empty: a new change, in which all shards open again and the row becomes `Active` |
 //!
-//! What holds at every moment, whoever stops where: an active bucket is open in every shard; a bucket
-//! whose row went is open in none, and stays so.
+//! Two invariants hold wherever a saga stops: an active bucket is open in every shard, and a bucket whose row was
+//! removed is open in none and never opens again.
 //!
-//! A change of its configuration has three steps, too: the row gets new rules and becomes unsettled, every shard learns
-//! them, the row becomes settled. A shard that opens a bucket learns its rules in the same commit.
+//! A change of configuration has three steps too: the row gets the new rules and becomes unsettled, every shard learns
+//! the rules, and the row becomes settled. A shard that opens a bucket learns its rules in the same commit.
 
 use plinth_protocol::meta::{
     BucketAttempt, BucketCommand, Command, ConfigureBucket, CreateBucket, LearnRules, OpenWithRules, Outcome, Refusal,

@@ -1,6 +1,8 @@
-//! Sealing: all that is done with a DEK (C18, C26; decision 108).
+//! Encryption of object data with data keys (DEKs): creating, wrapping and deriving keys, and sealing (encrypting) and
+//! opening (decrypting) blocks.
 //!
-//! A block is sealed by AES-256-GCM under a random nonce. Its associated data say where it belongs, so it opens nowhere else:
+//! A block is sealed by AES-256-GCM under a random nonce. Its associated data name its position, so that it opens at no
+//! other position:
 //!
 //! | offset | bytes | content                                                                                  |
 //! |--------|-------|------------------------------------------------------------------------------------------|

@@ -1,4 +1,5 @@
-//! The keys that wrap the secrets of access keys and session keys (decision 113).
+//! Obtains the key-encryption keys that wrap the secrets of access keys and session keys, and wraps the secrets of a
+//! command again after a rotation.
 
 use crate::client::Client;
 use plinth_iam::secret::WrappingKey;

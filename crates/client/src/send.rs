@@ -1,4 +1,4 @@
-//! Sending a stripe: all fragments in parallel, answered at the write quorum.
+//! Sends the fragments of a stripe to their disks in parallel, and returns once the write quorum has acknowledged.
 
 use crate::client::Client;
 use crate::cluster_view::Location;

@@ -1,9 +1,9 @@
-//! Bytes that tenants share: who comes later gets as much as those who came first.
+//! Memory budgets that are shared fairly among tenants: a tenant that arrives late gets as much as the earlier ones.
 //!
-//! A [`Shared`] is a budget over bytes with a queue for each tenant. Room that comes free goes to the account that holds
-//! least of those that wait, and within it to the source that holds least, first come, first served. So one account
-//! with a thousand requests, from one address or from many, delays another account's only request by what is under
-//! way, not by its queue.
+//! A [`Shared`] is a budget of bytes with a queue for each tenant. Freed bytes go to the waiting account that holds
+//! least, and within it to the source address that holds least, first come, first served. So an account with a thousand
+//! requests, from one address or from many, delays another account's only request by its requests in progress, not by
+//! its whole queue.
 
 use bytes::Bytes;
 use std::collections::hash_map::Entry;

@@ -1,7 +1,7 @@
-//! Snapshots and clones of buckets, and their recovery to a time (decision 118).
+//! Client calls that create and delete snapshots and clones of buckets, and recover a bucket to a point in time.
 //!
-//! A snapshot or clone is created as any bucket is, and then attached in its shard. A snapshot is released there, and then
-//! deleted as any bucket is. Each step may be repeated, so whoever was interrupted gives the same order again.
+//! A snapshot or clone is created like any bucket, and then attached in its shard. A snapshot is released in its shard,
+//! and then deleted like any bucket. Every step is idempotent, so an interrupted caller repeats the same request.
 
 use crate::client::{Client, unexpected};
 use crate::list::absent;

@@ -1,4 +1,5 @@
-//! A streak: stalls and failures of one disk without a prompt answer between them.
+//! Tracks a disk's streak: a run of stalls and failures with no prompt reply between them. A long streak is reported to
+//! the system group.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};

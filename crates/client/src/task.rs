@@ -1,4 +1,4 @@
-//! Tasks that end with whoever waits for them.
+//! A handle for a spawned task that cancels the task when it is dropped.
 
 use plinth_protocol::{Failure, FailureKind};
 use plinth_transport::trace;

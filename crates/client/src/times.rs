@@ -1,5 +1,6 @@
-//! What groups say beside their answers: their times, in which requests are issued and never by a clock of this machine,
-//! and whether they have room for growth.
+//! The client's record of each Raft group's time, and of whether the group is full. Both come with the group's replies.
+//!
+//! Requests are stamped with the group's time, never with this machine's clock.
 
 use plinth_protocol::{GroupId, HybridTime};
 use std::collections::{HashMap, HashSet};

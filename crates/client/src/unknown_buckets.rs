@@ -1,4 +1,5 @@
-//! Look-ups of bucket names that a gateway has not seen. Anybody can cause them, and each is a query of the system group.
+//! Coalesces and rate-limits look-ups of bucket names that a gateway has not seen. Anybody can cause such look-ups, and
+//! each is a query of the system group.
 //!
 //! Absence is never cached, so that a new bucket is visible at once. Instead, concurrent look-ups of one name share a query
 //! that began after they did, and look-ups that find nothing use up their tenant's rate.

@@ -1,4 +1,4 @@
-//! Writing an object: inline while it is tiny, else stripe by stripe.
+//! The object writer: it keeps a tiny object inline, for its metadata row, and writes a larger one stripe by stripe.
 
 use crate::client::Client;
 use crate::compression::{Chunk, Compressing};

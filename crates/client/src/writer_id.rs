@@ -1,8 +1,9 @@
-//! The writer id: group 0 hands one out to each gateway incarnation, never twice.
+//! Obtains and rotates the writer id, the part of every stripe id that identifies one run of a gateway. The system
+//! group never hands out an id twice.
 //!
-//! An id is changed for a new one in the background, while stripes go on under the old one: nothing
-//! but a client's very first stripe, or the first one after a fence or after a day without any, ever waits for group 0.
-//! Those that wait share one request, and its failure.
+//! Rotation happens in the background, while stripes are still written under the old id. A stripe waits for the system
+//! group only if it is the client's first, or the first after a fence or after a day without stripes. Waiting stripes
+//! share one request, and its failure.
 
 use crate::client::{Client, unexpected};
 use crate::config::{WRITER_AGE_MAX, WRITER_ROTATION};

@@ -1,4 +1,4 @@
-//! The writer id that a client uses, and when it asks for another one.
+//! The state of a client's writer id: the id in use, the sequence number of its next stripe, and when to rotate it.
 
 use plinth_protocol::{Failure, WriterId};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -1,7 +1,7 @@
-//! The people who may sign in, in one file of the console's folder.
+//! The console's user accounts, stored in one file in the console's folder.
 //!
-//! They are not kept in the cluster, so that operators can sign in while it has no majority (decision 123). Everybody has an
-//! account here, whoever checks the password: it holds the second factor.
+//! They are not stored in the cluster, so that operators can sign in while it has no majority. Every user has an
+//! account here, even if LDAP or OpenID Connect checks the password, because the account holds the second factor.
 
 use crate::password::{self, Hash};
 use crate::settings::{Role, Settings};

@@ -1,4 +1,5 @@
-//! Carries out a request of the API: the one way to the cluster, for programs and for pages.
+//! Authorises, executes and logs a request of the admin API. This is the only path to the cluster, for programs and for
+//! the console's pages.
 
 use crate::console::{Caller, Console, lock};
 use crate::operations::{Operation, Parameters, Work};

@@ -1,4 +1,4 @@
-//! The history of used capacity, and when the cluster is full if it goes on so.
+//! The history of the cluster's used capacity, and a linear forecast of when the cluster will be full.
 
 use crate::world::time_text;
 use serde::{Deserialize, Serialize};

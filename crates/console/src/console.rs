@@ -1,4 +1,4 @@
-//! A console's state, and who is calling it.
+//! `Console`, the shared state of the admin API and the web console, and `Caller`, the facts about a request's sender.
 
 use crate::accounts::Accounts;
 use crate::capacity::{self, History};

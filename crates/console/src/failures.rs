@@ -1,4 +1,5 @@
-//! Counts failed sign-ins by account and address, and by address alone. One address can't lock an account for the others.
+//! Counts failed sign-ins for lockouts, by account and address together, and by address alone. So one address cannot
+//! lock an account for other addresses.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -1,6 +1,6 @@
-//! Has an LDAP directory check a password and name a person's groups, over TLS only.
+//! Sign-in by LDAP: a directory checks a user's password and lists the user's groups, over TLS only.
 //!
-//! A person's entry follows from the name, or the console searches for it with an account of its own.
+//! The user's entry is either derived from the name, or found by a search under the console's own LDAP account.
 
 use crate::settings::{self, LdapSearch, Role};
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, dn_escape, ldap_escape};

@@ -1,13 +1,13 @@
-//! The admin socket: the admin API, and the web console on top of it.
+//! The admin server: the admin API, and the web console on top of it.
 //!
-//! A [`Console`] is a process of its own beside the cluster. It holds an operator's certificate, and lets people and services
-//! use a part of what that may do. Each request of the API is a row of one table, which says its path, the role that it
-//! needs and the operator's command that it runs. The OpenAPI description is made from that table, and the pages call
-//! nothing else.
+//! A [`Console`] is a separate process beside the cluster. It holds an operator's certificate, and lets users and
+//! services exercise a subset of that certificate's rights. Each operation of the API is a row of one table, with its
+//! path, the role that it needs and the operator's command that it runs. The OpenAPI description is generated from that
+//! table, and the pages call only those operations.
 //!
-//! Nobody gets in with a password alone: people give a one-time code too, and services show a certificate.
+//! A password alone never suffices: users also give a one-time code, and services present a certificate.
 //!
-//! Read `operations` for the API, `sign_in` for who gets a session, `pages` for what a browser is shown. The cluster, the files
+//! Read `operations` for the API, `sign_in` for authentication, and `pages` for the web pages. The cluster, the files
 //! and the clock are arguments: see [`World`].
 
 #![forbid(unsafe_code)]

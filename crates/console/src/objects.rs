@@ -1,4 +1,5 @@
-//! Lists objects and signs links to them, under the console's access key. The bytes of objects never pass the console.
+//! The console's object browser: lists objects and presigns links to them, under the console's S3 access key. Object
+//! data never passes through the console.
 
 use crate::refusal::Refusal;
 use crate::settings::{self, origin_of};

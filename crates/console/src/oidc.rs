@@ -1,6 +1,7 @@
 //! Sign-in at an OpenID Connect provider: the authorization code flow with PKCE (RFC 7636).
 //!
-//! The console keeps nothing while a browser is away. State, nonce and verifier are derived from a secret in a cookie.
+//! The console stores no state while a browser is at the provider. State, nonce and verifier are derived from a secret
+//! in a cookie.
 
 use crate::settings::{self, Role};
 use crate::world::World;

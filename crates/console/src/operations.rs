@@ -1,4 +1,5 @@
-//! The admin API as one table. A request without a row is refused, and so is a parameter that its row does not name.
+//! The table of the admin API's operations. A request without a row is refused, and so is a parameter that its row does
+//! not name.
 
 use crate::refusal::Refusal;
 use crate::settings::Role::{self, Administrator, Operator, Technical};

@@ -1,4 +1,5 @@
-//! The parts that pages are made of, and their HTML. Every text is escaped by the templates. There are no scripts.
+//! The building blocks of the console's web pages, and their HTML. The templates escape all text, and there are no
+//! scripts.
 
 use askama::Template;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! What a browser is shown, and what becomes of its forms. Pages reach the cluster through the API alone.
+//! Serves the console's web pages and handles their forms. Pages reach the cluster only through the admin API.
 
 mod cluster;
 mod door;

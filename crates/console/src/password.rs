@@ -1,4 +1,5 @@
-//! Passwords: which are good enough, and how they are kept (Argon2id, [RFC 9106](https://www.rfc-editor.org/rfc/rfc9106)).
+//! The console's passwords: the rules for new ones, and their hashes
+//! (Argon2id, [RFC 9106](https://www.rfc-editor.org/rfc/rfc9106)).
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use aws_lc_rs::constant_time::verify_slices_are_equal;

@@ -1,4 +1,4 @@
-//! Why a request is not carried out. It has the codes and the JSON form of the command line's errors.
+//! `Refusal`: an error of the admin API. It has the codes and the JSON form of the command line's errors.
 
 use http::StatusCode;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! HTTP: which path is what, how parameters and sessions are read, and the headers of every answer.
+//! The console's HTTP layer: its routes, the parsing of parameters and sessions, and the headers of every response.
 
 use crate::console::{Caller, Console};
 use crate::operations::{OPERATIONS, Operation, Parameters, ROOT};

@@ -1,4 +1,4 @@
-//! The admin socket: TLS 1.3, and bounds on what a peer can hold before it has signed in.
+//! The console's listening socket: TLS 1.3, and limits on the resources that a peer can hold before it has signed in.
 
 use crate::capacity::SAMPLE_EVERY_MS;
 use crate::console::{Caller, Console, in_file};

@@ -1,4 +1,5 @@
-//! Sessions, in memory: a restart of the console ends them all. Only digests of their tokens are kept.
+//! The sessions of signed-in users. They are kept in memory, so a restart of the console ends them all. Only digests of
+//! their tokens are stored.
 
 use crate::settings::Role;
 use data_encoding::BASE64URL_NOPAD;

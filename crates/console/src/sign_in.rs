@@ -1,7 +1,7 @@
-//! Who gets a session, and who a caller is.
+//! The console's authentication: signs users in, and identifies the caller of each request.
 //!
-//! A session becomes complete in one place only, after a one-time code. Whatever is wrong with a sign-in, its sender is told
-//! the same; the log has the reason.
+//! A session becomes complete in one place only, after a one-time code. Every failed sign-in gets the same response;
+//! the log has the reason.
 
 use crate::accounts::{self, Account, Source};
 use crate::console::{Caller, Console, lock};

@@ -1,5 +1,5 @@
-//! One-time codes by time ([RFC 6238](https://www.rfc-editor.org/rfc/rfc6238)) as authenticator apps make them: HMAC-SHA-1, six
-//! digits, 30 seconds.
+//! Time-based one-time codes ([RFC 6238](https://www.rfc-editor.org/rfc/rfc6238)), the console's second factor, as
+//! authenticator apps make them: HMAC-SHA-1, six digits, 30 seconds.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;

@@ -1,4 +1,4 @@
-//! What a console is given of the world: the cluster, files, the clock, and the keys of its identity provider.
+//! The console's interfaces to its environment: the cluster, files, the clock, and the keys of its identity provider.
 
 use plinth_env::WallClock;
 use plinth_iam::oidc::Issuers;

@@ -1,7 +1,8 @@
-//! Asks `plinth_iam::authorise` what an S3 request may do: the only place where the gateway gets grants for S3.
+//! Authorisation of S3 requests. This is the only place where the gateway calls `plinth_iam::authorise` to get grants
+//! for S3.
 //!
-//! Every refusal is the same `AccessDenied`, and nothing is read of an object before the decision, except its row where
-//! its ACL or its tags decide. That row is the one that is served.
+//! Every refusal is the same `AccessDenied`. Nothing of an object is read before the decision, except its row if its
+//! ACL or its tags affect the decision. That same row is then served.
 
 mod counterparts;
 

@@ -1,7 +1,8 @@
-//! Server access logs: a line for each request to a bucket that wants them, delivered as objects (decision 105).
+//! S3 server access logs: one line for each request to a bucket that has logging enabled, delivered as objects.
 //!
-//! Lines wait in memory, in one batch for each bucket and day, and are delivered periodically, when a batch has grown, and
-//! when the gateway stops. No request waits for that. Lines that have no room or can't be delivered are counted and dropped.
+//! Lines are buffered in memory, in one batch for each bucket and day. A batch is delivered periodically, when it has
+//! grown large, and when the gateway stops. No request waits for a delivery. Lines that do not fit into the buffer or
+//! cannot be delivered are counted and dropped.
 
 mod line;
 

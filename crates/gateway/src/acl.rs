@@ -1,4 +1,5 @@
-//! Access control lists as requests state them and answers show them. What they allow is decided in `plinth_iam`.
+//! Parses access control lists (ACLs) from request headers and bodies, and writes them into responses. `plinth_iam`
+//! decides which access they allow.
 
 use plinth_iam::directory::Directory;
 use plinth_iam::policy::ConditionKey;

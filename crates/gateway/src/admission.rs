@@ -1,9 +1,11 @@
-//! Bounds the request bodies that are in flight: admitted before they are read, or not at all. Documents count whole
-//! until their operation ends, and large answers until they are sent.
+//! Admission control for bodies: a memory budget for the request bodies and large responses in flight. A body is
+//! admitted or refused before it is read. Documents count in full until their operation ends, and large responses until
+//! they are sent.
 //!
-//! A body counts with what it holds, not with its length: an entry when it is admitted, then what its sender has sent
-//! lately. One whose sender stalls counts as at its beginning, since what came has moved on; so many slow uploads hold
-//! little. What a source or an account may hold depends on what is free: whoever comes later always finds a place.
+//! A streamed body is charged for the memory that it holds, not for its length: a fixed amount on admission, then the
+//! bytes that its client has sent recently. If the client stalls, the charge returns to the fixed amount, because the
+//! received bytes have been passed on; so many slow uploads hold little. The share of a source address or an account
+//! depends on the free budget, so that a later client always finds room.
 
 use std::collections::HashMap;
 use std::hash::Hash;

@@ -1,5 +1,5 @@
-//! Names that no new bucket may have, although they are well-formed (S3 User Guide, "General purpose bucket naming
-//! rules"). Clients give them other meanings. Buckets that have such a name keep it.
+//! Reserved bucket names: well-formed names that no new bucket may have, because clients give them other meanings (S3
+//! User Guide, "General purpose bucket naming rules"). Existing buckets keep such names.
 
 use crate::error::{Code, S3Result};
 

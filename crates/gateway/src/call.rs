@@ -1,4 +1,5 @@
-//! A request on its way through an operation: what the gateway has proved of it, and what operations need.
+//! `Call`: the context in which an operation runs. It holds the authenticated and authorised request, and the state
+//! that all requests of a gateway share.
 
 use http::{HeaderMap, HeaderValue, Response};
 use hyper::body::{Body as _, Incoming};

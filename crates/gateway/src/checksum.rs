@@ -1,4 +1,4 @@
-//! The checksums of S3: computed while bytes pass, read from and written to headers.
+//! S3's checksums (`x-amz-checksum-*`): computing them while bytes stream, and reading and writing their headers.
 
 use aws_lc_rs::digest;
 use base64::Engine as _;

@@ -1,4 +1,5 @@
-//! Conditions: on reads decided here, on writes handed to the commit.
+//! Conditional requests (`If-Match`, `If-None-Match` and the like). The conditions of a read are evaluated here; those
+//! of a write are parsed here and evaluated by its commit.
 
 use plinth_protocol::meta::{Expectation, ExpectationKind};
 use plinth_protocol::object::{Etag, ObjectRow};
@@ -79,7 +80,7 @@ pub fn range_still_holds(if_range: Option<&str>, row: &ObjectRow) -> bool {
 /// Reads the condition of a write or delete for the commit to decide.
 ///
 /// # Errors
-/// `NotImplemented` for everything that the table of section 3 (Conditional) does not have (C1).
+/// `NotImplemented` for every condition that writes do not support (C1).
 pub fn write_expectation(head: &Head, deletes: bool) -> S3Result<Option<Expectation>> {
     for name in [IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE] {
         if head.headers.contains_key(name) {

@@ -1,4 +1,4 @@
-//! What an operator sets of a gateway.
+//! The gateway's configuration.
 
 use plinth_iam::oidc::Issuers;
 use plinth_iam::secret::WrappingKey;

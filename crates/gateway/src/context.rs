@@ -1,4 +1,5 @@
-//! The condition keys that every request has, whatever its service. A value is made only when a policy asks for it.
+//! The policy condition keys that every request has, whether for S3, IAM or STS. A value is computed only when a policy
+//! uses it.
 
 use plinth_iam::policy::{ConditionKey, Context, Values};
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! The source of a copy, as authorisation, conditions of policies and the copy itself all read it.
+//! Parses `x-amz-copy-source`, the source of a copy. Authorisation, policy conditions and the copy itself all use this
+//! one parser.
 
 use crate::error::{S3Error, S3Result};
 use crate::head::decode;

@@ -1,6 +1,7 @@
-//! Cross-origin resource sharing: a bucket's rules, and the headers by which they tell a browser what a page may read.
+//! Cross-origin resource sharing (CORS): a bucket's rules, and the headers that tell a browser which responses a web
+//! page may read.
 //!
-//! The rules allow nothing: every request but a preflight is authorised as if they did not exist. Reference: "Using
+//! The rules grant no access: every request but a preflight is authorised as if they did not exist. Reference: "Using
 //! cross-origin resource sharing" in S3's user guide.
 
 use http::header::{self, HeaderName};

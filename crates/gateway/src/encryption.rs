@@ -1,4 +1,5 @@
-//! The headers of server-side encryption: what a request names, whether it fits an envelope, and what the answer tells.
+//! The headers of server-side encryption (SSE-S3, SSE-KMS, SSE-C): parses them, checks them against an object's key
+//! envelope, and writes them into responses.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -1,9 +1,9 @@
-//! Every S3 error code, its status and its text: the only file that spells them.
+//! S3 errors: every error code with its HTTP status and its message. No other file spells out the codes.
 //!
-//! An [`S3Error`] carries what clients parse: the code, a sentence, and the extra elements that
-//! belong to it (`BucketName`, `Key`, `CanonicalRequest` …). Failures of the cluster and decided
-//! refusals of the namespace become codes here. The sentences are spelled as AWS sends them, with its uneven punctuation,
-//! because some clients compare them.
+//! An [`S3Error`] carries the parts that clients parse: the code, a message, and the extra elements that belong to the
+//! code (`BucketName`, `Key`, `CanonicalRequest` …). Failures of the cluster and refusals by the metadata are
+//! translated into codes here. The messages are spelled as AWS sends them, with its uneven punctuation, because some
+//! clients compare them.
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use plinth_protocol::meta::{Refusal, RefusalKind};

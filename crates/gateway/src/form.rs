@@ -1,7 +1,8 @@
-//! IAM and STS on the S3 endpoint, in AWS's Query protocol: a form is sent to `/`, and the answer is XML.
+//! Serves IAM and STS requests on the S3 endpoint, in AWS's Query protocol: a URL-encoded form is sent to `/`, and the
+//! response is XML.
 //!
-//! The signature covers the body, so the body is read before anything is known of its sender. That has limits in bytes and
-//! time, and a budget apart from that of uploads.
+//! The signature covers the body, so the body must be read before its sender is authenticated. That read is limited in
+//! bytes and time, and has a memory budget separate from that of uploads.
 
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use hyper::body::{Body as _, Incoming};

@@ -1,7 +1,6 @@
-//! One request, from its head to its answer.
+//! The request pipeline: takes one request from its head to its response.
 //!
-//! The order is fixed (principle 2 of the S3 contract): route, signature, policy, support table,
-//! limits, body, conditions.
+//! The order of the steps is fixed: route, signature, policy, support table, limits, body, conditions.
 
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::{Body as _, Incoming};

@@ -1,10 +1,9 @@
-//! Watches a connection's byte stream below hyper.
+//! A wrapper around a connection's byte stream that validates each request head before hyper's HTTP parser sees it.
 //!
-//! Every request head passes here first, whole, before the HTTP parser sees it. That is what makes
-//! three statements true that the parser alone does not: ambiguous framing is refused (H4), every
-//! refusal is an S3 error with a request id, and time limits hold for head, idle time and stalled
-//! writes. A head that is refused is replaced by a synthetic one; the service asks
-//! [`Watch::refusal`] and answers the error, and nothing more is read.
+//! It gives three guarantees that the parser alone does not: ambiguous framing is refused (H4), every refusal is an S3
+//! error with a request id, and time limits apply to the head, to idle time and to stalled writes. A refused head is
+//! replaced by a synthetic one. The service then gets the error from [`Watch::refusal`] and sends it, and nothing more
+//! is read.
 
 use std::future::Future;
 use std::io;

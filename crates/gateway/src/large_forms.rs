@@ -1,7 +1,7 @@
 //! Bounds the memory of IAM and STS requests, which are read before their senders are authenticated.
 //!
-//! A small form costs less than the head of a request may, so the limits on connections bound those, and nobody can crowd
-//! them out. A form needs a slot only once more than that has arrived.
+//! A small form takes less memory than a request head may, so the limits on connections bound small forms, and nobody
+//! can crowd them out. A form needs one of a limited number of slots only once it has grown beyond that size.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};

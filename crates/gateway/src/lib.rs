@@ -1,14 +1,14 @@
-//! Speaks S3 over HTTP and turns it into calls of the cluster's client.
+//! The S3 gateway: serves S3, IAM and STS over HTTP, and turns requests into calls of the cluster's client.
 //!
-//! A connection is accepted by [`serve`] and watched below the parser (`guard`); each request
-//! walks through `gateway` in a fixed order: it is read (`head`), routed and checked against one
-//! support table (`support`), proved (`signature`), authorised (`access`), admitted (`admission`), its body proved
-//! while it streams (`payload`, `chunked`, `hashing`), and answered by one function in `ops`. S3's error codes
-//! stand in `error` alone; XML is written and read in `xml`. The cluster is reached through
-//! [`plinth_client::Client`]. The tests of whole requests are in `crates/sim/tests/s3`.
+//! [`serve`] accepts a connection, and `guard` validates its bytes before the HTTP parser sees them. `gateway` takes
+//! each request through fixed steps: it is parsed (`head`), routed and checked against one support table (`support`),
+//! authenticated (`signature`), authorised (`access`) and admitted (`admission`); its body is verified while it streams
+//! (`payload`, `chunked`, `hashing`); and one function in `ops` answers it. S3's error codes are in `error` alone, and
+//! XML is written and read in `xml`. The cluster is reached through [`plinth_client::Client`]. The tests of whole
+//! requests are in `crates/sim/tests/s3`.
 //!
-//! Refuse, never ignore: a word of S3's vocabulary that is not implemented is answered with 501 and
-//! its name, never passed over. `DESIGN.md` beside this crate tells why the front is our own.
+//! Refuse, never ignore: an S3 operation, header or parameter that is not implemented gets a 501 that names it.
+//! `DESIGN.md` beside this crate explains why the gateway uses no S3 server library.
 
 mod access;
 mod access_log;

@@ -1,4 +1,4 @@
-//! Holds a request to the limits of its account.
+//! Applies an account's rate limits to a request, and counts the request for fairness between accounts.
 
 use plinth_client::Tenant;
 use std::net::IpAddr;

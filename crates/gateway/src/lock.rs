@@ -1,4 +1,5 @@
-//! Object lock on the wire: the headers and the documents that carry a retention or a legal hold.
+//! Reads and writes the headers and XML documents of S3 Object Lock: retention, legal hold, and a bucket's default
+//! rule.
 
 use http::{HeaderMap, HeaderValue};
 use plinth_protocol::lock::{DefaultRetention, LegalHold, LockRule, ObjectLock, Retention, RetentionMode};

@@ -1,4 +1,4 @@
-//! The S3 metrics of one gateway (section 5 of the operators' page).
+//! The Prometheus metrics of one gateway's S3 requests.
 
 use prometheus::{
     Counter, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,

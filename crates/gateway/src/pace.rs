@@ -1,8 +1,8 @@
-//! How fast a peer must take or send the bytes of a body.
+//! The minimum transfer rate of request and response bodies, which keeps slow clients from holding resources.
 //!
-//! Only the time that we wait for the peer counts, not what the cluster takes. In each window of waiting the peer has a
-//! grace; from then on it must have moved a least rate on average. A peer that was fast once is judged anew in the next
-//! window.
+//! Only time spent waiting for the client counts, not time spent in the cluster. Each window of waiting begins with a
+//! grace period; after it, the client must have reached the minimum rate on average. Speed in one window earns no
+//! credit for the next.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! A request's body, proved while it passes.
+//! A request body that is verified while it streams.
 //!
-//! [`Payload`] hides how the body is framed and signed: whoever reads it gets the object's bytes in
-//! order, and an error instead of the end unless length, hash, chunk signatures and trailers are
-//! right. [`Claims`] holds what the client says about the content, and judges the digest.
+//! [`Payload`] hides how the body is framed and signed. Its reader gets the object's bytes in order, and an error
+//! instead of the end if the length, the hash, a chunk signature or a trailer is wrong. [`Claims`] holds the digests
+//! that the client has stated for the content, and compares them with the computed ones.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
@@ -324,7 +324,7 @@ impl Claims {
     /// Reads `Content-MD5`, checksum headers, declared trailers and the named algorithm.
     ///
     /// # Errors
-    /// `InvalidDigest` and `InvalidRequest` as section 3 (K3) has them.
+    /// `InvalidDigest` and `InvalidRequest`, for headers that are malformed or contradict each other (K3).
     pub fn read(head: &Head, presigned: bool) -> S3Result<Self> {
         let md5 = head.header("content-md5")?.map(|text| checksum::parse_md5(&text)).transpose()?;
         let mut found: Option<(ChecksumAlgorithm, Claimed)> = None;

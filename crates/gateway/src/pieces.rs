@@ -1,7 +1,7 @@
-//! Pieces of a body in order, as they were received.
+//! A queue of the pieces of a body, in the order in which they were received.
 //!
-//! Large ones stay slices of the connection's buffer. Small ones are copied together: a slice costs its owner, a place
-//! in a list and the buffer that it keeps, more than a few bytes are worth.
+//! Large pieces stay slices of the connection's buffer. Small ones are copied together, because a slice costs more than
+//! a few bytes are worth: a reference, a list entry, and the whole buffer that it keeps alive.
 
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;

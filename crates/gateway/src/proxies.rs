@@ -1,7 +1,8 @@
-//! Who the client is behind a proxy: `Forwarded` (RFC 7239), `X-Forwarded-For` and `X-Forwarded-Proto`.
+//! Determines a client's address and protocol behind trusted proxies, from `Forwarded` (RFC 7239), `X-Forwarded-For`
+//! and `X-Forwarded-Proto`.
 //!
-//! Each proxy appends the address of its own peer, and a client can write anything in front of that. So the lists are read
-//! from the right, and only as far as proxies that the configuration names have written them.
+//! Each proxy appends the address of its own peer, and a client can write anything before that. So the lists are read
+//! from the right, and only as far as proxies named in the configuration have written them.
 
 use http::HeaderMap;
 use plinth_iam::policy::{is_in_network, network};

@@ -1,4 +1,4 @@
-//! `Range` and `x-amz-copy-source-range`.
+//! Parses the byte ranges in `Range` and `x-amz-copy-source-range`, and resolves them against an object's size.
 
 use crate::error::{Code, S3Error, S3Result};
 use http::{HeaderValue, header};

@@ -1,4 +1,4 @@
-//! Request traces: counters, one log line and the time of each stage, reported when a request ends.
+//! The trace of one request: its counters, its log line and the duration of each stage, reported when the request ends.
 
 use http::{HeaderMap, StatusCode};
 use plinth_protocol::object::KEY_BYTES_MAX;

@@ -1,4 +1,5 @@
-//! The condition keys of S3. Each has the value that the operation uses, so no other spelling gets past a policy.
+//! The policy condition keys of S3 requests. Each key has the value that the operation itself uses, so that no
+//! alternative spelling bypasses a policy.
 
 use plinth_iam::policy::{ConditionKey, Context, Values};
 use plinth_protocol::encryption::Envelope;

@@ -1,4 +1,4 @@
-//! The HTTP/1.1 server: accepts, limits, serves, and stops in order.
+//! The gateway's HTTP/1.1 server: accepts connections within limits, serves them, and shuts down gracefully.
 
 use http::{HeaderMap, Request};
 use hyper::body::Incoming;

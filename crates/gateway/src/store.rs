@@ -1,6 +1,7 @@
-//! The cluster as operations see it: every call takes a [`Grant`], and bucket and key come from there.
+//! `Store`: the only access that operations have to the cluster. Every call takes a [`Grant`], the proof of
+//! authorisation, and uses the bucket and key in it.
 //!
-//! A call also checks that the grant is for an action that allows it, so a permission to list can't delete.
+//! A call also checks that the grant is for a suitable action, so that a permission to list cannot be used to delete.
 
 use plinth_client::{BucketEncryption, Client, DataKey, ObjectReader, ObjectWriter, Protection, Storing};
 use plinth_iam::Grant;

@@ -1,5 +1,5 @@
-//! Headers that are stored with an object and given back: the standard ones verbatim, user metadata
-//! under its own rules (H5).
+//! The headers that are stored with an object and returned by reads: standard ones verbatim, and user metadata under
+//! its own rules (H5).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -1,4 +1,5 @@
-//! STS: fetches what [`plinth_iam::sts`] needs to decide and sign a session.
+//! Performs STS actions, which issue temporary credentials: fetches the data that [`plinth_iam::sts`] needs to
+//! authorise and sign a session.
 
 use plinth_client::Client;
 use plinth_iam::api::{ApiError, ApiResult, Params, Value};

@@ -1,8 +1,10 @@
-//! Slows down who fails to prove who they are: guessing must not be cheap, and must not lock out the owner.
+//! Delays the responses to repeated authentication failures, so that guessing secrets is slow but cannot lock out a
+//! key's owner.
 //!
-//! A token bucket for each pair of access key and source address; made-up keys of a source share one. A failure takes a token; once there
-//! is none, the refusal comes late. Whoever signs right is never delayed, also with the same key. This also covers what the
-//! cluster's lockout (`plinth_iam::activity`) does not count: sessions, forged tokens and keys that do not exist.
+//! Each pair of access key and source address has a token bucket; all unknown keys from one address share one. A
+//! failure takes a token, and once none is left, the refusal is delayed. A correctly signed request is never delayed,
+//! even with the same key. This also covers the failures that the cluster's lockout (`plinth_iam::activity`) does not
+//! count: sessions, forged tokens and keys that do not exist.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};

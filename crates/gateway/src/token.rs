@@ -1,4 +1,5 @@
-//! Client tokens: how a repeated request is known for what it is (section 7 of the S3 contract).
+//! Client tokens (idempotency tokens): they let the cluster recognise a repeated request, so that it takes effect only
+//! once.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use plinth_protocol::UploadId;

@@ -1,5 +1,5 @@
-//! The whole check: every record becomes steps of the keys that it says something about, and each key's steps need an
-//! order.
+//! The top level of the history check: turns each recorded request into steps of the keys that it concerns, and
+//! searches for a valid order of each key's steps.
 
 use crate::explain::{Contradiction, explain};
 use crate::history::{History, line_of};

@@ -1,4 +1,5 @@
-//! Why a key's history is impossible: the few requests that contradict each other, and the promise that they break.
+//! Explains why a key's history is not linearizable: finds the few requests that contradict each other, and the promise
+//! that they break.
 
 use crate::model::{Held, Meaning, Step};
 use crate::order::{Effort, Found, search};

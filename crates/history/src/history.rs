@@ -1,4 +1,5 @@
-//! Reading a history: strictly, so that a misspelt field is an error and not a request that nobody checks.
+//! Reads and writes history files. Reading is strict, so that a misspelt field is an error instead of an unchecked
+//! request.
 
 use crate::listing;
 use crate::model::Meaning;

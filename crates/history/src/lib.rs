@@ -1,12 +1,12 @@
-//! Decides whether a recorded history of S3 requests keeps what Plinth promises.
+//! A linearizability checker: decides whether a recorded history of S3 requests keeps Plinth's consistency promises.
 //!
-//! A client writes down each request that it sends: when it began, when it was answered, and the answer. [`History`]
-//! reads such records, and [`check`] decides whether a correct object store could have given these answers. For each
-//! key there must be one order of its requests that agrees with real time and with every answer (linearizability).
+//! A client records each request that it sends: its start time, its end time and its response. [`History`] reads such
+//! records, and [`check`] decides whether a correct object store could have given these responses. For each key there
+//! must be one order of its requests that agrees with real time and with every response.
 //!
-//! - `model` says what each answer means for a key. It is the definition of the promise.
+//! - `model` defines the meaning of each response for a key, and thereby the promises.
 //! - `order` searches for the order.
-//! - `listing` turns LIST pages into statements about single keys, and `retries` turns attempts into requests.
+//! - `listing` turns LIST pages into statements about single keys, and `retries` groups attempts into requests.
 //! - `explain` reduces a broken history to the few requests that contradict each other, and names the promise.
 //!
 //! `DESIGN.md` next to this crate documents the file format, for those who write histories or other checkers.

@@ -1,8 +1,8 @@
-//! LIST: pages become listings, and a listing becomes a statement about each key that it covers.
+//! Checks LIST: joins pages into listings, and turns a listing into a statement about each key that it covers.
 //!
-//! A page that shows an object says what a HEAD of it would say. A listing that leaves out a key says that the key held
-//! nothing at some moment between the page with its neighbour before and the page with its neighbour after. So LIST
-//! needs no rules of its own for what must be there: the search for an order decides it for each key.
+//! A page that shows an object is equivalent to a HEAD of that object. A listing that omits a key states that the key
+//! was absent at some moment between the pages with its two neighbours. So LIST needs no rules of its own about which
+//! keys must appear: the search for an order decides that for each key.
 
 use crate::model::{Held, Meaning, Step};
 use crate::record::{Operation, Outcome, Verb};

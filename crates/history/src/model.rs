@@ -1,4 +1,4 @@
-//! What S3 promises for one key: which answers are right, given what the key holds, and what the key holds afterwards.
+//! The sequential model of one S3 key: which responses are correct for each state of the key, and its state afterwards.
 //!
 //! | request | condition | answer | the key held | and then holds |
 //! | --- | --- | --- | --- | --- |

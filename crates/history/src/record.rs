@@ -1,4 +1,4 @@
-//! One line of a history: a request and its answer. `DESIGN.md` has the table of all fields.
+//! One line of a history file: a request and its response. `DESIGN.md` has the table of all fields.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! What a check found, for people and for programs.
+//! The result of a history check, with its violations, for people and for programs.
 
 use crate::record::{Operation, Outcome, Verb};
 use serde::Serialize;

@@ -1,5 +1,5 @@
-//! Attempts become requests. Attempts with the same client token are one request: it takes effect at most once, and
-//! each of its answers is the first one again. An attempt without a token is a request of its own.
+//! Groups the recorded attempts into requests. Attempts with the same client token are one request: it takes effect at
+//! most once, and each of its responses repeats the first. An attempt without a token is a request of its own.
 
 use crate::record::{Operation, Outcome};
 use std::collections::BTreeMap;

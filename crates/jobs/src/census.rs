@@ -1,9 +1,9 @@
-//! The census: counts what disks really hold, and compares it with the rows of the metadata.
+//! The census: a job that lists the fragments on all disks, and compares them with the rows of the metadata.
 //!
-//! "Healed" means counted, not assumed. Counters of the metadata say what it knows as owed; only a census finds a fragment
-//! that is gone without anybody's knowledge, or one that nothing refers to. Missing fragments are recorded in their
-//! shards, and written anew at once if that is possible.
-//! Nothing is ever deleted here. What nothing will ever refer to is condemned at the end (`census/orphans.rs`).
+//! The metadata counts only the missing fragments that it knows of. A census also finds fragments that have vanished
+//! unnoticed, and orphans, to which no row refers. So it is the proof that a cluster has healed. Missing fragments are
+//! recorded in their shards, and rebuilt at once if possible. A census deletes nothing: at its end it has orphans
+//! condemned, that is, scheduled for later destruction (`census/orphans.rs`).
 //!
 //! # Parts
 //!
@@ -13,7 +13,7 @@
 //!
 //! # Why a cluster that is being written to gives no false alarm
 //!
-//! In a part the lists are read first, then the rows, and what does not fit together is looked at once more.
+//! Within a part, the disks' lists are read first, then the rows, and every mismatch is checked a second time.
 //!
 //! - **A fragment that is not in its disk's list, but in a row:** it may be newer than the list. So the disk is asked again,
 //!   and *after* that the row. Fragments are written before their row and deleted at least the retention period after it has
@@ -23,7 +23,7 @@
 //!   row, and the fence is read before the lists: fragments of fenced writers are orphans, the others may be uploads that
 //!   are under way. Rows pass a stripe on only from objects and parts to deferred deletes, which are read last, so that no
 //!   stripe slips through.
-//! - **A disk that does not answer** is named, and what belongs on it is unknown, never missing.
+//! - **A disk that does not answer** is named in the report, and its fragments count as unknown, never as missing.
 
 mod compare;
 mod list;

@@ -1,4 +1,4 @@
-//! Finds the buckets that have some kind of configuration.
+//! Finds the next bucket that has a configuration document of a given kind, such as lifecycle rules.
 
 use plinth_client::Client;
 use plinth_protocol::Failure;

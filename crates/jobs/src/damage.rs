@@ -1,4 +1,5 @@
-//! Standing work on damage: what reads and disks have found is recorded in the shards, and then written anew in place.
+//! Continuous repair of damaged fragments: the damage that reads and disks have found is recorded in the shards, and
+//! the fragments are then rebuilt in place.
 //!
 //! Recording goes on while repair is paused, because `plinth status` counts from the records. Fragments of a failing disk
 //! are not written in place: its slots move, and repair rebuilds them on other disks.

@@ -1,11 +1,12 @@
-//! The end of moves: says when nothing is left to write since slots have moved, so that the system group can count on the
-//! disks that have got them, and retires those that have been emptied.
+//! Completes the moves of slots (positions in placement groups) between disks. Once no fragment is left to write, it
+//! tells the system group, which then relies on the new disks and retires the emptied ones.
 //!
-//! First each shard confirms it. From then on it treats what comes late from before the moves as owed. So nobody counts on an
-//! emptied disk any more when the system group retires it.
+//! Each shard confirms first. From then on, if a late write has placed a fragment by the map from before the moves, the
+//! shard records that fragment as missing, or refuses the write. So no row relies on an emptied disk when the system
+//! group retires it.
 //!
-//! A slot may also have left a disk that stays in the cluster. Then the moves end only when the old copies are deleted:
-//! from then on the disk may get the slot back, and deletes of objects pass it over.
+//! A slot may also have left a disk that stays in the cluster. Then the moves end only when the old copies are deleted,
+//! because from then on the disk may get the slot back, and deletes of objects skip the disk.
 
 use plinth_client::Client;
 use plinth_protocol::map::{ClusterMap, DiskRecord, State};

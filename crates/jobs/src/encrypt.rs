@@ -1,6 +1,8 @@
-//! The job that encrypts what is stored in clear, or gives objects new DEKs. Gateways do it: they have the keys and the data.
+//! The job that encrypts objects stored in clear, or gives objects new data keys (DEKs). It runs in gateways, which
+//! have access to both the keys and the data.
 //!
-//! In each bucket it takes the open uploads first and the versions then, so an upload that is completed meanwhile is met.
+//! In each bucket it handles the open uploads before the versions, so that it does not miss an upload that is completed
+//! meanwhile.
 
 use crate::orders::time_of;
 use crate::runner::{Next, Progress, Step, Worker};

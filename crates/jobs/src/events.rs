@@ -1,9 +1,9 @@
-//! Delivers the events of the outbox to their targets (decision 106).
+//! Delivers event notifications from the shards' queues (the outbox) to their targets: webhooks and message brokers.
 //!
-//! Every gateway looks at the queues of all shards, and takes the lease of those that have a backlog and a target in its
-//! configuration. It sends events in rounds, and reports what the target has confirmed. No round has two events of one key,
-//! and none begins before the last one is confirmed. So the first copies of a key's events arrive in order, whatever
-//! fails, and even if two gateways think that they have the lease.
+//! Every gateway polls the queues of all shards, and takes the lease of those that have a backlog and a target in its
+//! configuration. It sends events in rounds, and reports the confirmed ones to the shard. No round has two events of
+//! one key, and no round begins before the previous one is confirmed. So the first copies of a key's events arrive in
+//! order despite any failure, even if two gateways believe that they hold the lease.
 
 mod message;
 

@@ -1,8 +1,10 @@
-//! Garbage collection: carries out the deferred deletes that the shards hand out (decision 77).
+//! Garbage collection: destroys the fragments of deleted stripes, by executing the deferred deletes that the shards
+//! queue.
 //!
-//! Two loops run beside each other, and beside repair. One takes the deletes that have become due. It never asks a disk
-//! that is known to be silent: those rows are parked. The other one finds out which disks are back or given up, and takes
-//! what was parked for them. So neither a dead disk nor its backlog delays fresh work.
+//! Two loops run concurrently with each other and with repair. One executes the deletes that have become due. It never
+//! calls a disk that is known to be unresponsive, and parks those rows instead. The other detects disks that are back
+//! or declared lost, and executes the deletes parked for them. So neither a dead disk nor its backlog delays new
+//! deletes.
 
 use crate::orders::Orders;
 use bytes::Bytes;

@@ -1,4 +1,5 @@
-//! The inventory job: writes a report for every configuration that is due (decision 104).
+//! The inventory job: writes an S3 Inventory report, a listing of a bucket's objects, for every inventory configuration
+//! that is due.
 //!
 //! A step writes one data file, or the manifest. Files are numbered, so a step that is repeated replaces its file, and the
 //! cursor needs no list of them: the manifest is made from a listing, which must match a digest in the cursor.

@@ -1,19 +1,19 @@
-//! Background work: what keeps the cluster's data whole and its disks free of garbage.
+//! Background jobs: repair, garbage collection, the census, lifecycle rules, inventories, events and replication.
 //!
-//! A job decides what to do next and when. It changes stripes and rows only through the cluster's client. `plinth-node`
-//! starts the jobs together with the gateway.
+//! A job decides on the next step and its timing. It changes stripes and rows only through the cluster's client.
+//! `plinth-node` starts the jobs together with the gateway.
 //!
-//! [`Maintenance`] is the standing work. Every gateway does all of it, so several may do the same at once, and each step must
-//! be idempotent. A [`Runner`] does one-off jobs, each of which one gateway has at a time; a new kind of them is a
-//! [`Worker`]. Operators steer both through the jobs of the system group (`plinth_protocol::meta::JobRow`).
+//! [`Maintenance`] is the continuous work. Every gateway does all of it, so several may do the same step at once, and
+//! each step must be idempotent. A [`Runner`] runs one-off jobs, each on one gateway at a time; a new kind of one-off
+//! job is a [`Worker`]. Operators control both through the job rows of the system group
+//! (`plinth_protocol::meta::JobRow`).
 //!
-//! [`census::run`] counts the fragments on all disks and compares them with the rows of the metadata. It is the proof that a
-//! cluster has healed, and the only place that notices a fragment which went without anybody's knowledge. Gateways
-//! order one each week by themselves (`schedule.rs`), and each day a [`LifecycleWorker`]'s and an [`InventoryWorker`]'s job
-//! if some bucket has a use for it.
+//! [`census::run`] counts the fragments on all disks and compares them with the rows of the metadata. It proves that a
+//! cluster has healed, and is the only search for fragments that have vanished unnoticed. Gateways request a census
+//! each week by themselves (`schedule.rs`), and each day the jobs of [`LifecycleWorker`] and [`InventoryWorker`] if
+//! some bucket needs them.
 //!
-//! What metadata nodes do periodically for themselves, such as detecting failed nodes, is in
-//! `crates/meta/src/node/maintenance.rs`.
+//! The periodic work of metadata nodes, such as detecting failed nodes, is in `crates/meta/src/node/maintenance.rs`.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

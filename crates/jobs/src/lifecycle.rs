@@ -1,7 +1,8 @@
-//! The lifecycle job: applies the rules of every bucket that has some (decision 103).
+//! The lifecycle job: expires object versions and aborts old uploads according to each bucket's lifecycle rules.
 //!
-//! A step reads one page of versions or uploads, has it judged, and commits what is due. The shard deletes only versions
-//! that still are as they were judged, under the rules that judged them, so a step may be repeated or come late.
+//! A step reads one page of versions or uploads, evaluates the rules, and commits the deletions that are due. The shard
+//! deletes a version only if neither the version nor the rules have changed since the evaluation, so a step may be
+//! repeated or arrive late.
 
 mod judge;
 

@@ -1,11 +1,14 @@
-//! Maintenance: background work that the data path defers.
+//! Maintenance: the continuous background work that every gateway does in rounds. There are four kinds:
 //!
-//! There are four kinds: writing fragments that stripes owe, because a write left them out or a disk was lost, or that are
-//! still on a disk that is being emptied; writing fragments anew that a read or their disk has found damaged; garbage
-//! collection of deleted stripes whose retention period is over; and finishing bucket changes that a crash interrupted. Any
-//! client may do it, and several may do it at once: every step is idempotent, and a row is removed only after its work is
-//! acknowledged. Work per round is bounded; what fails is retried in the next round. Operators may pause each
-//! kind, and limit the rate of the first one.
+//! - writing missing fragments, which a write left out or a lost disk held, and moving fragments off disks that are
+//!   being emptied;
+//! - rebuilding fragments that a read or their disk has found damaged;
+//! - garbage collection of deleted stripes whose retention period is over;
+//! - finishing bucket changes that a crash interrupted.
+//!
+//! Any client may do this work, and several may do it at once: every step is idempotent, and a row is removed only
+//! after its work is acknowledged. Work per round is bounded, and failed work is retried in the next round. Operators
+//! may pause each kind, and limit the rate of the first.
 
 use crate::damage::Damage;
 use crate::orders::Orders;

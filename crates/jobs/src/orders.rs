@@ -1,4 +1,5 @@
-//! What operators have ordered of standing work: which part of it rests, and how fast repair may go.
+//! A gateway's cached copy of the operators' controls for maintenance (`Orders`): which kinds of work are paused, and
+//! the rate limit of repair.
 
 use plinth_client::Client;
 use plinth_protocol::GROUP_SYSTEM;

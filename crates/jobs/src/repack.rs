@@ -1,8 +1,8 @@
-//! The repack job: gives stored data the code of new objects.
+//! The repack job: rewrites stored data with the erasure code that new objects get.
 //!
-//! It goes through the rows of all shards, and rewrites each object or part that has a stripe of another code. A row that
-//! fails holds no other one up: the next pass meets it again. The job is done after a pass that finds nothing. A rewritten
-//! row is not found again, so a step may be repeated, and two workers only waste each other's work.
+//! It scans the rows of all shards, and rewrites each object or part that has a stripe of another code. A row that
+//! fails does not block others, and the next pass retries it. The job ends after a pass that finds nothing. A rewritten
+//! row is not found again, so a step may be repeated, and two workers at once only waste work.
 
 use crate::orders::time_of;
 use crate::runner::{Next, Progress, Step, Worker};

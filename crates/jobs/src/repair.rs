@@ -1,8 +1,10 @@
-//! Repair: writing what stripes owe, and what is still on disks that their slots have left.
+//! Repair: rebuilds the missing (`owed`) fragments of stripes, and moves fragments whose slots have gone to other
+//! disks.
 //!
-//! A round goes through all shards once for each number of fragments that stripes have to spare, fewest first. Each page of
-//! stripes is divided among the storage nodes on which their fragments belong, and these work side by side, each at its own
-//! [`Pace`]. Work for a disk that does not take it is parked: shards leave it out of their pages.
+//! A round handles stripes by their number of spare fragments, fewest first, with one pass over all shards for each
+//! number. Each page of stripes is divided among the storage nodes on which the fragments belong. These nodes work in
+//! parallel, each at its own [`Pace`]. Work for a disk that does not accept it is parked: shards leave it out of their
+//! pages.
 
 mod pace;
 mod parked;

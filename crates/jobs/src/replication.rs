@@ -1,9 +1,9 @@
-//! Sends the versions that wait in the outbox to other clusters and S3 endpoints (decision 117).
+//! Replication: sends the object versions that wait in the shards' queues to other clusters and S3 endpoints.
 //!
-//! Every gateway looks at the queues of all shards, and takes the lease of those that have entries and a target in its
-//! configuration. `turn` sends many keys at a time, and the versions of one key one after the other, as `order` says and
-//! `allowance` admits. `transfer` sends one version.
-//! `watch` asks the targets whether they have had a failover, and `resync` is the job for existing versions.
+//! Every gateway polls the queues of all shards, and takes the lease of those that have entries and a target in its
+//! configuration. `turn` sends many keys at a time, and the versions of one key in sequence; `order` chooses the next
+//! entries, and `allowance` limits the traffic. `transfer` sends one version. `watch` asks the targets whether they
+//! have had a failover, and `resync` is the job that queues existing versions.
 
 mod allowance;
 mod order;

@@ -1,9 +1,9 @@
-//! The runner: has this gateway do one-off jobs.
+//! The runner: the task in each gateway that runs one-off jobs, such as a census or a repack.
 //!
-//! Every gateway looks for jobs that nobody has, takes one over with a lease of the system group, and does it step by step.
-//! The lease is renewed meanwhile. Each report carries a cursor, from which another gateway goes on if this one stops. The
-//! worker is stopped in the middle of a step once the job is paused or cancelled, or once the lease has ended by this
-//! machine's own time: by then another gateway may have the job.
+//! Every gateway looks for unclaimed jobs, claims one with a lease from the system group, and runs it step by step
+//! while renewing the lease. Each progress report carries a cursor, from which another gateway resumes if this one
+//! stops. The worker is stopped in the middle of a step once the job is paused or cancelled, or once the lease has
+//! ended by this machine's clock: by then another gateway may have the job.
 
 use crate::orders::time_of;
 use bytes::Bytes;

@@ -1,8 +1,8 @@
-//! What is done from time to time without an order: a census each week, one after disks have started again, and the
-//! daily jobs of lifecycle rules and inventories.
+//! The scheduler of periodic jobs: a census each week and after disks have restarted, and the daily jobs for lifecycle
+//! rules and inventories.
 //!
-//! Every gateway looks whether one is due. The system group makes the job only if none has ended meanwhile, so that
-//! several gateways make one.
+//! Every gateway checks whether a job is due. The system group creates the job only if none has ended meanwhile, so
+//! that several gateways together create only one.
 
 use crate::configured;
 use plinth_client::Client;

@@ -1,4 +1,5 @@
-//! The jobs that fill a clone and recover a bucket to a time. The shard decides each step: a job only asks for the next one.
+//! The jobs that fill a clone and recover a bucket to a point in time. The shard decides each step; the job only
+//! requests the next one.
 
 use crate::runner::{Next, Progress, Step, Worker};
 use bytes::Bytes;

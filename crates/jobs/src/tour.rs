@@ -1,4 +1,5 @@
-//! The way of a job through all buckets, or those that have some kind of configuration, and its progress by the shards' counters.
+//! A job's bucket scan: iterates resumably over all buckets in name order, or over those with a given kind of
+//! configuration. It measures progress by the shards' object counters.
 
 use crate::configured::next;
 use crate::runner::Progress;

@@ -1,12 +1,13 @@
-//! Creation and deletion of a bucket, across group 0 and the object shards.
+//! A model of the creation and deletion of a bucket, across the system group (group 0) and the object shards.
 //!
-//! A change of a bucket has a number from group 0, and steps in every shard. The model has no gateways and no jobs, only
-//! what they have been told: whoever knows enough to send a step may send it now, later, again, or after others have
-//! gone on. That covers any number of gateways that work on one change and sleep in between. Where all of them have
-//! died, a job goes on.
+//! A change of a bucket has a number from group 0, and steps in every shard. The model has no gateways or jobs, only
+//! the replies that they have received: once a step's preconditions are known, it may be sent now, later, again, or
+//! after later steps. That covers any number of gateways that work on one change and pause in between. If all of them
+//! have died, a job continues.
 //!
-//! One name, two shards, one key in each. `crates/client/src/saga.rs` takes the steps, `crates/meta/src/state/directory.rs`
-//! and `buckets.rs` beside it decide them, and `crates/meta/src/state/tests/models/bucket_saga.rs` holds them to the model.
+//! The model has one bucket name, two shards, and one key in each. `crates/client/src/saga.rs` sends the steps,
+//! `crates/meta/src/state/directory.rs` and `buckets.rs` beside it decide them, and
+//! `crates/meta/src/state/tests/models/bucket_saga.rs` checks them against the model.
 
 use crate::explorer::{Property, Protocol};
 

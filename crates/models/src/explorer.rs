@@ -1,7 +1,7 @@
-//! Breadth-first search over every state that a protocol can reach.
+//! The model checker: a breadth-first search over every state that a protocol can reach.
 //!
-//! States are kept whole and compared, not by a hash of them: a search that ends without a finding has seen everything.
-//! A finding comes with a shortest trace.
+//! States are stored and compared whole, not by their hashes, so a search that ends without a finding has seen every
+//! state. A finding comes with a shortest trace.
 
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;

@@ -1,4 +1,5 @@
-//! Which stripes may be destroyed, and when: fences, the safe point, readers' holds, and the audit of orphans.
+//! A model of garbage collection, which decides when a stripe may be destroyed: writer fences, the safe point, readers'
+//! holds, and the audit of orphans.
 //!
 //! A stripe that has lost its row waits in a deferred delete until the safe point has passed it. The safe point stays
 //! behind the time by the retention period; a read that takes longer holds its stripe.

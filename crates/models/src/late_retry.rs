@@ -1,8 +1,9 @@
-//! A retry that comes when its outcome may have been forgotten.
+//! A model of request deduplication, for retries that arrive after their outcome may have been forgotten.
 //!
-//! A shard remembers the outcome of each request and answers a repetition with it. The table is bounded, in time and in
-//! number, so outcomes are forgotten while copies of their requests are still on their way. Forgetting raises a
-//! watermark to the issue time of what is forgotten; what was issued at or below it, and is not remembered, is refused.
+//! A shard remembers the outcome of each request, and answers a retry with it. The table is bounded in time and in
+//! size, so outcomes are forgotten while copies of their requests are still in transit. Forgetting an outcome raises a
+//! watermark to its request's issue time. A request that was issued at or below the watermark, and is not remembered,
+//! is refused.
 //!
 //! The model has one key and four requests for it. Each may arrive any number of times, at any time after it was issued;
 //! a gateway may issue it with a time that is old, or that has not come yet.

@@ -1,16 +1,16 @@
-//! Plinth's own protocols as models, small enough to visit every state that they can reach.
+//! Models of Plinth's own protocols, small enough for a model checker to visit every reachable state.
 //!
-//! Each model reads as the definition of its protocol: what its parts know, what can happen, and what is promised. Its
-//! rules are listed as `Guard`s. `tests/proofs.rs` proves the promises, then leaves out one rule after the other and
-//! wants a counterexample for each, so no rule is idle and no promise is empty.
+//! Each model defines its protocol: the state of its participants, the possible events, and the promised properties.
+//! Its rules are listed as `Guard`s. `tests/proofs.rs` proves the properties, then removes each rule in turn and
+//! requires a counterexample, so that no rule is redundant and no property is vacuous.
 //!
 //! | model | protocol | state of the code |
 //! |---|---|---|
 //! | [`late_retry`] | retries that come after their outcome was forgotten | built; replayed in `meta` and in the simulator |
-//! | [`bucket_saga`] | creation and deletion of buckets | built; replayed in `meta` |
+//! | [`bucket_saga`] | creation and deletion of buckets | built; replayed in `meta` and in the simulator |
 //! | [`old_copies`] | old copies are deleted while their slot may return | built |
 //! | [`slot_move`] | slots move away from disks that are lost or emptied, while stripes are written | built; replayed in the simulator |
-//! | [`garbage`] | when a stripe may be destroyed | a design, deferred deletes apart |
+//! | [`garbage`] | when a stripe may be destroyed | built, but with a safe point for each shard; replayed in the simulator |
 //!
 //! Start with [`explorer`], which visits the states. DESIGN.md says what the models have found, and what they leave out.
 

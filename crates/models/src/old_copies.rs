@@ -1,4 +1,5 @@
-//! A slot leaves a disk and returns to it, again and again, while the copies that it left there are deleted.
+//! A model of the deletion of old copies: the fragments that stay on a disk after their slot in a placement group has
+//! moved away. The slot may leave and return repeatedly while they are being deleted.
 //!
 //! The model has one fragment and one disk. [`slot_move`](crate::slot_move) has the other disks and the shard's marks. A delete
 //! may take any time to arrive and to be carried out, and the disk's node may start again in between. The model proves that

@@ -1,4 +1,5 @@
-//! Slots of a placement group move from disk to disk while a stripe is written, read, copied and rebuilt.
+//! A model of slot moves: the slots of a placement group move from disk to disk while a stripe is written, read, copied
+//! and rebuilt.
 //!
 //! When a disk is lost or is to be emptied, the system group gives its slots to other disks under a new generation of
 //! the placement group, and lists which slots have moved, since when, and from which disk they are being copied.

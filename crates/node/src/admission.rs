@@ -1,13 +1,13 @@
-//! Certificates from the cluster: admission of new nodes by token, renewal, operators. Lives on metadata nodes that
-//! hold the CA's key.
+//! The cluster's certificate authority (CA): admits new nodes by join token, renews certificates, and certifies
+//! operators. It runs on the metadata nodes that hold the CA's key.
 //!
-//! A token admits one node, once, before it expires. It carries the fingerprint of the cluster's CA,
-//! so that the new node trusts nobody else; the new node draws its own key and sends only a
-//! certificate request. The token is used up and the node registered by one commit, which only a request that can
-//! succeed causes: guesses cost a read. Every certificate is written down in the system group before it is handed out,
-//! so that what exists can be listed and revoked.
+//! A token admits one node, once, before it expires. It carries the fingerprint of the cluster's CA, so that the new
+//! node trusts no other. The new node generates its own key and sends only a certificate request. One commit uses up
+//! the token and registers the node. Only a request that can succeed causes that commit, so a guessed token costs only
+//! a read. Every certificate is recorded in the system group before it is handed out, so that all of them can be listed
+//! and revoked.
 //!
-//! A renewed certificate keeps its key: the key is what the registry knows the node by.
+//! A renewed certificate keeps its key, because the registry identifies the node by that key.
 
 use crate::clock::wall_clock;
 use crate::config::SecuritySection;

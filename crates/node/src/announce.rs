@@ -1,10 +1,10 @@
-//! A node tells the cluster where it is reached.
+//! Announces a node's network address to the cluster's registry.
 //!
-//! Nodes move to other machines and addresses. At its start a node compares what the registry holds with its own
-//! configuration, and announces the new address under its certificate: the registry takes it from the node itself and
-//! from nobody else. It does so once a start. Where the registry names another address later on, a second process
-//! runs under the same certificate: the node says so, is not ready, and does not fight over the entry. It announces
-//! itself again once nobody takes connections there, or the cluster has the node as down.
+//! Nodes move to other machines and addresses. Once per start, a node compares its entry in the registry with its
+//! configuration, and announces a new address under its certificate; the registry accepts that only from the node
+//! itself. If the registry later names another address, a second process is running under the same certificate. The
+//! node then reports that, is not ready, and leaves the entry alone. It announces itself again once the other address
+//! accepts no connections, or the cluster has marked the node as down.
 
 use crate::service::Parts;
 use plinth_client::Client;

@@ -1,4 +1,4 @@
-//! The events that wait in all shards, as `plinth event list` and the metrics show them.
+//! The backlog of undelivered event notifications over all shards, for `plinth event list` and the metrics.
 
 use crate::export::gauge;
 use plinth_client::Client;

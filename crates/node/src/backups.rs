@@ -1,4 +1,5 @@
-//! Backup domains as the cluster knows them: for `plinth status`, `plinth gc status` and the metrics (decision 114).
+//! The state of the backup agents (`Domain`) as the cluster records it, for `plinth status`, `plinth gc status` and the
+//! metrics.
 
 use crate::export::gauge;
 use crate::wording::{bytes_text, time_text};

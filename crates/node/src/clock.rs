@@ -1,4 +1,4 @@
-//! The wall clock: the one place of the product that reads it.
+//! A node's wall clock, which tests can set wrong on purpose. The rest of a node gets the time from here.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};

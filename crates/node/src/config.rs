@@ -1,8 +1,8 @@
-//! Configuration: typed, layered, and strict.
+//! A node's configuration: its typed settings, loaded in layers and checked strictly.
 //!
-//! `plinth.toml`, then `conf.d/*.toml` beside it in name order, then `PLINTH__SECTION__KEY` from
-//! the environment; later layers win key by key. A key that is not known is an error with file,
-//! line and the nearest known key: a misspelt setting must never be silently without effect.
+//! The layers are `plinth.toml`, then `conf.d/*.toml` beside it in name order, then `PLINTH__SECTION__KEY` from the
+//! environment; later layers win key by key. An unknown key is an error that names the file, the line and the nearest
+//! known key, so that a misspelt setting is never silently ignored.
 
 mod faults;
 

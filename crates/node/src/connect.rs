@@ -1,4 +1,4 @@
-//! How a node or an operator finds the metadata nodes and speaks with them.
+//! Builds the client configuration and the network link with which a node or an operator reaches the metadata nodes.
 
 use crate::clock::wall_clock_ms;
 use crate::config::parse_meta_peer;

@@ -1,5 +1,5 @@
-//! What the loss of a disk means for this cluster: how long its rebuild takes, and how seldom data is lost with that.
-//! Pure functions from the map and from what the gateways have measured, for `plinth durability`.
+//! Estimates the consequences of losing a disk in this cluster: the time to rebuild it, and the resulting rate of data
+//! loss. These are pure functions of the cluster map and the gateways' measured repair speed, for `plinth durability`.
 
 use crate::durability::{Assumptions, DurabilityError, estimate, rebuild_time};
 use crate::verdict::Answers;

@@ -1,8 +1,8 @@
-//! Which drive a disk's folder is on, as Linux tells it.
+//! Finds the physical drive that holds a disk's folder, by asking Linux, for `plinth disk locate`.
 //!
-//! A dead drive tells nothing any more, so the node notes each drive's model and serial number while it works. Names of
-//! devices are not noted: after a boot they may be those of other drives. Nothing but `plinth disk locate` depends on the
-//! notes, so a file that can't be read or written costs only a line in the log.
+//! A dead drive no longer identifies itself, so the node records each drive's model and serial number in a file while
+//! the drive works. Device names are not recorded, because a reboot may give them to other drives. Only
+//! `plinth disk locate` depends on the file, so a failure to read or write it is only logged.
 
 use crate::files;
 use crate::machine::{self, Mount};

@@ -1,4 +1,4 @@
-//! All that is known of one disk, as `disk show` tells it.
+//! The details of one disk, as `plinth disk show` presents them.
 
 use crate::verdict::Collected;
 use crate::view;

@@ -1,14 +1,13 @@
-//! A node's disks: which it has, which of them are there, and what the cluster is told of them (`reporter`).
+//! The disks of a storage node: remembering, opening and closing them, and reporting them to the cluster (`reporter`).
 //!
-//! A node remembers in `disks.toml`, in its data folder, every disk that it has ever opened and under
-//! which folder. A remembered folder that is empty is a file system that is not mounted, or a disk that was
-//! exchanged: it is not formatted, the disk is reported as down, and the others serve. Only an
-//! operator's order, `plinth disk add`, makes an empty folder a new disk then. Disks that were added by
-//! command are opened at every start, as those of the configuration are.
+//! A node records every disk that it has ever opened, with its folder, in `disks.toml` in its data folder. If a
+//! recorded folder is empty, its file system is not mounted or its drive was exchanged. The folder is then not
+//! formatted: the disk is reported as down, and the others serve. Only an operator's `plinth disk add` makes such a
+//! folder a new disk. Disks that were added by command are opened at every start, like those in the configuration.
 //!
-//! The cluster refuses a disk that is an old image, a copy or another node's (`starts`). The node closes such a disk.
-//! Old images and copies get a file `refused` in their folder and are not opened again: each start would count them
-//! up, until they looked newer than they are.
+//! The cluster refuses a disk that is an old image, a copy or another node's (`starts`), and the node closes it. Old
+//! images and copies get a file `refused` in their folder and are not opened again: each start would raise their start
+//! counter, until they looked newer than they are.
 
 mod folder;
 mod reporter;

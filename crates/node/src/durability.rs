@@ -1,8 +1,9 @@
-//! How long a cluster keeps what it holds: the arithmetic behind `plinth durability`.
+//! The durability model behind `plinth durability`: computes the mean time to data loss from failure rates and rebuild
+//! times.
 //!
-//! A placement group of code k+m loses data when m+1 of its n = k+m fragments are missing at the same time. Each of its
-//! disks fails with the same rate λ, whatever the others do. What a lost disk held is on another one after the *window*
-//! W, on average. This is a Markov chain over the number of missing fragments:
+//! A placement group of code k+m loses data when m+1 of its n = k+m fragments are missing at the same time. Its disks
+//! fail independently, each at the rate λ. The fragments of a lost disk are rebuilt on another after the *window* W, on
+//! average. This is a Markov chain over the number of missing fragments:
 //!
 //! ```text
 //!      nλ         (n−1)λ             (n−m)λ
@@ -21,15 +22,15 @@
 //!
 //! # Limits
 //!
-//! - Disks fail independently. Fires, faulty batches, wrong orders and bugs of Plinth are not in these figures, and
-//!   cost more data than they say.
+//! - Disks fail independently. Fires, faulty batches, operators' mistakes and bugs of Plinth are not in these
+//!   figures, and lose more data than the figures predict.
 //! - All of a disk counts as missing until its last fragment is rebuilt, and stripes that bear no further loss count as
 //!   waiting for their turn like all others. Plinth rebuilds them first, so the real figures are better.
 //! - The chain takes the time of a rebuild as exponentially distributed. If all rebuilds take equally long, more is
 //!   lost: a tenth at the edge of the range that [`estimate`] accepts, and nothing that matters where rebuilds take
 //!   days.
 //!
-//! `simulation.rs` holds the formula against clusters whose disks fail and are replaced by the planner of real ones.
+//! `simulation.rs` checks the formula against simulated clusters that use the real placement planner.
 
 use plinth_protocol::stripe::Code;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Access keys that end soon and have no successor. Gateways find them, since they have the IAM directory in memory.
+//! The warning about access keys that expire soon and have no successor. Gateways find these keys, since they have the
+//! IAM directory in memory.
 
 use crate::export::gauge;
 use crate::wording::{count_text, time_text};

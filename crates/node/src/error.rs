@@ -1,5 +1,5 @@
-//! Errors as operators and scripts meet them: an exit code, an error code that stays the same for ever, and a text that
-//! says what failed, why, and what to do. The table below has them all.
+//! The errors of Plinth's commands. Each has an exit code, an error code that never changes, and a message that says
+//! what failed, why, and what to do. The table in this file lists all codes.
 
 use plinth_protocol::{Failure, FailureKind};
 use serde_json::{Value, json};

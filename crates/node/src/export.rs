@@ -1,4 +1,4 @@
-//! Snapshots as Prometheus families: names, units and labels of the metrics table in the documentation.
+//! Converts snapshots of a node's counters into Prometheus metric families, with their names, units and labels.
 
 use plinth_client::{CALL_TIME_BOUNDS_US, CallTimes, Client, CounterSnapshot};
 use plinth_meta::{COMMIT_BUCKETS_MS, GroupStats, MetaStats, ReplicaState};

@@ -1,5 +1,5 @@
-//! The server's own small files: configuration, secrets, marks. The one place of the binary that
-//! touches the file system directly.
+//! Reads and writes a node's own small files, such as its configuration, secrets and markers. The lint rules forbid
+//! direct access to the file system elsewhere, with a few marked exceptions.
 #![allow(clippy::disallowed_methods)]
 
 use crate::text;

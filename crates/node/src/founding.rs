@@ -1,4 +1,5 @@
-//! The founding record's file: the map and the first access key, which every founding voter proposes.
+//! The file with a cluster's founding record: the first cluster map and the first access key, which every founding
+//! voter proposes.
 
 use crate::error::{Error, ErrorCode, file_error};
 use crate::files;

@@ -1,6 +1,7 @@
-//! `plinth fsck`: what the folder of a disk or of a metadata node holds, and what is wrong with it.
+//! `plinth fsck`: an offline check of the folder of a disk or a metadata node, which reports its contents and its
+//! damage.
 //!
-//! It works while no node uses the folder, asks nobody, and writes nothing there.
+//! It runs only while no node uses the folder, contacts no other node, and writes nothing into the folder.
 
 mod stripes;
 

@@ -1,4 +1,4 @@
-//! Garbage collection over all shards, as `plinth gc status` and the metrics show it.
+//! The state of garbage collection over all shards, for `plinth gc status` and the metrics.
 
 use crate::export::gauge;
 use plinth_client::Client;

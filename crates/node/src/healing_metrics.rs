@@ -1,4 +1,5 @@
-//! Metrics of redundancy, repair, jobs and disks, as the leader of the system group exports them; the pace of repair.
+//! The metrics of redundancy, repair, jobs and disks that the leader of the system group exports, and its estimate of
+//! the speed of repair.
 
 use crate::export::{counter_of, gauge};
 use crate::verdict::Collected;

@@ -1,4 +1,4 @@
-//! The TLS side of the S3 socket: certificate and key from files, read again when they change.
+//! HTTPS for the S3 socket: loads the certificate and its key from files, and reloads them when they change.
 
 use crate::config::Config;
 use crate::error::{Error, ErrorCode, file_error};

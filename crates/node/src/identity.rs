@@ -1,4 +1,5 @@
-//! A node's secrets: loaded once at start; a server that lacks one refuses to start.
+//! Loads and checks a node's secrets, such as its certificate and private key, once at start. A node that lacks one
+//! refuses to start.
 
 use crate::config::{Config, RoleName};
 use crate::files;

@@ -1,6 +1,7 @@
-//! What a node that joins takes over from the one that admits it: the security profile, the versions of signatures and, on a metadata node, the KMS.
+//! The settings that a joining node inherits from the node that admits it: the security profile, the accepted signature
+//! versions and, for a metadata node, the KMS.
 //!
-//! Key files of which each metadata node has a copy go along. PINs and tokens never do.
+//! Key files of which every metadata node has a copy are passed on too. PINs and tokens never are.
 
 use crate::config::Config;
 use crate::error::{Error, ErrorCode, file_error};

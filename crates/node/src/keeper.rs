@@ -1,7 +1,9 @@
-//! The work on keys that the leader of the system group does: rotations, destructions and shreds (decisions 110 and 111).
+//! The key manager (`Keeper`): rotates and destroys key-encryption keys (KEKs), and carries out shreds, which make data
+//! unreadable by destroying its keys.
 //!
-//! Every metadata node runs a [`Keeper`], which rests unless that node leads. It remembers nothing that the next leader
-//! needs, and each step may be done twice, also by a former leader that does not know yet that it is one.
+//! Every metadata node runs a [`Keeper`], which is idle unless that node leads the system group. It keeps no state that
+//! the next leader needs. Each step may be done twice, even by a former leader that does not yet know that it was
+//! replaced.
 
 mod clock;
 mod rekey;

@@ -1,6 +1,7 @@
-//! Lending KEKs: the leader of the system group has the KMS unwrap them for whoever reads and writes objects.
+//! The key service: the leader of the system group has the KMS unwrap key-encryption keys (KEKs), and leases them to
+//! the nodes that read and write objects.
 //!
-//! It keeps none itself. So a key that is withdrawn in the KMS stops working once the loans have ended.
+//! The leader caches no KEK itself. So a key that is withdrawn in the KMS stops working once its key leases have ended.
 
 use plinth_iam::kms::{Kms, KmsError, SecretKey};
 use plinth_meta::MetaNode;

@@ -1,4 +1,5 @@
-//! What a metadata node answers operators about keys: a new version, the certificate of a shred.
+//! A metadata node's handlers for two requests of operators: adding a version to a KEK, and issuing the certificate of
+//! a shred.
 
 use crate::keks::{self, KekError, KeyService};
 use crate::key_queries;

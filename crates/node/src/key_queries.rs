@@ -1,4 +1,5 @@
-//! What metadata nodes and operators ask the cluster about KEKs and their destruction.
+//! The queries about KEKs, their destruction and shreds that metadata nodes and operators' commands send to the
+//! cluster.
 
 use plinth_client::Client;
 use plinth_protocol::destruction::{Destructions, ShredRow, ShredsPage, Survey, SurveyQuery};

@@ -1,6 +1,8 @@
-//! Credentials for the gateway: access keys and sessions, checked against the IAM directory, and reports of their use.
+//! The gateway's source of credentials: checks access keys and sessions against the IAM directory, and reports their
+//! use.
 //!
-//! Until the directory has adopted the keys of older versions, a key that it lacks is asked of the system group.
+//! Until the directory has adopted the access keys of older releases, a key that it lacks is looked up in the system
+//! group.
 
 use plinth_client::Client;
 use plinth_iam::activity::Activity;

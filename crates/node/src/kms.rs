@@ -1,6 +1,7 @@
-//! The KMS providers that a metadata node's configuration names (decision 112).
+//! Opens the providers of key management services (KMS) that a metadata node's configuration names, and tracks their
+//! failures.
 //!
-//! Opening them asks none of them: a node starts while its KMS is down, and finds it when it is back.
+//! Opening a provider does not contact it, so a node starts while its KMS is down, and uses the KMS once it is back.
 
 mod device;
 mod file;

@@ -1,7 +1,8 @@
-//! The probe of the KMS. The KMS is up only if it wraps a new key and opens the KEKs that the cluster has stored.
+//! The periodic health probe of the KMS. The KMS counts as up only if it wraps a new key and unwraps the KEKs that the
+//! cluster has stored.
 //!
-//! Each probe tries the KEKs that have failed, those that a request could not get, and the next few of all others. So its cost
-//! does not grow with the number of buckets.
+//! Each probe tries the KEKs that failed earlier, those that a request could not get, and the next few of all others.
+//! So its cost does not grow with the number of buckets.
 
 use crate::keks::KeyService;
 use plinth_client::Client;

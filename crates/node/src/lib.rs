@@ -1,10 +1,10 @@
-//! A node's life: which roles it has, what it answers, and how it is.
+//! A Plinth node: its configuration and roles, the dispatch of its requests, and its health.
 //!
-//! [`node::Node`] starts the roles of a configuration in order, watches them and stops them in reverse. Whatever arrives
-//! for it, over the wire or inside a process, goes through one dispatch, [`service::NodeService`], which checks what each
-//! caller may ask before any role hears of it. Around that stand the node's disks, the voters that it knows, its
-//! certificate and the admission of others, and what it says of itself: logs, metrics, readiness, and the verdict on the
-//! cluster that operators are shown.
+//! [`node::Node`] starts the configured roles in order, supervises them, and stops them in reverse order. Every
+//! request, from the network or from within the process, goes through one dispatcher, [`service::NodeService`], which
+//! checks the caller's rights before any role sees the request. The other modules manage the node's disks, its list of
+//! voters, its certificate, the admission of new nodes, and encryption keys. They also produce its logs, metrics and
+//! readiness, and the verdict: the assessment of the cluster's health that operators see.
 
 pub mod admission;
 pub mod announce;

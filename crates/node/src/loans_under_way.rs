@@ -1,4 +1,4 @@
-//! The KEKs that the KMS is making or unwrapping just now.
+//! Coalesces and bounds the requests for key leases (`Loans`) while the KMS is creating or unwrapping their KEKs.
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};

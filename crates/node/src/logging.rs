@@ -1,8 +1,9 @@
-//! Logs: JSON lines for machines, text for a terminal.
+//! A node's logging: JSON lines for programs, and text for a terminal.
 //!
-//! A line is one object: `ts` (RFC 3339, UTC), `level`, `msg`, `target`, `node`, `role`, then the event's own fields,
-//! among them `event`, a name that stays the same, and `request_id` where a request is spoken of. Nodes have the names
-//! that tables show. Lines that repeat themselves are counted (`repeats.rs`): `repeated` says how many were not told.
+//! A line is one object: `ts` (RFC 3339, UTC), `level`, `msg`, `target`, `node`, `role`, then the event's own fields.
+//! Among those are `event`, a stable name, and `request_id` if the line is about a request. Nodes appear under the
+//! names that the commands' tables show. Repeated lines are suppressed and counted (`repeats.rs`): `repeated` is the
+//! number of suppressed lines.
 
 pub mod history;
 pub mod levels;

@@ -1,4 +1,5 @@
-//! What a node's machine is like: the facts that `plinth doctor` judges. What can't be found out is absent.
+//! Collects the facts about a node's machine that `plinth doctor` checks, such as mounts, limits and certificates. A
+//! fact that cannot be determined is absent.
 
 use crate::config::{Config, RoleName, parse_meta_peer};
 use crate::files;

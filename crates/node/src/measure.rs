@@ -1,4 +1,4 @@
-//! Metrics and readiness of a node: snapshots of each part's counters, read when a scrape arrives.
+//! A node's metrics and readiness, computed from snapshots of each component's counters when a scrape arrives.
 
 use crate::config::{Config, RoleName};
 use crate::disks::Memory;

@@ -1,4 +1,5 @@
-//! A node: its roles started in order, watched, and stopped in reverse.
+//! `Node`: starts a node's roles (metadata, storage, gateway) in order, supervises them, and stops them in reverse
+//! order.
 
 use crate::admission::Admission;
 use crate::announce::Announcer;

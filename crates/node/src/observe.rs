@@ -1,8 +1,8 @@
 //! The observability socket: `/metrics`, `/health/live`, `/health/ready`.
 //!
-//! A socket of its own, without login, for a trusted network: health names states and reasons, metrics name nodes,
-//! peers and buckets, neither names a key or a secret. Metrics come from snapshots of each part's counters, taken when
-//! a scrape arrives.
+//! It is a separate socket without authentication, meant for a trusted network. Health responses name states and
+//! reasons; metrics name nodes, peers and buckets; neither names a key or a secret. Metrics come from snapshots of each
+//! component's counters, taken when a scrape arrives.
 
 use crate::verdict::Stops;
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! What one metadata node knows of the whole cluster: how far its peers lag, and, where it leads the system group, the
-//! states of all nodes, the pool and the buckets.
+//! A metadata node's view of the whole cluster, for metrics: the lag of its Raft peers and, if it leads the system
+//! group, the states of all nodes, the storage pool and the buckets.
 
 use crate::export::gauge;
 use crate::healing_metrics::{self, Pace};

@@ -1,6 +1,9 @@
-//! Which peers a node speaks with: those whose certificate fits what the registry has of them, and whom no operator
-//! has denied. Registry and deny list come with the map. A node that starts does not know the map yet: it goes by the
-//! list that it wrote down last, in the file `denied` of its data folder, and orders for its disks wait for the map.
+//! Decides which peers a node accepts: those whose certificate matches their entry in the registry, and that are not on
+//! the operators' deny list.
+//!
+//! The registry and the deny list come with the cluster map, which a starting node does not have yet. Until then it
+//! uses the list that it last saved in the file `denied` of its data folder, and requests to its disks wait for the
+//! map.
 
 use crate::files;
 use plinth_client::Client;

@@ -1,4 +1,5 @@
-//! The process's own figures under the names that every Prometheus client library uses.
+//! The standard process metrics, such as processor time and memory, under the names that every Prometheus client
+//! library uses.
 
 use crate::export::{counter_of, gauge};
 use crate::files;

@@ -1,4 +1,5 @@
-//! The program that a node runs, and the one that is installed in its place: what an upgrade goes by.
+//! The versions of the program that a node runs and of the one that is installed in its place. An upgrade compares the
+//! two.
 
 use crate::config::Config;
 use crate::files;

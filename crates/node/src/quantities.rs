@@ -1,4 +1,4 @@
-//! Sizes, durations and times as people type them: one grammar for all commands and settings.
+//! Parses sizes, durations and times as people type them, with one grammar for all commands and settings.
 //!
 //! `parse-size`, `humantime` and `time` do the arithmetic. This module refuses the spellings at which they would guess.
 

@@ -1,4 +1,4 @@
-//! The quotas that are in force in all shards, as `plinth quota` and the metrics show them.
+//! The quotas and their usage over all shards, for `plinth quota` and the metrics.
 
 use crate::export::gauge;
 use plinth_client::Client;

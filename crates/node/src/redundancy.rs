@@ -1,7 +1,8 @@
-//! Stripes by the redundancy that they have left, from their rows, their damage records and the slots of the map.
+//! Counts stripes by their remaining redundancy, from their rows, their damage records and the slots of the cluster
+//! map.
 //!
-//! The shards' counters know of a disk only once it is given up. Before that, and to tell what would happen without some
-//! disks, the rows are read page by page. Nothing is written.
+//! The shards' counters reflect a disk's failure only once the disk is declared lost. Before that, and to predict the
+//! effect of losing some disks, the rows are read page by page. Nothing is written.
 
 use plinth_client::Client;
 use plinth_protocol::damage::BadFragment;

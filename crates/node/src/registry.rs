@@ -1,4 +1,4 @@
-//! `plinth config check` against the cluster: does the registry know the node as its configuration describes it?
+//! Compares a node's configuration with its entry in the cluster's registry, for `plinth config check`.
 
 use crate::config::{Config, parse_meta_peer};
 use crate::connect::{client_config, wire_link};

@@ -1,8 +1,8 @@
 //! Renewal of the node's own certificate while the node serves.
 //!
-//! At two thirds of its life the node asks a metadata node for another certificate for the same key, writes it over
-//! the old one and uses it: new connections show it, the old ones are replaced one by one as calls come. The file is
-//! watched, so that what `plinth cert reissue` writes is used without a restart.
+//! At two thirds of the certificate's life, the node asks a metadata node for a new one for the same key, and
+//! overwrites the old file. New connections present the new certificate, and old connections are replaced one by one as
+//! calls arrive. The file is watched, so that a certificate from `plinth cert reissue` is used without a restart.
 
 use crate::clock::wall_clock;
 use crate::config::Config;

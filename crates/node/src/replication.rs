@@ -1,4 +1,4 @@
-//! The targets of replication that the configuration names, and the backlogs as operators see them (decision 117).
+//! The configuration of replication targets, and the replication backlogs for operators' commands and the metrics.
 
 use crate::error::{Error, ErrorCode};
 use crate::export::gauge;

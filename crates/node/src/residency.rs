@@ -1,6 +1,6 @@
-//! Where a cluster stands, and where its data may go (decision 117).
+//! Data residency: the cluster's location, and the places to which its data may be replicated or backed up.
 //!
-//! A place is a path such as `VN` or `VN/hanoi`. Operators state the place of each target; nothing here can prove it.
+//! A place is a path such as `VN` or `VN/hanoi`. Operators declare the place of each target; Plinth cannot verify it.
 
 use crate::error::{Error, ErrorCode};
 use plinth_protocol::archive::Location;

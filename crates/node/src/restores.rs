@@ -1,4 +1,5 @@
-//! Restores into this cluster that have begun and not ended. They still run, or were interrupted: the cluster can't tell which.
+//! Finds the unfinished restores into this cluster, to warn of them. The cluster cannot tell whether such a restore is
+//! still running or was interrupted.
 
 use crate::key_queries::unexpected;
 use crate::wording::time_text;

@@ -1,4 +1,5 @@
-//! What the scrubs of disks and metadata have found: as metrics, and as a line of `plinth status`.
+//! The findings of the scrubs, which periodically verify disks and metadata: as metrics, and as a line of
+//! `plinth status`.
 
 use crate::export::{counter, gauge};
 use plinth_meta::MetaNode;

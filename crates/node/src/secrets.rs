@@ -1,4 +1,5 @@
-//! The KEK of the secrets on the leader of the system group: version 0, and wrapping all secrets anew (decision 113).
+//! Manages the KEK that wraps the secrets of access keys and session keys, on the leader of the system group: leases
+//! its version 0, and rewraps all secrets under the newest version.
 
 use crate::keks::{self, KekError, KeyService};
 use plinth_iam::secret::WrappingKey;

@@ -1,4 +1,5 @@
-//! Security profiles: settings with which a node refuses to start, because a standard forbids them.
+//! Security profiles: under a profile, a node refuses to start with settings that a security standard (TCVN 11930)
+//! forbids.
 
 use crate::kms::settings::{KmsSection, Provider};
 use serde::{Deserialize, Serialize};

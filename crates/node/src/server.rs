@@ -1,4 +1,4 @@
-//! A node as a process: signals, the service manager, and the order to restart.
+//! Runs a node as a process: handles signals, systemd's notifications and watchdog, and requests to restart.
 
 use crate::config::Config;
 use crate::error::{Error, ErrorCode};

@@ -1,4 +1,4 @@
-//! What a node answers: each method goes to the part that owns it.
+//! A node's request dispatcher: checks the caller's rights, and passes each method to the component that implements it.
 
 mod disk_reports;
 #[cfg(test)]

@@ -1,7 +1,9 @@
-//! The targets of events that the configuration names, and the connections to them (decision 107).
+//! Event sinks: the configuration of the webhooks and brokers that receive event notifications, and the connections to
+//! them.
 //!
-//! No request of a tenant makes a gateway connect anywhere else. Each protocol has a file that only publishes: it sends
-//! messages, and waits until the receiver has confirmed them. Retries, order and time limits are `plinth_jobs::events`.
+//! A tenant's request cannot make a gateway connect anywhere else. Each protocol has a file that only publishes: it
+//! sends messages, and waits until the receiver has confirmed them. Retries, ordering and time limits are in
+//! `plinth_jobs::events`.
 
 mod amqp;
 mod endpoint;

@@ -1,4 +1,5 @@
-//! Keeps keys and bodies from reaching a disk in clear through swap.
+//! Keeps keys and object data from reaching a disk unencrypted through swap, by locking the process's memory where
+//! necessary.
 
 use crate::config::{Config, RoleName};
 use crate::files;

@@ -1,4 +1,4 @@
-//! Temporary keys of S3 targets, from a file that another program keeps fresh.
+//! Reads temporary credentials for S3 targets from a file that another program keeps up to date.
 //!
 //! The key's id, its secret and its session token change together, so one file holds all three. It has the JSON that
 //! `aws configure export-credentials` or `aws sts assume-role` prints.

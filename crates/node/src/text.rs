@@ -1,4 +1,5 @@
-//! Text as people's editors and shells save it: encodings, byte order marks, line ends and blanks.
+//! Reads text files as editors and shells save them, with their various encodings, byte order marks, line ends and
+//! blanks.
 
 use std::io;
 use zeroize::Zeroizing;

@@ -1,6 +1,7 @@
-//! Where the spans of distributed traces go: into the log, and by OTLP over HTTP to a collector.
+//! Exports the spans of distributed traces: to the log, and by OTLP over HTTP to a collector.
 //!
-//! A collector that is slow or away costs spans, never a request: the queue is bounded, and nothing is sent twice.
+//! A slow or unreachable collector loses spans but never delays a request: the queue is bounded, and nothing is sent
+//! twice.
 
 use crate::error::{Error, ErrorCode};
 use crate::files;

@@ -1,4 +1,4 @@
-//! Sums of the latest S3 requests, made from the lines of the log that are in memory: what `plinth top` shows.
+//! Summarises the latest S3 requests for `plinth top`, from the log lines that are kept in memory.
 
 use crate::logging::history;
 use plinth_protocol::inspection::{LineKind, LinesQuery};

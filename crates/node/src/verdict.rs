@@ -1,7 +1,9 @@
-//! The verdict on a cluster: a pure function of what was collected about it.
+//! The verdict: the assessment of a cluster's health as OK, WARN or CRITICAL, with reasons. It is a pure function of
+//! the collected facts.
 //!
-//! One place computes how many voters take part, how many more may be lost, whether reads, writes and service go on,
-//! what would stop with each node, and why. `status`, `node list`, `/health/ready` and the metrics all show its results.
+//! This one place computes how many voters take part, how many more may be lost, whether reads, writes and service
+//! continue, and the effect of stopping each node. `status`, `node list`, `/health/ready` and the metrics all show its
+//! results.
 
 use crate::wording::bytes_text;
 use crate::wording::{state_text, time_text};

@@ -1,4 +1,5 @@
-//! What operators are shown: pure functions from the map and the counters to views.
+//! The views of the cluster that operators see (status, nodes, disks, layout), as pure functions of the cluster map and
+//! the counters.
 
 use crate::kms::settings::Provider;
 use crate::redundancy::Redundancy;

@@ -1,9 +1,8 @@
-//! Where the voters are, over restarts.
+//! Remembers the addresses of the current voters (metadata nodes) across restarts.
 //!
-//! A node's configuration names the metadata nodes of the day on which it was written. Voters come and go;
-//! so that a node finds its cluster even when all of those are gone, it keeps the present ones in a file of its
-//! data folder, `voters`, one `<node id>@<host>:<port>` a line. The file is advice: without it, or with a damaged one,
-//! the configuration holds.
+//! A node's configuration names the metadata nodes that existed when it was written, and all of those may have been
+//! replaced since. So the node keeps the current ones in the file `voters` of its data folder, one
+//! `<node id>@<host>:<port>` a line. The file is only a hint: if it is missing or damaged, the configuration applies.
 
 use crate::config::parse_meta_peer;
 use crate::files;

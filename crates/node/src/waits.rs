@@ -1,4 +1,5 @@
-//! What background jobs wait for: derived from the state of the cluster, for `plinth job`, `status` and layout plans.
+//! Explains why background jobs are waiting, from the state of the cluster, for `plinth job`, `status` and layout
+//! plans.
 
 use crate::disk_loss::span_text;
 use crate::verdict::Collected;

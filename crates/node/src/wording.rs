@@ -1,4 +1,4 @@
-//! Sizes, times and states as people and scripts read them: in tables, reasons and metrics alike.
+//! Formats sizes, times and states for people and scripts, in the same way in tables, reasons and metrics.
 
 use plinth_protocol::map::{DiskMark, DiskRecord, State};
 

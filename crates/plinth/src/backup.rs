@@ -1,4 +1,5 @@
-//! `plinth backup`: the commands of the backup domain, a machine with its own key, settings and repositories.
+//! `plinth backup`: the commands of the backup agent (backup domain), a separate machine with its own key, settings and
+//! repositories.
 
 mod abandon;
 mod copies;

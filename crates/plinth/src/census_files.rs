@@ -1,6 +1,7 @@
-//! `plinth census compare`, and the signatures of its files.
+//! `plinth census compare`, the census of a stopped cluster from files that `plinth fsck` wrote; and the signatures of
+//! those files.
 //!
-//! The files' own checksums show accidents. Whoever changes a file on purpose can compute them again, but not its
+//! The files' own checksums detect only accidents. An attacker who changes a file can recompute them, but not its
 //! signature: `FILE.hmac` holds the 32 bytes of the file's HMAC-SHA-256, under a secret of the operator's.
 
 use crate::operator::Report;

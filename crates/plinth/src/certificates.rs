@@ -1,4 +1,4 @@
-//! Certificate commands that work on files: a new operator's folder, and certificates that have ended.
+//! The certificate commands that write files: creating a new operator's folder, and reissuing expired certificates.
 
 use crate::operator::Report;
 use crate::operator::client::Operator;

@@ -1,4 +1,5 @@
-//! `plinth console`: runs the admin socket under an operator's profile, and keeps the accounts of those who may sign in.
+//! `plinth console`: runs the admin API and the web console under an operator's profile, and manages the console's user
+//! accounts.
 
 use crate::operate::{self, Session};
 use crate::operator::client::Operator;

@@ -1,8 +1,8 @@
-//! `plinth demo`: a whole cluster in this process, real roles and real code paths.
+//! `plinth demo`: runs a whole cluster in one process, with the real roles and code paths.
 //!
-//! Nodes reach each other without sockets; S3, the operators' sockets of the metadata nodes and the
-//! observability sockets are on loopback. Everything lies in one folder that is thrown away at
-//! Ctrl-C unless it is to be kept.
+//! Nodes reach each other without sockets. The S3 socket, the metadata nodes' sockets for operators and the
+//! observability sockets are on loopback. All data is in one folder, which is deleted at Ctrl-C unless `--keep` names
+//! it.
 
 pub mod caller;
 pub mod corrupt;

@@ -1,6 +1,6 @@
-//! `plinth diag`: one archive with what it takes to find a fault, and a manifest of what is in it.
+//! `plinth diag`: collects diagnostic data for finding a fault into one archive, with a manifest of its contents.
 //!
-//! Redaction is by a list of what may stay, so that a new field of a log line is left out until somebody has judged it.
+//! Redaction uses an allow list, so that a new field of a log line is left out until somebody has reviewed it.
 
 use crate::operator::client::Operator;
 use crate::operator::inspect::INSPECTION_TIME_MAX;

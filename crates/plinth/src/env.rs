@@ -1,4 +1,4 @@
-//! The world in which this binary runs its nodes: the system's own.
+//! The real environment in which this binary runs its nodes: the system's clock, disks, threads, files and databases.
 
 use plinth_meta::Env;
 use plinth_node::clock::wall_clock_ms;

@@ -1,4 +1,4 @@
-//! `plinth fsck`: checks what a disk or a metadata node holds, while no node uses it.
+//! `plinth fsck`: checks the data of a disk or a metadata node while no node uses it.
 
 use crate::census_files::CensusKey;
 use crate::operator::Report;

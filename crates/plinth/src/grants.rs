@@ -1,4 +1,5 @@
-//! `plinth backup grant` and `revoke`, and how the holder of a grant reaches the cluster (decision 114).
+//! `plinth backup grant` and `revoke`, which manage grants: the credentials for backing up or restoring a cluster. Also
+//! the connection that a grant's holder makes to the cluster.
 
 use crate::operate::Session;
 use crate::operator::client::Operator;

@@ -1,4 +1,5 @@
-//! Laying out a new cluster: certificates, configuration, founding record, first access key.
+//! `plinth init`: creates the files of a new cluster: certificates, configuration, the founding record and the first
+//! access key.
 
 pub mod https;
 mod keys;

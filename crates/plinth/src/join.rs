@@ -1,7 +1,7 @@
-//! `plinth join`: the command on a machine that becomes a node of a running cluster.
+//! `plinth join`: adds the machine on which it runs to a running cluster, as a new node.
 //!
-//! The token names the cluster's CA; the node believes metadata nodes under that CA alone, draws its own key and sends
-//! only a certificate request. What it is given is checked against the token before anything is written.
+//! The join token identifies the cluster's CA. The new node trusts only metadata nodes under that CA, generates its own
+//! key, and sends only a certificate request. The reply is checked against the token before anything is written.
 
 use crate::init::require_disks;
 use crate::operator::Report;

@@ -1,4 +1,5 @@
-//! `plinth`: one binary for every role, for operators, and for a first try.
+//! `plinth`: the one binary for all node roles, the operators' commands and the demo. This file parses the command line
+//! and dispatches it.
 
 mod backup;
 mod census_files;
@@ -41,7 +42,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Where all memory comes from, RocksDB's too: docs/decisions/0014 has the figures.
+/// The allocator of all memory, RocksDB's too. Small reads take about a sixth less time with it than with glibc's.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

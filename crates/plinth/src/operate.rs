@@ -1,4 +1,5 @@
-//! Operators' commands: from a profile to a client, and from there to the answer.
+//! Runs an operator's command: loads the profile, connects a client, executes the command, and keeps the profile up to
+//! date.
 
 use crate::certificates;
 use crate::operator::client::Operator;

@@ -1,9 +1,9 @@
-//! The operator's commands: what `plinth status`, `plinth node list` and their kin do.
+//! The operators' commands, such as `plinth status` and `plinth node list`.
 //!
-//! A command line is a [`command::Command`]; [`run()`] carries it out against a cluster through the
-//! same client that gateways use, under an operator's certificate, and answers a [`Report`]: one
-//! value that prints as a table for people or as JSON for scripts. Failures carry one of the exit
-//! codes of [`plinth_node::error::Exit`] and an error code that stays the same for ever.
+//! A command line is parsed into a [`command::Command`]. [`run()`] executes it against a cluster, through the same
+//! client that gateways use and under an operator's certificate. It returns a [`Report`]: one value that prints as a
+//! table for people or as JSON for scripts. Failures carry one of the exit codes of [`plinth_node::error::Exit`] and an
+//! error code that never changes.
 
 pub mod buckets;
 pub mod census;

@@ -1,7 +1,7 @@
 //! `plinth disk prepare`: makes a drive, or a folder on XFS, ready to be a disk. It runs on the drive's machine.
 //!
-//! All guards are passed before anything is written, and no option skips one. It never erases a signature: whoever means to
-//! destroy what a drive holds does that with `wipefs`.
+//! All safety checks run before anything is written, and no option skips one. The command never erases a signature on
+//! the drive: to destroy a drive's contents, use `wipefs`.
 
 use crate::operator::Report;
 use crate::operator::command::PrepareArgs;

@@ -1,5 +1,5 @@
-//! What holds for the process as a whole: its memory holds keys, so it leaves no image of itself, and its files are its
-//! user's alone.
+//! Process-wide settings: private file permissions, the limit on open files, and two protections for the keys in
+//! memory: forbidding core dumps, and locking memory against swapping.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! An operator's profile: where the cluster is and under which certificate to speak to it.
+//! An operator's profile: the file with a cluster's addresses and the certificate with which to connect to it.
 
 use crate::operator::Report;
 use crate::operator::report::table;

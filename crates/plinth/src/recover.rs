@@ -1,5 +1,5 @@
-//! `plinth raft recover`: a cluster goes on from one metadata node, after the majority was lost for good. Works on the
-//! files of that node, whose process has stopped, and asks no other node.
+//! `plinth raft recover`: lets a cluster continue from one metadata node after the majority was lost permanently. It
+//! works on the files of that stopped node, and contacts no other node.
 
 use crate::operator::Report;
 use crate::operator::report::table;

@@ -1,7 +1,8 @@
-//! `plinth recover scan`: writes the objects that disks hold into a folder, without any metadata.
+//! `plinth recover scan`: recovers objects from the storage disks alone, without any metadata, and writes them into a
+//! folder.
 //!
-//! The disks are only read. `disks` finds the stripes, `versions` joins them, and this file decides what each result is called.
-//! docs/operations/lost-metadata.md is the procedure, and says what can't be known.
+//! The disks are only read. `disks` finds the stripes, `versions` joins them into objects, and this file names the
+//! results. docs/operations/lost-metadata.md describes the procedure and its limits.
 
 mod disks;
 mod keys;

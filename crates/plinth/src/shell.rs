@@ -1,4 +1,4 @@
-//! What shells and `man` know of the program: completion, with the names of a running cluster, and manual pages.
+//! Shell completion, including names from a running cluster, and the generation of manual pages.
 
 use crate::operator::{self, OutputFormat, Report};
 use crate::profile::{Choice, Profiles};

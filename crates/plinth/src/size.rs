@@ -1,4 +1,4 @@
-//! `plinth size`: what a planned cluster would hold, how it would heal, and what memory it needs.
+//! `plinth size`: estimates a planned cluster's capacity, its time to heal, and the memory that it needs.
 
 use crate::operator::Report;
 use crate::operator::durability::command::{FailureRate, bytes_a_second};

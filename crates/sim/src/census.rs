@@ -1,4 +1,5 @@
-//! The censuses of a run: several while faults come and go, and one at the end.
+//! Runs censuses, which compare the disks with the metadata, during a simulated run: several while faults occur, and
+//! one at the end.
 
 use crate::World;
 use plinth_jobs::census::{self, CensusLimits, CensusReport};

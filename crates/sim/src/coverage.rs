@@ -1,10 +1,11 @@
-//! Which requests met which faults: what a generator never draws, it never tests.
+//! Counts which kinds of requests ran during which kinds of faults, to reveal combinations that the simulator never
+//! generates and so never tests.
 
 use crate::fault::{Event, FaultKind};
 use plinth_history::{History, Operation, Outcome, Verb};
 use std::collections::BTreeMap;
 
-/// The operations and conditions that the workload draws. Copies are drawn by the tests of the S3 contract: the gateway
+/// The operations and conditions that the workload draws. Copies are left to `crates/sim/tests/s3`: the gateway
 /// makes them of a read and a write.
 const REQUESTS: [(Verb, &str); 11] = [
     (Verb::Put, ""),

@@ -1,4 +1,4 @@
-//! Simulated disks: media that outlive their machine's crash, and time that operations take.
+//! Simulated disks, with latency and faults. Their contents survive a crash of their machine.
 
 use crate::trace::Trace;
 use plinth_journal::sim::{Chance, SimFaults};

@@ -1,4 +1,5 @@
-//! One thread for everything: work runs where it is ordered, loops are tasks.
+//! The simulator's single-threaded executor: blocking work runs inline in its caller, and the loops of threads run as
+//! tasks.
 
 use plinth_env::{Ended, EventLoop, Executor, MakeLoop, Work, Worker};
 use send_wrapper::SendWrapper;

@@ -1,4 +1,4 @@
-//! What can go wrong in a run: each fault's draw, beginning and end.
+//! The faults of a simulated run, and how each is generated, begun and ended.
 
 use crate::disk::Ailment;
 use crate::replica::Replica;

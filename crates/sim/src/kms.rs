@@ -1,4 +1,4 @@
-//! A KMS in memory, which a test can switch off.
+//! An in-memory key management service (KMS), which a test can switch off.
 
 use bytes::Bytes;
 use plinth_iam::keys::BoxFuture;

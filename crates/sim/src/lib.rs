@@ -1,11 +1,12 @@
-//! Whole clusters in one process: the nodes' own code, and a network whose faults are set by the test.
+//! The simulator: whole clusters in one process, with the nodes' real code and a network whose faults the test
+//! controls.
 //!
-//! [`Cluster::start`] founds a cluster on the system: folders behind io_uring, RocksDB, real time. It proves that the
-//! parts fit together, and other suites stand on it.
+//! [`Cluster::start`] founds a cluster on the real system: folders behind io_uring, RocksDB, real time. It proves that
+//! the parts fit together, and other test suites build on it.
 //!
 //! [`World::start`] founds one on simulated machines: disks and files that crash, rows in memory, virtual time, and
-//! chance that a seed decides. [`Plan`] draws whole runs from a seed, with faults, and judges them. The program
-//! `plinth-sim` runs many of them, replays one, and makes a failing one smaller: docs/testing.md.
+//! seeded randomness. [`Plan`] generates a whole run with faults from a seed, and checks its invariants. The program
+//! `plinth-sim` runs many plans, replays one, and shrinks a failing one; see docs/testing.md.
 //!
 //! Development only: nothing that ships depends on it.
 

@@ -1,4 +1,5 @@
-//! Network links of limited bandwidth. Messages queue for a link, also those that their senders have given up.
+//! Simulated network links of limited bandwidth. Messages queue for a link, even those that their senders have
+//! abandoned.
 
 use plinth_protocol::NodeId;
 use plinth_transport::Passage;

@@ -1,4 +1,4 @@
-//! A simulated machine: what stays of a node when its process ends or its power fails.
+//! A simulated machine: the disks, files and clock that outlast a node's process and a power failure.
 
 use crate::disk::{SimDisks, Speed};
 use crate::executor::Inline;

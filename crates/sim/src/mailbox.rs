@@ -1,4 +1,5 @@
-//! Calls between simulated machines: each is answered by a task of the machine that is called, so that it ends with it.
+//! Delivers calls between simulated machines. A task of the called machine answers each call, so that the call ends if
+//! that machine crashes.
 
 use plinth_protocol::{Failure, FailureKind};
 use plinth_transport::{BoxFuture, Request, Response, Service};

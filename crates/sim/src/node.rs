@@ -1,4 +1,4 @@
-//! Starting one node of a cluster in this process, whatever world it runs in.
+//! Starts and stops one node of an in-process cluster, on the real system or on a simulated machine.
 
 use crate::kms::MemoryKms;
 use plinth_client::{Client, ClientConfig};

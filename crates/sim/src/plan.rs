@@ -1,4 +1,5 @@
-//! Runs drawn from a seed: a cluster, a load, and faults that stay within what Plinth promises to survive.
+//! The plan of a simulated run, generated from a seed: a cluster, a workload, and faults that Plinth promises to
+//! survive.
 
 use crate::census::Censuses;
 use crate::coverage::Coverage;

@@ -1,4 +1,4 @@
-//! One client of a run: it sends requests and writes down what it was answered.
+//! A client in a simulated run, which sends requests and records them with their responses for the history check.
 
 use crate::invariant::v06_write_quorum::Durability;
 use crate::trace::Trace;

@@ -1,4 +1,4 @@
-//! The rows of a running replica, as the invariants read them.
+//! Read access to the metadata rows of a running replica, for the invariants.
 
 use crate::{World, rows};
 use plinth_meta::state::rows::{AppliedRow, DeferredDelete, OwedFragments, ShardRow};

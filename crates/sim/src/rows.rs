@@ -1,4 +1,4 @@
-//! Reading the rows of a replica.
+//! Functions that read and decode the metadata rows of a replica, such as the stripes to which objects and parts refer.
 
 use plinth_meta::state::rows::decode;
 use plinth_meta::state::{Cursor, Family, KeyRange, MemoryStore, Store, View, keys};

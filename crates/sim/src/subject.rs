@@ -1,4 +1,4 @@
-//! What a message is about, in a few words: for whoever reads a trace and looks for one fragment or one key.
+//! Summarises a message in a few words, so that the reader of a trace can search for one fragment or one key.
 
 use plinth_protocol::Method;
 use plinth_protocol::meta::{AdminRequest, Command, JobCommand, MetaRequest, ObjectCommand, Query};

@@ -1,4 +1,4 @@
-//! What happens in a run, one line an event: its hash tells whether two runs are the same.
+//! The trace of a simulated run, with one line for each event. Its hash tells whether two runs were identical.
 
 use crate::follow::Follower;
 use plinth_meta::state::AppliedBatch;

@@ -1,4 +1,4 @@
-//! What the clients of a run do: which request comes next is drawn from the world's seed.
+//! The workload of a simulated run: clients whose requests are generated from the run's seed.
 
 use crate::World;
 use crate::cluster::{WAREHOUSE, key_name};

@@ -1,4 +1,4 @@
-//! Simulated machines on virtual time, and a network whose faults come from a seed.
+//! `World`: a cluster of simulated machines on virtual time, with a network whose faults come from a seed.
 //!
 //! Each node of the cluster is a host of turmoil: a tokio runtime of one thread whose clock stands still unless its
 //! tasks have nothing else to do. All hosts advance together, 8 ms at a time. A crash ends the runtime with

@@ -1,4 +1,5 @@
-//! Copies what rows name into a repository: stripes, many at a time within a budget of bytes, and versions of KEKs.
+//! Copies the stripes and KEK versions to which rows refer into a repository. Many stripes are copied at a time, within
+//! a budget of bytes.
 
 use super::outcome::{Progress, PullError};
 use crate::contents::{BlobId, Contents, KekName, StripeName};

@@ -1,4 +1,4 @@
-//! How far a pull has come, and how it has ended.
+//! The progress, the result and the errors of a pull, the run that makes one backup.
 
 use crate::repository::{Manifest, RepositoryError};
 use plinth_protocol::{DiskId, Failure, FailureKind};

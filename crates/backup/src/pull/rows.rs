@@ -1,7 +1,8 @@
-//! Copies the rows of one group. A run of rows that the repository has crosses the network as its digest.
+//! Copies the rows of one Raft group into a backup. For a run of rows that the repository already has, only a digest
+//! crosses the network.
 //!
-//! Each range of keys is taken from one answer of the group, as a digest or as rows, and the ranges have no gap. So they are as
-//! good as pages: the archive makes them rows of one moment.
+//! Each key range comes from one reply of the group, as a digest or as rows, and the ranges have no gap. So they are
+//! equivalent to pages: replaying the archived changes makes them consistent.
 
 use super::copier::{Copier, Origin};
 use super::outcome::{Progress, PullError, unexpected};

@@ -1,4 +1,5 @@
-//! Whether a backup can go on from the last one: a pure function of that, and of what the groups know of the domain.
+//! Decides whether a backup can be incremental or must be full. The decision is a pure function of the last backup and
+//! of the Raft groups' records of the backup agent.
 
 use crate::contents::{Contents, GroupContents};
 use plinth_protocol::GroupId;

@@ -1,4 +1,5 @@
-//! Which of the source's times are believed. The source may be hostile, so the domain's own clock judges them.
+//! Checks the timestamps that the source cluster reports during a backup. The source may be hostile, so the backup
+//! agent judges them by its own clock.
 
 use plinth_protocol::{Failure, FailureKind, HybridTime};
 use plinth_remote::date_text;

@@ -1,4 +1,5 @@
-//! Where the rows of some keys stand in a shard, and which pages of a backup have them.
+//! Finds the ranges of a shard's rows that belong to selected object keys, and the pages of a backup that hold those
+//! rows.
 //!
 //! Pages are in the order of families and keys, so a binary search finds them. Changes are in the order of time: all are read.
 

@@ -1,4 +1,5 @@
-//! The chain: signed links, each with the hash of the one before. They are in clear, so the public key suffices to read them.
+//! The chain: a repository's log of signed records (links), which say what backups exist. Each link has the hash of the
+//! previous one. Links are not encrypted, so the public key suffices to read them.
 //!
 //! `chain/NUMBER`, with 16 hexadecimal digits, is a signed file with a `Link`. A link adds a backup, or holds the whole
 //! [`State`]. A reader goes back to the newest whole state, and needs no link before that one.

@@ -1,4 +1,4 @@
-//! What can go wrong with a repository, sorted by what the caller does.
+//! The errors of a backup repository, sorted by how the caller reacts.
 
 use plinth_protocol::ClusterId;
 use plinth_remote::{RemoteError, date_text};

@@ -1,4 +1,4 @@
-//! A folder as a target. A file is written as a draft, synced, and then linked to its name.
+//! A repository target in a local folder. A file is written as a draft, synced, and then hard-linked to its name.
 
 // This is the repository's seam to the file system.
 #![allow(clippy::disallowed_methods)]

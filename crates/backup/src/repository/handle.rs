@@ -1,4 +1,5 @@
-//! An open repository: reading and extending its chain, the note of what this machine has seen, its packs and their locks.
+//! An open repository (`Repository`): reads and extends its chain, keeps a local note of the newest link seen, and
+//! manages its packs and their object locks.
 
 use super::chain::{self, BackupId, CHAIN, Chain, Link, State, Step, Successor, Summary};
 use super::error::{Damage, Problem, RepositoryError, Result, judged};

@@ -1,4 +1,5 @@
-//! KEK versions, each in a file of its own, so that a bucket's can be destroyed alone.
+//! The key-encryption keys (KEKs) in a repository. Each version has a file of its own, so that one bucket's keys can be
+//! destroyed alone.
 //!
 //! `keks/SCOPE-VERSION-RANDOM` is a signed file that holds the 32 bytes of the key and a [`KekOwner`], sealed with the
 //! number 0. The scope is the id of a bucket, or `secrets`.

@@ -1,4 +1,5 @@
-//! A target in memory, for tests: it has versions and object lock, counts its work, and can be damaged and cut off.
+//! A repository target in memory, for tests. It has versions and object lock, counts its reads, and can be damaged and
+//! disconnected.
 
 use super::error::{Damage, RepositoryError, Result};
 use super::target::{Removal, Stored, Target};

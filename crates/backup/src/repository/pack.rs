@@ -1,4 +1,5 @@
-//! A pack: sealed blobs, their index and a footer. Integers are little-endian.
+//! The format of a pack, the repository file that holds data: sealed blobs, their index and a footer. Integers are
+//! little-endian.
 //!
 //! | bytes | content |
 //! | --- | --- |

@@ -1,7 +1,8 @@
-//! Pruning: which backups go, and which files with them.
+//! Pruning: drops the backups that no retention rule keeps, and removes the files that no remaining backup needs.
 //!
-//! A prune first copies the live blobs of wasteful packs. Then one link drops backups, points the kept ones at the copies and
-//! condemns packs. Only what the chain has condemned is removed, so a kill or a race at any step loses nothing.
+//! A prune first copies the live blobs out of wasteful packs. Then one link of the chain drops backups, points the kept
+//! ones at the copies, and condemns the unused packs. Only condemned packs are removed, so a kill or a race at any step
+//! loses nothing.
 
 use super::chain::{self, BackupId, Chain, State, Step, Summary};
 use super::error::{RepositoryError, Result};

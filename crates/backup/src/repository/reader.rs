@@ -1,5 +1,5 @@
-//! Reading a backup. Large blobs are read by their range. Where small ones are asked for close together, whole windows of
-//! their pack are read, and the next window ahead.
+//! Reads the blobs of a backup. A large blob is read by its range. Where small blobs are requested close together, a
+//! whole window of their pack is read, and the next window is read ahead.
 
 use super::chain::BackupId;
 use super::error::{RepositoryError, Result};

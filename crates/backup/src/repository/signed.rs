@@ -1,4 +1,4 @@
-//! A signed file: a link, a manifest or a KEK file. Integers are little-endian.
+//! The format of a repository's signed files: chain links, manifests and KEK files. Integers are little-endian.
 //!
 //! | bytes | content |
 //! | --- | --- |

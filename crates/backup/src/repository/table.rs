@@ -1,5 +1,5 @@
-//! Blobs in the order of their keys: finding one, and the Merkle root of all. A blob takes 64 bytes in its pack's index and 8
-//! here.
+//! An in-memory table of blobs, sorted by key, for finding a blob and computing the Merkle root of all. A blob takes 64
+//! bytes in its pack's index and 8 here.
 //!
 //! The tree is that of RFC 6962 with SHA-256. A leaf is a blob's key and its hash, so packs and nonces don't matter.
 

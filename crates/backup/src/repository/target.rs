@@ -1,4 +1,4 @@
-//! Where a repository's files lie.
+//! The `Target` trait: the storage that holds a repository's files, such as a folder or an S3 bucket.
 
 use super::error::{Damage, RepositoryError, Result, judged};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Writing a backup: blobs go into packs, several of which are on their way at once; a commit publishes them.
+//! Writes a backup: collects blobs into packs, uploads several packs at once, and publishes them with a commit.
 
 use super::chain::{BackupId, Chain, State, Step, Summary};
 use super::error::{RepositoryError, Result, judged};

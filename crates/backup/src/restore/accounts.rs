@@ -1,4 +1,4 @@
-//! Accounts with their identities, policies and access keys.
+//! Restores accounts with their identities, policies and access keys.
 //!
 //! The keys that sign sessions stay the target's own, so no session of the source works in another cluster.
 

@@ -1,4 +1,5 @@
-//! Buckets and their configuration. What protects or describes the objects comes before them, and what acts on them after all.
+//! Restores buckets and their configuration. Settings that protect or describe objects are written before the objects,
+//! and rules that act on objects are written last.
 
 use super::order::Scope;
 use super::plan::bucket_ids;

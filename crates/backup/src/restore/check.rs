@@ -1,8 +1,9 @@
-//! What is known of a backup before the target is touched.
+//! Checks a backup before a restore changes the target cluster.
 //!
-//! The manifest, the indexes of its packs and all rows have been verified by now. Here every version that is to be restored is
-//! looked at: its parts, the presence of its stripes, and that its DEK unwraps. Unless the order says otherwise, its stripes are
-//! read and verified too. What remains unknown is a repository that is damaged, or fails, after that.
+//! The manifest, the indexes of its packs and all rows are already verified. This step checks every version that is to
+//! be restored: its parts, the presence of its stripes, and that its DEK unwraps. Unless the request says otherwise,
+//! its stripes are read and verified too. The check cannot rule out that the repository is damaged, or fails,
+//! afterwards.
 
 use super::order::Count;
 use super::prepared::Restore;
@@ -18,7 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Lost versions and keys that are named.
 pub(super) const LOST_NAMES_MAX: usize = 10;
-/// A drill restores at least so many objects, and at least one in `SAMPLE_ONE_IN` (C43).
+/// A drill restores at least so many objects, and at least one in `SAMPLE_ONE_IN`.
 const SAMPLE_MIN: u64 = 1000;
 const SAMPLE_ONE_IN: u64 = 1000;
 

@@ -1,7 +1,7 @@
-//! Finding the time to which something deleted is brought back.
+//! Finds the point in time from which a deleted bucket or deleted keys are restored.
 //!
-//! A bucket is empty when it is deleted, so the moment before that is of no use. What is wanted is the moment before the first
-//! deletion that has followed the last write.
+//! A bucket is empty when it is deleted, so the moment before its deletion is useless. The right moment is just before
+//! the first deletion that followed the last write.
 
 use crate::contents::Rows;
 use crate::replay::{Keys, blobs, each_entry};

@@ -1,4 +1,5 @@
-//! Keys that were deleted shortly before the time of a restore, and that it therefore leaves out.
+//! Counts the keys that were deleted shortly before the time of a restore, to tell the operator that the restore leaves
+//! them out.
 //!
 //! `before-deletes` goes back only to the last write. In a bucket that was written while it was being emptied, most deletions
 //! are earlier than that.

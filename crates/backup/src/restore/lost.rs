@@ -1,7 +1,8 @@
-//! Living versions whose data is lost. Their rows get the same bytes from the backup, and nothing else of them changes.
+//! Repairs versions that still exist in the target but whose data is lost. Their rows get the same bytes from the
+//! backup, and nothing else changes.
 //!
-//! So ids, locks and snapshots stay, and a standby can be repaired too. A stripe counts as lost if it can't be read now: should its
-//! disks only be away, the row has the same bytes either way.
+//! So ids, locks and snapshots stay, and a standby can be repaired too. A stripe counts as lost if it cannot be read
+//! now. That is harmless if its disks are only offline, since the row has the same bytes either way.
 
 use super::check::LOST_NAMES_MAX;
 use super::order::Progress;

@@ -1,6 +1,7 @@
-//! The versions of one bucket: their stripes are written anew, their DEKs wrapped anew, and their rows imported.
+//! Restores the object versions of one bucket: writes their stripes again, wraps their DEKs under the target's KEK, and
+//! imports their rows.
 //!
-//! A version finds its place by its time, so batches need no order among each other.
+//! A version's time determines its position in its key's history, so batches may be committed in any order.
 
 use super::order::{Count, Progress};
 use super::plan::derived_id;

@@ -1,4 +1,4 @@
-//! What a restore is told, and what it tells.
+//! The request for a restore (`Order`), and the forecast and progress that a restore reports.
 
 use crate::replay::Keys;
 use crate::repository::BackupId;

@@ -1,4 +1,4 @@
-//! Deciding what a restore does: its time, its accounts and buckets, and what it writes over.
+//! Plans a restore: its point in time, its accounts and buckets, and the existing data that it overwrites.
 
 use super::deletion::{before_deletion, before_namesake};
 use super::left_out::deleted_before;

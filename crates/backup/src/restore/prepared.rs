@@ -1,4 +1,4 @@
-//! What has been decided of a restore before it writes.
+//! A prepared restore: the plan for each account and bucket, fixed before anything is written.
 
 use super::order::{Forecast, Order, Progress};
 use super::source::{Selection, Source};

@@ -1,4 +1,4 @@
-//! The steps of a restore, in their order.
+//! The steps of a restore in their order: preparing it, checking the operator's consent, and writing.
 
 use super::order::{Forecast, Order, Progress, Scope};
 use super::plan;

@@ -1,4 +1,4 @@
-//! A backup at one time, as the tasks of a restore share it.
+//! The source of a restore: the rows, stripes and keys of a backup at one point in time, shared by the restore's tasks.
 
 use super::order::Progress;
 use crate::contents::{BlobId, KekName};

@@ -1,4 +1,4 @@
-//! Requests to the cluster that is written to.
+//! Queries and commits, with retries, to the cluster that a restore writes to.
 
 use crate::restore_error::{RestoreError, Result, failed};
 use plinth_client::Client;

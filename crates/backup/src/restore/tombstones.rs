@@ -1,4 +1,5 @@
-//! The deleted versions that a bucket remembers. Without them, a resynchronisation by another location would bring those back.
+//! Restores a bucket's tombstones, the records of deleted versions. Without them, a resync from another location would
+//! bring those versions back.
 
 use super::prepared::{BucketPlan, Restore};
 use super::target::{accepted, commit};

@@ -1,4 +1,4 @@
-//! The pages about the cluster itself: overview, map, jobs, capacity, plans, alerts.
+//! The console's pages about the cluster itself: overview, map, jobs, capacity, plans and alerts.
 
 use super::view::{Content, View, items, word};
 use crate::page::{Block, Cell, Field, Link, State, Zone, plain};

@@ -1,4 +1,4 @@
-//! The forms in which people prove who they are, and that they mean it.
+//! The console's forms for signing in, and for confirming a destructive operation.
 
 use super::view::View;
 use crate::operations::Operation;

@@ -1,4 +1,4 @@
-//! The pages about what the cluster holds: buckets, objects, accounts and keys.
+//! The console's pages about tenants' data: buckets, objects, accounts and access keys.
 
 use super::view::{Content, View, items, word};
 use crate::page::{Block, Cell, Field, Form, plain};

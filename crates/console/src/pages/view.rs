@@ -1,4 +1,5 @@
-//! What a page is made from: the answers of the API to the person who asks for it, and nothing else.
+//! `View`: the context in which a page is built. Its only source of data is the admin API, called with the rights of
+//! the signed-in user.
 
 use crate::api::{Answer, text};
 use crate::console::{Caller, Console};

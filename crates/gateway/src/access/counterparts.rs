@@ -1,7 +1,8 @@
-//! Holds a request to the policies of the plain S3 request that would have the same effect.
+//! Additional authorisation for requests with indirect effects: each must also pass the policies of the plain S3
+//! request that would have the same effect, its counterpart.
 //!
-//! A replica changes tags and locks, an ACL in a body does what a header does, and replication and inventories read
-//! objects and their names. None of them may pass a denial that its counterpart obeys.
+//! A replica changes tags and locks, an ACL in a body has the effect of ACL headers, and replication and inventories
+//! read objects and their names. None of them may bypass a denial that applies to its counterpart.
 
 use plinth_iam::policy::{Action, ConditionKey};
 use plinth_iam::{Grant, Resource};

@@ -1,6 +1,6 @@
-//! One line of an access log (S3 User Guide, "Amazon S3 server access log format").
+//! Formats one line of a server access log (S3 User Guide, "Amazon S3 server access log format").
 //!
-//! Whatever a sender chooses is cut to a length and percent-encoded where it could end a field or a line. The values of
+//! Text that the client controls is truncated, and percent-encoded where it could end a field or a line. The values of
 //! query parameters that can hold a secret are left out, in the referrer too.
 
 use http::{HeaderMap, Method, header};

@@ -1,7 +1,9 @@
-//! How much work a busy account may start in a second, judged by the latency of the light accounts.
+//! The controller that sets the rate of work for busy accounts (those with many requests in progress), by the latency
+//! that light accounts see.
 //!
-//! Nobody knows what a cluster can do, so the rate is found as TCP finds its window: a slow request of a light account
-//! lowers it by a factor, and every other one raises it a little. It settles where about one request in a hundred is slow.
+//! The cluster's capacity is unknown, so the rate is found as TCP finds its window: a slow request of a light account
+//! lowers the rate by a factor, and every other request raises it a little. It settles where about one request in a
+//! hundred is slow.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,9 +1,10 @@
-//! Shares of requests and bandwidth: each request has a [`Meter`], which makes it wait while its account is over a rate.
+//! Fairness between accounts, in requests and bandwidth. Each request has a [`Meter`], which delays it while its
+//! account is over a rate.
 //!
-//! An account has the rates that an operator has set, if any. Besides, accounts with many requests in progress (*busy*
-//! ones) are held to a rate while they slow down accounts with few (*light* ones). `control` finds that rate, and `shares`
-//! counts. A request holds nothing while it runs, so a slow client delays nobody. A request that waits holds its
-//! connection and no body, so the limits on connections bound the queues.
+//! An account has the rate limits that an operator has set, if any. In addition, accounts with many requests in
+//! progress (*busy* ones) are limited while they slow down accounts with few (*light* ones). `control` finds that
+//! limit, and `shares` does the accounting. A running request holds no slot, so a slow client delays nobody. A waiting
+//! request holds its connection but no body, so the limits on connections bound the queues.
 
 mod control;
 mod shares;

@@ -1,4 +1,5 @@
-//! What each account asks of a gateway, and when it may start more.
+//! The accounting for fairness: tracks each account's load on a gateway, and decides when the account may start more
+//! work.
 
 use super::control::{Control, Sample};
 use plinth_client::Tenant;

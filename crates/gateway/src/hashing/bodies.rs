@@ -1,12 +1,12 @@
-//! Which bytes are hashed next: the decisions, without threads or clocks.
+//! The scheduler of batched MD5: chooses the request bodies whose bytes are hashed next. It uses no threads or clocks.
 //!
-//! Each body is a queue of pieces that the connection received, as they are: nothing is copied but
-//! what stands across two pieces. A pass takes the bodies that have waited longest and hashes as many
-//! blocks of each as the one with the fewest has in one piece. Eight bodies cost hardly more than one, so
-//! a pass waits until the lanes are full or somebody needs a digest.
+//! Each body is a queue of the pieces that its connection received; only a block that spans two pieces is copied. A
+//! pass takes the bodies that have waited longest, and hashes the same number of blocks of each: the fewest that any of
+//! them has in one piece. Eight bodies cost hardly more than one, so a pass waits until all eight lanes are full or a
+//! digest is needed.
 //!
-//! Of a large body somebody soon needs room, not the digest. It waits a little for those that were about
-//! when the last passes ran: until they have as much waiting as it has, or its patience is over.
+//! A large body fills its queue long before its digest is needed. It then waits briefly for the bodies that were active
+//! during the last passes: until their queues are as full, or a time limit passes.
 
 use super::lanes::{self, BLOCK_BYTES, INITIAL, LANES, State};
 use bytes::{Buf as _, Bytes};

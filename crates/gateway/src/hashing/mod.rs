@@ -1,8 +1,8 @@
-//! MD5 of bodies, for their ETags: large ones are hashed side by side.
+//! Computes the MD5 of request bodies, for their ETags. Large bodies are hashed together, with vector instructions.
 //!
-//! MD5 in one stream costs more than all else that a PUT does. Every body of [`TOGETHER_BYTES_MIN`] or more
-//! hands its pieces to a thread that hashes up to eight bodies at once ([`lanes`]); the connection goes
-//! on receiving and sending meanwhile. Smaller ones are hashed where they are.
+//! MD5 of a single stream costs more than all the other work of a PUT. So every body of [`TOGETHER_BYTES_MIN`] or more
+//! hands its pieces to a thread that hashes up to eight bodies at once ([`lanes`]), while the connection continues to
+//! receive and send. Smaller bodies are hashed in their own task.
 
 mod bodies;
 mod lanes;

@@ -1,4 +1,5 @@
-//! What the answers of operations have in common: decided outcomes, and headers of objects.
+//! Functions that operations share to build responses: they turn a commit's outcome into a result or an S3 error, and
+//! write an object's ETag, version and checksum headers.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 use plinth_protocol::bucket::Versioning;

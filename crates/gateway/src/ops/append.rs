@@ -1,4 +1,4 @@
-//! PutObject with `x-amz-write-offset-bytes`: the body becomes one more part of the object.
+//! Appending to an object: PutObject with `x-amz-write-offset-bytes`. The body becomes one more part of the object.
 
 use http::{HeaderValue, Response, StatusCode};
 use plinth_client::DataKey;

@@ -1,4 +1,4 @@
-//! GetObjectAttributes.
+//! GetObjectAttributes: returns an object's ETag, size, checksum and parts without its data.
 
 use http::{Response, header};
 use plinth_client::DataKey;

@@ -1,4 +1,4 @@
-//! Buckets: create, find, describe, delete.
+//! The basic bucket operations: CreateBucket, HeadBucket, DeleteBucket, ListBuckets, GetBucketLocation and the like.
 
 use http::{HeaderValue, Response, StatusCode, header};
 use plinth_iam::directory::account_id;

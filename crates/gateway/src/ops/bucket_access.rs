@@ -1,4 +1,4 @@
-//! Who may use a bucket: its policy, public access block, ownership controls and ACL.
+//! The operations on a bucket's access settings: its policy, public access block, ownership controls and ACL.
 
 use http::{HeaderValue, Response, StatusCode, header};
 use plinth_iam::directory::Directory;

@@ -1,4 +1,5 @@
-//! What the operations that configure a bucket have in common.
+//! Functions shared by the operations that configure a bucket: they store or delete a configuration document, and
+//! commit the change.
 
 use http::{Response, StatusCode};
 use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind, DocumentName};

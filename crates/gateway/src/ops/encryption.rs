@@ -1,4 +1,4 @@
-//! The encryption that a bucket has configured, and UpdateObjectEncryption.
+//! The operations on a bucket's default encryption, and UpdateObjectEncryption.
 
 use http::{Response, StatusCode};
 use plinth_client::BucketEncryption;

@@ -1,4 +1,4 @@
-//! A bucket's inventory configurations. The inventory job writes their reports.
+//! The operations on a bucket's inventory configurations. The inventory job writes the reports.
 
 use http::{Response, StatusCode};
 use plinth_protocol::bucket::{DOCUMENT_ID_BYTES_MAX, DocumentKind};

@@ -1,4 +1,5 @@
-//! Answers that may take long: white space keeps the connection alive until the result is there.
+//! Keeps the connection alive during a long operation, such as a copy or CompleteMultipartUpload, by sending white
+//! space until the result is ready.
 
 use http::{HeaderMap, Response};
 use plinth_protocol::VersionId;

@@ -1,4 +1,5 @@
-//! A bucket's lifecycle configuration, and the headers that tell when its rules will act.
+//! The operations on a bucket's lifecycle configuration, and the response headers that say when its rules will expire
+//! an object or abort an upload.
 
 mod document;
 

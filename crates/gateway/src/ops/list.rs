@@ -1,4 +1,4 @@
-//! ListObjectsV2 and ListObjects: a page of keys straight into a buffer.
+//! ListObjectsV2 and ListObjects. A page of keys is written straight into the response buffer.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

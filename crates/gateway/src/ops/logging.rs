@@ -1,4 +1,5 @@
-//! Where a bucket's access log goes. `access_log` writes it.
+//! PutBucketLogging and GetBucketLogging, which configure the destination of a bucket's access log. `access_log` writes
+//! the log.
 
 use http::{Response, StatusCode};
 use plinth_protocol::bucket::DocumentKind;

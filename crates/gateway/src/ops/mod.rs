@@ -1,4 +1,5 @@
-//! The operations, one function each, in files by area.
+//! The S3 operations, with one function for each and one file for each area, and the dispatch of a request to its
+//! operation.
 
 mod answer;
 mod append;

@@ -1,4 +1,5 @@
-//! A bucket's notification configuration. Its destinations can only be targets that operators have given the account.
+//! The operations on a bucket's event notification configuration. A destination must be a target that operators have
+//! allowed for the account.
 
 use http::{Response, StatusCode};
 use percent_encoding::percent_decode_str;

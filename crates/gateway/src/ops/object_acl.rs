@@ -1,4 +1,4 @@
-//! The owner and the ACL of an object: at its creation, and by GetObjectAcl and PutObjectAcl.
+//! The owner and the ACL of an object: setting them at its creation, GetObjectAcl and PutObjectAcl.
 
 use http::{Response, StatusCode};
 use plinth_iam::Grant;

@@ -1,5 +1,5 @@
-//! Object lock: the configuration of a bucket, and the retention and legal hold of a version. The commit decides what a
-//! lock allows.
+//! The Object Lock operations: a bucket's lock configuration, and a version's retention and legal hold. The commit, not
+//! the gateway, decides whether a lock allows a change.
 
 use http::{Response, StatusCode};
 use plinth_iam::Grant;

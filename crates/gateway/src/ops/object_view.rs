@@ -1,4 +1,4 @@
-//! The row of the version that a request names: reading it, and changing its tags or its lock.
+//! Reads the metadata row of the object version that a request names, and commits changes of its tags or its lock.
 
 use http::{Response, StatusCode};
 use plinth_protocol::encryption::Envelope;

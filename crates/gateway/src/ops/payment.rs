@@ -1,4 +1,5 @@
-//! Who pays for requests. Nobody is charged, so it is always the bucket's owner.
+//! GetBucketRequestPayment and PutBucketRequestPayment. Plinth charges nobody, so the payer is always the bucket's
+//! owner.
 
 use http::{Response, StatusCode};
 

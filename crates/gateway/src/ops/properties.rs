@@ -1,4 +1,5 @@
-//! What an object has beside its bytes and headers: ACL, tags and lock. Each needs a permission of its own.
+//! The ACL, tags and lock that a request sets on a new object, and the headers that show tags and lock to a reader.
+//! Each property needs its own permission.
 
 use http::{HeaderMap, HeaderValue};
 use plinth_iam::policy::Action;

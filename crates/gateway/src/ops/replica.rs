@@ -1,4 +1,5 @@
-//! What a bucket receives from another cluster: writes with `x-plinth-replica`, and changes of a replica's tags and lock.
+//! The receiving side of replication: writes from another cluster (`x-plinth-replica`), and changes of a replica's tags
+//! and lock.
 
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use plinth_iam::policy::Action;

@@ -1,4 +1,5 @@
-//! A bucket's replication configuration. Its destinations can only be buckets that operators have given the account.
+//! The operations on a bucket's replication configuration. A destination must be a bucket that operators have allowed
+//! for the account.
 
 mod document;
 

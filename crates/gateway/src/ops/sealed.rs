@@ -1,4 +1,5 @@
-//! What operations on objects and parts do about encryption: choosing it, checking keys, and hiding digests (decision 109).
+//! The encryption steps of operations on objects and parts: choosing the kind of encryption, checking keys, and hiding
+//! digests of the plaintext from the metadata.
 
 use bytes::Bytes;
 use plinth_client::{DataKey, Protection};

@@ -1,5 +1,6 @@
-//! The checksums of a Complete whose upload hides digests. Its shard can't read them, so the gateway does what the shard does
-//! for other uploads (K2, K3), and sends a list without them.
+//! Verifies the checksums of CompleteMultipartUpload for an upload whose digests are stored encrypted. The shard cannot
+//! read those, so the gateway does the checks that the shard does for other uploads (K2, K3), and sends it a list of
+//! parts without checksums.
 
 use plinth_client::DataKey;
 use plinth_iam::Grant;

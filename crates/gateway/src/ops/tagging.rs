@@ -1,4 +1,4 @@
-//! The tags of objects and buckets.
+//! The operations on the tags of objects and buckets, including those of S3 Control.
 
 use http::{Response, StatusCode};
 use plinth_protocol::bucket::{BucketChange, DocumentKind};

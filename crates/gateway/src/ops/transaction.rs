@@ -1,7 +1,9 @@
-//! RenameObject and the commit of many keys: one Raft commit in an atomic bucket (docs/extensions.md).
+//! RenameObject, and the extension that commits changes of many keys at once. Each is one Raft commit in an atomic
+//! bucket (docs/extensions.md).
 //!
-//! Sources are read and judged here, since their rows may decide the authorisation. The commit then insists on exactly
-//! those objects. The conditions of destinations are decided by the commit.
+//! The gateway reads the source objects and checks their conditions, since their rows may affect authorisation. The
+//! commit then succeeds only if the sources are still exactly those objects. It also evaluates the conditions of the
+//! destinations.
 
 use http::{Response, StatusCode};
 use plinth_client::DataKey;

@@ -1,4 +1,4 @@
-//! The versioning state of a bucket, and ListObjectVersions.
+//! GetBucketVersioning, PutBucketVersioning and ListObjectVersions.
 
 use http::{Response, StatusCode};
 use plinth_protocol::VersionId;

@@ -1,4 +1,4 @@
-//! What browsers need of a bucket: its CORS rules and its website configuration.
+//! The operations on a bucket's CORS rules and its website configuration.
 
 use http::{Response, StatusCode};
 use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind, DocumentName};

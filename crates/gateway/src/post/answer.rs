@@ -1,4 +1,4 @@
-//! The answer to a form whose file has been stored.
+//! Builds the response to a successful PostObject, an upload from an HTML form.
 
 use http::{HeaderValue, Response, StatusCode, Uri, header};
 

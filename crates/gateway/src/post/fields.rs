@@ -1,4 +1,4 @@
-//! The fields of a form: what each name means, and their values once `${filename}` is replaced.
+//! The fields of a PostObject form: the meaning of each name, and the values after `${filename}` is replaced.
 
 use plinth_protocol::object::KEY_BYTES_MAX;
 use std::collections::BTreeMap;

@@ -1,7 +1,8 @@
 //! PostObject: an upload from an HTML form. Reference: "Browser-based uploads using POST" in S3's API reference.
 //!
-//! The fields say what headers say elsewhere. So once they are read and their policy holds, the form becomes the head of a
-//! PutObject whose body is the file, and takes that operation's way through authorisation, support table and commit.
+//! The form's fields take the place of headers. Once the fields are read and satisfy the form's policy, they become the
+//! head of a PutObject whose body is the file. That request then passes authorisation, the support table and the commit
+//! like any PutObject.
 
 mod answer;
 mod fields;

@@ -1,4 +1,4 @@
-//! The policy of a form: until when it may be sent, and what its fields may say.
+//! The signed policy of a PostObject form: its expiry, and its conditions on the form's fields.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

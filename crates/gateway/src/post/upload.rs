@@ -1,4 +1,4 @@
-//! From the first byte of a form to the PutObject that it stands for.
+//! Reads a PostObject form up to its file, checks it against its policy, and converts it into the equivalent PutObject.
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, Response, header};

@@ -1,4 +1,4 @@
-//! The request documents of the support table, each with its elements.
+//! The XML request documents in the support table, each with its known elements.
 
 use super::vocabulary::Support::{self, *};
 use crate::error::Code::{self, NotImplemented};

@@ -1,4 +1,5 @@
-//! The support matrix of `docs/s3.md`: generated from the rows that the gateway obeys, and compared with the page.
+//! Generates the support matrix of `docs/s3.md` from the support table that the gateway obeys, and tests that the page
+//! is up to date.
 //!
 //! `PLINTH_BLESS=1 cargo test -p plinth-gateway support_matrix` writes the page anew.
 

@@ -1,9 +1,9 @@
-//! The support table: what the gateway does with every word of S3's vocabulary.
+//! The support table: says how the gateway treats each S3 operation, header, query parameter and XML element.
 //!
-//! Principle 1 of the S3 contract: refuse what a client could rely on, accept what is harmless. Each operation, header, query parameter
-//! and XML element stands in a table here as implemented, harmless or refused; the router, the
-//! checks and the published matrix all read the same rows. What is not in a table and looks like a
-//! word of ours (`x-amz-*`, `x-plinth-*`, an XML element) is refused too.
+//! Each of these is listed as implemented, harmless or refused. The principle is to refuse anything unimplemented that
+//! a client could rely on, and to accept anything harmless. The router, the checks and the published matrix all read
+//! the same rows. An unlisted name that looks like part of the API (`x-amz-*`, `x-plinth-*`, an XML element) is refused
+//! too.
 
 mod documents;
 mod ignored;

@@ -1,4 +1,4 @@
-//! The rows of the support table. Whoever implements an operation, a header or a parameter changes its row here from
+//! The rows of the support table. When you implement an operation, a header or a parameter, change its row here from
 //! refused to implemented. Then `PLINTH_BLESS=1 cargo test -p plinth-gateway support` updates `docs/s3.md`.
 
 use plinth_iam::policy::Action as A;

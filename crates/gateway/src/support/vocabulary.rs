@@ -1,4 +1,4 @@
-//! What the tables say: kinds of support, levels of paths, operations.
+//! The types of the support table's rows: kinds of support, levels of paths, required permissions, and operations.
 
 use plinth_iam::policy::Action;
 

@@ -1,4 +1,4 @@
-//! Static websites: a bucket's configuration, and what a request to a website domain is answered with.
+//! Static website hosting: a bucket's website configuration, and the responses to requests on a website domain.
 
 mod configuration;
 mod serving;

@@ -1,5 +1,5 @@
-//! Decides what a request to a website is answered with. It has no I/O: it asks for at most three anonymous reads, which
-//! the gateway performs like those of any client. So a website shows nothing that GetObject would not.
+//! Decides the response to a request to a bucket's website. It does no I/O: it asks for at most three anonymous reads,
+//! which the gateway performs like those of any client. So a website shows nothing that GetObject would not.
 
 use http::header::{self, HeaderName};
 use http::{HeaderValue, Method, Response, StatusCode};

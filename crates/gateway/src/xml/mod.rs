@@ -1,4 +1,4 @@
-//! XML as S3 speaks it: written by hand straight into a buffer, read with limits.
+//! S3's XML: a writer that formats straight into a buffer, and a parser with limits.
 
 mod read;
 #[cfg(test)]

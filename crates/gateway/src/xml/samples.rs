@@ -1,4 +1,4 @@
-//! What the tests of configuration documents share.
+//! Test support for configuration documents: comparison with golden files, and mutated samples.
 
 #[allow(clippy::disallowed_methods)] // Golden files are files of this repository, not data of a node.
 #[path = "../../../../tests/format/golden.rs"]

@@ -1,4 +1,5 @@
-//! What the lists of the disks and the rows of the metadata say together. This file decides, and asks nobody.
+//! The comparison of a census: judges each stripe and fragment by the disks' fragment lists and the rows of the
+//! metadata. It does no I/O.
 
 use plinth_env::{InjectedFault, injected};
 use plinth_protocol::map::{ClusterMap, FragmentPlace, State, place_fragment};

@@ -1,4 +1,4 @@
-//! Lists of fragments in files: what `plinth fsck --fragments` writes for one disk, and an offline census compares.
+//! The file format of a disk's fragment list. `plinth fsck --fragments` writes it, and an offline census reads it.
 //!
 //! Lines of text, so that a stripe can be looked for with `grep`:
 //!

@@ -1,14 +1,13 @@
-//! What a census does about orphans: stripes of fenced writers that no row refers to.
+//! The census's handling of orphans: stripes of fenced writers to which no row refers, such as those of failed uploads.
 //!
-//! It has them condemned. That is an order to destroy them in 14 days, which the shard of their key gives only if it
-//! does not find them needed either. Since a wrong order would lose data, much must fit together before the census asks
-//! for it:
+//! The census asks to have them condemned, that is, scheduled for destruction in 14 days. The shard of their key agrees
+//! only if it finds no use for them either. A mistake would lose data, so there are safeguards:
 //!
-//! - Where too large a part of all stripes are orphans, or of the stripes of one shard, it is more likely that rows are
-//!   missing than that so many uploads have failed. Then none is condemned until an operator says that any number may
-//!   be. Those that earlier censuses have condemned count, too: several censuses condemn no more than one.
-//! - Nothing is condemned while garbage collection is paused, or while a recovery or a jump of time is not confirmed.
-//! - Each census looks at the stripes that earlier ones have condemned, and takes back what a row refers to after all.
+//! - If orphans are too large a share of all stripes, or of one shard's, missing rows are more likely than so many
+//!   failed uploads. Then none is condemned until an operator lifts the limit. Stripes that earlier censuses condemned
+//!   count too, so several censuses condemn no more than one would.
+//! - Nothing is condemned while garbage collection is paused, or while a recovery or a jump of time is unconfirmed.
+//! - Each census checks the stripes that earlier ones condemned, and releases any to which a row refers after all.
 //!
 //! A storage node may invent fragments. So stripes that two nodes list are condemned first, and a disk that lists too many
 //! without a row is not asked for more.

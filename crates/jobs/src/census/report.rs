@@ -1,4 +1,4 @@
-//! What a census has found, for people and for programs.
+//! The report of a census: its counts and findings, as text for operators and as JSON for programs.
 
 use super::compare::{Judged, Verdict};
 use serde::{Deserialize, Serialize};

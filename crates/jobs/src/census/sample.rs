@@ -1,7 +1,8 @@
-//! The sample that a census has each disk verify first, and the marks that it removes at its end.
+//! The first and last steps of a census: each disk verifies a sample of its data, and at the end the counted disks lose
+//! their `Incomplete` marks.
 //!
-//! A census compares lists, and a disk lists a fragment until it has read it and found it damaged. The sample exposes a disk
-//! that has lost its content unnoticed; such a disk then verifies everything by itself.
+//! A census only compares lists, and a disk lists a fragment until it has read it and found it damaged. The sample
+//! exposes a disk that has lost its content unnoticed; such a disk then verifies all its data by itself.
 
 use super::compare::Part;
 use futures_util::future::join_all;

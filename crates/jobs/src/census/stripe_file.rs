@@ -1,4 +1,5 @@
-//! The rows of a stopped metadata node in a file: what `plinth fsck --stripes` writes, and an offline census compares.
+//! The file format of the stripe rows of a stopped metadata node. `plinth fsck --stripes` writes it, and an offline
+//! census reads it.
 //!
 //! | bytes | content                                                                                  |
 //! |-------|------------------------------------------------------------------------------------------|

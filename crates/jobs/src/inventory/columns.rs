@@ -1,4 +1,4 @@
-//! The columns of a report: their names in both formats, and their values for a version.
+//! The columns of an inventory report: their names in CSV and Parquet, and their values for an object version.
 
 use plinth_protocol::VersionId;
 use plinth_protocol::encryption::Encryption;

@@ -1,4 +1,4 @@
-//! One data file of a report, made in memory: CSV in gzip, or Parquet with Snappy.
+//! Builds one data file of an inventory report in memory: CSV with gzip, or Parquet with Snappy.
 
 use super::columns::{Column, Source, Value, ValueKind};
 use flate2::write::GzEncoder;

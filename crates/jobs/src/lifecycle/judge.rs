@@ -1,7 +1,7 @@
 //! Decides which versions lifecycle rules delete. It does no I/O, and takes the time as an argument.
 //!
-//! Versions come as a listing shows them: by key, the newest first. What a key's older versions need to know of the newer
-//! ones has a fixed size, so a key may have any number of them and a page may end anywhere.
+//! Versions arrive in listing order: by key, the newest first. The state that is carried from a key's newer versions to
+//! its older ones has a fixed size, so a key may have any number of versions and a page may end anywhere.
 
 use plinth_protocol::lifecycle::{JudgedVersion, Lifecycle, LifecycleRule, due_ms};
 use plinth_protocol::lock::LegalHold;

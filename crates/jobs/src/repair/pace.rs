@@ -1,8 +1,8 @@
-//! How hard repair works, by how long clients wait for disks meanwhile.
+//! Adapts the speed of repair to the disk latency that client requests see meanwhile.
 //!
-//! The effort is halved when recent requests were clearly slower than is usual for their process, and grows step by step
-//! when they were not (additive increase and multiplicative decrease: Chiu and Jain, 1989). It never reaches zero.
-//! What is usual is learned while repair does little: slowness that stays then has other causes, such as larger requests.
+//! The effort is halved when recent requests were clearly slower than their process's baseline, and otherwise grows
+//! step by step (additive increase and multiplicative decrease: Chiu and Jain, 1989). It never reaches zero. The
+//! baseline is learned while repair does little: slowness that remains then has other causes, such as larger requests.
 
 use plinth_protocol::repair::Foreground;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Disks for which repair waits: those that the map has as not serving, and those that have just failed to take a fragment.
+//! The set of disks for which repair is postponed: those that are not serving according to the cluster map, and those
+//! that have just failed to store a fragment.
 
 use plinth_protocol::map::{ClusterMap, State};
 use plinth_protocol::stripe::WIDTH_MAX;

@@ -1,4 +1,4 @@
-//! How much a gateway sends to one target: objects and bytes at a time, and bytes in a second.
+//! Limits on the replication traffic from one gateway to one target: objects and bytes in flight, and bytes per second.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};

@@ -1,11 +1,12 @@
-//! Which entries of a queue are sent next. It decides; `turn` reads and sends.
+//! Chooses the entries of a replication queue that are sent next. It does no I/O: `turn` reads and sends.
 //!
-//! The lanes of new and of existing versions are read in passes, each from their beginning. The entries of a key that one
-//! page has are a chain, which one task sends in order. A key that is under way is passed over for the rest of the pass, so
-//! no later version of it overtakes an earlier one, and no other key waits for it.
+//! A queue keeps waiting entries in three lanes: new, existing and deferred versions. The first two are read in passes,
+//! each from its beginning. The entries of one key in one page form a chain, which one task sends in order. A key that
+//! is in flight is skipped for the rest of the pass, so that no later version overtakes an earlier one, and no other
+//! key waits for it.
 //!
-//! What can't be sent leaves these lanes: the shard defers it. So nothing is remembered here of keys that fail, and any
-//! number of them may. The lane of deferred versions is read in rounds, slowly while nothing of it gets through.
+//! The shard moves an entry that cannot be sent to the deferred lane. So this module keeps no state for failing keys,
+//! and any number of keys may fail. The deferred lane is read in rounds, slowly while none of its entries succeeds.
 
 use bytes::Bytes;
 use plinth_protocol::replication::{CopyEntry, Lane};

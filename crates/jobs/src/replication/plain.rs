@@ -1,7 +1,9 @@
-//! Sends a version to an endpoint that knows no replicas: any S3 endpoint, or a cluster below feature level 8.
+//! Replicates a version by ordinary S3 writes, to an endpoint without Plinth's support for replicas: any S3 endpoint,
+//! or a cluster below feature level 8.
 //!
-//! There every write becomes the latest version. So each object names its source in its metadata; a write is conditional
-//! on the object that was looked at before, is read back, and is not made after a newer version.
+//! On such an endpoint every write becomes the latest version. So each object names its source version in its metadata.
+//! A write is conditional on the object that was seen there before, is read back, and is not made if a newer version is
+//! already there.
 
 use super::transfer::{Miss, Transfer};
 use super::upload::with_document;

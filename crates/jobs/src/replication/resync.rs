@@ -1,4 +1,5 @@
-//! The job that puts existing versions into the queues. It only lists: the shard decides what its bucket asks for.
+//! The resync job: puts a bucket's existing versions into the replication queues. The job only lists versions; the
+//! shard decides which of them the bucket's rules select.
 
 use crate::runner::{Next, Progress, Step, Worker};
 use crate::tour::{META_TIMEOUT, object_counts};

@@ -1,4 +1,5 @@
-//! A target: who may write there, how much is sent to it at a time, and what it says of itself.
+//! A replication target: an endpoint with its access rules and traffic limits, and the probe that asks for its
+//! capabilities.
 
 use super::allowance::{Allowance, Limits};
 use plinth_protocol::replication::{BucketGrants, PEER_HEADER, Peer};

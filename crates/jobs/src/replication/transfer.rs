@@ -1,4 +1,4 @@
-//! Sends one version as it is now, and judges what goes wrong.
+//! Replicates one object version in its current state, and classifies the failures.
 
 use super::allowance::SMALL_BYTES_MAX;
 use super::target::{META_TIMEOUT, Target};

@@ -1,4 +1,5 @@
-//! One gateway's turn at one queue: it reads the lanes, sends what `order` allows, and reports to the shard.
+//! One gateway's turn at one replication queue, while it holds the lease: it reads entries, sends those that `order`
+//! allows, and reports the results to the shard.
 
 use super::order::{Chain, Order, Rounds};
 use super::target::{META_TIMEOUT, Target};

@@ -1,6 +1,8 @@
-//! Streams the bytes of a version to its destination, in the parts that it has here, so that it keeps its ETag.
+//! Streams the bytes of a version to its replication target, in the same parts as at the source, so that it keeps its
+//! ETag.
 //!
-//! Each request carries the MD5 that the rows have, so the destination checks the whole way from the first upload on.
+//! Each request carries the MD5 that the metadata has recorded, so the destination verifies the bytes end to end, from
+//! the original upload on.
 
 use super::target::META_TIMEOUT;
 use super::transfer::{Miss, Transfer};

@@ -1,7 +1,8 @@
-//! Follows the failovers and failbacks of other locations, and orders the job for existing versions.
+//! Detects the failovers and failbacks of other locations, and requests the resync job for existing versions.
 //!
-//! A bucket asks each of its destinations for its generation, also while it has nothing to send. If that is higher than
-//! its own, it becomes a standby, unless the destination has handed the writes to this location.
+//! Each destination of a bucket is asked for its failover generation, even while there is nothing to send. If that
+//! generation is higher than the bucket's own, the bucket becomes a standby, unless the destination has handed the
+//! writes to this location.
 
 use super::target::{META_TIMEOUT, Target};
 use futures_util::future::join_all;

@@ -1,4 +1,4 @@
-//! The section `[test]`.
+//! The configuration section `[test]`: deliberate faults and shortened times, for tests.
 
 use crate::clock;
 use plinth_env::InjectedFault;

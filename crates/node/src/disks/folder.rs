@@ -1,4 +1,5 @@
-//! The files in a disk's folder, as far as a node looks at them itself; data goes through the journal alone.
+//! The node's checks of a disk's folder: whether it holds a disk, is mounted, was refused, or has lost files. Data is
+//! read and written only through the journal.
 
 use crate::error::{Error, ErrorCode, file_error};
 use crate::files;

@@ -1,4 +1,5 @@
-//! What a storage node tells the system group of its disks, and what it does with the answers.
+//! Reports a storage node's disks to the system group periodically, and acts on the replies, such as the refusal of a
+//! disk.
 
 use super::{
     Memory, Obstacle, REPORT_TIME_MAX, ReportOrder, Starts, add_command, blocking, folder, replace_command, wipe,

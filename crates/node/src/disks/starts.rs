@@ -1,7 +1,8 @@
-//! Starts of disks, as the system group is told of them: it refuses old images and copies by their counters.
+//! Tracks the reports of disk starts to the system group, which uses their counters to refuse old images and copies of
+//! disks.
 //!
-//! A disk counts its starts itself, and the count survives whatever happens to the node. The group keeps the last one
-//! of each disk, and how far the disk's log had got (`state::disk_history` of `plinth_meta`).
+//! Each disk stores its own start counter, so the counter survives any failure of the node. The system group keeps each
+//! disk's last counter and last reported log position (`state::disk_history` of `plinth_meta`).
 
 use plinth_protocol::meta::DiskBoot;
 use plinth_protocol::storage::DiskStat;

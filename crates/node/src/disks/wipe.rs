@@ -1,4 +1,4 @@
-//! When a disk may be wiped: where the cluster needs nothing of it any more.
+//! The safety check before a disk is wiped: the cluster must no longer need any of its data.
 
 use plinth_protocol::map::{ClusterMap, DiskRecord, MovedSlot, State};
 use plinth_protocol::{Failure, FailureKind};

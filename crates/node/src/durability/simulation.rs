@@ -1,13 +1,13 @@
-//! Clusters whose disks fail and are rebuilt, year after year. The planner of real clusters places the groups and
-//! chooses the disks that take over.
+//! A test of the durability formula: simulates years of disk failures and rebuilds, and compares the rate of data loss.
+//! The real placement planner places the groups and chooses the replacement disks.
 //!
-//! Disks fail ten times as often as real ones and take months to be rebuilt, so that enough is lost within the years.
-//! The formula knows only the product of both.
+//! Disks fail ten times as often as real ones and take months to rebuild, so that enough losses occur. The formula
+//! depends only on the product of failure rate and rebuild time.
 //!
-//! Losses come in bursts, so even thousands of them tell a rate within several percent only. Two things make a thousand
-//! years enough. While a group bears no further loss, each of its other disks loses it with the known rate λ: the time
-//! for which groups are so *exposed* tells the rate of losses far better than their number. And the formula is given
-//! the failures and the rebuilds as they were drawn, not as they are on average.
+//! Losses come in bursts, so even thousands of them give the rate only within several percent. Two techniques make a
+//! thousand years enough. First, while a group tolerates no further loss, each of its other disks causes a loss at the
+//! known rate λ; so the time for which groups are thus *exposed* estimates the loss rate far better than counting
+//! losses. Second, the formula is given the failures and rebuild times that were drawn, not their expected values.
 
 use super::*;
 use plinth_meta::state::{placement, replacement};

@@ -1,4 +1,5 @@
-//! Writes what an offline census needs of a stopped metadata node: the map, the buckets, the rows that refer to stripes.
+//! Exports a stopped metadata node's input for an offline census: the cluster map, the buckets, and the rows that refer
+//! to stripes.
 
 use crate::files;
 use plinth_jobs::census::StripeFileWriter;

@@ -1,4 +1,4 @@
-//! Moving the key clock on.
+//! Advances the key clock, the replicated clock that measures the waiting periods before keys are destroyed.
 
 use super::steps::Steps;
 use plinth_protocol::destruction::{KeyTick, TICK_MS_MAX};

@@ -1,5 +1,5 @@
-//! The rotation of KEKs, bucket after bucket: a new version, the floor in every shard, a pass that wraps the DEKs anew, a
-//! pass that finds none left, and the retirement of the old versions.
+//! The rotation of KEKs, one bucket at a time. Its steps: create a new version, make it the minimum version (floor) in
+//! every shard, rewrap all DEKs, verify in a second pass that none is left, and retire the old versions.
 
 use super::retired::KEK_AGE_MS_MAX;
 use super::steps::{Steps, tell};

@@ -1,4 +1,5 @@
-//! The round through all KEKs: it destroys retired versions whose time has come, and orders the rotation of old ones.
+//! The periodic scan of all KEKs: destroys retired versions whose waiting period is over, and requests the rotation of
+//! old KEKs.
 
 use super::steps::{Steps, tell};
 use crate::keks::KekError;

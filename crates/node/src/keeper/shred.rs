@@ -1,4 +1,5 @@
-//! The steps of shreds. `plinth_meta::state` decides whether each may be taken.
+//! Carries out the steps of a shred, which makes data unreadable by destroying its KEKs. `plinth_meta::state` decides
+//! whether each step may be taken.
 
 use super::steps::{Steps, tell};
 use crate::keks::KekError;

@@ -1,4 +1,5 @@
-//! What all kinds of the keeper's work do: wait for leadership, decide in the system group, tell shards, destroy keys.
+//! Steps that all of the key manager's tasks share: waiting for leadership, committing in the system group and the
+//! shards, and destroying keys.
 
 use crate::keks::{KekError, KeyService};
 use crate::key_queries::{deadline, unexpected};

@@ -1,4 +1,4 @@
-//! Providers whose calls block. Each has one thread, so one that hangs holds up nothing but its own callers.
+//! Runs KMS providers whose calls block. Each has its own thread, so a provider that hangs delays only its own callers.
 
 use bytes::Bytes;
 use plinth_iam::keys::BoxFuture;

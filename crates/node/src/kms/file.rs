@@ -1,4 +1,5 @@
-//! A folder with the 32 bytes of each key in `NAME.key`. For trials: who has the disk has the keys.
+//! The file provider of the KMS: a folder with the 32 bytes of each key in `NAME.key`. It is meant for trials, since
+//! anybody with the disk has the keys.
 
 use super::device::Device;
 use super::settings::FileSection;

@@ -1,4 +1,4 @@
-//! A token of a PKCS #11 module: AES-256 keys that can't be extracted, found by their labels.
+//! The PKCS #11 provider of the KMS: non-extractable AES-256 keys in a token, such as an HSM, found by their labels.
 //!
 //! From feature level 11 on a key encrypts KEKs as data, by AES-GCM ([`super::gcm`]). Before that, and with a key that may
 //! only wrap, a KEK is imported and wrapped by AES-KWP, which many HSMs forbid. The length tells the two forms apart.

@@ -1,4 +1,5 @@
-//! The transit engine of Vault. Each request has a connection of its own, and redirects are not followed.
+//! The Vault provider of the KMS, which uses Vault's transit engine. Each request has its own connection, and redirects
+//! are not followed.
 
 use super::settings::VaultSection;
 use crate::files;

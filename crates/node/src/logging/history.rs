@@ -1,4 +1,4 @@
-//! The latest lines of this process's log, in memory: what `plinth events`, `slow list` and `request show` read.
+//! An in-memory buffer of this process's latest log lines, which `plinth events`, `slow list` and `request show` read.
 
 use plinth_protocol::inspection::{LineKind, LinesQuery};
 use std::collections::VecDeque;

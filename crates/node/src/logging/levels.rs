@@ -1,4 +1,4 @@
-//! How much is said: the setting `log.level`.
+//! Validates the setting `log.level`, and turns it into a log filter.
 
 use tracing_subscriber::EnvFilter;
 

@@ -1,4 +1,4 @@
-//! Nodes by the names that tables show: `m3` where the code knows `n4`.
+//! Replaces node ids in log lines by the names that the commands' tables show, such as `m3` for `n4`.
 
 use plinth_protocol::map::ClusterMap;
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
-//! Repeated log lines: the first ones are told, the others counted.
+//! Rate-limits repeated log lines: the first ones are printed, and the others are counted.
 //!
-//! A voter that is down, a wiped disk or a configuration that is started twice make a node say the same tens of times
-//! a second. Lines of one kind, which is the place in the code and what the line is about, are told [`LINES_MAX`] times
-//! within [`WINDOW`], each text once; the others are held. When the window has passed, the last held one is told
-//! with their number.
+//! A voter that is down, a wiped disk or a configuration that is started twice can make a node log the same line tens
+//! of times a second. A line's kind is its place in the code and its subject. Within [`WINDOW`], at most [`LINES_MAX`]
+//! lines of one kind are printed, each text once; the others are suppressed. When the window ends, the last suppressed
+//! line is printed with their number.
 
 use std::collections::HashMap;
 use std::time::Duration;

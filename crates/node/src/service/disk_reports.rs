@@ -1,7 +1,7 @@
-//! What a storage node may report of disks.
+//! Validates the disk reports that storage nodes send to a metadata node.
 //!
-//! Reports go into the cluster map, which every node needs and keeps in memory. So a stolen node must not
-//! be able to fill the map, pass a disk off as another node's, or undo what operators have decided.
+//! Reports go into the cluster map, which every node needs and keeps in memory. So a compromised node must not be able
+//! to fill the map, pass a disk off as another node's, or undo operators' decisions.
 
 use crate::verdict::advice;
 use plinth_meta::MetaNode;

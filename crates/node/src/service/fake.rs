@@ -1,4 +1,4 @@
-//! A cluster of one metadata node that answers what a test has it answer.
+//! A fake cluster for tests: one metadata node whose replies the test supplies.
 
 use crate::connect::client_config;
 use bytes::Bytes;

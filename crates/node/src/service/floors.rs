@@ -1,10 +1,11 @@
-//! Floors of placement groups: a disk deletes old copies only in the generation in which they were found to be old
-//! (docs/decisions/0072, and the model `old_copies`).
+//! Guards the deletion of old copies, the fragments that stay on a disk after their slot has moved to another. A disk
+//! deletes them only in the generation of the placement group in which they were found to be old. The model
+//! `old_copies` checks this protocol.
 //!
-//! A slot may return to a disk while a delete of its old copies is under way. So the node first hides these fragments from
-//! repairs, then asks the system group for the generations, and shows the fragments again when the disk has answered. A
-//! repair of a later generation comes either before the question, and the delete is refused, or after the delete, and writes
-//! the fragment again. Nothing has to be kept over a restart.
+//! A slot may return to a disk while a delete of its old copies is in progress. So the node first hides these fragments
+//! from repairs, then asks the system group for the current generations, and unhides the fragments when the disk has
+//! answered. A repair of a later generation comes either before that query, and the delete is refused, or after the
+//! delete, and writes the fragment again. No state has to survive a restart.
 
 use bytes::Bytes;
 use plinth_client::Client;

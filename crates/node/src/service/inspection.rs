@@ -1,4 +1,4 @@
-//! What a node tells operators about itself, and their order to restart.
+//! Handles operators' requests to inspect a node, and to restart it.
 
 use super::Parts;
 use crate::disks::Memory;

@@ -1,4 +1,4 @@
-//! Answers the question for a KEK before its asker gives this node up, however slow the KMS is.
+//! Replies to a request for a key lease before the caller's time-out, however slow the KMS is.
 
 use super::{Parts, started};
 use crate::secrets::SecretKeys;

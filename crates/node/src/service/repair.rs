@@ -1,5 +1,5 @@
-//! A storage node's part in repair: it rebuilds fragments for its own disks, and serves the reads of other workers by
-//! their tickets.
+//! A storage node's part in repair: it rebuilds fragments for its own disks, and serves the reads of other repairing
+//! nodes if their repair tokens (tickets) allow them.
 
 use plinth_client::Client;
 use plinth_protocol::meta::{Query, Reply};

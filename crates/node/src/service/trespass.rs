@@ -1,5 +1,7 @@
-//! Requests that must be denied, for the tests of every place that answers for nodes: the server over TLS, the demo, and
-//! the simulator's cluster. A place that answers without one of the checks of callers grants one of them.
+//! Test support: a set of requests that every node must deny.
+//!
+//! The tests of the TLS server, the demo and the simulator's cluster all send them. A server that lacks one of the
+//! checks of callers grants one of these requests.
 
 use plinth_protocol::map::{ClusterMap, DiskRecord};
 use plinth_protocol::meta::{ClusterCommand, Command, GroupQuery, MetaRequest, Mutation, Query};

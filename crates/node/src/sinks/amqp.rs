@@ -1,7 +1,8 @@
-//! AMQP 0-9-1: persistent, mandatory messages, which RabbitMQ's publisher confirms confirm.
+//! The event sink for AMQP 0-9-1. It publishes persistent, mandatory messages, and waits for RabbitMQ's publisher
+//! confirms.
 //!
-//! A frame is its type 1, channel 2, length 4, payload and the byte CE. A method's payload begins with its class 2 and
-//! its number 2. All numbers are big-endian.
+//! A frame is its type (1 byte), channel (2), length (4), payload and the byte CE. A method's payload begins with its
+//! class (2) and its number (2). All numbers are big-endian.
 //!
 //! RabbitMQ blocks publishers while it lacks memory or disk space. It then reads nothing from them, not even the end of
 //! their connection. So a blocked connection is kept until the broker unblocks it, and no other is made meanwhile.

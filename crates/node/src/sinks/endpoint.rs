@@ -1,4 +1,5 @@
-//! What all sinks share: where their target is, and how a connection to it is made.
+//! The connection code that all event sinks share: a target's addresses, TLS and credentials, and the choice among its
+//! brokers.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

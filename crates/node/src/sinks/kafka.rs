@@ -1,4 +1,4 @@
-//! Kafka: each event is a record whose key is `bucket/key`, confirmed by all replicas that are in sync.
+//! The event sink for Kafka. Each event is a record whose key is `bucket/key`, confirmed by all in-sync replicas.
 //!
 //! `kafka-protocol` encodes the messages. The versions are those that Kafka 2.1 to 4 have in common.
 

@@ -1,4 +1,5 @@
-//! NATS: each event is a request to its subject, and the acknowledgement of a JetStream stream confirms it.
+//! The event sink for NATS. Each event is a request to its subject, confirmed by the acknowledgement of a JetStream
+//! stream.
 //!
 //! The verbs are those of "Client Protocol" in the reference of NATS.
 

@@ -1,4 +1,4 @@
-//! Webhooks: one POST for each event. Any status 2xx confirms it. Redirects are not followed.
+//! The event sink for webhooks: one POST for each event. Any 2xx status confirms it. Redirects are not followed.
 
 use super::endpoint::Endpoint;
 use base64::Engine;

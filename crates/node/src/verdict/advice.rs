@@ -1,7 +1,8 @@
-//! What a node advises about itself.
+//! Validates the advice, a suggested command, that a node sends with a report of its own problems.
 //!
-//! Operators paste advice into a shell that has their key, so a stolen node must not choose its words. Only the forms below
-//! are shown. They hold no sign that a shell would act on but our own, and their commands concern only the node itself.
+//! Operators paste advice into a shell that has their key, so a compromised node must not be able to choose its text.
+//! Only the forms listed here are shown. They contain no shell metacharacters but our own, and their commands affect
+//! only the node itself.
 
 use plinth_protocol::map::{ClusterMap, NodeRecord};
 

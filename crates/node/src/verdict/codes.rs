@@ -1,4 +1,4 @@
-//! The codes of verdicts.
+//! The list of all reason codes that a health verdict can contain, with their severities.
 
 /// Every code that a verdict may hold, with the severities that it may have: what metrics export, so that each can be
 /// alerted on before it has ever been seen. Codes of nodes' own reasons are among them.

@@ -1,4 +1,4 @@
-//! Damaged stripes, and disks that are damaged, failing or dead.
+//! The health verdict's reasons about damaged stripes, and about disks that are damaged, failing or dead.
 
 use super::*;
 

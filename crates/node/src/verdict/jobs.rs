@@ -1,4 +1,4 @@
-//! Standing work that rests by an operator's order, and shreds that are pending.
+//! The health verdict's warnings about background work that an operator has paused, and about pending shreds.
 
 use crate::wording::time_text;
 use plinth_protocol::meta::{JobChange, JobKind, JobRow, JobState};

@@ -1,4 +1,5 @@
-//! Voters that answer but lack committed entries. No commit can count on them until they have caught up.
+//! The health verdict's reasons about lagging voters, which answer but lack committed entries. No commit can count on
+//! them until they have caught up.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! What the placement groups mean for the loss of one machine, and disks that they leave unused.
+//! The health verdict's findings about placement groups: whether the loss of one machine would lose data, and which
+//! disks are unused.
 
 use super::*;
 use plinth_meta::state::exposure::{self, Exposure, Loss};

@@ -1,4 +1,4 @@
-//! Stripes that are in danger, disks that are avoided, and the pause after a mass failure.
+//! The health verdict's reasons about endangered stripes, avoided disks, and the pause after a mass failure.
 
 use super::*;
 use plinth_protocol::map::DiskMark;

@@ -1,4 +1,5 @@
-//! Whether several nodes may stop at once: what `node list` says of each one does not hold for two together.
+//! Checks whether several nodes may stop at the same time. That each may stop alone, as `node list` shows, does not
+//! imply it.
 
 use super::*;
 

@@ -1,6 +1,6 @@
-//! `plinth backup copy`, and the catalogue of copies.
+//! `plinth backup copy` and `copies`: copy backups to another repository, and list which repositories hold them.
 //!
-//! The catalogue is not stored: each repository is asked, so it can't claim a copy that is gone.
+//! That list is not stored. Each repository is asked, so the list cannot claim a copy that is gone.
 
 use super::domain::{Domain, repository_error};
 use super::look::{chosen, merged, summary_value};

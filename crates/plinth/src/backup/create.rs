@@ -1,4 +1,4 @@
-//! `plinth backup create` and `schedule`: one backup of the source, or one after the other.
+//! `plinth backup create` and `schedule`: make one backup of the source cluster, or make backups periodically.
 
 use super::domain::{Domain, repository_error};
 use super::settings::invalid;

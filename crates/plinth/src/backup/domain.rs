@@ -1,4 +1,5 @@
-//! A backup domain as its commands meet it: the settings, the key, and the repository that the command line names.
+//! Loads the context of a backup agent's commands (`Domain`): its settings, its key, and the repository that the
+//! command line names.
 
 use super::settings::{RepositorySection, Settings, invalid, secret_error};
 use crate::profile::Profile;

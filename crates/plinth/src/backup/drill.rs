@@ -1,4 +1,5 @@
-//! `plinth backup drill`: a restore into a scratch cluster in this process, whose outcome the source is told.
+//! `plinth backup drill`: tests a backup by restoring it into a scratch cluster in this process, and reports the
+//! outcome to the source cluster.
 
 use super::domain::Domain;
 use super::restore::{exact_text, watched};

@@ -1,4 +1,4 @@
-//! `plinth backup init`: the key, the settings and a repository.
+//! `plinth backup init`: sets up a backup agent's key, its settings file and a repository.
 
 use super::domain::{Domain, DomainArgs, read_key};
 use super::settings::{RepositorySection, S3Section, Settings, invalid};

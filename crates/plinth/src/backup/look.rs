@@ -1,4 +1,4 @@
-//! `plinth backup list`, `show` and `verify`.
+//! `plinth backup list`, `show` and `verify`: inspect and verify the backups in a repository.
 
 use super::domain::{Domain, DomainArgs, repository_error};
 use crate::operator::Report;

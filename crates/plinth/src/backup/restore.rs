@@ -1,4 +1,5 @@
-//! `plinth backup restore`.
+//! `plinth backup restore`: restores from a backup into a running cluster, or shows the plan for that, and reports its
+//! progress.
 
 use super::domain::{Domain, repository_error};
 use super::work::WorkFolder;

@@ -1,4 +1,4 @@
-//! The settings of a backup domain: one TOML file. Relative paths start at its folder. Secrets are in files of their own.
+//! The settings of a backup agent: one TOML file. Relative paths start at its folder. Secrets are in separate files.
 
 use plinth_backup::repository::{Bucket, Folder, Target};
 use plinth_node::config::parse_strictly;

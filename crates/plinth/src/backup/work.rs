@@ -1,4 +1,5 @@
-//! The work folder of a restore or a drill. It holds rows without the backup's seal, so it is private, and is removed.
+//! The temporary folder of a restore or a drill. It holds metadata rows without the backup's encryption, so it is
+//! private, and is removed afterwards.
 
 use plinth_backup::replay::Scratch;
 use plinth_meta::state::{Databases, RocksDatabases};

@@ -1,4 +1,4 @@
-//! Damages the files of a demo's node behind its back, as a device does: one byte in each place.
+//! Simulates bit rot in a demo: changes single bytes in a node's files without the node's knowledge.
 
 // The point is to bypass the code that owns these files.
 #![allow(clippy::disallowed_methods)]

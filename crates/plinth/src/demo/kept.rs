@@ -1,4 +1,4 @@
-//! The folder of a demo that was kept: `plinth demo --keep DIR` finds its cluster there again.
+//! Finds the cluster of an earlier demo in its folder, for `plinth demo --keep DIR`.
 
 use crate::init::{self, Laid, Plan, PlannedNode};
 use crate::profile::{PROFILE_FILE, Profile};

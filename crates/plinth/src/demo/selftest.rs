@@ -1,4 +1,5 @@
-//! The demo's self-test: each line that it prints has been seen to hold.
+//! The demo's self-test: exercises the running cluster step by step, and prints a line only for a step that has
+//! succeeded.
 
 use crate::demo::caller::Caller;
 use crate::demo::nodes::{BUCKET, Demo};

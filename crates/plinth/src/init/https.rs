@@ -1,6 +1,7 @@
-//! Certificates for S3 and the console: those that the operator has, or those of a CA of the cluster's own.
+//! The HTTPS certificates for S3 and the console: either supplied by the operator, or issued by a CA that Plinth
+//! creates for the cluster.
 //!
-//! That CA is not the one between nodes. Clients trust it, and its key stays with the operator.
+//! That CA is separate from the one for traffic between nodes. Clients trust it, and its key stays with the operator.
 
 use crate::operator::Report;
 use clap::Args;

@@ -1,4 +1,4 @@
-//! Which KMS a new cluster has.
+//! The options of `plinth init` that choose a new cluster's key management service (KMS), and the key files for it.
 
 use clap::Args;
 use plinth_iam::kms::SecretKey;

@@ -1,4 +1,5 @@
-//! A cluster for several machines, as a file describes it; and the questions from which that file is made.
+//! The file that describes a cluster of several machines for `plinth init --file`, and the interactive questions that
+//! produce it.
 
 use super::https::{self, HttpsArgs};
 use super::keys::KeyArgs;

@@ -1,4 +1,4 @@
-//! The object shards that a cluster is founded with: equal parts of all bucket ids.
+//! Divides the range of bucket ids equally among the object shards of a new cluster.
 //!
 //! Bucket ids are random 64-bit numbers, so each shard gets about as many buckets as the others.
 

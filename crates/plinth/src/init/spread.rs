@@ -1,4 +1,4 @@
-//! What a new cluster's code means on its machines and failure domains.
+//! Warns during `plinth init` if the chosen erasure code would lose data with one machine or one failure domain.
 
 use plinth_meta::state::placement::{Candidate, Spread};
 use plinth_protocol::stripe::Code;

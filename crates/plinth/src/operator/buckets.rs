@@ -1,4 +1,4 @@
-//! `plinth bucket snapshot`, `clone` and `recover`.
+//! `plinth bucket snapshot`, `clone` and `recover`: snapshots and clones of buckets, and recovery to a point in time.
 
 pub mod command;
 

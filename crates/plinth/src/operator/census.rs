@@ -1,4 +1,5 @@
-//! The census: counting what disks hold, and reading what came of it.
+//! `plinth census`: starts a census, the job that compares the fragments on disks with the metadata, and shows its
+//! report.
 
 use crate::operator::client::{Operator, deadline, unexpected};
 use crate::operator::jobs::command::{CensusCommand, JobName};

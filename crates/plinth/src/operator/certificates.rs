@@ -1,4 +1,4 @@
-//! Who is trusted: certificates, the deny list, join tokens.
+//! The operators' commands for certificates, the deny list of nodes, and join tokens.
 
 use crate::operator::client::{COMMAND_TIME_MAX, Operator, deadline, find_node, unexpected};
 use crate::operator::command::CertCommand;

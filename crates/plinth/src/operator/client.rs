@@ -1,4 +1,5 @@
-//! An operator's client: what every command asks the cluster with.
+//! `Operator`: the cluster client, under an operator's certificate, through which all operators' commands send their
+//! requests.
 
 use crate::operator::command::OutputFormat;
 use bytes::Bytes;

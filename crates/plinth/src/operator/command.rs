@@ -1,4 +1,4 @@
-//! The operator's command line, as types. Help shows examples first.
+//! The types into which clap parses the operators' commands. Their help shows examples first.
 
 use crate::operator::buckets::command::{CloneArgs, RecoverArgs, SnapshotCommand};
 use crate::operator::durability::command::{FailureRate, bytes_a_second};

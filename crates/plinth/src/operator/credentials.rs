@@ -1,4 +1,4 @@
-//! `plinth session-key` and `plinth lockout`.
+//! `plinth session-key` and `plinth lockout`: manage the keys that sign sessions, and access keys that are locked out.
 
 use crate::operator::client::{Operator, refused};
 use crate::operator::command::{LockoutCommand, SessionKeyCommand};

@@ -1,4 +1,5 @@
-//! Disks, and nodes as far as they hold any: adding, giving up, emptying, taking back, removing.
+//! The operators' commands that add disks, declare them lost, drain them and return them to service, and that drain and
+//! remove nodes.
 
 use crate::operator::client::{COMMAND_TIME_MAX, Operator, deadline, find_node};
 use crate::operator::command::{DiskCommand, DrainArgs};

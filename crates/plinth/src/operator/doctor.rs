@@ -1,4 +1,5 @@
-//! `plinth doctor`: judges what nodes tell of their machines.
+//! `plinth doctor`: checks the facts that nodes report about their machines, such as kernel, clock, memory and free
+//! space.
 
 use crate::operator::client::Operator;
 use crate::operator::findings::Findings;

@@ -1,4 +1,4 @@
-//! How long a lost disk takes to rebuild, and how durable the cluster's data is with that.
+//! `plinth durability`: estimates the time to rebuild a lost disk, and the resulting durability of the cluster's data.
 
 use crate::operator::client::{Operator, deadline};
 use crate::operator::command::DurabilityArgs;

@@ -1,5 +1,5 @@
-//! The commands for accounts, identities and policies. A change within an account is a list of calls of the IAM API,
-//! decided here and committed as one. It answers with the entity as it then is.
+//! The operators' commands for accounts, identities and policies. A change within an account is a list of IAM API
+//! calls, which are evaluated here and committed atomically. The command then shows the changed entity.
 
 mod accounts;
 mod calls;

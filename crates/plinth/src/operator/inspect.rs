@@ -1,4 +1,5 @@
-//! Asks nodes about themselves, all at once. It works without a majority, since each node answers from what it has.
+//! Sends an inspection request to all nodes at once. It works without a majority, since each node answers from its own
+//! state.
 
 pub mod command;
 

@@ -1,4 +1,4 @@
-//! Jobs: what the cluster does in the background, how far it is, and how operators steer it.
+//! `plinth job` and `plinth gc`: show the cluster's background jobs and their progress, and let operators control them.
 
 use crate::operator::client::{Operator, deadline, unexpected};
 use crate::operator::command::OutputFormat;

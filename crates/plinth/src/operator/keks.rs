@@ -1,4 +1,5 @@
-//! `plinth kms` and `plinth rekey`: the KEKs of buckets, their rotation, and vetoes against their destruction.
+//! `plinth kms` and `plinth rekey`: the key-encryption keys (KEKs) of buckets, their rotation, and vetoes against their
+//! destruction.
 
 pub mod command;
 mod shreds;

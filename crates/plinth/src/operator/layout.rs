@@ -1,4 +1,5 @@
-//! The layout: plans, their consequences, and applying them by their hash.
+//! `plinth layout`: makes plans that change the placement of data, shows their consequences, and applies a plan by its
+//! hash.
 
 use crate::operator::client::{Operator, deadline, unexpected};
 use crate::operator::command::{LayoutArgs, LayoutCommand};

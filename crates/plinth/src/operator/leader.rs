@@ -1,4 +1,4 @@
-//! Orders for the leader of the system group.
+//! Sends an operator's request to the leader of the system group, and follows changes of leadership.
 
 use crate::operator::client::{Operator, deadline};
 use plinth_node::error::{Error, ErrorCode, Exit};

@@ -1,4 +1,5 @@
-//! The lines that nodes have logged lately: `events`, `slow list`, `request show`, and what changed before a warning.
+//! Reads the nodes' recent log lines, for `plinth events`, `slow list` and `request show`, and to show the changes that
+//! preceded a warning.
 
 use crate::operator::client::Operator;
 use crate::operator::inspect::command::EventsArgs;

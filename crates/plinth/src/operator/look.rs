@@ -1,7 +1,8 @@
-//! Collects what an operator is shown: the map from a majority where there is one, and what each node knows.
+//! Collects the cluster's state for operators' commands (`Look`): the cluster map, confirmed by a majority if there is
+//! one, and each node's report.
 //!
-//! All nodes are asked at the same time and none for long, so that a look takes about two seconds at most, however many
-//! nodes are silent. Without a majority the newest map that any node has seen is shown, and called unconfirmed.
+//! All nodes are asked at the same time with a short time-out, so that this takes about two seconds at most, however
+//! many nodes are silent. Without a majority, the newest map that any node has seen is shown, marked as unconfirmed.
 
 use crate::operator::client::Operator;
 use plinth_node::backlog::{self, Backlog};

@@ -1,4 +1,4 @@
-//! One node: why it is in its state, and its cordon.
+//! The operators' commands for one node: showing its state and the reason for it, and cordoning it.
 
 use crate::operator::client::{Operator, deadline, find_node};
 use crate::operator::jobs::who;

@@ -1,4 +1,4 @@
-//! `plinth quota`: what accounts and buckets may hold, and how fast accounts may ask.
+//! `plinth quota`: sets and shows the storage quotas of accounts and buckets, and the rate limits of accounts.
 
 pub mod command;
 

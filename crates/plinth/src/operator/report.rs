@@ -1,4 +1,4 @@
-//! What a command answers: one value, printed as a table for people or as JSON for scripts.
+//! `Report`: the result of a command, printed as a table for people or as JSON for scripts.
 
 use crate::operator::command::OutputFormat;
 use plinth_node::error::{Error, Exit};

@@ -1,4 +1,4 @@
-//! Asks nodes what their scrubs have found, and has a demo damage what it stores.
+//! Collects the findings of the nodes' scrubs, and sends the request that makes a demo corrupt its own data.
 
 use crate::operator::client::{COMMAND_TIME_MAX, Operator};
 use crate::operator::leader::unexpected_answer;

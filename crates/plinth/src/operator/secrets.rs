@@ -1,4 +1,5 @@
-//! The KEK of the secrets of access keys and session keys: borrowing it, and `plinth kms rekey-secrets`.
+//! Leases the KEK that wraps the secrets of access keys and session keys, and rotates it for
+//! `plinth kms rekey-secrets`.
 
 use crate::operator::client::Operator;
 use crate::operator::leader::unexpected_answer;

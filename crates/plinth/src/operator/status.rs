@@ -1,4 +1,4 @@
-//! `plinth status`: collects all that the verdict needs.
+//! `plinth status`: collects the cluster's state, and shows the health verdict on it.
 
 use crate::operator::client::Operator;
 use crate::operator::look::Look;

@@ -1,4 +1,5 @@
-//! What the rows of stripes say: which objects are in danger, and which would be without a disk or a node.
+//! Scans the rows of stripes for operators' commands: finds the objects that are in danger now, or would be without a
+//! disk or a node.
 
 use crate::operator::client::{Operator, deadline, find_node, unexpected};
 use crate::operator::look::Look;

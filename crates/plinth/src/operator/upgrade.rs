@@ -1,7 +1,7 @@
-//! `plinth upgrade`: restarts nodes with the program that is installed, and raises the feature level (decision 122).
+//! `plinth upgrade`: restarts nodes with the newly installed program, and raises the cluster's feature level.
 //!
-//! This program drives the job, under the operator's rights. It remembers nothing that another run needs: what is left to
-//! do is the nodes whose program has been replaced since their start.
+//! The command itself drives the job, with the operator's rights. It keeps no state that another run needs: the
+//! remaining work is the set of nodes whose program file has been replaced since they started.
 
 pub mod command;
 

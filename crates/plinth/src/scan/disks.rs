@@ -1,4 +1,4 @@
-//! What the disks of a stopped cluster hold, by the owners that the fragments name.
+//! Scans the disks of a stopped cluster, and groups the stripes by the object keys that their fragments name.
 
 use super::keys::{Unlocked, Unlocker};
 use super::versions::Piece;

@@ -1,4 +1,5 @@
-//! The keys of sealed stripes. Their fragments have the DEK and the KEK, both wrapped; the KMS does the rest.
+//! Obtains the keys of encrypted stripes for a scan of disks. Their fragments carry the wrapped DEK and the wrapped
+//! KEK, and the KMS unwraps the KEK.
 
 use plinth_client::{DataKey, Kek};
 use plinth_node::config::Config;

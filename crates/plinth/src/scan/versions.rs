@@ -1,8 +1,8 @@
-//! Which stripes of one key belong together. This file decides, and reads nothing.
+//! Groups the stripes that a scan has found for one key into object versions. It does no I/O.
 //!
-//! A fragment names its bucket, key, upload, part and offset, but neither its write nor the size of the object. So stripes are
-//! joined where one ends and the next begins. One write takes rising stripe ids of one writer: that tells the writes of a key
-//! apart unless they overlap in time. Whatever is guessed is marked with a doubt.
+//! A fragment names its bucket, key, upload, part and offset, but neither its write nor the object's size. So stripes
+//! are joined where one ends and the next begins. One write uses ascending stripe ids of one writer, which tells the
+//! writes of a key apart unless they overlap in time. Every guess is marked with a `Doubt`.
 
 use plinth_protocol::{StripeId, UploadId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
-//! The same randomness for every run: hash maps and tokio's `select!` ask the system for theirs, so this program answers
-//! in the system's place. The standard library calls `getrandom` by its name, and finds this one first.
+//! Replaces the system's `getrandom`, so that runs are deterministic. Hash maps and tokio's `select!` get their seeds
+//! from that function. The standard library calls it by name, and finds this program's version first.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! Makes a failing plan smaller: parts go one by one, as long as what is left still fails.
+//! Shrinks the plan of a failing run: removes its parts one by one, as long as the rest still fails.
 
 use super::summary::EXIT_BROKEN;
 use super::swarm::run_alone;

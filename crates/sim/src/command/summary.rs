@@ -1,4 +1,4 @@
-//! The result of a run as its process hands it on.
+//! The result of a simulated run, in the form in which its process passes it to the parent process.
 
 use plinth_env::RarePath;
 use plinth_history::Verdict;

@@ -1,4 +1,5 @@
-//! Many seeds, each in a process of its own: a run then has nothing of an earlier one.
+//! A swarm: simulated runs with many seeds. Each has its own process, so that no run inherits state from an earlier
+//! one.
 
 use super::summary::{EXIT_BROKEN, EXIT_NOT_PROVED, Summary};
 use super::variant::Variant;

@@ -1,4 +1,4 @@
-//! Runs that differ from what their seed draws.
+//! Command-line options that make a run differ from the plan that its seed generates, such as leaving a fault out.
 
 use clap::Args;
 use plinth_env::InjectedFault;

@@ -1,7 +1,7 @@
-//! Changes of buckets beside the model of their saga.
+//! Checks the creations and deletions of buckets in a run against the model `bucket_saga`.
 //!
-//! The model has one name and two shards. So each name of a run gets one state of the model for each shard, in which both of
-//! the model's shards do what that one does. The steps of the system group are taken in all of them.
+//! The model has one bucket name and two shards. So each name in a run gets one model state for each real shard, in
+//! which both of the model's shards mirror that shard. The steps of the system group are taken in all these states.
 
 use plinth_models::Protocol;
 use plinth_models::bucket_saga::{Action, Answer, BucketSaga, Row, SHARDS, Stage, State};

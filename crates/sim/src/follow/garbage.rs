@@ -1,7 +1,7 @@
-//! The stripes of a shard beside the model of garbage.
+//! Checks the life of each stripe in a shard against the model `garbage`.
 //!
-//! The model has one key and few stripes, so each stripe of a run gets a state of the model for itself. The model counts
-//! time in steps: whether a deferred delete has waited long enough is left to V11.
+//! The model has one key and few stripes, so each stripe of a run gets its own model state. The model counts time in
+//! steps, so invariant V11 checks instead whether a deferred delete has waited long enough.
 
 use crate::rows;
 use plinth_meta::state::rows::{CondemnedStripe, DeferredDelete};

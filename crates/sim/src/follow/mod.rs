@@ -1,7 +1,8 @@
-//! Follows the logs of all groups, entry by entry, and compares each step with the models of its protocol
-//! (`plinth_models`): so that model and code can't drift apart.
+//! Follows the Raft logs of all groups, entry by entry, and compares each step with the model of its protocol
+//! (`plinth_models`), so that models and code cannot drift apart.
 //!
-//! Replicas apply the same entries, and again after a crash. The first one to apply an entry is the one that is looked at.
+//! All replicas apply the same entries, and apply them again after a crash. Only the first application of an entry is
+//! compared.
 //!
 //! | | model | compared |
 //! | --- | --- | --- |

@@ -1,4 +1,4 @@
-//! Placement groups and rows beside the model of moving slots.
+//! Checks the placement groups and the rows of a run against the model `slot_move`.
 
 use crate::rows::{self, Place};
 use plinth_meta::state::rows::{OwedFragments, ShardRow};

@@ -1,4 +1,4 @@
-//! The deduplication table of a group beside the model of late retries.
+//! Checks a group's deduplication table against the model `late_retry`.
 
 use crate::rows;
 use plinth_meta::state::keys::{self, OutcomeKind};

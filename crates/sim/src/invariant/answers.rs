@@ -1,4 +1,5 @@
-//! V1 to V5: what clients were answered is what a correct store answers. `plinth_history` decides; this names the promise.
+//! Invariants V1 to V5: clients got only responses that a correct store could give. `plinth_history` checks that, and
+//! this file maps each violation to its invariant.
 
 use super::evidence::Evidence;
 use plinth_history::{Breach, Verdict};

@@ -1,4 +1,4 @@
-//! What an ended run has left, for all invariants.
+//! `Evidence`: the final state and the records of a run, which all invariants are checked against.
 
 use crate::World;
 use crate::census::Censuses;

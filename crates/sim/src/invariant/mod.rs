@@ -1,14 +1,14 @@
-//! What must hold in every run, one file for each invariant.
+//! The invariants that must hold in every simulated run, with one file for each.
 //!
 //! | | invariant | judged |
 //! | --- | --- | --- |
 //! | V1–V5 | answers are those of a correct store | at the end, by `plinth_history` (`answers.rs`) |
-//! | V6 | what is acknowledged is durable; after fill-in, all fragments are | at writes, by each census, and at the end |
+//! | V6 | acknowledged writes are durable; after repair, all fragments are | at writes, by each census, and at the end |
 //! | V7 | no action of ours lowers redundancy | at each delete that a disk is sent |
 //! | V8 | a census condemns every orphan of a fenced writer | at the end |
 //! | V9 | replicas with the same applied index have the same rows | at the end |
 //! | V10 | no voter returns to an earlier leader, and an index has one entry | every 100 ms |
-//! | V11 | what is deleted stays for the retention in true time; no row names a stripe that is to be deleted | every 100 ms |
+//! | V11 | deleted data stays for the retention in true time; no row names a stripe that is to be deleted | every 100 ms |
 //! | V12 | disks start from whatever a power cut leaves, undamaged | at the end |
 //! | V13 | once all is healed, each request succeeds within 10 s | at the end |
 //! | V14 | bytes in flight stay within their bound, and are given back | every 100 ms |

@@ -1,6 +1,8 @@
-//! Stale caches: a gateway remembers buckets and access keys. Nothing is written to a bucket after its deletion, and a
-//! revoked key is refused everywhere after a few seconds. Placement and leaders are remembered too: V1 to V5 judge them.
-//! Keys and policies are in the same copy of the IAM directory.
+//! The invariant on stale caches. Gateways cache buckets and access keys, yet nothing is written to a bucket after its
+//! deletion, and a revoked key is refused everywhere after a few seconds.
+//!
+//! Policies are in the same cached copy of the IAM directory as keys. Placement and leaders are cached too; V1 to V5
+//! cover those.
 
 use crate::World;
 use crate::recorder::WorldClock;

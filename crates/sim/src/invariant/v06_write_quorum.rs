@@ -1,4 +1,4 @@
-//! V6: what a write is told to be durable is durable at that moment; once all is filled in, every fragment is.
+//! Invariant V6: data is durable at the moment when its write is acknowledged, and after repair every fragment is.
 
 use super::evidence::Evidence;
 use crate::machine::{FOLDER, Machine};

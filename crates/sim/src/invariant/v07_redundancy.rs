@@ -1,5 +1,5 @@
-//! V7: no action of ours lowers redundancy. A disk is told to delete a fragment that a row needs only if another disk has
-//! it durably. That copy may have rotted since, which is no action of ours.
+//! Invariant V7: Plinth's own actions never lower redundancy. A disk is told to delete a fragment that a row needs only
+//! if another disk holds it durably. Later bit rot in that copy does not count as a violation.
 
 use crate::World;
 use crate::replica::Replica;

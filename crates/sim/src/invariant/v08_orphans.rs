@@ -1,4 +1,5 @@
-//! V8: no orphan survives an audit. After a census, each fragment of a fenced writer has a row or a deferred delete.
+//! Invariant V8: a census misses no orphan, that is, no fragment of a fenced writer without a row. Afterwards each
+//! fragment of such a writer has a row or a deferred delete.
 //!
 //! The 14 days for which a condemned stripe is kept are not simulated.
 

@@ -1,4 +1,4 @@
-//! V9: replicas that have applied the same entries have the same rows.
+//! Invariant V9: replicas that have applied the same log entries have the same rows.
 
 use super::evidence::Evidence;
 use crate::World;

@@ -1,4 +1,4 @@
-//! V10: a voter never returns to an earlier leader, and an index has one entry, whoever applies it.
+//! Invariant V10: a Raft voter never returns to an earlier leader, and all replicas apply the same entry at each index.
 //!
 //! A term can have several leaders: openraft orders them by term and id, and each is followed by a later one only.
 

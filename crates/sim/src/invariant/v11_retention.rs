@@ -1,5 +1,5 @@
-//! V11: deleted data stays readable for the whole retention in true time, whatever clocks say; no row names a stripe
-//! that is to be deleted.
+//! Invariant V11: deleted data stays readable for the whole retention period in true time, however wrong the clocks
+//! are; and no row refers to a stripe that is queued for deletion.
 
 use super::evidence::Evidence;
 use crate::World;

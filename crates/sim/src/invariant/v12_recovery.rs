@@ -1,4 +1,4 @@
-//! V12: a disk starts from whatever a power cut leaves, and finds nothing damaged.
+//! Invariant V12: a disk starts from any state that a power cut leaves, and finds no damage.
 
 use super::evidence::Evidence;
 use crate::fault::Fault;

@@ -1,4 +1,4 @@
-//! V13: once everything is healed, each request succeeds within 10 s.
+//! Invariant V13: once all faults are healed, each request succeeds within 10 s.
 
 use super::evidence::Evidence;
 use plinth_history::Outcome;

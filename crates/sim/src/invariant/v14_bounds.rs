@@ -1,4 +1,4 @@
-//! V14: what is in flight stays within its bound, and none of it stays for ever.
+//! Invariant V14: the bytes in flight stay within their bound, and are all released eventually.
 
 use crate::World;
 use crate::world::BYTES_IN_FLIGHT_MAX;

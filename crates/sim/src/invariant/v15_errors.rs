@@ -1,4 +1,4 @@
-//! V15: nothing panics, and no error is logged but those that a fault of the run explains.
+//! Invariant V15: nothing panics, and the only errors logged are those that a fault of the run explains.
 
 use super::evidence::Evidence;
 use crate::disk::Ailment;

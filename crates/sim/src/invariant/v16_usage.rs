@@ -1,4 +1,4 @@
-//! V16: the counters of a shard are the sums of its rows.
+//! Invariant V16: the usage counters of a shard equal the sums over its rows.
 
 use super::evidence::Evidence;
 use plinth_meta::state::rows::{OpenBucketRow, ShardRow};

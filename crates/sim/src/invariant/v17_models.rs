@@ -1,5 +1,5 @@
-//! V17: each entry of the groups' logs is a step that the models of their protocols allow. `crate::follow` compares them while
-//! the cluster runs.
+//! Invariant V17: each entry of the groups' logs is a step that the protocol models allow. `crate::follow` compares
+//! them while the cluster runs.
 
 use super::evidence::Evidence;
 

@@ -1,7 +1,9 @@
-//! V18: whenever a read has failed for good, the verdict is not OK, and reports lost stripes. Otherwise it reports none.
+//! Invariant V18: if a read has failed permanently, the health verdict is not OK and reports lost stripes. Otherwise it
+//! reports none.
 //!
-//! No fault of a run destroys more than the code bears. So when all else is judged, bits flip in as many fragments of each
-//! stripe as it bears, or in one more. Then a key is read, and the cluster is judged as its metrics would.
+//! No fault of a run destroys more fragments than the erasure code tolerates. So after all other checks, this one flips
+//! bits in as many fragments of each stripe as the code tolerates, or in one more. It then reads a key, and computes
+//! the verdict as the metrics would.
 
 use crate::World;
 use crate::replica::Replica;

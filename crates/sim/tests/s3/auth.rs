@@ -196,7 +196,7 @@ async fn s8_a_mismatch_returns_what_was_signed() {
     let canonical = answer.element("CanonicalRequest").expect("shown");
     assert!(canonical.starts_with("GET&#xA;/bucket/k&#xA;"), "{canonical}");
     assert!(answer.element("StringToSign").expect("shown").starts_with("AWS4-HMAC-SHA256&#xA;"));
-    // C37: neither the secret nor anything derived from it.
+    // The error shows neither the secret nor anything derived from it.
     assert!(!answer.text().contains(SECRET));
 }
 

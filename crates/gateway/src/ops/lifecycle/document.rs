@@ -1,4 +1,5 @@
-//! Reads, checks and writes the XML of lifecycle rules. What is read back has the form that was sent.
+//! Parses, validates and writes the XML of lifecycle rules. A client reads its rules back in the form in which it sent
+//! them.
 
 use plinth_protocol::lifecycle::{
     Expiration, FilterForm, LIFECYCLE_RULES_MAX, LifecycleFilter, LifecycleRule, NoncurrentExpiration,

@@ -1,4 +1,5 @@
-//! Reads, checks and writes the XML of replication rules. What is read back has the form that was sent.
+//! Parses, validates and writes the XML of replication rules. A client reads its rules back in the form in which it
+//! sent them.
 
 use plinth_protocol::lifecycle::FilterForm;
 use plinth_protocol::object::{KEY_BYTES_MAX, OBJECT_TAGS_MAX, Tags};

@@ -1,4 +1,4 @@
-//! Reads the directory, and changes it by the rules of the IAM API.
+//! Reads the IAM directory for operators' commands, and changes it by the rules of the IAM API.
 
 use crate::operator::client::Operator;
 use crate::operator::credentials::ChangeError;

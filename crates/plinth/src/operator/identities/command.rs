@@ -1,4 +1,4 @@
-//! The command lines for accounts and all that is in them.
+//! The command lines for accounts and their users, groups, roles, policies and access keys.
 
 use clap::{Args, Subcommand};
 use plinth_node::quantities::{Unit, duration};

@@ -1,4 +1,4 @@
-//! How the entities of an account are named in calls, listed and shown.
+//! Names, lists and shows the IAM entities of an account, such as users, groups, roles and policies.
 
 use super::calls::not_found;
 use super::fields::{self, Fields};

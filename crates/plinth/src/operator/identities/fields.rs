@@ -1,4 +1,4 @@
-//! Named values in their order, from which both the JSON and the text of a report are made.
+//! An ordered list of named values, from which both the JSON and the text of a command's report are generated.
 
 use crate::operator::report::{Report, table};
 use serde_json::{Value, json};

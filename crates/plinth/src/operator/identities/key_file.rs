@@ -1,4 +1,4 @@
-//! The files that `plinth key import` takes.
+//! Parses the credential files that `plinth key import` accepts, such as those of AWS and MinIO.
 
 use super::calls::invalid;
 use plinth_iam::session::is_session_id;

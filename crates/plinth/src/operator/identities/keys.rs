@@ -1,4 +1,4 @@
-//! `plinth key`. Root keys can be created, listed and revoked at every feature level.
+//! `plinth key`: manages S3 access keys. Root keys can be created, listed and revoked at every feature level.
 
 use super::accounts::{check_name, end_sessions};
 use super::calls::{change, decide, find_account, not_found, perform, read};

@@ -1,4 +1,5 @@
-//! `plinth policy simulate`: the gateways' own decision, on the cluster's present policies.
+//! `plinth policy simulate`: evaluates a request against the cluster's current policies, with the code that gateways
+//! use.
 
 use super::calls::{find_account, invalid, not_found, read};
 use super::command::Simulation;

@@ -1,4 +1,4 @@
-//! The command lines that look into a running cluster.
+//! The command lines that inspect a running cluster, such as `plinth top`, `events`, `slow` and `diag`.
 
 use clap::{Args, Subcommand, ValueEnum};
 use plinth_node::quantities::duration;

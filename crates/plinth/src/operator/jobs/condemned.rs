@@ -1,4 +1,5 @@
-//! Condemned stripes: what failed uploads have left, until it is destroyed.
+//! `plinth gc condemned`: lists and restores condemned stripes, the leftovers of failed uploads that are scheduled for
+//! destruction.
 
 use crate::operator::client::{Operator, deadline, unexpected};
 use crate::operator::report::{Report, table};

@@ -1,4 +1,4 @@
-//! `plinth gc status`: the job, the safe point, and what holds garbage collection back.
+//! `plinth gc status`: shows the garbage collection job, its safe point, and the reasons why it is held back.
 
 use crate::operator::report::Report;
 use plinth_node::garbage::Garbage;

@@ -1,4 +1,4 @@
-//! Collects what [`Waits`] needs to say what jobs wait for.
+//! Collects the cluster state from which [`Waits`] explains why jobs are waiting.
 
 use crate::operator::client::Operator;
 use crate::operator::look::Look;

@@ -1,4 +1,5 @@
-//! `plinth shred`: ordering, showing and cancelling shreds, and fetching their certificates.
+//! `plinth shred`: requests, shows and cancels shreds, which make data unreadable by destroying its keys, and fetches
+//! their certificates.
 
 use super::command::{ShredArgs, ShredCommand};
 use super::targets::{self, date_of};

@@ -1,4 +1,4 @@
-//! From the names that an operator types to the KEKs that are meant.
+//! Resolves the names of buckets and accounts in a command to the KEKs that it applies to.
 
 use super::command::Target;
 use crate::operator::client::Operator;
