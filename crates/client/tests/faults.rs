@@ -1,4 +1,5 @@
-//! Disks that are slow, full, busy, rotten or gone; stripes sent elsewhere; owed fragments; deletes.
+//! Tests of the client with disks that are slow, full, busy, corrupt or gone: redirected stripes, missing fragments,
+//! and deletes.
 //!
 //! Time is paused: it moves on only when nothing else can, so that waits are exact and cost nothing.
 

@@ -1,4 +1,4 @@
-//! The way to the metadata: leaders that move, answers that get lost, buckets in steps, lists over shards.
+//! Tests of the client's metadata requests: changes of leader, lost replies, bucket sagas, and listings across shards.
 
 use crate::fakes::*;
 use plinth_client::{Client, Tenant};

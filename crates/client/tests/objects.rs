@@ -1,4 +1,4 @@
-//! Objects of all sizes come back as they were, whatever range is asked for and whichever m disks are gone.
+//! Tests that objects of all sizes are read back unchanged, for any range and with any m disks gone.
 
 use crate::fakes::*;
 use plinth_protocol::meta::{ObjectCommand, ObjectView, Outcome};

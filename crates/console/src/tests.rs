@@ -1,4 +1,4 @@
-//! The console through its routes, with a cluster, files and a clock that the tests hold.
+//! Tests of the console through its HTTP routes, with a fake cluster, fake files and a fake clock.
 
 use crate::accounts::Source;
 use crate::console::{Caller, Console, lock};

@@ -1,4 +1,4 @@
-//! The census on the fake cluster that the client's suites use: what it finds, what it heals, and what it never claims.
+//! Tests of the census on the client's fake cluster: its findings, its repairs, and the absence of false alarms.
 //!
 //! Time is paused: it moves on only when nothing else can, so that waits are exact and cost nothing.
 

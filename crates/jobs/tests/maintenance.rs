@@ -1,4 +1,5 @@
-//! Owed fragments, deletes and unfinished buckets, on the fake cluster that the client's suites use.
+//! Tests of maintenance on the client's fake cluster: missing fragments, deferred deletes and unfinished bucket
+//! changes.
 //!
 //! Time is paused: it moves on only when nothing else can, so that waits are exact and cost nothing.
 

@@ -1,4 +1,5 @@
-//! One-off jobs at gateways that stop, are cut off and get orders, against the system group's real state machine.
+//! Tests of one-off jobs whose gateways stop, are cut off or get operators' commands, against the system group's real
+//! state machine.
 //!
 //! Time is paused: it moves on only when nothing else can.
 

@@ -1,4 +1,4 @@
-//! The parts fit together: objects through a real client, real voters and real disks in one process.
+//! End-to-end tests of objects through a real client, real voters and real disks in one process.
 
 use crate::objects::{bucket, content, deadline, get, put};
 use plinth_client::Client;

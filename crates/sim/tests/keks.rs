@@ -1,4 +1,5 @@
-//! The KEKs of buckets are lent, rotated and destroyed, in a whole cluster whose days last a fifth of a second.
+//! Tests that the KEKs of buckets are leased, rotated and destroyed, in a whole cluster whose days last a fifth of a
+//! second.
 
 use crate::objects::{PATIENCE, content, deadline};
 use plinth_client::{Client, DataKey, KEK_DESTROYED, Kek, Protection, Storing};

@@ -1,4 +1,4 @@
-//! A backup domain pulls a whole cluster into a repository in memory.
+//! Tests in which a backup agent pulls a whole cluster into a repository in memory.
 
 mod distrust;
 use crate::objects;

@@ -1,6 +1,6 @@
-//! Whole clusters under faults that a seed draws keep their promises.
+//! Runs a few simulated clusters under faults that are generated from seeds, and checks their invariants.
 //!
-//! The long run is `make sim`: each seed in a process of its own. These are a few.
+//! The long run is `make sim`, which gives each seed its own process.
 
 use plinth_sim::{Plan, Trace};
 use plinth_tests::seed;

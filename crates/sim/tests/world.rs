@@ -1,4 +1,4 @@
-//! A cluster of simulated machines keeps what it acknowledged, whatever crashes.
+//! Tests that a cluster of simulated machines keeps its acknowledged writes, whichever machines crash.
 
 use crate::objects::{bucket, commit, content, deadline, get, put};
 use plinth_client::Client;

@@ -1,4 +1,4 @@
-//! A repository under damage, kills and races. `crates/sim/tests/s3/remote.rs` has one in a bucket.
+//! Tests of a backup repository under damage, kills and races. `crates/sim/tests/s3/remote.rs` tests one in a bucket.
 
 mod damage;
 mod format;

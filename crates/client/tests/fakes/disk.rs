@@ -1,4 +1,4 @@
-//! A disk that is a map, with moods.
+//! A fake disk: an in-memory map of fragments, whose misbehaviour (`Mood`) a test can set.
 
 use super::reply_bytes;
 use bytes::Bytes;

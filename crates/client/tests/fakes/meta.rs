@@ -1,4 +1,4 @@
-//! One state machine for all groups: just what the client asks for, decided at once.
+//! Fake metadata: one state machine for all groups, which decides at once and knows only the client's requests.
 
 use super::reply_bytes;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! When a gateway hints at a disk, and what it does about marked ones.
+//! Tests of when a gateway reports a slow disk, and of how it treats disks that are marked as slow.
 
 use crate::fakes::*;
 use plinth_client::Client;

@@ -1,4 +1,4 @@
-//! Clients, the real meters and a model of a cluster, on virtual time.
+//! Tests of fairness between accounts: simulated clients, the real meters and a model of a cluster, on virtual time.
 
 use super::*;
 use crate::error::Code;

@@ -1,4 +1,4 @@
-//! Walks the tables: every row does what it says.
+//! Tests that the gateway behaves as each row of the support table says.
 
 use super::*;
 use crate::head::Head;

@@ -1,4 +1,5 @@
-//! The file format: what `DESIGN.md` shows is read, and everything else is an error that names its line.
+//! Tests of the history file format: the examples in `DESIGN.md` are read, and anything else is an error that names its
+//! line.
 
 use plinth_history::{Bounds, History, Verdict, check};
 

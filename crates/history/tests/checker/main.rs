@@ -1,5 +1,5 @@
-//! The checker is checked: it accepts what a correct store gives, finds every injected fault and names it, and agrees
-//! with a second implementation.
+//! Tests of the history checker: it accepts the histories of a correct store, finds and names every injected fault, and
+//! agrees with a second implementation.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! A correct object store with several clients, simulated: what they record is a good history.
+//! A simulated correct object store with several clients, which generates valid histories.
 //!
 //! Each request takes effect at one moment between its beginning and its end. Where the client never learns the outcome,
 //! that moment may also come much later, or never.

@@ -1,4 +1,4 @@
-//! Rounds and messages.
+//! Tests of the delivery rounds and the messages of event notifications.
 
 use super::*;
 use plinth_protocol::events::EventKind;

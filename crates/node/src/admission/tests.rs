@@ -1,4 +1,4 @@
-//! What admission asks of the cluster, and whom it certifies.
+//! Tests of the admission of nodes: its requests to the cluster, and who gets a certificate.
 
 use super::*;
 use crate::service::fake;

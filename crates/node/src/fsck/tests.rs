@@ -1,4 +1,4 @@
-//! On real folders: a sound one passes, each kind of damage is named, and nothing is written.
+//! Tests of `plinth fsck` on real folders: a sound one passes, each kind of damage is named, and nothing is written.
 
 // Real files are damaged here.
 #![allow(clippy::disallowed_methods)]

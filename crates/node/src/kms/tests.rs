@@ -1,4 +1,4 @@
-//! One contract for all providers, and what each has of its own.
+//! Tests of the KMS providers: the behaviour that all share, and the specifics of each.
 // The tests damage and move the files of providers.
 #![allow(clippy::disallowed_methods)]
 

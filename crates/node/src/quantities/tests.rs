@@ -1,4 +1,4 @@
-//! Tests of the grammar.
+//! Tests of the parsers of sizes, durations and times.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! The dispatch over the real transport: who may order what.
+//! Tests of a node's dispatcher over the real transport: which caller may send which request.
 
 use super::*;
 use plinth_protocol::storage::{DeleteFragments, IoClass, ListDamaged, ListFragments, ReadFrames};

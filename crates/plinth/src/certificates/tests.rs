@@ -1,4 +1,4 @@
-//! Certificates that have ended, made anew from a metadata node's folder.
+//! Tests of reissuing expired certificates from a metadata node's folder.
 
 use super::*;
 use plinth_protocol::{ClusterId, NodeId, Role};

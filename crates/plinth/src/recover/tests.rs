@@ -1,4 +1,4 @@
-//! What the command says, and on which nodes it works.
+//! Tests of `plinth raft recover`: its output, and the nodes that it accepts.
 
 use super::*;
 use crate::init::{Plan, PlannedNode, lay};

@@ -1,4 +1,5 @@
-//! A real state machine beside its models: they agree, and a forged step is noticed.
+//! Tests of the comparison with the protocol models: a real state machine agrees with them, and a forged step is
+//! noticed.
 
 use super::*;
 use plinth_meta::state::{LogPosition, Machine, MemoryStore};

@@ -1,4 +1,4 @@
-//! Objects through the client library, as the gateway writes and reads them.
+//! Test support: writes and reads objects through the client library, as the gateway does.
 
 #![allow(dead_code)]
 

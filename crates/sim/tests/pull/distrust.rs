@@ -1,4 +1,4 @@
-//! A stolen grant, a stolen storage node, and a source that was hostile once.
+//! Tests of backups against a stolen grant, a compromised storage node, and a source cluster that was once hostile.
 
 use super::*;
 use plinth_backup::contents::StripeName;

@@ -1,4 +1,4 @@
-//! The link of a backup domain, which counts bytes, and alters fragments as a stolen storage node would.
+//! A backup agent's network link for tests: it counts bytes, and alters fragments as a compromised storage node would.
 
 use plinth_protocol::frame::{FRAME_BYTES, write_trailer};
 use plinth_protocol::storage::{StorageAction, StorageRequest};

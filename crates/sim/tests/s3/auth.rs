@@ -1,4 +1,4 @@
-//! Who may do what, and that nobody can change a signed request.
+//! Tests of authentication and authorisation, and that nobody can alter a signed request.
 
 use crate::s3::client::{ACCESS_KEY, MODES, Mode, OTHER_KEY, Request, SECRET, Server, request};
 use crate::s3::objects::crc32_base64;

@@ -1,4 +1,4 @@
-//! What the tests of permissions share: callers, policies, and what a request has asked of the cluster.
+//! Shared code of the permission tests: callers, policies, and the calls that a request has made to the cluster.
 
 use crate::s3::client::{Answer, Request, Server, request};
 use crate::s3::cluster::Asked;

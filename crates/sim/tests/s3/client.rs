@@ -1,4 +1,4 @@
-//! A client of our own: it signs in every mode, and can be told to do it wrong.
+//! The tests' own S3 client: it signs in every mode, and can sign incorrectly on purpose.
 
 use crate::s3::cluster::{SharedCluster, Wire};
 use plinth_client::Client;

@@ -1,4 +1,5 @@
-//! The cluster behind the gateways of all tests, and the wire on which a test holds or fails what its own gateway asks.
+//! The cluster that the gateways of all S3 tests share, and the link on which a test delays or fails its own gateway's
+//! calls.
 
 use plinth_client::Client;
 use plinth_protocol::iam::Actor;

@@ -1,4 +1,4 @@
-//! Small things in which other people's suites and clients expect what AWS does.
+//! Tests of details in which third-party test suites and clients expect AWS's behaviour.
 
 use crate::s3::callers::{policy, with_md5};
 use crate::s3::client::{Answer, OTHER_KEY, Request, Server, request};

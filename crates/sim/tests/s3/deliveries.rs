@@ -1,4 +1,4 @@
-//! What the cluster writes into buckets by itself: inventory reports and access logs.
+//! Tests of the objects that the cluster writes by itself: inventory reports and access logs.
 
 use crate::s3::callers::{ANONYMOUS, policy, with_md5};
 use crate::s3::client::{Answer, OTHER_KEY, Request, Server, request};

@@ -1,4 +1,4 @@
-//! The connection: 100-continue, limits, framing, time.
+//! Tests of the HTTP connection: 100-continue, limits, framing and time-outs.
 
 use crate::s3::client::{Connection, Mode, Server, request};
 use crate::s3::cluster::Asked;

@@ -1,4 +1,4 @@
-//! Access keys of the directory: when they work, and what a flood of wrong signatures costs.
+//! Tests of access keys: when they are valid, and the cost of a flood of wrong signatures.
 
 use crate::s3::callers::with_md5;
 use crate::s3::client::{Answer, Server, key_row, request};

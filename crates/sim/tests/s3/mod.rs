@@ -1,5 +1,5 @@
-//! The S3 contract over a real socket, against a whole cluster. Each test carries the id of the
-//! statement that it proves.
+//! Tests of the S3 API over a real socket, against a whole cluster. A test's name begins with the id of the statement
+//! in `docs/s3.md` that it proves.
 //!
 //! These are the gateway's tests. They are here because `plinth-gateway` can't take `plinth-sim`: it is on a lower layer.
 

@@ -1,4 +1,4 @@
-//! The multipart family.
+//! Tests of multipart uploads.
 
 use crate::s3::client::{Answer, Request, Server, request};
 use crate::s3::cluster::Asked;

@@ -1,4 +1,4 @@
-//! Reading: headers, ranges, conditions, checksums; and what broken reads look like.
+//! Tests of reading objects: headers, ranges, conditions, checksums, and reads that fail.
 
 use crate::s3::client::{Answer, Mode, Request, Server, request};
 use crate::s3::cluster::Asked;

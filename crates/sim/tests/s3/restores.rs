@@ -1,4 +1,4 @@
-//! Restores and drills: what comes back is, over S3, what was there.
+//! Tests of restores and drills: S3 clients see the restored data as they saw the original.
 
 mod again;
 mod lost;

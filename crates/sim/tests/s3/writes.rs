@@ -1,4 +1,4 @@
-//! Conditions, tokens and deletes.
+//! Tests of conditional writes, client tokens and deletes.
 
 use crate::s3::client::{Request, Server, request};
 use crate::s3::cluster::Asked;

@@ -1,4 +1,4 @@
-//! What a storage node can do with a job ticket, and what it can't.
+//! Tests of the rights that a repair token (ticket) gives a storage node, and of their limits.
 
 use crate::objects::{bucket, content, deadline, get, put};
 use plinth_client::Client;

@@ -1,4 +1,4 @@
-//! What a failing or lying target can do to a repository.
+//! Tests of a backup repository whose target fails or returns forged files.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Kills at every step, and several processes at once.
+//! Tests of a backup repository whose process is killed at every step, or that several processes use at once.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The comparison in parts, against a naive one that has everything in memory.
+//! Tests the census's comparison in parts against a naive one that has everything in memory.
 
 use super::*;
 use crate::census::report::CensusReport;

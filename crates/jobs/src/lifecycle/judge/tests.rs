@@ -1,4 +1,5 @@
-//! The judge against a model that sees all versions of a key at once and counts days by itself.
+//! Tests the evaluation of lifecycle rules against a model that sees all versions of a key at once and counts days by
+//! itself.
 
 use super::*;
 use plinth_protocol::lifecycle::{Expiration, FilterForm, LifecycleFilter, NoncurrentExpiration};

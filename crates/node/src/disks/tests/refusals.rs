@@ -1,4 +1,4 @@
-//! Old images, copies and other nodes' disks: real disks against the rules of the real system group.
+//! Tests that old images, copies and other nodes' disks are refused, with real disks and the system group's real rules.
 
 use super::{config, identity, load, open};
 use crate::config::Config;

@@ -1,4 +1,4 @@
-//! Lagging voters, layouts that one machine's loss would break, and jobs that wait.
+//! Tests of the health verdict on lagging voters, layouts that the loss of one machine would break, and waiting jobs.
 
 use super::*;
 use crate::waits::Waits;

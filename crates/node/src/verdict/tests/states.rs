@@ -1,4 +1,4 @@
-//! Stripes by redundancy, marks of disks, and the time that a repair takes.
+//! Tests of the health verdict on the redundancy of stripes, the marks of disks, and the time that a repair takes.
 
 use super::*;
 use crate::redundancy::{Question, Redundancy, Survey};

@@ -1,4 +1,4 @@
-//! Commands against a cluster of one metadata node that answers as a test has it answer.
+//! Tests of operators' commands against a fake metadata node whose replies the test supplies.
 
 use super::*;
 use crate::operator::command::OutputFormat;

@@ -1,4 +1,4 @@
-//! Living versions whose data is lost.
+//! Tests of restores that repair existing versions whose data is lost.
 
 use super::*;
 use crate::s3::snapshots::derive;

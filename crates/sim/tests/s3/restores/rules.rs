@@ -1,4 +1,4 @@
-//! What a restore makes of the rules of buckets, and of changes that were under way.
+//! Tests of how a restore treats the rules of buckets, and changes that were in progress during the backup.
 
 use super::*;
 use crate::s3::client::OTHER_KEY;
