@@ -325,7 +325,7 @@ impl<'a> Access<'a> {
     }
 
     /// Checks that the caller may write below a prefix of the bucket that reports or logs of the request's bucket are to go
-    /// to (decision 104). Returns whether `owner` owns that bucket, by default the request's bucket's owner; nothing if it
+    /// to. Returns whether `owner` owns that bucket, by default the request's bucket's owner; nothing if it
     /// does not exist. Such a one is judged as a private bucket of that same owner.
     pub async fn delivery(&self, bucket: &str, owner: Option<&str>, prefix: &str) -> S3Result<Option<bool>> {
         let source = self.bucket.as_ref().ok_or(Code::NoSuchBucket)?;
