@@ -1,7 +1,8 @@
-//! Asks `plinth_iam::authorise` what an S3 request may do: the only place where the gateway gets grants for S3.
+//! Authorisation of S3 requests. This is the only place where the gateway calls `plinth_iam::authorise` to get grants
+//! for S3.
 //!
-//! Every refusal is the same `AccessDenied`, and nothing is read of an object before the decision, except its row where
-//! its ACL or its tags decide. That row is the one that is served.
+//! Every refusal is the same `AccessDenied`. Nothing of an object is read before the decision, except its row if its
+//! ACL or its tags affect the decision. That same row is then served.
 
 mod counterparts;
 
@@ -324,7 +325,7 @@ impl<'a> Access<'a> {
     }
 
     /// Checks that the caller may write below a prefix of the bucket that reports or logs of the request's bucket are to go
-    /// to (decision 104). Returns whether `owner` owns that bucket, by default the request's bucket's owner; nothing if it
+    /// to. Returns whether `owner` owns that bucket, by default the request's bucket's owner; nothing if it
     /// does not exist. Such a one is judged as a private bucket of that same owner.
     pub async fn delivery(&self, bucket: &str, owner: Option<&str>, prefix: &str) -> S3Result<Option<bool>> {
         let source = self.bucket.as_ref().ok_or(Code::NoSuchBucket)?;

@@ -1,4 +1,4 @@
-//! Who may do what, and that nobody can change a signed request.
+//! Tests of authentication and authorisation, and that nobody can alter a signed request.
 
 use crate::s3::client::{ACCESS_KEY, MODES, Mode, OTHER_KEY, Request, SECRET, Server, request};
 use crate::s3::objects::crc32_base64;
@@ -196,7 +196,7 @@ async fn s8_a_mismatch_returns_what_was_signed() {
     let canonical = answer.element("CanonicalRequest").expect("shown");
     assert!(canonical.starts_with("GET&#xA;/bucket/k&#xA;"), "{canonical}");
     assert!(answer.element("StringToSign").expect("shown").starts_with("AWS4-HMAC-SHA256&#xA;"));
-    // C37: neither the secret nor anything derived from it.
+    // The error shows neither the secret nor anything derived from it.
     assert!(!answer.text().contains(SECRET));
 }
 
