@@ -1,10 +1,10 @@
 //! Fault injection: deliberately wrong behaviour that a test suite must catch.
 //!
-//! A suite that has never failed proves little. Each [`InjectedFault`] is a bug that code of ours once had, or that other
-//! stores had. `plinth_tests::catches` runs a suite with it and requires that the suite fails.
+//! A suite that has never failed proves little. Each [`InjectedFault`] is a bug that Plinth or another store once had.
+//! `plinth_tests::catches` runs a suite with the fault and requires that the suite fails.
 //!
-//! Only builds with debug assertions have the faults: what ships has none of this. A fault is switched on for one
-//! thread, so that tests beside it are not affected, or for a whole node of a real cluster.
+//! The faults exist only in builds with debug assertions, not in the release build. A fault is switched on for one
+//! thread, so that parallel tests are not affected, or for a whole node of a real cluster.
 
 macro_rules! faults {
     ($($(#[doc = $text:literal])+ $name:ident,)+) => {

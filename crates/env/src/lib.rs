@@ -1,8 +1,8 @@
-//! The outside world as arguments: the wall clock, threads, and calls that block.
+//! Interfaces to the wall clock, threads and blocking calls, which code receives as arguments.
 //!
-//! Code below the binary gets these from its caller, so that the simulator runs the same code on one thread
-//! and on virtual time. Monotonic time and tasks are tokio's in both. Disks, files and databases are
-//! arguments too: `plinth_journal::Disks`, `plinth_meta::Files`, `plinth_meta::Databases`.
+//! Library code gets these from its caller, so that the simulator can run the same code on one thread and on virtual
+//! time. Monotonic time and tasks come from tokio in both cases. Disks, files and databases are arguments too:
+//! `plinth_journal::Disks`, `plinth_meta::Files`, `plinth_meta::Databases`.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
@@ -20,36 +20,37 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// Returns milliseconds since 1970 by the wall clock.
+/// A function that returns the wall-clock time in milliseconds since 1970.
 pub type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// Work that may block.
+/// A closure that may block.
 pub type Work = Box<dyn FnOnce() + Send>;
 
-/// Takes work for a thread that does one piece after the other. The thread ends when this is dropped.
+/// Submits work to a thread that runs it in order, one item at a time. The thread ends when this is dropped.
 pub type Worker = Box<dyn Fn(Work) + Send + Sync>;
 
-/// Makes a loop on the thread that is to drive it; nothing where it could not be made.
+/// Builds an event loop on the thread that will drive it. Returns `None` on failure.
 pub type MakeLoop = Box<dyn FnOnce() -> Option<Box<dyn EventLoop>> + Send>;
 
-/// Resolves once a loop has ended and let go of all that it held.
+/// Resolves once an event loop has ended and released its resources.
 pub type Ended = oneshot::Receiver<()>;
 
-/// Runs what must not hold up a task.
+/// Runs blocking work and event loops outside async tasks, so that they do not stall the runtime.
 pub trait Executor: Send + Sync + 'static {
-    /// Runs work that may block, beside other such work.
+    /// Runs work that may block, concurrently with other such work.
     fn block(&self, work: Work);
 
-    /// Starts a thread for work that is done in order. Fails where the system gives no thread.
+    /// Starts a thread that runs work in order. Fails if the system cannot start a thread.
     fn worker(&self, name: &str) -> io::Result<Worker>;
 
-    /// Starts a thread that makes a loop and drives it until it ends. Fails where the system gives no thread.
+    /// Starts a thread that builds an event loop and drives it until it ends. Fails if the system cannot start a
+    /// thread.
     fn drive(&self, name: &str, make: MakeLoop) -> io::Result<Ended>;
 }
 
 impl dyn Executor {
-    /// Runs work that may block and returns its result; nothing where the process ends first. A panic of the work
-    /// is the caller's.
+    /// Runs work that may block and returns its result, or `None` if the process ends first. A panic in the work
+    /// propagates to the caller.
     pub fn run<R, F>(&self, work: F) -> impl Future<Output = Option<R>> + Send + use<R, F>
     where
         R: Send + 'static,
@@ -64,20 +65,20 @@ impl dyn Executor {
     }
 }
 
-/// A loop that decides in turns and waits between them.
+/// An event loop that alternates between a turn of work and a wait for events.
 pub trait EventLoop {
-    /// Has `wake` called whenever a turn is wanted before the wait is over. For executors that wait elsewhere than in
-    /// [`EventLoop::wait`]; called before the first turn or not at all.
+    /// Registers `wake`, which is called whenever the loop needs a turn before its wait is over. For executors that do
+    /// not wait in [`EventLoop::wait`]. Called before the first turn or not at all.
     fn set_waker(&mut self, wake: Arc<dyn Fn() + Send + Sync>);
 
-    /// Takes a turn. Returns for how long the loop may wait after it; nothing where it has ended.
+    /// Runs one turn. Returns how long the loop may wait afterwards, or `None` if the loop has ended.
     fn turn(&mut self, now: Instant) -> Option<Duration>;
 
-    /// Waits for an event, at most so long, and collects what has happened for the next turn.
+    /// Waits up to `at_most` for an event, and collects the events for the next turn.
     fn wait(&mut self, at_most: Duration);
 }
 
-/// Drives a loop on this thread until it ends.
+/// Drives an event loop on this thread until it ends.
 pub fn drive(looping: &mut dyn EventLoop, clock: impl Fn() -> Instant) {
     // Read once a turn, after the wait: reading it costs as much as a small decision.
     let mut now = clock();

@@ -1,4 +1,4 @@
-//! Rare paths: places in the code that tests must reach now and then.
+//! Coverage counters for rare code paths, which run only after a fault or a race and which tests must still reach.
 //!
 //! A simulation that never cuts a torn tail says nothing about torn tails. [`reached`] counts each visit on the
 //! calling thread, and the simulator fails if a long run has never reached one. Only builds with debug assertions count.

@@ -1,4 +1,5 @@
-//! Threads of the system and its monotonic clock: the one place that starts them.
+//! The executor that runs on operating-system threads and the system's monotonic clock. It starts the threads for all
+//! code that takes an `Executor`.
 #![allow(clippy::disallowed_methods)]
 
 use crate::{Ended, Executor, MakeLoop, Work, Worker, drive};

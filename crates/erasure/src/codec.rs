@@ -1,4 +1,4 @@
-//! Codecs: generator matrices by number, and encoding.
+//! Reed-Solomon codecs: looks up the generator matrix by its number, and computes parity fragments.
 
 use crate::matrix::{accumulate, vandermonde_parity_rows};
 use std::sync::{Arc, LazyLock, RwLock};

@@ -1,4 +1,4 @@
-//! Small matrices over GF(2⁸), polynomial 0x11D.
+//! Matrix arithmetic for Reed-Solomon codes: builds, inverts and applies small matrices over GF(2⁸), polynomial 0x11D.
 
 use reed_solomon_erasure::galois_8;
 

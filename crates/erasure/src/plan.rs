@@ -1,4 +1,4 @@
-//! Rebuilding: which fragments to read, and how they add up to the ones that are wanted.
+//! Rebuild plans: which surviving fragments of a stripe to read, and how to combine them into the lost ones.
 
 use crate::codec::{Codec, ErasureError};
 use crate::matrix::{accumulate, invert};

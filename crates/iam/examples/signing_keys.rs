@@ -1,4 +1,4 @@
-//! What a gateway pays for a signing key that it has not cached (decision 113).
+//! Measures the time that a gateway needs for a signing key that it has not cached.
 //!
 //! `cargo run --release -p plinth-iam --example signing_keys`
 // A measurement reads the clock.

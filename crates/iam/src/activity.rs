@@ -1,7 +1,8 @@
-//! A gateway's record of correct and wrong signatures, until the system group has it.
+//! A gateway's buffer of correct and wrong signatures for each access key, kept until they are reported to the system
+//! group.
 //!
-//! The group decides lockouts for all gateways ([`plinth_protocol::key_activity`]). Between two reports a gateway counts on
-//! from the group's figure, so that a burst gains nothing from the delay.
+//! The system group decides lockouts for all gateways ([`plinth_protocol::key_activity`]). Between two reports a
+//! gateway adds its own failures to the group's count, so that a burst of guesses gains nothing from the delay.
 
 use crate::keys::{Attempt, Credential, Service};
 use plinth_protocol::key_activity::{KeyReport, KeyUse, LockoutRules, REPORT_USES_MAX, SOURCE_KNOWN_MS};

@@ -1,7 +1,8 @@
-//! The IAM API, as a function from a directory and a call to edits and an answer. docs/iam.md describes it.
+//! The AWS IAM API as a pure function: it takes the IAM directory and a call, and returns edits and a response.
+//! docs/iam.md describes the API.
 //!
-//! A call is checked against its row of one table, its resource is looked up, and the caller is authorised. Only then does
-//! a handler run, and only a handler says whether something exists.
+//! A call is checked against its row in the table of actions, its resource is looked up, and the caller is authorised.
+//! Only then does a handler run, and only a handler reveals whether an entity exists.
 
 mod access_keys;
 mod call;

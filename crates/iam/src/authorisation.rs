@@ -1,4 +1,5 @@
-//! The one function that says who may do what. docs/policies.md states its rules.
+//! Authorisation: `authorise` is the only function that decides whether a principal may do an action on a resource.
+//! docs/policies.md states its rules.
 
 mod acl;
 mod evaluation;

@@ -1,8 +1,9 @@
-//! A copy of the IAM directory in memory, with its documents parsed.
+//! An in-memory copy of the IAM directory (all accounts with their identities, keys and policies), with its policy
+//! documents parsed.
 //!
-//! A [`Directory`] is the state of one epoch. Its maps are persistent: a clone shares them, and a change copies only the
-//! path to what has changed, so a request keeps the state that it began with at no cost. A [`Follower`] makes the next
-//! state from the system group's pages.
+//! A [`Directory`] is the state at one epoch. Its maps are persistent: a clone shares them, and a change copies only
+//! the path to the changed entry, so a request keeps its initial state at no cost. A [`Follower`] builds the next state
+//! from the pages of changes that the system group returns.
 
 use crate::policy::{Policy, PolicyKind};
 use crate::secret::sha256;

@@ -1,4 +1,4 @@
-//! The key management service (KMS): keys that never leave it wrap the keys that Plinth works with (C20).
+//! The interface to a key management service (KMS). Keys that never leave the KMS wrap the keys that Plinth works with.
 
 use crate::keys::BoxFuture;
 use crate::secret::draw;

@@ -1,8 +1,9 @@
-//! Who asks, and what they may do: credentials, identities and policies, without I/O.
+//! Authentication and authorisation: credentials, identities and policies, without I/O.
 //!
-//! [`secret`] draws keys and tokens, which their owners see once, and wraps secrets for the cluster's registry. [`keys`] has
-//! the credential that a signature is checked with. A [`Directory`] holds all accounts with their [`policy`] documents, and
-//! [`authorise`] decides by it whether a [`Principal`] gets a [`Grant`]. DESIGN.md gives the reasons.
+//! [`secret`] generates access keys and tokens, which their owners see once, and wraps secrets for storage in the
+//! cluster. [`keys`] has the credential that a signature is checked with. A [`Directory`] holds all accounts with their
+//! [`policy`] documents, and [`authorise`] uses it to decide whether a [`Principal`] gets a [`Grant`]. DESIGN.md gives
+//! the reasons.
 
 pub mod activity;
 pub mod api;

@@ -1,4 +1,4 @@
-//! Managed policies by their ARNs: those of an account, and the built-in ones that every account can attach.
+//! Lookup of managed policies by ARN: an account's own policies, and the built-in ones that every account can attach.
 
 use crate::arn::Arn;
 use crate::directory::{Account, Directory, Entry};

@@ -1,4 +1,5 @@
-//! Verifies identity tokens of OpenID Connect issuers. Whoever fetches their keys implements [`Issuers`].
+//! Verifies identity tokens of OpenID Connect issuers. The caller fetches the issuers' keys, by implementing
+//! [`Issuers`].
 
 use crate::keys::BoxFuture;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};

@@ -1,4 +1,5 @@
-//! Who makes a request. A principal holds ids only: what it may do is looked up in the directory at each use.
+//! Principals: the callers of requests, authenticated or anonymous. A principal holds only ids; its permissions are
+//! looked up in the IAM directory at each use.
 
 use crate::arn::{self, Arn};
 use crate::directory::{Account, Directory, Entry, account_id};

@@ -1,4 +1,5 @@
-//! Sealing a key to a public key: how KEKs reach a backup domain, and not the thief of its grant (decision 119).
+//! Public-key sealing of a key. Key-encryption keys (KEKs) are sent to a backup agent in this form, so that a thief of
+//! the agent's grant cannot read them.
 //!
 //! The sender draws an X25519 key (RFC 7748). The key is wrapped by AES-256-KWP under HMAC-SHA-256, keyed with the shared
 //! secret, of:

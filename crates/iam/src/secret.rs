@@ -1,4 +1,5 @@
-//! Access keys and tokens: drawn at random, shown once, kept wrapped or hashed.
+//! Generation and protection of access keys and tokens. They are random, shown to their owner once, and stored only
+//! wrapped or hashed.
 
 use aws_lc_rs::digest;
 use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded};

@@ -1,4 +1,5 @@
-//! The actions of STS: who gets which session. docs/sts.md states the rules.
+//! The actions of the Security Token Service (STS): decides whether a caller gets a temporary session, and which one.
+//! docs/sts.md states the rules.
 
 use crate::api::{ApiError, ApiResult, Params, Value};
 use crate::arn::{self, Arn};

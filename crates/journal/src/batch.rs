@@ -1,4 +1,4 @@
-//! A batch: records that are written together and made durable by one sync.
+//! Write batches: journal records that are written together and made durable by one sync.
 
 use crate::disk::{Area, SegmentIndex};
 use crate::record::{

@@ -1,5 +1,5 @@
-//! One operation after the other, waited for: how formatting and recovery use a disk, before there
-//! is an engine.
+//! Blocking access to a disk: each call waits for its operations to complete. Formatting and recovery use it before the
+//! journal's engine exists.
 
 use crate::disk::{Action, Area, Completion, Disk, DiskError, Done, Fill, OpId, Operation, SegmentIndex};
 use crate::error::JournalError;

@@ -1,4 +1,4 @@
-//! What a recovery finds wrong on a disk: damage, and the torn tail of a crash.
+//! The findings of a journal recovery: damage to durable data, and the torn tail that a crash leaves.
 
 use crate::disk::{DiskError, SegmentIndex};
 use crate::record::{Generation, Position, Sequence, Stream};

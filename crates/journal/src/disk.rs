@@ -1,11 +1,10 @@
-//! The disk seam: the few operations that the journal asks of a disk.
+//! The `Disk` interface: the few operations that the journal needs from a real or simulated disk.
 //!
-//! A disk is a super area of [`SUPER_BYTES`] and numbered segments of one fixed size. Everything is
-//! addressed by (area, offset) in whole blocks, so that the same bytes can lie in a folder of files
-//! today and on a raw device later. Operations are submitted, run in any order, and come back as
-//! completions. A write is volatile until a [`Action::Sync`] of its area that was submitted after
-//! the write's completion has completed, or until the write itself completes where it asks to be
-//! `durable`.
+//! A disk is a super area of [`SUPER_BYTES`] and numbered segments of one fixed size. Everything is addressed by (area,
+//! offset) in whole blocks, so that the layout fits a folder of files as well as a raw device. Operations are
+//! submitted, run in any order, and return as completions. A write becomes durable when a [`Action::Sync`] of its area
+//! completes that was submitted after the write's completion. A write that asks to be `durable` is durable when it
+//! completes itself.
 
 use bytes::Bytes;
 use plinth_memory::buffer::{AlignedBuf, BLOCK_BYTES, is_block_aligned};

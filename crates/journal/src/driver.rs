@@ -1,8 +1,8 @@
-//! The loop of one thread and one disk, shared by all engines on a journal.
+//! The event loop of a disk's thread, shared by all engines that run on a journal (storage and the Raft log).
 //!
-//! Other threads put requests into a queue that is bounded in number and bytes and wake the thread
-//! where it sleeps. Each turn takes what waits, lets the engine decide, hands its operations to the
-//! disk, and sleeps in the disk until an operation ends, a request comes, or the engine's deadline.
+//! Other threads put requests into a queue that is bounded in count and bytes, and wake the thread if it sleeps. Each
+//! turn passes the waiting requests to the engine and submits the engine's operations to the disk. The thread then
+//! sleeps until an operation completes, a request arrives, or the engine's deadline passes.
 
 use crate::disk::{Completion, Disk, Operation, Waker};
 use plinth_env::{Ended, EventLoop, Executor};

@@ -1,4 +1,4 @@
-//! Why the journal refuses, and what the caller should do.
+//! The journal's error types, sorted by how the caller should react.
 
 use crate::disk::{Area, DiskError, SegmentIndex};
 use plinth_protocol::ids::{ClusterId, DiskId, Incarnation};

@@ -1,4 +1,4 @@
-//! Fixed-place little-endian integers in a block.
+//! Reads and writes little-endian integers and CRCs at fixed offsets in a block.
 
 /// Writes `value` at `offset`.
 pub(crate) fn put<const N: usize>(block: &mut [u8], offset: usize, value: [u8; N]) {

@@ -1,12 +1,12 @@
-//! The folder of a disk: its files, its lock, its directory entries. One of the seams where files
-//! are met; data goes through the ring alone.
+//! The folder that holds a disk's files: creates, opens, locks and removes them. File contents are read and written
+//! only through io_uring.
 //!
-//! `superblock` holds the super area and the lock; `NNNNNNNN.seg` are the segments. A segment that
-//! is still being made is called `NNNNNNNN.tmp`, so that one that bears its name is whole.
+//! `superblock` holds the super area and the lock; `NNNNNNNN.seg` are the segments. A segment under construction is
+//! called `NNNNNNNN.tmp`, so that a file with the final name is always complete.
 //!
 //! Every file that the ring writes to is locked (`flock`). Such a lock belongs to the open file, not to the process: it
-//! ends when the last reference to the open file is gone, and each operation in flight holds one. So whoever gets the
-//! lock knows that nothing of a process that was killed before can still land in the file.
+//! ends when the last reference to the open file is gone, and each operation in flight holds one. So once a process has
+//! the lock, no write of an earlier, killed process can still land in the file.
 //!
 //! Only some segments are open at a time ([`OpenSegments`]). They are opened, made and removed through the descriptor of
 //! the folder, never by its path: another disk may have been mounted there since.

@@ -1,4 +1,4 @@
-//! What disks run on: the system, or the simulator.
+//! `Host`: the disks and threads that journals run on, provided by the operating system or by the simulator.
 
 use crate::disk::Disk;
 use crate::error::JournalError;

@@ -1,8 +1,8 @@
-//! The engine: appends become batches, batches become durable, in order.
+//! The journal's append engine: collects appends into batches, and makes the batches durable in order.
 //!
-//! At most one batch is in flight. Everything that is appended meanwhile gathers in the next one.
-//! So at each crash only the records of one batch can be torn, and every record of a batch can say
-//! that all before the batch is durable: the durable floor.
+//! At most one batch is in flight; appends that arrive meanwhile join the next one. So a crash can tear only the
+//! records of one batch, and every record can state that everything before its batch is durable. That position is the
+//! *durable floor*.
 
 mod verify;
 

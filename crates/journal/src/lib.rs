@@ -1,15 +1,13 @@
-//! The only place where bytes become durable.
+//! A crash-safe, append-only log on one disk. Fragments and the Raft log become durable through it.
 //!
-//! A journal owns one disk: recycled segments of fixed size and a superblock. Consumers append
-//! records (a kind, a body, perhaps a block-aligned payload); everything queued goes to the disk as
-//! one batch and is made durable by one sync; only then is any of it reported as durable. An error
-//! of a write or a sync fences the journal for good.
+//! A journal owns one disk: recycled segments of fixed size and a superblock. Consumers append records (a kind, a body,
+//! and optionally a block-aligned payload). All queued records go to the disk as one batch and are made durable by one
+//! sync; only then is any of them reported as durable. An error of a write or a sync fences the journal for good.
 //!
-//! [`Disk`] is the seam: [`UringDisk`] is a folder of O_DIRECT files behind one io_uring,
-//! [`SimDisk`] a disk in memory that crashes. [`Journal`] decides and never does I/O:
-//! [`Recovery`] turns a disk into a journal and yields its records, [`driver`] is the loop of one
-//! thread per disk that storage and the Raft log share. DESIGN.md has the crash argument; the
-//! byte tables stand in [`record`], [`segment`] and [`superblock`].
+//! [`Disk`] is the I/O interface: [`UringDisk`] is a folder of O_DIRECT files behind one io_uring, and [`SimDisk`] is
+//! an in-memory disk that simulates crashes. [`Journal`] holds the logic and does no I/O. [`Recovery`] opens a disk as
+//! a journal and yields its records. [`driver`] is the event loop of a disk's thread, which storage and the Raft log
+//! share. DESIGN.md has the crash argument; the byte layouts are in [`record`], [`segment`] and [`superblock`].
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

@@ -1,4 +1,5 @@
-//! Mounting: the last steps of a recovery, the first ones that write.
+//! Mounting a journal: the last steps of recovery, and the first that write to the disk. They make the recovered
+//! records durable and void the torn tail.
 
 use crate::blocking::Blocking;
 use crate::disk::{Area, Disk, SegmentIndex};

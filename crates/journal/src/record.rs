@@ -1,4 +1,4 @@
-//! Records: how an append lies in a segment.
+//! The on-disk format of a journal record.
 //!
 //! A record is a head of 128 bytes, the body right after it, zeros up to a whole block, then the
 //! payload in whole blocks, untouched. A small body thus shares the head's first block. Integers

@@ -1,4 +1,5 @@
-//! Recovery: from a disk as a crash left it to a journal that can append.
+//! Journal recovery: reads a disk in the state that a crash left, yields its records, and returns a journal that can
+//! append again. Also formats new disks.
 
 use crate::blocking::Blocking;
 use crate::damage::{Cut, Damage, DamagedCopy};

@@ -1,4 +1,4 @@
-//! Segment heads: the life of a segment.
+//! The on-disk format of a segment head, which records whether the segment is used or free, and its generation.
 //!
 //! A segment's first and last block hold its head, twice the same, each within one 512-byte sector
 //! so that it can't be torn; records lie between. Integers are little-endian.

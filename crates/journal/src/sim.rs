@@ -1,4 +1,4 @@
-//! The simulated disk: volatile and durable sectors, crashes and faults from a seed.
+//! A simulated disk in memory, with volatile and durable sectors. A seed decides its crashes and faults.
 //!
 //! A write lands in a list of unflushed writes when it is submitted, so that a crash at any later
 //! moment may keep any part of it. A sync moves to the durable image only those writes of its area

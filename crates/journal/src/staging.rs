@@ -1,5 +1,5 @@
-//! Staging: heads and bodies lie side by side in pooled, aligned memory; payloads are only referred
-//! to. One run of a segment thus becomes one vectored write of few parts.
+//! Staging buffers for a batch. Record heads and bodies are copied side by side into pooled, aligned memory; payloads
+//! are only referenced. So a contiguous run of a segment becomes one vectored write of few parts.
 
 use crate::disk::{Area, WRITE_PARTS_MAX};
 use bytes::Bytes;

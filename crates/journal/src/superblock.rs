@@ -1,4 +1,4 @@
-//! The superblock: what the disk is, and where recovery starts.
+//! The superblock: a disk's identity and format, and the position from which recovery starts.
 //!
 //! Four copies lie at [`COPY_OFFSETS`] of the super area, one block each. Integers are
 //! little-endian.

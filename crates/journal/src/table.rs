@@ -1,4 +1,4 @@
-//! The segment table: which segment is in which state, and which may be opened next.
+//! The segment table: the state of each segment of a disk, and the choice of the next segment to open.
 
 use crate::disk::SegmentIndex;
 use crate::error::Refused;

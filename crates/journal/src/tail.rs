@@ -1,9 +1,9 @@
-//! The tails of the streams: what the last batch left behind, and where a new one may begin.
+//! Tail analysis during recovery: decides which records of the last batch are kept, and where each stream continues.
 //!
-//! Every record says, per stream, up to where all was durable when it was written: the floors. The
-//! highest floors that anything readable names are the truth; records above them belong to one
-//! batch that was never acknowledged as far as the disk knows. Of that batch the longest run
-//! without a hole is kept; the rest is cut. What is missing at or below a floor is damage.
+//! Every record states, per stream, the last sequence that was durable when the record was written: the *durable
+//! floors*. The highest floors in any readable structure count. Records above them belong to one batch that, as far as
+//! the disk knows, was never acknowledged. The longest run of that batch without a hole is kept, and the rest is cut. A
+//! record that is missing at or below a floor is damage.
 
 use crate::batch::{BATCH_RECORDS_MAX, Tail};
 use crate::blocking::Blocking;

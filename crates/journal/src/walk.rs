@@ -1,9 +1,8 @@
-//! A walk through one segment, from record to record.
+//! Iterates over the records of one segment during recovery.
 //!
-//! A record counts where its head verifies and fits its place, its segment's life, the order and
-//! the chain. Where none does, the walk looks ahead, block by block, for the next head of this life
-//! that is newer than the last one seen: whether what lies between is torn or damaged is for the
-//! caller to say.
+//! A record is valid if its head verifies and matches its position, the segment's generation, the sequence order and
+//! the hash chain. If no valid record follows, the walk searches block by block for the next head of this generation
+//! that is newer than the last one seen. The caller decides whether the gap is a torn write or damage.
 
 use crate::blocking::Blocking;
 use crate::disk::{Area, Disk, DiskError, SegmentIndex};

@@ -1,7 +1,7 @@
-//! Bounds on bytes in flight that many requests share.
+//! Byte budgets: limits on the bytes in flight that many requests share.
 //!
-//! Whoever can refuse takes bytes before the work begins ([`Budget::take`]). Whoever learns of bytes when they have arrived
-//! counts them ([`Budget::count`]) and stops reading while the sum is above the bound ([`Budget::is_over`]).
+//! A caller that can refuse work reserves its bytes beforehand ([`Budget::take`]). A caller that learns of bytes only
+//! on arrival counts them ([`Budget::count`]) and stops reading while the sum exceeds the limit ([`Budget::is_over`]).
 
 use bytes::Bytes;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};

@@ -1,7 +1,7 @@
-//! Memory that a disk with O_DIRECT can write as it is.
+//! Block-aligned buffers, which can be written with O_DIRECT without a copy.
 //!
-//! A payload is received, coded and written from one aligned buffer; [`AlignedBuf::freeze`] turns
-//! it into [`Bytes`] without a copy, so that everything between door and disk passes `Bytes`.
+//! A payload is received, erasure-coded and written from one aligned buffer. [`AlignedBuf::freeze`] turns the buffer
+//! into [`Bytes`] without a copy, so that all code between socket and disk passes `Bytes`.
 
 use bytes::Bytes;
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};

@@ -1,7 +1,7 @@
-//! Buffers of stripes, by size class.
+//! A pool of stripe buffers, in size classes that are powers of two.
 //!
-//! A stripe's buffers live for milliseconds and have few sizes. So that a stream of 1 MiB objects does not map, touch and
-//! unmap fresh pages each time, they are kept by powers of two, and what nobody needs is freed over time.
+//! A stripe's buffers live for milliseconds and have few sizes. Reuse spares a stream of 1 MiB objects from mapping,
+//! touching and unmapping fresh pages for each object. Idle buffers are freed over time.
 
 use crate::buffer::{AlignedBuf, Home};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

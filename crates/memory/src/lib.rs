@@ -1,8 +1,10 @@
-//! The memory in which payloads travel from a socket to a disk and back.
+//! Buffers, buffer pools and byte budgets for payloads on their way between sockets and disks.
 //!
-//! A [`buffer::AlignedBuf`] can be written to a device as it is, and becomes `Bytes` without a copy. Buffers are used again:
-//! [`pool`] serves connections and disks, [`classes`] the stripes of objects that are written. A [`budget::Budget`] bounds
-//! bytes in flight. Decision 31 says why there are two pools.
+//! A [`buffer::AlignedBuf`] can be written directly to a device, and becomes `Bytes` without a copy. A
+//! [`budget::Budget`] bounds the bytes in flight. Two pools reuse buffers, because they bound different things.
+//! [`pool`] serves connections and disks, and bounds only idle buffers, of any size. [`classes`] serves the stripes of
+//! uploads, and also counts buffers in use. Its sizes are powers of two, so a gateway can charge an upload for a buffer
+//! before it takes one.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

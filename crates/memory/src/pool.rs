@@ -1,8 +1,8 @@
-//! Buffers that are used again.
+//! A pool of reusable buffers for connections and disks.
 //!
-//! Fresh memory costs a page fault per 4 KiB, more than decrypting and copying the bytes that come to
-//! lie in it. Buffers of [`POOLED_BYTES_MIN`] and more therefore return here when the last handle on
-//! their bytes is dropped. What has lain unused since the last trim is given back to the system.
+//! Fresh memory costs a page fault per 4 KiB, which is more than decrypting and copying its contents. Buffers of
+//! [`POOLED_BYTES_MIN`] and more therefore return to the pool when the last handle on their bytes is dropped. Buffers
+//! that were idle since the last trim are freed.
 
 use crate::buffer::{AlignedBuf, Home, round_up_to_block};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! How fast a shard finds the stripes of moved slots without an index by placement group (docs/decisions/0050).
+//! Measures how fast a shard finds the stripes of moved slots by a scan, without an index by placement group.
 //!
 //! `cargo run -p plinth-meta --example search [OBJECTS]`. The rows are in RocksDB, and each object has one stripe.
 

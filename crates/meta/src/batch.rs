@@ -1,4 +1,4 @@
-//! The payload of an ordinary log entry: mutations that were merged, under one time stamp.
+//! The payload format of an ordinary Raft log entry: a batch of mutations under one timestamp.
 //!
 //! | offset | bytes | content                                                          |
 //! |--------|-------|------------------------------------------------------------------|

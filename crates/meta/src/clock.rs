@@ -1,10 +1,10 @@
-//! Time of the groups: what the leaders stamp, and why one wrong wall clock does not move it.
+//! The clock of a Raft group, from which its leader stamps log entries. One wrong wall clock cannot move it.
 //!
-//! A group's time runs by its leader's monotonic clock. The median of the voters' wall clocks (of two, the lower) says
-//! where it should be: it steers the time, by [`SLEW_SHARE`] of the time that goes by at most, and it is taken as it
-//! stands only where nothing else is known, after all voters were down. So a wall clock that jumps moves nothing: while
-//! the median is more than [`CLOCK_BOUND_MS`] away, that is reported and the time goes on at its own pace. Beyond
-//! [`STRAY_MS_MAX`] it is not even steered by.
+//! A group's time advances with its leader's monotonic clock. It is slewed towards the median of the voters' wall
+//! clocks (of two, the lower), by at most [`SLEW_SHARE`] of the elapsed time. It is set to the median only if no other
+//! time is known, after all voters were down. So a wall clock that jumps does not make the group's time jump. A median
+//! that is off by more than [`CLOCK_BOUND_MS`] is reported, and the time keeps its own pace. A median that is off by
+//! more than [`STRAY_MS_MAX`] is ignored.
 //!
 //! | who | does |
 //! | --- | --- |
@@ -12,7 +12,7 @@
 //! | leader | [`GroupClock::advance`]s before each stamp; tells the time with every append |
 //! | follower | [`GroupClock::follow`]s what the leader tells, so that it goes on from there when it leads itself |
 //!
-//! Everything here is decided from arguments: monotonic microseconds of this process, and samples of wall clocks.
+//! The module reads no clock. Its arguments are this process's monotonic microseconds, and samples of wall clocks.
 
 use plinth_protocol::meta::CLOCK_BOUND_MS;
 use plinth_protocol::{GroupId, HybridTime, NodeId};

@@ -1,4 +1,4 @@
-//! What a voter is told at its start, and every limit that it keeps.
+//! The start-up configuration of a voter (a metadata node), and all its limits and time-outs.
 
 use crate::Env;
 use plinth_protocol::meta::Founding;

@@ -1,4 +1,5 @@
-//! The world around a voter, as an argument.
+//! `Env`: the clock, disks, threads, files and databases of a voter, provided by the operating system or by the
+//! simulator.
 
 use crate::MetaError;
 use crate::files::{Files, SystemFiles};

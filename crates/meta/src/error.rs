@@ -1,4 +1,4 @@
-//! The crate's one error type, sorted by what the caller does.
+//! The error type of the metadata crate, sorted by how the caller should react.
 
 use plinth_protocol::wire::WireError;
 use plinth_protocol::{Failure, FailureKind, GroupId, NodeId};

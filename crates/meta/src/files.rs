@@ -1,7 +1,7 @@
-//! The file seam of snapshots: the few operations that a shard's folder needs, real here, simulated
-//! (`sim`) in tests and in the simulator.
+//! The `Files` interface: the few file operations that a shard's folder and its snapshots need. The real implementation
+//! is here; `sim` has the one for tests and the simulator.
 //!
-//! The one file of this crate that touches `std::fs`, the log's journal and RocksDB apart.
+//! Apart from the log's journal and RocksDB, only this file of the crate uses `std::fs`.
 #![allow(clippy::disallowed_methods)]
 
 use std::fs::{self, File, OpenOptions};

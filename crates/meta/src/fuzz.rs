@@ -1,7 +1,6 @@
-//! Fuzz bodies over the state machine: plain functions over bytes that nobody vouches for. They
-//! panic where a promise is broken: an entry that stops a replica, two replicas that come to
-//! different rows. The ordinary tests run them on samples of every command and on seeded changes of
-//! those (`state/tests/forged.rs`); a fuzzer calls them as they are:
+//! Fuzz targets for the state machine: plain functions over untrusted bytes. They panic if an entry stops a replica, or
+//! if two replicas end with different rows. The ordinary tests run them on samples of every command and on seeded
+//! mutations of those (`state/tests/forged.rs`); a fuzzer can call them directly:
 //!
 //! ```text
 //! cargo fuzz init && cargo fuzz add command   # fuzz_target!(|data: &[u8]| plinth_meta::fuzz::command(data));

@@ -1,4 +1,4 @@
-//! Byte forms held to the golden files in `tests/format`.
+//! Test support that compares encoded values with the golden files in `tests/format`.
 //!
 //! `PLINTH_BLESS=1` writes the files anew; a change there is a change of the format.
 

@@ -1,14 +1,13 @@
-//! The namespace and the cluster map, replicated through Raft.
+//! The metadata service: the object namespace and the cluster map, replicated through Raft.
 //!
-//! A node with the meta role runs one [`MetaNode`]: a voter of the system group (nodes, disks,
-//! placement, buckets, access keys) and of object shards (objects, uploads, deferred deletes).
-//! A mutation that reaches a group's leader is merged with all others that wait, becomes one log
-//! entry, is replicated, and is decided by the state machine that every voter runs alike; a query is
-//! answered after the leader has confirmed that it still leads.
+//! A node with the meta role runs one [`MetaNode`]: a voter of the system group (nodes, disks, placement, buckets,
+//! access keys) and of object shards (objects, uploads, deferred deletes). A group's leader batches all waiting
+//! mutations into one log entry and replicates it. Every voter then applies the entry to the same deterministic state
+//! machine. A query is answered after the leader has confirmed that it still leads.
 //!
-//! `state` decides and knows nothing of Raft; `raft` is the one module that knows openraft; `log`
-//! is the Raft log on the journal, one for all groups of a node; `voter_registry` refuses voters that
-//! have lost their log; `node` puts them together. DESIGN.md has the formats and the crash argument.
+//! `state` is the state machine and knows nothing of Raft; `raft` is the only module that uses openraft; `log` is the
+//! Raft log on the journal, one for all groups of a node; `voter_registry` refuses voters that have lost their log;
+//! `node` puts them together. DESIGN.md has the formats and the crash argument.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

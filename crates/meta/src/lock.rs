@@ -1,4 +1,4 @@
-//! Mutexes without poison: a panic on any thread ends the process, so nobody meets what it left half done.
+//! Locks a mutex and ignores poisoning. A panic on any thread ends the process, so no thread sees half-changed data.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

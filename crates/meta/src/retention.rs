@@ -1,8 +1,8 @@
-//! How much of the log is kept for members that lag behind.
+//! Raft log retention: how many entries are kept for members that lag behind.
 //!
-//! The leader knows how far each member has come, and tells the others with every message the first entry that some
-//! member lacks. So every replica keeps what a voter needs that restarts, whoever leads then, and lets go of the rest.
-//! Within a bound over all groups of a node: a member that is away for long costs a snapshot, not the log's room.
+//! The leader knows each member's progress, and every message tells the others the first entry that some member lacks.
+//! So every replica keeps the entries that a restarting voter needs, whichever node leads then, and purges the rest.
+//! One limit covers all groups of a node: a member that is away for long gets a snapshot, and does not fill the log.
 
 use crate::MetaLimits;
 use crate::lock::lock;

@@ -1,9 +1,9 @@
-//! Who may ask the metadata for what, deny by default.
+//! Access control for metadata requests: the commands and queries that each node role may send. The default is to deny.
 //!
-//! [`Method::callers`](plinth_protocol::Method::callers) says which roles may speak to the metadata at all; the table of
-//! commands (`state::commands`) and the one of queries here say what each of them may ask of it. A storage node reports on
-//! its own disks and reads the map; it can make no access key, no join token, no voter. Commands without callers come from
-//! the metadata nodes themselves and never over the wire.
+//! [`Method::callers`](plinth_protocol::Method::callers) lists the roles that may call the metadata service at all. The
+//! table of commands (`state::commands`) and the table of queries here narrow that down. A storage node reports on its
+//! own disks and reads the map; it cannot create an access key, a join token or a voter. Commands without callers come
+//! from the metadata nodes themselves and never over the wire.
 
 use crate::state::commands::{claims_state, rule, speaks_of};
 use plinth_protocol::encryption::{KekQuery, KekScope};

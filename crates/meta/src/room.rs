@@ -1,8 +1,8 @@
-//! Whether voters have room for growth.
+//! Tracks the free space of voters, and refuses commands that add data while space is short.
 //!
-//! A log or a file system that is full to the last byte stops a voter: nothing can be flushed, so nothing can be purged. So
-//! leaders refuse growth well before (`Full`), while deletes and maintenance, which make room, go on. A voter tells with
-//! every reply whether it is short; growth goes on as long as the leader and a majority have room.
+//! A completely full log or file system stops a voter: nothing can be flushed, so nothing can be purged. So leaders
+//! refuse growth well before that (`Full`), while deletes and maintenance, which free space, continue. Every reply of a
+//! voter says whether it is short of space. Growth is allowed as long as the leader and a majority have space.
 
 use crate::lock::lock;
 use crate::log::handle::LogStat;

@@ -1,4 +1,4 @@
-//! What a voter tells its metrics.
+//! The statistics that a voter exports as metrics, for itself and for each Raft group.
 
 use plinth_protocol::{GroupId, NodeId};
 

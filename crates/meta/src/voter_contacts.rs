@@ -1,7 +1,8 @@
-//! Which voters this one has heard, which it refuses, and which refuse it: for reports to operators.
+//! A voter's record of contacts with other voters, for reports to operators: when each was last heard, and refusals in
+//! either direction.
 //!
-//! Decides nothing: [`crate::voter_registry`] does. Entries expire, so that a process that has ended is not reported
-//! for ever.
+//! This module only records; [`crate::voter_registry`] decides. Entries expire, so that a process that has ended is not
+//! reported for ever.
 
 use plinth_protocol::NodeId;
 use plinth_protocol::meta::VoterSight;

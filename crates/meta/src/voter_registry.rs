@@ -1,15 +1,14 @@
-//! The voter registry: log id, boot counter and durable floor of each voter, and who must not vote again.
+//! The voter registry: detects and refuses voters whose Raft log was wiped or rolled back.
 //!
-//! Group 0 keeps, for every voter, the id of its log, its boot counter and a floor that its log had
-//! reached ([`VoterRecord`]). Every Raft message carries the sender's own. A voter whose log was
-//! wiped presents another log id; one that was restored from an old image presents an old boot
-//! counter or a floor below the recorded one. Either has forgotten what it promised, so it is
-//! refused before openraft hears it, in requests and in replies.
+//! For every voter, the system group keeps the id of its log, its boot counter, and its durable floor: a position that
+//! its log had reached ([`VoterRecord`]). Every Raft message carries the sender's current values. A voter whose log was
+//! wiped presents another log id; one that was restored from an old image presents an old boot counter or a floor below
+//! the recorded one. Either has forgotten its Raft promises, so its requests and replies are refused before they reach
+//! openraft.
 //!
-//! The registry also remembers what it has heard itself, so that a rolled-back voter is refused even
-//! where group 0's floor lags behind. Within one session (one start of the peer's process) the
-//! floor may seem to fall, because messages overtake each other; it is checked when a session is
-//! first heard.
+//! The registry also remembers the values that this node has seen, so that a rolled-back voter is refused even if the
+//! system group's floor lags behind. Within one session (one start of the peer's process) the floor may seem to fall,
+//! because messages overtake each other. So it is checked only on the first message of a session.
 
 use crate::voter_contacts::VoterContacts;
 use plinth_protocol::meta::{LOST_LOG, VoterRecord, VoterSight};

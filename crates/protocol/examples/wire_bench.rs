@@ -1,8 +1,6 @@
-//! What three typical messages cost: bytes, and CPU time to encode and to decode them.
+//! Measures three typical messages: their size, and the CPU time to encode and to decode them.
 //!
 //! `cargo run --release -p plinth-protocol --example wire_bench`
-//!
-//! docs/decisions/0040-own-wire-form.md has the same messages in prost and postcard, measured by [`measure`] too.
 
 use bytes::Bytes;
 use plinth_protocol::meta::{Command, ListPage, Mutation, ObjectCommand, PutObject};

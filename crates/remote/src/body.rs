@@ -1,4 +1,5 @@
-//! The body of a request on its way out: in pieces, so that its progress shows, and in `aws-chunked` if it has a trailer.
+//! The body of an outgoing S3 request. It is sent in pieces, so that the sender can observe progress, and in
+//! `aws-chunked` encoding if it has a trailer.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! An endpoint with its connections: sending, waiting and repeating.
+//! The client for one S3 endpoint: its connection pool, time-outs and retries.
 
 use crate::body::{Outgoing, Progress};
 use crate::connection::{self, Stream};

@@ -1,4 +1,4 @@
-//! Why a request has failed, and whether to repeat it.
+//! The errors of requests to an S3 endpoint, and which of them are worth a retry.
 
 use crate::xml;
 use http::{HeaderMap, StatusCode};

@@ -2,10 +2,11 @@
 //!
 //! A [`Remote`] is one endpoint with one access key and a pool of connections. It knows no operations: the caller makes a
 //! [`Request`] of a method, a bucket, a key, headers and a query, and gets a [`Response`] or a [`RemoteError`].
-//! [`Remote::send`] asks once; [`Remote::call`] repeats what is worth repeating, and reads the answer.
+//! [`Remote::send`] tries once; [`Remote::call`] retries transient failures, and reads the response.
 //!
-//! The endpoint is not trusted. Every answer has a bound, an exchange that makes no progress ends, and redirects are not
-//! followed. Buckets are addressed by path or by host name. [`connection`] also serves whoever else calls out of a node.
+//! The endpoint is not trusted: every response has a size limit, an exchange without progress times out, and redirects
+//! are not followed. Buckets are addressed by path or by host name. A node's other outgoing connections also use
+//! [`connection`].
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

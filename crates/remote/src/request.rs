@@ -1,4 +1,4 @@
-//! A request, and how it is signed.
+//! Builds an S3 request, and signs it with Signature Version 4.
 
 use crate::body::{CRC32_HEADER, Outgoing, Pieces, Progress, chunked_bytes, crc32_text};
 use crate::error::RemoteError;

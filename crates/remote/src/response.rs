@@ -1,4 +1,4 @@
-//! Answers: one whose body is still to be read, and one that is whole.
+//! Successful S3 responses: `Response` streams its body, and `Answer` holds the whole body.
 
 use crate::error::RemoteError;
 use crate::xml::{self, Element};

@@ -1,4 +1,4 @@
-//! The documents that S3 answers with, as trees. Attributes and namespaces are dropped.
+//! Parses the XML documents of S3 responses into trees. Attributes and namespaces are dropped.
 
 use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};

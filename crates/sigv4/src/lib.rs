@@ -1,8 +1,8 @@
 //! Signs S3 requests with AWS Signature Version 4, as clients do.
 //!
-//! For whoever sends requests: the load generator, the demo's self-test and the gateway's tests. The gateway verifies
-//! signatures with code of its own, so that a mistake here can't hide the same mistake there. Both are tested against
-//! the examples that AWS publishes in its S3 API reference ("Signature Calculations: Examples").
+//! Used by code that sends requests, such as the load generator, the demo's self-test and the gateway's tests. The
+//! gateway verifies signatures with code of its own, so that a mistake here can't hide the same mistake there. Both are
+//! tested against the examples that AWS publishes in its S3 API reference ("Signature Calculations: Examples").
 //!
 //! The signing key of the day is derived once and kept: a request costs two hashes and one HMAC.
 
@@ -14,7 +14,7 @@ pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
-/// Who signs, and for which region; the service is always `s3`.
+/// Signs requests with one access key for one region. The service is always `s3`.
 #[derive(Clone)]
 pub struct Signer {
     access_key: String,
@@ -24,7 +24,7 @@ pub struct Signer {
     day_key: Option<(String, hmac::Key)>,
 }
 
-/// A request in the form that is signed: everything as it goes over the wire.
+/// The signed parts of a request, exactly as they are sent.
 pub struct CanonicalRequest<'a> {
     /// GET, PUT and so on.
     pub method: &'a str,
@@ -80,7 +80,8 @@ impl Signer {
         self.sign(ALGORITHM, request.timestamp, &request.hash())
     }
 
-    /// Returns the signature of the next chunk of a body, which covers the one before it (at first the request's).
+    /// Returns the signature of a body's next chunk. It covers the previous signature, which is the request's for the
+    /// first chunk.
     pub fn chunk_signature(&mut self, timestamp: &str, previous: &str, chunk: &[u8]) -> String {
         let covered = format!("{previous}\n{}\n{}", sha256_hex(b""), sha256_hex(chunk));
         self.sign("AWS4-HMAC-SHA256-PAYLOAD", timestamp, &covered)

@@ -1,4 +1,4 @@
-//! What a put must fulfil before a byte of it is written.
+//! Validates a fragment's header and frames before any byte of a put is written.
 
 use crate::index::Place;
 use plinth_memory::buffer::BLOCK_BYTES;

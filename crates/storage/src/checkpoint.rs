@@ -1,4 +1,4 @@
-//! Checkpoints of the index: how they are cut into records.
+//! The on-disk format of index checkpoints, which are split into journal records.
 //!
 //! A checkpoint is a run of part records (kind [`KIND_CHECKPOINT_PART`]) and one root record (kind
 //! [`KIND_CHECKPOINT_ROOT`]) after them. Bodies are wire records ([`PartBody`], [`RootBody`]); the

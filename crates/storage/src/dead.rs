@@ -1,10 +1,10 @@
-//! Dead records: what still lies on the disk of fragments that were deleted, moved or replaced.
+//! The table of dead records: records of deleted, moved or replaced fragments that are still on the disk.
 //!
-//! A record that the index no longer points at goes on existing until its segment is released.
-//! Start-up would find it again, so whatever made it dead must be found as well: a newer record of
-//! the same fragment, or a tombstone. This table says for each (fragment, segment) with a dead
-//! record whether a tombstone holds it down and in which segment that tombstone lies. When the last
-//! segment with a dead record of a fragment has been released, its tombstone is needless.
+//! A record that the index no longer points at exists until its segment is released. Start-up would find it again, so
+//! it must also find the newer record of the same fragment, or the tombstone, that made it dead. For each (fragment,
+//! segment) with a dead record, this table says whether a tombstone covers the record, and in which segment that
+//! tombstone is. A fragment's tombstone can go once the last segment with a dead record of the fragment has been
+//! released.
 
 use plinth_protocol::{FragmentId, StripeId};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Why a storage node could not be opened, formatted or changed.
+//! The errors of opening, formatting or reconfiguring a storage node.
 
 use plinth_journal::JournalError;
 use plinth_protocol::ids::DiskId;

@@ -1,4 +1,4 @@
-//! The index: which fragment lies where, in RAM, in id order.
+//! The fragment index: an in-memory map from fragment id to position on the disk, in id order.
 //!
 //! Entries of 28 bytes stand in sorted chunks of at most [`CHUNK_ENTRIES_MAX`]; an ordered map of
 //! the chunks' lower bounds finds the chunk. Writers count their ids upwards, so most inserts go

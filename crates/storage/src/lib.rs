@@ -1,15 +1,14 @@
-//! The storage node: fragments on local disks.
+//! The storage node: stores erasure-coded fragments on local disks.
 //!
-//! A fragment arrives whole, as frames that each carry checksum and identity. The [`Engine`] of its
-//! disk verifies them, appends them to the disk's journal as one record, and answers when the record
-//! is durable. A compact index in RAM says where each fragment lies; deletes are tombstone records;
-//! segments that are mostly dead are compacted. What fails a check is quarantined: never returned,
-//! never deleted. The node decides nothing about the life of a fragment.
+//! A fragment arrives whole, as frames that each carry a checksum and an identity. The [`Engine`] of its disk verifies
+//! the frames, appends them to the disk's journal as one record, and answers when the record is durable. A compact
+//! index in RAM locates each fragment; deletes are tombstone records; mostly dead segments are compacted. A fragment
+//! that fails a check is quarantined: it is kept, but never returned. The node never decides by itself to delete a
+//! fragment.
 //!
-//! [`StorageNode`] is the face to the process: it runs one thread and one ring per disk and routes
-//! requests to them. The engine itself does no I/O and takes time as an argument, so that tests and
-//! the simulator drive the same code on a simulated disk. DESIGN.md has invariants, formats and the
-//! crash argument.
+//! [`StorageNode`] is the entry point: it runs one thread and one io_uring per disk and routes requests to them. The
+//! engine itself does no I/O and takes time as an argument, so that tests and the simulator drive the same code on a
+//! simulated disk. DESIGN.md has invariants, formats and the crash argument.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

@@ -1,7 +1,7 @@
-//! The node: one thread and one ring per disk behind one asynchronous face.
+//! `StorageNode`: the async interface to all disks of a node, each of which has its own thread and io_uring.
 //!
-//! A request costs one send to its disk's thread and one answer back. Requests name a disk and its
-//! incarnation; whatever does not fit is refused before it reaches a thread.
+//! A request costs one message to its disk's thread and one reply. A request names a disk and its incarnation; a
+//! mismatch is refused before the request reaches a thread.
 
 use crate::engine::{Answer, Command, Engine, EngineOptions, Opened, RecoveryReport, Request, Ticket};
 use crate::error::StorageError;

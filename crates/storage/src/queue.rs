@@ -1,8 +1,7 @@
-//! Queues of requests by class, bounded in bytes, served by shares.
+//! A disk's request queues: one for each I/O class, bounded in bytes and served by weighted shares.
 //!
-//! Every class has its own queue with its own bound, so that a flood of one class fills only its
-//! own queue: whoever comes then is told `Busy`. Between the classes the bytes served follow the
-//! shares (deficit round robin): an idle class leaves its share to the others.
+//! A flood of one class fills only that class's queue, and its further requests get `Busy`. The bytes served are
+//! divided between the classes by their shares (deficit round robin): an idle class leaves its share to the others.
 
 use plinth_protocol::storage::IoClass;
 use std::collections::VecDeque;

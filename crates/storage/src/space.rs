@@ -1,9 +1,8 @@
-//! How much of each segment lives, and which segment is worth compacting.
+//! Space accounting: the live bytes of each segment, and the choice of the segment to compact.
 //!
-//! Bytes count as live from the moment their record is queued for appending, so that nothing is
-//! promised twice, until the index points elsewhere. What must not move or vanish pins its segment:
-//! quarantined records, records of unknown kind, unreadable stretches, checkpoint parts, records
-//! that are not durable yet.
+//! A record counts as live from the moment it is queued for appending, so that no space is promised twice, until the
+//! index points elsewhere. Data that must not move or vanish pins its segment: quarantined records, records of unknown
+//! kind, unreadable ranges, checkpoint parts, and records that are not durable yet.
 
 use plinth_protocol::map::WRITE_STOP_PERCENT;
 use std::collections::BTreeMap;

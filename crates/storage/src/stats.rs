@@ -1,6 +1,6 @@
-//! Counters of one disk: written by its thread, read by whoever exports metrics.
+//! The counters and histograms of one disk, written by its thread and read by the metrics exporter.
 //!
-//! Relaxed atomics: each figure is right for itself, a snapshot of several is not of one instant.
+//! They are relaxed atomics: each value is correct, but a snapshot of several is not taken at one instant.
 
 use plinth_protocol::storage::IoClass;
 use std::sync::OnceLock;

@@ -1,4 +1,4 @@
-//! The tombstone record: which fragments are deleted.
+//! The on-disk format of a tombstone: a journal record that lists deleted fragments.
 //!
 //! Kind [`KIND_TOMBSTONE`], no payload. The body is a wire record:
 //!

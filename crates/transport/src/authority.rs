@@ -1,8 +1,8 @@
 //! The cluster's own certificate authority, and the certificates that it gives to nodes.
 //!
-//! One ECDSA P-256 key signs every node's certificate directly. The authority's key belongs offline
-//! or to whoever admits nodes; nodes carry only its certificate. Time is an argument; the only
-//! chance is that of keys and serial numbers, drawn from the cryptographic library.
+//! One ECDSA P-256 key signs every node's certificate directly. That key is kept offline or by the nodes that admit
+//! others; the other nodes have only the authority's certificate. Time is an argument. The only randomness is that of
+//! keys and serial numbers, and comes from the cryptographic library.
 //!
 //! Nothing here touches a file: everything goes in and out as PEM text. Text that holds a private
 //! key is wiped when it is dropped.

@@ -1,4 +1,5 @@
-//! A call as both sides see it, and the two seams: [`Link`] for the caller, [`Service`] for the callee.
+//! The types of a call between nodes, and the transport's two traits: [`Link`] for the caller, [`Service`] for the
+//! callee.
 
 use crate::certificate::CertificateFacts;
 use crate::frame::{HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX};

@@ -1,4 +1,4 @@
-//! The calling side of one connection: calls in, answers out.
+//! The client side of one connection: sends requests, and matches replies to the waiting calls.
 //!
 //! Callers put requests into a queue that is bounded in bytes and wait in a slot each. One task, the
 //! driver, moves the queue into the socket and answers into the slots; no other task is needed.

@@ -1,9 +1,7 @@
-//! Certificates, whoever made them: how they are read and verified, and what they say beside the node's name (serial
-//! number, key, validity, incarnation).
+//! Parses and verifies X.509 certificates, and extracts the serial number, key, validity and incarnation.
 //!
-//! The incarnation stands in the subject as an organizational unit, `incarnation 2`, where older
-//! versions of this program do not look; certificates that they signed have none. An operator's name
-//! is the common name, `Plinth operator <name>`.
+//! The incarnation is an organizational unit of the subject, `incarnation 2`, which older versions of Plinth ignore;
+//! certificates that they signed have none. An operator's name is the common name, `Plinth operator <name>`.
 
 use crate::cryptography::provider;
 use crate::error::TransportError;

@@ -1,9 +1,9 @@
-//! One socket with TLS and frames on it: bytes in and out, frames in and out, nothing else.
+//! A channel: sends and receives transport frames over TLS on one socket.
 //!
-//! Reading takes as much as the socket has, opens the records in place and decodes the frames; a
-//! payload's bytes are copied once, from the opened record into their aligned buffer. Writing gathers
-//! small frames into one record and many records into one write; payloads are encrypted from where they
-//! lie. Both buffers grow with traffic up to a bound and shrink when it ends.
+//! A read takes all bytes that the socket has, decrypts the TLS records in place and decodes the frames. A payload is
+//! copied once, from the decrypted record into its aligned buffer. A write gathers small frames into one record and
+//! many records into one system call; payloads are encrypted straight from their buffers. The read and write buffers
+//! grow with traffic up to a bound, and shrink when traffic ends.
 
 use crate::error::TransportError;
 use crate::frame::{Bounds, Decoder, Frame, OutFrame, PREFIX_BYTES};

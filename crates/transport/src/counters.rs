@@ -1,4 +1,4 @@
-//! What a node counts about its calls, as plain numbers for its metrics.
+//! Counters of a node's calls, by method and by peer, as plain numbers for its metrics.
 
 use plinth_protocol::{Failure, FailureKind, Method, NodeId};
 use std::collections::BTreeMap;

@@ -1,8 +1,9 @@
-//! What a node shows and what it trusts: TLS 1.3 alone, AES-GCM alone, the cluster's authority alone.
+//! A node's TLS configuration: its own certificate and the authorities that it trusts. Only TLS 1.3, AES-GCM and the
+//! cluster's own authority are accepted.
 //!
-//! Neither side looks at names of hosts. The caller insists on the node that it dialled, the callee
-//! reads the caller's name out of its certificate; a callee without certificate does not exist, a
-//! caller without one may only ask for admission.
+//! Neither side checks host names. The caller requires the certificate of the node that it dialled, and the callee
+//! reads the caller's name from the caller's certificate. A callee always has a certificate; a caller without one may
+//! only ask to join the cluster.
 
 use crate::authority::{NODE_VALIDITY_MAX, NodeCertificate};
 use crate::call::Identity;

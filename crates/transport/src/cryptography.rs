@@ -1,4 +1,4 @@
-//! Which cryptography is in use, in certificates and on connections.
+//! The cipher suites and signature schemes that certificates and connections may use.
 
 use rustls::SignatureScheme;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};

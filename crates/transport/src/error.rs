@@ -1,4 +1,4 @@
-//! How the transport fails, and what a caller should do about it.
+//! The transport's error type, and its mapping to the failure that a caller sees.
 
 use crate::frame::FrameError;
 use plinth_protocol::{Failure, FailureKind};

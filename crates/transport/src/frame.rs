@@ -1,4 +1,4 @@
-//! Frames: what two nodes send each other inside the encrypted connection.
+//! The format of transport frames: the messages that two nodes exchange inside a TLS connection.
 //!
 //! A frame is a prefix of 32 bytes, a header and a payload, one after the other:
 //!

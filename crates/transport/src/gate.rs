@@ -1,8 +1,8 @@
-//! Who may begin a handshake: a TLS handshake costs the callee about a millisecond of CPU before it knows anybody,
-//! so a listener begins only so many a second and works on only so many at once. One address gets a part of both,
-//! so that a flood from one place, or connections that it leaves half open, keep nobody else out.
+//! Rate and concurrency limits for the TLS handshakes of a listener. A handshake costs about a millisecond of CPU
+//! before the caller is authenticated. Each source address gets only a part of both limits, so that its flood, or its
+//! half-open connections, keep no other caller out.
 //!
-//! Refused connections are closed unread: callers try again after their own pause. No I/O in here.
+//! Refused connections are closed unread, and callers retry after their own backoff. This module does no I/O.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};

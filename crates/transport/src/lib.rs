@@ -1,13 +1,13 @@
-//! The only way in which nodes talk, Raft included.
+//! Remote procedure calls between nodes. All traffic between nodes uses them, Raft included.
 //!
-//! A caller holds a [`Link`] and calls a [`Peer`]; the callee implements [`Service`]. Between the
-//! two a call is a header, a payload and a deadline; dropping its future cancels it on both sides.
+//! A caller holds a [`Link`] and calls a [`Peer`]; the callee implements [`Service`]. A call is a header, a payload and
+//! a deadline; dropping its future cancels it on both sides.
 //!
-//! [`TlsLink`] and [`Server`] carry calls over TCP and mutual TLS 1.3 with certificates of the
-//! cluster's own [`authority`]: the callee knows the caller's [`Identity`], the caller knows that
-//! it reached the node and the incarnation that it dialled, and who may call what is one table
-//! ([`plinth_protocol::Method::callers`]) that stands before every service. [`LocalLink`] carries
-//! the same calls inside one process, with faults to order, for the demo, tests and simulator.
+//! [`TlsLink`] and [`Server`] carry calls over TCP and mutual TLS 1.3, with certificates of the cluster's own
+//! [`authority`]. The callee knows the caller's [`Identity`], and the caller knows that it reached the node and the
+//! incarnation that it dialled. One table of roles ([`plinth_protocol::Method::callers`]) is checked before a call
+//! reaches any service. [`LocalLink`] carries the same calls inside one process, with injectable faults, for the demo,
+//! tests and the simulator.
 //!
 //! Read [`frame`] for the bytes, `session` for TLS, `channel` for how bytes become frames, `link` and
 //! `caller` for the calling side, `server` and `serving` for the serving side.

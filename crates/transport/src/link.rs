@@ -1,12 +1,12 @@
-//! The calling side over the network: which connection a call takes, and how connections come about.
+//! `TlsLink`, the client side of the network transport: opens connections to peers, and picks one for each call.
 //!
-//! Per peer there is one connection for small calls and [`BULK_CONNECTIONS`] for bulk, each made when
-//! the first call needs it. A peer that cannot be reached is tried again after a growing pause; calls
-//! within the pause fail at once, so that a dead peer costs its callers nothing.
+//! Each peer has one connection for small calls and [`BULK_CONNECTIONS`] for bulk data, each opened when the first call
+//! needs it. An unreachable peer is retried with a growing backoff. Calls during the backoff fail at once, so that a
+//! dead peer does not delay its callers.
 //!
-//! Nodes move. Beside the address that a caller names, a link tries those that it was told of ([`Link::learn_address`]):
-//! by the node's configuration and by the node itself. Whoever answers must prove that it is the node that was
-//! meant, so that a wrong address costs a try and nothing else.
+//! A node's address can change. Besides the address that a caller names, a link tries those that it has learnt
+//! ([`Link::learn_address`]) from the configuration and from the peer itself. The answering node must prove its
+//! identity, so a wrong address costs only one attempt.
 
 use crate::call::{Allowed, BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Service, check_bounds};
 use crate::caller::{Connection, Driver, REQUEST_BYTES, Standing, WaitingBytes, decode_goodbye};

@@ -1,10 +1,9 @@
-//! Calls inside one process: no sockets, no TLS, the same rules.
+//! An in-process transport: calls between nodes without sockets or TLS, under the same rules as over the network.
 //!
-//! A [`LocalNetwork`] is a registry of services by node id. A [`LocalLink`] belongs to one node of it
-//! and keeps what `TlsLink` promises: bounds, role table, incarnation check, deadline,
-//! cancellation, and the difference between a call that surely did not begin and one that may have.
-//! Faults are set per ordered pair of nodes, or decided call by call by a judge that brings its own
-//! seeded chance.
+//! A [`LocalNetwork`] is a registry of services by node id. A [`LocalLink`] belongs to one of its nodes and gives the
+//! guarantees of `TlsLink`: size limits, role table, incarnation check, deadline, cancellation, and the distinction
+//! between a call that certainly did not begin and one that may have. Faults are set per ordered pair of nodes, or
+//! decided call by call by a callback with its own seeded rng.
 
 use crate::call::{
     BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Request, Service, check_bounds, join_aligned,

@@ -1,4 +1,5 @@
-//! The answer to plain HTTP on an HTTPS port. A TLS alert would tell an HTTP client nothing that it can print.
+//! Answers a plain HTTP request on an HTTPS port with an HTTP error. A TLS alert would give the client nothing to
+//! print.
 
 use std::io;
 use std::time::Duration;

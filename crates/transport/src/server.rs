@@ -1,9 +1,9 @@
-//! The serving side over the network: the listener, and who is let in.
+//! The server side of the network transport: the listener, and the authentication of callers.
 //!
-//! A caller shows a certificate of the cluster's authority and says hello as the node that it names;
-//! then it may call what the role table gives its roles. A caller without certificate is let in as
-//! [`plinth_protocol::Role::Joining`], with small bounds and for a short time. Everyone else is
-//! turned away before a single request is read.
+//! A caller presents a certificate of the cluster's authority, and sends a hello as the node that the certificate
+//! names. It may then call the methods that the role table allows its roles. A caller without a certificate is admitted
+//! as [`plinth_protocol::Role::Joining`], with small limits and for a short time. All other callers are rejected before
+//! any request is read.
 
 use crate::call::{Allowed, Identity, Service};
 use crate::certificate::CertificateFacts;

@@ -1,9 +1,8 @@
-//! The serving side of one connection: requests in, answers out.
+//! The server side of one connection: reads requests, passes them to the service, and writes the responses.
 //!
-//! One task, the driver, reads requests, polls each service future once and answers at once what is
-//! ready at once; the rest goes to a task each, which the driver aborts when the caller cancels or
-//! the connection ends. While too many bytes are in flight the driver does not read, so that the
-//! caller's own queue fills and its calls wait there.
+//! One task, the driver, reads requests and polls each service future once. A response that is ready is sent at once.
+//! Every other future gets a task, which the driver aborts when the caller cancels or the connection ends. While too
+//! many bytes are in flight the driver does not read, so that the caller's own queue fills and its calls wait there.
 
 use crate::call::{Allowed, Identity, Request, Response, Service, check_bounds};
 use crate::certificate::CertificateFacts;

@@ -1,4 +1,4 @@
-//! TLS over buffers: records in, plaintext out, and the reverse. No socket in here.
+//! A TLS session over buffers, without a socket: decrypts incoming records and encrypts outgoing plaintext.
 //!
 //! rustls' unbuffered interface lets one large read bring many records and one large write take many
 //! away. Plaintext of a record goes straight from rustls to the frame decoder.

@@ -1,7 +1,7 @@
-//! The calls that wait for an answer on one connection.
+//! The table of calls that wait for a reply on one connection, with one slot for each call.
 //!
-//! A slot is reused as soon as its call ends; its generation, the upper half of the request id, makes
-//! an answer to an earlier call recognisable.
+//! A slot is reused as soon as its call ends. The slot's generation, the upper half of the request id, identifies a
+//! late reply to an earlier call.
 
 use crate::call::Reply;
 use plinth_protocol::Failure;

@@ -1,7 +1,7 @@
 //! Distributed traces: the context that travels with calls, and the spans that end in this process.
 //!
-//! A task is traced if it runs in [`within`] a context. Each call that it makes carries that context to the callee, whose work
-//! runs within it in its turn. Tasks that are not traced pay one look at a thread-local variable for each call.
+//! A task is traced if it runs [`within`] a context. Each of its calls carries that context to the callee, whose work
+//! then runs within it too. An untraced task pays one read of a thread-local variable for each call.
 //!
 //! The context is that of [W3C Trace Context](https://www.w3.org/TR/trace-context/). Only sampled ones exist here.
 

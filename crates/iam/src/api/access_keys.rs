@@ -1,4 +1,4 @@
-//! The access keys of users, of service accounts and of the account itself.
+//! IAM API handlers for the access keys of users, of service accounts and of the account itself.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,5 @@
-//! An authorised call. The entity that a handler gets is the one that the caller was authorised for.
+//! The context that an IAM API handler receives: an authorised call with its caller, parameters and resource. A handler
+//! gets exactly the entity that the caller was authorised for.
 
 use plinth_protocol::iam::{AccountState, Edit, Label, Subject};
 use plinth_protocol::{Failure, FailureKind};

@@ -1,4 +1,4 @@
-//! Users, groups, roles and service accounts.
+//! IAM API handlers for users, groups, roles and service accounts.
 
 use plinth_protocol::iam::{
     Edit, Entity, GroupRow, Label, Permissions, ResourcePolicy, RoleRow, ServiceAccountRow, Subject, UserRow,

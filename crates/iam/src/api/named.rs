@@ -1,4 +1,5 @@
-//! The kinds of entity that calls name, and what they have in common.
+//! Operations shared by all named entities of the IAM API, such as users, roles and policies: lookup, ARNs, and the
+//! validation of names and paths.
 
 use plinth_protocol::iam::{
     Edit, Entity, GroupRow, Label, Permissions, PolicyRow, ProviderRow, RoleRow, ServiceAccountRow, UserRow,

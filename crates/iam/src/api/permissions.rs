@@ -1,4 +1,4 @@
-//! The inline policies, attached policies and boundaries of users, groups and roles.
+//! IAM API handlers for the inline policies, attached policies and permissions boundaries of users, groups and roles.
 
 use plinth_protocol::iam::{Edit, Permissions};
 use std::collections::BTreeMap;

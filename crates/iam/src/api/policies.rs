@@ -1,4 +1,4 @@
-//! Managed policies and their versions.
+//! IAM API handlers for managed policies and their versions.
 
 use plinth_protocol::iam::{Edit, Entity, PolicyRow, PolicyVersion};
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The OpenID Connect issuers that an account trusts. Which of them a gateway contacts is its operator's choice.
+//! IAM API handlers for the OpenID Connect issuers that an account trusts. The operator, not the account, chooses which
+//! issuers a gateway contacts.
 
 use plinth_protocol::iam::{Edit, Entity, ProviderRow};
 

@@ -1,5 +1,5 @@
-//! Says what policies would decide. The documents to try go into a copy of the directory, on which the evaluator of real
-//! requests then runs.
+//! IAM API handlers for policy simulation. The documents under test go into a copy of the IAM directory, and the same
+//! evaluator as for real requests runs on that copy.
 
 use plinth_protocol::iam::{
     BucketAccess, Edit, Entity, Label, PolicyRow, PolicyVersion, ResourcePolicy, Subject, UserRow,

@@ -1,4 +1,5 @@
-//! What an account has, and the kinds of thing that none has: tools ask for those before they delete an identity.
+//! IAM API handlers for the account summary and aliases, and for entities that Plinth does not have, such as login
+//! profiles. Tools ask for those before they delete an identity.
 
 use plinth_protocol::iam::Subject;
 

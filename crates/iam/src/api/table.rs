@@ -1,4 +1,5 @@
-//! Every action of the IAM API: the permission that it needs, on which resource, its handler and its parameters.
+//! The table of all IAM API actions. Each row has the required permission, the resource, the handler and the
+//! parameters.
 
 use plinth_protocol::iam::Edit;
 

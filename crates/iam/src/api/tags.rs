@@ -1,4 +1,5 @@
-//! The tags of users, roles, policies and providers. Keys keep their case, but are compared without it.
+//! IAM API handlers for the tags of users, roles, policies and providers. Tag keys keep their case, but are compared
+//! case-insensitively.
 
 use plinth_protocol::iam::{Edit, Label};
 use std::collections::BTreeSet;

@@ -1,4 +1,5 @@
-//! The answer to a call, as a tree that the gateway writes as XML and the command line as a table or JSON.
+//! The response to an IAM or STS call, as a tree that the gateway writes as XML and the command line as a table or
+//! JSON.
 
 use plinth_protocol::Hidden;
 

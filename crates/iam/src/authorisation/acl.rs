@@ -1,4 +1,4 @@
-//! Which actions the permissions of an ACL stand for.
+//! The mapping between S3 actions and the permissions of bucket and object ACLs.
 
 use crate::policy::{Action, Reach};
 use crate::principal::Resolved;

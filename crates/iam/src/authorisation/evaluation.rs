@@ -1,4 +1,4 @@
-//! Finds the policies that bear on a request, and asks each of them.
+//! Policy evaluation for one request: finds the policies that apply to the request, and evaluates each of them.
 
 use super::request::{Denial, Layer, Matched, Resource};
 use crate::directory::{Directory, Entry};

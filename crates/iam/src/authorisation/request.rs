@@ -1,4 +1,4 @@
-//! What a decision is about, and how it is reported.
+//! The input and output types of authorisation: the resource of a request, and the denial or explanation that results.
 
 use crate::arn;
 use crate::directory::Directory;

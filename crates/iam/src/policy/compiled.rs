@@ -1,4 +1,5 @@
-//! A document in the form in which it is kept and evaluated: four flat arrays that refer to each other by index.
+//! The compiled form of a policy document, and its evaluation. The form is four flat arrays that refer to each other by
+//! index.
 
 use super::action::{Action, ActionSet};
 use super::context::{ConditionKey, Context};

@@ -1,4 +1,4 @@
-//! Checks a document against the grammar of policies, and compiles it.
+//! The policy compiler: checks a JSON document against the policy grammar, and builds its compiled form.
 
 use super::action::{Action, ActionSet};
 use super::compiled::{Compiled, Condition, Effect, Extent, Selection, Statement};

@@ -1,4 +1,4 @@
-//! Condition keys, and how an evaluation asks for their values.
+//! The condition keys of policies, and the request context from which an evaluation gets their values.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,7 +1,6 @@
 //! Evaluates a policy for all objects below a prefix at once, for configurations that export them.
 //!
-//! An Allow counts if it matches every such object, and a Deny if it could match any. Where that can't be told, the answer
-//! leans to refusing.
+//! An Allow counts if it matches every such object, and a Deny if it could match any. In doubt, access is refused.
 
 use super::Policy;
 use super::compiled::{Compiled, Condition, Effect, Naming, Question, Reach, Statement};

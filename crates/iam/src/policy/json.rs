@@ -1,4 +1,5 @@
-//! JSON as policies use it. `serde_json::Value` would keep the last of two members of one name and drop the other.
+//! A JSON reader for policy documents. `serde_json::Value` is not used, because it silently drops the first of two
+//! members with the same name.
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Condition operators, and the types of the values that they compare.
+//! The condition operators of policies, and the types of the values that they compare.
 
 use super::context::equal_ignoring_case;
 use super::pattern::{self, Budget};

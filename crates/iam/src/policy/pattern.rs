@@ -1,4 +1,4 @@
-//! Wildcards and variables, and the limit on the work that they may cause.
+//! Matching of policy patterns with wildcards and variables, within a bounded number of steps.
 //!
 //! A compiled pattern is UTF-8 with markers, which are bytes that UTF-8 never uses. So the value of a variable can be
 //! copied into a pattern, and a `*` in it stays an ordinary character.

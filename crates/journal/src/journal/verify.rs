@@ -1,4 +1,4 @@
-//! The scrub of the superblock: each copy is read, and written anew unless it is what this mount has in memory.
+//! The scrub of the superblock: each copy is read, and rewritten if it differs from the superblock in memory.
 //!
 //! One copy is touched at a time, and never during an update. So a crash leaves the other three as they were.
 

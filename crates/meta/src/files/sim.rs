@@ -1,10 +1,9 @@
-//! The file seam in RAM, with crashes.
+//! A simulated file system in RAM that implements `Files` and can crash.
 //!
-//! What is not synced may be lost, in any combination: bytes of a file until the file is synced
-//! (a piece may also be torn), names in a folder until that folder is synced. A change of names
-//! within one folder is atomic, as POSIX demands of a rename; a rename between two folders is two
-//! changes. Syncing a file does not make its name durable. That is more pessimistic than any file
-//! system that keeps an order of its own.
+//! Unsynced changes may be lost, in any combination: a file's bytes until the file is synced (a write may also be
+//! torn), and a folder's names until the folder is synced. A change of names within one folder is atomic, as POSIX
+//! demands of a rename; a rename between two folders is two changes. Syncing a file does not make its name durable.
+//! This model is more pessimistic than any file system that orders its writes.
 
 use super::Files;
 use std::collections::BTreeMap;

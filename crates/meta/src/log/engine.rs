@@ -1,17 +1,16 @@
-//! What is written to the journal, when it counts, and which segments may go. Does no I/O.
+//! The engine of the Raft log: turns changes into journal records, acknowledges them, and releases segments. Does no
+//! I/O.
 //!
-//! Changes of all groups enter in order and become records of one journal stream; a change counts
-//! once the journal tells that its sequence is durable, and changes are answered in that order. So a
-//! vote is never overtaken by an entry that depends on it.
+//! The changes of all groups become records of one journal stream, in order. A change is acknowledged once the journal
+//! reports its sequence as durable, in the same order. So a vote is never overtaken by an entry that depends on it.
 //!
-//! A segment goes when no group has a live entry in it. Before that every group's vote, committed
-//! and purged log ids are written once more (`state`), and entries of slow groups that would pin the
-//! segment are carried to the end of the log (`carry`), as long as they are few or space is scarce;
-//! the release waits until both are durable.
+//! A segment is released when no group has a live entry in it. Before that, every group's vote and its committed and
+//! purged log ids are written again (`state`). Entries of slow groups that would pin the segment are copied to the end
+//! of the log (`carry`), if they are few or space is scarce. The release waits until both are durable.
 //!
-//! A full log is no error: entries wait for room, and go on by themselves once there is some. What
-//! makes room (purges, releases) and what must not wait (votes) may take the journal's reserve, and
-//! passes waiting entries where their order does not matter.
+//! A full log is not an error: entries wait for space, and continue by themselves once there is some. Changes that free
+//! space (purges, releases) or must not wait (votes) may use the journal's reserve, and overtake waiting entries where
+//! the order does not matter.
 
 use super::LogId;
 use super::live_records::{LiveRecords, Run};

@@ -1,4 +1,4 @@
-//! The byte forms of what the Raft log writes, held to a golden file.
+//! Tests that compare the Raft log's record formats with a golden file.
 
 use super::LogId;
 use super::record::*;

@@ -1,4 +1,5 @@
-//! A log that is full, or whose file system is: what waits, what passes, and that it goes on by itself.
+//! Tests of a full Raft log or file system: which changes wait, which overtake them, and that the log resumes by
+//! itself.
 
 use super::LogId;
 use super::engine::{Change, LogLimits, Opened, RaftLog};

@@ -1,4 +1,4 @@
-//! The log's thread, and its face towards the rest of the crate.
+//! The thread of the Raft log, and the handles through which the rest of the crate uses the log.
 //!
 //! One thread and one ring per node drive the [`RaftLog`] engine; callers change a group's view at
 //! once, under its lock, and send the change to the thread, which makes it durable and answers.

@@ -1,8 +1,8 @@
-//! The live records of each group in the journal, as of the last record given to it.
+//! Tracks the journal records that each Raft group still needs, as of the last record passed to the journal.
 //!
-//! Callers change a group's view before its record is written, so the view runs ahead of the
-//! journal. What may be released, and what must be written once more before that, is decided from
-//! here alone: changed only when a record enters the journal, in the journal's order.
+//! Callers change a group's view before its record is written, so the view runs ahead of the journal. This state
+//! changes only when a record enters the journal, in the journal's order. It alone decides which segments may be
+//! released, and which records must be rewritten first.
 
 use super::LogId;
 use super::record::{LogEntry, StateRecord, VoteWords};

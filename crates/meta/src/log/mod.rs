@@ -1,9 +1,9 @@
 //! The Raft log of a node: one journal for all groups, one sync per batch over all of them.
 //!
-//! Votes and entries are one ordered durable stream. [`view`] is what a group's log looks like now
-//! (in RAM, readable the moment an append returns); [`record`] is how each change becomes bytes;
-//! [`replay`] reads them back; [`engine`] decides what is written, when it counts, and which segments may go; [`handle`] is the
-//! thread that owns the journal and the face towards the rest of the crate.
+//! Votes and entries are one ordered durable stream. [`view`] is the current state of a group's log (in RAM, readable
+//! as soon as an append returns); [`record`] encodes each change; [`replay`] reads the records back; [`engine`] writes
+//! and acknowledges changes, and releases segments; [`handle`] is the thread that owns the journal, and the interface
+//! for the rest of the crate.
 
 pub(crate) mod engine;
 pub(crate) mod handle;

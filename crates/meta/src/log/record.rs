@@ -1,4 +1,4 @@
-//! How changes of the log become journal records.
+//! The on-disk format of the Raft log: the journal record for each kind of change.
 //!
 //! | kind | record    | body                                                                       |
 //! |------|-----------|----------------------------------------------------------------------------|

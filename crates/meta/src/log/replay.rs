@@ -1,8 +1,8 @@
-//! Reading the log back: records in, views out.
+//! Replays the Raft log at start-up: rebuilds each group's view from the journal's records.
 //!
-//! Entries come in the journal's order, which is not the order of their numbers where old ones were
-//! carried; so they are gathered by number and joined once all has been read. A hole then, or an
-//! entry where another stands, is damage: the log never writes such a thing.
+//! Entries arrive in journal order, which differs from index order where old entries were copied forward (`carry`). So
+//! they are collected by index and joined at the end. A hole, or two different entries at one index, is damage: the log
+//! never writes either.
 
 use super::LogId;
 use super::record::{

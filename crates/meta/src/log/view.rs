@@ -1,4 +1,4 @@
-//! What the log of one group looks like now: entries by number, vote, what is committed and purged.
+//! The in-memory view of one group's Raft log: entries by index, the vote, and the committed and purged positions.
 //!
 //! The view changes the moment an operation is called; durability follows. Payloads of recent
 //! entries stay in RAM, within a byte budget; of older ones only the place in the journal is kept.

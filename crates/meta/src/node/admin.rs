@@ -1,4 +1,4 @@
-//! An operator's requests: status, voters, placement.
+//! Handles operators' requests to a metadata node: Raft status, changes of voters, and placement.
 
 use super::voter::Inner;
 use crate::raft::message::{Change, Learner, RaftCall};

@@ -1,4 +1,5 @@
-//! When a leader trims its group's archive. `state/grants.rs` says what that does.
+//! The leader's periodic task that trims its group's archive of row changes for backups. `state/grants.rs` applies the
+//! command.
 
 use super::voter::{Inner, OpenGroup};
 use plinth_protocol::archive::ArchiveCommand;

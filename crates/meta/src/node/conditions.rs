@@ -1,5 +1,5 @@
-//! Whether a replica may answer: how damage and want of space are noticed, and what callers and operators are told
-//! until the replica is back. Bringing it back is the task of `recovery`.
+//! Detects replicas that are damaged or out of space, stops them from answering, and reports their condition to callers
+//! and operators. `recovery` brings them back.
 
 use super::voter::{Condition, Fenced, Inner, OpenGroup};
 use crate::lock::lock;

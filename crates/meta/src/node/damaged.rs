@@ -1,9 +1,9 @@
-//! Databases that can't be opened: found damaged when the voter starts, or when a replica is opened again.
+//! Restores a replica whose database is too damaged to open, when the voter starts or the replica is reopened.
 //!
-//! The replica stays closed while the rows of a peer are fetched and put in the place of its own; then it is opened on its
-//! own log, as one is that was found damaged while it ran. Its votes and entries are in the log, which is whole, so
-//! nothing that it has promised is lost. Where the system group's database is the damaged one, the other groups wait for
-//! it: it holds what this voter's log must have reached, and no group takes part before that has been compared.
+//! The replica stays closed while a peer's rows are fetched to replace its own. It is then opened on its own log, like
+//! a replica that was found damaged while running. Its votes and entries are in the log, which is intact, so no Raft
+//! promise is lost. If the system group's database is damaged, the other groups wait for it: it records the position
+//! that this voter's log must have reached, and no group takes part before that has been checked.
 
 use super::groups;
 use super::voter::{Condition, Inner};

@@ -1,9 +1,9 @@
-//! Fences: which gateways' stripes an object shard still takes.
+//! Writer fencing: an object shard stops accepting the stripes of old gateway runs.
 //!
-//! Each run of a gateway has a writer id, which is part of every stripe that it makes, and changes it every few hours.
-//! The leader of each shard fences the old ones: it has the shard refuse commits with their stripes from then on. So
-//! whatever an old writer has left on the disks without a row stays without one, and can be told from an upload that is
-//! under way.
+//! Each run of a gateway has a writer id, which is part of the id of every stripe that it makes, and changes it every
+//! few hours. The leader of each shard fences old writer ids: from then on the shard refuses commits with their
+//! stripes. So a stripe that an old writer has left on the disks without a row never gets one, and can be told from an
+//! upload in progress.
 //!
 //! A gateway whose writer is fenced takes a new id, and the client sends its upload again.
 

@@ -1,8 +1,8 @@
-//! The check of a metadata node's folder while the node does not run: `plinth fsck`. Nothing is written.
+//! The offline check of a metadata node's folder: `plinth fsck`. Nothing is written.
 //!
-//! The Raft log is read from its beginning, as a start reads it, but on beyond what is damaged. Then each group's database
-//! is opened for reading: RocksDB compares its files with their checksums, and every row is decoded. At last the position
-//! that the rows have applied is compared with the log: what the log has dropped must be in the rows.
+//! The Raft log is read from its beginning as at start-up, but reading continues past damage. Then each group's
+//! database is opened read-only: RocksDB verifies its files' checksums, and every row is decoded. Finally the
+//! database's applied position is compared with the log: every purged entry must have been applied.
 
 use super::groups::{GROUPS, LOG, groups_in, lost_entries};
 use super::voter_file;

@@ -1,4 +1,4 @@
-//! Opening a voter and its groups.
+//! Start-up of a voter: opens its Raft log, and each group's database, replica and tasks.
 
 use super::proposer::Proposer;
 use super::reads::Reads;

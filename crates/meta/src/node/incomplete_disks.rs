@@ -1,5 +1,6 @@
-//! Orders a census while a disk is marked as incomplete. Only a census finds the owners of fragments that a disk has lost
-//! together with their headers; it removes the mark at its end.
+//! Starts a census (a comparison of all disks with the metadata) while a disk is marked as incomplete. Only a census
+//! finds the owners of fragments that a disk has lost together with their headers. The census removes the mark when it
+//! ends.
 
 use super::lost_disks::{COMMAND_MAX, serves};
 use super::voter::Inner;

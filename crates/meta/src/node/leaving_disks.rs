@@ -1,5 +1,4 @@
-//! An operator's orders about what leaves the cluster or comes back: disks that are emptied or taken back, nodes that are
-//! removed.
+//! Handles operators' requests to drain, take back or retire a disk, and to remove a node.
 
 use super::lost_disks::{COMMAND_MAX, move_slots, serves};
 use super::states::decide;

@@ -1,12 +1,13 @@
-//! The cluster's feature level: what a log may hold while voters of an older version read it.
+//! Enforces the cluster's feature level, which limits the commands in the Raft log to those that older voters
+//! understand.
 //!
-//! An entry that a voter can't read stops it, and one that it applies otherwise makes replicas differ. So a leader keeps
-//! out what the cluster's level does not cover, and an operator can raise the level once every voter has
-//! told, with its Raft messages, that it knows the next one. The level is a row of the system group: who leads next, and
-//! whoever hears nothing of a voter that is away, goes by the same one.
+//! An entry that a voter can't read stops that voter, and an entry that it applies differently makes replicas diverge.
+//! So a leader keeps features above the cluster's level out of the log. An operator can raise the level once every
+//! voter has announced in its Raft messages that it knows the next one. The level is a row of the system group, so the
+//! next leader uses the same level, and so does a node that hears nothing from an absent voter.
 //!
-//! From level 6 on it waits for all nodes. An older storage node would store fragments without their version id, and an
-//! older gateway would open a bucket without its object lock.
+//! From level 6 on, raising the level waits for all nodes, not only voters. An older storage node would store fragments
+//! without their version id, and an older gateway would open a bucket without its object lock.
 
 use super::voter::Inner;
 use crate::state::commands::rule;

@@ -1,8 +1,8 @@
-//! Lost disks: when one is given up, and who takes its place.
+//! Declares disks lost, after a time-out or at an operator's request, and has other disks take their slots.
 //!
-//! A disk that is given up is `Failed` for good. Its slots go to other disks (`state::replacement`), and the object shards
-//! learn that stripes owe what they held there (`state::moves`). So the order is: the disk's state, the placement groups,
-//! the rows, the fragments; each step is decided by a commit, and whoever leads next goes on from there.
+//! A disk that is declared lost is `Failed` for good. Its slots go to other disks (`state::replacement`), and the
+//! object shards record its fragments as missing (`state::moves`). The steps are: the disk's state, the placement
+//! groups, the rows, the fragments. Each step is decided by a commit, so a new leader continues from the last one.
 
 use super::states::decide;
 use super::voter::Inner;

@@ -1,4 +1,4 @@
-//! A voter: its groups, their maintenance, and what it answers.
+//! `MetaNode`: one Raft voter, with its groups, their maintenance tasks and its request handlers.
 
 mod admin;
 mod archive;
@@ -62,7 +62,7 @@ const CLOSE_MAX: Duration = Duration::from_secs(10);
 /// The metadata of one node: a voter of the system group and of object shards. Cheap to clone.
 ///
 /// The methods that lead into openraft return boxed futures. The body of an `async fn` is compiled again in each crate
-/// that awaits it (docs/decisions/0068).
+/// that awaits it, which would compile openraft there too.
 #[derive(Clone)]
 pub struct MetaNode {
     inner: Arc<Inner>,

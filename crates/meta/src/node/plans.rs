@@ -1,8 +1,9 @@
-//! An operator's layout plans: making one, and applying it by its hash.
+//! Layout plans: the leader computes a plan for an operator's change of disks or placement, and later applies it by its
+//! hash.
 //!
-//! A plan keeps the order and a hash of what it rests on, not the placement groups themselves. To apply it, the leader works
-//! the order out again on the present map. So every guard is checked again, and the plan is stale only if the layout or
-//! the steps differ.
+//! A plan stores the operator's request and a hash of the layout that it assumes, not the placement groups themselves.
+//! To apply it, the leader computes the plan again on the current map. So every guard is checked again, and the plan is
+//! stale only if the layout or the steps differ.
 
 mod draft;
 mod forecast;

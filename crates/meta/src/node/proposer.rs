@@ -1,8 +1,8 @@
-//! Mutations on their way into the log: all that wait become one entry.
+//! The proposal queue of a Raft group: batches waiting mutations into one log entry.
 //!
-//! While `entries_in_flight_max` entries wait for their commit, mutations gather; then all of them,
-//! within the bounds of an entry, go as the next one. So a lone mutation goes at once, and a crowd
-//! shares one replication, one sync and one apply.
+//! Mutations accumulate while `entries_in_flight_max` entries wait for their commit. They then form the next entry, up
+//! to its size limits. So a single mutation is proposed at once, and concurrent ones share one replication, one sync
+//! and one apply.
 
 use crate::MetaLimits;
 use crate::batch::{BatchBuilder, encode_mutation};

@@ -1,4 +1,5 @@
-//! When the leader of a shard tells it about quotas. `state/quota_plan.rs` works out what.
+//! The task by which a shard's leader copies quotas, and the usage in other shards, into the shard's log.
+//! `state/quota_plan.rs` computes the commands.
 
 use super::voter::Inner;
 use crate::lock::lock;

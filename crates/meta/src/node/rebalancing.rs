@@ -1,5 +1,5 @@
-//! Moves existing data to disks that have less than their share: round after round while a rebalance job runs, or one
-//! round by the order of an older version's program.
+//! Rebalancing: moves existing data to disks that have less than their share. A rebalance job runs round after round; a
+//! request from an older version's command line runs one round.
 
 use super::lost_disks::{COMMAND_MAX, serves};
 use super::voter::Inner;

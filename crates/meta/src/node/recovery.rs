@@ -1,12 +1,12 @@
-//! Replicas that come back by themselves, without a restart of the node.
+//! Automatic recovery of failed replicas, without a restart of the node.
 //!
-//! - A database that can't be read any more (**damaged**): the replica answers no more reads and gives leadership away, so
-//!   that another one answers; it fetches the rows of a peer, changes databases, and goes on from its own log. Its votes
-//!   and entries are not touched by any of this, so it takes part in Raft meanwhile, as long as its own rows let it.
-//! - A database that stopped for **want of space**: the replica is closed, and opened again once there is room. The Raft
-//!   log has what the database lost.
+//! - **Damaged** database: the replica stops answering reads and transfers leadership, so that another replica answers.
+//!   It fetches a peer's rows, switches databases, and continues from its own log. Its votes and entries are not
+//!   touched, so it takes part in Raft meanwhile, as long as its own rows allow.
+//! - Database **out of space**: the replica is closed, and reopened once there is space. The Raft log has the entries
+//!   that the database lost.
 //!
-//! Whatever else stops a replica (a Raft log whose device fails) needs the node to be started again.
+//! Any other failure of a replica, such as a failing device under the Raft log, needs a restart of the node.
 
 use super::damaged::{self, RETRY, reopen};
 use super::voter::{Condition, Fenced, Inner, OpenGroup};

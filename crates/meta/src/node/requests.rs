@@ -1,4 +1,4 @@
-//! Deciding mutations and answering queries, for clients and for the voter itself.
+//! A voter's request path: commits mutations and answers queries, for clients and for the voter itself.
 
 use super::voter::{Inner, OpenGroup};
 use super::{conditions, fences, proposer};

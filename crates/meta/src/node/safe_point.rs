@@ -1,4 +1,5 @@
-//! When the leader of a shard moves the safe point on. `state/safe_point.rs` says what that does.
+//! The leader's periodic task that advances a shard's safe point, the time before which deleted data may be destroyed.
+//! `state/safe_point.rs` applies the command.
 
 use super::voter::{Inner, OpenGroup};
 use crate::state::KEPT_ROWS_MAX;

@@ -1,4 +1,5 @@
-//! When a voter verifies its databases and its Raft log, and what it does about damage (docs/decisions/0083).
+//! Schedules the scrubs that verify a voter's databases and Raft log, and starts the repair of any damage that they
+//! find.
 
 use super::conditions::fence;
 use super::voter::{Inner, OpenGroup};

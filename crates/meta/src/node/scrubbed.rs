@@ -1,4 +1,4 @@
-//! What a voter has verified since its start, and what it has found damaged.
+//! A voter's scrub results since its start: the parts that were verified, and the damage found.
 
 use crate::log::scrub::LogScrubStat;
 use plinth_journal::JournalStats;

@@ -1,7 +1,8 @@
-//! What the leader of the system group checks with the shards before the map counts on slots that have moved.
+//! Confirms with the object shards that moved slots have all their fragments, before the cluster map relies on these
+//! slots.
 //!
-//! It reads this node's own replicas of the shards. They hold only what is committed, so one that is behind can delay a
-//! decision, but not bring it forward.
+//! The leader of the system group reads its own node's replicas of the shards. They hold only committed state, so a
+//! lagging replica can delay a decision, but never cause an early one.
 
 use super::voter::Inner;
 use crate::state::rebuilt::Rebuilt;

@@ -1,4 +1,5 @@
-//! How the leader of the system group changes the states of disks and nodes, and ends what lasts only for a time.
+//! The leader of the system group commits state changes of disks and nodes here, and ends expired marks, cordons and
+//! denials.
 
 use super::voter::Inner;
 use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_FOUR, State};

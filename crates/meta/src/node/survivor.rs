@@ -1,13 +1,13 @@
-//! Going on from one voter where the majority is lost for good: `plinth raft recover`.
+//! Disaster recovery from one surviving voter, after the majority is lost for good: `plinth raft recover`.
 //!
-//! It works offline, on the folder of a voter whose process has stopped. Each group's log gets two more entries behind its
-//! last one: a membership of this voter alone, and a [`Recovery`], which says the same to the rows. At its next start the
-//! voter elects itself, and whatever its log holds is committed. So openraft sees nothing unusual: a log that ends with a
-//! change of membership.
+//! The command works offline, on the folder of a stopped voter. It appends two entries to each group's log: a
+//! membership of this voter alone, and a [`Recovery`], which tells the state machine the same. At its next start the
+//! voter elects itself, and its whole log is committed. So openraft sees nothing unusual: a log that ends with a
+//! membership change.
 //!
-//! Old voters may come back, and two of three are a majority. They must not be heard even before the entries are applied, so
-//! the voter file names them. The file is written before the first log changes, and says that a recovery is under way; it
-//! is written again after the last. In between the voter does not start, and the order can be repeated.
+//! Old voters may come back, and two of three are a majority. They must be refused even before the entries are applied,
+//! so the voter file lists them. The file is written before the first log changes, with a flag that a recovery is under
+//! way, and again after the last. In between the voter does not start, and the command can be repeated.
 
 use super::groups::{self, check_database, existing_groups, groups_folder, log_folder, reconcile, voter_records};
 use super::voter_file::{self, VoterFile};

@@ -1,4 +1,5 @@
-//! What the parts of a voter share: its settings, its log, its open groups, and why some replicas do not answer.
+//! The state that all parts of a voter share: its settings, its log, its open groups, and the condition of unavailable
+//! replicas.
 
 use super::proposer::Proposer;
 use super::reads::Reads;

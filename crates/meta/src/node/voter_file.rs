@@ -1,4 +1,4 @@
-//! The file that says which voter a folder is, and which log belongs to it.
+//! The `voter` file of a metadata node's folder: the voter's identity, and the id of its Raft log.
 //!
 //! | tag | field                                             |
 //! |-----|---------------------------------------------------|

@@ -1,9 +1,9 @@
-//! The thread that applies a replica's entries: away from the workers that carry heartbeats, votes
-//! and other groups, which must go on however long an entry, the database or its disk take.
+//! The thread that applies a replica's committed entries. It is separate from the async workers, because heartbeats,
+//! votes and other groups must continue however long an entry, the database or its disk takes.
 //!
-//! The machine goes to the thread with a run of entries, and comes back with the last of them: one
-//! hop for all that have been committed by then. Whoever has the machine has it alone, so that a
-//! snapshot is never installed under an entry.
+//! The state machine moves to the thread with a run of entries, and comes back after the last one: one thread switch
+//! for all entries committed so far. Only one owner has the machine at a time, so a snapshot is never installed while
+//! an entry is applied.
 
 use crate::state::{Database, LogPosition, Machine};
 use crate::{Env, MetaError};

@@ -1,8 +1,9 @@
-//! A replica's rows from a peer, on the replica's own demand: how a damaged database is rebuilt.
+//! Fetches a copy of a peer's database at a replica's own request, to replace a damaged database.
 //!
-//! The peer makes a checkpoint and keeps it while pieces of it are asked for; the asker checks sizes, the transport each
-//! piece, and RocksDB every file against the checksum in its manifest, before the copy counts. Raft has no part in it:
-//! what a peer has applied is committed, so its rows are right for every replica whose log goes on from there.
+//! The peer makes a checkpoint and keeps it while pieces of it are requested. Before the copy is used, the requester
+//! checks sizes, the transport checks each piece, and RocksDB checks every file against the checksum in its manifest.
+//! Raft is not involved: a peer has applied only committed entries, so its rows are correct for every replica whose log
+//! continues from there.
 
 use super::machine::Shard;
 use super::message::{FetchBegin, FetchFile, FetchOffer, FetchPiece, RaftCall, SnapshotWords};

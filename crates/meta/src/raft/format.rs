@@ -1,4 +1,4 @@
-//! The byte forms of the calls between voters, held to a golden file.
+//! Tests that compare the formats of Raft messages with golden files.
 
 use super::message::*;
 use super::words::{MembershipWords, StoredMembershipWords};

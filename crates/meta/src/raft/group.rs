@@ -1,4 +1,5 @@
-//! One running group: a replica with its log, its machine and its peers, in our own words.
+//! `RaftGroup`: one running replica of a Raft group, with its log, state machine and peers. It hides openraft's types
+//! from the rest of the crate.
 
 use super::fetch::{Giver, Taker};
 use super::machine::{Shard, ShardMachine, SnapshotFolder};

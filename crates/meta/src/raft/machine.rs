@@ -1,4 +1,5 @@
-//! Openraft's state machine on our own: entries in, rows and outcomes out; snapshots as folders.
+//! Implements openraft's state machine interface on Plinth's state machine: applies entries, and builds and installs
+//! snapshots, which are folders.
 
 use super::applier::{Answer, Applier, Step, Work};
 use super::snapshot::{FolderGuard, ShardFolder};

@@ -1,8 +1,7 @@
-//! The calls between voters: `Method::Raft`, header below, payload as the call says.
+//! The format of Raft messages between voters. Each is a call of `Method::Raft`, with the header and payload below.
 //!
-//! Every message, request or reply, carries who sends it: node, log id, boot counter, session and
-//! durable floor. The receiver compares that with what group 0 knows ([`crate::voter_registry`]) before
-//! openraft hears the message.
+//! Every request and reply identifies its sender: node, log id, boot counter, session and durable floor. The receiver
+//! compares these with the system group's record ([`crate::voter_registry`]) before it passes the message to openraft.
 //!
 //! | call              | request's record (tags)                                      | payload           | reply's record                              |
 //! |-------------------|--------------------------------------------------------------|-------------------|---------------------------------------------|

@@ -1,9 +1,9 @@
-//! The one module that knows openraft.
+//! The adapter to the openraft library. No other module uses openraft.
 //!
-//! [`words`] is our type configuration and the byte formats of votes, entries and memberships;
-//! [`store`] puts openraft's log on [`crate::log`], [`machine`] its state machine on
-//! [`crate::state`], in a thread of its own ([`applier`]); [`message`] and [`network`] are the calls between voters; [`snapshot`] moves
-//! a database as a folder of files, which [`receiver`] takes; [`group`] is one running group, as the rest of the crate sees it.
+//! [`words`] has the type configuration and the byte formats of votes, entries and memberships. [`store`] implements
+//! openraft's log on [`crate::log`], and [`machine`] its state machine on [`crate::state`], in a thread of its own
+//! ([`applier`]). [`message`] and [`network`] are the calls between voters. [`snapshot`] handles a database as a folder
+//! of files, which [`receiver`] receives. [`group`] is one running group, as the rest of the crate sees it.
 
 pub(crate) mod applier;
 pub(crate) mod fetch;

@@ -1,7 +1,7 @@
-//! Openraft's network on the transport: each call is one `Method::Raft` with our own header.
+//! Implements openraft's network interface on the transport: each call is one `Method::Raft` with Plinth's own header.
 //!
-//! Requests and replies carry the sender's identity; a reply from a voter that must not be heard is
-//! an error here, so that openraft never counts it.
+//! Requests and replies carry the sender's identity. A reply from a refused voter becomes an error here, so that
+//! openraft never counts it.
 
 use super::machine::{RaftSnapshot, SnapshotFolder};
 use super::message::{

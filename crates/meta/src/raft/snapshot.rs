@@ -1,4 +1,4 @@
-//! A shard's folder: which database counts, and how a received one takes its place.
+//! The folder of a group's databases, and the crash-safe installation of a received snapshot as the current database.
 //!
 //! ```text
 //! groups/<group>/CURRENT        the name of the database that counts, and a newline

@@ -1,4 +1,4 @@
-//! Openraft's log storage on one group's part of our log.
+//! Implements openraft's log storage interface on one group's part of the node's Raft log.
 
 use super::words::{Config, RaftEntry, RaftLogId, RaftVote, from_log_entry, from_raft, from_raft_vote, to_log_entry};
 use super::words::{to_raft, to_raft_vote};

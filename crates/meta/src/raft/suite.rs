@@ -1,4 +1,4 @@
-//! Openraft's own suite for storage, on our log and our machine: real ring, real database.
+//! Runs openraft's own storage test suite on Plinth's log and state machine, with a real io_uring and a real database.
 
 use super::machine::{Shard, ShardMachine};
 use super::store::LogStore;

@@ -1,4 +1,4 @@
-//! Our type configuration of openraft, and the byte formats of what it hands us.
+//! Plinth's type configuration for openraft, and the conversions and byte formats of votes, log ids and memberships.
 
 use crate::MetaError;
 use crate::log::LogId;

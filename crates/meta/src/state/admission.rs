@@ -1,6 +1,5 @@
-//! What a mutation must fulfil before the leader proposes it: all that can be judged without any
-//! state. The log thus holds no nonsense; apply judges again what it relies on, since an entry may
-//! come from an older leader, and never trusts a size.
+//! Stateless validation of a mutation before the leader proposes it, which keeps malformed commands out of the log.
+//! Apply checks its own preconditions again, since an entry may come from an older leader, and never trusts a size.
 
 use super::commands::rule;
 use super::discards::TAKE_APART_ROWS_MAX;

@@ -1,4 +1,5 @@
-//! Appends: the object is a multipart one, and gets one part more. No row of an earlier part changes.
+//! Appends to an object. The object is stored as a multipart object and gains one part; the rows of earlier parts do
+//! not change.
 
 use super::apply::{Apply, Decided, count_up, decided, refusal, refuse};
 use super::holder::Holder;

@@ -1,7 +1,8 @@
-//! One entry being applied: the view before it, the changes so far, the counters.
+//! `Apply`: the working state while one log entry is applied. It holds the rows before the entry, the changes so far,
+//! and the counters.
 //!
-//! Handlers check first and change then: a refusal leaves no change behind, so the batch never
-//! holds half a command.
+//! Command handlers check first and change afterwards. A refusal leaves no change behind, so the batch never holds half
+//! a command.
 
 use super::rows::{self, Kept, OpenBucketRow, ShardRow};
 use super::store::{Batch, Cursor, Family, KeyRange, View};
@@ -202,7 +203,7 @@ impl<'a, V: View> Apply<'a, V> {
         self.shard.record.rules.unwrap_or(0) >= rules
     }
 
-    /// Checks a writer against the fence (I2).
+    /// Refuses a writer that is below the shard's fence.
     pub(super) fn check_fence(&self, writer: WriterId) -> Result<(), Refusal> {
         let fence = self.shard.record.fence;
         if writer < fence && !injected(InjectedFault::IgnoreFence) {

@@ -1,11 +1,12 @@
-//! The archive: how each entry has changed the rows that are backed up, while a backup domain follows the group (decision 114).
+//! The archive: a log of each entry's changes to the rows that are backed up. It is kept while a backup agent (`domain`
+//! in the code) follows the group.
 //!
 //! | family | key                         | row            |
 //! |--------|-----------------------------|----------------|
 //! | outbox | 220, number 8, big-endian   | [`ArchiveRow`] |
 //!
-//! It is made from the finished batch of an entry, so no command knows of it, and what was rolled back is not in it. It stands
-//! in the outbox because that family is tuned for queues.
+//! The archive is made from the finished batch of an entry, so commands need not know of it, and it has no rolled-back
+//! changes. It is stored in the outbox column family, which is tuned for queues.
 
 use super::StateError;
 use super::apply::{Apply, count_up};

@@ -1,11 +1,11 @@
-//! Buckets in an object shard: which ones it serves.
+//! Opens and closes buckets in an object shard. A shard serves only its open buckets.
 //!
 //! The system group knows buckets by name; a shard only knows which ids are open. A bucket that is
 //! not open is refused for reads and writes alike, so that a PUT and a DeleteBucket that race are
 //! decided by their order in this log (B3).
 //!
-//! Group 0 numbers the changes of buckets. A shard keeps the highest number that it has seen of a bucket, and refuses
-//! what comes late: the opening of a creation that a deletion has overtaken never opens a removed bucket again.
+//! The system group numbers the changes of buckets. A shard keeps the highest number that it has seen for a bucket, and
+//! refuses lower ones. So a late step of a creation never reopens a bucket that has been deleted since.
 
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::rows::{ClosedBucketRow, OpenBucketRow};

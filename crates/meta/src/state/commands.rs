@@ -1,8 +1,8 @@
-//! Every command of the metadata: the groups that decide it, who may send it, the feature level that it needs, and what
-//! applies it.
+//! The table of all metadata commands. Each row names the groups that decide the command, the roles that may send it,
+//! the feature level that it needs, and its handler.
 //!
-//! One row a command; one without a row does not compile. A new command is a variant in `plinth_protocol`, a row here, and
-//! the function that the row names.
+//! A command without a row does not compile. A new command is a variant in `plinth_protocol`, a row here, and the
+//! function that the row names.
 
 use super::StateError;
 use super::apply::Apply;

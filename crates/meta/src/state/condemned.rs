@@ -1,17 +1,18 @@
-//! Condemned stripes: what crashed and refused uploads have left on the disks.
+//! Schedules orphan stripes for deletion ("condemns" them). Orphans are the stripes that crashed or refused uploads
+//! have left on the disks.
 //!
-//! Such a stripe never got a row, so nothing here knows of it until a census finds its fragments. The census has then
-//! seen that no row of any shard refers to the stripe. The shard of its key looks a second time, by another method: it
-//! reads the rows of the object and the part that the fragments name. A stripe is condemned only if both find nothing,
-//! and only if its writer is fenced. From then on no commit can refer to it any more: a new reference to a stripe is
-//! made by its own writer alone, and a part that becomes an object keeps its row.
+//! An orphan never got a row, so the shard does not know of it until a census finds its fragments and sees that no row
+//! of any shard refers to it. The shard of its key then checks again by another method: it reads the rows of the object
+//! and the part that the fragments name. A stripe is condemned only if both checks find nothing, and only if its writer
+//! is fenced. No commit can refer to it after that: only its own writer makes a new reference to a stripe, and a part
+//! that becomes an object keeps its row.
 //!
-//! A condemned stripe gets a deferred delete that is dated [`CONDEMNED_MS`] ahead. After that garbage collection
-//! destroys it like any other. Until then it can be taken back. A second row, under the stripe's id, tells where the
-//! deferred delete is: no stripe is condemned twice.
+//! A condemned stripe gets a deferred delete that is dated [`CONDEMNED_MS`] ahead. Until then it can be restored;
+//! afterwards garbage collection destroys it like any other stripe. A second row, under the stripe's id, points to the
+//! deferred delete, so that no stripe is condemned twice.
 //!
-//! Before the delete is handed out, the rows are read once more ([`is_needed`]). That is never the case while all this
-//! holds. Where it does not, the stripe is kept.
+//! As a last safeguard, the rows are read once more before the delete is handed out ([`is_needed`]). By the argument
+//! above no row refers to the stripe. If one does, the stripe is kept.
 
 use super::apply::{Apply, count_down, count_up};
 use super::holder::Holder;

@@ -1,7 +1,7 @@
-//! The configuration of buckets in the system group (decision 92).
+//! Stores and changes the configuration of buckets in the system group.
 //!
-//! Each change raises the revision of the bucket's rules and leaves its row unsettled. Its sender then tells the shards,
-//! and settles the row. Whoever finds an unsettled row may do the same.
+//! Each change raises the revision of the bucket's rules and marks its row as unsettled. The sender then copies the
+//! rules to the shards, and marks the row as settled. Any node that finds an unsettled row may do the same.
 
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::paging::read;

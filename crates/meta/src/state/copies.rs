@@ -1,13 +1,13 @@
-//! The part of the outbox in which versions wait to be replicated (decision 117).
+//! The replication queues of an object shard: versions that wait in the outbox to be copied to another location.
 //!
 //! | key in the outbox                                                              | row         |
 //! |--------------------------------------------------------------------------------|-------------|
 //! | 228, bucket id 8, target, 00, bucket at the target, 00                         | `CopyQueue` |
 //! | 229, the same, lane 1, time of entry 8, key of the object, its version's time 8 | `CopyEntry` |
 //!
-//! Numbers are big-endian. A version's row names lane and time of each of its entries, so they are found without a search.
-//! An entry has no content: the sender reads the version as it is then. A deferred one keeps its time of entry, so the
-//! lag counts it, and the deferred versions of a key keep their order.
+//! Numbers are big-endian. A version's row records the lane and time of each of its queue entries, so they are found
+//! without a search. An entry holds no object data: the sender reads the version when it sends it. A deferred entry
+//! keeps its original time, so that it counts towards the lag, and the deferred versions of a key keep their order.
 
 use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use super::history::{self, Version};

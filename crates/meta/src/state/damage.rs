@@ -1,8 +1,8 @@
 //! Damage records: for each stripe, the fragments that were found damaged or absent.
 //!
-//! A record stands beside the stripe's row and does not change it, so it can say more than the code bears. It shrinks when
-//! repair writes a fragment, and goes with the stripe. Gateways also check the records against the disks again and again
-//! (`jobs::damage`), so a record that a race has made wrong does not last.
+//! A record is stored beside the stripe's row and does not change it, so it can list more losses than the erasure code
+//! tolerates. It shrinks when repair writes a fragment, and is deleted with the stripe. Gateways also check the records
+//! against the disks repeatedly (`jobs::damage`), so a record that a race has made wrong does not last.
 
 use super::apply::{Apply, count_down, count_up};
 use super::history::{self, Rows};

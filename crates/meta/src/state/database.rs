@@ -1,4 +1,4 @@
-//! The database of a replica, whichever store it is: chosen by whoever starts the voter.
+//! `Database`: a replica's store, either RocksDB or in memory. The code that starts the voter chooses which.
 
 use super::memory::{MemoryCursor, MemoryView};
 use super::rocks::{self, RocksCursor, RocksView};

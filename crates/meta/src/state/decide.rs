@@ -1,5 +1,5 @@
-//! What every mutation passes before its command is applied: the check of its group, what is remembered of the request
-//! and of its client token, and the fence.
+//! The checks that every mutation passes before its command is applied: the right group, deduplication by request id
+//! and client token, and the writer fence.
 
 use super::StateError;
 use super::apply::{Apply, decided, refuse};

@@ -5,9 +5,9 @@
 //! go early. Expired rows are removed a bounded number at a time, in entries whose index is a
 //! multiple of [`EXPIRY_INTERVAL`]; until then tokens count as forgotten, requests as remembered.
 //!
-//! A request that is forgotten raises the group's watermark to its issue time. Whatever was issued
-//! at or below it and is not remembered may have been decided before, so it is refused: a late
-//! repetition never takes effect twice, however early the table had to forget.
+//! Forgetting a request raises the group's watermark to the request's issue time. An unknown request that was issued at
+//! or below the watermark may have been decided before, so it is refused. A late retry thus never takes effect twice,
+//! however early the table had to forget.
 
 use super::apply::{Apply, count_down, count_up, refusal};
 use super::rows::{self, Expiring, Remembered};

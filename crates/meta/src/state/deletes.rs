@@ -1,8 +1,9 @@
-//! The queues of deferred deletes: one in the order of time, and one for each disk that has not answered.
+//! The queues of deferred deletes, which list the stripes that garbage collection will destroy: one queue in time
+//! order, and one for each disk that has not answered.
 //!
-//! A delete is due once the safe point has passed it and no reader holds it. If a disk does not acknowledge it, its row
-//! is *parked*: it moves to the queue of that disk, which nobody reads until the disk returns or is given up. Parked
-//! rows stay in the family of deletes, after all others. So they are counted, and a census meets them.
+//! A delete is due once the safe point has passed it and no reader holds it. If a disk does not acknowledge the delete,
+//! its row is *parked*: it moves to that disk's queue, which is not read until the disk returns or is declared lost.
+//! Parked rows stay in the column family of deletes, after all others, so they are counted and a census sees them.
 
 use super::apply::{Apply, count_down, count_up};
 use super::holder::{Holder, owner};

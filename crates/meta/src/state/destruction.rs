@@ -1,4 +1,5 @@
-//! How the system group lets versions of a KEK be destroyed: the key clock, vetoes, and retired versions (decision 111).
+//! Destruction of old versions of key-encryption keys (KEKs) in the system group: waiting times, the clock that
+//! measures them, and vetoes.
 //!
 //! A version is *retired* once no row needs it, *condemned* after its waiting time unless a veto stands, and *forgotten* once
 //! the KMS has destroyed its key. Condemning is the last moment at which anything can stop it.

@@ -1,10 +1,10 @@
-//! The system group's directory: buckets by name, and join tokens.
+//! The system group's tables of buckets by name and of join tokens. (The IAM directory is in `iam.rs`.)
 //!
-//! A bucket lives in two places: its name here, its openness in the shards. Creating goes Opening
-//! → (shards open) → Active, deleting Active → Closing → (shards close) → gone, or, where a shard is not empty,
-//! Closing and reopening → (shards open) → Active; whoever finds a bucket on the way may carry on, since every step may
-//! be repeated. Each of the three changes has a number from here, which goes with all its steps: a step that arrives
-//! when a later change has begun is refused, here and in the shards.
+//! A bucket has state in two places: its name is here, and each shard records whether it is open. Creation goes Opening
+//! → (shards open) → Active. Deletion goes Active → Closing → (shards close) → gone or, if a shard is not empty,
+//! Closing and reopening → (shards open) → Active. Every step may be repeated, so any node that finds an unfinished
+//! change may continue it. Each of the three changes gets a number here, which all its steps carry. A step that arrives
+//! after a later change has begun is refused, here and in the shards.
 
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::rows::{BucketName, BucketsByAccount, Kept, NodeRow};

@@ -1,13 +1,13 @@
-//! Heavy work put off: uploads of many parts, and buckets with many uploads, that a command has
-//! dropped.
+//! Background removal of uploads with many parts, and of buckets with many uploads, which is too much work for one
+//! command.
 //!
-//! The command that drops them takes away what readers go by (the upload's row, the object's row, the
-//! bucket's openness) and writes one row; `TakeApart` then removes the part rows a bounded number at a
-//! time, and queues their stripes in the batch in which the rows go (I4). The retention of a stripe
-//! counts from there: later than the command, never earlier.
+//! The command that drops them removes only the state that readers see (the upload's row, the object's row, the
+//! bucket's open state) and writes one marker row. `TakeApart` then removes a bounded number of part rows at a time,
+//! and queues their stripes for deletion in the same batch. A stripe's retention period starts there: later than the
+//! command, never earlier.
 //!
-//! What a discarded upload still owns is decided when it is taken apart, from the rows as they are
-//! then: a part that the upload's object lists stays, whatever the row says.
+//! The parts that a discarded upload still owns are determined at removal, from the rows at that time. A part that the
+//! upload's object lists is kept, whatever the marker row says.
 
 use super::apply::{Apply, Row, count_down, count_up};
 use super::holder::Holder;

@@ -1,9 +1,10 @@
-//! What the system group knows of disks beside the map: their last start, and since when they are in their state.
+//! The system group's record of each disk's last start and last change of state. It detects old images and copies of
+//! disks.
 //!
-//! Each disk counts its own starts. An old image of a disk presents a count that the group has seen, or a log that
-//! ends before a place that it had reached; of two copies that are both started, the second one to register does.
-//! Either lacks fragments that the cluster relies on, and has some that were deleted. So it is refused, as an old
-//! voter is (`voter_registry`). None of this is in the map: it changes often, and only operators read it.
+//! Each disk counts its own starts. An old image of a disk presents a count that the group has already seen, or a log
+//! that ends before a position that the disk had reached. So does the second of two copies to register. Such a disk
+//! lacks fragments that the cluster relies on, and has some that were deleted, so it is refused like an old voter
+//! (`voter_registry`). These records are not in the cluster map: they change often, and only operators read them.
 
 use super::apply::{Apply, refuse};
 use super::rows::Kept;

@@ -1,8 +1,9 @@
-//! What an object shard does for the keys of a bucket: floor and gate, finding and replacing envelopes, and the count that a
-//! shred needs (decisions 110 and 111).
+//! An object shard's part in key rotation and crypto-shredding. It finds and replaces envelopes (wrapped data keys),
+//! counts a bucket's contents for a shred, and enforces the bucket's minimum KEK version (`floor`) and its frozen or
+//! shredded state (`gate`).
 //!
-//! Floor and gate have a row of their own, which stays when the bucket is closed, and may come before it is opened. The row
-//! of an open bucket has a copy of both, so that commits read nothing more.
+//! Floor and gate have a row of their own, which stays when the bucket is closed, and may be written before it is
+//! opened. The row of an open bucket has a copy of both, so that commits need no extra read.
 
 use super::apply::{Apply, Decided, refusal, refuse};
 use super::rows::{self, BucketKeysRow, Kept};

@@ -1,4 +1,4 @@
-//! Why the state machine can't go on.
+//! The fatal errors of the state machine: a store or a row could not be read or written.
 
 use plinth_protocol::wire::WireError;
 use plinth_protocol::{Failure, FailureKind};

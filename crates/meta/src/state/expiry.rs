@@ -1,4 +1,5 @@
-//! Deletions that lifecycle rules order. The job judges by a listing; only what is still as it was listed goes.
+//! Deletes object versions that lifecycle rules have expired. The lifecycle job decides from a listing, so a version is
+//! deleted only if it has not changed since that listing.
 
 use super::apply::{Apply, decided, refuse};
 use super::history::{self, Version};

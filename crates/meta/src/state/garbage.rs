@@ -1,8 +1,7 @@
-//! What is owed and what is to be destroyed: fill-in rows and deferred deletes.
+//! Queues of missing fragments to rebuild (fill-in rows), and of deleted stripes to destroy (deferred deletes).
 //!
-//! Both kinds of rows are written in the batch that makes them true: a fill-in row with the row
-//! that refers to the incomplete stripe, a deferred delete with the change that takes the last
-//! reference away (I4).
+//! Each queue row is written in the same batch as its cause: a fill-in row with the row that refers to the incomplete
+//! stripe, and a deferred delete with the change that removes the stripe's last reference.
 
 use super::apply::{Apply, count_down, count_up};
 use super::holder::{Holder, owner};

@@ -1,11 +1,13 @@
-//! Backup domains: who has a grant, how far each has followed the group, and when one is dropped (decision 114).
+//! The grants of backup agents (`domain` in the code): each agent's permission and limits, its progress through the
+//! group's archive, and the dropping of agents that exceed their limits.
 //!
 //! | family | key                       | row                                  |
 //! |--------|---------------------------|--------------------------------------|
 //! | state  | 220, node 8, big-endian   | `archive::GrantRow`                  |
 //! | state  | 221, node 8, big-endian   | [`RevokedGrant`], in the system group |
 //!
-//! A domain's limits come from an operator, and what it costs is counted here. So it can't hold more by lying.
+//! An operator sets an agent's limits, and the group itself counts the agent's usage. So an agent can't hold back more
+//! data by lying.
 
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::archive::entry_key;

@@ -1,11 +1,11 @@
-//! Finding the versions of a key (decision 93).
+//! Looks up the versions of an object key: the current object, older versions and delete markers.
 //!
-//! A key's current object stands in the objects family, so that LIST reads nothing else. Its older versions and its delete
-//! markers stand in the *history*, newest first. A key without a current object has no history, or one that begins with a
-//! marker. The times of a key's versions differ, and are their order.
+//! A key's current object is in the objects column family, so that LIST reads nothing else. Its older versions and its
+//! delete markers are in the *history*, newest first. A key without a current object has no history, or one that begins
+//! with a marker. The versions of a key have distinct times, which order them.
 //!
-//! Rows move between the two, but a body never moves: it stands under the key that it was written to and its id, which is
-//! what its fragments name. The *index* has a row for each id, and for a `null` version while that is in the history.
+//! Rows move between the two, but a body never moves: it stays under the key that it was written to and its id, because
+//! its fragments name both. The *index* has a row for each id, and for a `null` version while that is in the history.
 
 use super::apply::{Apply, Row};
 use super::holder::Holder;

@@ -1,4 +1,4 @@
-//! The row that refers to a stripe.
+//! `Holder`: identifies the object or part whose row refers to a stripe.
 
 use super::keys;
 use plinth_protocol::object::ObjectRow;

@@ -1,7 +1,8 @@
-//! Everything in a shard that refers to stripes, page by page: what a census compares with the disks.
+//! Lists all rows of a shard that refer to stripes, page by page. A census compares this list with the fragments on the
+//! disks.
 //!
-//! Objects come first, then parts, then deferred deletes. A stripe passes from row to row only in this order, so a caller
-//! that asks for all pages meets each stripe that some row has had all the time, although clients write meanwhile.
+//! Objects come first, then parts, then deferred deletes. A stripe passes from row to row only in this order. So a
+//! caller that reads all pages sees every stripe that had a row throughout, although clients write meanwhile.
 
 use super::damage::Records;
 use super::rows::{self, DeferredDelete};

@@ -1,12 +1,12 @@
-//! The IAM directory in the system group.
+//! Stores the IAM directory (accounts, identities, keys and policies) in the system group.
 //!
-//! An entity is stored under the number of its latest change, so that what has changed since an epoch is one range of
-//! rows. A stamp under the entity's key holds that number. A removal leaves a row without an entity, of which the latest
-//! [`REMOVALS_KEPT_MAX`] are kept.
+//! An entity is stored under the number of its latest change, so that all changes since an epoch are one range of rows.
+//! A stamp under the entity's key holds that number. A removal leaves a row without an entity; the latest
+//! [`REMOVALS_KEPT_MAX`] of these are kept.
 //!
-//! Apply knows no rule of IAM. The sender decides a change on its copy of the directory, and apply refuses it if the
-//! account has changed since. What it does check is what spans accounts or protects the cluster: sizes, the uniqueness
-//! of access key ids, and the owners of buckets.
+//! The state machine knows no IAM rules. The sender decides a change on its copy of the directory, and the change is
+//! refused if the account has changed since. The state machine checks only constraints that span accounts or protect
+//! the cluster: sizes, the uniqueness of access key ids, and the owners of buckets.
 
 use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use super::paging::{Taken, each_row, read};

@@ -1,4 +1,5 @@
-//! What a restore writes: versions with their own ids and times, and the record of the restore (decision 116).
+//! Applies the commands of a restore from backup: imports object versions with their original ids and times, and
+//! records the restore.
 
 use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use super::history::{self, Rows, Version};

@@ -1,4 +1,4 @@
-//! The system group's jobs: who does them, how far they are, and what operators order.
+//! Background jobs in the system group: their leases, their progress, and operators' commands to control them.
 //!
 //! | from            | by                                        | to                                   |
 //! |-----------------|-------------------------------------------|--------------------------------------|
@@ -7,11 +7,12 @@
 //! | any unfinished  | `ReportJob` with an end                   | done, failed                         |
 //! | any unfinished  | `ControlJob`: pause, resume, cancel       | paused, running or queued, cancelled |
 //!
-//! A running job without a live lease is an orphan: any gateway takes it over and goes on from its cursor. Each lease has a
-//! higher fencing number than the one before, so that what an earlier worker still reports is refused. Leases end by the
-//! group's time.
+//! Any gateway may take over a running job without a live lease, and continue from the job's cursor. Each lease has a
+//! higher fencing number than the one before, so that late reports of an earlier worker are refused. Leases expire by
+//! the group's time.
 //!
-//! Standing work is running or paused, and knows no lease. It has no row before the first order for it.
+//! Standing work (permanent jobs such as repair) is running or paused, and has no lease. It gets a row with the first
+//! command for it.
 
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::rows::{Kept, NodeRow};

@@ -1,4 +1,5 @@
-//! KEKs: their versions in the system group, and their floors in the shards (decision 108).
+//! Key-encryption keys (KEKs): stores their versions in the system group, and enforces a bucket's minimum version
+//! (`floor`) in the shards.
 
 use super::apply::{Apply, Decided, refusal, refuse};
 use super::history::Rows;

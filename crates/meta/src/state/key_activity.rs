@@ -1,4 +1,4 @@
-//! The last use of access keys and their lockouts: one bounded entity of the directory for each key.
+//! Records the last use and the lockouts of access keys, in one bounded entity of the IAM directory for each key.
 
 use super::StateError;
 use super::apply::{Apply, refuse};

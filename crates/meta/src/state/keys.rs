@@ -1,4 +1,4 @@
-//! Keys of rows: byte strings whose order is the order of what they name.
+//! The encoding of database keys: byte strings that sort in the same order as the values that they encode.
 //!
 //! Rows that belong to an object key, in every family:
 //!

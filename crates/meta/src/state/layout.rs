@@ -1,14 +1,14 @@
-//! Decides what an operator's order for the placement groups comes to: nothing, a new plan, or a refusal.
+//! Decides an operator's request to lay out the placement groups. The result is no change, a new plan, or a refusal.
 //!
-//! Placement is never made anew without need, and never with less redundancy unasked:
+//! Placement is never replanned without need, and never with less redundancy unless the operator asks for that:
 //!
-//! - Disks that are down, or on nodes that are down, keep their place: they are expected back, and writers avoid
-//!   their groups meanwhile. Only an order that says so leaves them out.
-//! - The code stays. It follows the table of [`Code::for_domains`] only where it followed it before, failure
-//!   domains were added, and the code of the table bears at least as many losses over at least as many domains.
-//! - Failures never make failure domains share a stripe. That takes an order that names the code, or a cluster that has
-//!   fewer domains than its code has fragments.
-//! - Where the open groups are over these disks with this code already, and spread as widely, nothing changes.
+//! - Disks that are down, or on nodes that are down, keep their slots: they are expected back, and writers avoid their
+//!   groups meanwhile. They are left out only on request.
+//! - The erasure code stays. It follows the table of [`Code::for_domains`] only if it did before, failure domains were
+//!   added, and the table's code tolerates at least as many losses over at least as many domains.
+//! - Failures never cause two fragments of a stripe to share a failure domain. That takes a request that names the
+//!   code, or a cluster that has fewer domains than its code has fragments.
+//! - Nothing changes if the open groups already use these disks and this code, and are spread as widely.
 
 use super::placement::{Candidate, PlacementError, Spread, count_domains, plan_over};
 use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, PlacementGroup, State};

@@ -1,8 +1,9 @@
-//! Disks that are emptied by order.
+//! Draining of disks in the system group: marks disks as leaving at an operator's request, and retires them once they
+//! are empty.
 //!
-//! A leaving disk takes nothing new, and its slots go to other disks (`replacement`). The shards have what it holds copied
-//! (`moves`). When none of them has anything left to write, each confirms that by `SettleMoves`. Only then `EndMoves` comes to
-//! the system group, and the disk is retired. The same ends the repair of a lost disk.
+//! A leaving disk takes no new fragments, and its slots go to other disks (`replacement`). The shards queue its
+//! fragments for copying (`moves`). When no shard has anything left to write, each confirms that by `SettleMoves`. Only
+//! then does the system group get `EndMoves`, and retire the disk. The repair of a lost disk ends in the same way.
 
 use super::apply::{Apply, decided, refuse};
 use super::rows::Kept;

@@ -1,4 +1,4 @@
-//! Pages of keys: objects and open uploads, with prefixes and delimiters.
+//! Lists objects and open uploads page by page, with prefixes and delimiters.
 //!
 //! The walk reads one family in key order and seeks past a common prefix instead of walking
 //! through it, so that a page costs about as many steps as it has lines (L2).

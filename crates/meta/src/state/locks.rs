@@ -1,7 +1,7 @@
-//! Object lock: which versions may not be destroyed, and which changes of a lock are allowed (decision 94).
+//! S3 Object Lock: refuses the deletion of protected versions, and checks changes of retentions and legal holds.
 //!
-//! A retention is measured in the shard's time less its jumps since the retention was set, whether an operator has
-//! confirmed them or not. So no clock ends a retention early, and a cluster that was down prolongs it.
+//! A retention is measured in the shard's time, minus any jumps of that time since the retention was set, whether or
+//! not an operator has confirmed them. So no clock ends a retention early, and downtime of the cluster prolongs it.
 
 use super::apply::{Apply, Decided, count_up, refusal};
 use super::rows::{AppliedRow, ShardRow};

@@ -1,4 +1,4 @@
-//! The machine: log entries in, outcomes and rows out.
+//! `Machine`: applies a group's log entries to its rows, and returns the outcome of each mutation.
 //!
 //! An entry becomes one batch: the rows that its mutations change, the outcomes to remember, the
 //! counters, and the applied position. A crash between two entries leaves the state after the

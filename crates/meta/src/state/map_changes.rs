@@ -1,8 +1,9 @@
-//! Which rows of the map have changed when (docs/decisions/0073).
+//! Change tracking for the cluster map, so that readers fetch only the nodes, disks and placement groups that have
+//! changed.
 //!
-//! From feature level 4 on, each entry of the system group ends by stamping the nodes, disks and placement groups that it has
-//! changed, whichever command did so. Readers get the rows with a later revision than theirs. A change of placement is
-//! refused only if a row that it concerns has a later epoch than its plan. A row has one stamp, so nothing needs trimming.
+//! From feature level 4 on, each entry of the system group ends by stamping the rows of the map that it has changed,
+//! whichever command did so. Readers get the rows with a later revision than theirs. A change of placement is refused
+//! only if a row that it concerns has a later epoch than its plan. A row has one stamp, so nothing needs trimming.
 
 use super::StateError;
 use super::apply::{Apply, Decided, refusal};

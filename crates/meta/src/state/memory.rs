@@ -1,4 +1,4 @@
-//! Rows in ordered maps: for tests and the simulator.
+//! An in-memory implementation of the key-value store, on ordered maps, for tests and the simulator.
 //!
 //! Families are shared maps that are copied when they change while a view or the flushed state
 //! still holds them, so that a view costs a few counters. [`MemoryStore::crash`] returns to the

@@ -1,16 +1,16 @@
-//! The replicated state machine: what every voter of a group computes alike from its log.
+//! The replicated state machine: every voter of a group computes the same rows from the group's log.
 //!
-//! [`Machine::apply`] is a pure function of the log: no clock, no chance, no map-iteration order.
-//! It turns one log entry into one atomic batch of rows, the applied position among them, so that
-//! a crash leaves the state of some entry's end and never half an entry. [`Reader::query`] answers
-//! from a consistent view of the rows while later entries are being applied.
+//! [`Machine::apply`] is a pure function of the log: no clock, no randomness, no map-iteration order. It turns one log
+//! entry into one atomic batch of rows, which includes the applied position, so a crash never leaves half an entry.
+//! [`Reader::query`] answers from a consistent view of the rows while later entries are being applied.
 //!
-//! Start at [`store`] for the key-value face with its two implementations ([`MemoryStore`], [`RocksStore`];
-//! [`Database`] is either), [`keys`] for how keys keep their order, [`rows`] for the byte form of rows, then
-//! [`machine`]. Every mutation passes `decide`; what commands do lies in `objects`, `versions`, `uploads`, `garbage`,
-//! `condemned`, `moves`, `buckets` (object shards) and `registry`, `directory`, `configuration`, `disk_history`, `leaving`, `jobs` (the system group);
-//! `listing` and `query` read; [`placement`] plans placement groups, [`layout`] decides whether a new plan is wanted, [`replacement`]
-//! which disks take the place of one that is lost or leaves, [`rebalance`] which take slots of disks that have too many.
+//! Start at [`store`] for the key-value interface with its two implementations ([`MemoryStore`], [`RocksStore`];
+//! [`Database`] is either), [`keys`] and [`rows`] for the encodings, then [`machine`]. Every mutation passes `decide`.
+//! The command handlers of object shards are in `objects`, `versions`, `uploads`, `garbage`, `condemned`, `moves` and
+//! `buckets`; those of the system group in `registry`, `directory`, `configuration`, `disk_history`, `leaving` and
+//! `jobs`. `listing` and `query` read. [`placement`] plans placement groups, [`layout`] decides whether a new plan is
+//! needed, [`replacement`] chooses successors for lost or leaving disks, and [`rebalance`] moves slots off disks that
+//! have too many.
 
 pub mod commands;
 pub mod database;

@@ -1,14 +1,16 @@
-//! Slots that have moved: what stripes lack since a disk was given up, or is being emptied.
+//! Tracks the fragments that an object shard must rebuild or copy after slots of placement groups have moved to other
+//! disks.
 //!
-//! When the system group gives a disk up or has it emptied, the disk's slots go to other disks, and their placement groups
-//! get a new generation. Nothing is on the new disks yet. Of each stripe of an earlier generation the fragments of the moved
-//! slots are *owed* where their disk was given up, and *away* where it is being emptied: there they can still be read.
-//! A shard learns of moves by `LearnMoves`. From then on it records what such a stripe lacks when its row is written, so
-//! that a gateway with an old map does no harm. `OweMoved` looks through the rows that were there before, a bounded number
-//! at a time. Background work then writes what is owed or away to the present disks, as after a hedged write, and the shard's
-//! counters tell how much is left.
+//! When the system group declares a disk lost or drains it, the disk's slots go to other, empty disks, and their
+//! placement groups get a new generation. In each stripe of an earlier generation, the fragment of a moved slot is
+//! *missing* (`owed`) if its disk was lost. It is *away* if its disk is being drained, and can still be read there.
 //!
-//! A stripe that would owe more than its code bears is lost. Its row stays as it is, and is counted.
+//! A shard learns of moves by `LearnMoves`. From then on it marks such fragments whenever a stripe's row is written, so
+//! that a gateway with an old map does no harm. `OweMoved` scans the older rows, a bounded number at a time. Background
+//! work then writes the marked fragments to their new disks, as after a hedged write, and the shard's counters show how
+//! much is left.
+//!
+//! A stripe that would miss more fragments than its code tolerates is lost. Its row stays unchanged, and is counted.
 
 use super::apply::{Apply, Decided, count_down, count_up, refusal, refuse};
 use super::garbage::{OBJECT_BODY_TAG, PART_BODY_TAG, rewrite_stripes};

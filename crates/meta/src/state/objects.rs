@@ -1,4 +1,4 @@
-//! Commands for one object: write it, delete it, change what it has beside its bytes.
+//! Applies the commands for a single object: put, delete, and changes of its ACL, tags and other attributes.
 
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::history::{self, Version};
@@ -19,7 +19,7 @@ use plinth_protocol::object::{
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::versions::Removal;
 
-/// Decides a condition by the table of s3.md.
+/// Evaluates a condition (`If-Match`, `If-None-Match`) against the current ETag, as docs/s3.md specifies.
 pub(super) fn check_expectation(expectation: Option<&Expectation>, current: Option<&Etag>) -> Result<(), Refusal> {
     let Some(expectation) = expectation else {
         return Ok(());

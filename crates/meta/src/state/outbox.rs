@@ -1,4 +1,5 @@
-//! The outbox: events, written in the commit that makes their change, and the queues in which they wait (decision 106).
+//! The outbox: a shard's queues of event notifications that await delivery. An event is written in the same commit as
+//! the change that it reports.
 //!
 //! | key in the outbox                                         | row        |
 //! |-----------------------------------------------------------|------------|

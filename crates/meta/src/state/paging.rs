@@ -1,4 +1,4 @@
-//! How queries read rows: one by its key, or a bounded page of a range.
+//! Read primitives for queries: one row by its key, or a bounded page of a key range.
 
 use super::store::{Cursor, Family, KeyRange, View};
 use super::{StateError, rows};

@@ -1,9 +1,10 @@
-//! A bucket as it was at a time, and the rows that link to its versions (decision 118).
+//! Point-in-time reads of a bucket, for snapshots, clones and recoveries, and the rows that link to another version's
+//! data.
 //!
-//! At a time a key had its newest version from no later than that, unless this is a delete marker. That stays true for
-//! as long as this version exists, which `snapshots.rs` sees to. Replicas and restored versions keep their earlier times: those
-//! that have arrived after a snapshot say so, and are passed over. Those that have come with a time in the future say when that
-//! was, and the moment says how far ahead to look for them.
+//! A key's object at time T is its newest version from no later than T, unless that is a delete marker. This holds as
+//! long as the version exists, which `snapshots.rs` ensures. Replicas and restored versions keep their earlier times,
+//! so those that arrive after a snapshot are marked, and skipped. Versions that arrive with a time in the future record
+//! their arrival, and the `Moment` says how far ahead to look for them.
 
 use super::history::{self, Rows};
 use super::listing::{PAGE_BYTES_MAX, common_prefix};

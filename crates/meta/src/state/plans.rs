@@ -1,7 +1,7 @@
-//! Layout plans in the system group: keeping them, and applying each at most once.
+//! Stores layout plans in the system group, and applies each at most once.
 //!
-//! The leader works out what a plan means, and checks it again before it is applied (`node/plans.rs`). One commit then
-//! takes all of its steps, but for placement groups that do not fit into one entry.
+//! The leader computes a plan's steps, and checks them again before the plan is applied (`node/plans.rs`). One commit
+//! then applies all steps, except for placement groups that do not fit into one entry.
 
 use super::apply::{Apply, decided, refuse};
 use super::store::{Family, View};

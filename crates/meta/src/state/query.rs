@@ -1,4 +1,4 @@
-//! Queries: what a group answers from its rows, changing nothing.
+//! Answers read-only queries from a consistent view of a group's rows.
 
 use super::holder::Holder;
 use super::keys::registry;

@@ -1,4 +1,4 @@
-//! What shards must be told about quotas, worked out from one voter's replicas of all groups.
+//! Computes the quota updates that each object shard needs, from one voter's replicas of all groups.
 
 use super::machine::Reader;
 use super::paging::read;

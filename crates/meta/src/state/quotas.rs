@@ -1,7 +1,8 @@
-//! Quotas in an object shard: the commit that would exceed one is refused.
+//! Enforces quotas in an object shard: a commit that would exceed a quota is refused.
 //!
-//! Only the buckets of accounts with some quota are *counted*. Their rows name the account, whose row here sums them up
-//! and says what it holds in other shards. For any other bucket a commit reads and writes nothing more.
+//! Only the buckets of accounts with a quota are *counted*. Their rows name the account. The account's row in this
+//! shard sums their usage, and records the account's usage in other shards. For any other bucket a commit does no extra
+//! read or write.
 //!
 //! Parts count from when their bucket is counted. Earlier ones count when their upload is completed.
 

@@ -1,17 +1,17 @@
-//! Chooses slots that move from disks with more than their share to disks with less.
+//! The rebalance planner: chooses slots to move from disks with more than their share to disks with less.
 //!
-//! Pure and deterministic, as [`placement`](super::placement) is. It goes through the placement groups in the order of
-//! their numbers and counts how many slots each disk is due so far. Where one disk is too far ahead of another, a slot
-//! moves between them. So not only all groups together are spread by the sizes of the disks, but also every stretch of
-//! them: groups that were planned at the same time hold data of the same time.
+//! Pure and deterministic, like [`placement`](super::placement). It visits the placement groups in numerical order and
+//! counts how many slots each disk is due so far. If one disk is too far ahead of another, a slot moves between them.
+//! So every range of groups, not only their total, is spread by disk size. That matters because groups that were
+//! planned together hold data of the same age.
 //!
-//! A group has one moving slot at a time. If it needs more moves, the plan counts with them, and the next plan makes
-//! the next one. So a series of plans ends where the first one has seen the end, and nothing moves twice.
+//! A group moves one slot at a time. If it needs more moves, the plan accounts for them, and the next plan makes the
+//! next one. So a series of plans reaches the end state that the first one predicted, and no data moves twice.
 //!
 //! Before that, slots leave a machine or failure domain that has more of a group than [`Spread`] allows.
 //!
-//! A disk is promised no more than it has room for. What a slot holds is estimated: the share of it in what its disk
-//! holds.
+//! A disk is assigned no more data than it has space for. A slot's size is estimated as its share of its disk's used
+//! bytes.
 
 use super::placement::{SLOT, Spread, candidates, shares};
 use super::replacement::forget_sources;

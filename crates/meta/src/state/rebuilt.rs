@@ -1,7 +1,8 @@
-//! Slots that are rebuilt while other moves go on (docs/decisions/0071).
+//! Marks single slots of lost disks as fully rebuilt (settled), while other slot moves are still in progress.
 //!
-//! All moves end together, and that may have to wait for a disk that is down. This disk can only be given up if enough other
-//! slots are known to be whole. So a slot whose disk was lost is settled by itself, as soon as no stripe owes a fragment there.
+//! All moves end together, which may have to wait for a disk that is down. That disk can be declared lost only if
+//! enough other slots are known to be complete. So the slot of a lost disk is settled separately, as soon as no stripe
+//! misses a fragment in it.
 
 use super::apply::{Apply, decided};
 use super::rows::{self, OwedFragments, ShardRow};

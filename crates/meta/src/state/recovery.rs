@@ -1,8 +1,8 @@
-//! A cluster that goes on from one voter, after its majority was lost for good (`crate::node::survivor`).
+//! Applies the recovery of a cluster from one voter, after the majority was lost for good (`crate::node::survivor`).
 //!
-//! What only the lost voters had acknowledged is gone, and nobody knows what it was. So whatever was counted up there is
-//! skipped: epochs, ids and log indexes never name two things. Rows that are gone could make data look deleted that is
-//! not, so nothing is destroyed until an operator confirms.
+//! Entries that only the lost voters had acknowledged are gone, and their contents are unknown. So all counters skip
+//! ahead, and no epoch, id or log index is used twice. Lost rows could make live data look deleted, so nothing is
+//! destroyed until an operator confirms.
 
 use super::apply::{Apply, decided};
 use super::rows::{Kept, MapHeader, NodeRow};

@@ -1,4 +1,4 @@
-//! The system group's registry: the cluster map row by row, writers, voters.
+//! The system group's registry: stores the cluster map row by row, and the records of writers and voters.
 //!
 //! Every change of the map bumps its epoch in the same batch; a command that changes nothing
 //! leaves the epoch alone, so that equal epochs always mean equal maps, but for the statistics of disks (`map_changes`).

@@ -1,4 +1,4 @@
-//! Repacking: a row gets other stripes for the same bytes, by compare-and-set.
+//! Repacking: replaces the stripes of an object or part with new stripes that hold the same bytes, by compare-and-set.
 //!
 //! All stripes of the row change in one commit, which costs as much as an overwrite. Nothing else of the row changes, so
 //! clients see no difference. A part keeps its row when its upload is completed, so that does not disturb the commit.

@@ -1,5 +1,5 @@
-//! What repair needs of the metadata: tickets for its workers from the system group, and from each shard the stripes that
-//! have least to spare.
+//! The metadata side of repair. The system group issues repair tokens (`ticket`) to storage nodes, and each shard lists
+//! the stripes with the least redundancy left.
 
 use super::apply::{Apply, refuse};
 use super::rows::{self, OwedFragments};

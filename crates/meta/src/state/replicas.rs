@@ -1,7 +1,7 @@
-//! What a bucket does with the replicas that it receives, and what a failover forbids (decision 117).
+//! The receiving side of bucket replication: stores incoming replicas, and refuses the writes that a failover forbids.
 //!
-//! A replica keeps the id and the time of its source, so it takes its place among the versions of its key whenever it
-//! arrives. Taking it twice changes nothing.
+//! A replica keeps the id and the time of its source, so it takes the right place among the versions of its key
+//! whenever it arrives. Receiving it twice changes nothing.
 
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::history::{self, Version};

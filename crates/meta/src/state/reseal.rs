@@ -1,4 +1,5 @@
-//! Sealing anew: a row gets the same bytes under a new DEK, by compare-and-set. Clients see the same ETag and time.
+//! Re-encryption: replaces the data of an object or part with the same bytes under a new data key (DEK), by
+//! compare-and-set. Clients see the same ETag and time.
 
 use super::apply::{Apply, refuse};
 use super::holder::Holder;

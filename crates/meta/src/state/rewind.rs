@@ -1,7 +1,7 @@
-//! The recovery of a bucket to a time: keys get their earlier state by new versions, and nothing is destroyed.
+//! Point-in-time recovery of a bucket: new versions restore each key's earlier state, and nothing is destroyed.
 //!
-//! Each key is judged and changed in one commit, so no write of a client comes between. A key that has its earlier state
-//! is left alone, so any commit may be repeated.
+//! Each key is checked and changed in one commit, so no client write comes between. A key that already has its earlier
+//! state is left alone, so any commit may be repeated.
 
 use super::apply::{Apply, Decided, count_up, decided, refuse};
 use super::outbox::Subject;

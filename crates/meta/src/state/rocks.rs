@@ -1,10 +1,9 @@
-//! Rows in RocksDB, one database per shard replica.
+//! The RocksDB implementation of the key-value store, with one database per replica.
 //!
-//! There is no write-ahead log: the Raft log is it. Families are flushed atomically, so that a
-//! crash leaves the rows of one moment, and the applied position among them says which. The first
-//! error of a write is final: the database does not resume by itself, and this store refuses writes
-//! from then on, so that the replica stops. [`RocksStore::fault`] says what its keeper shall do: open
-//! the database again once there is room, or rebuild it from a peer.
+//! RocksDB's write-ahead log is off, because the Raft log serves as one. Column families are flushed atomically, so a
+//! crash leaves the rows of one moment, including the applied position. The first write error is final: the database
+//! does not resume by itself, and this store refuses further writes, so that the replica stops. [`RocksStore::fault`]
+//! tells the owner what to do: reopen the database once there is space, or rebuild it from a peer.
 
 use super::StateError;
 use super::store::{Batch, Cursor, FAMILIES, Family, KeyRange, Store, View};
@@ -38,9 +37,9 @@ const READ_BLOCK_BYTES: usize = 4 << 10;
 /// Least bytes of a value of [`Family::Bodies`] that stands apart, in a file of bodies alone: compactions move its
 /// key, and write the body itself again only where its file is one of the oldest.
 const BODY_BYTES_APART: u64 = 1 << 10;
-/// Part of the files of bodies, the oldest, whose living bodies each compaction that meets their keys moves into a new
-/// file: so the room of dead ones comes back, and small files become large ones. A larger part costs more than it
-/// frees (docs/decisions/0015).
+/// The oldest share of the blob files, from which compactions move live bodies into a new file. That reclaims the space
+/// of dead bodies and merges small files. A larger share costs more than it frees: RocksDB's default of a quarter
+/// writes 4.4 bytes for each byte stored, against 1.7.
 const BODIES_MOVED: f64 = 0.05;
 /// Part of dead bytes in those files from which they are compacted although nothing else asks for it.
 const BODIES_DEAD_MAX: f64 = 0.5;

@@ -1,4 +1,4 @@
-//! Whether a row can be read: its key, and its value as the record that stands under such a key.
+//! Checks that a stored row can be decoded: its key, and its value as the record type that belongs to the key.
 
 use super::keys::{self, registry};
 use super::rows::{

@@ -1,4 +1,4 @@
-//! Rows as bytes: one byte of format version, then a record of tag-length fields.
+//! The encoding of database rows: one byte of format version, then a record of tag-length fields.
 //!
 //! | byte     | content                                                            |
 //! |----------|--------------------------------------------------------------------|

@@ -1,8 +1,9 @@
-//! The safe point of a shard, and the holds of slow readers (decision 76).
+//! A shard's safe point, the time before which deleted data may be destroyed, and the holds by which slow readers delay
+//! that.
 //!
-//! What was deleted before the safe point may be destroyed. The leader moves it through the log, so that it stays behind
-//! the shard's time by the retention period. A read that may take longer holds the version that it reads. Safe point,
-//! holds and deletes are in one log: a hold comes before the safe point has passed its object, or it is refused.
+//! The leader advances the safe point through the log, keeping it one retention period behind the shard's time. A read
+//! that may take longer holds the version that it reads. Safe point, holds and deletes are in one log, so a hold either
+//! arrives before the safe point has passed its object, or is refused.
 //!
 //! A reader fetches the part rows of a large object as it goes. So these are kept, too, when the object is deleted.
 

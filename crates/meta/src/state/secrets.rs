@@ -1,4 +1,5 @@
-//! Secrets in the directory: new ones are accepted only under the newest version of their KEK (decision 113).
+//! Checks and rewraps the secrets in the IAM directory. New secrets are accepted only under the newest version of their
+//! key-encryption key (KEK).
 
 use super::apply::{Apply, Decided, decided, refusal};
 use super::store::View;

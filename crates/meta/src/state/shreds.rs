@@ -1,4 +1,4 @@
-//! Shreds in the system group (decision 111).
+//! The state machine of a crypto-shred in the system group. A shred makes buckets unreadable by destroying their keys.
 //!
 //! | from              | by                                   | to         |
 //! |-------------------|--------------------------------------|------------|
@@ -11,7 +11,7 @@
 //! | evicting          | `Finish`, when all loans have ended  | done       |
 //! | waiting, checking | `CancelShred`                        | cancelled  |
 //!
-//! Its job ends, and its buckets are free for another shred, once it has ended and none of them is frozen.
+//! Once a shred has ended and none of its buckets is frozen, its job ends, and its buckets are free for another shred.
 
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::destruction::destructions;

@@ -1,8 +1,8 @@
-//! Snapshots and clones: how they come and go, and which versions they keep (decision 118).
+//! Creates and releases bucket snapshots and clones, and protects the versions that they show from deletion.
 //!
-//! The system group knows which bucket was made from which, and deletes no parent. The shard relies on none of that, since
-//! gateways carry the rules to it: only an operator attaches or releases a snapshot, and until then the shard closes neither
-//! the snapshot nor its source, and destroys no version that it shows.
+//! The system group knows which bucket was made from which, and deletes no parent. The shard does not rely on that,
+//! because it gets the bucket's rules through gateways. Only an operator attaches or releases a snapshot. Until the
+//! release, the shard closes neither the snapshot nor its source, and destroys no version that the snapshot shows.
 
 use super::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use super::history::Rows;

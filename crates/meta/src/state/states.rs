@@ -1,7 +1,7 @@
-//! Reasons and times of states, and the marks of disks: slow, suspect, cordoned (docs/decisions/0079).
+//! Records why and when disks and nodes changed state, and manages the marks of disks: slow, suspect, cordoned.
 //!
-//! Gateways only hint. A mark is a preference that takes no fragment away, few disks have one at a time, and it ends by
-//! itself. So a wrong hint costs a little speed and nothing else.
+//! Gateways only send hints. The resulting mark is a preference that removes no fragment, few disks have one at a time,
+//! and it expires by itself. So a wrong hint costs a little speed and nothing else.
 
 use super::apply::{Apply, decided, refuse};
 use super::rows::{Kept, NodeRow};

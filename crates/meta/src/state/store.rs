@@ -1,5 +1,5 @@
-//! The key-value face under the state machine: column families in byte order, atomic batches,
-//! consistent views, flush and checkpoint.
+//! The key-value store interface under the state machine: column families in byte order, atomic batches, consistent
+//! views, flush and checkpoint.
 //!
 //! There is no write-ahead log here: a crash leaves the rows of the last [`Store::flush`] (or of a
 //! later one that the store did by itself), over all families alike, and the Raft log is applied

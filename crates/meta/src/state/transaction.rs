@@ -1,4 +1,4 @@
-//! Commits of several keys in an atomic bucket: all steps, or none (decision 95).
+//! Transactions over several keys of an atomic bucket: all steps take effect in one commit, or none does.
 
 use super::apply::{Apply, Decided, decided, refusal, refuse};
 use super::history::Version;

@@ -1,4 +1,4 @@
-//! Pages of versions: the current objects and the history, merged by key.
+//! Lists object versions page by page, merging current objects with older versions and delete markers by key.
 
 use super::listing::{PAGE_BYTES_MAX, common_prefix};
 use super::store::{Cursor, Family, KeyRange, View, successor};

@@ -1,4 +1,5 @@
-//! How a key gains and loses versions. `history.rs` says where their rows stand.
+//! Adds and removes the versions and delete markers of an object key. `history.rs` describes where their rows are
+//! stored.
 
 use super::apply::{Apply, Decided, count_down, count_up, refusal};
 use super::history::{self, Version};

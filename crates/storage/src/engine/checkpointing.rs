@@ -1,8 +1,8 @@
-//! Checkpoints of the index, written in steps while work goes on.
+//! Writes checkpoints of the fragment index in steps, while the disk keeps serving requests.
 //!
-//! A checkpoint is fuzzy: its parts show the index at different moments after its mark. Replaying
-//! the log from the mark on top of it ends in the same state, because every step of the replay sets
-//! what it touches (DESIGN.md has the argument).
+//! A checkpoint is fuzzy: its parts show the index at different moments after its mark in the log. Replaying the log
+//! from the mark on top of the checkpoint still gives the right state, because every replayed record overwrites the
+//! entries that it touches (DESIGN.md has the argument).
 
 use super::progress::{Effect, Step, Writing};
 use super::request::Ticket;

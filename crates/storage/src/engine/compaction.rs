@@ -1,8 +1,8 @@
-//! Space reclaim: dead segments are released, mostly dead ones emptied first.
+//! Compaction: reclaims disk space by releasing dead segments, and by moving the live records out of mostly dead ones.
 //!
-//! One segment at a time. Its live records are found by walking over the index in steps, read,
-//! verified, and appended again in the relocation stream; needed tombstones are written anew. The
-//! source is released only when nothing in it is needed any more: every copy is durable by then.
+//! One segment is compacted at a time. Its live records are found by an incremental scan of the index, then read,
+//! verified and appended to the relocation stream. Tombstones that are still needed are rewritten. The segment is
+//! released only when none of its records is needed any more: every copy is durable by then.
 
 use super::progress::{Compaction, Effect};
 use super::read::{READ_TRIES_MAX, body_of, check_frames, header_of};

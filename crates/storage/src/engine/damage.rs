@@ -1,4 +1,4 @@
-//! Which fragments are quarantined, for those who can mend them: each with its header where that is still whole.
+//! Lists a disk's quarantined fragments for repair, each with its header if the header is intact.
 
 use super::Engine;
 use super::progress::{Admitted, DamageList, ReadWork, Waiter};

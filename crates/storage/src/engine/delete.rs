@@ -1,4 +1,5 @@
-//! Deletes: tombstones of many requests share a record; each is answered when its own is durable.
+//! Deletion of fragments. The tombstones of many requests share one record, and each request is answered when its
+//! tombstones are durable.
 
 use super::progress::{Deleter, Effect, Pending, Waiter};
 use super::request::{Request, Ticket};

@@ -1,8 +1,8 @@
-//! The check of a disk while no engine runs: `plinth fsck`. Nothing is written, since the disk is never mounted.
+//! The offline check of a storage disk: `plinth fsck`. Nothing is written, since the disk is never mounted.
 //!
-//! First the disk is read as a start reads it: its checkpoint, then the log after it. Then the log is read from its
-//! beginning, as if there were no checkpoint: both must lead to the same index. At last every fragment is read, in the order
-//! in which they lie on the disk, and verified as the scrub does it.
+//! First the disk is read as at start-up: its checkpoint, then the log after it. Then the log is read from its
+//! beginning, without the checkpoint: both must give the same index. Finally every fragment is read in disk order, and
+//! verified as by the scrub.
 
 use super::read::READ_TRIES_MAX;
 use super::recovery::{Rebuild, RecoveryReport, check_segments};

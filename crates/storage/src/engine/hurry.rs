@@ -1,4 +1,4 @@
-//! Verification at full speed: of the whole disk after a burst of damage, and of a sample before a census.
+//! A full-speed scrub: verifies the whole disk after a burst of damage, or a sample of it before a census.
 //!
 //! It is the ordinary scrub without its pauses. One record is in flight, and waiting requests still go first.
 

@@ -1,9 +1,9 @@
-//! The engine of one disk: decides everything, does no I/O.
+//! The storage engine of one disk: a state machine that handles fragment requests and does no I/O itself.
 //!
-//! Requests come in through [`Engine::handle_request`], wait in the queue of their class, and turn
-//! into appends and reads of the journal. What the journal tells comes back in log order and is
-//! applied to the index in that order: the index in RAM is at every moment what a recovery of the
-//! durable records would build. Nothing is answered before it is durable.
+//! Requests come in through [`Engine::handle_request`], wait in the queue of their class, and become appends and reads
+//! of the journal. The journal's events arrive in log order and are applied to the index in that order. So the index in
+//! RAM always equals the index that a recovery of the durable records would build. No change is acknowledged before it
+//! is durable.
 
 mod checkpointing;
 mod compaction;

@@ -1,5 +1,5 @@
-//! What the engine has begun and not finished: requests, appends, reads, deletes, the compaction of a segment, a
-//! checkpoint. The files beside this one say what is done with it.
+//! The state of the engine's unfinished operations: requests, appends, reads, deletes, a compaction and a checkpoint.
+//! The neighbouring modules hold the logic.
 
 use super::request::Request;
 use crate::checkpoint::{PartPlace, SegmentLife};

@@ -1,4 +1,5 @@
-//! Puts: checked whole before a byte is written, stored once, answered when durable.
+//! Storing fragments. A put is fully validated before a byte is written, stored only once, and answered when it is
+//! durable.
 
 use super::progress::{Admitted, Effect, Waiter};
 use super::request::{Answer, Ticket};

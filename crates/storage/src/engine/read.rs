@@ -1,4 +1,5 @@
-//! Reads: whatever comes from the disk is verified before anybody sees it.
+//! Reading fragments. All bytes from the disk are verified before they are returned, and a fragment that fails is
+//! quarantined.
 
 use super::Engine;
 use super::progress::{Admitted, ReadWork, Waiter};

@@ -1,7 +1,7 @@
-//! Start-up: the last checkpoint, the log after it, and what to do with what cannot be read.
+//! Start-up of a storage disk: rebuilds the index from the last checkpoint and the log after it.
 //!
-//! Nothing is deleted here. A record of unknown kind, an unreadable body, a lost stretch: each pins
-//! its segment, is counted and reported; the fragments around it go on.
+//! Nothing is deleted here. A record of unknown kind, an unreadable body or a lost range pins its segment, and is
+//! counted and reported. The fragments around it stay available.
 
 use super::progress::{Checkpointing, Deletes};
 use super::request::Ticket;

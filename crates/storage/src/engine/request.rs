@@ -1,4 +1,4 @@
-//! What a disk is asked, and the way back to whoever asked.
+//! Requests to a disk's engine, and the reply handle (`Ticket`) through which each is answered.
 
 use bytes::Bytes;
 use plinth_protocol::Failure;

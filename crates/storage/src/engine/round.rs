@@ -1,4 +1,4 @@
-//! Where the scrub of a disk stands, when it goes on, and what comes next.
+//! The state of a disk's scrub: its position in the current round, its schedule, and the search for the next fragments.
 
 use crate::index::{IndexEntry, Place};
 use plinth_protocol::FragmentId;

@@ -1,12 +1,11 @@
-//! Scrub: every live fragment is read again within a set time, so that rot is found while the other fragments of its
-//! stripe can still mend it.
+//! The scrub: reads and verifies every live fragment within a set period, so that bit rot is found while the other
+//! fragments of the stripe can still repair it.
 //!
-//! Fragments are read in the order in which they lie on the disk, one at a time: at most one record is in flight. Each is
-//! due so long after the one before it that a round takes a little less than `scrub_every`. What compaction moves past
-//! the scrub was verified by the move.
+//! Fragments are read in disk order, with at most one record in flight. Reads are paced so that a round takes a little
+//! less than `scrub_every`. Records that compaction moves past the scrub's position were verified by the move.
 //!
-//! Nothing is written down of where a round stands. Each start of the disk begins at another place instead: a node that
-//! is restarted every day gets round as well, within five weeks instead of three.
+//! The position within a round is not stored. Instead, each start of the disk begins at a different position: a node
+//! that is restarted every day still covers the whole disk, within five weeks instead of three.
 
 use super::progress::ReadWork;
 use super::read::{READ_TRIES_MAX, check_frames, header_of};

@@ -1,5 +1,5 @@
-//! The scrub of what a start needs: the superblock, and the checkpoint of the index. Memory has both, so the disk repairs
-//! them by itself.
+//! The scrub of the superblock and the index checkpoint, which start-up depends on. Both are also in memory, so the
+//! disk repairs them by itself.
 
 use super::progress::ReadWork;
 use super::read::READ_TRIES_MAX;

@@ -1,4 +1,5 @@
-//! Works out the steps of an order, and plays them through on a copy of the map with the planners that will carry them out.
+//! Computes the steps of a layout plan, and simulates them on a copy of the cluster map with the planners that will
+//! carry them out.
 
 use super::forecast::forecast;
 use crate::node::leaving_disks::{named, without_successor};

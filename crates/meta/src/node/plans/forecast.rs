@@ -1,6 +1,7 @@
-//! Estimates the consequences of a plan from the maps before and after it.
+//! Estimates the data movement and disk usage that a layout plan causes, from the cluster maps before and after it.
 //!
-//! Nobody counts the bytes of each placement group. So each slot of a disk is taken to hold the same share of its bytes.
+//! Bytes are not counted per placement group, so each slot of a disk is assumed to hold an equal share of the disk's
+//! bytes.
 
 use crate::node::lost_disks::serves;
 use crate::state::rebalance::slot_bytes;

@@ -1,4 +1,4 @@
-//! Every crash state of installing snapshots.
+//! Tests snapshot installation against every state that a crash can leave.
 //!
 //! A run founds a shard's folder, installs snapshots over it, drops a transfer half-way and keeps a
 //! checkpoint beside it, all on [`SimFiles`]. After each operation the power is cut: what was not

@@ -1,4 +1,4 @@
-//! The integer arithmetic that all planners share, so that every node computes the same.
+//! The integer arithmetic that all placement planners share, so that every node computes the same result.
 
 /// One slot, in the fixed-point units of shares.
 pub(crate) const SLOT: i64 = 1 << 32;

@@ -667,7 +667,7 @@ fn system_commands_are_those_of_the_golden_file() {
     );
 }
 
-/// Design section 5 asks for about 190 bytes an object; LIST reads far less.
+/// A striped object should take about 190 bytes of rows; LIST reads far less.
 #[test]
 fn rows_of_a_striped_object_are_small() {
     let mut shard = shard();

@@ -94,8 +94,7 @@ fn l6_unmatched_prefix_is_empty() {
     assert_eq!(page(&shard, list("a", None, Some("b"), 9)), (vec![], vec![], false));
 }
 
-/// The list of s3.md as one would write it without caring for speed: entries and prefixes of one
-/// page in one order.
+/// A naive implementation of LIST as docs/s3.md specifies it: the entries and prefixes of one page, in one order.
 fn naive(keys: &BTreeMap<String, ()>, query: &ListQuery) -> (Vec<String>, Vec<String>, bool) {
     let (mut entries, mut prefixes, mut more) = (Vec::new(), Vec::new(), false);
     for key in keys.keys().filter(|key| key.starts_with(&query.prefix)) {

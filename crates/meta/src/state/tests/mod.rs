@@ -165,7 +165,7 @@ impl<S: Store> Replica<S> {
         dump(&self.machine.store().view()).unwrap().iter().filter(|row| row.0 == family).count()
     }
 
-    /// Checks that the counters are the sums of the rows (V16).
+    /// Checks that the counters are the sums of the rows.
     pub fn assert_counters(&self) {
         let stat = self.stat();
         let rows = dump(&self.machine.store().view()).unwrap();

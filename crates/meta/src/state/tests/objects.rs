@@ -17,7 +17,7 @@ fn put_publishes_row_and_body() {
     shard.assert_counters();
 }
 
-/// The conditional table of s3.md, line by line.
+/// Checks the table of conditional writes in docs/s3.md, line by line.
 #[test]
 fn conditions_follow_the_table() {
     let etag = etag_of(b"one").to_string();
