@@ -1,15 +1,15 @@
-//! Who belongs to the cluster: join tokens, certificates as group 0 records them, renewal, the deny list.
+//! Records of cluster membership: join tokens, node certificates and their renewal, and the deny list.
 
 use crate::ids::{HybridTime, NodeId};
 use crate::map::NodeRecord;
 use crate::record;
 use crate::rpc::Role;
 
-/// Most certificates that are revoked at one time; each goes when it would have ended.
+/// Most certificates on the revocation list. Each leaves the list when it expires.
 pub const REVOKED_CERTIFICATES_MAX: usize = 4096;
-/// Longest name of an operator in bytes: what a certificate's common name holds beside its prefix.
+/// Longest name of an operator in bytes: the room in a certificate's common name after its prefix.
 pub const OPERATOR_NAME_BYTES_MAX: usize = 40;
-/// First node id of operators: above every node that a registry counts up to.
+/// First node id of operators: above every id that the registry assigns to nodes.
 pub const OPERATOR_NODE_MIN: u64 = 1 << 62;
 
 record! {
@@ -19,14 +19,13 @@ record! {
         1 => hash: [u8; 32],
         2 => expires: HybridTime,
         3 => roles: Vec<Role>,
-        /// The node that it has admitted.
+        /// The node that the token has admitted.
         16 -> used: Option<UsedToken>,
     }
 }
 
 record! {
-    /// What became of a join token: a node that asks again with the same key, since it did not hear the answer, gets
-    /// the same one.
+    /// The use of a join token. A node that missed the reply and retries with the same key gets the same answer.
     pub struct UsedToken {
         1 => node: NodeId,
         /// SHA-256 of the public key that the node asked a certificate for.
@@ -35,7 +34,7 @@ record! {
 }
 
 record! {
-    /// Use of a join token. Later versions admit by [`AdmitNode`], which uses a token up for an admission alone.
+    /// Uses up a join token. Later versions send [`AdmitNode`], which uses a token up only if the node is admitted.
     pub struct ConsumeJoinToken {
         1 => hash: [u8; 32],
         2 => roles: Vec<Role>,
@@ -43,7 +42,7 @@ record! {
 }
 
 record! {
-    /// A node that joins or comes back. Id 0 asks for a new one.
+    /// Registers a new or returning node. Id 0 asks for a new id.
     pub struct RegisterNode {
         1 => node: NodeRecord,
         /// Hash of the node's certificate public key (SHA-256).
@@ -69,7 +68,7 @@ record! {
 }
 
 record! {
-    /// A certificate as group 0 knows it: written down before it is handed out.
+    /// The system group's record of a certificate, stored before the certificate is handed out.
     pub struct CertificateRow {
         /// The serial number that the authority drew.
         1 => serial: u128,
@@ -80,13 +79,13 @@ record! {
         5 => valid_until_s: u64,
         /// SHA-256 of the public key.
         6 => public_key: [u8; 32],
-        /// The operator's name, where it is a named operator's.
+        /// The operator's name, if the certificate is a named operator's.
         7 => operator: Option<String>,
     }
 }
 
 record! {
-    /// A certificate that is refused until it would have ended.
+    /// A revoked certificate, which is refused until it expires.
     pub struct RevokedCertificate {
         1 => serial: u128,
         2 => valid_until_s: u64,
@@ -94,7 +93,7 @@ record! {
 }
 
 record! {
-    /// Certificates that have not ended, those that are revoked among them.
+    /// All unexpired certificates, including revoked ones.
     pub struct CertificateList {
         1 => certificates: Vec<CertificateRow>,
         2 => revoked: Vec<RevokedCertificate>,
@@ -110,10 +109,10 @@ record! {
 }
 
 record! {
-    /// What a node or an operator asks of the authority under the certificate that it has.
+    /// A request of a node or an operator to renew or record its current certificate.
     pub struct CertifyRequest {
-        /// Certificate signing request, PEM, for the key of the certificate in use; without one the certificate in
-        /// use is only written down.
+        /// Certificate signing request, PEM, for the key of the current certificate. If absent, the current certificate
+        /// is only recorded.
         1 => csr: Option<String>,
     }
 }
@@ -127,13 +126,13 @@ record! {
 }
 
 record! {
-    /// An operator's order of a certificate for an operator.
+    /// An operator's request for an operator certificate.
     pub struct CertifyOperator {
         1 => name: String,
         /// Certificate signing request, PEM.
         2 => csr: String,
         3 => days: u64,
-        /// The role of the [grant](crate::archive::Grant) of this name, if the certificate is for that.
+        /// The role of the [grant](crate::archive::Grant) with this name, if the certificate is for a grant.
         120 => role: Option<Role>,
     }
 }

@@ -1,6 +1,7 @@
-//! What a group gives to a backup: its rows, and how each log entry has changed them (decision 114).
+//! The messages between a Raft group and a backup agent (`domain` in the code): the agent's grant, pages of the group's
+//! rows, and the archive, which logs the row changes of each log entry.
 //!
-//! Changes of rows are archived, not commands: every later version replays them alike.
+//! The archive holds row changes, not commands, so that every later version replays it with the same result.
 
 use crate::encryption::WRAPPED_KEY_BYTES;
 use crate::ids::{HybridTime, NodeId};
@@ -15,7 +16,7 @@ use bytes::Bytes;
 pub const GRANTS_MAX: usize = 16;
 /// Mean bytes of a run of rows.
 const RUN_BYTES_MEAN: u64 = 128 << 10;
-/// A run that has so many bytes ends, whatever its last row is.
+/// A run ends at this many bytes, whatever its last row is.
 const RUN_BYTES_MAX: u64 = 16 * RUN_BYTES_MEAN;
 
 /// The family and the key of a row. Rows are read in this order.
@@ -38,16 +39,17 @@ impl RowChange {
         (self.key.len() + self.value.as_ref().map_or(0, Bytes::len)) as u64
     }
 
-    /// Returns where it stands.
+    /// Returns the row's family and key.
     pub fn place(&self) -> RowPlace {
         (self.family, self.key.clone())
     }
 }
 
-/// Cuts the rows of a group into runs. A group and a backup domain cut alike, so a digest can stand for a run.
+/// Cuts the rows of a group into runs. A group and a backup agent cut at the same rows, so a digest can stand for a
+/// run.
 ///
-/// A row ends a run by a hash of its key, with a chance that grows with its size. So the cuts don't depend on where pages end
-/// or on rows far away: a change makes one run new, seldom two.
+/// A hash of a row's key decides whether the row ends a run, with a probability that grows with the row's size. So the
+/// cuts don't depend on page boundaries or on distant rows: a change alters one run, seldom two.
 #[derive(Default)]
 pub struct Cutter {
     rows: Vec<RowChange>,
@@ -55,7 +57,7 @@ pub struct Cutter {
 }
 
 impl Cutter {
-    /// Takes the next row, and returns the run that it ends, if it ends one.
+    /// Adds the next row. Returns the finished run if the row ends one.
     pub fn push(&mut self, row: RowChange) -> Option<Vec<RowChange>> {
         self.bytes += row.bytes();
         let is_last = hash(&row.key) % RUN_BYTES_MEAN < row.bytes() || self.bytes >= RUN_BYTES_MAX;
@@ -69,7 +71,8 @@ impl Cutter {
     }
 }
 
-/// FNV-1a, and the finaliser of SplitMix64: keys differ in few bits. Another hash costs one copy of all rows.
+/// FNV-1a, followed by the finaliser of SplitMix64 because keys differ in few bits. Changing the hash costs one new
+/// copy of all rows.
 fn hash(key: &[u8]) -> u64 {
     let mut hash =
         key.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3));
@@ -79,8 +82,8 @@ fn hash(key: &[u8]) -> u64 {
 }
 
 record! {
-    /// The changes that one log entry has made to the rows that are backed up. Large ones take several of these, which
-    /// have the same time.
+    /// The changes that one log entry has made to the rows that are backed up. A large entry is split into several of
+    /// these, with the same time.
     pub struct ArchivedEntry {
         /// Counts the group's archived entries without a gap.
         1 => number: u64,
@@ -91,18 +94,18 @@ record! {
 }
 
 record! {
-    /// What a backup domain may cost a group, and when the cluster warns of it.
+    /// Limits on the data that a group retains for a backup agent, and the thresholds for warnings about the agent.
     #[derive(Copy)]
     pub struct GrantLimits {
-        /// The group drops a domain whose copy watermark is older.
+        /// The group drops an agent whose copy watermark is older than this.
         1 => hold_ms: u64,
-        /// A shard drops a domain that holds its safe point back once so many bytes have been deleted since.
+        /// A shard drops an agent that holds back its safe point once this many bytes have been deleted since.
         2 => hold_bytes: u64,
-        /// The group drops a domain that has not confirmed so many bytes of the archive.
+        /// The group drops an agent that has not confirmed this many bytes of the archive.
         3 => archive_bytes: u64,
         /// The cluster warns when the archive lag is longer.
         4 => lag_ms: u64,
-        /// The cluster warns when the last drill that has passed is older.
+        /// The cluster warns when the last successful restore drill is older than this.
         5 => drill_ms: u64,
     }
 }
@@ -120,21 +123,22 @@ impl Default for GrantLimits {
 }
 
 record! {
-    /// An operator's permission to back the cluster up, or to restore into it. Every group is told.
+    /// An operator's permission to back the cluster up, or to restore into it. Every group has a copy.
     pub struct Grant {
-        /// The node id in its certificates.
+        /// The node id in the agent's certificates.
         1 => domain: NodeId,
         2 => name: String,
         /// [`Role::Backup`] or [`Role::Restore`].
         3 => role: Role,
         4 => limits: GrantLimits,
-        /// The X25519 key that KEKs are sealed to for this domain. A command without one leaves it as it is.
+        /// The X25519 public key that KEKs are sealed to for this agent. A command without one keeps the current key.
         5 => recipient: Option<[u8; 32]>,
     }
 }
 
 record! {
-    /// Gives a grant its recipient. Refused as `AlreadyExists` if it has another one: only an operator changes that.
+    /// Sets the recipient key of a grant. Refused as `AlreadyExists` if the grant has another one, which only an
+    /// operator may change.
     pub struct BindGrant {
         1 => domain: NodeId,
         2 => recipient: [u8; 32],
@@ -151,11 +155,11 @@ record! {
 }
 
 record! {
-    /// What a group has counted while backup domains followed it.
+    /// A group's running totals for the time in which backup agents followed it.
     #[derive(Copy, Default)]
     pub struct ArchiveTotals {
         1 => archived_bytes: u64,
-        /// Of stripes that were queued for deletion, without parity.
+        /// Bytes of the stripes that were queued for deletion, without parity.
         2 => deleted_bytes: u64,
     }
 }
@@ -168,30 +172,30 @@ record! {
         1 => first_entry: u64,
         2 => next_entry: u64,
         3 => totals: ArchiveTotals,
-        /// The oldest entry that some domain needs. Absent: none follows, and nothing is archived.
+        /// The oldest entry that some agent needs. Absent if no agent follows; nothing is archived then.
         4 => needed: Option<u64>,
-        /// The earliest copy watermark of those that follow. The safe point does not pass it.
+        /// The earliest copy watermark of the following agents. The safe point does not pass it.
         5 => copied: Option<HybridTime>,
     }
 }
 
 record! {
-    /// How far a backup domain has followed a group.
+    /// A backup agent's progress through a group's archive.
     #[derive(Copy)]
     pub struct Following {
         /// No change since this time was left out of the archive.
         1 => since: HybridTime,
-        /// The first entry that it has not confirmed.
+        /// The first entry that the agent has not confirmed.
         2 => next_entry: u64,
         /// The group's totals before that entry.
         3 => totals: ArchiveTotals,
-        /// The copy watermark: it has every stripe that it needs of those that were deleted before.
+        /// The copy watermark: the agent has copied every stripe that it needs among those deleted before this time.
         4 => copied: HybridTime,
     }
 }
 
 record! {
-    /// When something went wrong, and what.
+    /// The time and the reason of a failure.
     pub struct Setback {
         1 => at: HybridTime,
         2 => reason: String,
@@ -199,7 +203,7 @@ record! {
 }
 
 record! {
-    /// How a domain's backups, or its drills, have ended.
+    /// The latest results of an agent's backups, or of its restore drills.
     #[derive(Default)]
     pub struct Attempts {
         1 => succeeded: Option<HybridTime>,
@@ -214,11 +218,12 @@ record! {
         1 => grant: Grant,
         2 => granted: HybridTime,
         3 => following: Option<Following>,
-        /// The time of its last mark. A backup that reaches further is of a history that the group has lost.
+        /// The time of the agent's last mark. A backup that reaches further belongs to a history that the group has
+        /// lost.
         4 => marked: Option<HybridTime>,
-        /// Why the group has dropped it, until it confirms a backup again.
+        /// Why the group has dropped the agent. Kept until the agent confirms a backup again.
         5 => dropped: Option<Setback>,
-        /// What it has reported. Only the system group knows that.
+        /// The results that the agent has reported. Only the system group stores them.
         6 => backups: Attempts,
         7 => drills: Attempts,
     }
@@ -243,7 +248,7 @@ record! {
 }
 
 record! {
-    /// Says that a domain has stored all that is before a mark, with the stripes.
+    /// Confirms that an agent has stored all entries before a mark, with their stripes.
     pub struct ConfirmCopy {
         1 => domain: NodeId,
         2 => mark: ArchiveMark,
@@ -251,10 +256,10 @@ record! {
 }
 
 record! {
-    /// Says how a backup or a drill has ended. The cluster can't check it.
+    /// Reports the result of a backup or a restore drill. The cluster can't verify it.
     pub struct BackupReport {
         1 => domain: NodeId,
-        /// It is of a restore whose result was compared with the backup.
+        /// The report is of a drill: a restore whose result was compared with the backup.
         2 => is_drill: bool,
         /// At most [`REASON_BYTES_MAX`] bytes.
         3 => failure: Option<String>,
@@ -262,27 +267,27 @@ record! {
 }
 
 choice! {
-    /// A change of who may back a group up, or of how far that has come.
+    /// A change of a group's backup grants, or of an agent's progress.
     ///
-    /// A domain without a grant is refused as `NoSuchNode`, one that has to begin anew as `StaleAttempt`.
+    /// An agent without a grant is refused as `NoSuchNode`, and one that has to start over as `StaleAttempt`.
     pub enum ArchiveCommand {
         /// Makes a grant, or changes its limits.
         340 => Grant(Grant),
         341 => RevokeGrant(NodeId),
-        /// The domain follows from here on, and needs nothing earlier. The outcome is a mark.
+        /// The agent follows the archive from here on, and needs no earlier entry. The outcome is a mark.
         342 => FollowArchive(NodeId),
         /// The outcome is the end of the archive. It is a commit, so that its time advances in an idle group too.
         343 => MarkArchive(NodeId),
         344 => ConfirmCopy(ConfirmCopy),
         345 => ReportBackup(BackupReport),
-        /// Drops the domains that are beyond their limits, and removes some entries that nobody needs.
+        /// Drops the agents that exceed their limits, and removes some entries that no agent needs.
         346 => TrimArchive,
         347 => BindGrant(BindGrant),
     }
 }
 
 impl ArchiveCommand {
-    /// Returns the domain that alone may send the command.
+    /// Returns the only agent that may send the command.
     pub const fn sender(&self) -> Option<NodeId> {
         match self {
             ArchiveCommand::FollowArchive(domain) | ArchiveCommand::MarkArchive(domain) => Some(*domain),
@@ -293,7 +298,7 @@ impl ArchiveCommand {
         }
     }
 
-    /// Checks what can be checked without any state.
+    /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         let (is_sound, field) = match self {
             ArchiveCommand::Grant(Grant { domain, name, role, .. }) => {
@@ -315,13 +320,13 @@ record! {
     pub struct RowsQuery {
         /// The last row of the page before.
         1 => after: Option<RowPlace>,
-        /// No row behind this place is wanted.
+        /// The inclusive upper bound of the rows.
         2 => last: Option<RowPlace>,
     }
 }
 
 record! {
-    /// Rows of one moment. There is at least one if more follow.
+    /// Rows from one consistent view. There is at least one if more follow.
     pub struct RowsPage {
         1 => rows: Vec<RowChange>,
         2 => more: bool,
@@ -329,7 +334,7 @@ record! {
 }
 
 record! {
-    /// Stands for the rows behind the run before, up to a place.
+    /// The digest of one run: the rows after the previous run, up to a given row.
     pub struct RunDigest {
         1 => last: RowPlace,
         /// SHA-256 of a [`RowsPage`] that has these rows, and after which no more follow.
@@ -355,14 +360,14 @@ record! {
 }
 
 record! {
-    /// Entries from the first one that was asked for, without a gap. There are none if that has been removed.
+    /// Consecutive entries, starting at the requested one. Empty if that entry has been removed.
     pub struct ArchivePage {
         1 => entries: Vec<ArchivedEntry>,
     }
 }
 
 record! {
-    /// Where a cluster stands, and where its data may go.
+    /// A cluster's location, and the places to which its data may be copied.
     #[derive(Default)]
     pub struct Location {
         1 => place: Option<String>,

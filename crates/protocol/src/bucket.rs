@@ -1,7 +1,8 @@
-//! A bucket's configuration (decision 92).
+//! The configuration of a bucket, and the changes that can be made to it.
 //!
-//! The system group keeps all of it. What commits depend on are the bucket's [`BucketRules`], of which each shard has a
-//! copy. Everything else is a [`BucketDocument`], which the metadata stores without reading it.
+//! The system group stores the whole configuration. The settings that object commits depend on are the [`BucketRules`],
+//! of which each shard has a copy. Every other setting is a [`BucketDocument`], which the metadata service stores
+//! without parsing it.
 
 use crate::ids::BucketId;
 use crate::lock::LockRule;
@@ -19,17 +20,17 @@ pub const DOCUMENT_ID_BYTES_MAX: usize = 64;
 pub const DOCUMENTS_MAX: usize = 1000;
 
 numbered! {
-    /// What a write does with the version that it replaces. A bucket that has had either never has neither again.
+    /// The versioning state of a bucket. A bucket that has had either state never becomes unversioned again.
     pub enum Versioning {
-        /// It keeps it.
+        /// A write keeps the version that it replaces.
         Enabled = 1,
-        /// It makes the `null` version, and destroys an earlier one of that name.
+        /// A write makes the `null` version, and destroys an earlier `null` version.
         Suspended = 2,
     }
 }
 
 record! {
-    /// What the commits of a bucket's objects depend on.
+    /// The settings of a bucket that its object commits depend on.
     #[derive(Default)]
     pub struct BucketRules {
         /// Counts the changes of the bucket's configuration, those of its documents too.
@@ -39,13 +40,13 @@ record! {
         3 => versioning: Option<Versioning>,
         /// Present once object lock is enabled, which is for ever.
         4 => lock: Option<LockRule>,
-        /// Absent unless it has a rule.
+        /// Absent unless the bucket has a notification rule.
         90 => notifications: Option<Box<crate::events::Notifications>>,
         130 => replication: Option<Box<Replication>>,
         /// Absent until the first failover.
         131 => standing: Option<Box<Standing>>,
         132 => resync: Option<Resync>,
-        /// Absent until an operator names them.
+        /// The principals that may send replicas. Absent until an operator names them.
         133 => senders: Option<Box<Senders>>,
         /// Present in a snapshot or a clone, from its creation.
         140 => origin: Option<crate::snapshot::Origin>,
@@ -53,7 +54,7 @@ record! {
 }
 
 impl BucketRules {
-    /// Returns whether it takes the writes of clients, and its generation.
+    /// Returns whether the bucket accepts client writes, and its failover generation.
     pub fn standing(&self) -> Standing {
         self.standing.as_deref().cloned().unwrap_or_default()
     }
@@ -91,7 +92,7 @@ record! {
     /// One configuration of a bucket.
     pub struct BucketDocument {
         1 => name: DocumentName,
-        /// An encoded record of the type that the kind has.
+        /// The encoded record, whose type depends on the kind.
         2 => content: Bytes,
     }
 }
@@ -121,7 +122,7 @@ record! {
     /// A page of a bucket's documents of one kind, in the order of their ids.
     pub struct DocumentsQuery {
         1 => bucket: BucketId,
-        /// The first one that is wanted.
+        /// The first document of the page.
         2 => from: DocumentName,
         3 => limit: u32,
     }

@@ -1,5 +1,5 @@
-//! Checksums of multipart objects: composite ones over the parts' checksums, and CRCs of the whole object combined from the
-//! parts' CRCs (K2). A shard computes them, or a gateway if those of the parts are sealed.
+//! Checksums of multipart objects: composite checksums over the parts' checksums, and full-object CRCs combined from
+//! the parts' CRCs. The shard computes them, unless the parts' checksums are encrypted; then the gateway does.
 
 use crate::object::{Checksum, ChecksumAlgorithm, ChecksumKind};
 use aws_lc_rs::digest;
@@ -70,7 +70,7 @@ fn crc_number(value: &[u8]) -> u64 {
     value.iter().fold(0, |sum, &byte| sum << 8 | u64::from(byte))
 }
 
-/// From here on parts of one length share a table: building it costs 64 combinations.
+/// From this many parts on, parts of one length share a table: building it costs 64 combinations.
 const TABLE_PARTS_MIN: usize = 128;
 
 /// Combines the CRCs of adjoining parts. Appending a part of a given length is a linear map of the
@@ -94,7 +94,7 @@ fn full_object(algorithm: ChecksumAlgorithm, parts: &[(u64, &[u8])]) -> Bytes {
     crc_value(algorithm, sum)
 }
 
-/// The map that a number of appended zero bytes makes of a CRC: affine over GF(2).
+/// The effect of a number of appended zero bytes on a CRC: an affine map over GF(2).
 struct Append {
     of_zero: u64,
     of_bit: [u64; 64],

@@ -1,7 +1,7 @@
-//! What a mutation may change: one enum for each family of commands.
+//! The commands that change the metadata, with one enum for each family of commands.
 //!
-//! On the wire a command is its number and its record; the numbers of all families are one space. Which group decides a
-//! command, who may send it and what applies it stands in one table, `plinth_meta::state::commands`.
+//! On the wire a command is its number and its record; all families share one space of numbers. One table,
+//! `plinth_meta::state::commands`, names each command's group, permitted senders and handler.
 
 mod bucket;
 mod cluster;
@@ -69,9 +69,9 @@ families! {
     Cluster(ClusterCommand),
     /// Accounts, identities, policies, access keys.
     Iam(IamCommand),
-    /// Backup domains, and the archive that they follow.
+    /// Backup agents, and the archive that they follow.
     Archive(ArchiveCommand),
-    /// What a restore writes.
+    /// The writes of a restore.
     Import(ImportCommand),
     /// Reports of background work.
     Job(JobCommand),

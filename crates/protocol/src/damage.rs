@@ -1,7 +1,8 @@
 //! Damage records: the fragments that were found damaged or absent, and the marks of the disks that had them.
 //!
-//! A shard keeps one record for each such stripe, whether the stripe can be rebuilt or not. Redundancy is counted from these
-//! records together with the states of disks. A disk's marks say that it may have damage which no record shows yet.
+//! A shard keeps one record for each stripe with such fragments, whether the stripe can be rebuilt or not. Redundancy
+//! is computed from these records and the states of disks. A disk's marks say that it may have damage which no record
+//! shows yet.
 
 use crate::ids::{DiskId, NodeId, StripeId};
 use crate::map::DiskMark;
@@ -12,7 +13,7 @@ use crate::stripe::{Owner, StripeRef};
 pub const CENSUS_REASON: &str = "a disk has lost fragments that it can't name";
 
 record! {
-    /// A fragment that a disk should have, and has damaged or not at all.
+    /// A fragment that is damaged on its disk, or absent from it.
     #[derive(Copy)]
     pub struct BadFragment {
         1 => index: u8,
@@ -33,7 +34,7 @@ record! {
         2 => stripe: StripeRef,
         /// In ascending order of the indexes.
         3 => bad: Vec<BadFragment>,
-        /// Bit i: the disk of fragment i did not answer, so the record keeps what it says of that fragment.
+        /// Bit i: the disk of fragment i did not answer, so the record keeps its entry for that fragment.
         4 => unknown: u32,
     }
 }
@@ -52,7 +53,7 @@ record! {
         1 => disk: DiskId,
         2 => mark: DiskMark,
         3 => is_set: bool,
-        /// The disk's node, if that is the sender. Only it may call a disk failing.
+        /// The disk's node, if that is the sender. Only that node may mark the disk as failing.
         4 => node: Option<NodeId>,
         /// Why the disk is failing.
         5 => reason: String,
@@ -60,7 +61,7 @@ record! {
 }
 
 record! {
-    /// How far a disk is with a verification at full speed.
+    /// The progress of a disk's full-speed verification.
     pub struct Verification {
         1 => is_running: bool,
         /// Fragments that the disk has quarantined since its start.
@@ -69,10 +70,12 @@ record! {
 }
 
 record! {
-    /// An order to give a disk up, from an operator who has read all rows and found no stripe that needs it.
+    /// A request to declare a disk lost, from an operator who has read all rows and found no stripe that needs the
+    /// disk.
     pub struct ReplaceUnneeded {
         1 => disk: DiskId,
-        /// The other disks that were not counted on. The order is refused if any further disk has stopped serving.
+        /// The other disks that the check treated as unavailable. The request is refused if any further disk has
+        /// stopped serving.
         2 => without: Vec<DiskId>,
     }
 }

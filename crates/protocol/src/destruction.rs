@@ -1,4 +1,5 @@
-//! Destroying KEKs: waiting times, vetoes, and the crypto-shred of buckets (decision 111).
+//! Records for destroying key-encryption keys (KEKs): waiting times, vetoes, and the crypto-shred, which makes buckets
+//! unreadable by destroying their keys.
 
 use crate::encryption::{KekRing, KekScope, KmsKey};
 use crate::hidden::Hidden;
@@ -17,7 +18,7 @@ pub const ERASURE_WAIT_MS: u64 = 3 * DAY_MS;
 pub const LOAN_MS_MAX: u64 = 60 * 60 * 1000;
 /// Most milliseconds that one tick adds to the [`KeyClock`], at its real speed.
 pub const TICK_MS_MAX: u64 = 2 * 60 * 1000;
-/// Most vetoes. So many block every destruction: nobody can keep a veto out by filling the list.
+/// Most vetoes. A full list blocks every destruction, so that filling it cannot keep a veto out.
 pub const VETOES_MAX: usize = 100;
 /// Most shreds that have not ended.
 pub const SHREDS_MAX: usize = 100;
@@ -25,24 +26,26 @@ pub const SHREDS_MAX: usize = 100;
 pub const SHRED_BUCKETS_MAX: usize = 1000;
 /// Most versions of their KEKs.
 pub const SHRED_KEYS_MAX: usize = 2000;
-/// Most deleted buckets of an account whose KEKs wait for their destruction. It can create no bucket then.
+/// Most deleted buckets of an account whose KEKs wait for their destruction. At this limit the account cannot create
+/// buckets.
 pub const DELETED_KEKS_MAX: u64 = 10_000;
 
 record! {
-    /// The time by which destructions wait. It counts only what both the system group's time and its leader's monotonic
-    /// clock have seen pass, so no jump of either shortens a waiting time, and it stands while the cluster is down.
+    /// The clock for the waiting times of key destruction. It counts only time that has passed on both the system
+    /// group's clock and its leader's monotonic clock. So no jump of either shortens a waiting time, and the clock
+    /// stops while the cluster is down.
     #[derive(Default, Copy)]
     pub struct KeyClock {
         1 => run_ms: u64,
         /// The group's time at the last tick.
         2 => at: Option<HybridTime>,
-        /// How many times as fast as real time it runs: 1, but in tests.
+        /// The clock's speed relative to real time: 1, except in tests.
         3 => speed: u64,
     }
 }
 
 impl KeyClock {
-    /// Returns the most that it may show at this time of the group. Waiting times count from here.
+    /// Returns the highest value that the clock can have at this time of the group. Waiting times count from there.
     pub fn ceiling_ms(&self, now: HybridTime) -> u64 {
         self.run_ms.saturating_add(self.gap_ms(now).saturating_mul(self.speed))
     }
@@ -53,7 +56,8 @@ impl KeyClock {
         KeyClock { run_ms: self.run_ms.saturating_add(passed_ms), at: Some(now), speed: tick.speed }
     }
 
-    /// Returns when it shows `due_ms` at the earliest, in milliseconds since 1970; none before its first tick.
+    /// Returns the earliest time at which the clock reaches `due_ms`, in milliseconds since 1970; none before its first
+    /// tick.
     pub fn date_of(&self, due_ms: u64) -> Option<u64> {
         Some(self.at?.millis().saturating_add(due_ms.saturating_sub(self.run_ms) / self.speed.max(1)))
     }
@@ -82,7 +86,7 @@ record! {
 }
 
 record! {
-    /// A hold on the destruction of keys. Only who has its secret can lift it.
+    /// A hold on the destruction of keys. Lifting it requires its secret.
     pub struct Veto {
         1 => name: String,
         2 => target: KeyTarget,
@@ -90,7 +94,7 @@ record! {
         3 => digest: [u8; 32],
         /// The group stamps its time.
         4 => placed: JobChange,
-        /// When it ends by itself, by the [`KeyClock`]. In a command: after how long.
+        /// When the veto expires, by the [`KeyClock`]. In a command: its duration.
         5 => until_ms: Option<u64>,
     }
 }
@@ -104,18 +108,18 @@ record! {
 }
 
 record! {
-    /// What all destructions depend on.
+    /// The state that every key destruction depends on: the key clock and the vetoes.
     #[derive(Default)]
     pub struct Destructions {
         1 => clock: KeyClock,
         2 => vetoes: Vec<Veto>,
-        /// Only in answers: the group was recovered, and may have forgotten a veto. Nobody has confirmed that yet.
+        /// Only in replies: the group has an unconfirmed recovery, and may have lost a veto.
         3 => is_recovered: bool,
     }
 }
 
 impl Destructions {
-    /// Returns what keeps a KEK of this account from being destroyed.
+    /// Returns the reason why a KEK of this account cannot be destroyed now.
     pub fn obstacle(&self, scope: KekScope, account: &str) -> Option<String> {
         match self.vetoes.iter().find(|veto| veto.target.covers(scope, account)) {
             Some(veto) => Some(format!("the veto {} of {}", veto.name, veto.placed.by)),
@@ -133,13 +137,13 @@ impl KekRing {
         due.map(|retired| retired.below).max().filter(|_| is_free())
     }
 
-    /// Returns why destroying its keys would not make the bucket unreadable.
+    /// Returns why destroying this KEK's keys would not make the bucket unreadable.
     pub fn why_shared(&self) -> Option<String> {
         let why = "has been under a shared key of the KMS, which would still open older copies of the metadata";
         self.is_shared().then(|| format!("the KEK of {} {why}", self.bucket))
     }
 
-    /// Returns why no shred can be ordered for it.
+    /// Returns why the bucket of this KEK cannot be shredded.
     pub fn why_not_to_shred(&self) -> Option<String> {
         match self.shred {
             Some(job) => Some(format!("{} is part of shred {job} already", self.bucket)),
@@ -150,9 +154,9 @@ impl KekRing {
 }
 
 numbered! {
-    /// What a shard allows in a bucket that is being shredded.
+    /// The operations that a shard allows in a bucket that is being shredded.
     pub enum Gate {
-        /// Only reads, so that one pass meets every version, and no lock comes afterwards.
+        /// Only reads, so that one pass sees every version, and no lock is added afterwards.
         Frozen = 1,
         /// Reads of the metadata and deletes, for ever.
         Shredded = 2,
@@ -160,7 +164,7 @@ numbered! {
 }
 
 record! {
-    /// Sets the gate of a bucket, open or not, or opens it. It does nothing after a later step.
+    /// Sets or removes the gate of a bucket, whether the bucket is open or not. Ignored after a later step.
     pub struct SetGate {
         1 => bucket: BucketId,
         2 => gate: Option<Gate>,
@@ -170,7 +174,7 @@ record! {
 }
 
 record! {
-    /// A page of the count of what a bucket holds.
+    /// Asks for one page of the survey of a bucket's contents.
     pub struct SurveyQuery {
         1 => bucket: BucketId,
         2 => after: Option<RowPlace>,
@@ -178,7 +182,7 @@ record! {
 }
 
 record! {
-    /// What a shred must know of a bucket.
+    /// The counts of a bucket's contents that a shred checks.
     #[derive(Default)]
     pub struct Survey {
         /// Versions, current or not, and their bytes.
@@ -188,9 +192,9 @@ record! {
         3 => locked: u64,
         /// Versions and parts that are not encrypted.
         4 => in_clear: u64,
-        /// The key of one of either.
+        /// The key of one locked or unencrypted object.
         5 => example: Option<String>,
-        /// It is a snapshot, has one, or has objects whose data belongs to another bucket.
+        /// The bucket is a snapshot, has one, or has objects whose data belongs to another bucket.
         140 => is_shared: bool,
     }
 }
@@ -206,7 +210,7 @@ impl Survey {
         self.is_shared |= other.is_shared;
     }
 
-    /// Returns why a bucket that holds this may not be shredded.
+    /// Returns why a bucket with these contents may not be shredded.
     pub fn why_not_to_shred(&self, bucket: &str) -> Option<String> {
         if self.is_shared {
             return Some(format!("{bucket} shares data with a snapshot; see plinth bucket snapshot list"));
@@ -224,7 +228,7 @@ record! {
     /// The counts of some rows.
     pub struct SurveyPage {
         1 => survey: Survey,
-        /// What the next page starts after; absent after the last one.
+        /// The cursor for the next page; absent after the last page.
         2 => next: Option<RowPlace>,
     }
 }
@@ -233,11 +237,11 @@ record! {
     /// Orders a shred. The outcome is its job, whose id it shares.
     pub struct OrderShred {
         1 => account: String,
-        /// The name of the only bucket; absent if the order is for the whole account.
+        /// The name of the only bucket; absent if the whole account is shredded.
         2 => bucket: Option<String>,
         /// The buckets that the operator was shown, in ascending order.
         3 => buckets: Vec<BucketId>,
-        /// It answers an erasure request, and waits for [`ERASURE_WAIT_MS`].
+        /// The shred answers an erasure request, and waits for [`ERASURE_WAIT_MS`].
         4 => is_erasure: bool,
         5 => by: String,
         6 => reason: String,
@@ -245,7 +249,7 @@ record! {
 }
 
 record! {
-    /// Calls a shred off that has destroyed nothing yet.
+    /// Cancels a shred that has destroyed nothing yet.
     pub struct CancelShred {
         1 => job: JobId,
         2 => by: String,
@@ -254,20 +258,20 @@ record! {
 }
 
 numbered! {
-    /// Where a shred stands.
+    /// The state of a shred.
     pub enum ShredState {
-        /// For its time, or for the end of a veto.
+        /// Waits for its due time, or for the end of a veto.
         Waiting = 1,
-        /// Its buckets are frozen, and looked through for locks.
+        /// The buckets are frozen, and scanned for locks.
         Checking = 2,
-        /// Nothing stops it any more: no KEK is lent, and the KMS destroys their keys.
+        /// Past the point of no return: the KEKs are no longer leased, and the KMS destroys their keys.
         Destroying = 3,
         /// The keys are destroyed. Clients may still have the KEKs.
         Evicting = 4,
-        /// It has a certificate.
+        /// Finished, with a certificate.
         Done = 5,
         Cancelled = 6,
-        /// The check at its time has failed.
+        /// The check of the frozen buckets has failed.
         Refused = 7,
     }
 }
@@ -292,7 +296,7 @@ record! {
     pub struct ShredBucket {
         1 => bucket: BucketId,
         2 => name: String,
-        /// What it held when it was frozen.
+        /// The bucket's contents when it was frozen.
         3 => objects: u64,
         4 => bytes: u64,
         /// The keys of its KEK's versions, from `Destroying` on.
@@ -311,23 +315,23 @@ record! {
         5 => is_erasure: bool,
         6 => ordered: JobChange,
         7 => state: ShredState,
-        /// Rises with each change of any shred, so that what a former leader still sends has no effect.
+        /// Rises with each change of any shred, so that late commands of a former leader have no effect.
         8 => step: u64,
-        /// When the waiting ends, or while `Evicting` the last loan; by the [`KeyClock`].
+        /// When the waiting time ends or, while `Evicting`, the last key lease; by the [`KeyClock`].
         9 => due_ms: u64,
         /// Some shard may have a bucket frozen.
         10 => is_frozen: bool,
         /// When the KMS had destroyed all keys.
         11 => destroyed: Option<HybridTime>,
-        /// When it came to its last state, and why if that is not `Done`.
+        /// When the shred reached its final state, and why if that is not `Done`.
         12 => ended: Option<JobChange>,
-        /// The backup domains that could borrow its KEKs, from `Destroying` on. Only they can destroy their copies.
+        /// The backup agents that could lease the KEKs, from `Destroying` on. Only they can destroy their copies.
         120 => backups: Vec<String>,
     }
 }
 
 impl ShredRow {
-    /// Returns what keeps any of its KEKs from being destroyed.
+    /// Returns the reason why one of the shred's KEKs cannot be destroyed now.
     pub fn obstacle(&self, state: &Destructions) -> Option<String> {
         self.buckets.iter().find_map(|of| state.obstacle(KekScope::Bucket(of.bucket), &self.account))
     }
@@ -342,17 +346,17 @@ record! {
 }
 
 choice! {
-    /// What the leader of the system group has done of a shred, or is about to do.
+    /// A step of a shred that the leader of the system group has taken, or is about to take.
     pub enum ShredStep {
-        /// It is going to freeze the buckets. Refused before the time, and under a veto.
+        /// The leader is about to freeze the buckets. Refused before the due time, and under a veto.
         1 => Freeze,
         /// The frozen buckets can't be shredded, for this reason.
         2 => Refuse(String),
-        /// They can; with the objects and bytes of each. Under a veto the shred waits again.
+        /// The frozen buckets can be shredded; with the objects and bytes of each. Under a veto the shred waits again.
         3 => Destroy(Vec<(u64, u64)>),
-        /// The keys are gone; with how long this node lends a KEK, in milliseconds.
+        /// The keys are destroyed; with the duration of this node's key leases, in milliseconds.
         4 => Destroyed(u64),
-        /// Refused until all loans have ended.
+        /// Refused until all key leases have ended.
         5 => Finish,
         /// No bucket is frozen any more.
         6 => Thawed,
@@ -360,7 +364,7 @@ choice! {
 }
 
 record! {
-    /// A step of a shred; refused unless that stands where the sender has seen it.
+    /// A step of a shred; refused if the shred has changed since the sender read it.
     pub struct StepShred {
         1 => job: JobId,
         2 => seen: u64,
@@ -382,7 +386,7 @@ fn check_texts<'a>(texts: impl IntoIterator<Item = &'a String>) -> Result<(), Wi
 }
 
 impl Veto {
-    /// Checks what can be checked without any state.
+    /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         if let KeyTarget::Account(account) = &self.target {
             check_texts([account])?;
@@ -393,7 +397,7 @@ impl Veto {
 }
 
 impl OrderShred {
-    /// Checks what can be checked without any state.
+    /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         check_texts([&self.account, &self.by, &self.reason].into_iter().chain(&self.bucket))?;
         let most = if self.bucket.is_some() { 1 } else { SHRED_BUCKETS_MAX };
@@ -403,7 +407,7 @@ impl OrderShred {
 }
 
 impl CancelShred {
-    /// Checks what can be checked without any state.
+    /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         check_texts([&self.by, &self.reason])
     }

@@ -1,4 +1,5 @@
-//! Encryption at rest: what rows and the system group keep of keys (decision 108).
+//! Records for encryption at rest: the wrapped data keys (DEKs) in object rows, and the wrapped key-encryption keys
+//! (KEKs) in the system group.
 //!
 //! ```text
 //! key in the KMS ─wraps─▶ KEK version of a bucket ─wraps─▶ DEK of an object or upload ─seals─▶ blocks
@@ -27,7 +28,7 @@ pub const KMS_NAME_BYTES_MAX: usize = 128;
 pub const WRAPPED_KEK_BYTES_MAX: usize = 512;
 /// Most versions of one KEK that are not destroyed.
 pub const KEK_VERSIONS_MAX: usize = 64;
-/// The bound below which all versions of a KEK are.
+/// An exclusive upper bound of all versions of a KEK.
 pub const ALL_VERSIONS: u32 = u32::MAX;
 
 numbered! {
@@ -35,7 +36,7 @@ numbered! {
     pub enum Encryption {
         /// SSE-S3: the bucket's KEK wraps the DEK.
         S3 = 1,
-        /// SSE-KMS: a key that is derived from the bucket's KEK, a key id and a context does.
+        /// SSE-KMS: the DEK is wrapped by a key that is derived from the bucket's KEK, a key id and a context.
         Kms = 2,
         /// SSE-C: as SSE-S3, but the blocks open only with the DEK and the customer's key together.
         Customer = 3,
@@ -48,12 +49,12 @@ record! {
         /// The version of the bucket's KEK, from 1.
         1 => kek: u32,
         2 => wrapped: [u8; WRAPPED_KEY_BYTES],
-        /// A random name of the DEK, which whatever is sealed with it repeats. It stays when the DEK is wrapped anew.
+        /// A random name of the DEK, repeated in all data that is sealed with it. It stays when the DEK is rewrapped.
         3 => key: u64,
         4 => kms: Option<Box<KmsChoice>>,
         /// Of SSE-C: 16 bytes of salt, then 16 of their MAC under the customer's key.
         5 => customer: Option<[u8; 32]>,
-        /// ETags are keyed, and checksums sealed: a digest of a short text tells the text.
+        /// ETags are keyed and checksums are sealed, because the digest of a short plaintext reveals the plaintext.
         6 => hides_digests: bool,
     }
 }
@@ -68,7 +69,7 @@ impl Envelope {
         }
     }
 
-    /// Checks what can be checked without a key.
+    /// Validates the fields that need no key.
     pub fn check(&self) -> Result<(), WireError> {
         let fits =
             |kms: &KmsChoice| kms.key_id.len() <= KMS_KEY_ID_BYTES_MAX && kms.context.len() <= KMS_CONTEXT_BYTES_MAX;
@@ -78,18 +79,18 @@ impl Envelope {
 }
 
 record! {
-    /// What a request for SSE-KMS has named.
+    /// The SSE-KMS parameters of a request.
     pub struct KmsChoice {
         1 => key_id: String,
         /// JSON, as it came; empty if there is none.
         2 => context: String,
-        /// Stored to be shown: every object is under a key of its bucket.
+        /// Only stored and returned: every object is under a key of its bucket anyway.
         3 => bucket_key: bool,
     }
 }
 
 choice! {
-    /// What a KEK protects.
+    /// The data that a KEK protects.
     #[derive(Copy, PartialOrd, Ord)]
     pub enum KekScope {
         /// The DEKs of a bucket.
@@ -105,7 +106,7 @@ record! {
         /// The name of the provider in the configuration of metadata nodes.
         1 => provider: String,
         2 => name: String,
-        /// It wraps one KEK version and nothing else, so destroying it destroys that version in every snapshot.
+        /// The key wraps only one KEK version, so destroying the key destroys that version in every snapshot.
         3 => is_own: bool,
     }
 }
@@ -123,7 +124,7 @@ record! {
 }
 
 record! {
-    /// The versions of a KEK. It outlives its bucket.
+    /// The versions of a KEK. The ring outlives its bucket.
     pub struct KekRing {
         1 => scope: KekScope,
         /// The bucket's owner and name; empty for the secrets.
@@ -133,11 +134,11 @@ record! {
         4 => versions: Vec<KekVersion>,
         /// Versions that wait for their destruction.
         5 => retired: Vec<Retirement>,
-        /// Versions below this one are lent no more: they are being destroyed, or have been.
+        /// Versions below this one are no longer leased: they are being destroyed, or have been.
         6 => condemned: Option<u32>,
-        /// The shred that has been ordered for it, until that has ended.
+        /// The unfinished shred of the KEK's bucket.
         7 => shred: Option<JobId>,
-        /// Some version has been under a shared key of a KMS, which still opens copies of the metadata from then.
+        /// Some version was once wrapped by a shared KMS key, which still opens copies of the metadata from that time.
         8 => was_shared: bool,
         /// Its bucket has been deleted.
         9 => is_deleted: bool,
@@ -145,7 +146,7 @@ record! {
 }
 
 record! {
-    /// Versions of a KEK that nothing needs any more, but for copies of the metadata from before.
+    /// Versions of a KEK that only older copies of the metadata still need.
     #[derive(Copy)]
     pub struct Retirement {
         1 => below: u32,
@@ -197,7 +198,7 @@ record! {
 }
 
 impl AddKek {
-    /// Checks what can be checked without any state.
+    /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         let KekVersion { kms_key, wrapped, .. } = &self.version;
         let fits = kms_key.provider.len().max(kms_key.name.len()) <= KMS_NAME_BYTES_MAX
@@ -207,7 +208,7 @@ impl AddKek {
 }
 
 record! {
-    /// Asks for a KEK itself.
+    /// Asks for the key material of a KEK.
     pub struct KekQuery {
         1 => scope: KekScope,
         /// Absent: the one that wraps new keys, which is made if there is none.
@@ -216,11 +217,11 @@ record! {
 }
 
 record! {
-    /// A KEK, lent for a while.
+    /// A key lease: a KEK that the requester may keep for a limited time.
     pub struct KekLoan {
         1 => version: u32,
         2 => key: Hidden<[u8; KEY_BYTES]>,
-        /// For how long after it has asked the borrower may keep it, in milliseconds.
+        /// How long the requester may keep the KEK, in milliseconds from its request.
         3 => keep_ms: u64,
         /// As the system group keeps it.
         4 -> stored: Option<KekVersion>,

@@ -1,4 +1,5 @@
-//! Events: what a bucket asks to be told, and the queues of the outbox in which they wait (decision 106).
+//! Event notifications: a bucket's notification rules, the events, and the queues (the outbox) in which they await
+//! delivery.
 //!
 //! A shard writes an event in the commit that makes the change. Each shard has one queue for each target and account, so
 //! neither a dead target nor another account's backlog holds an event up.
@@ -15,19 +16,19 @@ pub const NOTIFICATIONS_BYTES_MAX: usize = 16 << 10;
 pub const TARGET_NAME_BYTES_MAX: usize = 80;
 /// Longest name of an account or a bucket, and longest reason of a failed delivery, in bytes.
 pub const QUEUE_TEXT_BYTES_MAX: usize = 512;
-/// The backlog of one queue from which on changes are refused, in bytes, unless its target has another bound.
+/// Writes are refused once a queue's backlog reaches this many bytes, unless its target has another limit.
 pub const BACKLOG_BYTES_DEFAULT: u64 = 1 << 30;
 /// How long after its change a delivered event can be replayed, in milliseconds.
 pub const REPLAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// Most bytes of delivered events that one queue keeps for that.
+/// Most bytes of delivered events that one queue keeps for a replay.
 pub const REPLAY_BYTES_MAX: u64 = 256 << 20;
-/// How long a gateway has a queue after its last report, in milliseconds.
+/// How long a gateway's lease on a queue lasts after its last report, in milliseconds.
 pub const QUEUE_LEASE_MS: u64 = 15_000;
 
 numbered! {
-    /// What has happened to an object. A multiple of 16 stands for the 15 numbers after it; only rules have those.
+    /// The type of an event. A multiple of 16 is a wildcard for the 15 numbers after it, and occurs only in rules.
     pub enum EventKind {
-        /// Nothing has: somebody tries the target.
+        /// A test of the target; no object has changed.
         Test = 1,
         AnyCreated = 16,
         Put = 17,
@@ -49,7 +50,7 @@ numbered! {
 }
 
 impl EventKind {
-    /// Returns whether a rule that names this kind asks for the other one.
+    /// Returns whether a rule for this kind matches an event of the other kind.
     pub fn covers(self, other: EventKind) -> bool {
         self == other || self as u8 == other as u8 & 0xf0
     }
@@ -85,13 +86,13 @@ record! {
         1 => bucket: String,
         /// The account that owns it.
         2 => account: String,
-        /// No two of them ask for the same event.
+        /// No two rules match the same event.
         3 => rules: Vec<EventRule>,
     }
 }
 
 impl Notifications {
-    /// Returns the rule that asks for an event.
+    /// Returns the rule that matches an event.
     pub fn rule(&self, kind: EventKind, key: &str) -> Option<&EventRule> {
         self.rules.iter().find(|rule| {
             key.starts_with(&rule.prefix)
@@ -115,7 +116,7 @@ impl Notifications {
 }
 
 record! {
-    /// Which events go to one target.
+    /// A rule that selects the events for one target.
     pub struct EventRule {
         1 => id: String,
         /// The destination as the client has stated it. Its last part names the target.
@@ -160,7 +161,7 @@ impl QueueName {
 record! {
     /// An event in its queue.
     pub struct Event {
-        /// The bytes of all events that the queue has had before it.
+        /// The total bytes of all earlier events of the queue.
         1 => offset: u64,
         2 => kind: EventKind,
         /// The time of the commit.
@@ -168,7 +169,7 @@ record! {
         /// Its position among the events of that commit.
         4 => ordinal: u32,
         5 => bucket: String,
-        /// The id of the rule that has asked for it.
+        /// The id of the matching rule.
         6 => rule: String,
         7 => key: String,
         /// Absent for the `null` version.
@@ -178,7 +179,7 @@ record! {
         /// Without quotes.
         10 => etag: Option<String>,
         11 => request: RequestId,
-        /// Who has made the change; absent if the cluster itself has.
+        /// The principal that made the change; absent for the cluster's own changes.
         12 => principal: Option<String>,
         /// That principal's address.
         13 => source: Option<String>,
@@ -202,14 +203,14 @@ record! {
     /// A gateway's right to deliver a queue.
     pub struct QueueLease {
         1 => node: NodeId,
-        /// Never used again: what an earlier holder still reports is refused.
+        /// The fencing number. It is never reused, so late reports of an earlier holder are refused.
         2 => fence: u64,
         3 => until: HybridTime,
     }
 }
 
 record! {
-    /// Why the events of a queue do not get through.
+    /// The reason why the delivery of a queue's events fails.
     pub struct QueueError {
         1 => reason: String,
         /// Failed tries in a row.
@@ -228,7 +229,7 @@ record! {
         /// The oldest event that is not delivered.
         3 => next: QueuePlace,
         4 => end: QueuePlace,
-        /// The backlog from which on changes are refused.
+        /// Writes are refused once the backlog reaches this many bytes.
         5 => backlog_bytes_max: u64,
         6 => lease: Option<QueueLease>,
         7 => error: Option<QueueError>,
@@ -259,7 +260,7 @@ impl QueueRow {
         self.backlog_bytes() >= self.backlog_bytes_max
     }
 
-    /// Returns whether a node may take the lease at this time of the shard. It takes over from itself at once.
+    /// Returns whether a node may take the lease at this time of the shard. The current holder may retake it at once.
     pub fn is_free(&self, node: NodeId, now: HybridTime) -> bool {
         let is_held = self.lease.as_ref().is_some_and(|lease| lease.until > now && lease.node != node);
         !is_held && self.error.as_ref().is_none_or(|error| error.retry_at <= now)
@@ -282,7 +283,7 @@ record! {
 }
 
 choice! {
-    /// What can be done with a queue.
+    /// The operations on an event queue.
     pub enum QueueChange {
         /// Takes the lease. Refused as `JobConflict` unless the queue [is free](QueueRow::is_free).
         1 => Lease(LeaseQueue),
@@ -292,15 +293,15 @@ choice! {
         3 => Trim,
         /// Adds a test event for the bucket of this name. Refused as `QueueFull`.
         4 => Test(String),
-        /// Has the kept events from this time on delivered again.
+        /// Delivers the kept events from this time on again.
         5 => Replay(HybridTime),
-        /// Gives up the backlog. Its events are kept as delivered ones are.
+        /// Drops the backlog. Its events are kept like delivered ones.
         6 => Drop,
     }
 }
 
 record! {
-    /// A gateway that would deliver a queue.
+    /// A gateway's request for the lease of a queue.
     pub struct LeaseQueue {
         1 => node: NodeId,
         /// The bound that the target has in its configuration.
@@ -309,7 +310,7 @@ record! {
 }
 
 record! {
-    /// What a gateway has delivered. It renews the lease, or with an error ends it.
+    /// A gateway's delivery report. It renews the lease, or ends the lease if it has an error.
     pub struct QueueReport {
         1 => fence: u64,
         /// The target has confirmed all events below this number.

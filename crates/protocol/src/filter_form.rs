@@ -1,4 +1,4 @@
-//! The forms of the filters of lifecycle and replication rules.
+//! The XML forms in which a client can write the filter of a lifecycle or replication rule.
 
 use crate::numbered;
 

@@ -1,6 +1,6 @@
-//! Fuzz bodies over words of the protocol: plain functions over bytes that nobody vouches for. They
-//! panic where a promise is broken. The ordinary tests run them on the golden files' bytes and on
-//! seeded changes of them (`tests/fuzz.rs`); a fuzzer calls them as they are:
+//! Fuzz targets for the protocol's decoders: plain functions over untrusted bytes, which panic if an invariant is
+//! broken. The ordinary tests run them on the golden files' bytes and on seeded mutations of those (`tests/fuzz.rs`); a
+//! fuzzer can call them directly:
 //!
 //! ```text
 //! cargo fuzz init && cargo fuzz add stripe   # fuzz_target!(|data: &[u8]| plinth_protocol::fuzz::stripe_reference(data));
@@ -14,7 +14,7 @@ use crate::storage::{DiskStat, StorageReply, StorageRequest};
 use crate::stripe::{FRAGMENT_BYTES_MAX, FragmentHeader, StripeRef};
 use crate::wire::Wire;
 
-/// Reads a record; what is read must become the same bytes again, and these the same record.
+/// Decodes a record, and checks that encoding and decoding it again is stable.
 fn round_trip<T: Wire + PartialEq>(data: &[u8]) -> Option<T> {
     let value = T::decode(data).ok()?;
     let again = T::decode(&value.to_wire());

@@ -1,4 +1,5 @@
-//! Garbage collection: the safe point of a shard, the holds of slow readers, and deletes that wait for a disk.
+//! Records of garbage collection: a shard's safe point (data deleted before it may be destroyed), the holds of slow
+//! readers, and deletes that wait for a disk.
 
 use crate::ids::{BucketId, DiskId, HybridTime, NodeId};
 use crate::record;
@@ -8,11 +9,11 @@ use bytes::Bytes;
 pub const RETENTION_MS: u64 = 15 * 60 * 1000;
 /// How long a read outlives its object at most, in milliseconds.
 pub const HOLD_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-/// The cursor from which a census begins that condemns any number of orphans. Only an operator sets it.
+/// The initial cursor of a census that may condemn any number of orphans. Only an operator sets it.
 pub const ANY_ORPHANS: &[u8] = b"any orphans";
 
 record! {
-    /// How long a shard keeps what is to be destroyed.
+    /// How long a shard keeps deleted and condemned stripes.
     pub struct GarbagePeriods {
         /// By how much the safe point stays behind the shard's time.
         1 => retention_ms: u64,
@@ -56,9 +57,10 @@ record! {
 }
 
 record! {
-    /// How far garbage collection may go in a shard, and what it waits for.
+    /// The state of garbage collection in a shard: its safe point, holds and pending deletes.
     pub struct GarbageStat {
-        /// What was deleted before may be destroyed, unless it is held. Absent until the shard has set its first one.
+        /// Data deleted before this time may be destroyed, unless it is held. Absent until the shard has set its first
+        /// safe point.
         1 => safe_point: Option<HybridTime>,
         2 => retention_ms: Option<u64>,
         /// Bytes of deleted objects that are not yet gone from all disks, without parity.

@@ -1,4 +1,4 @@
-//! Values that are never shown: secrets on their way between nodes.
+//! `Hidden`: a wrapper that keeps the secrets in messages between nodes out of logs and errors.
 
 use crate::wire::{Wire, WireError};
 use std::fmt;

@@ -1,8 +1,8 @@
 //! Accounts, identities and policies as the system group keeps them: the IAM directory.
 //!
-//! The directory is a set of [`Entity`] values, each under an [`EntityKey`]. Every change of one gets the next number of
-//! the directory's epoch, and gateways follow by asking for what has changed since theirs. The system group does not
-//! interpret policy documents: `plinth_iam` checks them before they are sent.
+//! The directory is a set of [`Entity`] values, each under an [`EntityKey`]. Every change of an entity gets the next
+//! number of the directory's epoch, and gateways follow by asking for the changes since their own epoch. The system
+//! group does not interpret policy documents: `plinth_iam` checks them before they are sent.
 
 use crate::hidden::Hidden;
 use crate::ids::NodeId;
@@ -34,7 +34,7 @@ pub const ROOT_DIRECTORY_BYTES: u64 = 40 << 20;
 pub const ACCOUNT_DIRECTORY_BYTES: u64 = 4 << 20;
 
 numbered! {
-    /// What an entity is, and what the name in its key is.
+    /// The kind of an entity. Each variant says which name the entity's key holds.
     pub enum EntityKind {
         /// No name.
         Account = 1,
@@ -62,7 +62,7 @@ numbered! {
 }
 
 record! {
-    /// Where an entity stands.
+    /// The key of an entity in the directory.
     pub struct EntityKey {
         /// The account's name.
         1 => account: String,
@@ -140,7 +140,7 @@ impl AccountRow {
 }
 
 record! {
-    /// What an account may use. An absent limit is the default.
+    /// The limits of an account. An absent limit has its default.
     #[derive(Default)]
     pub struct AccountLimits {
         /// Bytes of the account's entities.
@@ -154,7 +154,7 @@ record! {
         5 => key_lifetime_days: Option<u32>,
         /// Days without use after which an access key is refused.
         6 => key_idle_days: Option<u32>,
-        /// Of all the account's buckets together.
+        /// The quota for all the account's buckets together.
         60 => quota: Option<Quota>,
         /// By name, so that deleting a bucket and creating it again does not end its quota.
         61 => bucket_quotas: BTreeMap<String, Quota>,
@@ -169,7 +169,7 @@ impl AccountLimits {
 }
 
 record! {
-    /// What all named entities have.
+    /// The fields that all named entities share.
     #[derive(Default)]
     pub struct Label {
         /// The name as it was written.
@@ -246,7 +246,8 @@ record! {
 }
 
 record! {
-    /// An identity for a program. It may do what its parent may do at the time of use, and its own policy allows.
+    /// An identity for a program. An action must be allowed both to its parent, at the time of use, and by its own
+    /// policy.
     #[derive(Default)]
     pub struct ServiceAccountRow {
         1 => label: Label,
@@ -279,7 +280,7 @@ record! {
 }
 
 choice! {
-    /// Whom an access key or a session stands for, within an account.
+    /// The identity behind an access key or a session, within an account.
     pub enum Subject {
         /// The account itself.
         1 => Root,
@@ -308,7 +309,7 @@ record! {
 }
 
 record! {
-    /// What gateways have seen of an access key. It goes with the key.
+    /// The use of an access key, as reported by gateways. It is deleted with the key.
     #[derive(Default)]
     pub struct KeyActivity {
         1 => id: String,
@@ -342,13 +343,13 @@ record! {
         3 => public_key: Bytes,
         /// The private key, wrapped as [`secrets`](crate::secrets) describes.
         4 => wrapped_private_key: Hidden<Bytes>,
-        /// What the secret keys of sessions are derived from, wrapped likewise.
+        /// The seed from which the secret keys of sessions are derived, wrapped likewise.
         5 => wrapped_seed: Hidden<Bytes>,
     }
 }
 
 record! {
-    /// Who may use a bucket beside its owner. A bucket without this entity has [`BucketAccess::private`].
+    /// The access settings of a bucket. A bucket without this entity has [`BucketAccess::private`].
     pub struct BucketAccess {
         1 => bucket: crate::ids::BucketId,
         2 => policy: Option<ResourcePolicy>,
@@ -411,7 +412,7 @@ choice! {
 }
 
 numbered! {
-    /// What an ACL allows.
+    /// A permission in an ACL.
     pub enum Permission {
         Read = 1,
         Write = 2,
@@ -457,12 +458,12 @@ impl Edit {
 
 record! {
     /// Changes entities of one account, all or none. Refused as `StaleEpoch` if the account has changed since the epoch
-    /// that the sender decided by.
+    /// that the sender read.
     pub struct DirectoryChange {
         1 => account: String,
         2 => seen: DirectoryEpoch,
         3 => edits: Vec<Edit>,
-        /// An operator has sent it: if it is stale, other changes wait for its next try. The metadata node sets this.
+        /// An operator sent the change: if it is stale, other changes wait for its retry. The metadata node sets this.
         4 => has_priority: bool,
     }
 }
@@ -507,10 +508,10 @@ impl DirectoryChange {
 }
 
 record! {
-    /// A state of the directory.
+    /// A version of the directory.
     #[derive(Default, Copy)]
     pub struct DirectoryEpoch {
-        /// Changes when the system group is recovered from one voter, after which numbers may come again.
+        /// Changes when the system group is recovered from one voter, after which numbers may repeat.
         1 => history: u64,
         /// The number of the latest change.
         2 => number: u64,
@@ -539,7 +540,7 @@ record! {
 }
 
 record! {
-    /// Who has asked for a mutation.
+    /// The originator of a mutation.
     #[derive(Default)]
     pub struct Actor {
         /// The ARN of the principal that a gateway has authenticated, or `anonymous`. Absent for a node's own work and for

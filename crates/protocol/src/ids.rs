@@ -1,4 +1,5 @@
-//! Ids are types: two of them can't be mixed up, and none is ever reused.
+//! The id types of nodes, disks, buckets, stripes and so on. Each kind has its own type, so that ids can't be mixed up,
+//! and no id is ever reused.
 //!
 //! Ids of 64 bits and less travel as varints, those of 128 bits as 16 little-endian bytes. Two have
 //! parts. A fragment id is 17 bytes, a stripe id the first 16 of them:

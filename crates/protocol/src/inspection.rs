@@ -1,4 +1,5 @@
-//! What operators may ask a node about itself. The node answers from memory or from its own machine, without the cluster.
+//! Operators' queries about a single node, such as its recent log lines, metrics and settings. The node answers from
+//! memory or from its own machine, without the cluster.
 //!
 //! An answer is a JSON document in the reply's payload. It is read only by people and their tools, and is never stored.
 
@@ -9,7 +10,7 @@ choice! {
     pub enum Inspection {
         /// Lines of its log that it still has in memory.
         1 => Lines(LinesQuery),
-        /// Sums of the S3 requests of the last so many milliseconds.
+        /// Totals of the S3 requests in the last given number of milliseconds.
         2 => Traffic(u64),
         /// Its metrics, as Prometheus reads them.
         3 => Metrics,
@@ -37,14 +38,14 @@ numbered! {
 }
 
 record! {
-    /// Which lines are wanted.
+    /// A filter for log lines.
     pub struct LinesQuery {
         1 => kinds: Vec<LineKind>,
-        /// Only lines after the one with this number, which an earlier answer has told.
+        /// Only lines after the one with this number, taken from an earlier answer.
         2 => after: u64,
         /// Only lines that contain this text.
         3 => containing: String,
-        /// Only the newest so many.
+        /// Most lines to return; the newest are chosen.
         4 => limit: u32,
     }
 }

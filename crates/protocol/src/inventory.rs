@@ -12,21 +12,21 @@ record! {
     pub struct Inventory {
         1 => enabled: bool,
         2 => destination: InventoryDestination,
-        /// Only keys that begin so are listed.
+        /// Only keys with this prefix are listed.
         3 => prefix: Option<String>,
         /// Noncurrent versions and delete markers are listed too.
         4 => all_versions: bool,
-        /// As they were sent. Columns stand in the order of their numbers.
+        /// The fields in the order that the client sent. A report's columns are in the order of their numbers.
         5 => fields: Vec<InventoryField>,
-        /// Otherwise daily.
+        /// The report is weekly; otherwise daily.
         6 => weekly: bool,
-        /// Its author was allowed to list what it reports.
+        /// The configuration's author was allowed to list the objects that it reports.
         7 -> is_checked: bool,
     }
 }
 
 record! {
-    /// Where reports go.
+    /// The destination of reports.
     pub struct InventoryDestination {
         1 => bucket: String,
         /// The id or name of the account that must own that bucket. Absent: the owner of the listed one.
@@ -76,7 +76,7 @@ numbered! {
 }
 
 impl Inventory {
-    /// Returns what the keys of all its reports begin with: `prefix/source-bucket/id/`.
+    /// Returns the key prefix of all reports of a configuration: `prefix/source-bucket/id/`.
     pub fn folder(&self, source: &str, id: &str) -> String {
         let prefix = self.destination.prefix.as_deref().unwrap_or_default();
         let slash = if prefix.is_empty() || prefix.ends_with('/') { "" } else { "/" };
@@ -92,16 +92,16 @@ record! {
         /// The last configuration of the bucket that is done.
         2 => after: Option<String>,
         3 => report: Option<ReportPlace>,
-        /// Reports that are complete, and those that were given up.
+        /// How many reports are complete, and how many were abandoned.
         4 => written: u64,
         5 => failed: u64,
-        /// Why the last of these was.
+        /// Why the last abandoned report failed.
         6 => obstacle: Option<String>,
     }
 }
 
 record! {
-    /// How far a report is.
+    /// The progress of one report.
     pub struct ReportPlace {
         /// The id of its configuration, and the MD5 of that and of the bucket's id.
         1 => id: String,
@@ -113,7 +113,7 @@ record! {
         /// How many files it has, and a digest of their digests.
         5 => files: u32,
         6 => digest: [u8; 16],
-        /// The last version in them.
+        /// The last version in these files.
         7 => after: Option<(String, HybridTime)>,
         /// Only the manifest is missing.
         8 => is_listed: bool,

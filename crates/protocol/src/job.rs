@@ -1,6 +1,8 @@
-//! Jobs: background work as the system group keeps it, so that any gateway can go on with it, and operators see and steer it.
+//! The records of background jobs. The system group stores them, so that any gateway can continue a job, and operators
+//! can see and control it.
 //!
-//! Standing work always exists and every gateway does its part of it. A one-off job has an end and one worker at a time.
+//! *Standing work*, such as repair, always exists, and every gateway does a part of it. A *one-off job* has an end, and
+//! one worker at a time.
 
 use crate::ids::{HybridTime, JobId, NodeId};
 use crate::map::{FEATURE_LEVEL, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_SEVEN, FEATURE_LEVEL_SIX};
@@ -10,9 +12,9 @@ use std::fmt;
 
 /// The first id of one-off jobs. The id of standing work is the number of its kind.
 pub const JOB_ID_FIRST: u64 = 100;
-/// Finished jobs that are left when a new one is made: the oldest go.
+/// How many finished jobs are kept when a new one is created. The oldest are removed.
 pub const FINISHED_JOBS_MAX: usize = 50;
-/// Longest name of who ordered something, longest reason, and longest name of what progress counts, in bytes.
+/// Longest requester name, reason or progress unit, in bytes.
 pub const JOB_TEXT_BYTES_MAX: usize = 512;
 /// Longest result of a job in bytes. With [`FINISHED_JOBS_MAX`] it keeps a list of all jobs within one message.
 pub const JOB_RESULT_BYTES_MAX: usize = 8 << 10;
@@ -20,17 +22,17 @@ pub const JOB_RESULT_BYTES_MAX: usize = 8 << 10;
 pub const JOB_CURSOR_BYTES_MAX: usize = 4 << 10;
 /// Longest lease in milliseconds: a worker that has gone is replaced after its lease.
 pub const JOB_LEASE_MS_MAX: u64 = 10 * 60 * 1000;
-/// Lowest rate in bytes a second. A stripe has some megabytes: whoever wants less, pauses the job.
+/// Lowest rate limit in bytes a second, since one stripe has some megabytes. To go slower, pause the job.
 pub const JOB_RATE_BYTES_MIN: u64 = 64 << 10;
 
 numbered! {
-    /// What a job does. Numbers below 16 are standing work.
+    /// The kind of a job. Numbers below 16 are standing work.
     pub enum JobKind {
-        /// Writes the fragments that stripes owe.
+        /// Rebuilds missing fragments.
         Repair = 1,
         /// Deletes the fragments of deleted objects once their retention period is over.
         Garbage = 2,
-        /// Moves fragments to other disks by order.
+        /// Moves fragments to other disks at an operator's request.
         Relocation = 3,
         /// Finishes creations and deletions of buckets that a crash has interrupted.
         Buckets = 4,
@@ -44,7 +46,7 @@ numbered! {
         Encrypt = 19,
         /// Gives KEKs of buckets a new version, and wraps their DEKs under it. The leader of the system group does it.
         Rekey = 20,
-        /// Shows where a shred stands; there may be several. The leader of the system group does it.
+        /// Shows the state of a shred; several may exist at once. The leader of the system group runs it.
         Shred = 21,
         /// Rewrites stored data with the code of new objects.
         Repack = 28,
@@ -72,7 +74,7 @@ impl JobKind {
         matches!(self, JobKind::Lifecycle | JobKind::Inventory)
     }
 
-    /// Returns the id under which standing work is steered.
+    /// Returns the id under which standing work is controlled.
     pub fn standing_id(self) -> Option<JobId> {
         self.is_standing().then_some(JobId(self as u64))
     }
@@ -107,13 +109,13 @@ impl fmt::Display for JobKind {
 }
 
 numbered! {
-    /// Where a job stands.
+    /// The state of a job.
     pub enum JobState {
         /// Nobody has worked on it yet.
         Queued = 1,
-        /// A worker has it, or takes it over in a moment.
+        /// A worker holds the lease, or is about to take it.
         Running = 2,
-        /// It rests until an operator resumes it.
+        /// Suspended until an operator resumes it.
         Paused = 3,
         Done = 4,
         Failed = 5,
@@ -162,10 +164,10 @@ record! {
 }
 
 record! {
-    /// A worker's right to a job. The last one is kept, also when it has ended.
+    /// A worker's lease on a job. The last lease is kept after it has expired.
     pub struct JobLease {
         1 => node: NodeId,
-        /// Counts the leases of the job: what an earlier worker still reports is refused.
+        /// The fencing number. It counts the job's leases, so that late reports of an earlier worker are refused.
         2 => fence: u64,
         /// Until when nobody else may take the job over, in the time of the system group.
         3 => until: HybridTime,
@@ -173,12 +175,12 @@ record! {
 }
 
 record! {
-    /// How far a job is.
+    /// The progress of a job.
     pub struct JobProgress {
         1 => done: u64,
-        /// Where it is known.
+        /// The total, if it is known.
         2 => total: Option<u64>,
-        /// What is counted, in the plural.
+        /// The unit of the counts, in the plural.
         3 => unit: String,
     }
 }
@@ -195,17 +197,17 @@ record! {
         5 => changed: JobChange,
         6 => rate: Option<JobRate>,
         7 => lease: Option<JobLease>,
-        /// What its worker reported last; nothing for standing work, whose progress the object shards count.
+        /// The worker's last report; absent for standing work, whose progress the object shards count.
         8 => progress: Option<JobProgress>,
-        /// Where another worker goes on; only the kind's workers can read it.
+        /// The position from which another worker continues; only workers of this kind can decode it.
         9 => cursor: Option<Bytes>,
-        /// What came of it, or why it failed.
+        /// The job's result, or the reason why it failed.
         10 => result: Option<String>,
     }
 }
 
 impl JobRow {
-    /// Returns a job to which nothing has happened yet.
+    /// Returns a newly created job.
     pub fn new(id: JobId, kind: JobKind, created: JobChange) -> Self {
         let state = if kind.is_standing() { JobState::Running } else { JobState::Queued };
         let changed = created.clone();
@@ -223,15 +225,15 @@ impl JobRow {
         }
     }
 
-    /// Returns standing work as it is before any order; nothing for ids of one-off jobs.
+    /// Returns the default row of standing work, before any command for it; nothing for ids of one-off jobs.
     pub fn standing(id: JobId) -> Option<Self> {
         let kind = JobKind::ALL.iter().find(|kind| kind.standing_id() == Some(id))?;
         let never = JobChange { by: String::new(), at: HybridTime(0), reason: String::new() };
         Some(JobRow::new(id, *kind, never))
     }
 
-    /// Returns whether a node may take the job over at this time of the system group: nobody else has it, and it has work
-    /// left. A node takes over from itself at once: its earlier run is gone.
+    /// Returns whether a node may take the job's lease at this time of the system group: no other node holds it, and
+    /// work is left. The current holder may retake it at once, since its earlier run is gone.
     pub fn is_free(&self, node: NodeId, now: HybridTime) -> bool {
         let is_held = self.lease.as_ref().is_some_and(|lease| lease.until > now && lease.node != node);
         let is_for_others = matches!(self.kind, JobKind::Rekey | JobKind::Shred | JobKind::Upgrade);
@@ -243,9 +245,9 @@ impl JobRow {
 record! {
     /// Which jobs to list.
     pub struct JobsQuery {
-        /// Those that have ended too.
+        /// Include finished jobs.
         1 => finished: bool,
-        /// The feature level of the asker; none = 3. Kinds that it could not read are left out.
+        /// The feature level of the requester; none = 3. Kinds that it could not read are left out.
         2 -> level: Option<u32>,
     }
 }
@@ -270,15 +272,15 @@ impl JobsQuery {
 }
 
 record! {
-    /// Jobs by id. Standing work is always among them, but [`JobKind::Buckets`] only after its first order.
+    /// Jobs by id. Standing work is always listed, but [`JobKind::Buckets`] only after the first command for it.
     pub struct JobList {
         1 => jobs: Vec<JobRow>,
     }
 }
 
 numbered! {
-    /// The rows of a shard that refer to stripes, in the order in which they are gone through. Stripes only ever pass from
-    /// an earlier kind to a later one, so that one pass meets every stripe that has a row all the time.
+    /// The kinds of shard rows that refer to stripes, in scan order. A stripe only ever passes from an earlier kind to
+    /// a later one, so one scan sees every stripe that has a row throughout.
     pub enum StripeHolder {
         /// An object with stripes of its own.
         Object = 1,

@@ -1,4 +1,4 @@
-//! What a new node asks, and what it is given.
+//! The request and the reply by which a new node joins the cluster.
 
 use crate::hidden::Hidden;
 use crate::map::{ClusterMap, NodeRecord};
@@ -22,7 +22,7 @@ record! {
 }
 
 record! {
-    /// What a new node is given.
+    /// The certificate, map, keys and settings that a new node receives.
     pub struct JoinReply {
         1 => node: NodeRecord,
         /// The node's certificate and the cluster's CA, PEM.

@@ -1,4 +1,4 @@
-//! What gateways report of access keys: where they were used, and where their signatures were wrong.
+//! Gateways' reports on the use of access keys, and the rules that lock out a source address after wrong signatures.
 //!
 //! The system group adds the reports up for each key and source, and locks a source that has failed too often. Gateways
 //! apply the same rules to the failures that they have not reported yet.
@@ -18,12 +18,12 @@ pub const SOURCE_KNOWN_MS: u64 = 7 * 24 * 3_600_000;
 pub const LOCK_MS_MAX: u64 = 7 * 24 * 3_600_000;
 
 record! {
-    /// When wrong signatures lock a source. A count of 0 never locks.
+    /// The thresholds at which wrong signatures lock out a source address. A count of 0 never locks.
     #[derive(Copy)]
     pub struct LockoutRules {
         /// Consecutive failures that lock a source from which the key has not succeeded lately.
         1 => failures: u32,
-        /// Consecutive failures that lock one from which it has.
+        /// Consecutive failures that lock a source from which the key has succeeded lately.
         2 => known_source_failures: u32,
         /// How long a lock lasts. A count is forgotten after the same time without a failure.
         3 => lock_ms: u64,
@@ -45,7 +45,7 @@ impl LockoutRules {
 }
 
 record! {
-    /// What one source has done with a key. Times are those of the system group.
+    /// The activity of one source address with one key. Times are those of the system group.
     #[derive(Default)]
     pub struct SourceActivity {
         /// An IPv4 address, or the first address of an IPv6 network of 64 bits.
@@ -77,7 +77,7 @@ impl SourceActivity {
 }
 
 record! {
-    /// What a gateway has seen of one key from one source since its last report.
+    /// The uses of one key from one source that a gateway has seen since its last report.
     pub struct KeyUse {
         1 => key: String,
         2 => source: String,

@@ -1,11 +1,11 @@
-//! The words that two Plinth processes must agree on, byte for byte.
+//! The records and messages that Plinth processes must agree on, byte for byte.
 //!
-//! Everything that crosses a process boundary or outlives a process is spelled here: ids, the
-//! cluster map, stripe references, the frame geometry of a fragment, requests and replies. The
-//! crate does no I/O and holds no policy; whoever changes a word here changes the format.
+//! The crate defines the data that crosses a process boundary or outlives a process: ids, the cluster map, stripe
+//! references, the frame layout of a fragment, requests and replies. It does no I/O. Changing a record here changes a
+//! format.
 //!
-//! Start at [`wire`] for how a record becomes bytes, then [`ids`], [`stripe`] and [`frame`] for
-//! the data path, [`object`] and [`meta`] for the namespace, [`map`] for the cluster.
+//! Start at [`wire`] for the encoding of records, then [`ids`], [`stripe`] and [`frame`] for the data path, [`object`]
+//! and [`meta`] for the namespace, [`map`] for the cluster.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

@@ -18,14 +18,14 @@ record! {
 }
 
 record! {
-    /// What happens to the objects and uploads that a filter selects.
+    /// A lifecycle rule: a filter, and the actions for the objects and uploads that it selects.
     pub struct LifecycleRule {
         1 => id: String,
         2 => enabled: bool,
         3 => filter: LifecycleFilter,
         4 => expiration: Option<Expiration>,
         5 => noncurrent: Option<NoncurrentExpiration>,
-        /// Open uploads are aborted so many days after they began.
+        /// Open uploads are aborted this many days after they began.
         6 => abort_days: Option<u32>,
     }
 }
@@ -45,22 +45,22 @@ record! {
 choice! {
     /// When current versions expire.
     pub enum Expiration {
-        /// So many days after they were written.
+        /// This many days after they were written.
         1 => Days(u32),
         /// From this time on, in milliseconds since 1970.
         2 => Date(u64),
-        /// Never; if true, a delete marker goes once its key has nothing else.
+        /// Never. If true, a delete marker is removed once its key has no other version.
         3 => Markers(bool),
     }
 }
 
 record! {
-    /// When noncurrent versions go.
+    /// When noncurrent versions expire.
     #[derive(Copy)]
     pub struct NoncurrentExpiration {
-        /// So many days after their successor was written.
+        /// This many days after their successor was written.
         1 => days: u32,
-        /// Only if so many newer noncurrent versions remain.
+        /// Only if this many newer noncurrent versions remain.
         2 => newer: Option<u32>,
     }
 }
@@ -76,7 +76,7 @@ impl LifecycleFilter {
         self.prefix.as_deref().unwrap_or_default()
     }
 
-    /// Returns whether it selects a version. A delete marker has no bytes and no tags.
+    /// Returns whether the filter selects a version. A delete marker has no bytes and no tags.
     pub fn selects(&self, key: &str, row: &ObjectRow) -> bool {
         key.starts_with(self.prefix())
             && self.larger_than.is_none_or(|bytes| row.size_bytes > bytes)
@@ -110,15 +110,16 @@ impl Lifecycle {
 }
 
 record! {
-    /// How far a job is on its way through the buckets, in the order of their names.
+    /// The cursor of a job's bucket scan, which visits buckets in name order.
     #[derive(Default)]
     pub struct BucketTour {
-        /// The one bucket that an operator wants.
+        /// Limits the scan to one bucket, at an operator's request.
         1 => only: Option<String>,
         /// The bucket that is being worked on, or the last one.
         2 => bucket: Option<String>,
         3 => is_inside: bool,
-        /// Objects by the counters of the shards: those that are done, those of all buckets, and the rest of this one.
+        /// Object counts from the shards' counters: those that are done, those of all buckets, and the rest of this
+        /// bucket.
         4 => done: u64,
         5 => total: Option<u64>,
         6 => left: u64,
@@ -141,34 +142,35 @@ record! {
 }
 
 record! {
-    /// How far a lifecycle job is within a bucket.
+    /// The position of a lifecycle job within a bucket.
     #[derive(Default)]
     pub struct LifecyclePlace {
         /// The versions are done.
         1 => at_uploads: bool,
         /// The last prefix of a rule whose keys are done.
         2 => prefix: Option<String>,
-        /// The last version that was judged.
+        /// The last version that was evaluated.
         3 => version: Option<JudgedVersion>,
         /// The last upload.
         4 => upload: Option<(String, UploadId)>,
-        /// How often the configuration has changed between a judgement and its commit.
+        /// How often the configuration has changed between an evaluation and its commit.
         5 => changes: u32,
     }
 }
 
 record! {
-    /// All that the judgement of a key's older versions needs to know of the newer ones.
+    /// The facts about a key's newer versions that are needed to evaluate its older ones.
     pub struct JudgedVersion {
         1 => key: String,
         2 => modified: HybridTime,
-        /// The time of the oldest one that stays.
+        /// The time of the oldest version that is kept.
         3 => kept: HybridTime,
-        /// How many noncurrent ones stay, without delete markers.
+        /// How many noncurrent versions are kept, without delete markers.
         4 => newer: u32,
-        /// When it was judged, in milliseconds of the shard's time.
+        /// When the version was evaluated, in milliseconds of the shard's time.
         5 => judged_ms: u64,
-        /// When it has arrived, if that was later than `modified`: the next version has been noncurrent since then.
+        /// When the version arrived, if that was later than `modified`: the next version has been noncurrent since
+        /// then.
         6 -> arrived: Option<HybridTime>,
     }
 }

@@ -1,4 +1,5 @@
-//! Object lock: what keeps a version from being deleted (S3 User Guide, "Locking objects with Object Lock").
+//! Object lock: the retentions and legal holds that protect a version from deletion (S3 User Guide, "Locking objects
+//! with Object Lock").
 
 use crate::{numbered, record};
 

@@ -1,4 +1,4 @@
-//! Where a bucket's access log goes (S3 User Guide, "Logging requests with server access logging").
+//! The configuration of a bucket's access log (S3 User Guide, "Logging requests with server access logging").
 
 use crate::{numbered, record};
 
@@ -9,7 +9,7 @@ record! {
         /// A bucket of the same owner.
         1 => bucket: String,
         2 => prefix: String,
-        /// Absent: `Simple`, without saying so.
+        /// Absent: the client named no format, which means `Simple`.
         3 => keys: Option<LogKeys>,
     }
 }
@@ -21,7 +21,7 @@ numbered! {
         Simple = 1,
         /// In folders by account, region, bucket and day of delivery; the date source was not named.
         Partitioned = 2,
-        /// The same, and it was named.
+        /// As `Partitioned`, with the date source named explicitly.
         ByDeliveryTime = 3,
         /// In folders by the day of the requests.
         ByEventTime = 4,

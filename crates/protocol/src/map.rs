@@ -7,7 +7,7 @@ use crate::{numbered, record};
 use std::collections::BTreeSet;
 
 numbered! {
-    /// What group 0 holds of a node or a disk. Only group 0 changes it.
+    /// The state of a node or a disk. Only the system group changes it.
     pub enum State {
         /// Serves.
         Up = 1,
@@ -15,7 +15,7 @@ numbered! {
         Suspect = 2,
         /// Known not to serve.
         Down = 3,
-        /// Given up: its contents are to be rebuilt elsewhere.
+        /// Declared lost: its contents are to be rebuilt elsewhere.
         Failed = 4,
         /// Being emptied.
         Draining = 5,
@@ -25,7 +25,8 @@ numbered! {
 }
 
 numbered! {
-    /// Why a disk gets no new stripes while any placement group can do without it. What it holds counts as before.
+    /// A reason to give a disk no new stripes while any placement group can do without it. The disk's fragments still
+    /// count.
     pub enum DiskMark {
         /// Requests to it stall. It is read last.
         Slow = 1,
@@ -33,11 +34,11 @@ numbered! {
         Suspect = 2,
         /// An operator has cordoned its node.
         Cordoned = 3,
-        /// It has found damage that the shards may not have recorded yet.
+        /// The disk has found damage that the shards may not have recorded yet.
         Damaged = 4,
-        /// It may lack fragments that only a census can name.
+        /// The disk may lack fragments that only a census can identify.
         Incomplete = 5,
-        /// Its damage is beyond the bound, or its files are gone. It takes no writes, and is emptied.
+        /// The disk's damage exceeds the limit, or its files are gone. It takes no writes, and is drained.
         Failing = 6,
     }
 }
@@ -79,21 +80,22 @@ record! {
         5 => name: String,
         6 => size_bytes: u64,
         7 -> used_bytes: Option<u64>,
-        /// Damage found on it and kept aside, as last reported.
+        /// The count of quarantined damage on the disk, as last reported.
         8 -> quarantined: Option<u64>,
-        /// Used bytes from which on it takes no new objects: less than its share of the size where it has few segments,
-        /// some of which are kept free for compaction.
+        /// The used bytes at which the disk stops taking new objects. On a disk with few segments this is below the
+        /// usual share of its size, because some segments are kept free for compaction.
         9 -> write_stop_bytes: Option<u64>,
-        /// Being emptied by an operator's order: takes nothing new, and is `Retired` once it holds nothing that is needed.
-        /// Beside the state, since a disk that is being emptied may be silent for a while like any other.
+        /// The disk is being drained at an operator's request: it takes nothing new, and becomes `Retired` once none of
+        /// its data is needed. This is separate from the state, since a draining disk may be silent for a while like
+        /// any other.
         10 -> leaving: bool,
         /// Why it is avoided although it serves, in ascending order.
         36 -> marks: Vec<DiskMark>,
     }
 }
 
-/// Share of a disk's size, as one part in so many, from which a change of its used bytes is worth a
-/// report to the system group.
+/// A change of a disk's used bytes is reported to the system group once it reaches the disk's size divided by this
+/// number.
 pub const USED_BYTES_STEPS: u64 = 100;
 
 /// Share of a disk's size, in percent, at which writes stop where the disk does not say otherwise.
@@ -115,7 +117,7 @@ impl DiskRecord {
         self.marks.iter().any(|mark| matches!(mark, DiskMark::Damaged | DiskMark::Incomplete))
     }
 
-    /// Returns the used bytes from which on the disk takes no new objects.
+    /// Returns the used bytes at which the disk stops taking new objects.
     pub fn write_stop(&self) -> u64 {
         self.write_stop_bytes.unwrap_or(self.size_bytes / 100 * WRITE_STOP_PERCENT)
     }
@@ -125,8 +127,8 @@ impl DiskRecord {
         self.used_bytes.unwrap_or(0).saturating_add(u64::from(fragment_bytes)) <= self.write_stop()
     }
 
-    /// Returns whether newer figures differ so much from these that the map should show them: used bytes by a
-    /// hundredth of the disk, or by half of themselves, so that they are never far off, and few; damage always.
+    /// Returns whether newer figures differ enough to update the map: used bytes by a hundredth of the disk or by half
+    /// of their value, or any change of damage. So the figures are never far off, and updates are few.
     pub fn misleads(&self, used_bytes: u64, quarantined: u64) -> bool {
         let is_half_off = |shown: u64, now: u64| shown != now && shown.abs_diff(now) >= shown.max(now).div_ceil(2);
         let used = self.used_bytes.is_none_or(|shown| {
@@ -138,23 +140,24 @@ impl DiskRecord {
 }
 
 record! {
-    /// A slot of a placement group that has got another disk.
+    /// A slot of a placement group that has moved to another disk.
     pub struct MovedSlot {
         1 => slot: u32,
-        /// The group's generation from which on new fragments of the slot are on the next disk.
+        /// The first generation of the group in which new fragments of the slot go to the new disk.
         2 => since: u32,
-        /// The disk before, where it is being emptied: fragments of earlier generations are there until they have been
-        /// copied. None: it was given up, and they were lost with it.
+        /// The previous disk, if it is being drained: fragments of earlier generations stay there until they are
+        /// copied. None: the disk was declared lost, and those fragments with it.
         3 -> from: Option<DiskId>,
         /// Whether all stripes have their fragment of the slot on the next disk by now.
         4 -> settled: bool,
     }
 }
 
-/// Most moves of slots that a placement group tells of: three for each slot.
+/// Most slot moves that a placement group records: three for each slot.
 pub const GROUP_MOVES_MAX: usize = 3 * WIDTH_MAX;
 
-/// Where a fragment is, as far as moves of its slot decide it. Whether it is owed stands in the stripe's reference.
+/// The location of a fragment, as far as moves of its slot decide it. The stripe's reference says whether the fragment
+/// is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FragmentPlace {
     /// On the present disk of its slot.
@@ -200,21 +203,20 @@ record! {
         4 => disks: Vec<DiskId>,
         /// Takes no new stripes any more: replaced by newer groups.
         5 => closed: bool,
-        /// Slots that have moved: for each its last move and, where a disk is being emptied since an earlier one, that one too.
+        /// Slots that have moved. Each has its last move, and also an earlier one whose disk is still being drained.
         6 -> moved: Vec<MovedSlot>,
     }
 }
 
 impl PlacementGroup {
-    /// Whether the present disk of a slot has the fragments that all stripes have in it: no move of the slot is under
-    /// way.
+    /// Returns whether a slot's current disk has the slot's fragments of all stripes: no move of the slot is under way.
     pub fn is_settled(&self, slot: usize) -> bool {
         !self.moved.iter().any(|moved| moved.slot as usize == slot && !moved.settled)
     }
 
-    /// Whether the fragments that all stripes have in a slot can be read where these disks serve. While the slot moves
-    /// from one disk to another, some stripes have theirs here and some there: it takes both. Those that are still owed
-    /// since a disk was lost can't be read at all.
+    /// Returns whether a slot's fragments of all stripes can be read, given the disks that serve. While the slot moves,
+    /// its fragments are split between two disks, so both must serve. Fragments that are still missing after a disk was
+    /// lost can't be read at all.
     pub fn is_readable(&self, slot: usize, serves: impl Fn(DiskId) -> bool) -> bool {
         let mut under_way = self.moved.iter().filter(|moved| moved.slot as usize == slot && !moved.settled);
         under_way.all(|moved| moved.from.is_some_and(&serves)) && self.disks.get(slot).copied().is_some_and(serves)
@@ -231,7 +233,7 @@ record! {
     }
 }
 
-/// What this version knows: the highest feature level of a cluster that its nodes can be part of.
+/// The highest feature level that this version supports.
 ///
 /// | level | since | voters may be sent, and their logs may hold |
 /// |-------|-------|---------------------------------------------|
@@ -272,7 +274,7 @@ pub const FEATURE_LEVEL_TEN: u32 = 10;
 pub const FEATURE_LEVEL_ELEVEN: u32 = 11;
 
 record! {
-    /// The first place that a shard owns.
+    /// The first bucket and key that a shard owns.
     pub struct ShardStart {
         1 => bucket: BucketId,
         2 => key: String,
@@ -280,7 +282,7 @@ record! {
 }
 
 record! {
-    /// Everything that a client of the cluster needs to find its way.
+    /// The cluster map: all that a client needs to locate shards and fragments.
     pub struct ClusterMap {
         1 => cluster: ClusterId,
         2 => epoch: Epoch,
@@ -298,7 +300,7 @@ record! {
         10 => voters: Vec<NodeId>,
         /// The feature level: every voter knows it ([`FEATURE_LEVEL`]).
         11 => feature_level: u32,
-        /// Nodes with which no other speaks.
+        /// The deny list: nodes that all other nodes refuse.
         16 -> denied_nodes: Vec<NodeId>,
         /// Serial numbers of revoked certificates.
         17 -> revoked_certificates: Vec<u128>,
@@ -328,7 +330,7 @@ impl ClusterMap {
         }
     }
 
-    /// Returns how many placement groups a disk has a place in, or has fragments of that are still to be copied.
+    /// Returns the number of placement groups in which a disk has a slot, or has fragments that are still to be copied.
     pub fn groups_of(&self, disk: DiskId) -> usize {
         let has_part =
             |pg: &&PlacementGroup| pg.disks.contains(&disk) || pg.moved.iter().any(|moved| moved.from == Some(disk));
@@ -342,7 +344,7 @@ impl ClusterMap {
         self.disks.iter().filter(|disk| sources.contains(&disk.disk)).any(stays)
     }
 
-    /// Returns how often placement groups have got other disks, all together: it only grows.
+    /// Returns the total number of slot moves over all placement groups. It only grows.
     pub fn slot_moves(&self) -> u64 {
         self.pgs.iter().map(|pg| u64::from(pg.generation.saturating_sub(1))).sum()
     }

@@ -1,4 +1,4 @@
-//! Changes of the cluster map, page by page, and how a reader puts them together.
+//! Incremental transfer of the cluster map: pages of changed records, and how a reader merges them into its copy.
 //!
 //! A reader without a map first gets all records in the order of their keys, and then those that have changed since it began.
 //! So no page needs the state that an earlier one was read from. After the last page the reader has exactly the map that this
@@ -18,7 +18,7 @@ pub const ABRIDGED_MAP_BYTES_MAX: usize = 896 << 10;
 const LENGTH_BYTES_MAX: usize = 3;
 
 record! {
-    /// How far a reader has come. The default is that of a reader without a map.
+    /// A reader's position in the map's changes. The default is that of a reader without a map.
     #[derive(Default)]
     pub struct MapCursor {
         /// Grows with each change of the map. Unlike the epoch, it also grows with the statistics of disks.
@@ -35,7 +35,7 @@ record! {
         1 => part: ClusterMap,
         /// The reader must forget the records that it has: all of them follow.
         2 => restarts: bool,
-        /// What to ask with next. This page is the last one if it names no row.
+        /// The cursor for the next request. If it names no row, this page is the last.
         3 => next: MapCursor,
     }
 }

@@ -1,9 +1,9 @@
-//! Requests to the metadata: linearizable reads, and mutations that one Raft commit decides.
+//! Requests to the metadata service, and their replies: linearizable reads, mutations that one Raft commit decides, and
+//! operators' requests.
 //!
-//! A mutation names its request id; the group remembers the first outcome for
-//! [`REQUEST_RETENTION_MS`] and answers a repetition with it. Time never comes from the sender: the
-//! leader stamps the command. A sender only says when it issued a request, in the group's own time
-//! as it last saw it, so that a repetition that comes after its outcome has been forgotten is refused.
+//! A mutation has a request id. The group remembers the first outcome for [`REQUEST_RETENTION_MS`] and answers a retry
+//! with it. The leader stamps each command; time never comes from the sender. A sender only states when it issued the
+//! request, in the group's time as it last saw it, so that a retry whose outcome has been forgotten can be refused.
 
 pub use crate::admission::*;
 pub use crate::command::*;
@@ -25,12 +25,12 @@ use bytes::Bytes;
 
 /// How long a group remembers the outcome of an internal request, in milliseconds of command time.
 pub const REQUEST_RETENTION_MS: u64 = 15 * 60 * 1000;
-/// How long it remembers the outcome of a client's own token.
+/// How long a group remembers the outcome of a client's own token.
 pub const TOKEN_RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 /// Longest address of a node in bytes: a host name of 253, a colon, five digits, brackets.
 pub const ADDRESS_BYTES_MAX: usize = 261;
-/// Rules of a shard's apply from which on impossible bodies are refused, and heavy work is put off
-/// (see [`ClusterCommand::RaiseRules`]).
+/// The version of a shard's rules from which on impossible bodies are refused, and heavy work is deferred (see
+/// [`ClusterCommand::RaiseRules`]).
 pub const RULES_STRICT: u32 = 1;
 /// How far a group's time may be from the median of its voters' wall clocks, and an issue time ahead of the group's
 /// time, in milliseconds.
@@ -69,13 +69,13 @@ record! {
         /// A client's own token (`x-amz-client-token`, or implied).
         4 => token: Option<ClientToken>,
         5 => command: Command,
-        /// When the request was first sent, in the group's time. The group refuses what is as old as an outcome that
-        /// it has forgotten (`Expired`). Absent: a sender of unknown age (an old gateway, or a voter itself, which
-        /// never repeats a request), protected by its request id alone.
+        /// When the request was first sent, in the group's time. The group refuses a request that is as old as an
+        /// outcome which it has forgotten (`Expired`). If absent, only the request id protects against repetition: the
+        /// sender is an old gateway, or a voter, which never retries.
         6 -> issued: Option<HybridTime>,
         /// The highest time that the sender has seen in any group, as in `GroupQuery`. Not part of the log.
         7 -> seen: Option<HybridTime>,
-        /// Who has asked for it; absent in a voter's own commands. It is part of the log, and decides nothing.
+        /// The originator; absent in a voter's own commands. It is part of the log, but does not affect the outcome.
         44 -> actor: Option<Actor>,
     }
 }
@@ -89,7 +89,8 @@ record! {
         2 => parameters: u128,
         /// How long to remember, in milliseconds.
         3 => retention_ms: u64,
-        /// Other parameters under the same token: true = refuse, false = a new request (implied tokens).
+        /// How other parameters under the same token are treated: true = refused, false = as a new request (implied
+        /// tokens).
         4 => strict: bool,
     }
 }
@@ -97,7 +98,7 @@ record! {
 choice! {
     /// The outcome of a mutation.
     pub enum Outcome {
-        /// Done; nothing to tell.
+        /// Success, without a result.
         1 => Done,
         2 => Object(ObjectRow),
         3 => Part(PartRow),
@@ -112,9 +113,9 @@ choice! {
         9 => Replayed(Box<Outcome>),
         /// The job as it is after a command for it.
         110 => Job(Box<JobRow>),
-        /// How many of the things that a command names it has changed.
+        /// How many of the items that a command names it has changed.
         111 => Changed(u64),
-        /// The fencing number of a new ticket.
+        /// The fencing number of a new repair token.
         130 => Ticket(u64),
         150 => Plan(Box<PlanAnswer>),
         /// A read is held for so many milliseconds.
@@ -122,7 +123,7 @@ choice! {
         240 => Removed(crate::versions::Removal),
         /// All steps of a transaction have taken effect.
         241 => Committed(Vec<StepResult>),
-        /// None has.
+        /// No step of a transaction has taken effect.
         242 => Aborted(Abort),
         270 => Queue(Box<crate::events::QueueRow>),
         340 => Marked(crate::archive::ArchiveMark),
@@ -135,7 +136,7 @@ choice! {
 }
 
 numbered! {
-    /// Decided refusals, in the namespace's own words; the gateway alone spells S3's.
+    /// The reasons for which a group refuses a command. Only the gateway maps them to S3's error codes.
     pub enum RefusalKind {
         /// The condition does not hold.
         PreconditionFailed = 1,
@@ -180,12 +181,12 @@ numbered! {
         Invalid = 25,
         /// A later change of the bucket has begun.
         StaleAttempt = 26,
-        /// The request is as old as outcomes that the group has forgotten: it may have been decided before, so it is
-        /// not decided again. Not remembered: the group refuses it for ever.
+        /// The request is as old as outcomes that the group has forgotten. It may have been decided before, so it is
+        /// not decided again. The refusal is not stored, since the group refuses the request for ever.
         Expired = 40,
         /// The request claims to have been issued after the group's present time. Not remembered.
         IssuedInFuture = 41,
-        /// No certificate has this serial number, or it has ended.
+        /// No certificate has this serial number, or it has expired.
         NoSuchCertificate = 48,
         NoSuchJob = 110,
         /// The job is not in a state for this: another one of its kind is unfinished, another worker has it, or it is
@@ -221,13 +222,13 @@ numbered! {
         WrongOffset = 248,
         /// The object that an append, a copy or a rename has read is no longer the key's; nothing was changed.
         SourceChanged = 249,
-        /// An envelope is under a version of the KEK that is below the shard's floor; nothing was changed.
+        /// An envelope uses a KEK version below the minimum that the shard accepts; nothing was changed.
         KekTooOld = 100,
         /// The KEK has no such version, or it has been destroyed.
         NoSuchKek = 101,
         /// The KMS does not answer, or refuses.
         KmsUnavailable = 102,
-        /// A shred has frozen the bucket while it looks through it; nothing was changed.
+        /// A shred has frozen the bucket while it scans it; nothing was changed.
         BucketFrozen = 103,
         /// Destroying the bucket's keys would not make it unreadable, or is under way.
         NotShreddable = 104,
@@ -238,7 +239,7 @@ numbered! {
         Standby = 116,
         /// The replica was written before the bucket's last failover or failback.
         StaleGeneration = 117,
-        /// Its version was deleted here.
+        /// The replica's version was deleted here.
         VersionDeleted = 118,
         SourceInFuture = 119,
         /// The bucket is a snapshot.
@@ -268,14 +269,14 @@ record! {
 }
 
 record! {
-    /// What a step has published; nothing for a delete.
+    /// The object that a step has published; nothing for a delete.
     pub struct StepResult {
         1 => etag: Option<crate::object::Etag>,
     }
 }
 
 choice! {
-    /// What to read from a group. Numbers below 64 belong to object shards.
+    /// A read request to a group. Numbers below 64 belong to object shards.
     pub enum Query {
         1 => Object(ObjectQuery),
         2 => Parts(PartsQuery),
@@ -284,13 +285,13 @@ choice! {
         5 => Uploads(UploadsQuery),
         /// Deferred deletes older than the given time, oldest first.
         6 => DueDeletes(DueQuery),
-        /// Stripes that owe fragments.
+        /// Stripes with missing fragments.
         7 => FillIns(DueQuery),
         /// Counts and sizes of the shard.
         8 => ShardStat,
-        /// Of the stripes that owe fragments those that bear no further loss; answered as `FillIns`.
+        /// Stripes with missing fragments that tolerate no further loss; answered as `FillIns`.
         9 => Exposed(DueQuery),
-        /// Everything that refers to stripes, for a census.
+        /// All rows that refer to stripes, for a census.
         10 => Stripes(StripesQuery),
 
         64 => Map(Option<Epoch>),
@@ -305,19 +306,19 @@ choice! {
         98 => Certificates,
         /// The jobs, at most [`FINISHED_JOBS_MAX`] and a few beside those that are unfinished.
         99 => Jobs(JobsQuery),
-        /// What is known of a disk beside the map.
+        /// A disk's last start and change of state, which are not in the map.
         120 => Disk(DiskId),
-        /// The last ticket of a worker.
+        /// The last repair token of a worker.
         130 => Ticket(NodeId),
-        /// Of an object shard: stripes that have something to be written, by how much they have to spare.
+        /// Of an object shard: stripes with fragments to be written, by their remaining redundancy.
         131 => Repairs(RepairsQuery),
         /// The stripes with damage records, after a row key; answered as `Stripes`.
         132 => DamagedStripes(Option<StripesPlace>),
-        /// What has changed in the map. Below feature level 4 it is answered with the whole map.
+        /// The changes of the map. Below feature level 4 it is answered with the whole map.
         140 => MapChanges(MapCursor),
         /// One layout plan by its number, or all without their forecasts.
         150 => Plans(Option<u64>),
-        /// Of an object shard: its safe point, and what garbage collection waits for.
+        /// Of an object shard: its safe point, holds and pending deletes.
         160 => Garbage,
         /// Of an object shard: deletes that wait for a disk; answered as `DueDeletes`.
         161 => ParkedDeletes(ParkedQuery),
@@ -325,7 +326,7 @@ choice! {
         162 => KeptParts(PartsQuery),
         /// Why a disk or node is in its state.
         170 => State(Member),
-        /// What has changed in the IAM directory after this number.
+        /// The changes of the IAM directory after this number.
         190 => Directory(u64),
         /// Of an object shard: whether quotas would allow a write; answered with an `Outcome`.
         230 => Fit(crate::quota::FitQuery),
@@ -365,7 +366,7 @@ choice! {
         /// Of an object shard: its queues of replication, and the entries of one.
         380 => CopyQueues(crate::replication::CopyQueuesQuery),
         381 => Copies(crate::replication::CopiesQuery),
-        /// Of an object shard: what it knows of a snapshot or a clone.
+        /// Of an object shard: its record of a snapshot or a clone.
         400 => Derivation(BucketId),
         /// Of an object shard: as `List`, for a snapshot.
         401 => Snapshot(ListQuery),
@@ -373,7 +374,7 @@ choice! {
 }
 
 record! {
-    /// One object; `body` asks for headers and bytes' places too.
+    /// Asks for one object. With `body`, the reply also has its headers and the location of its data.
     pub struct ObjectQuery {
         1 => bucket: BucketId,
         2 => key: String,
@@ -405,8 +406,8 @@ record! {
 }
 
 record! {
-    /// A page of a listing in UTF-8 order. `after` is exclusive; a common prefix equal to or above
-    /// which the page starts is given as `after` with `after_prefix`.
+    /// Asks for a page of a listing, in UTF-8 order. `after` is exclusive. To continue after a common prefix, pass it
+    /// as `after` and set `after_prefix`.
     pub struct ListQuery {
         1 => bucket: BucketId,
         2 => prefix: String,
@@ -431,14 +432,15 @@ record! {
 }
 
 record! {
-    /// A page of work rows.
+    /// Asks for a page of queued work: deferred deletes, or stripes with missing fragments.
     pub struct DueQuery {
         /// Only rows older than this.
         1 => before: HybridTime,
         /// Row key after which the page starts.
         2 => after: Option<Bytes>,
         3 => limit: u32,
-        /// Only rows at least as old as this by the group's own time, in milliseconds: no clock of the sender counts.
+        /// Only rows at least this old by the group's own time, in milliseconds, so that the sender's clock does not
+        /// matter.
         4 -> age_ms: Option<u64>,
     }
 }
@@ -474,11 +476,11 @@ choice! {
         68 => AccessKey(AccessKeyRow),
         69 => AccessKeys(AccessKeyList),
         70 => Voters(VoterList),
-        /// There is no such thing; tells which.
+        /// The requested item does not exist; the kind says which item.
         71 => Absent(RefusalKind),
         /// The outcome of a mutation.
         72 => Outcome(Outcome),
-        /// Any of these with the group's time, for senders that say what they have seen.
+        /// Any other reply together with the group's time, for senders that set `seen`.
         80 => Timed(TimedReply),
         96 => JoinToken(JoinTokenRow),
         97 => JoinTokens(JoinTokenList),
@@ -527,7 +529,7 @@ record! {
         1 => time: HybridTime,
         /// The encoded `Reply`; never a `Timed` one.
         2 => reply: Bytes,
-        /// Set where the group takes nothing that grows: its leader or a majority has no room.
+        /// Set if the group refuses commands that add data: its leader or a majority is short of space.
         3 -> no_room: Option<bool>,
     }
 }
@@ -553,7 +555,7 @@ record! {
     pub struct ListPage {
         1 => entries: Vec<(String, ObjectRow)>,
         2 => prefixes: Vec<String>,
-        /// Whether anything follows; then the last entry or prefix, whichever is greater, is where to go on.
+        /// Whether more follows. The next page starts after the last entry or prefix, whichever is greater.
         3 => more: bool,
     }
 }
@@ -590,15 +592,15 @@ record! {
         1 => row: Bytes,
         2 => at: HybridTime,
         3 => stripes: Vec<StripeRef>,
-        /// Only these copies of the one stripe: it lives on.
+        /// If present, only these old copies of the one stripe are deleted, and the stripe stays.
         4 => copies: Option<LeftCopies>,
-        /// Of a condemned stripe: whose rows the shard has looked at. The fragments must name the same owner.
+        /// For a condemned stripe: the owner whose rows the shard has checked. The fragments must name the same owner.
         32 -> condemned: Option<Owner>,
     }
 }
 
 record! {
-    /// Fragments of a stripe on a disk that their slots have left: they are on the next disks, too.
+    /// Old copies of a stripe's fragments, on a disk that their slots have left. The new disks have them too.
     pub struct LeftCopies {
         1 => disk: DiskId,
         /// Bit i: fragment i.
@@ -607,7 +609,7 @@ record! {
 }
 
 record! {
-    /// A page of owed fragments.
+    /// A page of stripes with missing fragments.
     pub struct FillInPage {
         1 => rows: Vec<FillInRow>,
         2 => more: bool,
@@ -615,7 +617,7 @@ record! {
 }
 
 record! {
-    /// A stripe that owes fragments, and whose it is.
+    /// A stripe with missing fragments, and its owner.
     pub struct FillInRow {
         1 => row: Bytes,
         2 => owner: Owner,
@@ -645,7 +647,7 @@ record! {
 }
 
 record! {
-    /// What one row has of the stripes that were asked for.
+    /// The stripes of one row that match the query.
     pub struct StripesRow {
         1 => holder: StripeHolder,
         2 => bucket: BucketId,
@@ -654,7 +656,7 @@ record! {
         4 => upload: Option<UploadId>,
         5 => part: Option<u16>,
         6 => stripes: Vec<StripeRef>,
-        /// From when on the stripe may be destroyed, where it was condemned: it never had another row.
+        /// For a condemned stripe, which never had another row: the time from which it may be destroyed.
         7 => condemned: Option<HybridTime>,
         /// The id under which the object's body stands, if it has one.
         70 => version: Option<VersionId>,
@@ -681,11 +683,11 @@ record! {
         5 => fill_ins: u64,
         6 => fence: WriterId,
         7 => buckets: Vec<(BucketId, BucketUsage)>,
-        /// Dropped uploads and buckets that wait to be taken apart; none = 0.
+        /// Dropped uploads and buckets whose rows await background removal; none = 0.
         8 -> discards: Option<u64>,
-        /// Milliseconds by which expiry waits since a jump of time that nobody has confirmed.
+        /// Milliseconds by which expiry is delayed because of an unconfirmed jump of time.
         20 -> expiry_held_ms: Option<u64>,
-        /// Stripes that owe as many fragments as their code bears: they would not survive another loss.
+        /// Stripes that miss as many fragments as their code tolerates: they would not survive another loss.
         21 -> exposed: Option<u64>,
         /// Stripes that have lost more fragments than that.
         22 -> lost: Option<u64>,
@@ -694,11 +696,11 @@ record! {
         23 -> moves: Option<u64>,
         /// Stripes with fragments on disks that are being emptied.
         24 -> away: Option<u64>,
-        /// Stripes that lack fragments where they belong since before the last search.
+        /// Stripes that have lacked fragments on their current disks since before the last search.
         25 -> unsettled: Option<u64>,
-        /// Whether deletes wait that concern disks which slots have left.
+        /// Whether pending deletes concern disks that slots have left.
         26 -> leftovers: Option<bool>,
-        /// The recovery that nobody has confirmed: nothing that was deleted is destroyed.
+        /// An unconfirmed recovery. While it is present, no deleted data is destroyed.
         30 -> recovered: Option<Recovery>,
         /// Condemned stripes. Each has a deferred delete, which is counted there too.
         40 -> condemned: Option<u64>,
@@ -732,7 +734,7 @@ record! {
 }
 
 record! {
-    /// All voters' promises.
+    /// The records of all voters' logs.
     pub struct VoterList {
         1 => voters: Vec<VoterRecord>,
     }
@@ -755,21 +757,22 @@ choice! {
         6 => StopNode(String),
         /// Demo only: starts a stopped node again.
         7 => StartNode(String),
-        /// What the node knows of itself and of the cluster, from memory and at once; the cluster map only where it is
-        /// newer than this epoch. Every node answers it, leader or not.
+        /// Asks for the node's view of itself and of the cluster, from memory and at once. The cluster map is included
+        /// only if it is newer than this epoch. Every node answers, leader or not.
         8 => Report(Epoch),
-        /// Plans placement as ordered and commits it where anything changes; the leader of the system group answers
-        /// `LayoutOutcome`. In place of `RebuildPlacement`, which is this with everything left at its default.
+        /// Plans placement as requested, and commits any change; the leader of the system group answers
+        /// `LayoutOutcome`. Supersedes `RebuildPlacement`, which equals this with all defaults.
         16 => ApplyLayout(LayoutOrder),
-        /// Opens one more disk folder on a running storage node, and makes it only where that is said. In place of
-        /// `AddDisk`, which makes none.
+        /// Opens one more disk folder on a running storage node, and creates the folder only on request. Supersedes
+        /// `AddDisk`, which creates none.
         17 => AddDiskFolder(DiskFolder),
-        /// Gives a disk up that is down, by its name: what it held is rebuilt on others. The leader of the system group
-        /// answers.
+        /// Declares a disk lost that is down, by its name: its fragments are rebuilt on other disks. The leader of the
+        /// system group answers.
         18 => ReplaceDisk(String),
-        /// Has disks emptied, so that they can be taken away. The leader of the system group answers.
+        /// Drains disks, so that they can be removed. The leader of the system group answers.
         19 => Drain(DrainOrder),
-        /// Takes a disk back that was given up or is being emptied, by its name. The leader of the system group answers.
+        /// Takes back a disk that was declared lost or is being drained, by its name. The leader of the system group
+        /// answers.
         20 => ReturnDisk(String),
         /// Removes a node for good that holds nothing any more, by its name. The leader of the system group answers.
         21 => RemoveNode(String),
@@ -778,26 +781,26 @@ choice! {
         22 => Rebalance(RebalanceOrder),
         /// Certifies an operator.
         32 => CertifyOperator(CertifyOperator),
-        /// What a disk's own node knows of it; that node answers, or a demo's process.
+        /// Asks for a disk's details. The disk's own node answers, or a demo's process.
         40 => DescribeDisk(DiskId),
-        /// Destroys what is on a disk that the cluster needs no more. The disk's own node answers.
+        /// Destroys the contents of a disk that the cluster no longer needs. The disk's own node answers.
         41 => WipeDisk(WipeOrder),
         /// Makes a layout plan and keeps it. The leader of the system group answers this and the next one with `Plan`.
         150 => MakePlan(PlanOrder),
         /// Applies a layout plan.
         151 => ApplyPlan(PlanApproval),
-        /// Lets go of a disk that nothing needs. The leader of the system group answers.
+        /// Retires a disk whose data is no longer needed. The leader of the system group answers.
         170 => RetireDisk(RetireOrder),
         /// Which device a disk is. The disk's own node answers.
         171 => LocateDisk(DiskId),
         172 => ReplaceUnneeded(crate::damage::ReplaceUnneeded),
-        /// What the node's scrubs have found.
+        /// The findings of the node's scrubs.
         180 => Scrub,
-        /// Demo only: the same of all nodes of the process.
+        /// Demo only: the findings of the scrubs of all nodes of the process.
         181 => ScrubOfDemo,
         /// Demo only: damages stored bytes.
         182 => Corrupt(crate::scrub::CorruptOrder),
-        /// Has a metadata node call the provider that wraps new versions.
+        /// Makes a metadata node test the KMS provider that wraps new KEK versions.
         312 => ProbeKms,
         /// Gives a KEK a new version, under the provider that is configured now. The leader of the system group answers.
         313 => AddKekVersion(crate::encryption::KekScope),
@@ -809,7 +812,7 @@ choice! {
         500 => Inspect(crate::inspection::Inspection),
         /// Writes into the node's log who has run which command, as the operator's program tells it.
         501 => NoteCommand(String),
-        /// Has the node stop as on SIGTERM, and go on with the program that is installed now.
+        /// Stops the node as on SIGTERM, and restarts it with the program that is installed now.
         502 => Restart,
         /// Raises the feature level to the one that all nodes know. The leader of the system group answers.
         503 => FinalizeUpgrade,
@@ -833,13 +836,13 @@ choice! {
         /// The number of the version that wraps from now on.
         313 => KekVersion(u32),
         314 => Signed(crate::destruction::SignedDocument),
-        /// Of how many keys the secrets were wrapped anew.
+        /// The number of keys whose secrets were rewrapped.
         330 => Rewrapped(u64),
     }
 }
 
 record! {
-    /// What a storage node knows of one of its disks. Counts are since the disk was opened.
+    /// A storage node's details of one of its disks. Counts are since the disk was opened.
     pub struct DiskDetails {
         /// The disk's folder on its node.
         1 => path: String,
@@ -864,7 +867,7 @@ record! {
     /// A disk whose content is to be destroyed.
     pub struct WipeOrder {
         1 => disk: DiskId,
-        /// Say what would be destroyed and do nothing.
+        /// Only report what would be destroyed.
         2 => dry_run: bool,
     }
 }
@@ -884,29 +887,30 @@ record! {
     pub struct DrainOrder {
         /// Names of disks, or of nodes for all disks that they have.
         1 => names: Vec<String>,
-        /// Say what would be done and do nothing.
+        /// Only report what would be done.
         2 => dry_run: bool,
     }
 }
 
 record! {
-    /// How data is to be moved to disks with less than their share.
+    /// A request to move data to disks with less than their share.
     pub struct RebalanceOrder {
-        /// Say what would be done and do nothing.
+        /// Only report what would be done.
         1 => dry_run: bool,
     }
 }
 
 record! {
-    /// What an operator wants of the placement groups. By default the code stays, unless failure domains were added.
+    /// An operator's request to lay out the placement groups. By default the code stays, unless failure domains were
+    /// added.
     pub struct LayoutOrder {
         /// This code instead of the one that the cluster would choose.
         1 => code: Option<crate::stripe::Code>,
         /// Leave out disks that are down or on nodes that are down; otherwise they keep their place.
         2 => skip_down: bool,
-        /// Allow a code that bears fewer losses than the present one.
+        /// Allow a code that tolerates fewer losses than the current one.
         3 => less_redundancy: bool,
-        /// Say what would be done and do nothing.
+        /// Only report what would be done.
         4 => dry_run: bool,
     }
 }

@@ -1,4 +1,4 @@
-//! What a node tells an operator of itself, of its Raft groups and of the other voters.
+//! A node's status report to operators: its own health, its Raft groups, and its view of the other voters.
 
 use crate::command::RepairPace;
 use crate::ids::{GroupId, NodeId};
@@ -6,20 +6,20 @@ use crate::map::ClusterMap;
 use crate::record;
 
 record! {
-    /// What one node knows. Nothing in it was confirmed by a majority.
+    /// One node's own view. No majority has confirmed any of it.
     pub struct NodeReport {
         1 => node: NodeId,
         /// The newest cluster map that it has seen, where newer than the one asked for; [abridged](ClusterMap::abridged).
         2 -> map: Option<ClusterMap>,
         /// The groups that it takes part in; only metadata nodes do.
         3 -> raft: Option<RaftStatus>,
-        /// What it knows of the other voters, on metadata nodes.
+        /// The node's view of the other voters, on metadata nodes.
         4 -> voters: Vec<VoterSight>,
-        /// Voters that refuse to hear this one, each with why.
+        /// Voters that refuse this one, each with the reason.
         5 -> refused_by: Vec<(NodeId, String)>,
-        /// What the node finds wrong with itself.
+        /// The problems that the node has found in itself.
         6 -> reasons: Vec<NodeReason>,
-        /// What it has repaired since its start, on gateways that have.
+        /// The repair work since the node's start, on gateways that have done any.
         7 -> repaired: Option<Repaired>,
         /// On the leader of the system group, while a repair makes progress.
         36 -> pace: Option<RepairPace>,
@@ -29,29 +29,29 @@ record! {
 }
 
 record! {
-    /// Fragments that a gateway has written where stripes owed them, or where their disk was being emptied.
+    /// Totals of the fragments that a gateway has rebuilt, or copied from draining disks.
     pub struct Repaired {
         /// Bytes of these fragments.
         1 => bytes: u64,
-        /// Time in which any of them were being written, in milliseconds; rests that were ordered are not in it.
+        /// Time in which any of them were being written, in milliseconds, without requested pauses.
         2 => busy_ms: u64,
     }
 }
 
 record! {
-    /// Something that a node finds wrong with itself.
+    /// A problem that a node has found in itself.
     pub struct NodeReason {
         /// A code that stays the same for ever.
         1 => code: String,
-        /// What is wrong and what it means.
+        /// The problem and its consequences.
         2 => text: String,
-        /// What to do: a command where there is one.
+        /// The remedy: a command, if there is one.
         3 => next: String,
     }
 }
 
 record! {
-    /// What a voter knows of another one.
+    /// A voter's view of another voter.
     pub struct VoterSight {
         1 => node: NodeId,
         /// Milliseconds since it was last heard, where it has been.
@@ -82,10 +82,9 @@ record! {
         7 => learners: Vec<NodeId>,
         /// On the leader: the last index known to be on each peer.
         8 => matched: Vec<(NodeId, u64)>,
-        /// Why the replica has stopped, where it has: it takes part no more until its node is started again.
+        /// Why the replica has stopped, if it has. It stays stopped until its node restarts.
         9 -> stopped: Option<String>,
-        /// Why the replica is not what it should be, although it comes back by itself: no room, or damaged and being
-        /// rebuilt.
+        /// A condition from which the replica recovers by itself: out of space, or damaged and being rebuilt.
         15 -> condition: Option<String>,
     }
 }

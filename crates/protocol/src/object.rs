@@ -1,4 +1,4 @@
-//! Objects, uploads and parts as the namespace keeps them.
+//! The metadata rows of objects, multipart uploads, parts and buckets.
 
 use crate::bucket::{BucketRules, DocumentKind};
 use crate::encryption::{Encryption, Envelope};
@@ -20,7 +20,7 @@ pub const PART_NUMBER_MAX: u16 = 10_000;
 pub const INLINE_BYTES_MAX: usize = 4096;
 /// Most bytes of an object that may stand in its row, whatever the default.
 pub const INLINE_ROW_BYTES_MAX: usize = 64 << 10;
-/// Bytes of an object that are compressed together, and so the least that a read decompresses.
+/// Bytes of an object that are compressed together, and so the smallest unit that a read decompresses.
 pub const COMPRESSED_CHUNK_BYTES: usize = 128 << 10;
 /// Largest object in bytes (S3: 10,000 parts of 5 GiB).
 pub const OBJECT_BYTES_MAX: u64 = PART_NUMBER_MAX as u64 * (5 << 30);
@@ -74,7 +74,7 @@ numbered! {
 }
 
 numbered! {
-    /// What a checksum of a multipart object is over.
+    /// The input over which the checksum of a multipart object is computed.
     pub enum ChecksumKind {
         /// Over the object's bytes.
         FullObject = 1,
@@ -95,7 +95,7 @@ record! {
 }
 
 record! {
-    /// The row of an object's version, or of a delete marker: what LIST and HEAD need.
+    /// The row of an object's version, or of a delete marker, with the fields that LIST and HEAD need.
     pub struct ObjectRow {
         1 => size_bytes: u64,
         2 => etag: Etag,
@@ -104,7 +104,7 @@ record! {
         4 => checksum: Option<Checksum>,
         /// The upload that made it, where it was multipart: its part rows hold the stripes.
         5 => upload: Option<UploadId>,
-        /// The request that made it: tells a retry its own work.
+        /// The request that made the version, by which a retry recognises its own write.
         6 => request: RequestId,
         /// Absent: the bucket's owner owns the object, and has granted nothing.
         50 -> acl: Option<Box<Acl>>,
@@ -125,8 +125,8 @@ record! {
         /// Present if another version owns its bytes: then it has no body and no parts. A query for the object answers with
         /// the body, `upload` and `made` of that version.
         140 => link: Option<Box<crate::snapshot::Link>>,
-        /// When a replica has arrived; of another version, if it came after a snapshot with a time from before that, or if its
-        /// time was in the future. Snapshots go by this.
+        /// The arrival time, which snapshots go by. Present for a replica, for a version that arrived after a snapshot
+        /// with a time from before the snapshot, and for one whose time was in the future.
         141 => arrived: Option<HybridTime>,
     }
 }
@@ -160,34 +160,35 @@ impl ObjectRow {
         self.version.unwrap_or(VersionId::NULL)
     }
 
-    /// Returns the time by which holds and deferred deletes name it.
+    /// Returns the time by which holds and deferred deletes identify the version.
     pub fn made(&self) -> HybridTime {
         self.made.unwrap_or(self.modified)
     }
 
-    /// Returns the time from which on snapshots may show it.
+    /// Returns the earliest time at which a snapshot may show the version.
     pub fn shown_from(&self) -> HybridTime {
         self.arrived.unwrap_or(self.modified)
     }
 
-    /// Returns the bucket that has the bytes and the KEK of this row of `own`.
+    /// Returns the bucket that has the bytes and the KEK of this row, given the row's `own` bucket.
     pub fn home_bucket(&self, own: BucketId) -> BucketId {
         self.link.as_ref().map_or(own, |link| link.bucket)
     }
 
-    /// Returns the key under which the body and the parts of the object at `key` stand.
+    /// Returns the key under which the body and the parts of the object at `key` are stored.
     pub fn home_key<'a>(&'a self, key: &'a str) -> &'a str {
         self.home.as_ref().and_then(|home| home.key.as_deref()).unwrap_or(key)
     }
 
-    /// Returns the id under which its body stands; none for the one body that a key has without an id.
+    /// Returns the id under which the version's body is stored; none for the one body that a key has without an id.
     pub fn body_id(&self) -> Option<VersionId> {
         self.home.as_ref().map(|home| home.id).or(self.version)
     }
 }
 
 record! {
-    /// Where the body of an object stands that can be renamed. It stays there, because fragments name their owner.
+    /// The location of a renamable object's body. The body stays there after a rename, because fragments name their
+    /// owner.
     pub struct Home {
         /// The key that it was written to; absent until it is renamed.
         1 => key: Option<String>,
@@ -220,7 +221,7 @@ choice! {
 }
 
 record! {
-    /// A sealed block that stands in a row.
+    /// A sealed block that is stored in a row.
     pub struct SealedBytes {
         /// The DEK's name in its envelope.
         1 => key: u64,
@@ -258,7 +259,7 @@ record! {
 }
 
 impl Body {
-    /// Returns the stripes that it names itself.
+    /// Returns the stripes that the body refers to directly, not through parts.
     pub fn stripes(&self) -> &[StripeRef] {
         match self {
             Body::Stripes(stripes) => stripes,
@@ -276,10 +277,10 @@ impl Body {
         }
     }
 
-    /// Checks that a body that is not made of parts can be that of an object or part of `size_bytes`:
-    /// each stripe is possible, none is named twice, and together they hold what they should.
+    /// Checks that a body without parts is valid for an object or part of `size_bytes`: each stripe is valid, none is
+    /// listed twice, and their sizes add up.
     ///
-    /// Fails with `OutOfRange`, which names what is impossible.
+    /// Fails with `OutOfRange`, which names the invalid field.
     pub fn check(&self, size_bytes: u64) -> Result<(), wire::WireError> {
         let refuse = |field: &'static str| Err(wire::WireError::OutOfRange(field));
         if size_bytes > OBJECT_BYTES_MAX {
@@ -332,7 +333,8 @@ record! {
 }
 
 record! {
-    /// The part of an object that only its readers need, beside the row in a family of its own.
+    /// The part of an object's metadata that only its readers need. It is stored apart from the row, in its own column
+    /// family.
     pub struct ObjectBody {
         1 => headers: StoredHeaders,
         2 => body: Body,
@@ -364,11 +366,11 @@ record! {
         3 => algorithm: Option<ChecksumAlgorithm>,
         4 => kind: Option<ChecksumKind>,
         5 => request: RequestId,
-        /// What the object will have as [`ObjectRow::acl`].
+        /// The ACL that the object will have as [`ObjectRow::acl`].
         50 -> acl: Option<Box<Acl>>,
         /// An account's name, or the ARN of one of its identities. Absent: the account that owns the bucket.
         51 -> initiator: Option<String>,
-        /// What its parts count with against quotas.
+        /// The usage that the upload's parts count against quotas.
         60 -> counted: Option<crate::quota::CountedParts>,
         72 -> tags: Tags,
         73 => lock: Option<Box<ObjectLock>>,
@@ -388,14 +390,15 @@ record! {
         4 => checksum: Option<Checksum>,
         5 => body: Body,
         6 => request: RequestId,
-        /// A DEK of its own, in the place of its upload's: the part was appended or sealed anew, or the upload has none.
+        /// The part's own DEK, instead of its upload's: the part was appended or re-encrypted, or the upload has no
+        /// DEK.
         100 => envelope: Option<Box<Envelope>>,
         101 => compression: Option<Box<Compression>>,
     }
 }
 
 numbered! {
-    /// What a bucket is going through.
+    /// The stage of a bucket's creation or deletion.
     pub enum BucketState {
         /// Being opened in its shards: not visible yet.
         Opening = 1,
@@ -413,10 +416,10 @@ record! {
         2 => name: String,
         3 => created: HybridTime,
         4 => state: BucketState,
-        /// Access key id's account that owns it.
+        /// The account that owns the bucket.
         5 => owner: String,
         6 => location: Option<String>,
-        /// The number of the change that it went through or goes through; none = 0, from before changes were numbered.
+        /// The number of the bucket's latest change; none = 0, from before changes were numbered.
         7 -> attempt: Option<u64>,
         /// While closing: a shard was not empty, all are being opened again.
         8 -> reopening: bool,

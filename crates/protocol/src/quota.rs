@@ -8,7 +8,7 @@ use crate::record;
 pub const QUOTA_BUCKETS_MAX: usize = 1000;
 
 record! {
-    /// What an account or a bucket may hold. An absent limit is none.
+    /// The limits on the contents of an account or a bucket. An absent limit means unlimited.
     #[derive(Default, Copy)]
     pub struct Quota {
         1 => bytes: Option<u64>,
@@ -17,7 +17,7 @@ record! {
 }
 
 record! {
-    /// What counts against a quota.
+    /// The usage that counts against a quota.
     #[derive(Default, Copy)]
     pub struct QuotaUsage {
         /// Of objects, and of the parts of open uploads.
@@ -27,7 +27,7 @@ record! {
 }
 
 impl QuotaUsage {
-    /// Returns the sum, which stays at its bound.
+    /// Returns the saturating sum.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         QuotaUsage {
@@ -36,7 +36,7 @@ impl QuotaUsage {
         }
     }
 
-    /// Returns the difference, which stays at zero.
+    /// Returns the difference, saturating at zero.
     #[must_use]
     pub const fn minus(self, other: Self) -> Self {
         QuotaUsage {
@@ -51,7 +51,7 @@ record! {
     pub struct LearnQuotas {
         1 => account: String,
         2 => quota: Quota,
-        /// What the account holds in other shards.
+        /// The account's usage in other shards.
         3 => elsewhere: QuotaUsage,
         /// Buckets that count as the account's from now on, with their own quotas.
         4 => counted: Vec<(BucketId, Quota)>,

@@ -1,7 +1,8 @@
-//! Repair: which stripes come first, the tickets of the storage nodes that rebuild them, and the calls between these nodes.
+//! The messages of repair: the query for the most endangered stripes, the repair tokens (`ticket` in the code) of
+//! storage nodes, and the calls by which these nodes rebuild fragments.
 //!
-//! A gateway orders the node that has a fragment's disk to rebuild the fragment. That node, the *worker*, reads from other
-//! nodes by a ticket of the system group, and writes to its own disk only.
+//! A gateway asks the node that has a fragment's disk to rebuild the fragment. That node, the *worker*, reads from
+//! other nodes under a repair token from the system group, and writes only to its own disk.
 
 use crate::ids::{DiskId, HybridTime, Incarnation, NodeId, PgId, StripeId};
 use crate::storage::StorageRequest;
@@ -11,13 +12,13 @@ use crate::{choice, numbered, record};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// How long a ticket is valid, in milliseconds of the system group's time.
+/// How long a repair token is valid, in milliseconds of the system group's time.
 pub const TICKET_MS: u64 = 15_000;
-/// Most stripes that one ticket names.
+/// Most stripes that one repair token names.
 pub const TICKET_STRIPES_MAX: usize = 256;
 
 numbered! {
-    /// What a ticket allows on the disks of other nodes.
+    /// The action that a repair token allows on the disks of other nodes.
     pub enum TicketAction {
         /// Reading frames.
         Read = 1,
@@ -25,9 +26,9 @@ numbered! {
 }
 
 record! {
-    /// Who may do what by a ticket.
+    /// The scope of a repair token: its gateway, worker, action and stripes.
     pub struct TicketScope {
-        /// The gateway that directs the worker. No other gateway gets a ticket for the worker while this one is valid.
+        /// The gateway that directs the worker. No other gateway gets a token for the worker while this one is valid.
         1 => gateway: NodeId,
         2 => worker: NodeId,
         3 => action: TicketAction,
@@ -37,22 +38,23 @@ record! {
 }
 
 impl TicketScope {
-    /// Checks what can be checked without any state.
+    /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         let count: usize = self.stripes.values().map(|stripes| stripes.len().max(1)).sum();
         if count <= TICKET_STRIPES_MAX { Ok(()) } else { Err(WireError::OutOfRange("stripes")) }
     }
 
-    /// Returns whether the ticket names a stripe.
+    /// Returns whether the token names a stripe.
     pub fn names(&self, stripe: StripeId) -> bool {
         self.stripes.values().any(|stripes| stripes.contains(&stripe))
     }
 }
 
 record! {
-    /// A worker's ticket, as the system group keeps it. Workers only show its number, so they can't change the rest.
+    /// A worker's repair token, as the system group stores it. Workers present only its number, so they can't change
+    /// the rest.
     pub struct JobTicket {
-        /// The fencing number: a worker's next ticket has a higher one, and ends this one.
+        /// The fencing number: a worker's next token has a higher one, and ends this one.
         1 => fence: u64,
         /// When it expires, in the time of the system group.
         2 => until: HybridTime,
@@ -71,18 +73,18 @@ choice! {
 }
 
 record! {
-    /// An order to rebuild or copy one fragment, and to store it durably.
+    /// A request to rebuild or copy one fragment, and to store it durably.
     pub struct RebuildFragment {
-        /// The fencing number of the worker's ticket.
+        /// The fencing number of the worker's repair token.
         1 => fence: u64,
         /// A disk of the worker.
         2 => disk: DiskId,
         3 => incarnation: Incarnation,
         /// The generation of the placement group in which the fragment belongs on that disk.
         4 => generation: u32,
-        /// The stripe as its row has it, with what is owed and away.
+        /// The stripe as its row has it, with the marks of missing and away fragments.
         5 => stripe: StripeRef,
-        /// What is stored with the fragment.
+        /// The header to store with the fragment.
         6 => header: FragmentHeader,
     }
 }
@@ -90,7 +92,7 @@ record! {
 record! {
     /// A worker's request to a disk of another node.
     pub struct TicketedRequest {
-        /// The fencing number of the worker's ticket.
+        /// The fencing number of the worker's repair token.
         1 => fence: u64,
         2 => request: StorageRequest,
     }
@@ -101,7 +103,7 @@ record! {
     pub struct Rebuilt {
         /// Bit i: fragment i was found damaged or absent on the way.
         1 => damaged: u32,
-        /// What the worker's disks have done for clients.
+        /// The client load on the worker's disks.
         2 => foreground: Foreground,
     }
 }
@@ -116,7 +118,7 @@ record! {
 }
 
 record! {
-    /// A fragment that is damaged or absent although its row counts on it.
+    /// A fragment that is damaged or absent although its row lists it as stored.
     pub struct OweDamaged {
         1 => owner: Owner,
         /// The stripe as it was read. Nothing is recorded if the row has it in another generation by now.
@@ -126,7 +128,7 @@ record! {
 }
 
 record! {
-    /// A page of the stripes that have something to be written, and a given number of fragments to spare.
+    /// Asks for a page of the stripes that have fragments to be written, and tolerate a given number of further losses.
     pub struct RepairsQuery {
         /// Only rows older than this, in the shard's time.
         1 => before: HybridTime,
@@ -151,8 +153,9 @@ impl RepairsQuery {
         stripe.indexes().filter(has_work).filter(|index| !self.is_parked(stripe, *index))
     }
 
-    /// Returns how many further losses a stripe would survive; none if nothing of it can be written now. One that
-    /// seems to have too few fragments counts as `u8::MAX`, so that it is tried last. `bad` has the bits of its damage record.
+    /// Returns how many further losses a stripe would survive; none if no fragment of it can be written now. A stripe
+    /// that seems to have too few fragments counts as `u8::MAX`, so that it is tried last. `bad` has the bits of its
+    /// damage record.
     pub fn spare_of(&self, stripe: &StripeRef, bad: u32) -> Option<u8> {
         self.writable(stripe).next()?;
         let is_gone = |index: &u8| {
@@ -170,7 +173,7 @@ record! {
         1 => stripes: Vec<(Owner, StripeRef)>,
         /// Where the next page starts; absent after the last one.
         2 => next: Option<Bytes>,
-        /// The least that a stripe has to spare among those that were passed over because they have more.
+        /// The lowest `spare` among the stripes that were skipped because they have more.
         3 => next_spare: Option<u8>,
     }
 }

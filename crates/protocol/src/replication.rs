@@ -1,7 +1,8 @@
-//! Replication: a bucket's rules, what rows remember of it, and the queues in which versions wait (decision 117).
+//! Records of bucket replication: a bucket's rules, the replication state in object rows, and the queues of versions to
+//! copy.
 //!
-//! A queue is part of the outbox. It has at most one entry for each version, which goes with the version. So it can't
-//! overflow, and it refuses no write.
+//! A queue is part of a shard's outbox. It has at most one entry for each version, which is deleted with the version.
+//! So a queue can't overflow, and never refuses a write.
 
 use crate::events::{QUEUE_TEXT_BYTES_MAX, QueueError, QueueLease, QueueName};
 use crate::filter_form::FilterForm;
@@ -25,13 +26,13 @@ pub const LOCATION_BYTES_MAX: usize = 64;
 pub const REMOTE_ID_BYTES_MAX: usize = 1024;
 /// How far a replica's time may be ahead of its shard's, in milliseconds.
 pub const SOURCE_AHEAD_MS_MAX: u64 = 5 * 60 * 1000;
-/// How long a deleted version that replication knows is not taken again, in milliseconds.
+/// How long a replicated version is refused after its deletion, in milliseconds.
 pub const TOMBSTONE_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 /// Most principals that may send replicas to one bucket.
 pub const SENDERS_MAX: usize = 16;
 /// Longest ARN of such a principal, in bytes.
 const SENDER_BYTES_MAX: usize = 1024;
-/// After so many errors that concern one version it has failed.
+/// A version's replication fails after this many errors that concern that version.
 pub const COPY_TRIES_MAX: u32 = 8;
 
 /// The header that makes a write a replica. Its value is a [`Replica`].
@@ -51,33 +52,34 @@ record! {
         /// The role's ARN as the client has stated it.
         3 => role: String,
         4 => rules: Vec<ReplicationRule>,
-        /// Its author was allowed to read all that the rules select. Never set below feature level 11.
+        /// The configuration's author was allowed to read all objects that the rules select. Never set below feature
+        /// level 11.
         5 => is_checked: bool,
     }
 }
 
 record! {
-    /// Which versions go to a destination.
+    /// A rule that selects the versions for one destination.
     pub struct ReplicationRule {
         1 => id: String,
         2 => enabled: bool,
-        /// Of the rules that select a version for one destination, the one with the highest decides.
+        /// Of the rules that select a version for one destination, the one with the highest priority decides.
         3 => priority: Option<u32>,
         4 => filter: ReplicationFilter,
         5 => destination: Destination,
         /// The destination's ARN as the client has stated it.
         6 => arn: String,
-        /// Whether delete markers go too. This and the next three are absent where the client has said nothing.
+        /// Whether delete markers are replicated. This and the next three are absent if the client did not set them.
         7 => markers: Option<bool>,
-        /// Whether versions go that are older than the rule.
+        /// Whether versions that are older than the rule are replicated.
         8 => existing: Option<bool>,
-        /// Whether changes of the tags and locks of replicas go.
+        /// Whether changes of the tags and locks of replicas are replicated.
         9 => replica_changes: Option<bool>,
-        /// Whether objects of SSE-KMS go.
+        /// Whether SSE-KMS objects are replicated.
         10 => kms_objects: Option<bool>,
         /// The KMS key of their replicas.
         11 => kms_key: Option<String>,
-        /// The client has named the one storage class that there is.
+        /// The client has named the storage class, of which there is only one.
         12 => names_class: bool,
     }
 }
@@ -135,21 +137,22 @@ impl BucketGrants {
         self.0.get(account).is_some_and(|names| names.iter().any(|name| BucketGrants::matches(name, bucket)))
     }
 
-    /// Returns whether a name stands for a bucket. One that ends in `*` stands for all that begin so.
+    /// Returns whether a name matches a bucket. A name that ends in `*` matches by prefix.
     pub fn matches(name: &str, bucket: &str) -> bool {
         name.strip_suffix('*').map_or(name == bucket, |prefix| bucket.starts_with(prefix))
     }
 }
 
 impl ReplicationRule {
-    /// Returns whether delete markers go. S3's first form of rules has no word for them, and replicates them.
+    /// Returns whether delete markers are replicated. S3's first form of rules has no setting for them, and replicates
+    /// them.
     pub fn replicates_markers(&self) -> bool {
         self.markers.unwrap_or(self.filter.form == FilterForm::RulePrefix)
     }
 }
 
 impl Replication {
-    /// Returns the destinations, also those of disabled rules: what waits for them is still sent.
+    /// Returns the destinations, including those of disabled rules, whose queued versions are still sent.
     pub fn destinations(&self) -> BTreeSet<&Destination> {
         self.rules.iter().map(|rule| &rule.destination).collect()
     }
@@ -163,7 +166,7 @@ impl Replication {
 }
 
 record! {
-    /// Versions that a job has yet to put into the queues.
+    /// The existing versions that a resync job has yet to queue.
     #[derive(Default, Copy)]
     pub struct Resync {
         /// The revision of the bucket's configuration that has last asked for it.
@@ -178,12 +181,13 @@ record! {
 }
 
 record! {
-    /// Whether a bucket takes the writes of clients. One that has never had a failover has the default.
+    /// A bucket's failover state: whether it accepts client writes. A bucket that has never had a failover has the
+    /// default.
     #[derive(Default)]
     pub struct Standing {
         /// Rises with each failover and failback. Replicas of a lower one are refused.
         1 => generation: u64,
-        /// It takes only replicas.
+        /// The bucket accepts only replicas.
         2 => is_standby: bool,
         /// The location to which a failback has handed the writes.
         3 => heir: Option<String>,
@@ -207,11 +211,12 @@ choice! {
         /// Refused as `WrongBucketState` unless versioning is enabled.
         1 => Configure(Replication),
         2 => Remove,
-        /// Adds to what is due. The revision in it is not read.
+        /// Adds to the pending resync. The revision in it is ignored.
         3 => Resync(Resync),
-        /// What this revision has asked for is in the queues.
+        /// The resync that this revision asked for is fully queued.
         4 => Resynced(u64),
-        /// Replaces the first standing by the second. Refused as `PreconditionFailed` if the bucket has another.
+        /// Replaces the first failover state with the second. Refused as `PreconditionFailed` if the bucket has
+        /// another.
         5 => Stand((Standing, Standing)),
         /// Replaces the senders of replicas.
         6 => Accept(Senders),
@@ -233,14 +238,14 @@ impl ReplicationChange {
     }
 }
 
-/// What a bucket that takes replicas says of itself, written `1,NAME,GENERATION,HEIR`.
+/// The self-description of a bucket that accepts replicas, written `1,NAME,GENERATION,HEIR`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
     /// The name of its location; empty if it has none.
     pub location: String,
     /// As in its [`Standing`].
     pub generation: u64,
-    /// Likewise.
+    /// As in its `Standing`.
     pub heir: Option<String>,
 }
 
@@ -273,7 +278,7 @@ record! {
 }
 
 record! {
-    /// When the tags and the lock of a version were last changed, in any location. Of each the later change wins.
+    /// When the tags and the lock of a version were last changed, in any location. For each, the later change wins.
     #[derive(Default, Copy)]
     pub struct ChangeTimes {
         1 => tags: Option<HybridTime>,
@@ -283,8 +288,9 @@ record! {
 }
 
 record! {
-    /// What makes a write a replica. [`REPLICA_HEADER`] has `1,VERSION,TIME,LOCATION,GENERATION,TAGS,RETENTION,HOLD`: the
-    /// id in hexadecimal, hybrid times in decimal, and nothing for what was never changed.
+    /// The data that marks a write as a replica. [`REPLICA_HEADER`] has
+    /// `1,VERSION,TIME,LOCATION,GENERATION,TAGS,RETENTION,HOLD`: the id in hexadecimal, hybrid times in decimal, and an
+    /// empty field for an attribute that was never changed.
     pub struct Replica {
         1 => version: VersionId,
         2 => origin: Origin,
@@ -292,7 +298,7 @@ record! {
         4 => changed: ChangeTimes,
         /// The name of the receiving location, which shards do not know otherwise. It is not in the header.
         5 => here: String,
-        /// The sender may bypass governance retention. Nor is this.
+        /// The sender may bypass governance retention. It is not in the header.
         6 => bypass: bool,
         /// A change of an existing version's tags or retention is an event. Set from feature level 11 on; not in the header.
         7 => announces: bool,
@@ -345,7 +351,7 @@ record! {
 }
 
 record! {
-    /// What the row of a version remembers of replication.
+    /// The replication state in a version's row.
     #[derive(Default)]
     pub struct Replicated {
         /// Present if it is a replica.
@@ -367,28 +373,28 @@ impl Replicated {
         }
     }
 
-    /// Returns how the version stands with a destination.
+    /// Returns the version's replication state for a destination.
     pub fn copy(&self, destination: &Destination) -> Option<&RemoteCopy> {
         self.copies.iter().find(|copy| copy.destination == *destination)
     }
 }
 
 record! {
-    /// How a version stands with one destination.
+    /// A version's replication state for one destination.
     pub struct RemoteCopy {
         1 => destination: Destination,
         2 => lane: Lane,
-        /// When it came into the lane: part of its entry's key.
+        /// When the version entered its lane: part of its queue entry's key.
         3 => since: HybridTime,
-        /// Present once the destination has its bytes: the id that it has there, or empty if that is its own.
+        /// Present once the destination has the data: the version's id there, or empty if the id is the same.
         4 => stored: Option<String>,
     }
 }
 
 numbered! {
-    /// Where a version is on its way to a destination. `Done` and `GivenUp` have no entries.
+    /// The stage of a version's replication to a destination. `Done` and `GivenUp` have no queue entries.
     pub enum Lane {
-        /// It was written or changed. These go first.
+        /// The version was written or changed. This lane is sent first.
         New = 1,
         /// A job or an operator has asked for it.
         Old = 2,
@@ -396,7 +402,8 @@ numbered! {
         Done = 4,
         /// It has failed, and an operator has accepted that.
         GivenUp = 5,
-        /// It could not be sent yet, or an earlier version of its key is here. It keeps the time of its entry.
+        /// The version could not be sent yet, or an earlier version of its key is in this lane. It keeps its original
+        /// entry time.
         Deferred = 6,
     }
 }
@@ -441,7 +448,7 @@ record! {
         1 => versions: u64,
         /// The sizes of their objects.
         2 => bytes: u64,
-        /// When the first one came. Nothing before it needs to be read.
+        /// When the first entry arrived. Reads of the lane can start there.
         3 => since: Option<HybridTime>,
     }
 }
@@ -495,7 +502,7 @@ impl CopyQueue {
         }
     }
 
-    /// Returns whether a node may take the lease at this time of the shard. It takes over from itself at once.
+    /// Returns whether a node may take the lease at this time of the shard. The current holder may retake it at once.
     pub fn is_free(&self, node: NodeId, now: HybridTime) -> bool {
         let is_held = self.lease.as_ref().is_some_and(|lease| lease.until > now && lease.node != node);
         !is_held && self.error.as_ref().is_none_or(|error| error.retry_at <= now)
@@ -511,15 +518,15 @@ record! {
 }
 
 choice! {
-    /// What can be done with a queue. The last three take at most [`COPIES_MAX`] entries at a time.
+    /// The operations on a replication queue. The last three take at most [`COPIES_MAX`] entries at a time.
     pub enum CopyChange {
         /// Takes the lease. Refused as `JobConflict` unless the queue [is free](CopyQueue::is_free).
         1 => Lease(NodeId),
         /// Refused as `JobConflict` unless the fence is that of the last lease.
         2 => Report(CopyReport),
-        /// Has versions sent again, under the present generation, that have failed before this time.
+        /// Queues the versions that failed before this time again, under the current generation.
         3 => Retry(HybridTime),
-        /// Removes their entries.
+        /// Removes the entries of the versions that failed before this time.
         4 => GiveUp(HybridTime),
         /// Removes the entries of a queue that is abandoned, and then the queue.
         5 => Clear,
@@ -527,7 +534,7 @@ choice! {
 }
 
 record! {
-    /// What a gateway has done. It renews the lease, or with an error ends it.
+    /// A gateway's replication report. It renews the lease, or ends the lease if it has an error.
     pub struct CopyReport {
         1 => fence: u64,
         2 => results: Vec<CopyResult>,
@@ -536,11 +543,11 @@ record! {
 }
 
 record! {
-    /// What has become of one entry.
+    /// The result for one queue entry.
     pub struct CopyResult {
         1 => key: String,
         2 => version: VersionId,
-        /// What the row had when it was read. If it has changed since, the entry stays.
+        /// The row's change times when it was read. If they have changed since, the entry stays.
         3 => changed: ChangeTimes,
         4 => end: CopyEnd,
     }
@@ -551,11 +558,12 @@ choice! {
     pub enum CopyEnd {
         /// The destination has the version, as [`RemoteCopy::stored`] says.
         1 => Stored(String),
-        /// It will not take it, for this reason.
+        /// The destination refuses the version, for this reason.
         2 => Refused(String),
-        /// An error that concerns this version, and may pass. It is deferred, and fails at last.
+        /// An error that concerns this version, and may be transient. The version is deferred, and fails after too many
+        /// errors.
         3 => Error(String),
-        /// It is deferred for this reason, however often.
+        /// The version is deferred for this reason, without a limit on retries.
         4 => Later(String),
         /// It is deferred because an earlier version of its key is.
         5 => Behind,
@@ -568,7 +576,7 @@ impl CopyEnd {
         matches!(self, CopyEnd::Stored(_) | CopyEnd::Refused(_))
     }
 
-    /// Returns what has gone wrong, if that may pass.
+    /// Returns the error, if it may be transient.
     pub fn error(&self) -> Option<&str> {
         if let CopyEnd::Error(reason) | CopyEnd::Later(reason) = self { Some(reason) } else { None }
     }

@@ -1,4 +1,4 @@
-//! Which rules of replication hold for a version.
+//! Selects the replication rules that apply to an object version.
 
 use crate::encryption::Encryption;
 use crate::object::ObjectRow;

@@ -1,4 +1,5 @@
-//! Sealing objects anew: the command that changes a row, and the cursor of the job that sends it.
+//! Re-encryption of objects under new data keys (DEKs): the command that changes a row, and the cursor of the job that
+//! sends it.
 
 use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
 use crate::lifecycle::BucketTour;
@@ -10,7 +11,7 @@ record! {
     /// that the row does not refer to afterwards, old or new, are deleted.
     pub struct Reseal {
         1 => bucket: BucketId,
-        /// Of a part: the key that it stands under.
+        /// For a part: the key that its row is stored under.
         2 => key: String,
         3 => target: ResealTarget,
         /// The request that made the row.
@@ -18,7 +19,8 @@ record! {
         /// The DEK that the row's own envelope has named, if it had one.
         5 => old: Option<u64>,
         6 => size_bytes: u64,
-        /// It has an envelope. An object of parts keeps its body, and takes the envelope only if it has none.
+        /// The new content, with its envelope. A multipart object keeps its body, and takes the envelope only if it has
+        /// none.
         7 => content: Content,
         /// Takes the place of an object's checksum, which was sealed with the old DEK.
         8 => checksum: Option<Checksum>,
@@ -26,7 +28,7 @@ record! {
 }
 
 choice! {
-    /// The row that is sealed anew.
+    /// The row to re-encrypt.
     pub enum ResealTarget {
         /// A version of an object, which may be `null`.
         1 => Object(VersionId),
@@ -42,10 +44,11 @@ record! {
         1 => tour: BucketTour,
         /// Only keys that begin with this.
         2 => prefix: String,
-        /// What is encrypted already gets new DEKs too.
+        /// Objects that are already encrypted get new DEKs too.
         3 => is_for_all: bool,
         4 => place: EncryptPlace,
-        /// Objects that have been sealed anew, those of SSE-C that could not be, and objects and uploads that have failed.
+        /// Counts of re-encrypted objects, of SSE-C objects that could not be re-encrypted, and of failed objects and
+        /// uploads.
         5 => sealed: u64,
         6 => of_customers: u64,
         7 => failed: u64,
@@ -53,7 +56,7 @@ record! {
 }
 
 record! {
-    /// How far that job is within a bucket.
+    /// The position of an encryption job within a bucket.
     #[derive(Default)]
     pub struct EncryptPlace {
         /// The open uploads are done.
@@ -64,7 +67,7 @@ record! {
         4 => modified: Option<HybridTime>,
         /// How often the next upload has changed while it was tried.
         5 => tries: u32,
-        /// The last page had something to do, so a short one will do next.
+        /// The last page had work, so the next one can be short.
         6 => is_dense: bool,
     }
 }

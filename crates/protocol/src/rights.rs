@@ -1,16 +1,16 @@
-//! Who may order what of a disk: one row for every action, deny by default. What each role may ask of the metadata stands
-//! beside its commands, in `plinth_meta`.
+//! Access control for disk requests: the node roles that may send each action. The default is to deny. The rights for
+//! metadata requests are beside their commands, in `plinth_meta`.
 
 use crate::ids::NodeId;
 use crate::rpc::{Failure, FailureKind, Role};
 use crate::storage::{StorageAction, StorageRequest};
 
 impl StorageAction {
-    /// Returns the roles that may order the action. An action without a row does not compile.
+    /// Returns the roles that may request the action. An action without a row does not compile.
     ///
-    /// Fragments are the gateways' affair: they write, read and delete them by the rows of the metadata, and a census lists
-    /// them to compare them with these rows. A storage node reaches its own disks without a call and has no business on
-    /// another's. Repair does not widen these rows: a worker reads by a [`JobTicket`](crate::repair::JobTicket).
+    /// Gateways manage fragments: they write, read and delete them according to the metadata, and list them for a
+    /// census. A storage node reaches its own disks without a call, and has no access to another node's. Repair does
+    /// not widen these rights: a worker reads under a [`JobTicket`](crate::repair::JobTicket).
     pub const fn callers(&self) -> &'static [Role] {
         match self {
             StorageAction::Read(_) => &[Role::Gateway, Role::Backup],
@@ -26,7 +26,7 @@ impl StorageAction {
 }
 
 impl StorageRequest {
-    /// Fails with `Denied` unless one of the caller's roles may order the action.
+    /// Fails with `Denied` unless one of the caller's roles may request the action.
     pub fn check_caller(&self, caller: NodeId, roles: &[Role]) -> Result<(), Failure> {
         let callers = self.action.callers();
         if roles.iter().any(|role| role.is_among(callers)) {

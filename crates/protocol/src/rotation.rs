@@ -1,4 +1,5 @@
-//! Rotation of a bucket's KEK: finding the envelopes of older versions, and wrapping their DEKs anew (decision 110).
+//! Records for rotating a bucket's key-encryption key (KEK): finding the envelopes under older versions, and rewrapping
+//! their data keys (DEKs).
 
 use crate::encryption::{Envelope, KekRing, KekScope, WRAPPED_KEY_BYTES};
 use crate::ids::{BucketId, GroupId};
@@ -9,7 +10,7 @@ use bytes::Bytes;
 pub const ENVELOPES_MAX: usize = 200;
 
 choice! {
-    /// The KEKs that an order is for.
+    /// The KEKs that a command applies to.
     pub enum KeyTarget {
         1 => All,
         /// Those of an account's buckets, deleted ones included.
@@ -42,13 +43,13 @@ record! {
     /// KEKs. There may be none although others follow: a page is bounded in the rows that it reads.
     pub struct RingsPage {
         1 => rings: Vec<KekRing>,
-        /// What the next page starts after; absent after the last one.
+        /// The cursor for the next page; absent after the last page.
         2 => next: Option<KekScope>,
     }
 }
 
 numbered! {
-    /// The rows of a bucket that a pass goes through.
+    /// The kinds of a bucket's rows that a scan visits.
     pub enum RowKind {
         Upload = 1,
         Part = 2,
@@ -69,10 +70,10 @@ record! {
 }
 
 record! {
-    /// A page of a bucket's envelopes under older versions of its KEK: those of uploads, then of parts, then of bodies. An
-    /// envelope only ever passes from an upload to a body, so one pass meets each that exists all the time.
+    /// A page of a bucket's envelopes under older versions of its KEK: those of uploads, then of parts, then of bodies.
+    /// An envelope only ever passes from an upload to a body, so one scan sees every envelope that exists throughout.
     pub struct EnvelopesQuery {
-        /// It need not be open.
+        /// The bucket, which need not be open.
         1 => bucket: BucketId,
         2 => below: u32,
         3 => after: Option<RowPlace>,
@@ -85,7 +86,7 @@ record! {
         1 => rows: Vec<(RowPlace, Envelope)>,
         /// Bodies that were looked at.
         2 => bodies: u64,
-        /// What the next page starts after; absent after the last one.
+        /// The cursor for the next page; absent after the last page.
         3 => next: Option<RowPlace>,
     }
 }
@@ -104,7 +105,7 @@ record! {
     /// Replaces envelopes by compare-and-set, also those of locked versions. The outcome is how many it has replaced.
     pub struct Rewrap {
         1 => bucket: BucketId,
-        /// The version that has wrapped all of them anew; refused as `KekTooOld` below the floor.
+        /// The KEK version of all new envelopes; refused as `KekTooOld` below the bucket's minimum version.
         2 => version: u32,
         /// At most [`ENVELOPES_MAX`].
         3 => rows: Vec<Rewrapped>,
@@ -112,7 +113,7 @@ record! {
 }
 
 record! {
-    /// Where a rotation stands. A job without a cursor rotates all KEKs that are older than a year.
+    /// The cursor of a rotation job. A job without a cursor rotates all KEKs that are older than a year.
     pub struct RekeyCursor {
         1 => target: KeyTarget,
         /// Only KEKs whose newest version is at least so old, in milliseconds.
@@ -141,12 +142,12 @@ impl RekeyCursor {
 }
 
 record! {
-    /// Where the rotation of one bucket stands.
+    /// The progress of one bucket's rotation.
     pub struct RekeyTurn {
         1 => bucket: BucketId,
         /// The new version.
         2 => version: u32,
-        /// The shard that is gone through; absent until the version exists and all shards have it as their floor.
+        /// The shard being scanned; absent until the new version exists and is the minimum version in all shards.
         3 => shard: Option<GroupId>,
         4 => after: Option<RowPlace>,
         /// This is the second pass, which must find nothing.
@@ -155,7 +156,7 @@ record! {
 }
 
 record! {
-    /// What a metadata node knows of the provider that wraps new versions.
+    /// A metadata node's view of the KMS provider that wraps new KEK versions.
     pub struct ProviderState {
         1 => name: String,
         /// Each version gets a key of its own.

@@ -1,4 +1,4 @@
-//! Methods, roles and failures: the frame around every request between nodes.
+//! The types that all calls between nodes share: node roles, methods, and failures.
 
 use crate::ids::NodeId;
 use crate::wire::WireError;
@@ -6,7 +6,7 @@ use crate::{numbered, record};
 use std::fmt;
 
 numbered! {
-    /// What a node does. One node may have several.
+    /// A role of a node. One node may have several.
     pub enum Role {
         /// Speaks S3; holds no state.
         Gateway = 1,
@@ -18,7 +18,7 @@ numbered! {
         Admin = 4,
         /// Holds only a join token: may ask for admission, nothing else.
         Joining = 5,
-        /// A backup domain: reads all rows and stripes, and gets KEKs sealed to its grant's recipient.
+        /// A backup agent: reads all rows and stripes, and gets KEKs sealed to its grant's recipient key.
         Backup = 6,
         /// Writes a backup into the cluster: may do what a gateway may, and import.
         Restore = 7,
@@ -26,12 +26,12 @@ numbered! {
 }
 
 impl Role {
-    /// Returns whether it comes with an operator's grant, for somebody outside the cluster.
+    /// Returns whether the role belongs to a party outside the cluster, which needs an operator's grant.
     pub const fn is_granted(self) -> bool {
         matches!(self, Role::Backup | Role::Restore)
     }
 
-    /// Returns whether it may do what these roles may.
+    /// Returns whether this role has the rights of one of these roles.
     pub fn is_among(self, roles: &[Role]) -> bool {
         roles.contains(&self) || self == Role::Restore && roles.contains(&Role::Gateway)
     }
@@ -68,7 +68,7 @@ numbered! {
         Ping = 6,
         /// Renewal of the caller's own certificate: `meta::CertifyRequest`.
         Certify = 7,
-        /// An order for a repair worker, or a worker's request under its ticket: `repair::RepairRequest`.
+        /// A request to a repair worker, or a worker's request under its repair token: `repair::RepairRequest`.
         Repair = 8,
     }
 }
@@ -93,7 +93,7 @@ impl Method {
 }
 
 numbered! {
-    /// What the caller of a failed request should do.
+    /// The kinds of failure, sorted by how the caller should react.
     pub enum FailureKind {
         /// Try again, perhaps elsewhere: no leader, no connection, time ran out before the work began.
         Unavailable = 1,
@@ -123,7 +123,7 @@ numbered! {
 }
 
 record! {
-    /// Why a request failed, as it travels.
+    /// The failure of a request, in its wire form.
     pub struct Failure {
         1 => kind: FailureKind,
         2 => text: String,

@@ -1,4 +1,4 @@
-//! What scrubs have found, and the order that gives those of a demo something to find.
+//! Reports of scrub findings, and the demo's request to corrupt stored data so that a scrub has something to find.
 
 use crate::{numbered, record};
 
@@ -35,7 +35,7 @@ record! {
     /// Damage of one kind since a node's start.
     pub struct ScrubCount {
         1 => part: ScrubPart,
-        /// By the scrub, a read or the start.
+        /// Damage found by the scrub, by a read or at start-up.
         2 => found: u64,
         3 => repaired: u64,
     }
@@ -51,7 +51,7 @@ record! {
 }
 
 record! {
-    /// What is to be damaged in a demo.
+    /// A request to damage stored data in a demo.
     pub struct CorruptOrder {
         /// A disk, or a metadata node.
         1 => name: String,

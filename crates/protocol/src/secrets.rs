@@ -1,4 +1,4 @@
-//! The secrets of access keys and session keys, as the directory keeps them (decision 113).
+//! The stored format of the wrapped secrets of access keys and session keys in the IAM directory.
 //!
 //! | bytes | what |
 //! | --- | --- |
@@ -13,7 +13,7 @@ use bytes::Bytes;
 /// Most entities whose secrets one command replaces.
 pub const NEW_SECRETS_MAX: usize = 200;
 
-/// Returns the version that has wrapped a secret, and the rest of it.
+/// Splits a wrapped secret into its KEK version and the wrapped bytes.
 pub fn split_version(wrapped: &[u8]) -> (u32, &[u8]) {
     match wrapped.split_first_chunk() {
         Some((version, rest)) if rest.len().is_multiple_of(8) => (u32::from_be_bytes(*version), rest),
@@ -21,7 +21,7 @@ pub fn split_version(wrapped: &[u8]) -> (u32, &[u8]) {
     }
 }
 
-/// Puts the version before what it has wrapped.
+/// Prefixes wrapped bytes with their KEK version.
 pub fn join_version(version: u32, wrapped: Bytes) -> Bytes {
     if version == 0 { wrapped } else { [&version.to_be_bytes(), &wrapped[..]].concat().into() }
 }
@@ -36,7 +36,7 @@ impl Entity {
         }
     }
 
-    /// The same, to change them.
+    /// Returns the entity's wrapped secrets, to change them.
     pub fn secrets_mut(&mut self) -> Vec<&mut Hidden<Bytes>> {
         match self {
             Entity::Key(key) => vec![&mut key.wrapped_secret],

@@ -1,4 +1,4 @@
-//! Snapshots and clones of buckets, and their recovery to a time (decision 118).
+//! Records of bucket snapshots, clones, and point-in-time recovery.
 //!
 //! A snapshot is a bucket without rows: its shard answers from the versions that its source had at one time. A clone is an
 //! ordinary bucket whose first rows [`Link`] to those versions. A recovery adds versions that link to older ones of their
@@ -11,7 +11,7 @@ use crate::{numbered, record};
 pub const STEP_KEYS_MAX: u32 = 200;
 
 numbered! {
-    /// What a bucket is that was made from another one.
+    /// The kinds of bucket that are derived from another bucket.
     pub enum OriginKind {
         /// It shows its parent as it was, and takes no writes.
         Snapshot = 1,
@@ -21,7 +21,7 @@ numbered! {
 }
 
 record! {
-    /// What a bucket was made from. Both have one owner and lie in one shard.
+    /// The parent of a snapshot or a clone. Both buckets have the same owner and the same shard.
     #[derive(Copy)]
     pub struct Origin {
         1 => kind: OriginKind,
@@ -50,10 +50,11 @@ record! {
 }
 
 record! {
-    /// What a shard knows of a snapshot or a clone.
+    /// A shard's record of a snapshot or a clone.
     pub struct Derivation {
         1 => origin: Origin,
-        /// What it shows, or has begun with. Absent before it is attached, and once a snapshot is released.
+        /// The moment that a snapshot shows, or that a clone started from. Absent before the bucket is attached, and
+        /// once a snapshot is released.
         2 => moment: Option<Moment>,
         /// Of a snapshot: the clones that are attached to it.
         3 => clones: u64,
@@ -74,7 +75,7 @@ record! {
         2 => prefix: String,
         /// The last key that has been looked at.
         3 => after: Option<String>,
-        /// A key that has been written from then on stays as it is. Absent: the commit only tells its time.
+        /// A key that has been written since this time is left unchanged. Absent: the commit only returns its time.
         4 => began: Option<HybridTime>,
         /// Only count.
         5 => is_dry_run: bool,
@@ -82,7 +83,7 @@ record! {
 }
 
 record! {
-    /// What a recovery has done with keys.
+    /// Counts of the keys that a recovery has visited, by result.
     #[derive(Default, Copy)]
     pub struct RecoveryCounts {
         /// They have an older version as their current one again.
@@ -115,7 +116,7 @@ impl RecoveryCounts {
 }
 
 record! {
-    /// Where a recovery stands: the cursor of its job, and the outcome of one commit.
+    /// The progress of a recovery: the cursor of its job, and the outcome of one commit.
     pub struct RecoveryState {
         /// The next commit; absent after the last one.
         1 => next: Option<RecoverKeys>,

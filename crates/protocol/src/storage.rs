@@ -1,4 +1,4 @@
-//! Requests to a disk. The payload of a put and of a read reply is a run of frames.
+//! Requests to a storage node's disks, and their replies. The payload of a put and of a read reply is a run of frames.
 
 use crate::ids::{DiskId, FragmentId, Incarnation, PgId};
 use crate::stripe::FragmentHeader;
@@ -33,7 +33,8 @@ record! {
 }
 
 choice! {
-    /// What the disk shall do. A put is the common case: boxing it would cost more than the others' size.
+    /// The operation that a disk is asked for. A put is the common case: boxing it would cost more than the others'
+    /// size.
     #[allow(clippy::large_enum_variant)]
     pub enum StorageAction {
         /// Store a fragment durably; the RPC's payload is its frames. Repeating it is harmless.
@@ -50,8 +51,8 @@ choice! {
         6 => Disk,
         /// List quarantined fragments in id order, each with its header where that is whole.
         7 => Damaged(ListDamaged),
-        /// Verify so many bytes at full speed, from where the scrub stands; at most the whole disk. Answered at once, so 0
-        /// only asks how far that is.
+        /// Verify this many bytes at full speed, from the scrub's position; at most the whole disk. Answered at once,
+        /// so 0 only asks for the progress.
         8 => Verify(u64),
     }
 }
@@ -69,8 +70,8 @@ record! {
     /// Fragments to delete, at most [`DELETE_FRAGMENTS_MAX`].
     pub struct DeleteFragments {
         1 => fragments: Vec<FragmentId>,
-        /// If some are old copies of stripes that live on: their placement groups, each with the generation in which the
-        /// copies are not needed. In any other generation the disk's node refuses the request with `Conflict`.
+        /// If some fragments are old copies of live stripes: their placement groups, each with the generation in which
+        /// the copies are not needed. In any other generation the disk's node refuses the request with `Conflict`.
         24 -> generations: Vec<(PgId, u32)>,
     }
 }
@@ -126,7 +127,7 @@ record! {
     /// A fragment that its disk keeps as damaged.
     pub struct DamagedFragment {
         1 => fragment: FragmentId,
-        /// What it says of itself, where that part of it is whole.
+        /// The fragment's header, if that is intact.
         2 => header: Option<FragmentHeader>,
     }
 }
@@ -170,7 +171,7 @@ record! {
         6 => fenced: Option<String>,
         /// Fragments that failed a check and are kept aside, and other damage found on the disk.
         7 => quarantined: u64,
-        /// Used bytes from which on puts are refused.
+        /// The used bytes at which puts are refused.
         8 -> write_stop_bytes: Option<u64>,
     }
 }

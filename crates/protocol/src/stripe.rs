@@ -1,8 +1,7 @@
 //! Stripes: the unit of erasure coding, and how a row refers to one.
 //!
-//! All of these are records of tagged fields (see [`crate::wire`]), every field required of its
-//! readers; the ids and the code have bytes of their own. A fragment on disk is its header, in the
-//! body of a record of the journal, and its frames (see [`crate::frame`]).
+//! These are records of tagged fields (see [`crate::wire`]); the ids and the code have fixed layouts. On disk a
+//! fragment is its header, in the body of a journal record, and its frames (see [`crate::frame`]).
 //!
 //! | record           | tag | value                                                             |
 //! |------------------|-----|-------------------------------------------------------------------|
@@ -80,7 +79,7 @@ impl Code {
         self.k as usize + self.m as usize
     }
 
-    /// Returns the code of the design's table for this many live failure domains.
+    /// Returns the default code for this many live failure domains.
     pub const fn for_domains(domains: usize) -> Self {
         match domains {
             0 | 1 => Code::new(1, 0),
@@ -132,13 +131,13 @@ impl Wire for Code {
 }
 
 record! {
-    /// Encryption of a stripe (C18): each frame of a data fragment is one sealed block.
+    /// The encryption of a stripe: each frame of a data fragment is one sealed block.
     #[derive(Copy)]
     pub struct Sealing {
         1 => algorithm: u8,
         /// The DEK's name in its envelope.
         2 => key: u64,
-        /// Drawn for each write of an object or part. Its blocks open under no other.
+        /// Random for each write of an object or part. The stripe's blocks decrypt only with this id.
         3 => id: u128,
     }
 }
@@ -159,7 +158,7 @@ record! {
         5 => payload_bytes: u64,
         /// Payload bytes of each data fragment but the last.
         6 => fragment_payload_bytes: u32,
-        /// Bit i: fragment i was not durable when the row was committed, and is owed.
+        /// Bit i: fragment i was not durable when the row was committed, and must be rebuilt.
         7 => missing: Option<u32>,
         /// Object bytes before compression, where compressed (zstd).
         8 => plain_bytes: Option<u64>,
@@ -172,9 +171,9 @@ record! {
 }
 
 impl StripeRef {
-    /// Checks that the sizes, the code and the owed fragments are possible together. Whoever takes a
-    /// reference from outside (a request, a reply, a row, a fragment's header) asks this first; the
-    /// other methods compute something for any reference, but only for a possible one what they say.
+    /// Checks that the sizes, the code and the missing fragments are consistent. Call it first on any reference from
+    /// outside (a request, a reply, a row, a fragment's header). The other methods return a value for any reference,
+    /// but a meaningful one only for a valid reference.
     ///
     /// Fails with `OutOfRange`, which names the field.
     pub fn check(&self) -> Result<(), WireError> {
@@ -236,7 +235,7 @@ impl StripeRef {
         (usize::from(index) + rotation) % width
     }
 
-    /// Returns whether a fragment is owed: absent since the row was committed.
+    /// Returns whether a fragment is missing: absent since the row was committed.
     pub fn is_missing(&self, index: u8) -> bool {
         self.missing.and_then(|missing| missing.checked_shr(u32::from(index))).is_some_and(|bits| bits & 1 == 1)
     }
@@ -246,7 +245,7 @@ impl StripeRef {
         self.away.and_then(|away| away.checked_shr(u32::from(index))).is_some_and(|bits| bits & 1 == 1)
     }
 
-    /// Returns whether background work has something to write: fragments that are owed, or away.
+    /// Returns whether background work has fragments to write: missing ones, or ones on a slot's previous disk.
     pub fn has_work(&self) -> bool {
         self.missing.unwrap_or(0) | self.away.unwrap_or(0) != 0
     }
@@ -263,7 +262,7 @@ impl StripeRef {
 }
 
 record! {
-    /// Whose bytes a fragment holds: the namespace can be rebuilt from these alone.
+    /// The object or part that a fragment belongs to. The namespace can be rebuilt from these records alone.
     pub struct Owner {
         1 => bucket: BucketId,
         2 => key: String,
@@ -274,7 +273,7 @@ record! {
         5 => ordinal: u32,
         /// Offset of the stripe's first byte in its object or part.
         6 => offset: u64,
-        /// Of an object that is no multipart one: the id that it has if its bucket keeps versions or is atomic.
+        /// For an object without parts: its version id, if its bucket keeps versions or is atomic.
         70 -> version: Option<crate::ids::VersionId>,
     }
 }
@@ -291,7 +290,7 @@ record! {
         5 -> envelope: Option<Box<crate::encryption::Envelope>>,
         /// The bytes of the object or part are a run of zstd frames.
         6 -> is_compressed: bool,
-        /// The envelope's KEK as the KMS has wrapped it, likewise.
+        /// The envelope's KEK as the KMS has wrapped it, also for a scan without metadata.
         7 -> kek: Option<Box<crate::encryption::KekVersion>>,
     }
 }

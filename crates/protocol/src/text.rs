@@ -1,7 +1,7 @@
-//! Characters that make displayed text lie, and how output for people and for programs shows them.
+//! Escapes control and bidirectional characters in output for people and for programs.
 //!
 //! Names, keys and reasons are chosen by clients. A control character is a command for a terminal, and a bidirectional
-//! one reverses what follows it.
+//! one reverses the text after it.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! The versions of keys: how they are listed, and how lifecycle rules delete them.
+//! The messages for listing object versions, and for deleting the versions that lifecycle rules expire.
 
 use crate::ids::{BucketId, HybridTime, RequestId, VersionId};
 use crate::object::{ObjectRow, Tags};
@@ -57,7 +57,7 @@ record! {
 }
 
 record! {
-    /// What a delete has done in a bucket with versions.
+    /// The result of a delete in a bucket with versions.
     #[derive(Copy)]
     pub struct Removal {
         /// The delete marker that it has made, or the version that it has named.
@@ -68,23 +68,23 @@ record! {
 }
 
 record! {
-    /// Deletes what lifecycle rules have judged. The outcome counts the deletions: `Changed`.
+    /// Deletes versions that lifecycle rules have expired. The outcome counts the deletions: `Changed`.
     ///
     /// Refused as `StaleEpoch` if the shard knows a later revision of the bucket's configuration.
     pub struct Expire {
         1 => bucket: BucketId,
         /// The revision that the rules belong to.
         2 => revision: u64,
-        /// At most [`EXPIRIES_MAX`]. One that is locked, or no longer as it was judged, is passed over.
+        /// At most [`EXPIRIES_MAX`]. A version that is locked, or has changed since it was evaluated, is skipped.
         3 => expiries: Vec<Expiry>,
     }
 }
 
 record! {
-    /// One version as a listing has shown it.
+    /// One version to expire, as a listing has shown it.
     ///
-    /// A current object is deleted as by a request without a version id. A current delete marker goes only if it is all
-    /// that its key has. A noncurrent version or marker goes for good.
+    /// A current object is deleted as by a request without a version id. A current delete marker is removed only if its
+    /// key has no other version. A noncurrent version or marker is deleted permanently.
     pub struct Expiry {
         1 => key: String,
         2 => version: VersionId,

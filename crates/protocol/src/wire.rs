@@ -1,4 +1,4 @@
-//! Tag-length fields: how every record, row and message becomes bytes.
+//! The wire encoding of every record, row and message: a sequence of tag-length-value fields.
 //!
 //! | bytes  | content                                                                  |
 //! |--------|--------------------------------------------------------------------------|
@@ -29,7 +29,7 @@
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Why bytes could not be read as the record that they should be.
+/// An error in decoding a record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// The input ended inside a field.
@@ -54,8 +54,8 @@ pub enum WireError {
 
 /// A value with one canonical byte form.
 pub trait Wire: Sized {
-    /// Whether some value's bytes may be none. Where they can't, no bytes mean an absent option also
-    /// where the option is all there is, as in a variant of a choice.
+    /// Whether some value encodes to zero bytes. If none does, zero bytes mean an absent option even where the option
+    /// is the whole input, as in a variant of a choice.
     const MAY_BE_EMPTY: bool = true;
 
     /// Appends the value's bytes.
@@ -94,8 +94,8 @@ const VARINT_BYTES_MAX: usize = 10;
 
 /// A record: a run of tagged fields.
 pub trait Record: Wire {
-    /// The tags of the fields that this version knows, ascending. Whoever rewrites a record in
-    /// place keeps the ignorable fields beyond these.
+    /// The tags of the fields that this version knows, ascending. Code that rewrites a record in place keeps any other
+    /// ignorable fields.
     const TAGS: &'static [u64];
 }
 
@@ -424,8 +424,8 @@ impl<T: Wire> Wire for Option<T> {
     }
 }
 
-/// How deep values may stand inside each other through a box: a value that holds its own kind costs
-/// stack for each level, and a level costs a sender one byte.
+/// Deepest nesting of boxed values. A recursive value costs the decoder stack for each level, and its sender only one
+/// byte.
 pub const NESTING_MAX: u32 = 8;
 
 thread_local! {

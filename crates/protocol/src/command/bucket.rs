@@ -1,5 +1,6 @@
-//! Commands for buckets. A bucket is created in the system group, opened in its shards, then activated; it is deleted the other
-//! way round. Each change has a number, so that a late step of an earlier one is refused.
+//! Commands that create, configure and delete buckets. A bucket is created in the system group, opened in its shards,
+//! then activated; deletion runs in reverse. Each change has a number, so that a late step of an earlier change is
+//! refused.
 
 use crate::bucket::{BucketChange, BucketRules};
 use crate::ids::BucketId;
@@ -23,12 +24,12 @@ choice! {
         /// Takes a closing bucket back to active: its shard was not empty.
         67 => KeepBucket(BucketId),
         68 => RemoveBucket(BucketId),
-        /// Shows a bucket that all shards have opened, if no later change has begun.
+        /// Makes a bucket visible that all shards have opened, if no later change has begun.
         82 => ActivateAttempt(BucketAttempt),
-        /// Begins the deletion of an active bucket under a new number; the outcome is the row with it. Of a bucket
-        /// that is being deleted already: its row.
+        /// Begins the deletion of an active bucket under a new number; the outcome is the row with that number. If a
+        /// deletion is already under way, the outcome is the current row.
         83 => BeginDeleteAttempt(BucketId),
-        /// Turns a deletion round, under a new number: a shard was not empty.
+        /// Reverses a deletion, under a new number: a shard was not empty.
         84 => ReopenBucket(BucketAttempt),
         /// Removes a bucket that all shards have closed, if no later change has begun.
         85 => RemoveAttempt(BucketAttempt),
@@ -40,9 +41,9 @@ choice! {
         252 => SettleRules(SettleRules),
         /// `OpenAttempt` and `LearnRules` in one commit, so that no object is written without the rules.
         253 => OpenWithRules(OpenWithRules),
-        /// Has its shard take a snapshot, or bind a clone to its snapshot, unless it has; the outcome is `Derived`.
+        /// Makes the shard take a snapshot, or bind a clone to its snapshot. Idempotent; the outcome is `Derived`.
         400 => AttachBucket(BucketId),
-        /// Has its shard give up a snapshot that has no clones, so that it can be closed; the outcome is `Derived`.
+        /// Makes the shard release a snapshot that has no clones, so that it can be closed; the outcome is `Derived`.
         401 => ReleaseSnapshot(BucketId),
     }
 }
@@ -54,18 +55,18 @@ record! {
         2 => name: String,
         3 => owner: String,
         4 => location: Option<String>,
-        /// The sender goes on by `OpenAttempt` and `ActivateAttempt`: the row gets a number.
+        /// The sender continues with `OpenAttempt` and `ActivateAttempt`, so the row gets a number.
         5 -> numbered: bool,
         /// Who may use the bucket, unless it is private. The bucket id in it is not read.
         44 => access: Option<crate::iam::BucketAccess>,
-        /// The configuration that it has from its beginning.
+        /// The bucket's initial configuration.
         70 => changes: Vec<BucketChange>,
     }
 }
 
 record! {
-    /// A change of a bucket: creation, deletion, or a deletion turned round. Group 0 numbers them in its
-    /// log's order, so that a step of an earlier change that arrives late is known by its number.
+    /// A numbered change of a bucket: a creation, a deletion, or a reversed deletion. The system group numbers changes
+    /// in log order, so that a late step of an earlier change can be recognised.
     pub struct BucketAttempt {
         1 => bucket: BucketId,
         2 => attempt: u64,

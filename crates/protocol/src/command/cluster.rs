@@ -16,14 +16,14 @@ choice! {
     pub enum ClusterCommand {
         /// Raises the shard's fence: commits of writers below it fail from now on.
         11 => RaiseFence(WriterId),
-        /// Has the shard decide what follows in its log by newer rules, never by older ones again. The
-        /// leader sends it: which rules hold is a matter of the log, not of the voter that applies it.
+        /// Makes the shard apply all later log entries by a newer version of its rules, irreversibly. The leader sends
+        /// it, so that the log decides which rules hold, not the program version of each voter.
         12 => RaiseRules(u32),
-        /// Confirms a jump of time by more than a day, and a recovery: what expires goes by the group's time again. Any
+        /// Confirms a jump of time by more than a day, and a recovery: expiry follows the group's time again. For any
         /// group.
         40 => ConfirmTime,
-        /// Has the group go on from one voter, whose log no majority stood behind. Written into every group's log
-        /// offline, never sent: [`Recovery`] says what it means.
+        /// Makes the group continue from one voter, whose log no majority has confirmed. Written into every group's log
+        /// offline, never sent. See [`Recovery`].
         48 => Recover(Recovery),
         /// Hands out a writer id to a gateway.
         69 => RegisterWriter(NodeId),
@@ -42,9 +42,9 @@ choice! {
         /// Applies a plan, unless that was done before.
         151 => CommitPlan(Box<CommitPlan>),
         76 => SetVoters(SetVoters),
-        /// A voter's own promise (boot counter, log id, durable floor), checked at every handshake.
+        /// Records a voter's boot counter, log id and durable floor, which are checked at every handshake.
         81 => RecordVoter(VoterRecord),
-        /// A node says where it is reached: from itself alone.
+        /// Records a node's address. Only that node may send it.
         90 => AnnounceAddress(NodeAddress),
         79 => CreateJoinToken(JoinTokenRow),
         /// Uses a join token up: once, before its expiry.
@@ -53,7 +53,7 @@ choice! {
         96 => AdmitNode(Box<AdmitNode>),
         /// Withdraws a join token, by its hash.
         97 => RevokeJoinToken([u8; 32]),
-        /// Writes down a certificate, and the key of a node whose key is not known yet.
+        /// Records a certificate, and the node's public key if that is not known yet.
         98 => RecordCertificate(CertificateRow),
         /// Refuses a certificate from now on, by its serial number.
         99 => RevokeCertificate(u128),
@@ -61,25 +61,26 @@ choice! {
         100 => DenyNode(DenyNode),
         /// Raises the cluster's feature level. The leader sends it once every voter has told that it knows the level.
         101 => RaiseFeatureLevel(u32),
-        /// Has disks be emptied, or takes them back.
+        /// Starts or cancels the draining of disks.
         102 => SetLeaving(SetLeaving),
-        /// Says that of the moves of slots up to this one ([`ClusterMap::slot_moves`]) nothing is left to copy: disks that
-        /// have been emptied are retired.
+        /// Declares that all slot moves up to this one ([`ClusterMap::slot_moves`]) have nothing left to copy. Drained
+        /// disks are retired.
         103 => EndMoves(u64),
-        /// Takes note of a start of a disk, and of how far its log has got. Refused where the disk is an old image, a
-        /// copy or another node's: its node does not serve it then.
+        /// Records a start of a disk, and the position of its log. Refused if the disk is an old image, a copy or
+        /// another node's; its node then does not serve it.
         120 => RecordDisk(DiskBoot),
-        /// Takes note that slots are rebuilt, while other moves go on. The leader sends it, for at most
+        /// Records that slots are fully rebuilt, while other moves continue. The leader sends it, for at most
         /// [`MOVED_GROUPS_MAX`](super::MOVED_GROUPS_MAX) placement groups.
         140 => SettleRebuilt(Vec<RebuiltSlots>),
         /// Sets the state of a disk or node, with the reason.
         170 => DecideState(DecideState),
-        /// May have a disk marked as slow or suspect for a while.
+        /// A gateway's hint, which may mark a disk as slow or suspect for a while.
         171 => HintDisk(DiskHint),
-        /// Ends such a mark if its time is over.
+        /// Ends a disk's slow or suspect mark if it has expired.
         172 => EndEjection(DiskId),
         173 => Cordon(Cordon),
-        /// Cordons or denies a node for a time, or for longer than before. Refused where that would end an order which has no end.
+        /// Cordons or denies a node for a time, or extends that time. Refused if it would put an end to an indefinite
+        /// cordon or denial.
         174 => Restrict(Restrict),
         /// Ends a node's cordon and denial if their time is over.
         175 => EndRestrictions(NodeId),
@@ -89,7 +90,7 @@ choice! {
 }
 
 record! {
-    /// What a cluster begins with: its map and the first access keys.
+    /// The initial state of a cluster: its map and the first access keys.
     pub struct Founding {
         1 => map: ClusterMap,
         2 => keys: Vec<AccessKeyRow>,
@@ -97,7 +98,7 @@ record! {
 }
 
 record! {
-    /// Where a node is reached.
+    /// The network address of a node.
     pub struct NodeAddress {
         1 => node: NodeId,
         /// Host and port of the node-to-node socket, at most [`crate::meta::ADDRESS_BYTES_MAX`].
@@ -124,13 +125,13 @@ record! {
 }
 
 record! {
-    /// A start of a disk, and how far its log has got since.
+    /// A start of a disk, and the position that its log has reached since.
     pub struct DiskBoot {
         1 => disk: DiskId,
         /// The node that has it.
         2 => node: NodeId,
         3 => incarnation: Incarnation,
-        /// Counts the disk's starts; the disk itself keeps the count, durably, from before the start serves anything.
+        /// Counts the disk's starts. The disk stores the count durably before it serves any request.
         4 => boot: u64,
         /// Drawn at random when the node's process started.
         5 => session: u64,
@@ -140,22 +141,23 @@ record! {
 }
 
 record! {
-    /// What group 0 knows of a disk beside the map.
+    /// The system group's record of a disk, outside the cluster map.
     pub struct DiskHistory {
-        /// Its last start; absent until its node has told of one.
+        /// The disk's last start; absent until its node has reported one.
         1 -> boot: Option<DiskBoot>,
-        /// Since when it is in its present state; absent where that has not changed since group 0 keeps this.
+        /// When the disk entered its current state; absent if the state has not changed since the system group began to
+        /// record this.
         2 -> since: Option<HybridTime>,
-        /// When it was last started again: it may have come back as a recent image of itself.
+        /// When the disk was last restarted: it may have come back as a recent image of itself.
         40 -> restarted: Option<HybridTime>,
     }
 }
 
-/// Most disks that one order has emptied.
+/// Most disks that one command drains.
 pub const LEAVING_DISKS_MAX: usize = 1000;
 
 record! {
-    /// Whether disks are being emptied.
+    /// Starts or cancels the draining of disks.
     pub struct SetLeaving {
         1 => disks: Vec<DiskId>,
         2 => leaving: bool,
@@ -173,10 +175,10 @@ record! {
 }
 
 record! {
-    /// Slots of a placement group in which no stripe owes a fragment since their disks were lost.
+    /// Slots of a placement group whose disks were lost, and in which no stripe misses a fragment any more.
     pub struct RebuiltSlots {
         1 => pg: PgId,
-        /// The generation for which that holds. In any other the group is left as it is.
+        /// The generation that was checked. A group in any other generation is left unchanged.
         2 => generation: u32,
         /// Bit i: slot i.
         3 => slots: u32,
@@ -184,14 +186,14 @@ record! {
 }
 
 record! {
-    /// The voters of a group as its Raft membership stands; also creates the shard record.
+    /// The voters of a group according to its Raft membership. Also creates the shard record.
     pub struct SetVoters {
         1 => shard: ShardRecord,
     }
 }
 
 record! {
-    /// What group 0 knows of a voter's log.
+    /// The system group's record of a voter's log.
     pub struct VoterRecord {
         1 => node: NodeId,
         /// Drawn at random when the voter's log was formatted.
@@ -203,12 +205,12 @@ record! {
     }
 }
 
-/// The log id that the record of a lost voter has: no log has it, so the voter is never heard again.
+/// The log id in the record of a lost voter. No log has this id, so the voter is refused for ever.
 pub const LOST_LOG: u128 = 0;
 
 record! {
-    /// A recovery from one voter, after the majority was lost for good. What only the lost ones had acknowledged is
-    /// gone, so nothing that was deleted is destroyed until an operator confirms.
+    /// A recovery from one voter, after the majority was lost for good. Entries that only the lost voters had
+    /// acknowledged are gone, so deleted data is not destroyed until an operator confirms.
     pub struct Recovery {
         /// The voter that was left.
         1 => node: NodeId,
@@ -220,7 +222,7 @@ record! {
 }
 
 record! {
-    /// What applying a plan commits. Everything else follows from it.
+    /// The changes that applying a layout plan commits. All further work follows from them.
     #[derive(Default)]
     pub struct PlanSteps {
         1 => placement: Option<ChangePlacement>,
@@ -234,7 +236,7 @@ record! {
 }
 
 record! {
-    /// A plan is applied: all of its steps, or none.
+    /// Applies a layout plan: all of its steps, or none.
     pub struct CommitPlan {
         1 => approval: PlanApproval,
         /// The map on which the leader has checked the plan once more.
@@ -244,7 +246,7 @@ record! {
 }
 
 impl CommitPlan {
-    /// Checks what can be checked without any state, but for the placement groups.
+    /// Validates the fields that need no state, except the placement groups.
     pub fn check(&self) -> Result<(), WireError> {
         check_that(self.steps.drain.len() + self.steps.replace.len() <= LEAVING_DISKS_MAX, "disks")?;
         check_that(self.approval.by.len() <= JOB_TEXT_BYTES_MAX, "by")?;

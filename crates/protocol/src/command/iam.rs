@@ -1,4 +1,4 @@
-//! Commands for who may use the cluster through S3.
+//! Commands that change the IAM directory: accounts, identities, policies and access keys.
 
 use crate::hidden::Hidden;
 use crate::ids::HybridTime;
@@ -22,7 +22,7 @@ choice! {
 pub const ACCESS_KEY_ID_BYTES_MAX: usize = 128;
 
 /// Returns whether an access key can have this id: letters, digits, `-`, `_`, `.` and `@`, at most
-/// [`ACCESS_KEY_ID_BYTES_MAX`]. What is no id is never looked up.
+/// [`ACCESS_KEY_ID_BYTES_MAX`]. A malformed id is never looked up.
 pub fn is_access_key_id(id: &str) -> bool {
     (1..=ACCESS_KEY_ID_BYTES_MAX).contains(&id.len())
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'@'))

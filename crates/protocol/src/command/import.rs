@@ -1,4 +1,4 @@
-//! Commands of a restore: it writes versions that were made elsewhere, or earlier (decision 116).
+//! Commands of a restore from backup. They import object versions that were written earlier, or in another cluster.
 
 use super::Repack;
 use crate::encryption::Envelope;
@@ -14,23 +14,26 @@ pub const RESTORES_MAX: usize = 256;
 pub const RESTORE_TEXT_BYTES_MAX: usize = 2048;
 
 choice! {
-    /// A step of a restore. None causes an event or a replication. Quotas count what they write, and never refuse it.
+    /// A step of a restore. No step causes an event or replication. Quotas count the imported data, but never refuse
+    /// it.
     pub enum ImportCommand {
         /// The outcome is `Imported`.
         360 => Import(Import),
         361 => ImportPart(Box<ImportPart>),
-        /// Records a restore, unless one with its id is unfinished. The outcome is `Restore`: the one that counts.
+        /// Records a restore, unless one with the same id is unfinished. The outcome is `Restore`, with the record in
+        /// effect.
         362 => BeginRestore(RestoreRow),
         363 => EndRestore(u128),
-        /// Gives a row whose stripes are lost the same bytes from a backup. Unlike a repack it takes any redundancy that a write may
-        /// have. The outcome is `Changed`: 0 if the row has other stripes by now.
+        /// Replaces the lost stripes of a row with the same bytes from a backup. Unlike a repack, it accepts any
+        /// redundancy that a write may have. The outcome is `Changed`: 0 if the row has other stripes by now.
         364 => ReplaceLost(Repack),
         365 => ImportTombstones(ImportTombstones),
     }
 }
 
 record! {
-    /// At most [`IMPORTS_MAX`] deleted versions of keys in one shard. Those that a key has, or remembers, are passed over.
+    /// At most [`IMPORTS_MAX`] deleted versions of keys in one shard. A version that its key has, or remembers, is
+    /// skipped.
     pub struct ImportTombstones {
         1 => bucket: BucketId,
         2 => tombstones: Vec<Tombstone>,
@@ -44,13 +47,13 @@ record! {
         2 => version: VersionId,
         /// The time of the version.
         3 => modified: HybridTime,
-        /// When it is forgotten.
+        /// When the tombstone expires.
         4 => until: HybridTime,
     }
 }
 
 record! {
-    /// Versions of keys in one shard. Each is decided by itself, and changes nothing if it comes again.
+    /// Imports versions of keys in one shard. Each version is decided separately and idempotently.
     pub struct Import {
         1 => bucket: BucketId,
         2 => versions: Vec<ImportedVersion>,
@@ -61,15 +64,16 @@ record! {
     /// A version whose bytes are durable, or a delete marker.
     pub struct ImportedVersion {
         1 => key: String,
-        /// As it will be stored. In an atomic bucket it has a home without a key. It names no destination of replication.
+        /// The row as it will be stored. In an atomic bucket it has a `Home` without a key. It names no replication
+        /// destination.
         2 => row: ObjectRow,
-        /// Absent for a delete marker. Parts have come by [`ImportPart`].
+        /// Absent for a delete marker. Parts are imported beforehand by [`ImportPart`].
         3 => body: Option<ObjectBody>,
-        /// Absent: the version takes the place in the key's history that its time gives it, unless the key has its id.
+        /// Absent: the version is inserted into the key's history by its time, unless the key already has its id.
         ///
-        /// Present: it becomes the key's latest, unless that is equal to it or was written at this time or later. In a bucket
-        /// with versions it gets the present time, and nothing is destroyed. In others it replaces the object, and a marker
-        /// deletes it.
+        /// Present: the version becomes the key's latest, unless the latest is equal to it or was written at this time
+        /// or later. In a versioned bucket it gets the current time, and nothing is destroyed. In other buckets it
+        /// replaces the object, and a marker deletes the object.
         4 => over: Option<HybridTime>,
         /// Of an object of parts: the MD5 over the `md5` of their rows.
         5 => parts: Option<[u8; 16]>,
@@ -85,27 +89,28 @@ impl ObjectRow {
 }
 
 numbered! {
-    /// What has become of one version.
+    /// The result of importing one version.
     pub enum Imported {
         Written = 1,
-        /// The key has it already, or something newer.
+        /// The key already has this version, or a newer one.
         Unneeded = 2,
-        /// Its id is taken, its parts have changed, or disks have left meanwhile: it is to be written anew.
+        /// The version's id is taken, its parts have changed, or disks have left meanwhile. It must be written again.
         Stale = 3,
-        /// It does not fit its bucket: its versioning, its object lock, its scope or its snapshots.
+        /// The version conflicts with its bucket's versioning, object lock, scope or snapshots.
         Unfit = 4,
     }
 }
 
 record! {
-    /// A part whose bytes are durable. It stands in an open upload, which the first one opens, until its object is imported.
+    /// A part whose bytes are durable. It belongs to an open upload, which the first part opens, until its object is
+    /// imported.
     ///
     /// Refused as `AlreadyExists` if an object has the upload's id, or the upload has another DEK.
     pub struct ImportPart {
         1 => bucket: BucketId,
         2 => key: String,
         3 => upload: UploadId,
-        /// That of the object.
+        /// The object's envelope.
         4 => envelope: Option<Box<Envelope>>,
         5 => number: u16,
         6 => part: PartRow,
@@ -115,18 +120,19 @@ record! {
 record! {
     /// A restore into this cluster.
     pub struct RestoreRow {
-        /// The same for the same order, so that it is found again.
+        /// Equal for equal restore requests, so that a repeated request finds the record.
         1 => id: u128,
         2 => source: ClusterId,
         3 => source_name: String,
-        /// What is restored, for people.
+        /// A human-readable description of the restored data.
         4 => subject: String,
-        /// The time of the source that it goes back to.
+        /// The point in the source's time that is restored.
         5 => at: HybridTime,
         /// Stamped by the system group, as is the next one.
         6 => began: HybridTime,
         7 => ended: Option<HybridTime>,
-        /// This cluster takes the place of the source, which had this epoch. Its own is raised far above.
+        /// Present if this cluster replaces the source: the source's epoch. This cluster's epoch is raised far above
+        /// it.
         8 => succeeds: Option<Epoch>,
     }
 }

@@ -1,4 +1,5 @@
-//! Commands by which background work reports what it has done, and by which jobs are made, done and steered.
+//! Commands of background work: progress reports of repair, garbage collection and queues, and the creation, leasing
+//! and control of jobs.
 
 use super::layout::Repack;
 use crate::garbage::{GarbagePeriods, ParkDeletes, ReadHold};
@@ -17,44 +18,45 @@ use bytes::Bytes;
 choice! {
     /// A step of background work.
     pub enum JobCommand {
-        /// Records that owed fragments of a stripe are durable now.
+        /// Records that missing fragments of a stripe are durable now.
         9 => FillIn(FilledIn),
         /// Forgets deferred deletes whose fragments are gone.
         10 => FinishDeletes(FinishDeletes),
-        /// Takes apart what heavy commands have put off, a bounded number of rows. The leader sends it.
+        /// Removes a bounded number of the rows that large deletions have left for later. The leader sends it.
         13 => TakeApart,
-        /// Gives a row other stripes for the same bytes, by compare-and-set; answered with how many rows have changed.
-        /// The stripes that the row does not refer to afterwards, old or new, are deleted.
+        /// Replaces a row's stripes with others that hold the same bytes, by compare-and-set; answered with how many
+        /// rows have changed. The stripes that the row does not refer to afterwards, old or new, are deleted.
         152 => Repack(Repack),
         /// Tells a shard which slots of placement groups have moved. Its leader sends it.
         20 => LearnMoves(SlotMoves),
-        /// Records what stripes owe since slots have moved, for a bounded number of rows. The leader sends it.
+        /// Records the fragments that stripes miss because slots have moved, for a bounded number of rows. The leader
+        /// sends it.
         21 => OweMoved,
-        /// Orders the deletion of stripes that no row was found for. The shard looks for itself whether anything refers
-        /// to them; answered with how many it has condemned.
+        /// Schedules the deletion of stripes for which no row was found. The shard checks again that no row refers to
+        /// them; answered with how many it has condemned.
         22 => Condemn(Condemn),
-        /// Has a shard confirm that nothing is left to write since the moves of slots up to this one
-        /// ([`ClusterMap::slot_moves`](crate::map::ClusterMap::slot_moves)): what comes late from before them is owed from
-        /// then on, since nobody looks at the earlier disks any more.
+        /// Makes a shard confirm that nothing is left to write for the slot moves up to this one
+        /// ([`ClusterMap::slot_moves`](crate::map::ClusterMap::slot_moves)). A late commit from before these moves has
+        /// its moved fragments marked as missing, since the earlier disks are no longer read.
         23 => SettleMoves(u64),
-        /// Takes that order back; answered with how many stripes there were.
+        /// Cancels the deletion of condemned stripes; answered with how many there were.
         24 => Restore(Restore),
         /// Makes a one-off job; refused while one of its kind is unfinished. This command and the next three are answered
         /// with the job.
         110 => CreateJob(CreateJob),
-        /// Takes a job over; refused while another node has it.
+        /// Takes a job's lease; refused while another node holds it.
         111 => LeaseJob(LeaseJob),
-        /// Tells how far a job is, and keeps it; refused once another worker has taken it over.
+        /// Reports a job's progress and renews its lease; refused once another worker has taken the job over.
         112 => ReportJob(ReportJob),
-        /// An operator's order for a job or for standing work.
+        /// An operator's command for a job or for standing work.
         113 => ControlJob(ControlJob),
-        /// Gives a storage node a ticket for repair, in the place of its last one.
+        /// Issues a repair token to a storage node, which replaces the node's previous one.
         130 => IssueTicket(TicketScope),
-        /// Records a damaged or absent fragment as owed; answered with whether it has, as 1 or 0.
+        /// Records a damaged or absent fragment as missing; answered with 1 if it was recorded, else 0.
         131 => OweDamaged(OweDamaged),
         /// Replaces the damage record of a stripe; answered with whether that has changed, as 1 or 0.
         132 => RecordDamage(crate::damage::RecordDamage),
-        /// Moves a shard's safe point on, and forgets what has ended; answered with how many part rows have gone. The
+        /// Advances a shard's safe point, and removes expired rows; answered with how many part rows were removed. The
         /// leader sends it.
         160 => AdvanceSafePoint(GarbagePeriods),
         /// Takes a hold, or renews it.
@@ -64,7 +66,7 @@ choice! {
         /// Moves deletes that are due to the queue of a disk that does not answer.
         163 => ParkDeletes(ParkDeletes),
         230 => LearnQuotas(crate::quota::LearnQuotas),
-        /// Deletes versions that lifecycle rules have judged.
+        /// Deletes versions that lifecycle rules have expired.
         260 => Expire(crate::versions::Expire),
         /// Delivers, tests, replays or drops the events of a queue.
         270 => ChangeQueue(crate::events::ChangeQueue),
@@ -72,11 +74,11 @@ choice! {
         /// Sends, retries or clears the entries of a queue of replication.
         380 => ChangeCopies(crate::replication::ChangeCopies),
         381 => QueueCopies(crate::replication::QueueCopies),
-        /// Gives a clone its next rows; the outcome is `Derived`.
+        /// Adds the next rows to a clone; the outcome is `Derived`.
         402 => FillClone(crate::ids::BucketId),
         403 => RecoverKeys(crate::snapshot::RecoverKeys),
-        /// Tells how far an upgrade is, and takes or keeps it. The operator's program draws its own fencing number; refused
-        /// while the lease of another one lasts.
+        /// Reports the progress of an upgrade, and takes or renews its lease. The operator's program picks its own
+        /// fencing number; refused while another program holds the lease.
         500 => ReportUpgrade(ReportJob),
     }
 }
@@ -96,17 +98,17 @@ record! {
     }
 }
 
-/// Most placement groups that one command tells of.
+/// Most placement groups that one command lists.
 pub const MOVED_GROUPS_MAX: usize = 1000;
 
 record! {
-    /// Slots that have moved, or a part of them.
+    /// The slots that have moved, or one batch of them.
     pub struct SlotMoves {
-        /// [`ClusterMap::slot_moves`](crate::map::ClusterMap::slot_moves) of the map that they are from.
+        /// [`ClusterMap::slot_moves`](crate::map::ClusterMap::slot_moves) of the map that the slots are taken from.
         1 => moves: u64,
         /// At most [`MOVED_GROUPS_MAX`].
         2 => groups: Vec<MovedGroup>,
-        /// Whether the shard knows all of them now.
+        /// Whether the shard knows all moved slots after this batch.
         3 => complete: bool,
     }
 }
@@ -142,7 +144,7 @@ record! {
 record! {
     /// A stripe without a row, as one of its fragments describes it.
     pub struct Orphan {
-        /// Whose bytes it has: the row that would refer to it.
+        /// The object or part whose row would refer to the stripe.
         1 => owner: Owner,
         2 => stripe: StripeRef,
     }
@@ -156,7 +158,7 @@ record! {
     }
 }
 
-/// Shortest time without a job of a kind, in milliseconds, after which a gateway makes one by itself.
+/// Shortest time without a job of some kind, in milliseconds, after which a gateway may create one automatically.
 pub const JOB_IDLE_MS_MIN: u64 = 6 * 60 * 60 * 1000;
 /// The same for daily jobs, whose days are short in tests.
 pub const DAILY_IDLE_MS_MIN: u64 = 1000;
@@ -168,16 +170,16 @@ record! {
         /// Who wants it, and why.
         2 => by: String,
         3 => reason: String,
-        /// Only if no job of the kind has ended for so long, in milliseconds of the group's time. Gateways must say so,
-        /// and at least [`JOB_IDLE_MS_MIN`]: several of them then make one job.
+        /// Creates the job only if no job of its kind has ended for this long, in milliseconds of the group's time.
+        /// Gateways must set it, to at least [`JOB_IDLE_MS_MIN`], so that several of them create only one job.
         4 => idle_ms: Option<u64>,
-        /// Where its worker begins, for operators alone; only the kind's workers can read it.
+        /// The initial cursor. Only operators may set it, and only workers of this kind can decode it.
         5 => cursor: Option<Bytes>,
     }
 }
 
 record! {
-    /// A node takes a job over.
+    /// A node's request for the lease of a job.
     pub struct LeaseJob {
         1 => job: JobId,
         2 => node: NodeId,
@@ -187,12 +189,12 @@ record! {
 }
 
 record! {
-    /// What a worker has done, under its lease.
+    /// A worker's progress report, under its lease.
     pub struct ReportJob {
         1 => job: JobId,
         /// The fencing number of the lease.
         2 => fence: u64,
-        /// For how long the worker keeps the job from now on.
+        /// The duration of the renewed lease.
         3 => lease_ms: u64,
         4 => progress: Option<JobProgress>,
         5 => cursor: Option<Bytes>,
@@ -211,7 +213,7 @@ choice! {
 }
 
 record! {
-    /// An order for a job.
+    /// An operator's command for a job.
     pub struct ControlJob {
         /// For standing work [`JobKind::standing_id`].
         1 => job: JobId,
@@ -223,7 +225,7 @@ record! {
 }
 
 choice! {
-    /// What shall happen with a job.
+    /// The actions by which an operator controls a job.
     pub enum JobOrder {
         1 => Pause,
         2 => Resume,
@@ -243,7 +245,7 @@ fn check_lease(lease_ms: u64) -> Result<(), WireError> {
 }
 
 impl CreateJob {
-    /// Checks what can be checked without any state.
+    /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         check_length(self.by.len(), JOB_TEXT_BYTES_MAX, "by")?;
         check_length(self.reason.len(), JOB_TEXT_BYTES_MAX, "reason")?;
@@ -259,14 +261,14 @@ impl CreateJob {
 }
 
 impl LeaseJob {
-    /// Checks what can be checked without any state.
+    /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         check_lease(self.lease_ms)
     }
 }
 
 impl ReportJob {
-    /// Checks what can be checked without any state.
+    /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         check_lease(self.lease_ms)?;
         check_length(self.progress.as_ref().map_or(0, |progress| progress.unit.len()), JOB_TEXT_BYTES_MAX, "unit")?;
@@ -279,7 +281,7 @@ impl ReportJob {
 }
 
 impl ControlJob {
-    /// Checks what can be checked without any state.
+    /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         check_length(self.by.len(), JOB_TEXT_BYTES_MAX, "by")?;
         check_length(self.reason.len(), JOB_TEXT_BYTES_MAX, "reason")?;

@@ -1,4 +1,5 @@
-//! Commands for the keys that wrap DEKs.
+//! Commands for key-encryption keys (KEKs), which wrap the data keys (DEKs) of objects: rotation, destruction and
+//! shredding.
 
 use super::{Command, ImportCommand, JobCommand, JobEnd, ObjectChange, ObjectCommand, Step};
 use crate::destruction::{CancelShred, KeyTick, LiftVeto, OldKeks, OrderShred, SetGate, StepShred, Veto};
@@ -18,9 +19,9 @@ choice! {
         312 => Rewrap(Rewrap),
         313 => ReportRekey(ReportRekey),
         314 => TickKeys(KeyTick),
-        /// Begins the waiting time of versions that no row needs, or begins it anew.
+        /// Starts or restarts the waiting time of versions that no row needs.
         315 => RetireKeks(OldKeks),
-        /// Has retired versions lent no more. Refused as `NotDue` before their time, and under a veto.
+        /// Stops leasing retired versions. Refused as `NotDue` before their waiting time ends, and under a veto.
         316 => CondemnKeks(OldKeks),
         /// Removes condemned versions whose keys the KMS has destroyed.
         317 => ForgetKeks(OldKeks),
@@ -34,7 +35,7 @@ choice! {
 }
 
 record! {
-    /// What the leader of the system group has done of a rotation. The outcome is the job.
+    /// The progress of a key rotation, reported by the leader of the system group. The outcome is the job.
     pub struct ReportRekey {
         1 => job: JobId,
         2 => node: NodeId,
@@ -44,7 +45,7 @@ record! {
     }
 }
 
-/// Declares a method that shows each envelope which a command brings into a shard.
+/// Declares a method that visits each envelope which a command brings into a shard.
 macro_rules! each_envelope {
     ($(#[$about:meta])* $name:ident $(, $mut:tt)?) => {
         $(#[$about])*
@@ -96,7 +97,7 @@ macro_rules! each_envelope {
 
 impl Command {
     each_envelope! {
-        /// Shows each envelope that the command brings into a shard, with its bucket.
+        /// Visits each envelope that the command brings into a shard, with its bucket.
         each_envelope
     }
 

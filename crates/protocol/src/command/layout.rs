@@ -1,4 +1,5 @@
-//! Layout plans, and the commit by which stored data gets another code.
+//! Records of layout plans, which change the cluster's disks or erasure code, and of repacking, which rewrites stored
+//! data with another code.
 
 use crate::ids::{HybridTime, StripeId};
 use crate::job::{JOB_TEXT_BYTES_MAX, JobChange, StripesPlace};
@@ -10,24 +11,26 @@ use std::fmt;
 
 /// How long a plan can be applied, in milliseconds of the system group's time.
 pub const PLAN_VALID_MS: u64 = 60 * 60 * 1000;
-/// Applied plans that are kept, and as many that were not applied: the oldest go.
+/// How many applied plans are kept, and how many unapplied ones. The oldest are removed.
 pub const PLANS_KEPT_MAX: usize = 50;
-/// Most bytes of the names of disks and nodes in one order. With [`PLANS_KEPT_MAX`] it keeps a list within one message.
+/// Most bytes of disk and node names in one request. With [`PLANS_KEPT_MAX`] it keeps a list of plans within one
+/// message.
 pub const PLAN_NAMES_BYTES_MAX: usize = 4 << 10;
 
 record! {
-    /// What an operator wants a plan for. With nothing set: placement groups over all disks, for new objects.
+    /// An operator's request for a layout plan. With nothing set, it plans placement groups over all disks, for new
+    /// objects.
     #[derive(Default)]
     pub struct PlanOrder {
         /// This code instead of the one that the cluster would choose.
         1 => code: Option<Code>,
         /// Leave disks that are down out of new placement groups.
         2 => skip_down: bool,
-        /// Allow a code for new objects that bears fewer losses than the present one.
+        /// Allow a code for new objects that tolerates fewer losses than the current one.
         3 => less_redundancy: bool,
-        /// Disks to be emptied, by their names or those of their nodes.
+        /// Disks to drain, by their names or those of their nodes.
         4 => drain: Vec<String>,
-        /// Disks to be given up, named in the same way.
+        /// Disks to declare lost, named in the same way.
         5 => replace: Vec<String>,
         /// Move stored data until each disk has its share.
         6 => rebalance: bool,
@@ -40,7 +43,7 @@ record! {
 }
 
 record! {
-    /// What was done, or would be.
+    /// The result of a layout change, or of its dry run.
     pub struct LayoutOutcome {
         /// Whether anything changes: false where the groups are over these disks with this code already.
         1 => changed: bool,
@@ -56,14 +59,14 @@ record! {
         6 => disks: Vec<String>,
         /// Those of them that are down or on a node that is down.
         7 => kept_down: Vec<String>,
-        /// Names of disks that are in no open group: failed, draining, or down and left out by order.
+        /// Names of disks that are in no open group: failed, draining, or down and left out on request.
         8 => left_out: Vec<String>,
         9 => dry_run: bool,
     }
 }
 
 record! {
-    /// What a plan means for one node, in bytes on its disks.
+    /// The effect of a plan on one node, in bytes on its disks.
     #[derive(Default)]
     pub struct NodeForecast {
         1 => name: String,
@@ -76,7 +79,7 @@ record! {
 record! {
     /// The consequences of a plan. Bytes are estimated from what the disks reported last.
     pub struct Forecast {
-        /// What happens to the placement groups of new objects, unless the plan only moves slots.
+        /// The change to the placement groups for new objects; absent if the plan only moves slots.
         1 => groups: Option<LayoutOutcome>,
         2 => nodes: Vec<NodeForecast>,
         /// Slots that go to other disks, and their bytes.
@@ -88,7 +91,7 @@ record! {
         6 => repacked_bytes: u64,
         /// How full the fullest disk gets, in percent of its size.
         7 => peak_percent: u64,
-        /// How many more lost disks the weakest placement group bears meanwhile.
+        /// How many more disk losses the weakest placement group tolerates meanwhile.
         8 => losses_borne: u64,
     }
 }
@@ -97,9 +100,9 @@ record! {
     /// A plan as the system group keeps it.
     pub struct LayoutPlan {
         1 => name: PlanName,
-        /// The version of the layout that it was made at: 1, and one more for each applied plan.
+        /// The layout version that the plan was made at. It starts at 1 and rises with each applied plan.
         2 => version: u64,
-        /// A hash of that layout and of the steps that the order came to.
+        /// A hash of that layout and of the plan's steps.
         3 => basis: u64,
         4 => order: PlanOrder,
         /// Absent in lists.
@@ -158,7 +161,7 @@ record! {
 }
 
 record! {
-    /// An operator's order to apply a plan.
+    /// An operator's request to apply a plan.
     pub struct PlanApproval {
         1 => name: PlanName,
         /// Who gives it, and why.
@@ -168,9 +171,9 @@ record! {
 }
 
 record! {
-    /// The bytes of an object or part in other stripes.
+    /// Replaces the stripes of an object or part with new ones that hold the same bytes.
     pub struct Repack {
-        /// Whose row it is; ordinal and offset are 0.
+        /// The object or part; ordinal and offset are 0.
         1 => owner: Owner,
         /// All stripes that the row referred to when its bytes were read.
         2 => old: Vec<StripeId>,
@@ -181,7 +184,7 @@ record! {
 }
 
 record! {
-    /// How far a repack job is. It goes through all shards again until a pass finds nothing to rewrite.
+    /// The cursor of a repack job. The job repeats its pass over all shards until a pass finds nothing to rewrite.
     pub struct RepackCursor {
         /// The code that stored data gets.
         1 => code: Code,
@@ -203,12 +206,13 @@ record! {
 }
 
 impl RepackCursor {
-    /// Returns the result of a job that has rewritten everything. `plinth status` recognises it in stored jobs: keep its words.
+    /// Returns the result text of a job that has rewritten everything. `plinth status` matches this text in stored
+    /// jobs, so it must not change.
     pub fn result(code: Code) -> String {
         format!("all objects and parts have code {code}, or one that bears more losses")
     }
 
-    /// Returns the beginning of a job.
+    /// Returns the cursor of a new job.
     pub fn new(code: Code) -> Self {
         RepackCursor {
             code,
@@ -229,7 +233,7 @@ pub(super) fn check_that(holds: bool, field: &'static str) -> Result<(), WireErr
 }
 
 impl PlanOrder {
-    /// Checks what can be checked without any state.
+    /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         let names: usize = self.drain.iter().chain(&self.replace).map(|name| name.len() + 1).sum();
         check_that(names <= PLAN_NAMES_BYTES_MAX, "names")?;

@@ -28,7 +28,7 @@ choice! {
 }
 
 numbered! {
-    /// The state of an object that a write or delete insists on, decided in apply.
+    /// The state of an object that a conditional write or delete requires. It is checked at commit.
     pub enum ExpectationKind {
         /// The key must not exist (`If-None-Match: *`).
         Absent = 1,
@@ -59,14 +59,15 @@ record! {
         6 => body: ObjectBody,
         7 => expectation: Option<Expectation>,
         50 => acl: Option<Box<Acl>>,
-        /// The id that its fragments name. A bucket that is atomic or has versioning enabled needs it, others ignore it.
+        /// The version id in the object's fragments. Required in an atomic bucket and with versioning enabled;
+        /// otherwise ignored.
         70 => version: Option<VersionId>,
         72 => tags: Tags,
         /// Refused as `LockNotEnabled` or `RetentionOver`. Without a retention it gets the bucket's default.
         73 => lock: Option<Box<ObjectLock>>,
-        /// What the client has called, if not PutObject.
+        /// The S3 operation, if it is not PutObject.
         74 -> via: Option<WriteKind>,
-        /// Makes it a replica. Refused as `StaleGeneration`, `SourceInFuture` or `VersionDeleted`.
+        /// Makes the write a replica. Refused as `StaleGeneration`, `SourceInFuture` or `VersionDeleted`.
         130 => replica: Option<Box<Replica>>,
     }
 }
@@ -86,7 +87,7 @@ record! {
     pub struct DeleteObject {
         1 => bucket: BucketId,
         2 => key: String,
-        /// Judged against the version that is named, else against the current one.
+        /// Checked against the named version, or else against the current one.
         3 => expectation: Option<Expectation>,
         70 => version: Option<VersionId>,
         /// The caller may bypass governance retention, and has asked to.
@@ -110,7 +111,7 @@ record! {
         72 => tags: Tags,
         73 => lock: Option<Box<ObjectLock>>,
         100 => envelope: Option<Box<Envelope>>,
-        /// Makes it a replica, whose version is the id of the upload. If that is open already, it goes on.
+        /// Makes the upload a replica, whose version id is the upload id. If that upload is already open, it continues.
         130 => replica: Option<Box<Replica>>,
     }
 }
@@ -127,8 +128,8 @@ record! {
 }
 
 record! {
-    /// Publishes an upload as an object. The gateway names the parts it was told; the shard judges
-    /// existence, ETags, sizes and order, and computes ETag and checksum itself.
+    /// Publishes an upload as an object. The gateway passes the client's list of parts. The shard checks their
+    /// existence, ETags, sizes and order, and computes the ETag and checksum itself.
     pub struct CompleteUpload {
         1 => bucket: BucketId,
         2 => key: String,
@@ -193,15 +194,16 @@ record! {
 }
 
 choice! {
-    /// What can change of a version. A change of its lock is refused as `LockNotEnabled` in a bucket without object lock.
+    /// The mutable attributes of a version. A change of the lock is refused as `LockNotEnabled` in a bucket without
+    /// object lock.
     pub enum ObjectChange {
         1 => Tags(Tags),
         2 => Retention(RetentionChange),
         3 => LegalHold(LegalHold),
-        /// The same DEK, wrapped otherwise. Refused as `PreconditionFailed` if the version has another DEK or none, and as
-        /// `ObjectLocked` while a lock protects it.
+        /// The same DEK in a new envelope. Refused as `PreconditionFailed` if the version has another DEK or none, and
+        /// as `ObjectLocked` while a lock protects it.
         100 => Envelope(Box<Envelope>),
-        /// What has changed in another location, of the version that the replica names.
+        /// A change that another location has made to the version which the replica names.
         130 => Replica(Box<ReplicaState>),
     }
 }
@@ -218,7 +220,7 @@ record! {
 }
 
 record! {
-    /// Adds a part whose bytes are durable to the end of an object, or makes an object of it.
+    /// Appends a part whose bytes are durable to an object, or creates the object from the part.
     pub struct AppendObject {
         1 => bucket: BucketId,
         2 => key: String,
@@ -234,7 +236,7 @@ record! {
         7 => number: u16,
         8 => part: PartRow,
         9 => expectation: Option<Expectation>,
-        /// What a new object gets. An existing one keeps its own.
+        /// The headers of a new object. An existing object keeps its own.
         10 => headers: StoredHeaders,
         11 => acl: Option<Box<Acl>>,
         12 => tags: Tags,
@@ -255,7 +257,7 @@ record! {
 }
 
 choice! {
-    /// One change of a transaction. It sees what the steps before it have done.
+    /// One change of a transaction. It sees the effects of the steps before it.
     pub enum Step {
         1 => Complete(CompleteUpload),
         2 => Copy(CopyStep),
@@ -276,12 +278,12 @@ record! {
 }
 
 record! {
-    /// Gives an object another key. No byte of it moves.
+    /// Renames an object without moving its data.
     pub struct RenameStep {
         1 => source: StepSource,
         2 => key: String,
         3 => expectation: Option<Expectation>,
-        /// As of any object that the caller writes: it does not take its grants along.
+        /// The ACL that any new object of the caller gets: a renamed object does not keep its grants.
         4 => acl: Option<Box<Acl>>,
     }
 }

@@ -1,4 +1,5 @@
-//! Why disks and nodes are in their states, and the marks of disks that serve but are avoided.
+//! Records about the states of disks and nodes: the reasons for changes, and the marks and cordons of disks that serve
+//! but are avoided.
 
 use crate::ids::{DiskId, HybridTime, NodeId};
 use crate::map::{DiskMark, State};
@@ -8,7 +9,7 @@ use crate::{choice, record};
 pub const REASON_BYTES_MAX: usize = 512;
 
 choice! {
-    /// Something that has a state.
+    /// A disk or a node.
     #[derive(Copy)]
     pub enum Member {
         1 => Disk(DiskId),
@@ -26,7 +27,7 @@ record! {
 }
 
 record! {
-    /// A gateway's word that a disk keeps stalling or failing while the others answer.
+    /// A gateway's report that a disk keeps stalling or failing while the others answer.
     pub struct DiskHint {
         /// The gateway.
         1 => node: NodeId,
@@ -37,7 +38,7 @@ record! {
 }
 
 record! {
-    /// An operator's order to keep new stripes off a node's disks, or its end.
+    /// An operator's command to keep new stripes off a node's disks, or to allow them again.
     pub struct Cordon {
         1 => node: NodeId,
         /// Who orders it and why; absent to end it.
@@ -49,7 +50,7 @@ record! {
 pub const RESTRICTION_MS_MAX: u64 = 30 * 24 * 3_600_000;
 
 record! {
-    /// An operator's order to cordon or deny a node for a time. A [`Cordon`] or a `DenyNode` takes its place.
+    /// An operator's command to cordon or deny a node for a limited time. A [`Cordon`] or a `DenyNode` replaces it.
     pub struct Restrict {
         1 => node: NodeId,
         /// Who orders a cordon and why; absent for a denial.
@@ -79,14 +80,14 @@ record! {
 }
 
 record! {
-    /// What the system group knows of the state of a disk or node beside the map.
+    /// The system group's record of a disk's or node's state, outside the cluster map.
     #[derive(Default)]
     pub struct StateNote {
         /// The last change; absent if there was none since the group keeps these rows.
         1 -> changed: Option<Cause>,
-        /// Of a node that is cordoned.
+        /// Present while the node is cordoned.
         2 -> cordon: Option<Cause>,
-        /// Of a disk; kept after the mark has ended.
+        /// The disk's last slow or suspect mark; kept after the mark has ended.
         3 -> ejection: Option<Ejection>,
         /// When the node's cordon ends by itself.
         4 -> cordon_ends: Option<HybridTime>,
@@ -99,13 +100,13 @@ record! {
     /// A disk that is to leave the cluster for good.
     pub struct RetireOrder {
         1 => disk: DiskId,
-        /// Say whether it may and do nothing.
+        /// Only check whether the disk may leave.
         2 => dry_run: bool,
     }
 }
 
 record! {
-    /// Where a disk is on its node, as far as the operating system tells.
+    /// The device behind a disk, as far as the operating system reports it.
     #[derive(Default)]
     pub struct DiskPlace {
         1 => path: String,
@@ -118,7 +119,7 @@ record! {
 }
 
 record! {
-    /// How fast the object shards' count of stripes that owe fragments has fallen lately.
+    /// How fast the number of stripes with missing fragments has fallen lately, over all object shards.
     #[derive(Copy)]
     pub struct RepairPace {
         1 => stripes: u64,
