@@ -1,4 +1,5 @@
-//! Any m losses rebuild, one more is refused, and matrix 1 is what it was.
+//! Tests of the erasure codes: any m lost fragments are rebuilt, one more loss is refused, and matrix 1 has not
+//! changed.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // The golden file is read and, on request, written.
 

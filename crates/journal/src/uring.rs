@@ -1,12 +1,13 @@
-//! The real disk: a folder of files, opened O_DIRECT, driven through one io_uring.
+//! `UringDisk`, the real disk: a folder of files, opened with O_DIRECT and driven through one io_uring.
 //!
-//! The ring belongs to the thread that made it (SINGLE_ISSUER) and completes only when that thread
-//! looks (DEFER_TASKRUN). All data goes through it: writes, reads and syncs of segments and super
-//! area, and the zeros of a new segment where they are written. A write that must be durable at once carries RWF_DSYNC.
-//! Each flight keeps its memory until the kernel has given it back; dropping the disk waits for that.
+//! The ring belongs to the thread that made it (SINGLE_ISSUER), and delivers completions only when that thread asks
+//! (DEFER_TASKRUN). All data goes through it: writes, reads and syncs of segments and super area, and the zeros of a
+//! new segment if they are written. A write that must be durable at once carries RWF_DSYNC. Each operation keeps its
+//! buffers until the kernel has completed it; dropping the disk waits for that.
 //!
-//! An operation that meets a shortage of descriptors or memory, EAGAIN or EINTR is postponed and started again: these tell
-//! nothing about the disk. Only a sync is never repeated, because the kernel may have dropped what it could not write.
+//! An operation that meets a shortage of descriptors or memory, EAGAIN or EINTR is postponed and retried: these errors
+//! say nothing about the disk. Only a sync is never retried, because the kernel may have dropped the data that it could
+//! not write.
 #![allow(clippy::disallowed_methods)]
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Faults one by one: damage is told from a torn tail, errors fence, a full disk refuses.
+//! Tests of single journal faults: damage is told from a torn tail, errors fence the journal, and a full disk refuses
+//! appends.
 
 use crate::harness::{IDENTITY, SEGMENT_BYTES, body, disk_format, formatted, options, payload};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Random sequences of appends, crashes and recoveries against a model of what was promised.
+//! Tests random sequences of appends, crashes and recoveries against a model of the acknowledged writes.
 
 use crate::harness;
 use plinth_env::InjectedFault::{

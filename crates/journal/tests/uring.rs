@@ -1,4 +1,4 @@
-//! The real disk, on a temporary folder.
+//! Tests of the io_uring disk, on a temporary folder.
 
 use crate::harness;
 use crate::harness::{IDENTITY, body, disk_format, options, payload};

@@ -1,10 +1,10 @@
 //! The clock of a Raft group, from which its leader stamps log entries. One wrong wall clock cannot move it.
 //!
 //! A group's time advances with its leader's monotonic clock. It is slewed towards the median of the voters' wall
-//! clocks (of two, the lower), by at most [`SLEW_SHARE`] of the elapsed time. It is set to the median only if no other
-//! time is known, after all voters were down. So a wall clock that jumps does not make the group's time jump. A median
-//! that is off by more than [`CLOCK_BOUND_MS`] is reported, and the time keeps its own pace. A median that is off by
-//! more than [`STRAY_MS_MAX`] is ignored.
+//! clocks (of two, the lower), by at most the elapsed time divided by [`SLEW_SHARE`]. It is set to the median only if
+//! no other time is known, after all voters were down. So a wall clock that jumps does not make the group's time jump.
+//! A median that is off by more than [`CLOCK_BOUND_MS`] is reported, and the time keeps its own pace. A median that is
+//! off by more than [`STRAY_MS_MAX`] is ignored.
 //!
 //! | who | does |
 //! | --- | --- |

@@ -18,7 +18,7 @@
 //! |                  | 4   | code                                                              |
 //! |                  | 5   | payload bytes under the code                                      |
 //! |                  | 6   | payload bytes of each data fragment but the last                  |
-//! |                  | 7   | bit i: fragment i is owed; absent when none is                    |
+//! |                  | 7   | bit i: fragment i is missing; absent when none is                 |
 //! |                  | 8   | bytes before compression, where compressed                        |
 //! |                  | 9   | `Sealing`, where encrypted                                        |
 //! |                  | 10  | offset of the object in its pack, where packed                    |

@@ -1,5 +1,5 @@
-//! Every word of the protocol against golden files. `PLINTH_BLESS=1` writes them anew: a sample that
-//! is added, or a field that is new; bytes that stand in them already do not change.
+//! Compares every record of the protocol with golden files. `PLINTH_BLESS=1` rewrites the files, for a new sample or a
+//! new field; existing bytes must not change.
 
 use crate::golden;
 use crate::samples;

@@ -1,5 +1,4 @@
-//! The fuzz bodies on the golden files' bytes, on random changes of them, and on the bytes that once
-//! broke something.
+//! Runs the fuzz targets on the golden files' bytes, on random mutations of them, and on inputs that once found a bug.
 
 use crate::mutate;
 use crate::samples;

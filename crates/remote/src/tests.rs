@@ -1,4 +1,4 @@
-//! The client against scripted endpoints. `crates/sim/tests/s3/remote.rs` has it against a gateway.
+//! Tests the S3 client against scripted endpoints. `crates/sim/tests/s3/remote.rs` tests it against a gateway.
 
 use crate::connection::Stream;
 use crate::{Credentials, Dialer, Method, Remote, RemoteError, Request, Settings, date_text, parse_date, xml};

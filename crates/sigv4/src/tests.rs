@@ -1,4 +1,4 @@
-//! The examples that AWS publishes, with the access key of its documentation.
+//! Tests the signer against the examples that AWS publishes, with the access key of its documentation.
 
 use super::*;
 

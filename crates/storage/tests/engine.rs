@@ -1,4 +1,4 @@
-//! What the engine promises, one fact a test.
+//! Tests of the storage engine's guarantees, one guarantee per test.
 
 use crate::sim::{Content, IDENTITY, Sim, Slip, format_sim, small_options, start_of_time};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! What a fresh disk writes for what it is given. The test counts the bytes of its whole process.
+//! Tests the write amplification of a fresh disk. The test counts the bytes that its whole process writes.
 
 use crate::sim::Content;
 use plinth_journal::Host;

@@ -1,4 +1,4 @@
-//! Stored fragments are read again on time, and what is damaged is found, told and replaced.
+//! Tests of the scrub: stored fragments are verified on time, and damaged ones are found, reported and replaced.
 
 use crate::sim::{Content, Sim, small_options};
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! What a call costs: CPU-seconds per GiB and microseconds per call, both sides together, over
-//! loopback with mutual TLS.
+//! Measures the cost of a call: CPU-seconds per GiB and microseconds per call, both sides together, over loopback with
+//! mutual TLS.
 //!
 //! `cargo run --release -p plinth-transport --example rpc_bench [seconds per row] [part of a row's name]`
 

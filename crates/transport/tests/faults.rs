@@ -1,4 +1,4 @@
-//! What goes wrong on the way: every call ends, with the right word, and nobody's memory grows.
+//! Tests of network faults: every call ends with the right kind of failure, and memory stays bounded on both sides.
 
 use crate::rig::raw::RawClient;
 use crate::rig::*;

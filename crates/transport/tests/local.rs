@@ -1,4 +1,4 @@
-//! The in-process link keeps the rules of the one over the network.
+//! Tests that the in-process link follows the same rules as the network link.
 
 use crate::rig::*;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Nodes that are not where a caller thinks: other addresses are tried, and nobody else is taken for them.
+//! Tests of nodes whose address has changed: other addresses are tried, and no other node is mistaken for them.
 
 use crate::rig;
 use crate::rig::{Cluster, call, echo};

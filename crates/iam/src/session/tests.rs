@@ -1,4 +1,4 @@
-//! The forgery corpus of session tokens.
+//! Tests that forged session tokens are refused.
 
 use super::*;
 use crate::keys::Service;

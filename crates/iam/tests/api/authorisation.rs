@@ -1,4 +1,4 @@
-//! Who may call what. A refusal has no edits, by its type.
+//! Tests of which callers may use which IAM actions. The result type guarantees that a refusal has no edits.
 
 use crate::api::world::{ALL, DENIED, World, allow, document, params, root, statement, texts};
 use plinth_iam::Principal;

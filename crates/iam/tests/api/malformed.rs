@@ -1,4 +1,4 @@
-//! Calls that are wrong, by design and by chance.
+//! Tests of malformed IAM calls, both constructed and random.
 
 use crate::api::world::{World, params, root};
 use plinth_iam::api::OPERATIONS;

@@ -1,4 +1,4 @@
-//! What calls do: limits, conflicts, pages and the lifetime of keys.
+//! Tests of the effects of IAM calls: limits, conflicts, paging and the lifetime of keys.
 
 use crate::api::world::{DENIED, WRAPPING_KEY, World, allow, document, params, root, texts};
 use plinth_iam::api::{OPERATIONS, Value};

@@ -1,4 +1,4 @@
-//! An account with one of everything, and a valid call of each action.
+//! The fixture of the IAM API tests: an account with one entity of each kind, and a valid call of each action.
 
 use plinth_iam::api::{self, ApiResult, Caller, Inputs, Operation, Params, Value};
 use plinth_iam::directory::{Account, account_id};

@@ -1,4 +1,4 @@
-//! Ways to get more than was given. Each test also shows the case that is allowed.
+//! Tests that attempts at privilege escalation fail. Each test also shows the case that is allowed.
 
 use crate::policies::world::*;
 use plinth_iam::authorisation::Layer;

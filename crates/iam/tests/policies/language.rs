@@ -1,4 +1,4 @@
-//! Which documents are accepted, and what any document can cost.
+//! Tests of which policy documents are accepted, and of the bound on the work that a document can cause.
 
 use crate::policies::differential::Random;
 use crate::policies::mutate::{self, Numbers};

@@ -1,4 +1,4 @@
-//! A reference evaluator that shares no code with the real one. It interprets the JSON, and is as slow as it likes.
+//! A reference policy evaluator that shares no code with the real one. It interprets the JSON, without regard to speed.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! What a decision costs. `--nocapture` shows the figures.
+//! Tests of the cost of an authorisation decision. `--nocapture` shows the figures.
 
 use crate::policies::mutate::Numbers;
 use crate::policies::world::*;

@@ -1,4 +1,4 @@
-//! A directory with the accounts `own` and `other`, and the bucket `lake` of `own`.
+//! The fixture of the policy tests: a directory with the accounts `own` and `other`, and the bucket `lake` of `own`.
 
 use plinth_iam::directory::account_id;
 use plinth_iam::policy::{ConditionKey, MapContext, Policy, PolicyKind};

@@ -1,4 +1,4 @@
-//! A real disk that may keep only its fewest files open.
+//! Tests of a real disk under the lowest limit of open files.
 
 use super::*;
 use crate::blocking::Blocking;

@@ -1,4 +1,4 @@
-//! A journal on a simulated disk beside a model of what it has promised.
+//! The journal's test harness: a journal on a simulated disk, and a model of the writes that it has acknowledged.
 #![allow(dead_code, clippy::unwrap_used, clippy::disallowed_methods)]
 
 use bytes::Bytes;

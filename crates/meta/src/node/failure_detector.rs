@@ -1,6 +1,6 @@
 //! The failure detector: decides from pings whether a node is up, suspect or down.
 //!
-//! The leader of the system group pings all nodes and records what this decides in the cluster map.
+//! The leader of the system group pings all nodes and records the detector's decisions in the cluster map.
 
 use crate::MetaLimits;
 use plinth_protocol::NodeId;

@@ -1,6 +1,6 @@
 //! Receives snapshots of a group from its leader, one at a time.
 //!
-//! Each call may come again, because the leader repeats what it hears no answer to: a second call to end a transfer waits for
+//! Any call may arrive twice, because the leader repeats unanswered calls. A second call to end a transfer waits for
 //! the installation that the first one began, and gets the same answer.
 
 use super::machine::{RaftSnapshot, ShardMachine, SnapshotFolder};

@@ -6,9 +6,9 @@
 //! and nothing could be rebuilt without them. A moving slot that loses its target disk returns to its source if no
 //! other disk is free.
 //!
-//! In a group whose disks share failure domains, no domain and no machine gets more slots than the fullest one has. In a cluster
-//! of one failure domain a machine may get as many as the code bears to lose, and more if a lost disk finds no other successor:
-//! a rebuilt fragment is better than none, and `plinth status` warns of the result.
+//! In a group whose disks share failure domains, no domain and no machine gets more slots than the fullest one has. In
+//! a cluster of one failure domain a machine may get as many as the code can lose, and more if a lost disk finds no
+//! other successor: a rebuilt fragment is better than none, and `plinth status` warns of the result.
 
 use super::placement::{Candidate, candidates, mix};
 use plinth_protocol::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_FOUR, MovedSlot, PlacementGroup, State};

@@ -8,7 +8,7 @@
 //! | checking          | `Destroy` under a veto               | waiting    |
 //! | checking          | `Destroy`                            | destroying |
 //! | destroying        | `Destroyed`                          | evicting   |
-//! | evicting          | `Finish`, when all loans have ended  | done       |
+//! | evicting          | `Finish`, after the last key lease   | done       |
 //! | waiting, checking | `CancelShred`                        | cancelled  |
 //!
 //! Once a shred has ended and none of its buckets is frozen, its job ends, and its buckets are free for another shred.

@@ -1,5 +1,5 @@
-//! What a shard's leader does without being asked: it has the shard decide by the latest rules, and takes apart what heavy
-//! commands put off.
+//! Tests of a shard leader's background tasks: raising the shard's rules to the latest version, and removing the rows
+//! that large deletions have left.
 
 use crate::harness::*;
 use plinth_meta::MetaLimits;

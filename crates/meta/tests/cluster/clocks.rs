@@ -1,4 +1,4 @@
-//! Wall clocks of voters that are wrong: nothing acknowledged is lost, nothing comes back.
+//! Tests of voters with wrong wall clocks: no acknowledged write is lost, and no deleted data comes back.
 
 use crate::harness::*;
 use plinth_protocol::meta::*;

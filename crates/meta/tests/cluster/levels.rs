@@ -1,4 +1,4 @@
-//! Voters of two versions: what the older one could not read stays out of the logs.
+//! Tests of voters of two versions: commands that the older one could not read stay out of the logs.
 
 use crate::harness::*;
 use plinth_protocol::map::FEATURE_LEVEL;

@@ -1,4 +1,4 @@
-//! What a read must see, whatever the voters went through.
+//! Tests that a read sees all acknowledged writes, whatever failures the voters went through.
 
 use crate::harness::*;
 use plinth_protocol::meta::*;

@@ -1,4 +1,4 @@
-//! Feature level 8: what a restore writes.
+//! Samples of feature level 8: the commands of a restore.
 
 use super::Samples;
 use super::encryption::envelope;

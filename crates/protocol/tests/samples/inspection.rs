@@ -1,4 +1,4 @@
-//! Questions about one node, and the orders of an upgrade.
+//! Samples of the queries about one node, and of the requests of an upgrade.
 
 use super::Samples;
 use plinth_protocol::JobId;

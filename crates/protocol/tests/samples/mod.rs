@@ -1,5 +1,4 @@
-//! Samples of every word of the protocol, by subject; what a sample is, and how it becomes lines of
-//! a golden file.
+//! Sample values of every record of the protocol, by subject, and their conversion to lines of a golden file.
 
 pub mod admin;
 pub mod archive;

@@ -1,4 +1,4 @@
-//! Repair and its tickets.
+//! Samples of repair requests and repair tokens.
 
 use super::Samples;
 use super::fragment::{header, owner, stripe};

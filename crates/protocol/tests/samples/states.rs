@@ -1,4 +1,4 @@
-//! Reasons for states, marks of disks, and the orders about them.
+//! Samples of the reasons for states, the marks of disks, and the commands that set them.
 
 use super::Samples;
 use super::object::TIME;

@@ -1,4 +1,5 @@
-//! One engine on one simulated disk, driven turn by turn, and the words to ask it.
+//! The storage test harness: one engine on one simulated disk, driven turn by turn, and functions that send it
+//! requests.
 
 #![allow(dead_code, clippy::disallowed_methods)]
 

@@ -1,4 +1,5 @@
-//! What the tests share: a cluster authority, nodes with certificates, services that misbehave to order.
+//! The fixtures of the transport tests: a cluster authority, nodes with certificates, and services that misbehave on
+//! demand.
 #![allow(dead_code)]
 
 pub mod raw;

@@ -1,4 +1,5 @@
-//! A caller that breaks rules: any certificate, any suite, any bytes. It blocks; run it apart.
+//! A test client that can break the protocol: any certificate, any cipher suite, any bytes. It blocks, so run it
+//! outside async tasks.
 
 use plinth_memory::pool::BufferPool;
 use plinth_protocol::wire::Wire;

@@ -1,4 +1,4 @@
-//! What orders come to, and what makes a plan stale.
+//! Tests of the steps that layout requests result in, and of the changes that make a plan stale.
 
 use super::draft::draft;
 use crate::state::layout::tests::founded;

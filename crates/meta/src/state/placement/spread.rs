@@ -2,7 +2,7 @@
 //!
 //! With enough failure domains both limits are 1. With fewer, they are chosen in this order:
 //!
-//! 1. A machine gets no more fragments than the code bears to lose, if the disks allow that.
+//! 1. A machine gets no more fragments than the code can lose, if the disks allow that.
 //! 2. A failure domain gets as few as possible.
 //! 3. A machine gets as few as possible.
 

@@ -1,4 +1,4 @@
-//! The archive, its pages, and the limits of backup domains.
+//! Tests of the archive for backups, its pages, and the limits of backup agents.
 
 use super::discards::{complete, ruled, take_apart, upload};
 use super::*;

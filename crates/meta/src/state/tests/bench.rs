@@ -1,4 +1,4 @@
-//! What LIST and PutObject cost here, in processor time of this thread. Run with
+//! Measures the state machine's LIST and PutObject, in processor time of this thread. Run with
 //! `cargo test -p plinth-meta state::tests::bench -- --ignored --nocapture`.
 
 use super::*;

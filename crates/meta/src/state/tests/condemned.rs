@@ -1,4 +1,5 @@
-//! Condemned stripes: which are, for how long, and how they are taken back. And the fence that comes before it.
+//! Tests of orphan stripes: which are condemned, for how long, how they are restored, and the writer fence that comes
+//! first.
 
 use super::moves::{learn, learn_from, search};
 use super::system::system;

@@ -1,4 +1,4 @@
-//! Request memory, client tokens, and their expiry.
+//! Tests of deduplication by request id and by client token, and of the expiry of both.
 
 use super::*;
 

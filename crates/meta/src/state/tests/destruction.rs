@@ -1,4 +1,4 @@
-//! The system group's part of destructions: waiting times, vetoes, shreds, and who may order what.
+//! Tests of key destruction in the system group: waiting times, vetoes, shreds, and the rights to request them.
 
 use super::system::system;
 use super::*;

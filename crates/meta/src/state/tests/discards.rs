@@ -1,4 +1,5 @@
-//! Heavy commands are one bounded entry each: what they drop is gone at once, and taken apart later, exactly once.
+//! Tests that a large deletion is one bounded entry: its data vanishes for readers at once, and its rows are removed
+//! later, exactly once.
 
 use super::*;
 use crate::state::discards::PARTS_INLINE_MAX;

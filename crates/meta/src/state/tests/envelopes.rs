@@ -1,4 +1,4 @@
-//! A shard's part of rotations and shreds: floor, passes, compare-and-set, gate, survey.
+//! Tests of a shard's part in key rotations and shreds: minimum KEK version, scans, compare-and-set, gate and survey.
 
 use super::uploads::{UPLOAD, complete, create, listed, part};
 use super::versions::{Shard, advance, delete_version, ruled_by, with_versioning};

@@ -1,4 +1,4 @@
-//! What refers to stripes, as a census asks for it; and how large pages of rows with many stripes may be.
+//! Tests of the listing of rows that refer to stripes, which a census uses, and of the size of its pages.
 
 use super::*;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What a restore writes.
+//! Tests of the commands by which a restore imports versions.
 
 use super::system::founding;
 use super::uploads::{UPLOAD, part};

@@ -1,4 +1,4 @@
-//! The system group's jobs: one worker at a time, operators' orders, what is kept.
+//! Tests of the system group's jobs: one worker at a time, operators' commands, and how many finished jobs are kept.
 
 use super::system::{founding, system};
 use super::*;

@@ -1,4 +1,4 @@
-//! LIST against a naive list, and the statements L1 to L3.
+//! Tests LIST against a naive implementation, and the statements L1 to L3 of docs/s3.md.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! What stripes owe since slots have moved.
+//! Tests of the fragments that stripes miss after slots have moved to other disks.
 
 use super::*;
 use plinth_protocol::map::{FragmentPlace, MovedSlot, place_fragment};

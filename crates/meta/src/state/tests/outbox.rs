@@ -1,4 +1,4 @@
-//! The outbox: which changes leave events, and what becomes of a queue.
+//! Tests of the outbox: which changes cause events, and the life cycle of an event queue.
 
 use super::*;
 use crate::state::{check_row, rows};

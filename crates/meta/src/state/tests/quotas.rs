@@ -1,4 +1,4 @@
-//! Quotas: a system group and two shards, whose leaders' rounds are taken by hand.
+//! Tests of quotas, with a system group and two shards. The tests run the leaders' update rounds explicitly.
 
 use super::system::founding;
 use super::uploads::{UPLOAD, complete, create, listed, part};

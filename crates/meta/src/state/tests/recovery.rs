@@ -1,4 +1,4 @@
-//! Recovery from one voter: the map, what is skipped, and what is not destroyed.
+//! Tests of the recovery from one voter: the resulting map, the skipped ids, and the suspension of deletes.
 
 use super::system::{founding, map};
 use super::*;

@@ -1,4 +1,4 @@
-//! Repacking: the compare-and-set, and what becomes of the stripes that lose.
+//! Tests of repacking: the compare-and-set, and the deletion of the stripes that the row does not keep.
 
 use super::uploads::{UPLOAD, complete, listed, with_parts};
 use super::*;

@@ -1,4 +1,4 @@
-//! The order of repair, and damage that is recorded as owed.
+//! Tests of the priority order of repair, and of damaged fragments that are recorded as missing.
 
 use super::moves::learn;
 use super::*;

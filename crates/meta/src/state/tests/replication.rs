@@ -1,4 +1,4 @@
-//! Replication: what is queued, what becomes of entries, and what a bucket does with replicas.
+//! Tests of replication: which versions are queued, the life cycle of queue entries, and the receipt of replicas.
 
 use super::*;
 use crate::state::check_row;

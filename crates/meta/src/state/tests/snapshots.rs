@@ -1,4 +1,4 @@
-//! Snapshots, clones and recoveries against a model; and what the system group knows of them.
+//! Tests of snapshots, clones and point-in-time recoveries against a model, and of their records in the system group.
 
 use super::system::system;
 use super::versions::{Shard, all_versions, delete_version, expire, put_version, rule, ruled_by, with_versioning};

@@ -1,4 +1,4 @@
-//! Reasons of states, and what hints can and can't do.
+//! Tests of the recorded reasons for states of disks and nodes, and of the limited effect of gateways' hints.
 
 use super::system::{disk, founding, map, moved};
 use super::*;

@@ -1,4 +1,4 @@
-//! The multipart family: M1 to M8 as far as the shard decides them, K2, K3.
+//! Tests of multipart uploads: the statements M1 to M8 of docs/s3.md as far as the shard decides them, K2 and K3.
 
 use super::*;
 use crate::state::uploads::PART_BYTES_MIN;

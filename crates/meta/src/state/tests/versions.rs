@@ -1,4 +1,5 @@
-//! Versions, renames, appends and transactions against a model; and what healing and garbage collection see of them.
+//! Tests of versions, renames, appends and transactions against a model, and of their effect on repair and garbage
+//! collection.
 
 use super::moves::{learn, search};
 use super::uploads::{complete, create, listed, part};

@@ -1,4 +1,4 @@
-//! A check names each kind of damage, and nothing on a sound disk, whatever crashes have left there.
+//! Tests that `fsck` reports each kind of damage, and reports nothing on an intact disk after any crash.
 
 use super::*;
 use plinth_journal::superblock::COPY_OFFSETS;

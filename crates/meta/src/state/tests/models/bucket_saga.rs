@@ -1,5 +1,5 @@
-//! Group 0 and the shards decide the steps of a bucket's changes as the model does (`crates/models/src/bucket_saga.rs`),
-//! on random ways through the model.
+//! Tests that the system group and the shards decide the steps of a bucket's changes as the model does
+//! (`crates/models/src/bucket_saga.rs`), on random paths through the model.
 
 use crate::state::tests::*;
 use plinth_models::bucket_saga::{Action, Answer, BucketSaga, Guard, Row, SHARDS, Stage, State};

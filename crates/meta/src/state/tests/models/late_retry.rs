@@ -1,5 +1,5 @@
-//! The deduplication table decides as its model does (`crates/models/src/late_retry.rs`), on random ways through the
-//! model.
+//! Tests that the deduplication table decides as its model does (`crates/models/src/late_retry.rs`), on random paths
+//! through the model.
 
 use crate::state::deduplication::{REQUESTS_MAX, limit_requests};
 use crate::state::keys::OutcomeKind;

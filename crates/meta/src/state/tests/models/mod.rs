@@ -1,4 +1,4 @@
-//! The state machine beside the models of its protocols, on random ways through them: same answers, same state.
+//! Compares the state machine with the models of its protocols, on random paths: answers and states must be equal.
 
 mod bucket_saga;
 mod late_retry;
