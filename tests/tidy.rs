@@ -348,7 +348,7 @@ fn what_the_simulator_runs_gets_the_system_as_an_argument() {
             }
         }
     }
-    check("Disks, threads, files and databases are arguments (docs/decisions/0032):", broken);
+    check("Disks, threads, files and databases are arguments:", broken);
 }
 
 #[test]
@@ -361,7 +361,7 @@ fn what_ships_differs_from_what_is_tested_in_one_crate() {
             broken.push(format!("{}:{}: use `plinth_env::injected` or `reached`", file.path, index + 1));
         }
     }
-    check("Only `plinth_env` has code for builds with debug assertions (docs/decisions/0067):", broken);
+    check("Only `plinth_env` has code for builds with debug assertions:", broken);
 }
 
 #[test]

@@ -28,8 +28,8 @@ const RETIRED: [(&str, &str); 22] = [
     ("visitors", "join requests"),
 ];
 
-/// Where retired words may stand: in history, and in the list above.
-const EXEMPT: [&str; 2] = ["docs/decisions/", "tests/words.rs"];
+/// Where retired words may stand: in the list above.
+const EXEMPT: [&str; 1] = ["tests/words.rs"];
 
 /// Names that a library and a standard have chosen.
 const FOREIGN_NAMES: [&str; 3] = ["serde::de::Visitor", "SameSite", "sameSite"];

@@ -15,8 +15,6 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 BRAKE, BRAKED = ["--cluster", "a", "--profile", "b"], "give --cluster or --profile"
 # A sentence may name a command or an option, and leave out the rest.
 INCOMPLETE = "required arguments were not provided|a value is required|requires a subcommand|invalid value '[A-Z_:]+'"
-# Pages that tell of earlier versions.
-HISTORY = ("docs/decisions/",)
 
 
 def commands_in(line):
@@ -67,7 +65,6 @@ class TestDocumented:
 
     def test_every_line_of_the_pages_parses(self, shell):
         pages = [str(page.relative_to(ROOT)) for page in [ROOT / "README.md", *ROOT.glob("docs/**/*.md")]]
-        pages = [page for page in pages if not page.startswith(HISTORY)]
         commands = {command: page for page in pages for command in commands_of_page((ROOT / page).read_text())}
         assert len(commands) > 300
         assert not (refused := self.refusals(shell, commands)), "\n".join(refused)
