@@ -1,4 +1,4 @@
-//! `plinth explain`: what a code means and what to do. The pages in `docs/codes` are made from the same catalogue.
+//! `plinth explain`: what a code means and what to do. `docs/codes.md` is made from the same catalogue.
 
 use crate::operator::Report;
 use crate::operator::report::table;
@@ -75,28 +75,19 @@ mod tests {
     }
 
     #[test]
-    fn the_pages_are_those_of_the_catalogue() {
-        let mut index = "# Codes\n\nWhat `plinth explain CODE` prints. These pages are made from \
-                         `crates/plinth/src/explain/codes.toml`.\n\n| code | meaning |\n| --- | --- |\n"
+    fn the_page_is_that_of_the_catalogue() {
+        let mut page = "# Codes\n\nThe codes of errors and warnings, as `plinth explain CODE` prints them. This page is \
+                        generated from `crates/plinth/src/explain/codes.toml`.\n"
             .to_owned();
-        let mut pages = BTreeMap::new();
         for (code, Entry { title, meaning, action, see }) in catalogue() {
-            let link = |page: String| format!("\nSee [{0}](../{0}).\n", page.trim_start_matches("docs/"));
+            let link = |page: String| format!("\nSee [{0}]({0}).\n", page.trim_start_matches("docs/"));
             let (exits, more) = (exits_text(&code), see.map(link).unwrap_or_default());
-            index += &format!("| [{code}]({code}.md) | {title} |\n");
-            let page = format!("# {code}: {title}\n\n{meaning}\n{exits}\n## What to do\n\n{action}\n{more}");
-            pages.insert(format!("{code}.md"), page);
+            page += &format!("\n## {code}\n\n**{title}.** {meaning}\n{exits}\n**What to do:** {action}\n{more}");
         }
-        pages.insert("README.md".into(), index);
-        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/codes");
+        let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/codes.md");
         if std::env::var_os("PLINTH_BLESS").is_some() {
-            let _ = fs::remove_dir_all(&folder);
-            fs::create_dir(&folder).unwrap();
-            pages.iter().for_each(|(name, page)| fs::write(folder.join(name), page).unwrap());
+            fs::write(&file, &page).unwrap();
         }
-        for (name, page) in &pages {
-            assert_eq!(&fs::read_to_string(folder.join(name)).unwrap_or_default(), page, "run with PLINTH_BLESS=1");
-        }
-        assert_eq!(fs::read_dir(folder).unwrap().count(), pages.len());
+        assert_eq!(fs::read_to_string(file).unwrap_or_default(), page, "run with PLINTH_BLESS=1");
     }
 }
