@@ -190,10 +190,13 @@ fn paths_in(cell: &str) -> Vec<String> {
     paths
 }
 
+/// The page with the table of promises.
+const PROMISES: &str = "docs/internals/promises.md";
+
 #[test]
 fn promises_name_tests_that_exist() {
     let tree = Tree::read();
-    let page = tree.text("ARCHITECTURE.md").expect("the project has an ARCHITECTURE.md");
+    let page = tree.text(PROMISES).expect("the project has a page of promises");
     let promises =
         page.lines().enumerate().skip_while(|(_, line)| !(line.starts_with('#') && line.contains("Promises")));
     let rows =
@@ -205,17 +208,17 @@ fn promises_name_tests_that_exist() {
         let paths = paths_in(cell);
         named += paths.len();
         if paths.is_empty() {
-            broken.push(format!("ARCHITECTURE.md:{}: names no test", index + 1));
+            broken.push(format!("{PROMISES}:{}: names no test", index + 1));
         }
         for path in paths {
             let is_there =
                 tree.files.iter().any(|file| file.path == path || file.path.starts_with(&format!("{path}/")));
             if !is_there {
-                broken.push(format!("ARCHITECTURE.md:{}: there is no {path}", index + 1));
+                broken.push(format!("{PROMISES}:{}: there is no {path}", index + 1));
             }
         }
     }
-    assert!(named > 0, "ARCHITECTURE.md has a table of promises, each with the tests that check it");
+    assert!(named > 0, "{PROMISES} has a table of promises, each with the tests that check it");
     check("Every promise names a test that exists:", broken);
 }
 

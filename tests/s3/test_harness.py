@@ -121,7 +121,7 @@ class TestHarness:
             assert any(test.startswith(start) for test in ids_in(TESTS / start.partition("::")[0])), start
 
     def test_every_file_that_is_cited_for_a_promise_has_tests_that_ci_runs(self):
-        table = (ROOT / "ARCHITECTURE.md").read_text().split("\n## Promises")[1].split("\n## ")[0]
+        table = (ROOT / "docs/internals/promises.md").read_text()
         rows = [line.rsplit(" | ", 1)[1] for line in table.splitlines() if line.startswith("| ") and "`" in line]
         cited = {path for row in rows for path in re.findall(r"`([\w.-]+/[\w./-]+)`", row)}
         assert len(cited) > 80
