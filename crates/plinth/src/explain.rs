@@ -76,9 +76,8 @@ mod tests {
 
     #[test]
     fn the_page_is_that_of_the_catalogue() {
-        let mut page = "# Codes\n\nThe codes of errors and warnings, as `plinth explain CODE` prints them. This page is \
-                        generated from `crates/plinth/src/explain/codes.toml`.\n"
-            .to_owned();
+        let mut page = "# Codes\n\nErrors and warnings, as `plinth explain CODE` prints them.\n".to_owned();
+        page += "This page is generated from `crates/plinth/src/explain/codes.toml`.\n";
         for (code, Entry { title, meaning, action, see }) in catalogue() {
             let link = |page: String| format!("\nSee [{0}]({0}).\n", page.trim_start_matches("docs/"));
             let (exits, more) = (exits_text(&code), see.map(link).unwrap_or_default());
