@@ -13,6 +13,7 @@ import boto3
 import of_program
 import of_tree
 import pytest
+import reference
 
 from cluster import Cluster, url_of
 from polling import until
@@ -97,6 +98,22 @@ class TestInterfaces:
         assert {line.split()[0] for line in offered} <= of_tree.metrics(ROOT), "the search of the source finds every metric"
         # What else has appeared by now depends on time. metrics.txt demands the names of new metrics.
         compare("exported-metrics", {line for line in offered if not line.startswith(BY_CHANCE)}, may_be_unlisted=True)
+
+
+def compare_page(page, wanted):
+    if os.environ.get("PLINTH_BLESS") == "1":
+        page.write_text(wanted)
+    assert page.read_text().splitlines() == wanted.splitlines(), f"{page.name} is out of date. Run this test with PLINTH_BLESS=1"
+
+
+class TestReference:
+    client = "interfaces"
+
+    def test_the_page_of_commands_is_the_help_of_the_program(self, plinth):
+        compare_page(ROOT / "docs/reference/commands.md", reference.commands(plinth))
+
+    def test_the_page_of_settings_has_every_listed_key(self):
+        compare_page(ROOT / "docs/reference/settings.md", reference.settings(ROOT, listed("settings"), listed("defaults")))
 
 
 class TestComparison:
