@@ -42,11 +42,11 @@ const SIMULATED_CRATES: [&str; 4] = ["client", "jobs", "meta", "storage"];
 /// The files of these crates that may name the system, each with why.
 const SYSTEM_FILES: [(&str, &str); 6] = [
     ("crates/meta/src/env.rs", "puts the system's world together, for the binary"),
-    ("crates/meta/src/files.rs", "is the system's side of the files' trait"),
+    ("crates/state/src/store/file_system.rs", "is the system's side of the files' trait"),
     ("crates/meta/src/lib.rs", "exports them"),
-    ("crates/meta/src/state/database.rs", "chooses between the two stores"),
-    ("crates/meta/src/state/mod.rs", "exports them"),
-    ("crates/meta/src/state/rocks.rs", "is RocksDB's side of the store's trait"),
+    ("crates/state/src/store/database.rs", "chooses between the two stores"),
+    ("crates/state/src/lib.rs", "exports them"),
+    ("crates/state/src/store/rocks.rs", "is RocksDB's side of the store's trait"),
 ];
 
 /// Names that say nothing: a helper lives beside its caller or earns a word of the domain.
@@ -64,7 +64,7 @@ const UNSAFE_FILES: [(&str, &str); 7] = [
     ("crates/gateway/src/hashing/lanes.rs", "a function compiled for processor features that were asked for"),
     ("crates/journal/src/uring.rs", "buffers that the kernel reads and writes"),
     ("crates/plinth/src/process.rs", "limits of the process that no crate in use wraps"),
-    ("crates/meta/src/state/rocks.rs", "RocksDB calls that its crate does not wrap"),
+    ("crates/state/src/store/rocks.rs", "RocksDB calls that its crate does not wrap"),
     ("crates/sim/src/command/entropy.rs", "the same random bytes for each simulated run"),
     ("chaos/src/kernel.rs", "mounts, namespaces, signals and ioctls of the chaos tool"),
 ];

@@ -1,10 +1,10 @@
 //! Tests the scenarios: each bug that `plinth` can switch on here must break a promise, and the right one.
 
 use crate::error::{Error, Result};
-use crate::options::Options;
 use crate::report::Verdict;
+use crate::run::options::Options;
+use crate::run::series::{self, Output};
 use crate::scenario;
-use crate::series::{self, Output};
 
 /// A bug of `plinth_env::InjectedFault`, the scenario that notices it, and words of the finding that it must give.
 const BUGS: &[(&str, &str, &str)] = &[

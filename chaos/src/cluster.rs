@@ -1,5 +1,10 @@
 //! `cluster.toml`: which cluster a run acts on, and how its nodes are reached. `docs/chaos.md` has every field.
 
+pub(crate) mod census;
+pub(crate) mod corrupt;
+pub(crate) mod logs;
+pub(crate) mod operator;
+
 use crate::error::{Doing, Error, Result};
 use crate::http;
 use serde::{Deserialize, Serialize};
@@ -150,7 +155,7 @@ impl Cluster {
     pub(crate) fn describe(folder: &Path, name: String, plinth: PathBuf) -> Result<String> {
         let folder = folder.canonicalize().doing(format!("read {}", folder.display()))?;
         let mut nodes = Vec::new();
-        for file in crate::corrupt::files(&folder, "").iter().map(|node| node.join("plinth.toml")) {
+        for file in corrupt::files(&folder, "").iter().map(|node| node.join("plinth.toml")) {
             let Ok(text) = std::fs::read_to_string(&file) else { continue };
             let config: toml::Value = toml::from_str(&text).doing(format!("read {}", file.display()))?;
             let node = Node::configured(&config).ok_or("it lacks the node's name, roles or addresses");

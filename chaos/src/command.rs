@@ -1,19 +1,20 @@
 //! The command line.
 
 use crate::bugs;
+use crate::cluster::census;
+use crate::cluster::corrupt::{Part, corrupt};
+use crate::cluster::operator::{Operator, summary};
 use crate::cluster::{Cluster, DriverName};
-use crate::corrupt::{Part, corrupt};
 use crate::driver::founding::{Shape, locate};
 use crate::driver::local::{Local, Made};
 use crate::error::{Doing, Error, Result};
 use crate::fault::Fault;
-use crate::operator::{Operator, summary};
-use crate::options::Options;
 use crate::report::{Report, Verdict, explain};
-use crate::safety::{self, Tenant};
+use crate::run::options::Options;
+use crate::run::safety::{self, Tenant};
+use crate::run::series::{self, Output};
 use crate::scenario::{self, Tag};
-use crate::series::{self, Output};
-use crate::{census, clock, driver, footprint};
+use crate::{clock, driver, footprint};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use plinth_history::{Bounds, History};
 use std::path::{Path, PathBuf};

@@ -12,16 +12,12 @@
 // simulates it.
 #![allow(clippy::disallowed_methods)]
 
-mod abort;
 mod body;
 mod bugs;
-mod census;
 pub mod child;
 mod clock;
 mod cluster;
 mod command;
-mod conduct;
-mod corrupt;
 pub mod disk;
 mod driver;
 mod error;
@@ -29,17 +25,12 @@ mod fault;
 pub mod footprint;
 mod http;
 mod kernel;
-mod logs;
 mod measure;
 pub mod net;
-mod operator;
-mod options;
 mod report;
 mod run;
 mod s3;
-mod safety;
 mod scenario;
-mod series;
 mod workload;
 
 pub use command::main;

@@ -7,7 +7,7 @@ pub(crate) use explain::explain;
 
 use crate::error::{Doing, Error, Result};
 use crate::measure::Point;
-use crate::options::Options;
+use crate::run::options::Options;
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -130,7 +130,7 @@ type Table = (&'static str, &'static [&'static str], Vec<Vec<String>>);
 impl Report {
     /// Reads the file, the one beside a view, the one in a folder, or the newest one below it. Returns its folder too.
     pub(crate) fn read(path: &Path) -> Result<(Report, PathBuf)> {
-        let below = crate::corrupt::files(path, "").into_iter().map(|run| run.join(FILE));
+        let below = crate::cluster::corrupt::files(path, "").into_iter().map(|run| run.join(FILE));
         let newest = below.filter_map(|file| Some((file.metadata().ok()?.modified().ok()?, file))).max();
         let file = match newest {
             _ if path.ends_with("report.html") || path.ends_with("report.md") => path.with_file_name(FILE),

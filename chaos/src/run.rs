@@ -1,8 +1,14 @@
 //! What a scenario can do: inject and heal, wait for what is promised, make sure that a fault was seen, and measure.
 
-use crate::abort::{self, Watch};
-use crate::census::{self, Count};
+pub(crate) mod abort;
+pub(crate) mod conduct;
+pub(crate) mod options;
+pub(crate) mod safety;
+pub(crate) mod series;
+
 use crate::clock::{lock, poll};
+use crate::cluster::census::{self, Count};
+use crate::cluster::operator::{Operator, each, summary, text};
 use crate::cluster::{Cluster, Node, Role};
 use crate::disk::Proof;
 use crate::driver::keeper::Order;
@@ -12,14 +18,14 @@ use crate::error::{Error, Result};
 use crate::fault::Fault;
 use crate::measure::{Requests, percentile};
 use crate::net::Network;
-use crate::operator::{Operator, each, summary, text};
-use crate::options::Options;
 use crate::report::{Behaviour, Note, Report, Span};
 use crate::s3::Access;
-use crate::safety::unsteady;
 use crate::workload::{Client, Clients, Load, Manner, Recorder};
+use abort::Watch;
+use options::Options;
 use rand::RngExt;
 use rand::rngs::StdRng;
+use safety::unsteady;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::sync::{Arc, Mutex};
@@ -256,7 +262,7 @@ impl Run {
 
     /// Whether `plinth status` gives a reason with this code now.
     pub(crate) fn reports(&self, code: &str) -> bool {
-        self.operator.status().is_ok_and(|status| crate::operator::has_code(&status, code))
+        self.operator.status().is_ok_and(|status| crate::cluster::operator::has_code(&status, code))
     }
 
     /// Returns the state of a `node` or a `disk`.

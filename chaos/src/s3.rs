@@ -2,9 +2,9 @@
 
 use crate::clock::poll;
 use crate::cluster::Cluster;
+use crate::cluster::operator::text;
 use crate::error::{Error, Result};
 use crate::http::{self, Answer, Connection};
-use crate::operator::text;
 use plinth_sigv4::{CanonicalRequest, Signer, UNSIGNED_PAYLOAD, canonical_query};
 use std::fmt::Write as _;
 use std::io::{BufReader, Write as _};

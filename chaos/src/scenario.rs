@@ -11,8 +11,8 @@ mod tenants;
 use crate::cluster::{Cluster, DriverName, Node, Role};
 use crate::driver::founding::{INJECT, Shape};
 use crate::error::{Error, Result};
-use crate::options::Options;
 use crate::run::Run;
+use crate::run::options::Options;
 use std::fmt::Write;
 
 /// Groups of scenarios.
@@ -572,7 +572,7 @@ impl Scenario {
             cluster.nodes.iter().map(place).collect::<Vec<_>>().join(", "),
             load.clients,
             load.rate,
-            crate::safety::ACCOUNT,
+            crate::run::safety::ACCOUNT,
         )
     }
 }

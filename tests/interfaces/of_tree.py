@@ -34,7 +34,7 @@ def metrics(root: pathlib.Path) -> set[str]:
 
 
 def exit_codes(root: pathlib.Path) -> set[str]:
-    variants = (root / "crates/node/src/error.rs").read_text().partition("pub enum Exit {")[2].partition("\n}")[0]
+    variants = (root / "crates/node/src/admin/error.rs").read_text().partition("pub enum Exit {")[2].partition("\n}")[0]
     return {f"{number} {name}" for name, number in re.findall(r"(\w+) = (\d+),", variants)}
 
 
@@ -69,7 +69,7 @@ def json_fields(root: pathlib.Path) -> set[str]:
 
 def admin_routes(root: pathlib.Path) -> set[str]:
     """A Rust test keeps docs/admin-api.json equal to the console's table of routes."""
-    lines = {f"GET {path}" for path in re.findall(r'"(/[\w/]+)" =>', (root / "crates/node/src/observe.rs").read_text())}
+    lines = {f"GET {path}" for path in re.findall(r'"(/[\w/]+)" =>', (root / "crates/node/src/metrics/observe.rs").read_text())}
     for path, methods in json.loads((root / "docs/admin-api.json").read_text())["paths"].items():
         for method, operation in methods.items():
             route, media = f"{method.upper()} {path}", "application/json"

@@ -1,11 +1,11 @@
 //! Lays out a local cluster: `plinth init cluster`, then an address and a disk for each node, as an operator would.
 
+use crate::cluster::operator::{Operator, each, text};
 use crate::cluster::{Cluster, DriverName, Node, Role};
 use crate::disk::Disks;
 use crate::error::{Doing, Error, Result};
 use crate::footprint::{self, Lifetime};
 use crate::net::{CLIENT, Network};
-use crate::operator::{Operator, each, text};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

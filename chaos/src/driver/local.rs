@@ -6,12 +6,12 @@ use super::keeper::{Order, socket_in};
 use super::script::quoted;
 use crate::clock::poll;
 use crate::cluster::Cluster;
+use crate::cluster::operator::Operator;
 use crate::error::{Doing, Error, Result};
 use crate::fault::{Fault, Healed};
 use crate::footprint;
 use crate::net::{CLIENT, Network};
-use crate::operator::Operator;
-use crate::safety::{ACCOUNT, unsteady};
+use crate::run::safety::{ACCOUNT, unsteady};
 use serde::de::DeserializeOwned;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -101,7 +101,7 @@ impl Made {
     fn prepare(&self, within: Duration) -> Result<()> {
         let (cluster, operator, mut last) = (&self.cluster, Operator::of(&self.cluster), String::new());
         let steady = poll(within, || {
-            if crate::abort::is_interrupted() {
+            if crate::run::abort::is_interrupted() {
                 return Some(());
             }
             let late = cluster.nodes.iter().find(|node| node.readiness() != Some(true));
@@ -117,7 +117,7 @@ impl Made {
             };
             (last.is_empty() && operator.ask(&["account", "create", ACCOUNT]).is_ok()).then_some(())
         });
-        crate::abort::check(None)?;
+        crate::run::abort::check(None)?;
         steady.ok_or_else(|| Error::Refused(format!("the new cluster is not healthy after {within:?}: {last}")))?;
         // The host has no route to the nodes.
         let [namespace, plinth, profile] = [&cluster.folder.join(CLIENT), &cluster.plinth, &cluster.profile]

@@ -6,11 +6,11 @@
 
 use super::Driver;
 use crate::clock::unix_ms;
+use crate::cluster::operator::{Operator, text};
 use crate::cluster::{Cluster, DriverName, Node};
 use crate::error::{Doing, Error, Result};
 use crate::fault::{Fault, Healed};
 use crate::footprint;
-use crate::operator::{Operator, text};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, ToSocketAddrs};
 use std::process::Command;

@@ -170,7 +170,7 @@ impl Supervisor {
             }
             Fault::Segments(node, fault, probability, seed) => {
                 let mut regions = Vec::new();
-                for segment in crate::corrupt::files(&self.cluster.store(node)?, ".seg") {
+                for segment in crate::cluster::corrupt::files(&self.cluster.store(node)?, ".seg") {
                     regions.extend(self.disks()?.regions_of(&segment)?);
                 }
                 let (regions, probability, seed) = (Some(regions), *probability, *seed);

@@ -1,8 +1,8 @@
 //! Puts beside a finding what else happened at its time: faults, steps of the scenario, and the nodes' warnings.
 
 use super::Report;
+use crate::cluster::logs;
 use crate::error::{Error, Result};
-use crate::logs;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;

@@ -1,11 +1,11 @@
 //! Voters forget, are lost, come and go.
 
 use crate::cluster::Role;
+use crate::cluster::operator::each;
 use crate::disk::{self, Grade, Survivors};
 use crate::driver::founding::{Shape, copy_folder};
 use crate::error::Result;
 use crate::fault::Fault;
-use crate::operator::each;
 use crate::run::Run;
 use rand::RngExt;
 use std::collections::BTreeSet;

@@ -1,10 +1,10 @@
 //! Nodes can't reach each other, or only badly.
 
 use crate::cluster::Role;
+use crate::cluster::operator::has_code;
 use crate::error::{Error, Result};
 use crate::fault::Fault;
 use crate::net::Impairment;
-use crate::operator::has_code;
 use crate::run::Run;
 use crate::s3::answer_on;
 use plinth_history::{Outcome, Verb};

@@ -1,13 +1,13 @@
 //! Processes die, pause, restart, change their version, and run out of what they need.
 
 use crate::cluster::Role;
+use crate::cluster::operator::Operator;
 use crate::driver::founding::install;
 use crate::error::{Doing, Error, Result};
 use crate::fault::Fault;
 use crate::measure::{Requests, percentile};
-use crate::operator::Operator;
-use crate::options::Kind;
 use crate::run::Run;
+use crate::run::options::Kind;
 use crate::s3::{Request, S3};
 use rand::RngExt;
 use time::macros::format_description;

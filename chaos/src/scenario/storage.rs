@@ -2,11 +2,11 @@
 
 use super::metadata::replace_voter;
 use crate::cluster::Role;
-use crate::corrupt::{Part, corrupt};
+use crate::cluster::corrupt::{Part, corrupt};
+use crate::cluster::operator::{each, summary};
 use crate::driver::founding::{Shape, copy_folder};
 use crate::error::{Error, Result};
 use crate::fault::Fault;
-use crate::operator::{each, summary};
 use crate::run::Run;
 use crate::workload::Client;
 use std::fs;

@@ -1,5 +1,6 @@
 //! Tenants that harm each other, and credentials in the wrong hands.
 
+use crate::cluster::operator::Operator;
 use crate::cluster::{Node, Role};
 use crate::driver::founding::install;
 use crate::driver::keeper::Order;
@@ -7,10 +8,9 @@ use crate::error::{Doing, Error, Result};
 use crate::fault::Fault;
 use crate::measure::Requests;
 use crate::net::Network;
-use crate::operator::Operator;
 use crate::run::Run;
+use crate::run::safety::ACCOUNT;
 use crate::s3::{Access, Request, S3, answer_on};
-use crate::safety::ACCOUNT;
 use plinth_history::{Input, Outcome, Verb};
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};

@@ -6,8 +6,8 @@
 //! them in time.
 
 use plinth_iam::secret::sha256;
-use plinth_protocol::archive::{ArchivedEntry, Location, RowChange};
-use plinth_protocol::encryption::KekScope;
+use plinth_protocol::backup::archive::{ArchivedEntry, Location, RowChange};
+use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::{Wire, WireError};
 use plinth_protocol::{ClusterId, Epoch, GroupId, HybridTime, StripeId, choice, record};

@@ -5,16 +5,17 @@ use crate::contents::KekName;
 use crate::repository::KekOwner;
 use plinth_client::{DataKey, Kek, StripeKey};
 use plinth_iam::kms::SecretKey;
-use plinth_meta::state::keys::{self, registry};
-use plinth_meta::state::{Family, StateError, rows};
-use plinth_protocol::archive::RowChange;
-use plinth_protocol::encryption::{Envelope, KekRing, KekScope};
+use plinth_protocol::backup::archive::RowChange;
 use plinth_protocol::iam::DirectoryRow;
+use plinth_protocol::iam::secrets::split_version;
+use plinth_protocol::keys::encryption::{Envelope, KekRing, KekScope};
 use plinth_protocol::meta::AccessKeyRow;
 use plinth_protocol::object::{Body, ObjectBody, PartRow, UploadRow};
-use plinth_protocol::secrets::split_version;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{BucketId, Failure, FailureKind};
+use plinth_state::store::row_keys::{self, registry};
+use plinth_state::store::rows;
+use plinth_state::{Family, StateError};
 use std::collections::BTreeMap;
 
 /// Bytes of the envelopes of uploads that are remembered for their parts.
@@ -80,7 +81,7 @@ impl RowReader {
                 let PartRow { body, envelope, .. } = rows::decode(family, value)?;
                 let shared = || self.shared.get(&(bucket, body.stripes().first()?.sealing?.key)).cloned();
                 let envelope = envelope.map(|it| *it).or_else(shared);
-                return Ok(of_body(bucket, &body, envelope, keys::parse_part_number(&row.key).ok()));
+                return Ok(of_body(bucket, &body, envelope, row_keys::parse_part_number(&row.key).ok()));
             }
             Family::Registry => return of_registry(&row.key, value),
             _ => {}

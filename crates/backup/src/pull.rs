@@ -25,7 +25,7 @@ use futures_util::future::try_join_all;
 use outcome::unexpected;
 use plinth_client::Client;
 use plinth_iam::recipient::RecipientKey;
-use plinth_protocol::archive::{ArchiveCommand, ArchiveMark, ArchiveQuery, BindGrant, ConfirmCopy};
+use plinth_protocol::backup::archive::{ArchiveCommand, ArchiveMark, ArchiveQuery, BindGrant, ConfirmCopy};
 use plinth_protocol::meta::{Outcome, Query, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, NodeId};

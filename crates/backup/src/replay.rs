@@ -12,18 +12,19 @@ use crate::repository::{Manifest, Reader};
 use crate::restore_error::{RestoreError, Result, damaged, failed};
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use places::Places;
-use plinth_meta::state::{self, Batch, Database, Family, Machine, StateError, Store, keys, rows};
-use plinth_protocol::archive::{ArchivedEntry, RowChange, RowsQuery};
+use plinth_protocol::backup::archive::{ArchivedEntry, RowChange, RowsQuery};
 use plinth_protocol::bucket::{BucketDocument, DocumentName, DocumentsQuery};
-use plinth_protocol::encryption::{KekRing, KekScope};
+use plinth_protocol::keys::encryption::{KekRing, KekScope};
 use plinth_protocol::meta::{
     BucketsQuery, LIST_ENTRIES_MAX, ObjectQuery, PartsQuery, Query, RefusalKind, Reply, Tombstone,
 };
+use plinth_protocol::object::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::object::{BucketRow, BucketState, ObjectBody, ObjectRow, PartRow};
-use plinth_protocol::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, VersionId};
 use plinth_remote::date_text;
+use plinth_state::store::{row_keys, rows};
+use plinth_state::{Batch, Database, Family, Machine, StateError, Store};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Blobs of rows or changes that are fetched ahead.
@@ -160,7 +161,7 @@ async fn replay(
     at: HybridTime,
     scratch: &Scratch,
     places: Option<&Places>,
-) -> Result<state::Reader<Database>> {
+) -> Result<plinth_state::Reader<Database>> {
     let machine = scratch(contents.group).and_then(|database| Machine::open(database, contents.group));
     let machine = machine.map_err(scratch_error)?;
     let ids = match places {
@@ -199,7 +200,7 @@ fn write(database: &Database, mut changes: Vec<RowChange>, places: Option<&Place
             None => batch.delete(family, key.into()),
         }
     }
-    state::patiently(&|| false, || database.write(&batch)).map_err(scratch_error)
+    plinth_state::patiently(&|| false, || database.write(&batch)).map_err(scratch_error)
 }
 
 fn scratch_error(error: StateError) -> RestoreError {
@@ -228,8 +229,8 @@ pub struct Version {
 
 /// The rows of all groups at one time.
 pub struct Replayed {
-    system: state::Reader<Database>,
-    shards: Vec<state::Reader<Database>>,
+    system: plinth_state::Reader<Database>,
+    shards: Vec<plinth_state::Reader<Database>>,
 }
 
 impl Replayed {
@@ -326,7 +327,7 @@ impl Replayed {
     /// Returns the tombstones of all buckets that last beyond a time.
     pub fn tombstones(&self, beyond: HybridTime) -> Tombstones<'_> {
         let start =
-            RowsQuery { after: Some((Family::Versions as u8, keys::gone(beyond.next(), &[]).into())), last: None };
+            RowsQuery { after: Some((Family::Versions as u8, row_keys::gone(beyond.next(), &[]).into())), last: None };
         Tombstones { shards: &self.shards, next: Some(start.clone()), start, page: Vec::new().into_iter() }
     }
 
@@ -347,7 +348,7 @@ impl Replayed {
     }
 }
 
-fn ask(rows: &state::Reader<Database>, query: &Query) -> Result<Reply> {
+fn ask(rows: &plinth_state::Reader<Database>, query: &Query) -> Result<Reply> {
     rows.query(query).map_err(|failure| damaged(format!("a row can't be read: {}", failure.text)))
 }
 
@@ -379,7 +380,7 @@ impl Versions<'_> {
         Ok(None)
     }
 
-    fn turn_page(&mut self, shard: &state::Reader<Database>) -> Result<()> {
+    fn turn_page(&mut self, shard: &plinth_state::Reader<Database>) -> Result<()> {
         let page = match ask(shard, &Query::Versions(self.query.clone()))? {
             Reply::Versions(page) => page,
             // Its deletion had found it empty there, or it is a clone that lies in another shard.
@@ -392,7 +393,7 @@ impl Versions<'_> {
         Ok(())
     }
 
-    fn with_body(&self, shard: &state::Reader<Database>, entry: VersionEntry) -> Result<Version> {
+    fn with_body(&self, shard: &plinth_state::Reader<Database>, entry: VersionEntry) -> Result<Version> {
         let (bucket, VersionEntry { key, row, latest }) = (self.query.bucket, entry);
         let query = ObjectQuery { bucket, key: key.clone(), body: true, version: Some(row.version_id()) };
         let (row, body) = match ask(shard, &Query::Object(query))? {
@@ -407,7 +408,7 @@ impl Versions<'_> {
 /// Tombstones, shard by shard.
 pub struct Tombstones<'a> {
     /// The one that is being read, and those after it.
-    shards: &'a [state::Reader<Database>],
+    shards: &'a [plinth_state::Reader<Database>],
     start: RowsQuery,
     /// Absent if the shard has no other page.
     next: Option<RowsQuery>,
@@ -419,7 +420,7 @@ impl Tombstones<'_> {
     pub fn take(&mut self) -> Result<Option<(BucketId, Tombstone)>> {
         while let Some((shard, others)) = self.shards.split_first() {
             match (self.page.next(), self.next.clone()) {
-                (Some(row), _) if row.family == Family::Versions as u8 && row.key.first() == Some(&keys::GONE) => {
+                (Some(row), _) if row.family == Family::Versions as u8 && row.key.first() == Some(&row_keys::GONE) => {
                     return tombstone(&row).map(Some).ok_or_else(unexpected);
                 }
                 (None, Some(query)) => {
@@ -436,9 +437,9 @@ impl Tombstones<'_> {
 }
 
 fn tombstone(row: &RowChange) -> Option<(BucketId, Tombstone)> {
-    let until = HybridTime(u64::from_be_bytes(*keys::untagged(&row.key).first_chunk()?));
-    let place = keys::parse_gone(&row.key).and_then(keys::parse).ok()?;
-    let version = keys::parse_body_id(place.suffix).ok()?.unwrap_or(VersionId::NULL);
+    let until = HybridTime(u64::from_be_bytes(*row_keys::untagged(&row.key).first_chunk()?));
+    let place = row_keys::parse_gone(&row.key).and_then(row_keys::parse).ok()?;
+    let version = row_keys::parse_body_id(place.suffix).ok()?.unwrap_or(VersionId::NULL);
     let rows::GoneVersion { modified } = rows::decode(Family::Versions, row.value.as_ref()?).ok()?;
     Some((place.bucket, Tombstone { key: place.key, version, modified, until }))
 }
@@ -449,12 +450,12 @@ mod tests {
 
     #[test]
     fn a_scratch_database_that_asks_for_time_is_waited_for() {
-        let store = state::MemoryStore::new();
+        let store = plinth_state::MemoryStore::new();
         store.stall(3);
         let (database, key) = (Database::Memory(store), b"key");
         let row = RowChange { family: Family::Objects as u8, key: key.to_vec().into(), value: Some("row".into()) };
         write(&database, vec![row], None).unwrap();
-        assert_eq!(state::View::get(&database.view(), Family::Objects, key).unwrap().unwrap(), b"row");
+        assert_eq!(plinth_state::View::get(&database.view(), Family::Objects, key).unwrap().unwrap(), b"row");
     }
 
     #[test]

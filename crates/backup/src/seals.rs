@@ -9,7 +9,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use plinth_client::StripeKey;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::sha256;
-use plinth_protocol::archive::RowChange;
+use plinth_protocol::backup::archive::RowChange;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
 use std::collections::{BTreeMap, BTreeSet};

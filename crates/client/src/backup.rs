@@ -1,16 +1,19 @@
 //! The client calls that backups use: managing grants, reporting results, and reading stripes as they are stored.
 
+pub(crate) mod checking;
+pub(crate) mod import;
+
 use crate::client::{Client, unexpected};
 use crate::config::CHUNK_BYTES_MAX;
-use crate::fetch::Rows;
-use crate::layout::{pieces, run_bytes};
-use crate::opening::blocks;
+use crate::geometry::{pieces, run_bytes};
 use crate::read::check_stripe;
+use crate::read::fetch::Rows;
+use crate::read::opening::blocks;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
-use plinth_protocol::archive::{ArchiveCommand, BackupReport, Grants, Location, SealedKek};
-use plinth_protocol::encryption::{KekQuery, KekScope};
+use plinth_protocol::backup::archive::{ArchiveCommand, BackupReport, Grants, Location, SealedKek};
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, SEAL_BYTES};
+use plinth_protocol::keys::encryption::{KekQuery, KekScope};
 use plinth_protocol::meta::{Outcome, Query, REASON_BYTES_MAX, RefusalKind, Reply};
 use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::StripeRef;
@@ -107,7 +110,7 @@ impl Client {
         let seals = (stripe.payload_bytes as usize / FRAME_PAYLOAD_BYTES + usize::from(stripe.code.k)) * SEAL_BYTES;
         let mut payload = Vec::with_capacity(stripe.payload_bytes as usize + seals);
         let pieces = pieces(stripe, 0..stripe.payload_bytes, CHUNK_BYTES_MAX / FRAME_BYTES);
-        let fetch = |piece: crate::layout::Piece| async move {
+        let fetch = |piece: crate::geometry::Piece| async move {
             let rows = Rows { stripe, index: piece.index, first: piece.first, count: piece.count };
             self.fetch_in_background(rows).await.map(|frames| (rows, frames))
         };

@@ -1,14 +1,22 @@
 //! Looks up, lists, creates and deletes buckets. A bucket is a row in the system group that every shard must know of;
-//! [`crate::saga`] has the steps that keep them in agreement.
+//! [`saga`] has the steps that keep them in agreement.
+
+pub(crate) mod cache;
+pub(crate) mod configuration;
+pub(crate) mod list;
+#[doc(hidden)]
+pub mod saga;
+pub(crate) mod snapshots;
+pub(crate) mod unknown;
 
 use crate::client::{Client, unexpected};
-use crate::saga::{self, Groups};
 use plinth_protocol::bucket::BucketChange;
+use plinth_protocol::cluster::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::iam::BucketAccess;
-use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{BucketsPage, BucketsQuery, Command, CreateBucket, Outcome, Query, Reply};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId};
+use saga::Groups;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

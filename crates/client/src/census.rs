@@ -5,7 +5,7 @@
 
 use crate::client::{Client, unexpected};
 use crate::read::check_stripe;
-use plinth_protocol::map::FEATURE_LEVEL_SIX;
+use plinth_protocol::cluster::map::FEATURE_LEVEL_SIX;
 use plinth_protocol::meta::{
     Command, Condemn, JobCommand, ObjectQuery, Orphan, Outcome, PartsQuery, Query, Reply, Restore, StripeHolder,
     StripesPage, StripesPlace, StripesQuery, StripesRow,

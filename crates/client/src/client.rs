@@ -1,19 +1,19 @@
 //! The `Client` type and its start-up. A process has one client, which all its tasks share.
 
-use crate::bucket_cache::BucketCache;
-use crate::chance::Chance;
-use crate::cluster_view::ClusterView;
+use crate::bucket::cache::BucketCache;
+use crate::cluster::health::{ExtraShare, Percentile95, Uptime};
+use crate::cluster::view::ClusterView;
 use crate::config::{ClientConfig, META_CALLS_MAX, REBUILD_BYTES_MAX};
 use crate::counters::{CounterSnapshot, Counters};
-use crate::directory_copy::DirectoryCopy;
-use crate::health::{ExtraShare, Percentile95, Uptime};
-use crate::kek_cache::Keks;
-use crate::readers::Readers;
+use crate::iam::directory_copy::DirectoryCopy;
+use crate::keys::kek_cache::Keks;
+use crate::read::readers::Readers;
+use crate::rng::Chance;
+use crate::route::group_times::GroupTimes;
 use crate::share::{Shared, Tenant};
-use crate::times::GroupTimes;
-use crate::writer_lease::WriterSlot;
+use crate::write::writer_lease::WriterSlot;
 use plinth_memory::classes::Pool;
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_SIX};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_SIX};
 use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::{
     BucketId, ClusterId, Epoch, Failure, FailureKind, FragmentId, GROUP_SYSTEM, GroupId, HybridTime, NodeId, VersionId,

@@ -1,26 +1,31 @@
 //! The object reader: it fetches pieces of an object's stripes ahead of its caller, and returns their bytes in order.
 
+pub(crate) mod decode;
+pub(crate) mod fetch;
+pub(crate) mod opening;
+pub(crate) mod readers;
+
 use crate::client::{Client, unexpected};
-use crate::compression::Expanding;
 use crate::config::{
     CHUNK_BYTES_MAX, READ_ACCOUNT_TIMES_FREE, READ_AHEAD_BYTES_MAX, READ_LEAN_BYTES_MAX, READ_SHARE_OF_FREE,
 };
-use crate::layout::{Piece, pieces};
-use crate::opening::SealedStripe;
-use crate::readers::{LongRead, Reclaimable};
-use crate::sealing::DataKey;
+use crate::geometry::{Piece, pieces};
+use crate::keys::sealing::DataKey;
 use crate::share::{Share, with_held};
 use crate::task::Task;
+use crate::write::compression::Expanding;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
+use opening::SealedStripe;
+use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES};
-use plinth_protocol::map::FEATURE_LEVEL_FOUR;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectView, PartsPage, PartsQuery, Query, Reply};
 use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Compression, ObjectBody, PartRow, PartSpan};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, Failure, FailureKind, HybridTime, UploadId, VersionId};
 use plinth_transport::BoxFuture;
+use readers::{LongRead, Reclaimable};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -103,7 +108,7 @@ impl Client {
 /// Yields an object's bytes in order, each verified.
 pub struct ObjectReader {
     client: Client,
-    /// Shared with [`Readers`](crate::readers::Readers) alone, which empties it where its caller stalls.
+    /// Shared with [`Readers`](readers::Readers) alone, which empties it where its caller stalls.
     window: Arc<Mutex<Window>>,
     number: u64,
 }

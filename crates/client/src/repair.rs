@@ -3,11 +3,16 @@
 //!
 //! The background jobs decide when and where this runs. Every step is idempotent.
 
+pub(crate) mod damage;
+pub(crate) mod examine;
+pub(crate) mod fill_in;
+pub(crate) mod repack;
+
 use crate::client::Client;
-use crate::cluster_view::{ClusterView, Location};
+use crate::cluster::view::{ClusterView, Location};
 use crate::config::CHUNK_BYTES_MAX;
-use crate::fetch::Rows;
-use crate::layout::{frame_range, run_bytes};
+use crate::geometry::{frame_range, run_bytes};
+use crate::read::fetch::Rows;
 use bytes::Bytes;
 use plinth_env::{RarePath, reached};
 use plinth_protocol::frame::{FRAME_BYTES, frame_count, write_trailer};

@@ -1,12 +1,15 @@
 //! Sends metadata commands and queries to the leader of a Raft group. Retries of a command carry the same request id,
 //! so that the group applies it only once.
 
+pub(crate) mod group_times;
+pub(crate) mod majority;
+
 use crate::client::Client;
-use crate::cluster_view::ClusterView;
+use crate::cluster::view::ClusterView;
 use crate::counters::Timed;
 use bytes::Bytes;
+use plinth_protocol::cluster::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::iam::Actor;
-use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{
     ClientToken, Command, GroupQuery, ImportCommand, MetaRequest, Mutation, ObjectCommand, Outcome, Query, RefusalKind,
     Reply,
@@ -162,7 +165,7 @@ impl Client {
         });
         let is_mutation = matches!(request, MetaRequest::Mutate(_));
         let kind = if is_mutation { FailureKind::Unknown } else { FailureKind::Unavailable };
-        self.unless_cut_off(crate::majority::META_PATIENCE, kind, asked).await
+        self.unless_cut_off(majority::META_PATIENCE, kind, asked).await
     }
 
     async fn ask_now(

@@ -1,20 +1,27 @@
 //! The object writer: it keeps a tiny object inline, for its metadata row, and writes a larger one stripe by stripe.
 
+pub(crate) mod compression;
+pub(crate) mod deliver;
+pub(crate) mod filling;
+pub(crate) mod send;
+pub(crate) mod writer_id;
+pub(crate) mod writer_lease;
+
 use crate::client::Client;
-use crate::compression::{Chunk, Compressing};
 use crate::config::{SHORT_STRIPES_MAX, STAGED_BYTES_MAX, STRIPES_IN_FLIGHT_MAX};
-use crate::filling::{Filling, Seals};
-use crate::layout::StripeShape;
-use crate::sealing::{DataKey, FramePlace};
-use crate::send::Label;
+use crate::geometry::StripeShape;
+use crate::keys::sealing::{DataKey, FramePlace};
 use crate::share::Share;
 use crate::task::Task;
 use bytes::Bytes;
+use compression::{Chunk, Compressing};
+use filling::{Filling, Seals};
 use plinth_memory::classes::Pool;
 use plinth_protocol::frame::SEAL_BYTES;
 use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Content, INLINE_BYTES_MAX};
 use plinth_protocol::stripe::{Owner, Sealing, StripeRef};
 use plinth_protocol::{Failure, FailureKind};
+use send::Label;
 use std::collections::VecDeque;
 
 /// What happens to an object's bytes before they are erasure-coded.

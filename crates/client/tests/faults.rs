@@ -5,7 +5,7 @@
 
 use crate::fakes::*;
 use plinth_client::Tenant;
-use plinth_protocol::map::State;
+use plinth_protocol::cluster::map::State;
 use plinth_protocol::{Epoch, FailureKind, NodeId, WriterId};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

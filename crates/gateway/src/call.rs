@@ -9,26 +9,26 @@ use plinth_protocol::meta::ObjectView;
 use plinth_protocol::object::BucketRow;
 use std::sync::Arc;
 
-use crate::access::{Access, Authorised};
-use crate::access_log::AccessLog;
-use crate::acl::{self, Owners};
-use crate::admission::{Admission, DOCUMENT_TIMES_LENGTH, Reservation};
+use crate::auth::access::{Access, Authorised};
+use crate::auth::acl::{self, Owners};
+use crate::auth::s3_condition_keys::Stated;
+use crate::auth::signature::{PayloadProof, Verified, Verifier, hex};
+use crate::auth::throttle::Throttle;
+use crate::bucket::access_log::AccessLog;
 use crate::config::GatewayConfig;
 use crate::error::{Code, S3Result};
 use crate::fairness::Fairness;
+use crate::fairness::body_budget::{Admission, DOCUMENT_TIMES_LENGTH, Reservation};
+use crate::granted_store::Store;
 use crate::hashing::Hasher;
-use crate::head::Head;
-use crate::large_forms::LargeForms;
+use crate::http::head::Head;
+use crate::http::payload::{BodyTerms, Claims, Payload};
+use crate::http::reply::Body;
+use crate::iam::large_forms::LargeForms;
 use crate::metrics::Metrics;
-use crate::payload::{BodyTerms, Claims, Payload};
 use crate::post::File;
-use crate::reply::Body;
 use crate::request_trace::{RequestTrace, Stage};
-use crate::s3_context::Stated;
-use crate::signature::{PayloadProof, Verified, Verifier, hex};
-use crate::store::Store;
 use crate::support::{Document, Operation, check_document};
-use crate::throttle::Throttle;
 use crate::xml::{Element, XmlLimits, escaped_bytes, parse};
 
 /// Largest body of an operation that has no use for one.

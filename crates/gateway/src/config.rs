@@ -6,11 +6,11 @@ use plinth_protocol::iam::Ownership;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::admission::BODY_BYTES_IN_FLIGHT;
-use crate::pace::Patience;
-use crate::proxies::Proxy;
+use crate::auth::signature::KeyRing;
+use crate::fairness::body_budget::BODY_BYTES_IN_FLIGHT;
+use crate::http::pace::Patience;
+use crate::http::proxies::Proxy;
 use crate::request_trace::KeyLogging;
-use crate::signature::KeyRing;
 
 /// What an operator sets of a gateway.
 #[derive(Clone)]

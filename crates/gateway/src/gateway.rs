@@ -15,31 +15,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use crate::access::{Access, public_document};
-use crate::access_log::{AccessLog, Asked};
-use crate::admission::Admission;
+use crate::auth::access::{Access, public_document};
+use crate::auth::condition_keys::RequestContext;
+use crate::auth::signature::{Verified, Verifier, hex};
+use crate::auth::throttle::Throttle;
+use crate::bucket::access_log::{AccessLog, Asked};
+use crate::bucket::cors::{Cors, CrossOrigin};
+use crate::bucket::website::{Serving, Step, Website, error_page};
 use crate::call::{Call, Inner};
 use crate::config::GatewayConfig;
-use crate::context::RequestContext;
-use crate::cors::{Cors, CrossOrigin};
-use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
+use crate::fairness::body_budget::Admission;
+use crate::fairness::limits;
 use crate::fairness::{ANONYMOUS, Fairness};
-use crate::form;
-use crate::guard::Watch;
+use crate::granted_store::Store;
 use crate::hashing::Hasher;
-use crate::head::{Entry, Head, website_bucket};
-use crate::limits;
+use crate::http::dates::Seconds;
+use crate::http::guard::Watch;
+use crate::http::head::{Entry, Head, website_bucket};
+use crate::http::reply::{self, Body};
+use crate::iam::query_protocol;
 use crate::metrics::Metrics;
 use crate::ops;
 use crate::post::{File, Upload};
-use crate::reply::{self, Body};
 use crate::request_trace::{RequestTrace, Stage};
-use crate::signature::{Verified, Verifier, hex};
-use crate::store::Store;
 use crate::support::{self, Operation, OperationRow};
-use crate::throttle::Throttle;
-use crate::website::{Serving, Step, Website, error_page};
 use crate::xml::Writer;
 
 /// What is read of a body after an early error, at most; then the connection closes.
@@ -133,7 +133,9 @@ impl Gateway {
         let is_asked = follows_client_traces && parent.is_some_and(|(_, is_sampled)| is_sampled);
         let is_drawn = f64::from(self.inner.client.draw() as u32) < trace_ratio * (f64::from(u32::MAX) + 1.0);
         // An older node would close the connection on a call with a context.
-        if !(is_asked || is_drawn) || self.inner.client.map().feature_level < plinth_protocol::map::FEATURE_LEVEL_TEN {
+        if !(is_asked || is_drawn)
+            || self.inner.client.map().feature_level < plinth_protocol::cluster::map::FEATURE_LEVEL_TEN
+        {
             return None;
         }
         let parent = parent.map_or_else(trace::Context::new_trace, |(context, _)| context);
@@ -166,10 +168,11 @@ impl Gateway {
             .map(|head| Head { tls_version: origin.tls_version, ..head }),
         };
         let (mut response, closes) = match head {
-            Ok(head) if form::is_form(&head) => {
+            Ok(head) if query_protocol::is_form(&head) => {
                 let unproved = |error| self.unproved(error, origin.source());
                 let response =
-                    Box::pin(form::answer(inner, &head, &mut incoming, &mut trace, origin.address, unproved)).await;
+                    Box::pin(query_protocol::answer(inner, &head, &mut incoming, &mut trace, origin.address, unproved))
+                        .await;
                 let is_drained = drain(&head, incoming.take()).await && !origin.watch.is_in_body();
                 (response, !is_drained || (is_empty && head.expects_continue()))
             }
@@ -437,7 +440,7 @@ impl Gateway {
             return error_page(&error, trace.request_id(), host_id);
         }
         match head.map(|head| head.entry) {
-            Some(Entry::Control) => crate::control::write_error(&mut xml, &error, trace.request_id(), host_id),
+            Some(Entry::Control) => crate::s3_control::write_error(&mut xml, &error, trace.request_id(), host_id),
             _ => error.write_xml(&mut xml, resource, trace.request_id(), host_id),
         }
         let mut response = reply::xml_with(error.status(), xml);

@@ -9,13 +9,13 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
 
-use crate::access_log::Entry;
+use crate::auth::signature::hex;
+use crate::bucket::access_log::Entry;
 use crate::fairness::{Kind, Meter, Sample};
-use crate::guard::Watch;
-use crate::head::Target;
+use crate::http::guard::Watch;
+use crate::http::head::Target;
+use crate::http::reply::{Broken, Finish};
 use crate::metrics::Metrics;
-use crate::reply::{Broken, Finish};
-use crate::signature::hex;
 
 /// The stages of a request, for the slow log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! A gateway's buffer of correct and wrong signatures for each access key, kept until they are reported to the system
 //! group.
 //!
-//! The system group decides lockouts for all gateways ([`plinth_protocol::key_activity`]). Between two reports a
+//! The system group decides lockouts for all gateways ([`plinth_protocol::iam::key_activity`]). Between two reports a
 //! gateway adds its own failures to the group's count, so that a burst of guesses gains nothing from the delay.
 
 use crate::keys::{Attempt, Credential, Service};
-use plinth_protocol::key_activity::{KeyReport, KeyUse, LockoutRules, REPORT_USES_MAX, SOURCE_KNOWN_MS};
+use plinth_protocol::iam::key_activity::{KeyReport, KeyUse, LockoutRules, REPORT_USES_MAX, SOURCE_KNOWN_MS};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use crate::keys::BoxFuture;
 use crate::secret::draw;
 use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded};
 use bytes::Bytes;
-use plinth_protocol::encryption::{KEY_BYTES, WRAPPED_KEY_BYTES};
+use plinth_protocol::keys::encryption::{KEY_BYTES, WRAPPED_KEY_BYTES};
 use zeroize::Zeroizing;
 
 /// A key of 256 bits. It is wiped when dropped, and has no way to be printed:

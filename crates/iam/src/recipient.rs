@@ -14,7 +14,7 @@ use crate::kms::{BadKey, SecretKey};
 use crate::secret::draw;
 use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
 use aws_lc_rs::hmac;
-use plinth_protocol::archive::SealedKek;
+use plinth_protocol::backup::archive::SealedKek;
 use zeroize::Zeroizing;
 
 /// An X25519 key pair. It has no way to be printed.

@@ -6,7 +6,7 @@ use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use plinth_protocol::secrets::{join_version, split_version};
+use plinth_protocol::iam::secrets::{join_version, split_version};
 use plinth_protocol::{Failure, FailureKind, Hidden};
 use zeroize::Zeroizing;
 

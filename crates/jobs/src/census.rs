@@ -45,7 +45,7 @@ use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use orphans::{Orphans, Referred};
 use plinth_client::Client;
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_THREE};
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, StripeHolder, StripesQuery, StripesRow};
 use plinth_protocol::storage::{FragmentPage, LIST_FRAGMENTS_MAX};
 use plinth_protocol::stripe::StripeRef;

@@ -9,7 +9,7 @@
 //! because from then on the disk may get the slot back, and deletes of objects skip the disk.
 
 use plinth_client::Client;
-use plinth_protocol::map::{ClusterMap, DiskRecord, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
 use plinth_protocol::meta::{ClusterCommand, Command, JobCommand, Outcome, Query, Reply, ShardStat};
 use plinth_protocol::{Failure, GROUP_SYSTEM, GroupId};
 use std::collections::BTreeSet;

@@ -4,17 +4,17 @@
 //! In each bucket it handles the open uploads before the versions, so that it does not miss an upload that is completed
 //! meanwhile.
 
+use crate::bucket_scan::{self, Stop};
 use crate::orders::time_of;
 use crate::runner::{Next, Progress, Step, Worker};
-use crate::tour::{self, Stop};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
 use plinth_client::{Client, Resealing};
-use plinth_protocol::encryption::{Encryption, KekScope};
+use plinth_protocol::keys::encryption::{Encryption, KekScope};
+use plinth_protocol::keys::reseal::{EncryptCursor, EncryptPlace};
 use plinth_protocol::meta::{JobKind, LIST_ENTRIES_MAX, UploadsQuery};
 use plinth_protocol::object::BucketRow;
-use plinth_protocol::reseal::{EncryptCursor, EncryptPlace};
-use plinth_protocol::versions::{VersionEntry, VersionsQuery};
+use plinth_protocol::object::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
 use std::sync::{Mutex, PoisonError};
@@ -43,7 +43,7 @@ impl Worker for EncryptWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let mut cursor = cursor.map_or(Ok(EncryptCursor::default()), |bytes| EncryptCursor::decode(&bytes))?;
-            let has_more = match tour::bucket(client, None, &mut cursor.tour).await? {
+            let has_more = match bucket_scan::bucket(client, None, &mut cursor.tour).await? {
                 Some(Stop::At(bucket)) if cursor.is_for_all && is_shredded(client, &bucket).await => false,
                 Some(Stop::At(bucket)) => {
                     let pass = Pass { client, bucket: &bucket, progress, due: Mutex::new(Instant::now()) };
@@ -64,7 +64,7 @@ impl Worker for EncryptWorker {
             };
             if !has_more {
                 cursor.place = EncryptPlace::default();
-                tour::leave(&mut cursor.tour, progress);
+                bucket_scan::leave(&mut cursor.tour, progress);
             }
             // The pass has kept the rate by itself.
             Ok(Step { bytes: 0, next: Next::GoOn(cursor.to_bytes()) })
@@ -166,7 +166,11 @@ impl<'a> Pass<'a> {
             cursor.failed += u64::from(done.is_none());
         }
         let passed = &page.entries[..passed];
-        tour::advance(&mut cursor.tour, passed.iter().filter(|entry| !entry.row.marker).count() as u64, self.progress);
+        bucket_scan::advance(
+            &mut cursor.tour,
+            passed.iter().filter(|entry| !entry.row.marker).count() as u64,
+            self.progress,
+        );
         if let Some(last) = passed.last() {
             (cursor.place.key, cursor.place.modified) = (Some(last.key.clone()), Some(last.row.modified));
         }

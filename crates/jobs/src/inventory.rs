@@ -14,21 +14,21 @@
 mod columns;
 mod file;
 
+use crate::bucket_scan::{self, Stop};
 use crate::runner::{Daily, Next, Progress, Step, Worker};
-use crate::tour::{self, Stop};
 use bytes::Bytes;
 use columns::{Source, columns};
 use file::{DataFile, time_text};
 use futures_util::future::BoxFuture;
 use md5::{Digest, Md5};
 use plinth_client::{Client, Delivery};
+use plinth_protocol::bucket::inventory::{Inventory, InventoryCursor, InventoryFormat, ReportPlace};
+use plinth_protocol::bucket::lifecycle::BucketTour;
 use plinth_protocol::bucket::{BucketDocument, DocumentKind, DocumentName, DocumentsQuery};
 use plinth_protocol::iam::Ownership;
-use plinth_protocol::inventory::{Inventory, InventoryCursor, InventoryFormat, ReportPlace};
-use plinth_protocol::lifecycle::BucketTour;
 use plinth_protocol::meta::{JobKind, LIST_ENTRIES_MAX, ListPage, ListQuery};
+use plinth_protocol::object::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::object::{BucketRow, Etag};
-use plinth_protocol::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, HybridTime};
 use serde_json::json;
@@ -73,7 +73,7 @@ impl Worker for InventoryWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let mut cursor = cursor.map_or(Ok(InventoryCursor::default()), |bytes| InventoryCursor::decode(&bytes))?;
-            let Some(stop) = tour::bucket(client, Some(DocumentKind::Inventory), &mut cursor.tour).await? else {
+            let Some(stop) = bucket_scan::bucket(client, Some(DocumentKind::Inventory), &mut cursor.tour).await? else {
                 progress.tell(cursor.tour.done, Some(cursor.tour.done), "objects");
                 return Ok(Step { bytes: 0, next: Next::Done(result(&cursor)) });
             };
@@ -85,7 +85,7 @@ impl Worker for InventoryWorker {
                 self.go_on(client, bucket, document, &mut cursor, progress).await?;
             } else {
                 (cursor.after, cursor.report) = (None, None);
-                tour::leave(&mut cursor.tour, progress);
+                bucket_scan::leave(&mut cursor.tour, progress);
             }
             Ok(Step { bytes: 0, next: Next::GoOn(cursor.to_bytes()) })
         })
@@ -193,7 +193,7 @@ impl Report<'_> {
         if !self.inventory.enabled {
             return Ok(None);
         }
-        let (began_ms, name) = (tour::time_ms(self.client, GROUP_SYSTEM)?, self.client.draw() as u64);
+        let (began_ms, name) = (bucket_scan::time_ms(self.client, GROUP_SYSTEM)?, self.client.draw() as u64);
         let (id, digest) = (id.to_owned(), [0; 16]);
         let place = ReportPlace { id, configuration, began_ms, name, files: 0, digest, after: None, is_listed: false };
         let destination = self.client.check_delivery(self.delivery(), &self.data_prefix(&place)).await?.bucket;
@@ -208,7 +208,7 @@ impl Report<'_> {
         }
         if !is_first {
             // Each further report goes through the bucket's objects once more.
-            tour::repeat(self.client, tour, self.bucket.bucket).await?;
+            bucket_scan::repeat(self.client, tour, self.bucket.bucket).await?;
         }
         Ok(Some(place))
     }
@@ -263,7 +263,7 @@ impl Report<'_> {
                 tokio::task::yield_now().await;
             }
             rows += entries.len();
-            tour::advance(tour, entries.iter().filter(|entry| !entry.row.marker).count() as u64, progress);
+            bucket_scan::advance(tour, entries.iter().filter(|entry| !entry.row.marker).count() as u64, progress);
             place.after = entries.last().map(|entry| (entry.key.clone(), entry.row.modified)).or(place.after);
             place.is_listed = !more;
         }

@@ -17,30 +17,28 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod bucket_scan;
 pub mod census;
 mod configured;
-mod damage;
 mod emptied;
 mod encrypt;
 pub mod events;
-mod garbage;
+mod gc;
 mod inventory;
 mod lifecycle;
 mod maintenance;
 mod orders;
-mod repack;
 mod repair;
 pub mod replication;
 mod runner;
 mod schedule;
 mod snapshots;
-mod tour;
 
 pub use encrypt::EncryptWorker;
 pub use inventory::{INVENTORY_FILE_ROWS, InventoryWorker};
 pub use lifecycle::LifecycleWorker;
 pub use maintenance::Maintenance;
-pub use repack::{REPACK_RATE_BYTES, RepackWorker, check_target as check_repack_target};
+pub use repair::repack::{REPACK_RATE_BYTES, RepackWorker, check_target as check_repack_target};
 pub use runner::{Daily, Next, Progress, Runner, Step, Worker};
 pub use snapshots::{CloneWorker, RecoverWorker};
 

@@ -6,19 +6,19 @@
 
 mod judge;
 
+use crate::bucket_scan::{self, META_TIMEOUT, Stop};
 use crate::runner::{Daily, Next, Progress, Step, Worker};
-use crate::tour::{self, META_TIMEOUT, Stop};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use judge::Judge;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
-use plinth_protocol::lifecycle::{JudgedVersion, Lifecycle, LifecycleCursor, LifecyclePlace, LifecycleRule};
+use plinth_protocol::bucket::lifecycle::{JudgedVersion, Lifecycle, LifecycleCursor, LifecyclePlace, LifecycleRule};
 use plinth_protocol::meta::{
     AbortUpload, Command, JobCommand, JobKind, LIST_ENTRIES_MAX, ObjectCommand, Outcome, RefusalKind, UploadsQuery,
 };
 use plinth_protocol::object::BucketRow;
-use plinth_protocol::versions::{EXPIRIES_MAX, Expire, Expiry, VersionsQuery};
+use plinth_protocol::object::versions::{EXPIRIES_MAX, Expire, Expiry, VersionsQuery};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime};
 use tokio::time::Instant;
@@ -69,7 +69,7 @@ impl Worker for LifecycleWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let mut cursor = cursor.map_or(Ok(LifecycleCursor::default()), |bytes| LifecycleCursor::decode(&bytes))?;
-            let page = match tour::bucket(client, Some(DocumentKind::Lifecycle), &mut cursor.tour).await? {
+            let page = match bucket_scan::bucket(client, Some(DocumentKind::Lifecycle), &mut cursor.tour).await? {
                 Some(Stop::At(bucket)) => match self.page(client, &bucket, &mut cursor, progress).await {
                     Err(failure) if failure.kind == FailureKind::NotFound => Page::Last,
                     page => page?,
@@ -87,7 +87,7 @@ impl Worker for LifecycleWorker {
                     cursor.held += u64::from(matches!(page, Page::Held));
                     cursor.unsteady += u64::from(matches!(page, Page::Refused));
                     cursor.place = LifecyclePlace::default();
-                    tour::leave(&mut cursor.tour, progress);
+                    bucket_scan::leave(&mut cursor.tour, progress);
                 }
             }
             Ok(Step { bytes: 0, next: Next::GoOn(cursor.to_bytes()) })
@@ -154,7 +154,7 @@ impl Pass<'_> {
     async fn versions(&self, prefix: &str, cursor: &mut LifecycleCursor, progress: &Progress) -> Result<Page, Failure> {
         let last = cursor.place.version.clone();
         let is_recent = |last: &JudgedVersion| {
-            let now_ms = tour::time_ms(self.client, self.shard(&last.key));
+            let now_ms = bucket_scan::time_ms(self.client, self.shard(&last.key));
             now_ms.is_ok_and(|now_ms| now_ms.saturating_sub(last.judged_ms) <= COUNT_VALID_MS)
         };
         let query = VersionsQuery {
@@ -174,7 +174,7 @@ impl Pass<'_> {
         let more = page.more || in_shard < page.entries.len();
         page.entries.truncate(in_shard);
         let objects = page.entries.iter().filter(|entry| !entry.row.marker).count();
-        let mut judge = Judge::new(self.lifecycle, tour::time_ms(self.client, shard)?, self.day_ms, last);
+        let mut judge = Judge::new(self.lifecycle, bucket_scan::time_ms(self.client, shard)?, self.day_ms, last);
         for (index, entry) in page.entries.into_iter().enumerate() {
             judge.handle_version(entry);
             if (index + 1) % VERSIONS_AT_A_TIME == 0 {
@@ -193,7 +193,7 @@ impl Pass<'_> {
                 Err(stop) => return Ok(stop),
             }
         }
-        tour::advance(&mut cursor.tour, objects as u64, progress);
+        bucket_scan::advance(&mut cursor.tour, objects as u64, progress);
         cursor.place.version = last.filter(|_| more);
         if !more {
             cursor.place.prefix = Some(prefix.into());
@@ -211,7 +211,7 @@ impl Pass<'_> {
         for entry in &page.uploads {
             let shard = self.shard(&entry.key);
             let known = checked.filter(|(checked, _)| *checked == shard);
-            let now_ms = known.map_or_else(|| tour::time_ms(self.client, shard), |(_, now_ms)| Ok(now_ms))?;
+            let now_ms = known.map_or_else(|| bucket_scan::time_ms(self.client, shard), |(_, now_ms)| Ok(now_ms))?;
             if self.lifecycle.abort(&entry.key, entry.row.initiated, self.day_ms).is_none_or(|(at, _)| at > now_ms) {
                 continue;
             }
@@ -245,7 +245,7 @@ impl Pass<'_> {
         if let Err(stop) = self.expire(shard, Vec::new()).await? {
             return Ok(Some(stop));
         }
-        let stat = tour::shard_stat(self.client, shard).await?;
+        let stat = bucket_scan::shard_stat(self.client, shard).await?;
         Ok((stat.expiry_held_ms.is_some() || stat.recovered.is_some()).then_some(Page::Held))
     }
 

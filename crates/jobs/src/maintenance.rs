@@ -10,9 +10,9 @@
 //! after its work is acknowledged. Work per round is bounded, and failed work is retried in the next round. Operators
 //! may pause each kind, and limit the rate of the first.
 
-use crate::damage::Damage;
 use crate::orders::Orders;
 use crate::repair::Repair;
+use crate::repair::damage::Damage;
 use plinth_client::Client;
 use plinth_protocol::meta::{BucketsQuery, JobKind};
 use plinth_protocol::object::BucketState;
@@ -38,7 +38,7 @@ impl Maintenance {
         let mut rounds = Rounds::new(client);
         let repair = Repair::new(client).run();
         let damage = Damage::new(client).run();
-        let garbage = crate::garbage::run(client.clone());
+        let garbage = crate::gc::run(client.clone());
         let others = async move {
             loop {
                 tokio::time::sleep(rounds.client.jitter(rounds.client.config().maintenance_every)).await;
@@ -55,7 +55,7 @@ impl Maintenance {
     /// Runs one round of maintenance now. For tests and the demo.
     pub async fn run_once(client: &Client) {
         Repair::new(client).round().await;
-        crate::garbage::run_once(client).await;
+        crate::gc::run_once(client).await;
         Damage::new(client).round().await;
         Rounds::new(client).run().await;
     }

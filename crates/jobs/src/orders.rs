@@ -3,7 +3,7 @@
 
 use plinth_client::Client;
 use plinth_protocol::GROUP_SYSTEM;
-use plinth_protocol::map::FEATURE_LEVEL_THREE;
+use plinth_protocol::cluster::map::FEATURE_LEVEL_THREE;
 use plinth_protocol::meta::{JobKind, JobRow, JobState, JobsQuery, Query, Reply};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};

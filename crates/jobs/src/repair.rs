@@ -6,8 +6,10 @@
 //! parallel, each at its own [`Pace`]. Work for a disk that does not accept it is parked: shards leave it out of their
 //! pages.
 
+pub(crate) mod damage;
 mod pace;
 mod parked;
+pub(crate) mod repack;
 
 use crate::orders::Orders;
 use bytes::Bytes;
@@ -15,7 +17,7 @@ use futures_util::future::join_all;
 use pace::{Effort, Pace};
 use parked::Parked;
 use plinth_client::{Client, Unfilled};
-use plinth_protocol::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
 use plinth_protocol::meta::{DueQuery, JobKind, LIST_ENTRIES_MAX, Query, Reply};
 use plinth_protocol::repair::{Foreground, RepairsPage, RepairsQuery, TICKET_STRIPES_MAX};
 use plinth_protocol::stripe::{Owner, StripeRef};

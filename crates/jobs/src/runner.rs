@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
-use plinth_protocol::map::FEATURE_LEVEL_THREE;
+use plinth_protocol::cluster::map::FEATURE_LEVEL_THREE;
 use plinth_protocol::meta::{
     Command, JOB_CURSOR_BYTES_MAX, JOB_RESULT_BYTES_MAX, JobCommand, JobEnd, JobKind, JobProgress, JobRow, JobState,
     JobsQuery, LeaseJob, Outcome, Query, Reply, ReportJob,

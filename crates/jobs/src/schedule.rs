@@ -7,7 +7,7 @@
 use crate::configured;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
-use plinth_protocol::map::{FEATURE_LEVEL_FOUR, FEATURE_LEVEL_SIX, FEATURE_LEVEL_THREE};
+use plinth_protocol::cluster::map::{FEATURE_LEVEL_FOUR, FEATURE_LEVEL_SIX, FEATURE_LEVEL_THREE};
 use plinth_protocol::meta::{
     Command, CreateJob, DAILY_IDLE_MS_MIN, JOB_IDLE_MS_MIN, JobCommand, JobKind, JobRow, JobState, JobsQuery, Outcome,
     Query, Reply,

@@ -5,8 +5,8 @@ use crate::runner::{Next, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
+use plinth_protocol::bucket::snapshots::{RecoveryCounts, RecoveryState};
 use plinth_protocol::meta::{JobKind, Refusal, RefusalKind};
-use plinth_protocol::snapshot::{RecoveryCounts, RecoveryState};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind};
 

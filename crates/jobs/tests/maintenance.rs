@@ -7,7 +7,7 @@ use crate::fakes::*;
 use bytes::Bytes;
 use plinth_client::Client;
 use plinth_jobs::Maintenance;
-use plinth_protocol::map::MovedSlot;
+use plinth_protocol::cluster::map::MovedSlot;
 use plinth_protocol::meta::{
     Command, DeleteObject, DueDelete, JobChange, JobKind, JobRate, JobRow, JobState, LeftCopies, ObjectCommand,
     Outcome, PutPart,

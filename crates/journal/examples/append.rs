@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use plinth_journal::*;
 use plinth_memory::buffer::AlignedBuf;
-use plinth_protocol::ids::{ClusterId, DiskId, Incarnation};
+use plinth_wire::ids::{ClusterId, DiskId, Incarnation};
 use std::time::{Duration, Instant};
 
 const SEGMENT_BYTES: u32 = 64 << 20;

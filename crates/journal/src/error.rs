@@ -1,8 +1,8 @@
 //! The journal's error types, sorted by how the caller should react.
 
 use crate::disk::{Area, DiskError, SegmentIndex};
-use plinth_protocol::ids::{ClusterId, DiskId, Incarnation};
-use plinth_protocol::{Failure, FailureKind};
+use plinth_wire::ids::{ClusterId, DiskId, Incarnation};
+use plinth_wire::{Failure, FailureKind};
 
 /// An error of opening, formatting or recovering a disk.
 #[derive(Debug, thiserror::Error)]

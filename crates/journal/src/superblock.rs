@@ -62,7 +62,7 @@ use crate::record::{Generation, STREAM_COUNT, Sequence, floors_at, put_floors};
 use crate::segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use bytes::Bytes;
 use plinth_memory::buffer::{AlignedBuf, BLOCK_BYTES};
-use plinth_protocol::ids::{ClusterId, DiskId, Incarnation};
+use plinth_wire::ids::{ClusterId, DiskId, Incarnation};
 
 /// Where the four copies lie in the super area, in bytes.
 pub const COPY_OFFSETS: [u64; 4] = [0, 256 << 10, 512 << 10, 768 << 10];

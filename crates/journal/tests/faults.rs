@@ -250,7 +250,7 @@ fn a_superblock_that_was_rolled_back_is_damage() {
 #[test]
 fn unknown_incompatible_features_refuse_the_mount() {
     let disk = formatted(1);
-    let expected = DiskIdentity { disk: plinth_protocol::ids::DiskId(1), ..IDENTITY };
+    let expected = DiskIdentity { disk: plinth_wire::ids::DiskId(1), ..IDENTITY };
     let foreign = Recovery::start(disk.clone(), Some(expected));
     assert!(matches!(foreign, Err(JournalError::Foreign { found_disk, .. }) if found_disk == IDENTITY.disk));
     // A disk of tomorrow: the feature bit is set in every copy, with its checksum.

@@ -108,7 +108,7 @@ fn another_disk_is_not_mounted() {
     let folder = tempfile::tempdir().unwrap();
     drop(fresh(folder.path()));
     let disk = UringDisk::open(folder.path()).unwrap();
-    let other = DiskIdentity { incarnation: plinth_protocol::ids::Incarnation(4), ..IDENTITY };
+    let other = DiskIdentity { incarnation: plinth_wire::ids::Incarnation(4), ..IDENTITY };
     assert!(matches!(Recovery::start(disk, Some(other)), Err(JournalError::Foreign { .. })));
 }
 

@@ -5,12 +5,12 @@
 // A measurement reads the real clock.
 #![allow(clippy::disallowed_methods)]
 
-use plinth_meta::state::{LogPosition, Machine, RocksMemory, RocksStore};
-use plinth_protocol::map::MovedSlot;
+use plinth_protocol::cluster::map::MovedSlot;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::*;
+use plinth_state::{LogPosition, Machine, RocksMemory, RocksStore};
 use std::error::Error;
 use std::time::Instant;
 

@@ -161,7 +161,7 @@ impl Default for MetaLimits {
             give_up_ms: 60 * 60 * 1000,
             writer_age_ms: 48 * 60 * 60 * 1000,
             retention_ms: plinth_protocol::meta::RETENTION_MS,
-            condemned_ms: crate::state::CONDEMNED_MS,
+            condemned_ms: plinth_state::CONDEMNED_MS,
             scrub_ms: 21 * 24 * 60 * 60 * 1000,
             floor_step: 10_000,
             catch_up_ms: 600_000,

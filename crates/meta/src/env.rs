@@ -2,11 +2,11 @@
 //! simulator.
 
 use crate::MetaError;
-use crate::files::{Files, SystemFiles};
-use crate::state::rocks::WRITE_BUFFERS_BYTES;
-use crate::state::{Databases, RocksDatabases};
 use plinth_env::WallClock;
 use plinth_journal::Host;
+use plinth_state::store::file_system::{Files, SystemFiles};
+use plinth_state::store::rocks::WRITE_BUFFERS_BYTES;
+use plinth_state::{Databases, RocksDatabases};
 use std::sync::Arc;
 
 /// The world around a voter: that of the system, or the simulator's. Cheap to clone.

@@ -2,6 +2,7 @@
 
 use plinth_protocol::wire::WireError;
 use plinth_protocol::{Failure, FailureKind, GroupId, NodeId};
+use plinth_state::machine::log_entry::EntryError;
 use std::io;
 
 /// Why the metadata of this node can't do what was asked.
@@ -71,9 +72,9 @@ impl From<WireError> for MetaError {
     }
 }
 
-impl From<crate::state::StateError> for MetaError {
-    fn from(error: crate::state::StateError) -> Self {
-        use crate::state::StateError;
+impl From<plinth_state::StateError> for MetaError {
+    fn from(error: plinth_state::StateError) -> Self {
+        use plinth_state::StateError;
         match error {
             StateError::Io { context, source } => MetaError::Io { context, source },
             StateError::Row { .. } => MetaError::Corrupt(error.to_string()),
@@ -106,5 +107,14 @@ impl From<MetaError> for Failure {
 impl From<MetaError> for io::Error {
     fn from(error: MetaError) -> Self {
         io::Error::other(error)
+    }
+}
+
+impl From<EntryError> for MetaError {
+    fn from(error: EntryError) -> Self {
+        match error {
+            EntryError::Corrupt(text) => MetaError::Corrupt(text),
+            EntryError::Wire(error) => error.into(),
+        }
     }
 }

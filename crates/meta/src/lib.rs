@@ -5,30 +5,25 @@
 //! mutations into one log entry and replicates it. Every voter then applies the entry to the same deterministic state
 //! machine. A query is answered after the leader has confirmed that it still leads.
 //!
-//! `state` is the state machine and knows nothing of Raft; `raft` is the only module that uses openraft; `log` is the
-//! Raft log on the journal, one for all groups of a node; `voter_registry` refuses voters that have lost their log;
-//! `node` puts them together. DESIGN.md has the formats and the crash argument.
+//! [`plinth_state`] is the state machine and knows nothing of Raft; `raft` is the only module that uses openraft; `log`
+//! is the Raft log on the journal, one for all groups of a node; `voter_registry` refuses voters that have lost their
+//! log; `node` puts them together. DESIGN.md has the formats and the crash argument.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
-mod batch;
 mod clock;
 mod config;
 mod env;
 mod error;
-mod files;
-#[doc(hidden)]
-pub mod fuzz;
 #[cfg(test)]
+#[path = "../../state/src/golden.rs"]
 mod golden;
-mod lock;
 mod log;
+mod mutex;
 mod node;
 mod raft;
 mod retention;
-mod rights;
 mod room;
-pub mod state;
 mod stats;
 mod voter_contacts;
 mod voter_registry;
@@ -36,10 +31,10 @@ mod voter_registry;
 pub use config::{MetaConfig, MetaLimits};
 pub use env::Env;
 pub use error::MetaError;
-pub use files::sim::{Fate, SimFiles};
-pub use files::{Files, SystemFiles};
 pub use node::{
     MetaNode, VoterReport, fsck, groups_that_need, map_after_plan, mass_failure, rebalance_obstacle, serves, survivor,
 };
-pub use rights::{check_caller, record_actor};
+pub use plinth_state::machine::rights::{check_caller, record_actor};
+pub use plinth_state::store::file_system::sim::{Fate, SimFiles};
+pub use plinth_state::store::file_system::{Files, SystemFiles};
 pub use stats::{COMMIT_BUCKETS_MS, GroupStats, MetaStats, ReplicaState};

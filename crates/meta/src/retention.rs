@@ -5,8 +5,8 @@
 //! One limit covers all groups of a node: a member that is away for long gets a snapshot, and does not fill the log.
 
 use crate::MetaLimits;
-use crate::lock::lock;
 use crate::log::view::GroupView;
+use crate::mutex::lock;
 use plinth_protocol::GroupId;
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -4,8 +4,8 @@
 //! refuse growth well before that (`Full`), while deletes and maintenance, which free space, continue. Every reply of a
 //! voter says whether it is short of space. Growth is allowed as long as the leader and a majority have space.
 
-use crate::lock::lock;
 use crate::log::handle::LogStat;
+use crate::mutex::lock;
 use plinth_protocol::{Failure, FailureKind, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Mutex;

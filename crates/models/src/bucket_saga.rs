@@ -5,9 +5,9 @@
 //! after later steps. That covers any number of gateways that work on one change and pause in between. If all of them
 //! have died, a job continues.
 //!
-//! The model has one bucket name, two shards, and one key in each. `crates/client/src/saga.rs` sends the steps,
-//! `crates/meta/src/state/directory.rs` and `buckets.rs` beside it decide them, and
-//! `crates/meta/src/state/tests/models/bucket_saga.rs` checks them against the model.
+//! The model has one bucket name, two shards, and one key in each. `crates/client/src/bucket/saga.rs` sends the steps,
+//! `crates/state/src/bucket/names_and_tokens.rs` and `buckets.rs` beside it decide them, and
+//! `crates/state/src/tests/models/bucket_saga.rs` checks them against the model.
 
 use crate::explorer::{Property, Protocol};
 

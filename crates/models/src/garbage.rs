@@ -10,7 +10,7 @@
 //!
 //! The model has one key with an upload, one reader, and two stripes, each of a writer of its own. The second one may be
 //! a copy of the first, made by a repack. The first audit is trusted with nothing: it may condemn any stripe of a fenced
-//! writer. Times are ages, counted in steps up to a bound, so time never ends. `crates/meta/src/state/garbage.rs` has the
+//! writer. Times are ages, counted in steps up to a bound, so time never ends. `crates/state/src/gc/queues.rs` has the
 //! deferred deletes, `condemned.rs` beside it the audits; `safe_point.rs` safe point and holds. DESIGN.md says what the
 //! model adds to it.
 

@@ -7,7 +7,7 @@
 //!
 //! The model has one key and four requests for it. Each may arrive any number of times, at any time after it was issued;
 //! a gateway may issue it with a time that is old, or that has not come yet.
-//! `crates/meta/src/state/deduplication.rs` is the code, and `crates/meta/src/state/tests/models/late_retry.rs` holds the
+//! `crates/state/src/machine/deduplication.rs` is the code, and `crates/state/src/tests/models/late_retry.rs` holds the
 //! two together. The simulator also asks [`LateRetry::look_up`] about each request in its clusters' logs
 //! (`crates/sim/src/follow`).
 

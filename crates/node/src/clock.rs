@@ -37,7 +37,9 @@ pub fn shift_wall_clock(offset_ms: i64) {
 pub(crate) fn follow_offset(file: PathBuf) {
     tracing::error!(event = "test_clock", "test.clock_file is set: this node's wall clock is wrong on purpose");
     let read = move || {
-        if let Some(offset_ms) = crate::files::read_verbatim(&file).ok().and_then(|text| text.trim().parse().ok()) {
+        if let Some(offset_ms) =
+            plinth_local::files::read_verbatim(&file).ok().and_then(|text| text.trim().parse().ok())
+        {
             CLOCK_OFFSET_MS.store(offset_ms, Ordering::Relaxed);
         }
     };

@@ -5,19 +5,23 @@
 //! known key, so that a misspelt setting is never silently ignored.
 
 mod faults;
+pub mod inheritance;
+pub mod residency;
+pub mod security_profile;
+pub mod temporary_keys;
 
 pub use faults::TestSection;
 
-use crate::issuers::IssuerSection;
-use crate::kms::settings::{KmsSection, Provider};
-use crate::quantities::{self, Unit};
-use crate::replication::ReplicationTargetSection;
-use crate::residency::LocationSection;
-use crate::security_profile::SecurityProfile;
-use crate::sinks::TargetSection;
-use crate::traces::TracingSection;
+use crate::admin::replication::ReplicationTargetSection;
+use crate::events::TargetSection;
+use crate::iam::issuers::IssuerSection;
+use crate::logging::traces::TracingSection;
+use plinth_keys::kms::settings::{KmsSection, Provider};
+use plinth_local::quantities::{self, Unit};
 use plinth_protocol::Role;
-use plinth_protocol::key_activity::{LOCK_MS_MAX, LockoutRules};
+use plinth_protocol::iam::key_activity::{LOCK_MS_MAX, LockoutRules};
+use residency::LocationSection;
+use security_profile::SecurityProfile;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -539,7 +543,7 @@ impl Config {
         if let Err(text) = self.test.check(addresses.all(|address| is_loopback(&address))) {
             return fail(&text);
         }
-        if let Err(text) = crate::logging::levels::check(&self.log.level) {
+        if let Err(text) = crate::logging::filter::check(&self.log.level) {
             return fail(&text);
         }
         if !CERTIFICATE_LIFETIMES.contains(&self.security.certificate_lifetime_seconds) {
@@ -654,7 +658,8 @@ pub fn layers(file: &Path, environment: &[(String, String)]) -> Result<Vec<(Stri
 
 /// Reads another TOML file than a node's. An unknown key is refused with its line and the nearest known one.
 pub fn read_strictly<T: serde::de::DeserializeOwned>(file: &Path) -> Result<T, ConfigError> {
-    let text = crate::files::read_text(file).map_err(|source| ConfigError::Read { file: file.into(), source })?;
+    let text =
+        plinth_local::files::read_text(file).map_err(|source| ConfigError::Read { file: file.into(), source })?;
     parse_strictly(file, &text)
 }
 
@@ -669,7 +674,7 @@ pub fn parse_strictly<T: serde::de::DeserializeOwned>(file: &Path, text: &str) -
         let line = error.span().map_or(0, |span| line_of(text, span.start));
         // The line itself is not shown: somebody may have put a secret there.
         let mut what = what.unwrap_or_else(|| error.message().into());
-        what.extend(crate::text::lookalike(text, line).map(|hint| format!("; {hint}")));
+        what.extend(plinth_local::typed_text::lookalike(text, line).map(|hint| format!("; {hint}")));
         ConfigError::Invalid { file: file.into(), line, text: what }
     })
 }
@@ -707,7 +712,7 @@ fn check_required(file: &Path, table: &toml::Table) -> Result<(), ConfigError> {
 
 /// Says what is wrong with a value, with its line where it stands in the main file.
 fn wrong_value(file: &Path, error: &toml::de::Error) -> ConfigError {
-    let text = crate::files::read_text(file).unwrap_or_default();
+    let text = plinth_local::files::read_text(file).unwrap_or_default();
     match toml::from_str::<Config>(&text) {
         Err(found) if found.message() == error.message() => ConfigError::Invalid {
             file: file.to_path_buf(),
@@ -788,7 +793,7 @@ pub fn default_text() -> String {
 }
 
 fn toml_files(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {
-    let entries = match crate::files::list(folder) {
+    let entries = match plinth_local::files::list(folder) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(source) => return Err(ConfigError::Read { file: folder.to_path_buf(), source }),
@@ -798,8 +803,8 @@ fn toml_files(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {
 
 /// Reads one file and checks each of its keys against the known ones.
 fn read_layer(file: &Path) -> Result<toml::Table, ConfigError> {
-    let text =
-        crate::files::read_text(file).map_err(|source| ConfigError::Read { file: file.to_path_buf(), source })?;
+    let text = plinth_local::files::read_text(file)
+        .map_err(|source| ConfigError::Read { file: file.to_path_buf(), source })?;
     let table: toml::Table = parse_strictly(file, &text)?;
     let known: toml::Table = toml::from_str(&default_text()).expect("the default text is TOML");
     check_keys(file, &text, &table, &known, "")?;

@@ -9,6 +9,7 @@
 //! images and copies get a file `refused` in their folder and are not opened again: each start would raise their start
 //! counter, until they looked newer than they are.
 
+pub mod drive;
 mod folder;
 mod reporter;
 mod starts;
@@ -19,14 +20,13 @@ pub use reporter::Reporter;
 pub use starts::Starts;
 pub use watch::Watch;
 
+use crate::admin::error::{Error, ErrorCode, Exit, file_error};
 use crate::config::Config;
-use crate::disk_place;
-use crate::error::{Error, ErrorCode, Exit, file_error};
-use crate::files;
 use crate::service::ProcessControl;
 use plinth_iam::secret::draw;
 use plinth_journal::Host;
-use plinth_protocol::map::{ClusterMap, DiskRecord, State};
+use plinth_local::files;
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
 use plinth_protocol::meta::{AdminReply, AdminRequest, DiskDetails, DiskFolder, NodeReason, WipeOrder};
 use plinth_protocol::storage::DiskStat;
 use plinth_protocol::{DiskId, Failure, FailureKind, Incarnation};
@@ -127,7 +127,7 @@ impl Memory {
             return Err(wrong(format!("\"{}\" is no disk id", bad.id)));
         }
         let level = content.needs_feature_level.unwrap_or(0);
-        if level > plinth_protocol::map::FEATURE_LEVEL {
+        if level > plinth_protocol::cluster::map::FEATURE_LEVEL {
             let own = crate::program::Version::own();
             let text = format!("the cluster's upgrade to feature level {level} is final, and this program is {own}");
             return Err(Error::new(ErrorCode::TooOld, text));
@@ -160,7 +160,7 @@ impl Memory {
     /// Writes down what stands at a folder now. Waits for the file: for blocking threads.
     fn remember(&self, disk: KnownDisk) -> Result<(), Error> {
         let mut disks = self.lock();
-        disk_place::remember(&self.drives_file(), &disk.id, &disk.path);
+        drive::remember(&self.drives_file(), &disk.id, &disk.path);
         let mut changed = disks.clone();
         match changed.iter_mut().find(|known| known.path == disk.path) {
             Some(known) if *known == disk => return Ok(()),
@@ -174,7 +174,7 @@ impl Memory {
     }
 
     fn drives_file(&self) -> PathBuf {
-        self.file.with_file_name(disk_place::FILE)
+        self.file.with_file_name(drive::FILE)
     }
 
     fn write(&self, disks: &[KnownDisk], level: u32) -> Result<(), Error> {
@@ -536,7 +536,7 @@ impl ProcessControl for OwnControl {
                 AdminRequest::DescribeDisk(disk) => return Ok(AdminReply::Disk(Box::new(describe(disk)?))),
                 AdminRequest::LocateDisk(disk) => {
                     let (file, details) = (memory.drives_file(), describe(disk)?);
-                    let place = blocking(move || disk_place::find(&file, &disk.to_string(), &details));
+                    let place = blocking(move || drive::find(&file, &disk.to_string(), &details));
                     return Ok(AdminReply::Place(place.await));
                 }
                 AdminRequest::WipeDisk(order) => {

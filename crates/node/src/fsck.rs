@@ -5,11 +5,11 @@
 
 mod stripes;
 
-use crate::error::{Error, ErrorCode};
-use crate::files;
-use crate::wording::bytes_text;
+use crate::admin::error::{Error, ErrorCode};
+use crate::admin::wording::bytes_text;
 use plinth_jobs::census::{ListedDisk, write_list};
 use plinth_journal::{Disk, DiskIdentity, JournalError, Position, is_disk};
+use plinth_local::files;
 use plinth_meta::fsck::{NodeCheck, NodeProblem, check_node, is_node_folder, log_folder};
 use plinth_meta::{Env, MetaError};
 use plinth_storage::{DiskCheck, DiskProblem, check_disk};

@@ -5,15 +5,17 @@
 //! names that the commands' tables show. Repeated lines are suppressed and counted (`repeats.rs`): `repeated` is the
 //! number of suppressed lines.
 
-pub mod history;
-pub mod levels;
+pub mod filter;
 pub mod names;
+pub mod recent;
 mod repeats;
+pub mod traces;
+pub mod traffic;
 
 use crate::config::{Config, LogFormat};
-use levels::filter;
+use filter::filter;
 use plinth_gateway::KeyLogging;
-use plinth_protocol::inspection::LineKind;
+use plinth_protocol::cluster::inspection::LineKind;
 use repeats::{Kind, Repeats};
 use serde_json::Value;
 use std::borrow::Cow;
@@ -150,7 +152,7 @@ impl Fields {
 
     fn kind(&self) -> LineKind {
         let event = self.others.iter().find(|(name, _)| name == "event").and_then(|(_, value)| value.as_str());
-        history::kind_of(event.unwrap_or_default())
+        recent::kind_of(event.unwrap_or_default())
     }
 
     /// Names nodes as tables do. What clients chose, as the keys of objects, is left alone.
@@ -272,7 +274,7 @@ where
         }
         let written = if level <= self.written { writer.write_str(&line) } else { Ok(()) };
         let unnamed = || Form::Json { node: String::new(), role: String::new() }.line(event, &fields);
-        history::keep(kind, if matches!(self.form, Form::Text) { unnamed() } else { line });
+        recent::keep(kind, if matches!(self.form, Form::Text) { unnamed() } else { line });
         written
     }
 }

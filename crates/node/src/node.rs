@@ -1,32 +1,32 @@
 //! `Node`: starts a node's roles (metadata, storage, gateway) in order, supervises them, and stops them in reverse
 //! order.
 
-use crate::admission::Admission;
-use crate::announce::Announcer;
+use crate::admin::error::{Error, ErrorCode, file_error};
+use crate::certificates::https;
+use crate::certificates::identity::{Secrets, check_validity};
+use crate::certificates::membership::Admission;
+use crate::certificates::peers::PeerCheck;
+use crate::certificates::renewal::Renewal;
 use crate::clock::wall_clock;
+use crate::cluster::announce::Announcer;
+use crate::cluster::connect::{client_config, wire_link};
+use crate::cluster::founding;
+use crate::cluster::voters::Voters;
+use crate::config::inheritance::Inheritance;
 use crate::config::{Config, RoleName, parse_meta_peer};
-use crate::connect::{client_config, wire_link};
 use crate::disks::{self, Memory, OwnControl, ReportOrder, Reporter};
-use crate::error::{Error, ErrorCode, file_error};
-use crate::founding;
-use crate::https;
-use crate::identity::{Secrets, check_validity};
-use crate::inheritance::Inheritance;
-use crate::issuers::PinnedIssuers;
-use crate::keeper::Keeper;
-use crate::keyring::ClusterKeys;
-use crate::measure::Measures;
-use crate::observe::{self, Observed};
-use crate::peers::PeerCheck;
-use crate::renewal::Renewal;
+use crate::iam::issuers::PinnedIssuers;
+use crate::iam::keyring::ClusterKeys;
+use crate::metrics::measure::Measures;
+use crate::metrics::observe::{self, Observed};
 use crate::service::{NodeService, Parts, ProcessControl};
-use crate::voters::Voters;
 use plinth_client::{Client, ClientConfig};
 use plinth_gateway::{Gateway, GatewayConfig};
 use plinth_iam::secret::{WrappingKey, draw};
 use plinth_jobs::{Maintenance, Runner};
+use plinth_keys::manager::Keeper;
 use plinth_meta::{Env, MetaConfig, MetaLimits, MetaNode};
-use plinth_protocol::map::State;
+use plinth_protocol::cluster::map::State;
 use plinth_protocol::meta::{ClusterCommand, Command, DiskDetails, SetNodeState};
 use plinth_protocol::*;
 use plinth_transport::{BoxFuture, Credentials, Identity, Link, LocalNetwork, Server, ServerConfig, TlsLink};
@@ -104,7 +104,7 @@ async fn bind(address: &str, what: &str) -> Result<TcpListener, Error> {
 pub fn check(config: &Config) -> Result<(), Error> {
     if config.has_role(RoleName::Storage) {
         for disk in &config.storage.disks {
-            crate::files::list(disk).map_err(|error| file_error(disk, error))?;
+            plinth_local::files::list(disk).map_err(|error| file_error(disk, error))?;
         }
     }
     // The start makes the data folder, not what it is to be in.
@@ -117,16 +117,16 @@ pub fn check(config: &Config) -> Result<(), Error> {
     }
     config.tracing.collector()?;
     if config.has_role(RoleName::Meta) {
-        crate::kms::open(ClusterId(0), &config.kms, None, &Arc::default())?;
+        plinth_keys::kms::open(ClusterId(0), &config.kms, None, &Arc::default())?;
         for path in config.kms.clone().paths() {
-            crate::files::real_path(path).map_err(|error| file_error(path, error))?;
+            plinth_local::files::real_path(path).map_err(|error| file_error(path, error))?;
         }
     }
     if config.has_role(RoleName::Gateway) {
         https::open(config)?;
         PinnedIssuers::open(&config.gateway.oidc_issuers)?;
-        crate::sinks::open(&config.gateway.event_targets)?;
-        crate::replication::open(&config.gateway.replication_targets, &config.location)?;
+        crate::events::open(&config.gateway.event_targets)?;
+        crate::admin::replication::open(&config.gateway.replication_targets, &config.location)?;
     }
     Ok(())
 }
@@ -164,7 +164,8 @@ impl Node {
             let secrets = Secrets::load(&config).map_err(|error| Error::new(ErrorCode::Secrets, error.to_string()))?;
             let identity = secrets.identity.clone();
             crate::logging::names::learn_one(identity.node.0, &config.node.name);
-            crate::files::make_folder(&config.node.data).map_err(|error| file_error(&config.node.data, error))?;
+            plinth_local::files::make_folder(&config.node.data)
+                .map_err(|error| file_error(&config.node.data, error))?;
             let service = NodeService::default();
             let _ = service.parts.config.set(config.clone());
             let credentials = Arc::new(
@@ -237,7 +238,7 @@ impl Node {
         let config = meta_config(&self.config, &self.identity, &self.voters, self.env.clone())?;
         let parts = &self.service.parts;
         let wrapping_key = secrets.wrapping_key.as_ref().map(|key| key.as_slice());
-        let keys = crate::kms::open(self.identity.cluster, &self.config.kms, wrapping_key, &parts.kms_health)?;
+        let keys = plinth_keys::kms::open(self.identity.cluster, &self.config.kms, wrapping_key, &parts.kms_health)?;
         let _ = parts.keys.set(keys);
         let _ = parts.location.set(self.config.location.clone().into());
         if let Some(key) = wrapping_key {
@@ -325,7 +326,8 @@ impl Node {
                 return Ok(());
             }
             let listener = bind(&self.config.gateway.listen, "gateway.listen").await?;
-            let wrapping_key = self.config.security.wrapping_key.as_deref().map(crate::identity::load_wrapping_key);
+            let wrapping_key =
+                self.config.security.wrapping_key.as_deref().map(crate::certificates::identity::load_wrapping_key);
             let wrapping_key = wrapping_key.transpose().map_err(failed)?.map(|key| WrappingKey::new(0, &key));
             let deferred = Some(self.config.gateway.deferred_delete_seconds);
             let meta = self.voters.bootstrap(&self.config.cluster.meta);
@@ -384,9 +386,9 @@ impl Node {
     /// Starts to deliver events and replicas. What is under way when the node stops is sent again by another gateway.
     fn start_delivery(&mut self, client: &Client) -> Result<(), Error> {
         let (section, mut stop) = (&self.config.gateway, self.stop.subscribe());
-        let targets = crate::sinks::open(&section.event_targets)?;
+        let targets = crate::events::open(&section.event_targets)?;
         let delivery = plinth_jobs::events::deliver(client.clone(), targets, section.region.clone());
-        let targets = crate::replication::open(&section.replication_targets, &self.config.location)?;
+        let targets = crate::admin::replication::open(&section.replication_targets, &self.config.location)?;
         let location = self.config.location.name.clone();
         let replication = plinth_jobs::replication::replicate(client.clone(), targets, location.unwrap_or_default());
         self.tasks.push(tokio::spawn(async move {

@@ -2,8 +2,8 @@
 //! two.
 
 use crate::config::Config;
-use crate::files;
-use plinth_protocol::map::{FEATURE_LEVEL, FEATURE_LEVEL_TEN};
+use plinth_local::files;
+use plinth_protocol::cluster::map::{FEATURE_LEVEL, FEATURE_LEVEL_TEN};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::ffi::OsStr;

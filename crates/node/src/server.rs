@@ -1,7 +1,7 @@
 //! Runs a node as a process: handles signals, systemd's notifications and watchdog, and requests to restart.
 
+use crate::admin::error::{Error, ErrorCode};
 use crate::config::Config;
-use crate::error::{Error, ErrorCode};
 use crate::node::{Network, Node};
 use crate::program::Launch;
 use plinth_meta::Env;
@@ -37,7 +37,7 @@ pub async fn run(config: Config, env: Env, launch: Launch) -> Result<Ending, Err
     let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
     let repeats = tokio::spawn(crate::logging::tell_repeats());
     tokio::spawn(feed_watchdog());
-    crate::traces::start(&config.tracing, &config.node.name)?;
+    crate::logging::traces::start(&config.tracing, &config.node.name)?;
     let mut signalled = async || {
         tokio::select! {
             _ = terminate.recv() => {}

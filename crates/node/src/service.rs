@@ -3,26 +3,26 @@
 mod disk_reports;
 #[cfg(test)]
 pub mod fake;
-mod floors;
 mod inspection;
-mod loans;
+mod key_leases;
+mod old_copies;
 mod repair;
 #[cfg(test)]
 mod tests;
 pub mod trespass;
 
-use crate::admission::Admission;
-use crate::keks::KeyService;
-use crate::key_orders;
-use crate::kms::KmsHealth;
-use crate::peers::PeerCheck;
+use crate::certificates::membership::Admission;
+use crate::certificates::peers::PeerCheck;
 use bytes::Bytes;
 use disk_reports::DiskReports;
 use plinth_iam::secret::WrappingKey;
+use plinth_keys::kms::KmsHealth;
+use plinth_keys::requests;
+use plinth_keys::service::KeyService;
 use plinth_meta::MetaNode;
-use plinth_protocol::archive::Location;
+use plinth_protocol::backup::archive::Location;
+use plinth_protocol::cluster::map::FEATURE_LEVEL;
 use plinth_protocol::frame::FRAME_BYTES;
-use plinth_protocol::map::FEATURE_LEVEL;
 use plinth_protocol::meta::{AdminReply, AdminRequest, GroupQuery, MetaRequest, NodeReport, Query, Reply};
 use plinth_protocol::repair::RepairRequest;
 use plinth_protocol::storage::{StorageAction, StorageRequest};
@@ -55,7 +55,7 @@ pub struct Parts {
     /// How the calls to the KMS have ended.
     pub kms_health: Arc<KmsHealth>,
     /// What its probes have found.
-    pub(crate) kms_probe: crate::kms_probe::KmsProbe,
+    pub(crate) kms_probe: plinth_keys::kms::probe::KmsProbe,
     /// Where the cluster stands, by the settings of a metadata node.
     pub location: OnceLock<Location>,
     /// The storage role.
@@ -82,8 +82,8 @@ pub struct Parts {
     pub restart: tokio::sync::Notify,
     disk_reports: DiskReports,
     repair: RepairService,
-    floors: floors::Floors,
-    loans: crate::loans_under_way::Loans,
+    floors: old_copies::Floors,
+    loans: plinth_keys::pending_leases::Loans,
 }
 
 /// A node's metrics. They refer to its parts, which therefore must not keep them alive.
@@ -131,8 +131,8 @@ impl Service for NodeService {
 
 impl Parts {
     /// Returns what the node's scrubs have found.
-    pub fn scrubs(&self) -> crate::scrub::Scrubs {
-        crate::scrub::collect(self.storage.get(), self.meta.get())
+    pub fn scrubs(&self) -> crate::admin::scrub::Scrubs {
+        crate::admin::scrub::collect(self.storage.get(), self.meta.get())
     }
 
     async fn dispatch(&self, request: Request) -> Result<Response, Failure> {
@@ -219,7 +219,7 @@ impl Parts {
             }
             AdminRequest::AddKekVersion(scope) => {
                 let (keys, meta) = (started(&self.keys, "KMS")?, started(&self.meta, "metadata")?);
-                AdminReply::KekVersion(Box::pin(key_orders::add_version(keys, meta, scope, deadline)).await?)
+                AdminReply::KekVersion(Box::pin(requests::add_version(keys, meta, scope, deadline)).await?)
             }
             AdminRequest::CertifyShred(job) => {
                 AdminReply::Signed(Box::pin(started(&self.admission, "admission")?.certify_shred(job)).await?)

@@ -2,7 +2,7 @@
 //! necessary.
 
 use crate::config::{Config, RoleName};
-use crate::files;
+use plinth_local::files;
 use std::path::Path;
 
 /// Most layers of device-mapper and RAID below a swap area that are looked at.

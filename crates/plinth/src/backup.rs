@@ -19,7 +19,7 @@ use crate::profile::Choice;
 use clap::{Args, Subcommand};
 use domain::{Domain, DomainArgs};
 use plinth_backup::repository::BackupId;
-use plinth_node::error::{Error, ErrorCode};
+use plinth_node::admin::error::{Error, ErrorCode};
 
 /// The command line of `plinth backup`.
 #[derive(Debug, Args)]

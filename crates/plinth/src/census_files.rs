@@ -7,8 +7,8 @@
 use crate::operator::Report;
 use aws_lc_rs::{constant_time, hmac};
 use plinth_jobs::census::offline;
-use plinth_node::error::{Error, ErrorCode, Exit, file_error};
-use plinth_node::files;
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, Exit, file_error};
 use std::io::{self, BufRead, Read};
 use std::path::{Path, PathBuf};
 

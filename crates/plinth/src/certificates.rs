@@ -3,11 +3,11 @@
 use crate::operator::Report;
 use crate::operator::client::Operator;
 use crate::profile::{PROFILE_FILE, Profile};
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
+use plinth_node::certificates::identity::{self, Secrets, authority_pem, load_certificate, moment_text};
 use plinth_node::clock::wall_clock;
 use plinth_node::config::Config;
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::files;
-use plinth_node::identity::{self, Secrets, authority_pem, load_certificate, moment_text};
 use plinth_protocol::meta::CertifyOperator;
 use plinth_protocol::{Incarnation, Role};
 use plinth_transport::authority::{Authority, NodeCertificate, NodeKey};

@@ -2,7 +2,7 @@
 
 use crate::operator::Report;
 use crate::operator::report::table;
-use plinth_node::error::{Error, ErrorCode};
+use plinth_node::admin::error::{Error, ErrorCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,9 +68,9 @@ mod tests {
     #[test]
     fn every_code_is_explained_and_no_other() {
         let errors = ErrorCode::ALL.iter().map(|code| code.text());
-        let reasons = plinth_node::verdict::CODES.iter().map(|(code, _)| *code);
+        let reasons = plinth_node::admin::verdict::CODES.iter().map(|(code, _)| *code);
         let all: BTreeSet<&str> =
-            errors.chain(reasons).chain(plinth_node::measure::CHECKS.map(|(code, _)| code)).collect();
+            errors.chain(reasons).chain(plinth_node::metrics::measure::CHECKS.map(|(code, _)| code)).collect();
         assert_eq!(Vec::from_iter(all), codes());
     }
 

@@ -8,12 +8,12 @@ use crate::operator::{OutputFormat, Report, certificates};
 use crate::profile::{PROFILE_FILE, Profile};
 use clap::Args;
 use plinth_client::{Client, ClientConfig};
-use plinth_node::admission::grant_id;
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::quantities::{Unit, duration};
-use plinth_node::wording::bytes_text;
-use plinth_protocol::archive::{ArchiveCommand, Grant, GrantLimits};
-use plinth_protocol::map::ClusterMap;
+use plinth_local::quantities::{Unit, duration};
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::admin::wording::bytes_text;
+use plinth_node::certificates::membership::grant_id;
+use plinth_protocol::backup::archive::{ArchiveCommand, Grant, GrantLimits};
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::ClusterCommand;
 use plinth_protocol::{GROUP_SYSTEM, Role};
 use serde_json::json;
@@ -67,7 +67,7 @@ pub struct RevokeArgs {
 }
 
 fn recipient(text: &str) -> Result<[u8; 32], String> {
-    plinth_node::text::hexadecimal(text).map(|key| *key)
+    plinth_local::typed_text::hexadecimal(text).map(|key| *key)
 }
 
 impl GrantArgs {
@@ -124,7 +124,7 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
              It must begin anew after {} without a backup, or when {} \
              of deleted data or {} of the archive wait for it in one group.\n",
             bound.as_ref().map_or("WHOEVER MAKES ITS FIRST BACKUP".into(), |key| format!("the recipient {key}")),
-            plinth_node::disk_loss::span_text(limits.hold_ms / 1000),
+            plinth_node::admin::disk_loss::span_text(limits.hold_ms / 1000),
             bytes_text(limits.hold_bytes),
             bytes_text(limits.archive_bytes)
         ),
@@ -174,7 +174,7 @@ async fn end(operator: &Operator, name: &str) -> Result<Report, Error> {
 pub fn check_profile(file: &Path) -> Result<(), Error> {
     let advice = format!("name the {PROFILE_FILE} in the folder that plinth backup grant has written");
     let unread = |error| Error::new(ErrorCode::NoProfile, format!("{}: {error}; {advice}", file.display()));
-    plinth_node::files::read_text(file).map(drop).map_err(unread)
+    plinth_local::files::read_text(file).map(drop).map_err(unread)
 }
 
 /// Connects with the profile that `plinth backup grant` has made for this role, and renews its certificate when that is due.

@@ -14,17 +14,17 @@ use https::Https;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::{self, draw};
 use plinth_journal::Host;
-use plinth_meta::state::placement;
+use plinth_local::files;
+use plinth_local::quantities::{Unit, duration};
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
+use plinth_node::cluster::founding;
+use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::*;
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::files;
-use plinth_node::founding;
-use plinth_node::inheritance::Inheritance;
-use plinth_node::quantities::{Unit, duration};
-use plinth_protocol::map::*;
+use plinth_protocol::cluster::map::*;
 use plinth_protocol::meta::{AccessKeyRow, Founding};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::*;
+use plinth_state::cluster::placement;
 use plinth_storage::FormatConfig;
 use plinth_transport::Identity;
 use plinth_transport::authority::Authority;
@@ -778,7 +778,7 @@ fn failed(error: impl ToString) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use plinth_node::identity::Secrets;
+    use plinth_node::certificates::identity::Secrets;
     use plinth_node::node::{Network, Node};
     use plinth_node::service::trespass;
     use plinth_transport::{Credentials, TlsLink};

@@ -8,12 +8,12 @@ use crate::operator::Report;
 use bytes::Bytes;
 use clap::Args;
 use plinth_iam::secret::JoinToken;
+use plinth_local::files;
+use plinth_local::quantities::Unit;
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
+use plinth_node::certificates::identity::{self, authority_pem};
+use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::*;
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::files;
-use plinth_node::identity::{self, authority_pem};
-use plinth_node::inheritance::Inheritance;
-use plinth_node::quantities::Unit;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;
@@ -305,7 +305,7 @@ fn write_node(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, NodeRecord, State};
+    use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, NodeRecord, State};
     use plinth_protocol::stripe::Code;
     use plinth_transport::Identity;
 

@@ -9,10 +9,11 @@ use crate::operator::{Command, OutputFormat, Report, lines};
 use crate::profile::Profile;
 use plinth_client::Client;
 use plinth_iam::secret::WrappingKey;
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::identity::{self, SecretsError};
-use plinth_node::voters::Voters;
-use plinth_node::{files, renewal};
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_node::certificates::identity::{self, SecretsError};
+use plinth_node::certificates::renewal;
+use plinth_node::cluster::voters::Voters;
 use plinth_protocol::Incarnation;
 use plinth_protocol::meta::CertifyRequest;
 use plinth_protocol::wire::Wire;
@@ -82,9 +83,12 @@ impl Session {
             .map_err(|error| Error::new(ErrorCode::NotLaidOut, error.to_string()))?;
         let voters = Voters::of_profile(file);
         let known = voters.bootstrap(&profile.meta);
-        let link: Arc<dyn Link> =
-            Arc::new(plinth_node::connect::wire_link(Arc::new(credentials), None, known.iter().chain(&profile.meta)));
-        let config = plinth_node::connect::client_config(identity.node, &known, None);
+        let link: Arc<dyn Link> = Arc::new(plinth_node::cluster::connect::wire_link(
+            Arc::new(credentials),
+            None,
+            known.iter().chain(&profile.meta),
+        ));
+        let config = plinth_node::cluster::connect::client_config(identity.node, &known, None);
         let bootstrap = config.peers.clone();
         // The map is learned by the commands: they say more than that nobody answers.
         let client = Client::unconnected(config, link.clone());

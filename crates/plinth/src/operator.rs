@@ -2,7 +2,7 @@
 //!
 //! A command line is parsed into a [`command::Command`]. [`run()`] executes it against a cluster, through the same
 //! client that gateways use and under an operator's certificate. It returns a [`Report`]: one value that prints as a
-//! table for people or as JSON for scripts. Failures carry one of the exit codes of [`plinth_node::error::Exit`] and an
+//! table for people or as JSON for scripts. Failures carry one of the exit codes of [`plinth_node::admin::error::Exit`] and an
 //! error code that never changes.
 
 pub mod buckets;

@@ -5,10 +5,10 @@
 
 use crate::operator::Report;
 use crate::operator::command::PrepareArgs;
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::files;
-use plinth_node::machine::{self, Folder};
-use plinth_node::wording::bytes_text;
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
+use plinth_node::admin::wording::bytes_text;
+use plinth_node::machine_facts::{self, Folder};
 use rustix::fs::{Mode, OFlags};
 use serde_json::json;
 use std::os::unix::fs::{FileExt, FileTypeExt};
@@ -100,7 +100,7 @@ fn lock_folder_of(file: &Path) -> std::io::Result<std::fs::File> {
 
 /// Checks a folder whose drive somebody else has formatted and mounted.
 fn check_folder(path: &Path) -> Result<(), Error> {
-    let (mounts, name) = (machine::mounts(), path.display());
+    let (mounts, name) = (machine_facts::mounts(), path.display());
     let Folder { mount, is_on_root, .. } = Folder::look(&mounts, path, true);
     let Some(mount) = mount.filter(|mount| files::real_path(path).is_ok_and(|path| path == mount.point)) else {
         return refuse(format!("nothing is mounted at {name}: mount the drive, or name it with --drive"));
@@ -118,7 +118,7 @@ fn check_folder(path: &Path) -> Result<(), Error> {
 /// Checks that nothing is or will be mounted at a folder, and that the table can take a line for it.
 fn check_mount_point(folder: &Path, fstab: &Path) -> Result<(), Error> {
     let real = files::real_path(folder).unwrap_or_else(|_| folder.into());
-    if let Some(mount) = machine::mounts().iter().find(|mount| mount.point == real) {
+    if let Some(mount) = machine_facts::mounts().iter().find(|mount| mount.point == real) {
         return refuse(format!("{} is mounted at {}", mount.device, folder.display()));
     }
     let table = files::read_verbatim(fstab).map_err(|error| file_error(fstab, error))?;

@@ -72,7 +72,7 @@ mod tests {
 
     /// Returns the soft and the hard bound of what the process may use.
     fn bounds(what: &str) -> [String; 2] {
-        let limits = plinth_node::files::read_verbatim(std::path::Path::new("/proc/self/limits")).expect("Linux");
+        let limits = plinth_local::files::read_verbatim(std::path::Path::new("/proc/self/limits")).expect("Linux");
         let line = limits.lines().find(|line| line.starts_with(what)).expect("a line");
         let mut words = line[what.len()..].split_whitespace().map(str::to_owned);
         [words.next().expect("a soft bound"), words.next().expect("a hard bound")]

@@ -3,9 +3,9 @@
 use crate::operator::Report;
 use crate::operator::report::table;
 use clap::Subcommand;
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::config::{parse_meta_peer, parse_strictly, read_strictly};
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::files;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -5,10 +5,12 @@ use crate::operator::client::{Operator, find_node};
 use crate::operator::inspect::INSPECTION_TIME_MAX;
 use crate::operator::report::table;
 use clap::Subcommand;
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_node::certificates::identity;
+use plinth_node::cluster::registry;
 use plinth_node::config::{self, Config};
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::{clock, identity, machine, node, registry};
-use plinth_protocol::inspection::Inspection;
+use plinth_node::{clock, machine_facts, node};
+use plinth_protocol::cluster::inspection::Inspection;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -141,7 +143,7 @@ pub async fn check(file: &Path, is_offline: bool) -> Result<Report, Error> {
     let secrets = identity::Secrets::load(&config).map_err(|error| problem(error.to_string()))?;
     identity::check_validity(&secrets.certificate, clock::wall_clock()).map_err(problem)?;
     node::check(&config).map_err(|error| problem(error.text))?;
-    machine::check_io_uring(&config).map_err(problem)?;
+    machine_facts::check_io_uring(&config).map_err(problem)?;
     let mut text = format!("{} is sound: node {}\n", file.display(), config.node.name);
     let asked = if is_offline { None } else { Some(registry::compare(&config, &secrets).await) };
     let registry = match asked {

@@ -6,7 +6,7 @@ use crate::{explain, operate};
 use clap::{Arg, Command};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
 use clap_complete::env::Shells;
-use plinth_node::error::{Error, ErrorCode, Exit, file_error};
+use plinth_node::admin::error::{Error, ErrorCode, Exit, file_error};
 use std::path::Path;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub fn script(shell: &str) -> Result<Report, Error> {
 
 /// Writes a manual page for each command.
 pub fn manual(command: Command, folder: &Path) -> Result<Report, Error> {
-    plinth_node::files::make_folder(folder)
+    plinth_local::files::make_folder(folder)
         .and_then(|()| clap_mangen::generate_to(command, folder))
         .map_err(|error| file_error(folder, error))?;
     Ok(Report::printed(Exit::Done))

@@ -3,16 +3,16 @@
 use crate::operator::Report;
 use crate::operator::durability::command::{FailureRate, bytes_a_second};
 use clap::Args;
-use plinth_meta::state::placement::MEMBERSHIPS;
+use plinth_local::files::SPACE_PERCENT;
+use plinth_local::quantities::{self, duration};
+use plinth_node::admin::disk_loss::span_text;
+use plinth_node::admin::durability::{Assumptions, estimate, rebuild_time};
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::admin::wording::bytes_text;
 use plinth_node::config::MetaSection;
-use plinth_node::disk_loss::span_text;
-use plinth_node::durability::{Assumptions, estimate, rebuild_time};
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::files::SPACE_PERCENT;
-use plinth_node::quantities::{self, duration};
-use plinth_node::wording::bytes_text;
-use plinth_protocol::map::WRITE_STOP_PERCENT;
+use plinth_protocol::cluster::map::WRITE_STOP_PERCENT;
 use plinth_protocol::stripe::Code;
+use plinth_state::cluster::placement::MEMBERSHIPS;
 use serde_json::json;
 use std::time::Duration;
 

@@ -4,8 +4,15 @@
 //! of which each shard has a copy. Every other setting is a [`BucketDocument`], which the metadata service stores
 //! without parsing it.
 
+pub mod access_log;
+pub(crate) mod filter_form;
+pub mod inventory;
+pub mod lifecycle;
+pub mod quotas;
+pub mod snapshots;
+
 use crate::ids::BucketId;
-use crate::lock::LockRule;
+use crate::object::lock::LockRule;
 use crate::replication::{Replication, ReplicationChange, Resync, Senders, Standing};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
@@ -49,7 +56,7 @@ record! {
         /// The principals that may send replicas. Absent until an operator names them.
         133 => senders: Option<Box<Senders>>,
         /// Present in a snapshot or a clone, from its creation.
-        140 => origin: Option<crate::snapshot::Origin>,
+        140 => origin: Option<snapshots::Origin>,
     }
 }
 
@@ -61,7 +68,7 @@ impl BucketRules {
 
     /// Returns whether the bucket is a snapshot of another one.
     pub fn is_snapshot(&self) -> bool {
-        self.origin.is_some_and(|origin| origin.kind == crate::snapshot::OriginKind::Snapshot)
+        self.origin.is_some_and(|origin| origin.kind == snapshots::OriginKind::Snapshot)
     }
 }
 
@@ -114,7 +121,7 @@ choice! {
         90 => Notifications(crate::events::Notifications),
         130 => Replication(ReplicationChange),
         /// Only at creation, by an operator, and as the only change.
-        140 => Origin(crate::snapshot::Origin),
+        140 => Origin(snapshots::Origin),
     }
 }
 

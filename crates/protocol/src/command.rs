@@ -1,7 +1,7 @@
 //! The commands that change the metadata, with one enum for each family of commands.
 //!
 //! On the wire a command is its number and its record; all families share one space of numbers. One table,
-//! `plinth_meta::state::commands`, names each command's group, permitted senders and handler.
+//! `plinth_state::machine::commands`, names each command's group, permitted senders and handler.
 
 mod bucket;
 mod cluster;
@@ -23,7 +23,7 @@ pub use layout::*;
 pub use object::*;
 pub use state::*;
 
-use crate::archive::ArchiveCommand;
+use crate::backup::archive::ArchiveCommand;
 use crate::wire::{Choice, Wire, WireError, decode_varint};
 
 /// Declares the enum of families. All share one space of numbers, so the bytes do not say which family a command is of.

@@ -6,8 +6,8 @@
 //! cargo fuzz init && cargo fuzz add stripe   # fuzz_target!(|data: &[u8]| plinth_protocol::fuzz::stripe_reference(data));
 //! ```
 
+use crate::cluster::map::{ClusterMap, DiskRecord};
 use crate::frame::{fragment_bytes, verify_frames};
-use crate::map::{ClusterMap, DiskRecord};
 use crate::meta::{MetaRequest, Reply};
 use crate::object::{Body, PartRow};
 use crate::storage::{DiskStat, StorageReply, StorageRequest};
@@ -67,7 +67,7 @@ pub fn storage_report(data: &[u8]) {
             disk: stat.disk,
             node: crate::NodeId(1),
             incarnation: stat.incarnation,
-            state: crate::map::State::Up,
+            state: crate::cluster::map::State::Up,
             name: String::new(),
             size_bytes: stat.size_bytes,
             used_bytes: Some(stat.used_bytes),

@@ -4,9 +4,12 @@
 //! number of the directory's epoch, and gateways follow by asking for the changes since their own epoch. The system
 //! group does not interpret policy documents: `plinth_iam` checks them before they are sent.
 
+pub mod key_activity;
+pub mod secrets;
+
+use crate::bucket::quotas::Quota;
 use crate::hidden::Hidden;
 use crate::ids::NodeId;
-use crate::quota::Quota;
 use crate::wire::{Wire, WireError};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
@@ -294,7 +297,7 @@ choice! {
 }
 
 record! {
-    /// An access key. The secret is wrapped as [`secrets`](crate::secrets) describes.
+    /// An access key. The secret is wrapped as [`secrets`](secrets) describes.
     pub struct KeyRow {
         1 => id: String,
         2 => wrapped_secret: Hidden<Bytes>,
@@ -317,7 +320,7 @@ record! {
         /// The service of the last use: `s3`, `iam` or `sts`.
         3 => service: Option<String>,
         /// The least recently reported first.
-        4 => sources: Vec<crate::key_activity::SourceActivity>,
+        4 => sources: Vec<key_activity::SourceActivity>,
     }
 }
 
@@ -341,7 +344,7 @@ record! {
         1 => id: String,
         2 => created_ms: u64,
         3 => public_key: Bytes,
-        /// The private key, wrapped as [`secrets`](crate::secrets) describes.
+        /// The private key, wrapped as [`secrets`](secrets) describes.
         4 => wrapped_private_key: Hidden<Bytes>,
         /// The seed from which the secret keys of sessions are derived, wrapped likewise.
         5 => wrapped_seed: Hidden<Bytes>,

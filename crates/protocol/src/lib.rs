@@ -1,61 +1,33 @@
 //! The records and messages that Plinth processes must agree on, byte for byte.
 //!
-//! The crate defines the data that crosses a process boundary or outlives a process: ids, the cluster map, stripe
-//! references, the frame layout of a fragment, requests and replies. It does no I/O. Changing a record here changes a
-//! format.
+//! The crate defines the data that crosses a process boundary or outlives a process: the cluster map, rows, commands,
+//! requests and replies. It does no I/O. Changing a record here changes a format. The encoding, the ids and the records
+//! of the data path come from [`plinth_wire`], and are re-exported here.
 //!
-//! Start at [`wire`] for the encoding of records, then [`ids`], [`stripe`] and [`frame`] for the data path, [`object`]
-//! and [`meta`] for the namespace, [`map`] for the cluster.
+//! Start at [`wire`] for the encoding of records, then [`object`] and [`meta`] for the namespace, and [`cluster::map`]
+//! for the cluster. Each other module has the records of one feature.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
-mod admission;
-pub mod archive;
+pub mod backup;
 pub mod bucket;
-pub mod checksum;
+pub mod cluster;
 mod command;
-pub mod damage;
-pub mod destruction;
-pub mod encryption;
 pub mod events;
-mod filter_form;
-pub mod frame;
 #[doc(hidden)]
 pub mod fuzz;
-mod garbage;
+mod gc;
 mod hidden;
 pub mod iam;
-pub mod ids;
-pub mod inspection;
-pub mod inventory;
-mod job;
-mod joining;
-pub mod key_activity;
-pub mod lifecycle;
-pub mod lock;
-pub mod logging;
-pub mod map;
-pub mod map_changes;
+mod jobs;
+pub mod keys;
 pub mod meta;
-mod node_report;
 pub mod object;
-pub mod quota;
 pub mod repair;
 pub mod replication;
-mod replication_choice;
-pub mod reseal;
-mod rights;
-pub mod rotation;
-pub mod rpc;
-pub mod scrub;
-pub mod secrets;
-pub mod snapshot;
-pub mod storage;
-pub mod stripe;
 pub mod text;
-pub mod versions;
-pub mod wire;
 
 pub use hidden::Hidden;
-pub use ids::*;
-pub use rpc::{Failure, FailureKind, Method, Role};
+pub use plinth_wire::ids::*;
+pub use plinth_wire::rpc::{Failure, FailureKind, Method, Role};
+pub use plinth_wire::{choice, frame, ids, numbered, record, rpc, storage, stripe, wire};

@@ -5,16 +5,16 @@
 //! with it. The leader stamps each command; time never comes from the sender. A sender only states when it issued the
 //! request, in the group's time as it last saw it, so that a retry whose outcome has been forgotten can be refused.
 
-pub use crate::admission::*;
+pub use crate::cluster::joining::*;
+use crate::cluster::map::{ClusterMap, NodeRecord};
+use crate::cluster::map_changes::{MapCursor, MapPage};
+pub use crate::cluster::membership::*;
+pub use crate::cluster::node_report::*;
 pub use crate::command::*;
-pub use crate::garbage::*;
+pub use crate::gc::*;
 use crate::iam::{Actor, DirectoryPage};
 use crate::ids::*;
-pub use crate::job::*;
-pub use crate::joining::*;
-use crate::map::{ClusterMap, NodeRecord};
-use crate::map_changes::{MapCursor, MapPage};
-pub use crate::node_report::*;
+pub use crate::jobs::*;
 use crate::object::{BucketRow, ObjectBody, ObjectRow, PartRow, UploadRow};
 use crate::repair::{JobTicket, RepairsPage, RepairsQuery};
 use crate::rpc::Failure;
@@ -120,18 +120,18 @@ choice! {
         150 => Plan(Box<PlanAnswer>),
         /// A read is held for so many milliseconds.
         160 => Held(u64),
-        240 => Removed(crate::versions::Removal),
+        240 => Removed(crate::object::versions::Removal),
         /// All steps of a transaction have taken effect.
         241 => Committed(Vec<StepResult>),
         /// No step of a transaction has taken effect.
         242 => Aborted(Abort),
         270 => Queue(Box<crate::events::QueueRow>),
-        340 => Marked(crate::archive::ArchiveMark),
+        340 => Marked(crate::backup::archive::ArchiveMark),
         360 => Imported(Vec<Imported>),
         361 => Restore(Box<RestoreRow>),
         380 => CopyQueue(Box<crate::replication::CopyQueue>),
-        400 => Derived(Box<crate::snapshot::Derivation>),
-        401 => Recovered(Box<crate::snapshot::RecoveryState>),
+        400 => Derived(Box<crate::bucket::snapshots::Derivation>),
+        401 => Recovered(Box<crate::bucket::snapshots::RecoveryState>),
     }
 }
 
@@ -329,11 +329,11 @@ choice! {
         /// The changes of the IAM directory after this number.
         190 => Directory(u64),
         /// Of an object shard: whether quotas would allow a write; answered with an `Outcome`.
-        230 => Fit(crate::quota::FitQuery),
+        230 => Fit(crate::bucket::quotas::FitQuery),
         /// Of an object shard: the buckets that it counts for quotas, from this one on.
         231 => Quotas(BucketId),
         /// Of an object shard.
-        240 => Versions(crate::versions::VersionsQuery),
+        240 => Versions(crate::object::versions::VersionsQuery),
         /// Of an object shard: the bytes of the object, current or not, that fragments with this owner may belong to.
         241 => Body(Owner),
         250 => Documents(crate::bucket::DocumentsQuery),
@@ -342,24 +342,24 @@ choice! {
         /// Of an object shard: the oldest events of a queue that are not delivered.
         271 => Events(crate::events::QueueName),
         /// The versions of a KEK, which are none before the first write to its bucket.
-        300 => KekRing(crate::encryption::KekScope),
+        300 => KekRing(crate::keys::encryption::KekScope),
         /// The leader of the system group answers it, with the help of the KMS.
-        301 => Kek(crate::encryption::KekQuery),
-        312 => KekRings(crate::rotation::RingsQuery),
+        301 => Kek(crate::keys::encryption::KekQuery),
+        312 => KekRings(crate::keys::rotation::RingsQuery),
         /// The key clock and the vetoes.
         313 => Destructions,
         /// The shreds from this one on.
         314 => Shreds(JobId),
         /// Of an object shard.
-        315 => Envelopes(crate::rotation::EnvelopesQuery),
+        315 => Envelopes(crate::keys::rotation::EnvelopesQuery),
         /// Of an object shard.
-        316 => Survey(crate::destruction::SurveyQuery),
+        316 => Survey(crate::keys::destruction::SurveyQuery),
         /// Of any group, as are the next three.
         340 => Grants,
-        341 => Rows(crate::archive::RowsQuery),
-        342 => Archive(crate::archive::ArchiveQuery),
-        343 => RowDigests(crate::archive::RowsQuery),
-        344 => SealedKek(crate::encryption::KekQuery),
+        341 => Rows(crate::backup::archive::RowsQuery),
+        342 => Archive(crate::backup::archive::ArchiveQuery),
+        343 => RowDigests(crate::backup::archive::RowsQuery),
+        344 => SealedKek(crate::keys::encryption::KekQuery),
         /// The node answers it from its settings.
         350 => Location,
         360 => Restores,
@@ -494,32 +494,32 @@ choice! {
         160 => Garbage(GarbageStat),
         170 => State(StateNote),
         190 => Directory(DirectoryPage),
-        231 => Quotas(crate::quota::QuotasPage),
-        240 => Versions(crate::versions::VersionsPage),
+        231 => Quotas(crate::bucket::quotas::QuotasPage),
+        240 => Versions(crate::object::versions::VersionsPage),
         241 => Body(crate::object::Body),
         /// The version that was asked for is a delete marker.
         242 => Marker(ObjectRow),
         250 => Documents(crate::bucket::DocumentsPage),
         270 => Queues(crate::events::QueuesPage),
         271 => Events(crate::events::EventsPage),
-        300 => KekRing(crate::encryption::KekRing),
-        301 => Kek(crate::encryption::KekLoan),
-        312 => KekRings(crate::rotation::RingsPage),
-        313 => Destructions(crate::destruction::Destructions),
-        314 => Shreds(crate::destruction::ShredsPage),
-        315 => Envelopes(crate::rotation::EnvelopesPage),
-        316 => Survey(crate::destruction::SurveyPage),
-        340 => Grants(crate::archive::Grants),
-        341 => Rows(crate::archive::RowsPage),
-        342 => Archive(crate::archive::ArchivePage),
-        343 => RowDigests(crate::archive::DigestsPage),
-        344 => SealedKek(crate::archive::SealedKek),
-        350 => Location(crate::archive::Location),
+        300 => KekRing(crate::keys::encryption::KekRing),
+        301 => Kek(crate::keys::encryption::KekLoan),
+        312 => KekRings(crate::keys::rotation::RingsPage),
+        313 => Destructions(crate::keys::destruction::Destructions),
+        314 => Shreds(crate::keys::destruction::ShredsPage),
+        315 => Envelopes(crate::keys::rotation::EnvelopesPage),
+        316 => Survey(crate::keys::destruction::SurveyPage),
+        340 => Grants(crate::backup::archive::Grants),
+        341 => Rows(crate::backup::archive::RowsPage),
+        342 => Archive(crate::backup::archive::ArchivePage),
+        343 => RowDigests(crate::backup::archive::DigestsPage),
+        344 => SealedKek(crate::backup::archive::SealedKek),
+        350 => Location(crate::backup::archive::Location),
         360 => Restores(Vec<RestoreRow>),
         380 => CopyQueues(crate::replication::CopyQueuesPage),
         381 => Copies(crate::replication::CopiesPage),
-        400 => Derivation(crate::snapshot::Derivation),
-        401 => Snapshot(crate::versions::SnapshotPage),
+        400 => Derivation(crate::bucket::snapshots::Derivation),
+        401 => Snapshot(crate::object::versions::SnapshotPage),
     }
 }
 
@@ -661,7 +661,7 @@ record! {
         /// The id under which the object's body stands, if it has one.
         70 => version: Option<VersionId>,
         /// The damage records of these stripes.
-        71 -> damage: Vec<crate::damage::StripeDamage>,
+        71 -> damage: Vec<crate::repair::damage::StripeDamage>,
     }
 }
 
@@ -692,7 +692,7 @@ record! {
         /// Stripes that have lost more fragments than that.
         22 -> lost: Option<u64>,
         /// The moves of slots whose effect is in these counts, out of
-        /// [`ClusterMap::slot_moves`](crate::map::ClusterMap::slot_moves).
+        /// [`ClusterMap::slot_moves`](crate::cluster::map::ClusterMap::slot_moves).
         23 -> moves: Option<u64>,
         /// Stripes with fragments on disks that are being emptied.
         24 -> away: Option<u64>,
@@ -793,23 +793,23 @@ choice! {
         170 => RetireDisk(RetireOrder),
         /// Which device a disk is. The disk's own node answers.
         171 => LocateDisk(DiskId),
-        172 => ReplaceUnneeded(crate::damage::ReplaceUnneeded),
+        172 => ReplaceUnneeded(crate::repair::damage::ReplaceUnneeded),
         /// The findings of the node's scrubs.
         180 => Scrub,
         /// Demo only: the findings of the scrubs of all nodes of the process.
         181 => ScrubOfDemo,
         /// Demo only: damages stored bytes.
-        182 => Corrupt(crate::scrub::CorruptOrder),
+        182 => Corrupt(crate::repair::scrub::CorruptOrder),
         /// Makes a metadata node test the KMS provider that wraps new KEK versions.
         312 => ProbeKms,
         /// Gives a KEK a new version, under the provider that is configured now. The leader of the system group answers.
-        313 => AddKekVersion(crate::encryption::KekScope),
+        313 => AddKekVersion(crate::keys::encryption::KekScope),
         /// The certificate of a shred that is done. Any metadata node with the CA's key answers.
         314 => CertifyShred(JobId),
         /// Wraps all secrets under the newest version of their KEK. The leader of the system group answers.
         330 => RewrapSecrets,
         /// A question about the node itself. Every node answers, with `Done` and a document as the payload.
-        500 => Inspect(crate::inspection::Inspection),
+        500 => Inspect(crate::cluster::inspection::Inspection),
         /// Writes into the node's log who has run which command, as the operator's program tells it.
         501 => NoteCommand(String),
         /// Stops the node as on SIGTERM, and restarts it with the program that is installed now.
@@ -831,11 +831,11 @@ choice! {
         40 => Disk(Box<DiskDetails>),
         150 => Plan(Box<PlanAnswer>),
         171 => Place(DiskPlace),
-        180 => Scrub(Vec<crate::scrub::ScrubReport>),
-        312 => Kms(crate::rotation::ProviderState),
+        180 => Scrub(Vec<crate::repair::scrub::ScrubReport>),
+        312 => Kms(crate::keys::rotation::ProviderState),
         /// The number of the version that wraps from now on.
         313 => KekVersion(u32),
-        314 => Signed(crate::destruction::SignedDocument),
+        314 => Signed(crate::keys::destruction::SignedDocument),
         /// The number of keys whose secrets were rewrapped.
         330 => Rewrapped(u64),
     }

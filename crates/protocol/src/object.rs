@@ -1,15 +1,19 @@
 //! The metadata rows of objects, multipart uploads, parts and buckets.
 
+pub mod checksum;
+pub mod lock;
+pub mod versions;
+
 use crate::bucket::{BucketRules, DocumentKind};
-use crate::encryption::{Encryption, Envelope};
 use crate::frame::SEAL_BYTES;
 use crate::iam::Acl;
 use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
-use crate::lock::ObjectLock;
+use crate::keys::encryption::{Encryption, Envelope};
 use crate::record;
 use crate::stripe::StripeRef;
 use crate::{choice, numbered, wire};
 use bytes::Bytes;
+use lock::ObjectLock;
 use std::fmt;
 
 /// Longest key in bytes (S3).
@@ -124,7 +128,7 @@ record! {
         130 => replicated: Option<Box<crate::replication::Replicated>>,
         /// Present if another version owns its bytes: then it has no body and no parts. A query for the object answers with
         /// the body, `upload` and `made` of that version.
-        140 => link: Option<Box<crate::snapshot::Link>>,
+        140 => link: Option<Box<crate::bucket::snapshots::Link>>,
         /// The arrival time, which snapshots go by. Present for a replica, for a version that arrived after a snapshot
         /// with a time from before the snapshot, and for one whose time was in the future.
         141 => arrived: Option<HybridTime>,
@@ -371,7 +375,7 @@ record! {
         /// An account's name, or the ARN of one of its identities. Absent: the account that owns the bucket.
         51 -> initiator: Option<String>,
         /// The usage that the upload's parts count against quotas.
-        60 -> counted: Option<crate::quota::CountedParts>,
+        60 -> counted: Option<crate::bucket::quotas::CountedParts>,
         72 -> tags: Tags,
         73 => lock: Option<Box<ObjectLock>>,
         /// The DEK of its parts.

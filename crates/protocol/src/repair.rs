@@ -4,6 +4,9 @@
 //! A gateway asks the node that has a fragment's disk to rebuild the fragment. That node, the *worker*, reads from
 //! other nodes under a repair token from the system group, and writes only to its own disk.
 
+pub mod damage;
+pub mod scrub;
+
 use crate::ids::{DiskId, HybridTime, Incarnation, NodeId, PgId, StripeId};
 use crate::storage::StorageRequest;
 use crate::stripe::{FragmentHeader, Owner, StripeRef};

@@ -4,10 +4,12 @@
 //! A queue is part of a shard's outbox. It has at most one entry for each version, which is deleted with the version.
 //! So a queue can't overflow, and never refuses a write.
 
+pub(crate) mod selection;
+
+use crate::bucket::filter_form::FilterForm;
 use crate::events::{QUEUE_TEXT_BYTES_MAX, QueueError, QueueLease, QueueName};
-use crate::filter_form::FilterForm;
 use crate::ids::{BucketId, HybridTime, NodeId, VersionId};
-use crate::lock::ObjectLock;
+use crate::object::lock::ObjectLock;
 use crate::wire::{Wire, WireError};
 use crate::{choice, numbered, record};
 use bytes::Bytes;

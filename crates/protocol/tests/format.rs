@@ -174,7 +174,7 @@ fn truncated_golden_messages_are_never_read_as_themselves() {
     }
 }
 
-/// The table in `frame.rs`, byte for byte.
+/// The table in `wire/frame.rs`, byte for byte.
 #[test]
 fn frame_and_trailer_stand_where_the_table_says() {
     let golden = golden_bytes("protocol_fragment.hex", &samples::fragment::samples());

@@ -3,12 +3,12 @@
 use crate::node::{Node, Place, client_config, disk_folder, identity};
 use plinth_client::Client;
 use plinth_journal::Host;
-use plinth_meta::state::placement;
 use plinth_meta::{Env, MetaLimits};
 use plinth_node::clock::wall_clock_ms;
-use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, ShardRecord, ShardStart, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, ShardRecord, ShardStart, State};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::*;
+use plinth_state::cluster::placement;
 use plinth_storage::FormatConfig;
 use plinth_transport::{Identity, Link, LocalNetwork};
 use std::collections::BTreeMap;
@@ -132,7 +132,7 @@ impl Cluster {
         let link = self.link(identity(&self.map, self.map.node(node).expect("the node is in the founding map")));
         let config = client_config(&self.map, node, &env(), u64::from_le_bytes(plinth_iam::secret::draw()));
         let client = Client::connect(config, link).await.expect("the cluster answers");
-        tokio::spawn(plinth_node::keeper::Keeper { meta, keys, client, speed }.run())
+        tokio::spawn(plinth_keys::manager::Keeper { meta, keys, client, speed }.run())
     }
 
     /// Returns the folder of a metadata node.
@@ -184,7 +184,7 @@ impl Cluster {
         limits: archive::GrantLimits,
         wire: impl FnOnce(Arc<dyn Link>) -> Arc<dyn Link>,
     ) -> Client {
-        let node = plinth_node::admission::grant_id(name);
+        let node = plinth_node::certificates::membership::grant_id(name);
         let grant = archive::ArchiveCommand::Grant(archive::Grant {
             domain: node,
             name: name.into(),
@@ -264,7 +264,7 @@ fn found_as(
         fragment_bytes_max: shape.fragment_bytes_max,
         name: "sim".into(),
         voters: voters.clone(),
-        feature_level: plinth_protocol::map::FEATURE_LEVEL,
+        feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,

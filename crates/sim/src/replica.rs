@@ -1,13 +1,14 @@
 //! Read access to the metadata rows of a running replica, for the invariants.
 
 use crate::{World, rows};
-use plinth_meta::state::rows::{AppliedRow, DeferredDelete, OwedFragments, ShardRow};
-use plinth_meta::state::store::{DumpedRow, dump};
-use plinth_meta::state::{Cursor, Family, KeyRange, MemoryStore, Store, View, keys};
-use plinth_protocol::map::{DiskRecord, PlacementGroup};
+use plinth_protocol::cluster::map::{DiskRecord, PlacementGroup};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, StripeId, WriterId};
+use plinth_state::store::row_keys;
+use plinth_state::store::rows::{AppliedRow, DeferredDelete, OwedFragments, ShardRow};
+use plinth_state::store::{DumpedRow, dump};
+use plinth_state::{Cursor, Family, KeyRange, MemoryStore, Store, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A running replica of a group.
@@ -20,7 +21,7 @@ pub(crate) struct Replica {
 impl Replica {
     /// Returns how far the replica has applied its log; nothing where it has applied nothing.
     pub(crate) fn applied(&self) -> Option<AppliedRow> {
-        self.row(Family::State, keys::APPLIED)
+        self.row(Family::State, row_keys::APPLIED)
     }
 
     /// Returns one row, where there is one.
@@ -52,19 +53,19 @@ impl Replica {
 
     /// Returns the jobs, of a replica of the system group.
     pub(crate) fn jobs(&self) -> Vec<plinth_protocol::meta::JobRow> {
-        let range = KeyRange::of_prefix(&[keys::registry::JOB]);
+        let range = KeyRange::of_prefix(&[row_keys::registry::JOB]);
         rows::records(&self.rows, Family::Registry, &range).into_iter().map(|(_, job)| job).collect()
     }
 
     /// Returns the placement groups, of a replica of the system group.
     pub(crate) fn placement_groups(&self) -> Vec<PlacementGroup> {
-        let range = KeyRange::of_prefix(&[keys::registry::PG]);
+        let range = KeyRange::of_prefix(&[row_keys::registry::PG]);
         rows::records(&self.rows, Family::Registry, &range).into_iter().map(|(_, group)| group).collect()
     }
 
     /// Returns whether the rows say what stripes owe since so many moves of slots; other groups than shards have none.
     pub(crate) fn has_learned(&self, moves: u64) -> bool {
-        let row: Option<ShardRow> = self.row(Family::State, keys::SHARD);
+        let row: Option<ShardRow> = self.row(Family::State, row_keys::SHARD);
         self.group == GROUP_SYSTEM
             || row.map_or(0, |row| if row.searches { 0 } else { row.moves.unwrap_or(0) }) >= moves
     }
@@ -98,7 +99,7 @@ impl World {
     pub(crate) fn claims(&self) -> Claims {
         let mut shards = self.foremost();
         shards.remove(&GROUP_SYSTEM);
-        let fences = shards.values().map(|shard| Some(shard.row::<ShardRow>(Family::State, keys::SHARD)?.fence));
+        let fences = shards.values().map(|shard| Some(shard.row::<ShardRow>(Family::State, row_keys::SHARD)?.fence));
         let deleted = shards.values().flat_map(Replica::deletes).flat_map(|(_, row)| row.stripes);
         let stripes = shards.values().flat_map(Replica::live_stripes).chain(deleted);
         Claims {
@@ -123,9 +124,10 @@ impl World {
         let foremost = self.foremost();
         let mut own = self.map.disks.iter().filter(|disk| disk.node == node);
         own.all(|disk| {
-            let row =
-                foremost.get(&GROUP_SYSTEM).and_then(|replica| replica.row(Family::Registry, &keys::disk(disk.disk)));
-            row.is_some_and(|record: DiskRecord| record.state == plinth_protocol::map::State::Retired)
+            let row = foremost
+                .get(&GROUP_SYSTEM)
+                .and_then(|replica| replica.row(Family::Registry, &row_keys::disk(disk.disk)));
+            row.is_some_and(|record: DiskRecord| record.state == plinth_protocol::cluster::map::State::Retired)
         })
     }
 

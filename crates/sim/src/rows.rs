@@ -1,11 +1,12 @@
 //! Functions that read and decode the metadata rows of a replica, such as the stripes to which objects and parts refer.
 
-use plinth_meta::state::rows::decode;
-use plinth_meta::state::{Cursor, Family, KeyRange, MemoryStore, Store, View, keys};
 use plinth_protocol::object::{Body, ObjectBody, PartRow};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, UploadId};
+use plinth_state::store::row_keys;
+use plinth_state::store::rows::decode;
+use plinth_state::{Cursor, Family, KeyRange, MemoryStore, Store, View};
 
 /// Returns one row, where there is one.
 pub(crate) fn row<T: Wire>(rows: &MemoryStore, family: Family, key: &[u8]) -> Option<T> {
@@ -40,11 +41,11 @@ impl Place {
     }
 
     pub(crate) fn object(bucket: BucketId, key: &str) -> Place {
-        Place::Object(keys::object(bucket, key))
+        Place::Object(row_keys::object(bucket, key))
     }
 
     pub(crate) fn part(bucket: BucketId, key: &str, upload: UploadId, number: u16) -> Place {
-        Place::Part(keys::part(bucket, key, upload, number))
+        Place::Part(row_keys::part(bucket, key, upload, number))
     }
 }
 

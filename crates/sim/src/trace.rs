@@ -1,8 +1,8 @@
 //! The trace of a simulated run, with one line for each event. Its hash tells whether two runs were identical.
 
 use crate::follow::Follower;
-use plinth_meta::state::AppliedBatch;
 use plinth_protocol::NodeId;
+use plinth_state::AppliedBatch;
 use std::fmt;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};

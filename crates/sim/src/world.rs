@@ -17,7 +17,7 @@ use plinth_journal::JournalError;
 use plinth_journal::sim::Chance;
 use plinth_meta::MetaLimits;
 use plinth_node::service::NodeService;
-use plinth_protocol::map::ClusterMap;
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::{AdminReply, AdminRequest, PlanApproval, RaftGroupStatus};
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;

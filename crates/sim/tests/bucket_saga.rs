@@ -8,12 +8,12 @@
 
 use bytes::Bytes;
 use plinth_client::saga::{self, Groups};
-use plinth_meta::state::{LogPosition, Machine, MemoryStore};
 use plinth_models::Protocol;
 use plinth_models::bucket_saga::{Action, BucketSaga, State as ModelState};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, BucketRow, BucketState, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::*;
+use plinth_state::{LogPosition, Machine, MemoryStore};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::pin::Pin;

@@ -7,13 +7,14 @@ use plinth_client::{Client, ObjectReader};
 use plinth_env::InjectedFault;
 use plinth_jobs::Maintenance;
 use plinth_jobs::census::{self, CensusLimits};
-use plinth_meta::state::rows::{self, DeferredDelete, ParkedCount, ShardRow};
-use plinth_meta::state::{Batch, Cursor, Family, KeyRange, RocksMemory, RocksStore, StateError, Store, View, keys};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, Etag, ObjectBody, PartRow, StoredHeaders};
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::*;
 use plinth_sim::{Cluster, Shape, Speed, Trace, World};
+use plinth_state::store::row_keys;
+use plinth_state::store::rows::{self, DeferredDelete, ParkedCount, ShardRow};
+use plinth_state::{Batch, Cursor, Family, KeyRange, RocksMemory, RocksStore, StateError, Store, View};
 use plinth_transport::{Fault, Identity};
 use std::path::Path;
 use std::time::Duration;
@@ -302,7 +303,7 @@ fn multiply_parked(voter: &Path, count: u64) {
     let view = store.view();
     let cursor = view.cursor(Family::Deletes, &KeyRange::default()).unwrap();
     let (place, row) = cursor.item().expect("the voter has flushed its rows");
-    let (disk, _) = keys::parse_parked(place).unwrap();
+    let (disk, _) = row_keys::parse_parked(place).unwrap();
     let mut row: DeferredDelete = rows::decode(Family::Deletes, row).unwrap();
     let write = |batch: &Batch| {
         while let Err(error) = store.write(batch) {
@@ -313,14 +314,14 @@ fn multiply_parked(voter: &Path, count: u64) {
     let mut batch = Batch::new();
     for number in 1..count {
         (row.at, row.stripes[0].stripe) = (HybridTime(number), StripeId(number.into()));
-        batch.put(Family::Deletes, keys::parked(disk, &keys::deferred(row.at, 0, 0)), rows::encode(&row));
+        batch.put(Family::Deletes, row_keys::parked(disk, &row_keys::deferred(row.at, 0, 0)), rows::encode(&row));
         if number % 10_000 == 0 {
             write(&std::mem::take(&mut batch));
         }
     }
-    let shard = rows::decode(Family::State, &view.get(Family::State, keys::SHARD).unwrap().unwrap()).unwrap();
-    batch.put(Family::State, keys::SHARD.to_vec(), rows::encode(&ShardRow { deferred_deletes: count, ..shard }));
-    batch.put(Family::State, keys::parked_count(disk), rows::encode(&ParkedCount { disk, rows: count }));
+    let shard = rows::decode(Family::State, &view.get(Family::State, row_keys::SHARD).unwrap().unwrap()).unwrap();
+    batch.put(Family::State, row_keys::SHARD.to_vec(), rows::encode(&ShardRow { deferred_deletes: count, ..shard }));
+    batch.put(Family::State, row_keys::parked_count(disk), rows::encode(&ParkedCount { disk, rows: count }));
     write(&batch);
     store.flush().unwrap();
 }

@@ -3,14 +3,14 @@
 
 use crate::objects::{PATIENCE, content, deadline};
 use plinth_client::{Client, DataKey, KEK_DESTROYED, Kek, Protection, Storing};
-use plinth_node::key_queries;
+use plinth_keys::queries;
 use plinth_protocol::bucket::{BucketChange, Versioning};
-use plinth_protocol::destruction::{LiftVeto, OrderShred, ShredRow, ShredState, Veto};
-use plinth_protocol::encryption::{KekRing, KekScope, KmsChoice};
-use plinth_protocol::lock::{LegalHold, LockRule};
+use plinth_protocol::keys::destruction::{LiftVeto, OrderShred, ShredRow, ShredState, Veto};
+use plinth_protocol::keys::encryption::{KekRing, KekScope, KmsChoice};
+use plinth_protocol::keys::rotation::{KeyTarget, RekeyCursor};
 use plinth_protocol::meta::*;
+use plinth_protocol::object::lock::{LegalHold, LockRule};
 use plinth_protocol::object::{Content, Etag, ObjectBody, PartRow, StoredHeaders};
-use plinth_protocol::rotation::{KeyTarget, RekeyCursor};
 use plinth_protocol::stripe::{Code, Owner};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;
@@ -241,16 +241,16 @@ impl Test {
     }
 
     async fn reaches(&self, job: JobId, state: ShredState) -> ShredRow {
-        until(state.name(), async || key_queries::shred(&self.operator, job).await.ok().filter(|it| it.state == state))
+        until(state.name(), async || queries::shred(&self.operator, job).await.ok().filter(|it| it.state == state))
             .await
     }
 
     async fn ring(&self, bucket: BucketId) -> Option<KekRing> {
-        key_queries::rings(&self.operator, &KeyTarget::Bucket(bucket)).await.unwrap().pop()
+        queries::rings(&self.operator, &KeyTarget::Bucket(bucket)).await.unwrap().pop()
     }
 
     async fn wait_days(&self, days: u64) {
-        let run_ms = async || key_queries::destructions(&self.operator).await.unwrap().clock.run_ms;
+        let run_ms = async || queries::destructions(&self.operator).await.unwrap().clock.run_ms;
         let end_ms = run_ms().await + days * lock::DAY_MS;
         until("days pass", async || (run_ms().await > end_ms).then_some(())).await;
     }
@@ -319,7 +319,7 @@ async fn no_key_of_the_kms_opens_shredded_data_or_an_older_copy_of_its_rows() {
     let oldest = test.view(bucket, "a", None).await;
     assert_eq!(test.ended(test.rekey(KeyTarget::Bucket(bucket)).await).await.state, JobState::Done);
     let views = [oldest, test.view(bucket, "a", None).await, test.view(bucket, "z-large", None).await];
-    let rings = key_queries::rings(&test.operator, &KeyTarget::All).await.unwrap();
+    let rings = queries::rings(&test.operator, &KeyTarget::All).await.unwrap();
     let late = test.begin(bucket, "late", Protection::Bucket).await;
     let job = test.shred(vec![bucket]).await;
     test.wait_days(8).await;

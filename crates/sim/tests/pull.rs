@@ -11,16 +11,17 @@ use plinth_backup::pull::{PullError, PullOptions, Pulled, pull};
 use plinth_backup::repository::{KekOwner, Manifest, Memory, Options, Repository, RepositoryError, Target};
 use plinth_client::{Client, Storing};
 use plinth_iam::kms::SecretKey;
-use plinth_meta::state::{Family, keys, rows};
-use plinth_protocol::archive::{GrantLimits, Grants};
-use plinth_protocol::encryption::KekScope;
+use plinth_protocol::backup::archive::{GrantLimits, Grants};
 use plinth_protocol::frame::{FRAME_PAYLOAD_BYTES, SEAL_BYTES};
+use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, ObjectBody};
 use plinth_protocol::stripe::{Code, Owner};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;
 use plinth_sim::{Cluster, Shape};
+use plinth_state::Family;
+use plinth_state::store::{row_keys, rows};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -137,7 +138,7 @@ impl Test {
         let bodies: BTreeMap<Bytes, Option<Bytes>> = bodies.map(|change| (change.key, change.value)).collect();
         let mut objects = Objects::new();
         for (key, row) in bodies.iter().filter_map(|(key, row)| Some((key, row.as_ref()?))) {
-            let bytes = objects.entry(keys::parse(key).unwrap().key).or_default();
+            let bytes = objects.entry(row_keys::parse(key).unwrap().key).or_default();
             let body = rows::decode::<ObjectBody>(Family::Bodies, row).unwrap().body;
             if let Body::Inline(inline) = &body {
                 bytes.extend(inline);
@@ -334,7 +335,7 @@ async fn domain_that_falls_behind_is_dropped_and_begins_anew() {
     }
     until("the garbage is destroyed", async || collect_garbage(&test.gateway).await == 0).await;
     let operator = test.cluster.operator_over(|link| link).await;
-    let warnings = async || plinth_node::backups::ask(&operator, deadline()).await[0].warnings();
+    let warnings = async || plinth_node::admin::backups::ask(&operator, deadline()).await[0].warnings();
     assert_eq!(warnings().await[0].0, "B803");
     let pulled = test.pull().await;
     assert!(

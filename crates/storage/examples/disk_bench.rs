@@ -7,11 +7,11 @@
 use bytes::Bytes;
 use plinth_journal::Host;
 use plinth_memory::buffer::AlignedBuf;
-use plinth_protocol::frame::{FRAME_BYTES, fragment_bytes, write_trailer};
-use plinth_protocol::storage::{DeleteFragments, IoClass, ReadFrames, StorageAction, StorageRequest};
-use plinth_protocol::stripe::{Code, FragmentHeader, StripeRef};
-use plinth_protocol::{ClusterId, DiskId, FragmentId, Incarnation, PgId, StripeId, WriterId};
 use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageNode, format_disk};
+use plinth_wire::frame::{FRAME_BYTES, fragment_bytes, write_trailer};
+use plinth_wire::storage::{DeleteFragments, IoClass, ReadFrames, StorageAction, StorageRequest};
+use plinth_wire::stripe::{Code, FragmentHeader, StripeRef};
+use plinth_wire::{ClusterId, DiskId, FragmentId, Incarnation, PgId, StripeId, WriterId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -2,12 +2,12 @@
 
 use crate::index::Place;
 use plinth_memory::buffer::BLOCK_BYTES;
-use plinth_protocol::frame::{fragment_bytes, verify_frames};
-use plinth_protocol::stripe::FragmentHeader;
-use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, FailureKind};
+use plinth_wire::frame::{fragment_bytes, verify_frames};
+use plinth_wire::stripe::FragmentHeader;
+use plinth_wire::wire::Wire;
+use plinth_wire::{Failure, FailureKind};
 
-pub use plinth_protocol::stripe::FRAGMENT_BYTES_MAX;
+pub use plinth_wire::stripe::FRAGMENT_BYTES_MAX;
 /// Largest fragment header in wire bytes: a key is at most 1,024 bytes, the rest is small.
 pub const HEADER_BYTES_MAX: usize = 3 << 10;
 
@@ -47,7 +47,7 @@ pub fn check_geometry(header: &FragmentHeader, payload_bytes: usize) -> Result<(
 /// Returns the run of payload bytes that frames `first` to `first + count` of a record take; cut at its end.
 /// `None` where `first` lies after the end or nothing is asked for.
 pub fn frame_range(place: Place, first: u16, count: u16) -> Option<(usize, usize)> {
-    use plinth_protocol::frame::FRAME_BYTES;
+    use plinth_wire::frame::FRAME_BYTES;
     let total = usize::from(place.payload_blocks) * BLOCK_BYTES;
     let start = usize::from(first) * FRAME_BYTES;
     let end = (start + usize::from(count) * FRAME_BYTES).min(total);

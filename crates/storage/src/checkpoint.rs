@@ -18,8 +18,8 @@ use crate::dead::DeadRecord;
 use crate::index::{IndexEntry, Place};
 use bytes::Bytes;
 use plinth_memory::buffer::{AlignedBuf, round_up_to_block};
-use plinth_protocol::wire::{WireError, decode_varint, encode_varint};
-use plinth_protocol::{FragmentId, StripeId, numbered, record};
+use plinth_wire::wire::{WireError, decode_varint, encode_varint};
+use plinth_wire::{FragmentId, StripeId, numbered, record};
 
 /// Record kind of a part.
 pub const KIND_CHECKPOINT_PART: u8 = 18;

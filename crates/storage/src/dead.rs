@@ -6,7 +6,7 @@
 //! tombstone is. A fragment's tombstone can go once the last segment with a dead record of the fragment has been
 //! released.
 
-use plinth_protocol::{FragmentId, StripeId};
+use plinth_wire::{FragmentId, StripeId};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

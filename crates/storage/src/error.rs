@@ -1,8 +1,8 @@
 //! The errors of opening, formatting or reconfiguring a storage node.
 
 use plinth_journal::JournalError;
-use plinth_protocol::ids::DiskId;
-use plinth_protocol::{Failure, FailureKind};
+use plinth_wire::ids::DiskId;
+use plinth_wire::{Failure, FailureKind};
 
 /// An error of the node as a whole; requests fail with [`Failure`] instead.
 #[derive(Debug, thiserror::Error)]

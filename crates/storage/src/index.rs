@@ -8,7 +8,7 @@
 
 use plinth_journal::{Position, SegmentIndex, head_and_body_bytes};
 use plinth_memory::buffer::BLOCK_BYTES;
-use plinth_protocol::{FragmentId, StripeId};
+use plinth_wire::{FragmentId, StripeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 

@@ -14,9 +14,9 @@ use plinth_journal::driver::{QueueBounds, SendRefused, spawn};
 use plinth_journal::{DiskIdentity, Format, Handle, Host, JournalError, Recovery};
 use plinth_memory::budget::{Budget, Permit};
 use plinth_memory::buffer::into_aligned;
-use plinth_protocol::ids::{ClusterId, DiskId, Incarnation};
-use plinth_protocol::storage::{DiskStat, StorageAction, StorageReply, StorageRequest};
-use plinth_protocol::{Failure, FailureKind};
+use plinth_wire::ids::{ClusterId, DiskId, Incarnation};
+use plinth_wire::storage::{DiskStat, StorageAction, StorageReply, StorageRequest};
+use plinth_wire::{Failure, FailureKind};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -30,7 +30,7 @@ pub const BYTES_IN_FLIGHT_MAX: u64 = 128 << 20;
 /// What a request counts beside its payload: its own structures and header.
 const REQUEST_BYTES: usize = 4096;
 // Frames are written to devices as they arrive.
-const _: () = assert!(plinth_protocol::frame::BLOCK_BYTES == plinth_memory::buffer::BLOCK_BYTES);
+const _: () = assert!(plinth_wire::frame::BLOCK_BYTES == plinth_memory::buffer::BLOCK_BYTES);
 /// Most requests on their way to one disk's thread.
 pub const REQUESTS_MAX: usize = 4096;
 /// What a caller is told to wait, in milliseconds, where the node or the way to a thread is full.

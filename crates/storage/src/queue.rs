@@ -3,7 +3,7 @@
 //! A flood of one class fills only that class's queue, and its further requests get `Busy`. The bytes served are
 //! divided between the classes by their shares (deficit round robin): an idle class leaves its share to the others.
 
-use plinth_protocol::storage::IoClass;
+use plinth_wire::storage::IoClass;
 use std::collections::VecDeque;
 
 /// Bytes that each turn gives a class per unit of its share.

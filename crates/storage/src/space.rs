@@ -4,7 +4,7 @@
 //! index points elsewhere. Data that must not move or vanish pins its segment: quarantined records, records of unknown
 //! kind, unreadable ranges, checkpoint parts, and records that are not durable yet.
 
-use plinth_protocol::map::WRITE_STOP_PERCENT;
+use plinth_wire::storage::WRITE_STOP_PERCENT;
 use std::collections::BTreeMap;
 
 /// Below this share of live bytes, in percent, a finished segment is compacted.

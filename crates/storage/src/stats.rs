@@ -2,7 +2,7 @@
 //!
 //! They are relaxed atomics: each value is correct, but a snapshot of several is not taken at one instant.
 
-use plinth_protocol::storage::IoClass;
+use plinth_wire::storage::IoClass;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

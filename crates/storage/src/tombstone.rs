@@ -6,7 +6,7 @@
 //! |-----|------------------------------------------------------------------------------|
 //! | 1   | fragments: 1 to [`TOMBSTONE_FRAGMENTS_MAX`] counted fragment ids of 17 bytes  |
 
-use plinth_protocol::{FragmentId, record};
+use plinth_wire::{FragmentId, record};
 
 /// Record kind of a fragment: body is a `FragmentHeader`, payload its frames.
 pub const KIND_FRAGMENT: u8 = 16;

@@ -4,13 +4,13 @@ use crate::sim::{Content, IDENTITY, Sim, Slip, format_sim, small_options, start_
 use bytes::Bytes;
 use plinth_journal::sim::{SimFaults, SimOp};
 use plinth_journal::{Append, Area, JournalError, JournalOptions, Position, Recovery, SegmentIndex, SimDisk, Stream};
-use plinth_protocol::frame::write_trailer;
-use plinth_protocol::storage::{IoClass, ReadFrames, StorageAction, StorageReply};
-use plinth_protocol::stripe::{FragmentHeader, Owner};
-use plinth_protocol::wire::Wire;
-use plinth_protocol::{BucketId, Failure, FailureKind};
 use plinth_storage::Engine;
 use plinth_storage::tombstone::KIND_FRAGMENT;
+use plinth_wire::frame::write_trailer;
+use plinth_wire::storage::{IoClass, ReadFrames, StorageAction, StorageReply};
+use plinth_wire::stripe::{FragmentHeader, Owner};
+use plinth_wire::wire::Wire;
+use plinth_wire::{BucketId, Failure, FailureKind};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use crate::sim::Content;
 use plinth_journal::Host;
-use plinth_protocol::storage::{IoClass, StorageAction, StorageRequest};
-use plinth_protocol::{ClusterId, DiskId, Incarnation};
 use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageNode, format_disk};
+use plinth_wire::storage::{IoClass, StorageAction, StorageRequest};
+use plinth_wire::{ClusterId, DiskId, Incarnation};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -2,14 +2,14 @@
 //! anew: only for a new version of a format.
 
 use crate::golden;
-use plinth_protocol::stripe::{Code, FragmentHeader, Owner, Sealing, StripeRef};
-use plinth_protocol::wire::Wire;
-use plinth_protocol::{BucketId, FragmentId, PgId, StripeId, UploadId, WriterId};
 use plinth_storage::checkpoint::{
     PartPlace, PartRows, RootBody, Rows, SegmentLife, Table, decode_note, decode_rows, encode_note,
 };
 use plinth_storage::tombstone::TombstoneBody;
 use plinth_storage::{DeadRecord, IndexEntry, Place};
+use plinth_wire::stripe::{Code, FragmentHeader, Owner, Sealing, StripeRef};
+use plinth_wire::wire::Wire;
+use plinth_wire::{BucketId, FragmentId, PgId, StripeId, UploadId, WriterId};
 
 /// The lines of `bytes`, 32 bytes each after their offset, without those that are all zeros.
 fn hex(name: &str, bytes: &[u8]) -> String {

@@ -3,9 +3,9 @@
 use crate::sim::Content;
 use bytes::Bytes;
 use plinth_journal::Host;
-use plinth_protocol::storage::{IoClass, ReadFrames, StorageAction, StorageRequest};
-use plinth_protocol::{ClusterId, DiskId, Failure, FailureKind, Incarnation};
 use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageNode, format_disk};
+use plinth_wire::storage::{IoClass, ReadFrames, StorageAction, StorageRequest};
+use plinth_wire::{ClusterId, DiskId, Failure, FailureKind, Incarnation};
 use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -3,11 +3,11 @@
 use crate::sim::Content;
 use bytes::Bytes;
 use plinth_journal::Host;
-use plinth_protocol::storage::{
+use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageNode, format_disk};
+use plinth_wire::storage::{
     DeleteFragments, IoClass, ListFragments, ReadFrames, StorageAction, StorageReply, StorageRequest,
 };
-use plinth_protocol::{ClusterId, DiskId, Failure, FailureKind, FragmentId, Incarnation};
-use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageNode, format_disk};
+use plinth_wire::{ClusterId, DiskId, Failure, FailureKind, FragmentId, Incarnation};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -4,10 +4,10 @@ use crate::sim::{Content, Sim, small_options};
 use bytes::Bytes;
 use plinth_journal::sim::{SimFaults, SimOp};
 use plinth_journal::{Area, HEAD_BYTES, SegmentIndex};
-use plinth_protocol::storage::{DAMAGED_FRAGMENTS_MAX, DamagedFragment, DamagedPage, IoClass, ListDamaged};
-use plinth_protocol::storage::{StorageAction, StorageReply};
-use plinth_protocol::{FailureKind, FragmentId};
 use plinth_storage::{DiskStatsSnapshot, EngineOptions};
+use plinth_wire::storage::{DAMAGED_FRAGMENTS_MAX, DamagedFragment, DamagedPage, IoClass, ListDamaged};
+use plinth_wire::storage::{StorageAction, StorageReply};
+use plinth_wire::{FailureKind, FragmentId};
 use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);

@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 use plinth_memory::buffer::AlignedBuf;
-use plinth_protocol::{ClusterId, Failure, Incarnation, Method, NodeId, Role};
 use plinth_transport::{
     Authority, BoxFuture, Call, Credentials, Identity, Link, Peer, Request, Response, Server, ServerConfig, Service,
     TlsLink,
 };
+use plinth_wire::{ClusterId, Failure, Incarnation, Method, NodeId, Role};
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};

@@ -14,7 +14,7 @@ use crate::certificate::{
 };
 use crate::error::TransportError;
 use crate::name::NodeName;
-use plinth_protocol::{ClusterId, Incarnation, NodeId, Role};
+use plinth_wire::{ClusterId, Incarnation, NodeId, Role};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType,

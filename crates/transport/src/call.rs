@@ -2,11 +2,11 @@
 //! callee.
 
 use crate::certificate::CertificateFacts;
-use crate::frame::{HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use crate::framing::{HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::trace::{self, Side, Span};
 use bytes::Bytes;
 use plinth_memory::buffer::{AlignedBuf, BLOCK_BYTES};
-use plinth_protocol::{ClusterId, Failure, FailureKind, Incarnation, Method, NodeId, Role};
+use plinth_wire::{ClusterId, Failure, FailureKind, Incarnation, Method, NodeId, Role};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;

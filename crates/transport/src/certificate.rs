@@ -5,8 +5,8 @@
 
 use crate::cryptography::provider;
 use crate::error::TransportError;
-use plinth_protocol::Incarnation;
-use plinth_protocol::meta::OPERATOR_NAME_BYTES_MAX;
+use plinth_wire::Incarnation;
+use plinth_wire::rpc::OPERATOR_NAME_BYTES_MAX;
 use rcgen::{DistinguishedName, DnType};
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;

@@ -6,7 +6,7 @@
 //! grow with traffic up to a bound, and shrink when traffic ends.
 
 use crate::error::TransportError;
-use crate::frame::{Bounds, Decoder, Frame, OutFrame, PREFIX_BYTES};
+use crate::framing::{Bounds, Decoder, Frame, OutFrame, PREFIX_BYTES};
 use crate::session::{Output, Progress, RECORD_PLAINTEXT_MAX, Session};
 use bytes::{Buf, Bytes};
 use plinth_memory::pool::BufferPool;

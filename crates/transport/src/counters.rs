@@ -1,6 +1,6 @@
 //! Counters of a node's calls, by method and by peer, as plain numbers for its metrics.
 
-use plinth_protocol::{Failure, FailureKind, Method, NodeId};
+use plinth_wire::{Failure, FailureKind, Method, NodeId};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};

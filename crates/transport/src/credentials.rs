@@ -11,7 +11,7 @@ use crate::certificate::{CertificateFacts, Fingerprint, parse_certificates};
 use crate::cryptography::{SCHEMES, provider};
 use crate::error::TransportError;
 use crate::name::NodeName;
-use plinth_protocol::{ClusterId, Incarnation, NodeId, Role};
+use plinth_wire::{ClusterId, Incarnation, NodeId, Role};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::CryptoProvider;

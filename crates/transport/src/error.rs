@@ -1,7 +1,7 @@
 //! The transport's error type, and its mapping to the failure that a caller sees.
 
-use crate::frame::FrameError;
-use plinth_protocol::{Failure, FailureKind};
+use crate::framing::FrameError;
+use plinth_wire::{Failure, FailureKind};
 
 /// Why a certificate, a connection or a handshake was refused.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -4,7 +4,7 @@
 
 use crate::channel::Channel;
 use crate::error::TransportError;
-use crate::frame::OutFrame;
+use crate::framing::OutFrame;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};

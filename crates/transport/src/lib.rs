@@ -5,7 +5,7 @@
 //!
 //! [`TlsLink`] and [`Server`] carry calls over TCP and mutual TLS 1.3, with certificates of the cluster's own
 //! [`authority`]. The callee knows the caller's [`Identity`], and the caller knows that it reached the node and the
-//! incarnation that it dialled. One table of roles ([`plinth_protocol::Method::callers`]) is checked before a call
+//! incarnation that it dialled. One table of roles ([`plinth_wire::Method::callers`]) is checked before a call
 //! reaches any service. [`LocalLink`] carries the same calls inside one process, with injectable faults, for the demo,
 //! tests and the simulator.
 //!
@@ -24,7 +24,7 @@ mod counters;
 mod credentials;
 mod cryptography;
 mod error;
-pub mod frame;
+pub mod framing;
 mod gate;
 mod heartbeat;
 mod link;
@@ -44,7 +44,7 @@ pub use counters::{DURATION_BOUNDS_US, MethodSnapshot, PeerSnapshot, Snapshot};
 pub use credentials::Credentials;
 pub use cryptography::provider as tls_provider;
 pub use error::TransportError;
-pub use frame::{HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX};
+pub use framing::{HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX};
 pub use gate::{HANDSHAKES_MAX, HANDSHAKES_PER_SECOND_MAX, HandshakeGate, Pass, source_of};
 pub use link::{TlsLink, call_joining};
 pub use local::{Fault, Judge, LocalLink, LocalNetwork, Passage};

@@ -9,7 +9,7 @@ use crate::call::{
     BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Request, Service, check_bounds, join_aligned,
 };
 use bytes::Bytes;
-use plinth_protocol::{Failure, FailureKind, Method, NodeId};
+use plinth_wire::{Failure, FailureKind, Method, NodeId};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

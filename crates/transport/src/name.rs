@@ -4,7 +4,7 @@
 //! repetition, the node is `n` and a decimal number. Exactly one spelling is valid.
 
 use crate::error::TransportError;
-use plinth_protocol::{ClusterId, NodeId, Role};
+use plinth_wire::{ClusterId, NodeId, Role};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate};
 

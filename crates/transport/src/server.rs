@@ -2,7 +2,7 @@
 //!
 //! A caller presents a certificate of the cluster's authority, and sends a hello as the node that the certificate
 //! names. It may then call the methods that the role table allows its roles. A caller without a certificate is admitted
-//! as [`plinth_protocol::Role::Joining`], with small limits and for a short time. All other callers are rejected before
+//! as [`plinth_wire::Role::Joining`], with small limits and for a short time. All other callers are rejected before
 //! any request is read.
 
 use crate::call::{Allowed, Identity, Service};
@@ -11,14 +11,14 @@ use crate::channel::Channel;
 use crate::counters::{Counters, Snapshot};
 use crate::credentials::{Credentials, lifetime, peer_facts, peer_name};
 use crate::error::TransportError;
-use crate::frame::{Bounds, FrameKind, HELLO_VERSION, Hello, Lane, OutFrame};
+use crate::framing::{Bounds, FrameKind, HELLO_VERSION, Hello, Lane, OutFrame};
 use crate::gate::{HandshakeGate, Pass};
 use crate::serving::{Serving, Shared, Terms};
 use crate::session::Session;
 use plinth_memory::budget::Budget;
 use plinth_memory::pool::BufferPool;
-use plinth_protocol::wire::Wire;
-use plinth_protocol::{ClusterId, FailureKind, Incarnation, NodeId};
+use plinth_wire::wire::Wire;
+use plinth_wire::{ClusterId, FailureKind, Incarnation, NodeId};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};

@@ -4,7 +4,7 @@
 //! late reply to an earlier call.
 
 use crate::call::Reply;
-use plinth_protocol::Failure;
+use plinth_wire::Failure;
 use std::task::Waker;
 
 /// Calls that one connection carries at once; more are answered `Busy`.

@@ -3,8 +3,8 @@
 use crate::rig::*;
 use bytes::Bytes;
 use plinth_memory::buffer::BLOCK_BYTES;
-use plinth_protocol::{FailureKind, Method};
 use plinth_transport::{Link, PAYLOAD_BYTES_MAX};
+use plinth_wire::{FailureKind, Method};
 use std::sync::Arc;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

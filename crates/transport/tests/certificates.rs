@@ -2,12 +2,12 @@
 
 use crate::rig::raw::{RawClient, failure_text, hello};
 use crate::rig::*;
-use plinth_protocol::{FailureKind, Incarnation, Method, NodeId, Role};
-use plinth_transport::frame::{FrameKind, Hello, OutFrame};
+use plinth_transport::framing::{FrameKind, Hello, OutFrame};
 use plinth_transport::{
     Allowed, Authority, Call, Credentials, Identity, Link, NodeCertificate, NodeName, Request, Response, Server,
     ServerConfig, Service, TlsLink, call_joining,
 };
+use plinth_wire::{FailureKind, Incarnation, Method, NodeId, Role};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};

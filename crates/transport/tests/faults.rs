@@ -3,9 +3,9 @@
 use crate::rig::raw::RawClient;
 use crate::rig::*;
 use bytes::Bytes;
-use plinth_protocol::{FailureKind, Incarnation, Method, NodeId, Role};
-use plinth_transport::frame::{Frame, FrameHead, FrameKind, OutFrame, PREFIX_BYTES};
+use plinth_transport::framing::{Frame, FrameHead, FrameKind, OutFrame, PREFIX_BYTES};
 use plinth_transport::{Call, Link, NodeCertificate, Peer, Request, Response, Server, ServerConfig, Service, TlsLink};
+use plinth_wire::{FailureKind, Incarnation, Method, NodeId, Role};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, SystemTime};
@@ -315,7 +315,7 @@ struct Reader {
 }
 
 impl Service for Reader {
-    fn serve(&self, _: Request) -> plinth_transport::BoxFuture<'static, Result<Response, plinth_protocol::Failure>> {
+    fn serve(&self, _: Request) -> plinth_transport::BoxFuture<'static, Result<Response, plinth_wire::Failure>> {
         let (running, peak) = (self.running.clone(), self.peak.clone());
         Box::pin(async move {
             peak.fetch_max(running.fetch_add(1, SeqCst) + 1, SeqCst);
@@ -364,7 +364,7 @@ async fn garbage_inside_the_connection_ends_it_and_nothing_else() {
         ("noise", pattern(9, 4096).to_vec()),
         ("zeros", vec![0; PREFIX_BYTES]),
         ("lengths of 4 GiB", oversize),
-        ("an answer", bytes_of(&OutFrame::failure(1, &plinth_protocol::Failure::new(FailureKind::Busy, "")))),
+        ("an answer", bytes_of(&OutFrame::failure(1, &plinth_wire::Failure::new(FailureKind::Busy, "")))),
         ("a second hello", bytes_of(&OutFrame::hello(&raw::hello(2)))),
         ("the same id twice", [bytes_of(&request(1, vec![])), bytes_of(&request(1, vec![]))].concat()),
     ];
@@ -403,7 +403,7 @@ async fn changed_payload_is_corrupt_and_counted() {
     });
     let answer = answer.await.unwrap();
     assert_eq!((answer.head.kind, answer.head.id), (FrameKind::Failure, 7));
-    let failure: plinth_protocol::Failure = plinth_protocol::wire::Wire::decode(&answer.header).unwrap();
+    let failure: plinth_wire::Failure = plinth_wire::wire::Wire::decode(&answer.header).unwrap();
     assert_eq!((failure.kind, gate.begun.load(SeqCst)), (FailureKind::Corrupt, 0));
     eventually("the mismatch is counted", || server.counters().checksum_mismatches == 1).await;
 }
@@ -514,7 +514,7 @@ async fn service_that_panics_or_answers_too_much_fails_only_that_call() {
         match &request.header[..] {
             b"panic" => panic!("to order"),
             b"large" => Ok(Response { header: Bytes::new(), payload: vec![Bytes::from(vec![0; (8 << 20) + 1])] }),
-            b"long" => Err(plinth_protocol::Failure::new(FailureKind::Invalid, "ä".repeat(1 << 20))),
+            b"long" => Err(plinth_wire::Failure::new(FailureKind::Invalid, "ä".repeat(1 << 20))),
             _ => Ok(Response::default()),
         }
     }));

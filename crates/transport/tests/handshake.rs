@@ -2,12 +2,12 @@
 
 use crate::rig::raw::{RawClient, failure_text, hello, hello_of_cluster};
 use crate::rig::*;
-use plinth_protocol::{ClusterId, FailureKind, Incarnation, Method, NodeId, Role};
-use plinth_transport::frame::{FrameKind, Hello, Lane, OutFrame};
+use plinth_transport::framing::{FrameKind, Hello, Lane, OutFrame};
 use plinth_transport::{
     Authority, Credentials, Fingerprint, Identity, Link, NodeCertificate, NodeKey, Peer, Request, Response, Server,
     ServerConfig, Service, TlsLink, call_joining,
 };
+use plinth_wire::{ClusterId, FailureKind, Incarnation, Method, NodeId, Role};
 use std::io::{Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};

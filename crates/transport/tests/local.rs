@@ -3,10 +3,10 @@
 use crate::rig::*;
 use bytes::Bytes;
 use plinth_memory::buffer::{AlignedBuf, BLOCK_BYTES};
-use plinth_protocol::{FailureKind, Incarnation, Method, NodeId, Role};
 use plinth_transport::{
     Call, Fault, HEADER_BYTES_MAX, Identity, Link, LocalNetwork, PAYLOAD_BYTES_MAX, Peer, Request, Response,
 };
+use plinth_wire::{FailureKind, Incarnation, Method, NodeId, Role};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;

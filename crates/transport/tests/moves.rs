@@ -2,8 +2,8 @@
 
 use crate::rig;
 use crate::rig::{Cluster, call, echo};
-use plinth_protocol::{FailureKind, Incarnation, Method, NodeId};
 use plinth_transport::{Link, Peer, TlsLink};
+use plinth_wire::{FailureKind, Incarnation, Method, NodeId};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 

@@ -3,9 +3,9 @@
 use crate::rig::raw::{RawClient, hello};
 use crate::rig::*;
 use bytes::Bytes;
-use plinth_protocol::{Incarnation, Method, NodeId, Role};
-use plinth_transport::frame::{FrameHead, FrameKind, Hello, Lane, OutFrame};
+use plinth_transport::framing::{FrameHead, FrameKind, Hello, Lane, OutFrame};
 use plinth_transport::{Call, Link, Request, Response, Server, ServerConfig, Service, UNAUTHENTICATED_MAX};
+use plinth_wire::{Incarnation, Method, NodeId, Role};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

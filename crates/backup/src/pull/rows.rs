@@ -9,7 +9,7 @@ use super::outcome::{Progress, PullError, unexpected};
 use crate::contents::{BlobId, Rows};
 use futures_util::future::try_join_all;
 use plinth_client::Client;
-use plinth_protocol::archive::{Cutter, RowChange, RowPlace, RowsQuery};
+use plinth_protocol::backup::archive::{Cutter, RowChange, RowPlace, RowsQuery};
 use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, GroupId};

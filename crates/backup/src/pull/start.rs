@@ -3,7 +3,7 @@
 
 use crate::contents::{Contents, GroupContents};
 use plinth_protocol::GroupId;
-use plinth_protocol::archive::GrantRow;
+use plinth_protocol::backup::archive::GrantRow;
 
 /// What a group knows of the domain.
 pub(super) type Standing = (GroupId, GrantRow);
@@ -43,7 +43,7 @@ pub(super) fn decide(last: &Contents, groups: &[Standing]) -> Start {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use plinth_protocol::archive::{ArchiveTotals, Attempts, Following, Grant, GrantLimits};
+    use plinth_protocol::backup::archive::{ArchiveTotals, Attempts, Following, Grant, GrantLimits};
     use plinth_protocol::{ClusterId, HybridTime, NodeId, Role};
 
     /// Decides after a backup up to time 100 and entry 10.

@@ -3,8 +3,9 @@
 //!
 //! Pages are in the order of families and keys, so a binary search finds them. Changes are in the order of time: all are read.
 
-use plinth_meta::state::{Family, keys};
 use plinth_protocol::BucketId;
+use plinth_state::Family;
+use plinth_state::store::row_keys;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of a family, and a key in it.
@@ -21,18 +22,18 @@ impl Places {
     pub(super) fn of_every_shard() -> Places {
         let mut places = Places { prefixes: BTreeMap::new() };
         places.add(Family::State, Vec::new());
-        places.add(Family::Versions, vec![keys::GONE]);
+        places.add(Family::Versions, vec![row_keys::GONE]);
         places
     }
 
     /// Adds the versions of the keys with a prefix, or of one key. Bodies and parts stay where they were written, so if the bucket
     /// `renames`, any of them may be needed.
     pub(super) fn add_keys(&mut self, bucket: BucketId, prefix: &str, is_exact: bool, renames: bool) {
-        let rows = if is_exact { keys::object(bucket, prefix) } else { keys::prefix(bucket, prefix).start };
-        let bodies = if renames { keys::prefix(bucket, "").start } else { rows.clone() };
-        self.add(Family::Versions, keys::in_history(&rows));
+        let rows = if is_exact { row_keys::object(bucket, prefix) } else { row_keys::prefix(bucket, prefix).start };
+        let bodies = if renames { row_keys::prefix(bucket, "").start } else { rows.clone() };
+        self.add(Family::Versions, row_keys::in_history(&rows));
         self.add(Family::Objects, rows);
-        self.add(Family::Versions, keys::index(&bodies));
+        self.add(Family::Versions, row_keys::index(&bodies));
         self.add(Family::Parts, bodies.clone());
         self.add(Family::Bodies, bodies);
     }
@@ -123,10 +124,10 @@ mod tests {
 
     /// Returns the rows of 3 buckets with 400 keys each, in order.
     fn rows() -> Vec<Place> {
-        let mut rows = BTreeSet::from([(Family::State as u8, keys::open_bucket(BucketId(1)))]);
+        let mut rows = BTreeSet::from([(Family::State as u8, row_keys::open_bucket(BucketId(1)))]);
         for (bucket, number) in (1..=3).flat_map(|bucket| (0..400).map(move |number| (BucketId(bucket), number))) {
-            let place = keys::object(bucket, &number.to_string());
-            rows.insert((Family::Versions as u8, keys::index(&place)));
+            let place = row_keys::object(bucket, &number.to_string());
+            rows.insert((Family::Versions as u8, row_keys::index(&place)));
             rows.extend([Family::Objects, Family::Bodies].map(|family| (family as u8, place.clone())));
         }
         rows.into_iter().collect()

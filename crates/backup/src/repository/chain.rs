@@ -9,7 +9,7 @@ use super::keys::{PublicKey, from_hex};
 use super::signed;
 use super::target::{Listing, REQUESTS_MAX, Stored, Target, first_sound, gather};
 use plinth_iam::secret::sha256;
-use plinth_protocol::encryption::KekScope;
+use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::wire::{Wire, WireError};
 use plinth_protocol::{ClusterId, HybridTime, choice, record};
 use std::fmt;

@@ -15,7 +15,7 @@ use plinth_iam::kms::SecretKey;
 use plinth_iam::recipient::RecipientKey;
 use plinth_iam::secret::{draw, sha256};
 use plinth_protocol::ClusterId;
-use plinth_protocol::lock::DAY_MS;
+use plinth_protocol::object::lock::DAY_MS;
 use plinth_sigv4::hex;
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

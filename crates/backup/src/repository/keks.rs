@@ -13,7 +13,7 @@ use crate::contents::KekName;
 use bytes::Bytes;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::draw;
-use plinth_protocol::encryption::KekScope;
+use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, record};
 use plinth_sigv4::hex;

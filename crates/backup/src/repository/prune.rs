@@ -11,7 +11,7 @@ use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
 use super::pack::{self, PACKS, Pack, PackId};
 use super::table::{Selection, Table};
 use super::target::{DRAFTS, REQUESTS_MAX, Removal, Stored, gather};
-use plinth_protocol::lock::DAY_MS;
+use plinth_protocol::object::lock::DAY_MS;
 use plinth_remote::date_text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

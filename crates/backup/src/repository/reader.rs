@@ -10,7 +10,7 @@ use super::table::Table;
 use crate::contents::{BlobId, KekName};
 use bytes::Bytes;
 use plinth_iam::kms::SecretKey;
-use plinth_protocol::encryption::KekScope;
+use plinth_protocol::keys::encryption::KekScope;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};

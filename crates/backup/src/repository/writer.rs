@@ -13,7 +13,7 @@ use crate::contents::{BlobId, Contents, KekName, StripeName};
 use bytes::Bytes;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::{draw, sha256};
-use plinth_protocol::encryption::KekScope;
+use plinth_protocol::keys::encryption::KekScope;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

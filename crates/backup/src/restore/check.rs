@@ -12,7 +12,7 @@ use crate::contents::BlobId;
 use crate::replay::Version;
 use crate::restore_error::{RestoreError, Result};
 use plinth_protocol::HybridTime;
-use plinth_protocol::encryption::{Envelope, KekScope};
+use plinth_protocol::keys::encryption::{Envelope, KekScope};
 use plinth_protocol::object::Body;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -8,10 +8,11 @@ use crate::replay::{Keys, blobs, each_entry};
 use crate::repository::{Manifest, Reader, Repository};
 use crate::restore_error::{Result, damaged};
 use futures_util::TryStreamExt;
-use plinth_meta::state::{Family, keys, rows};
-use plinth_protocol::archive::{ArchivedEntry, RowChange};
+use plinth_protocol::backup::archive::{ArchivedEntry, RowChange};
 use plinth_protocol::object::{BucketRow, ObjectRow};
 use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime};
+use plinth_state::Family;
+use plinth_state::store::{row_keys, rows};
 
 /// Most buckets of one name that are looked at.
 const NAMESAKES_MAX: usize = 8;
@@ -43,8 +44,8 @@ impl Fate {
     fn handle_entry(&mut self, entry: &ArchivedEntry, bucket: BucketId, wanted: &Keys, since: HybridTime) {
         let mut effect = self.last.filter(|(time, _)| *time == entry.time).map(|(_, it)| it).unwrap_or_default();
         let is_wanted =
-            |place: &[u8]| keys::parse(place).is_ok_and(|it| it.bucket == bucket && wanted.contains(&it.key));
-        let counters = keys::open_bucket(bucket);
+            |place: &[u8]| row_keys::parse(place).is_ok_and(|it| it.bucket == bucket && wanted.contains(&it.key));
+        let counters = row_keys::open_bucket(bucket);
         for RowChange { family, key, value } in &entry.changes {
             match (Family::ALL.get(usize::from(*family)), value) {
                 (Some(Family::Objects), Some(row)) if is_wanted(key) => {
@@ -53,8 +54,8 @@ impl Fate {
                     effect.makes |= row.is_ok_and(|row| row.shown_from() >= entry.time);
                     effect.touches = true;
                 }
-                (Some(Family::Versions), Some(_)) if key.first() == Some(&keys::HISTORY) => {
-                    effect.touches |= is_wanted(keys::untagged(key));
+                (Some(Family::Versions), Some(_)) if key.first() == Some(&row_keys::HISTORY) => {
+                    effect.touches |= is_wanted(row_keys::untagged(key));
                 }
                 (Some(Family::Objects | Family::Bodies), None) => {
                     effect.deletes |= entry.time > since && is_wanted(key)
@@ -83,7 +84,7 @@ async fn last_bucket(
     skipped: &[BucketId],
 ) -> Result<Option<(BucketId, Option<HybridTime>)>> {
     let Some(system) = backup.contents.groups.iter().find(|it| it.group == GROUP_SYSTEM) else { return Ok(None) };
-    let (place, mut found) = (keys::bucket_name(name), None);
+    let (place, mut found) = (row_keys::bucket_name(name), None);
     let mut note = |changes: &[RowChange], time: Option<HybridTime>| {
         for change in changes.iter().filter(|it| it.family == Family::Registry as u8 && it.key == place) {
             found = match &change.value {

@@ -7,11 +7,12 @@
 use crate::replay::{Keys, each_entry};
 use crate::repository::{Manifest, Repository};
 use crate::restore_error::Result;
-use plinth_meta::state::{Family, keys, rows};
-use plinth_protocol::archive::{ArchivedEntry, RowChange};
+use plinth_protocol::backup::archive::{ArchivedEntry, RowChange};
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime};
 use plinth_remote::date_text;
+use plinth_state::Family;
+use plinth_state::store::{row_keys, rows};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -73,7 +74,8 @@ impl Deletions {
             let Some(family @ (Family::Objects | Family::Bodies)) = Family::ALL.get(usize::from(*family)) else {
                 continue;
             };
-            let Some(place) = keys::parse(key).ok().filter(|it| it.bucket == bucket && wanted.contains(&it.key)) else {
+            let Some(place) = row_keys::parse(key).ok().filter(|it| it.bucket == bucket && wanted.contains(&it.key))
+            else {
                 continue;
             };
             let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&place.key);

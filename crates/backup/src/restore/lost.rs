@@ -13,7 +13,7 @@ use crate::replay::Version;
 use crate::restore_error::{RestoreError, Result, failed};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use plinth_client::Client;
-use plinth_protocol::encryption::Envelope;
+use plinth_protocol::keys::encryption::Envelope;
 use plinth_protocol::meta::{ImportCommand, ObjectQuery, ObjectView, Outcome, PartsQuery, Query, Repack, Reply};
 use plinth_protocol::object::{Body, Compression, ObjectBody, ObjectRow};
 use plinth_protocol::stripe::{Owner, StripeRef};

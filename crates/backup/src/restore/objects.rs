@@ -13,7 +13,7 @@ use crate::restore_error::{Result, failed};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use md5::{Digest, Md5};
 use plinth_client::Client;
-use plinth_protocol::encryption::{Envelope, KekScope};
+use plinth_protocol::keys::encryption::{Envelope, KekScope};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, BucketRow, Etag, Home, ObjectBody, ObjectRow, PART_NUMBER_MAX, PartRow};
 use plinth_protocol::replication::Replicated;

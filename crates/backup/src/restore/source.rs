@@ -7,7 +7,7 @@ use crate::repository::{Reader, RepositoryError};
 use crate::restore_error::{RestoreError, Result, damaged, failed};
 use bytes::Bytes;
 use plinth_client::{Client, Kek};
-use plinth_protocol::encryption::{Envelope, KekScope};
+use plinth_protocol::keys::encryption::{Envelope, KekScope};
 use plinth_protocol::object::{Body, PartRow};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, FailureKind};

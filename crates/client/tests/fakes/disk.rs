@@ -207,7 +207,7 @@ impl FakeDisk {
                 Ok(reply_bytes(&StorageReply::Damaged(DamagedPage { fragments, more: rows.next().is_some() })))
             }
             StorageAction::Verify(_) => {
-                let verification = plinth_protocol::damage::Verification { is_running: false, found: 0 };
+                let verification = plinth_protocol::repair::damage::Verification { is_running: false, found: 0 };
                 Ok(reply_bytes(&StorageReply::Verification(verification)))
             }
             StorageAction::List(list) => Ok(reply_bytes(&StorageReply::Fragments(self.list(&list)))),

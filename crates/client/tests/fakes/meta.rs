@@ -2,7 +2,7 @@
 
 use super::reply_bytes;
 use bytes::Bytes;
-use plinth_protocol::map::ClusterMap;
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, BucketRow, BucketState, ObjectBody, ObjectRow, PartRow, PartSpan};
 use plinth_protocol::stripe::{Owner, StripeRef};

@@ -11,7 +11,9 @@ pub use meta::FakeMeta;
 
 use bytes::Bytes;
 use plinth_client::{Client, ClientConfig};
-use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, PlacementGroup, ShardRecord, ShardStart, State};
+use plinth_protocol::cluster::map::{
+    ClusterMap, DiskRecord, NodeRecord, PlacementGroup, ShardRecord, ShardStart, State,
+};
 use plinth_protocol::meta::{Command, ObjectCommand, ObjectQuery, ObjectView, Outcome, PutObject, Query, Reply};
 use plinth_protocol::object::{Body, Etag};
 use plinth_protocol::stripe::{Code, Owner, StripeRef};
@@ -213,7 +215,7 @@ fn map_of(shape: &Shape) -> ClusterMap {
         fragment_bytes_max: shape.fragment_bytes_max,
         name: "fake".into(),
         voters,
-        feature_level: plinth_protocol::map::FEATURE_LEVEL,
+        feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,

@@ -3,7 +3,7 @@
 use crate::fakes::*;
 use plinth_client::Client;
 use plinth_protocol::Role;
-use plinth_protocol::map::{ClusterMap, DiskMark, NodeRecord};
+use plinth_protocol::cluster::map::{ClusterMap, DiskMark, NodeRecord};
 use plinth_protocol::meta::{ClusterCommand, Command, DiskHint};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

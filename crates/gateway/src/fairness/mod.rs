@@ -6,7 +6,9 @@
 //! limit, and `shares` does the accounting. A running request holds no slot, so a slow client delays nobody. A waiting
 //! request holds its connection but no body, so the limits on connections bound the queues.
 
+pub(crate) mod body_budget;
 mod control;
+pub(crate) mod limits;
 mod shares;
 #[cfg(test)]
 mod tests;
@@ -14,8 +16,8 @@ mod tests;
 pub use control::{Kind, Sample};
 pub use shares::{ANONYMOUS, Rates};
 
-use crate::admission::slow_down;
 use crate::error::S3Result;
+use body_budget::slow_down;
 use plinth_client::Tenant;
 use prometheus::Counter;
 use shares::{Cost, Queue, REQUEST_DELAY_MAX, Shares, UNIT_BYTES};

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
-use crate::pieces::Pieces;
+use crate::http::pieces::Pieces;
 pub use bodies::Digest;
 
 /// Smallest body that is worth the way to the thread and back.

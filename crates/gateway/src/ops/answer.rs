@@ -8,10 +8,10 @@ use plinth_protocol::object::{BucketRow, Checksum, Etag, ObjectRow};
 use plinth_protocol::{Failure, FailureKind, VersionId};
 use std::io::Write;
 
-use crate::checksum;
 use crate::error::{S3Error, S3Result};
-use crate::reply::Body;
-use crate::version_id;
+use crate::http::reply::Body;
+use crate::object::checksum;
+use crate::object::version_id;
 
 /// Writes an ETag in quotes.
 pub(super) fn etag_value(etag: &Etag) -> HeaderValue {

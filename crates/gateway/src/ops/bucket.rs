@@ -1,25 +1,33 @@
 //! The basic bucket operations: CreateBucket, HeadBucket, DeleteBucket, ListBuckets, GetBucketLocation and the like.
 
+pub(crate) mod access_log;
+pub(crate) mod bucket_access;
+pub(crate) mod configuration;
+pub(crate) mod inventory;
+pub(crate) mod lifecycle;
+pub(crate) mod payment;
+pub(crate) mod web;
+
 use http::{HeaderValue, Response, StatusCode, header};
 use plinth_iam::directory::account_id;
 use plinth_iam::policy::Action;
 use plinth_protocol::bucket::{BucketChange, Versioning};
-use plinth_protocol::lock::LockRule;
 use plinth_protocol::meta::{BucketsQuery, Outcome};
+use plinth_protocol::object::lock::LockRule;
 use plinth_protocol::object::{BucketState, Tags};
 use std::sync::Arc;
 
 use super::answer::{decided, unexpected};
-use super::{bucket_access, tagging};
-use crate::bucket_name;
+use super::object::tagging;
+use crate::bucket::name;
 use crate::call::Call;
-use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result};
-use crate::head::is_bucket_name;
-use crate::reply::{self, Body};
+use crate::http::dates::Seconds;
+use crate::http::head::is_bucket_name;
+use crate::http::reply::{self, Body};
+use crate::object::tags::{self, BUCKET_TAGS_MAX};
 use crate::request_trace::Stage;
 use crate::support::{CREATE_BUCKET, check_document};
-use crate::tags::{self, BUCKET_TAGS_MAX};
 use crate::xml::{UrlEncoded, Writer, XmlLimits, parse};
 
 /// Asks for an atomic bucket, and tells of one.
@@ -42,7 +50,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let owner = call.access.account().ok_or(Code::AccessDenied)?;
     let is_own = call.head.header("x-amz-bucket-namespace")?.as_deref() == Some("account-regional");
     let (id, region) = (account_id(owner), location.as_deref().unwrap_or(&call.inner.config.region));
-    bucket_name::check_new(&name, is_own.then_some((&id, region)))?;
+    name::check_new(&name, is_own.then_some((&id, region)))?;
     let settings = bucket_access::of_new_bucket(call, owner, location.as_deref())?;
     let changes = first_changes(call, location.as_deref(), &tags)?;
     let outcome = call.store.create_bucket(&grant, owner, location, settings, changes).await?;
@@ -173,7 +181,7 @@ pub(super) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let most = query.number("max-buckets", 1, BUCKETS_MAX)?.unwrap_or(BUCKETS_MAX) as usize;
     let prefix = query.get("prefix").unwrap_or_default().to_owned();
     let token = query.get("continuation-token").filter(|token| !token.is_empty());
-    let mut after = token.map(super::list::decode_token).transpose()?.map(|place| place.after);
+    let mut after = token.map(super::object::list::decode_token).transpose()?.map(|place| place.after);
     let region = query.get("bucket-region").map(str::to_owned);
     let mut found = Vec::new();
     loop {
@@ -216,7 +224,7 @@ pub(super) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     }
     xml.close("Buckets");
     if let Some(last) = found.last().filter(|_| more) {
-        xml.text("ContinuationToken", &super::list::encode_token(&last.name, false));
+        xml.text("ContinuationToken", &super::object::list::encode_token(&last.name, false));
     }
     if !prefix.is_empty() {
         xml.text("Prefix", &prefix);

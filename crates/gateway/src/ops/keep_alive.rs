@@ -8,10 +8,10 @@ use std::future::Future;
 use std::pin::Pin;
 
 use super::answer::{put_future_version, put_replayed, put_version};
-use super::lifecycle::Outlook;
+use super::bucket::lifecycle::Outlook;
 use crate::call::Call;
 use crate::error::S3Result;
-use crate::reply::{self, Body, KEEP_ALIVE_EVERY};
+use crate::http::reply::{self, Body, KEEP_ALIVE_EVERY};
 use crate::xml::Writer;
 
 /// What a long operation leads to.

@@ -2,45 +2,27 @@
 //! operation.
 
 mod answer;
-mod append;
-mod attributes;
 mod bucket;
-mod bucket_access;
-mod configuration;
-mod copy;
-mod delete;
-mod encryption;
-mod get;
-mod inventory;
+mod events;
 mod keep_alive;
-mod lifecycle;
-mod list;
-mod logging;
-mod multipart;
-mod notification;
-mod object_acl;
-mod object_lock;
-mod object_view;
-mod payment;
-mod properties;
-mod put;
-mod replica;
+pub(crate) mod keys;
+pub(crate) mod object;
 mod replication;
-mod sealed;
-mod sealed_parts;
-mod tagging;
-mod transaction;
-mod uploads;
-mod versions;
-mod web;
 
+use crate::ops::keys::encryption;
+use crate::ops::object::{
+    append, attributes, copy, delete, get, list, multipart, object_acl, object_lock, put, tagging, transaction,
+    uploads, versions,
+};
+use bucket::{access_log, bucket_access, inventory, lifecycle, payment, web};
 use http::{Method, Response};
 use plinth_protocol::meta::RefusalKind;
 use plinth_protocol::replication::REPLICA_HEADER;
+use replication::replicas;
 
 use crate::call::Call;
 use crate::error::{Code, S3Result};
-use crate::reply::Body;
+use crate::http::reply::Body;
 use crate::support::Operation;
 
 /// Answers a request that has been routed, proved, authorised and checked.
@@ -64,12 +46,12 @@ pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::PutBucketCors | Operation::PutBucketWebsite => Box::pin(web::put(call)).await,
         Operation::PutBucketRequestPayment => Box::pin(payment::put(call)).await,
         Operation::PutBucketLifecycleConfiguration => Box::pin(lifecycle::put(call)).await,
-        Operation::PutBucketLogging => Box::pin(logging::put(call)).await,
+        Operation::PutBucketLogging => Box::pin(access_log::put(call)).await,
         Operation::PutBucketInventoryConfiguration => Box::pin(inventory::put(call)).await,
         Operation::PutBucketPolicy => Box::pin(bucket_access::put_policy(call)).await,
         Operation::PutPublicAccessBlock => Box::pin(bucket_access::put_public_access(call)).await,
         Operation::PutBucketOwnershipControls => Box::pin(bucket_access::put_ownership(call)).await,
-        Operation::PutBucketNotificationConfiguration => Box::pin(notification::put(call)).await,
+        Operation::PutBucketNotificationConfiguration => Box::pin(events::put(call)).await,
         Operation::PutBucketReplication => Box::pin(replication::put(call)).await,
         Operation::PutBucketAcl => Box::pin(bucket_access::put_acl(call)).await,
         Operation::PutObjectAcl => Box::pin(object_acl::put(call)).await,
@@ -126,15 +108,15 @@ async fn answer_bodiless(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Operation::GetBucketRequestPayment => Ok(payment::get()),
         Operation::GetBucketLifecycleConfiguration => Box::pin(lifecycle::get(call)).await,
         Operation::DeleteBucketLifecycle => Box::pin(lifecycle::delete(call)).await,
-        Operation::GetBucketLogging => Box::pin(logging::get(call)).await,
+        Operation::GetBucketLogging => Box::pin(access_log::get(call)).await,
         Operation::GetBucketInventoryConfiguration => Box::pin(inventory::get(call)).await,
         Operation::DeleteBucketInventoryConfiguration => Box::pin(inventory::delete(call)).await,
         Operation::GetBucketAccelerateConfiguration => bucket::accelerate(call),
         Operation::GetBucketConfiguration => bucket::configuration(call),
-        Operation::GetBucketNotificationConfiguration => Box::pin(notification::get(call)).await,
+        Operation::GetBucketNotificationConfiguration => Box::pin(events::get(call)).await,
         Operation::GetBucketReplication => Box::pin(replication::get(call)).await,
         Operation::DeleteBucketReplication => Box::pin(replication::delete(call)).await,
-        Operation::UpdateReplica => Box::pin(replica::update(call)).await,
+        Operation::UpdateReplica => Box::pin(replicas::update(call)).await,
         Operation::GetObjectAcl => object_acl::get(call).await,
         Operation::GetObjectTagging => Box::pin(tagging::get(call)).await,
         Operation::DeleteObjectTagging => Box::pin(tagging::delete(call)).await,

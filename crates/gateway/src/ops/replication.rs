@@ -2,15 +2,16 @@
 //! for the account.
 
 mod document;
+pub(crate) mod replicas;
 
 use http::{Response, StatusCode};
 use plinth_protocol::bucket::{BucketChange, Versioning};
 use plinth_protocol::replication::{DESTINATIONS_MAX, REPLICATION_BYTES_MAX, Replication, ReplicationChange};
 
-use super::configuration::configure;
+use super::bucket::configuration::configure;
 use crate::call::Call;
 use crate::error::{Code, S3Error, S3Result};
-use crate::reply::{self, Body};
+use crate::http::reply::{self, Body};
 use crate::request_trace::Stage;
 use crate::support::REPLICATION;
 
@@ -46,7 +47,7 @@ pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         // A decision can take a millisecond.
         tokio::task::yield_now().await;
     }
-    let is_checked = call.store.has_level(plinth_protocol::map::FEATURE_LEVEL_ELEVEN);
+    let is_checked = call.store.has_level(plinth_protocol::cluster::map::FEATURE_LEVEL_ELEVEN);
     let replication =
         Replication { bucket: bucket.name.clone(), account: bucket.owner.clone(), role, rules, is_checked };
     if replication.check().is_err() {

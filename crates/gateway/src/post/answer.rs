@@ -3,8 +3,8 @@
 use http::{HeaderValue, Response, StatusCode, Uri, header};
 
 use super::fields::Fields;
-use crate::head::{Head, encode, encode_key, is_unreserved};
-use crate::reply::Body;
+use crate::http::head::{Head, encode, encode_key, is_unreserved};
+use crate::http::reply::Body;
 use crate::xml::Writer;
 
 /// Turns PutObject's answer into the one that the form asks for (F3). S3 defines a status or an address that it can't use

@@ -6,9 +6,9 @@
 
 mod answer;
 mod fields;
-mod multipart;
+mod form_data;
 mod policy;
 mod upload;
 
-pub(crate) use multipart::File;
+pub(crate) use form_data::File;
 pub(crate) use upload::Upload;

@@ -8,8 +8,8 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::fields::Fields;
-use crate::dates::Seconds;
 use crate::error::{Code, S3Error, S3Result, holds_a_key};
+use crate::http::dates::Seconds;
 
 /// A policy whose signature has been verified.
 #[derive(Debug)]

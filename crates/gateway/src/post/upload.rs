@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use super::answer::answer;
 use super::fields::{Fields, Meaning, meaning};
-use super::multipart::{FieldReader, File};
+use super::form_data::{FieldReader, File};
 use super::policy::Policy;
-use crate::dates::Seconds;
+use crate::auth::signature::{PolicyClaim, PolicySigner, check_v2_expiry};
 use crate::error::{Code, S3Error, S3Result};
-use crate::head::{Entry, Head, encode, is_unreserved};
-use crate::reply::Body;
-use crate::signature::{PolicyClaim, PolicySigner, check_v2_expiry};
+use crate::http::dates::Seconds;
+use crate::http::head::{Entry, Head, encode, is_unreserved};
+use crate::http::reply::Body;
 use crate::xml::{XmlLimits, parse};
 
 /// How long the fields may take to arrive. Like a head, they are read before their sender is known, and outside the budget

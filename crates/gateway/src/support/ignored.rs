@@ -4,7 +4,7 @@
 
 use super::table::{OperationRow, PARAMETERS};
 use super::{Support, find_header};
-use crate::head::Head;
+use crate::http::head::Head;
 
 /// Returns the request without what its operation ignores. Nothing if there is none of that, which is the rule.
 pub fn without_ignored(head: &Head, row: &OperationRow) -> Option<Head> {

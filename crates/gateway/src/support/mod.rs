@@ -15,7 +15,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::LazyLock;
 
 use crate::error::{Code, S3Error, S3Result};
-use crate::head::{Entry, Head};
+use crate::http::head::{Entry, Head};
 use crate::xml::Element;
 pub use documents::*;
 pub use ignored::without_ignored;

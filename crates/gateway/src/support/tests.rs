@@ -1,7 +1,7 @@
 //! Tests that the gateway behaves as each row of the support table says.
 
 use super::*;
-use crate::head::Head;
+use crate::http::head::Head;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 
 fn head(method: &str, uri: &str, headers: &[(&str, &str)]) -> Head {

@@ -8,7 +8,7 @@ use plinth_protocol::wire::Wire;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use crate::signature::hex;
+use crate::auth::signature::hex;
 
 /// Compares the stored form of a configuration with its golden file.
 pub fn assert_stored_as<T: Wire + PartialEq + std::fmt::Debug>(file: &str, configuration: &T) {

@@ -2,7 +2,7 @@
 //! metadata. It does no I/O.
 
 use plinth_env::{InjectedFault, injected};
-use plinth_protocol::map::{ClusterMap, FragmentPlace, State, place_fragment};
+use plinth_protocol::cluster::map::{ClusterMap, FragmentPlace, State, place_fragment};
 use plinth_protocol::meta::StripeHolder;
 use plinth_protocol::storage::FragmentPage;
 use plinth_protocol::stripe::StripeRef;

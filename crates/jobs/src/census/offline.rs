@@ -7,7 +7,7 @@ use super::compare::{Leftover, Mark, Part, Place, Seen, Verdict, judge, place_of
 use super::list::FragmentList;
 use super::report::{CensusReport, FragmentCounts, StripeCounts};
 use super::stripe_file::StripeFile;
-use plinth_protocol::map::ClusterMap;
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::{Reply, StripeHolder, StripesRow};
 use plinth_protocol::storage::LIST_FRAGMENTS_MAX;
 use plinth_protocol::stripe::StripeRef;

@@ -7,8 +7,8 @@
 use super::compare::Part;
 use futures_util::future::join_all;
 use plinth_client::Client;
-use plinth_protocol::damage::Verification;
-use plinth_protocol::map::{DiskMark, FEATURE_LEVEL_ELEVEN};
+use plinth_protocol::cluster::map::{DiskMark, FEATURE_LEVEL_ELEVEN};
+use plinth_protocol::repair::damage::Verification;
 use plinth_protocol::{DiskId, StripeId};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,12 +1,12 @@
 //! The columns of an inventory report: their names in CSV and Parquet, and their values for an object version.
 
 use plinth_protocol::VersionId;
-use plinth_protocol::encryption::Encryption;
-use plinth_protocol::inventory::{Inventory, InventoryField};
-use plinth_protocol::lifecycle::Lifecycle;
-use plinth_protocol::lock::{LegalHold, RetentionMode};
+use plinth_protocol::bucket::inventory::{Inventory, InventoryField};
+use plinth_protocol::bucket::lifecycle::Lifecycle;
+use plinth_protocol::keys::encryption::Encryption;
 use plinth_protocol::object::ChecksumAlgorithm;
-use plinth_protocol::versions::VersionEntry;
+use plinth_protocol::object::lock::{LegalHold, RetentionMode};
+use plinth_protocol::object::versions::VersionEntry;
 use std::borrow::Cow;
 use std::sync::Arc;
 

@@ -3,10 +3,10 @@
 //! Versions arrive in listing order: by key, the newest first. The state that is carried from a key's newer versions to
 //! its older ones has a fixed size, so a key may have any number of versions and a page may end anywhere.
 
-use plinth_protocol::lifecycle::{JudgedVersion, Lifecycle, LifecycleRule, due_ms};
-use plinth_protocol::lock::LegalHold;
+use plinth_protocol::bucket::lifecycle::{JudgedVersion, Lifecycle, LifecycleRule, due_ms};
 use plinth_protocol::object::ObjectRow;
-use plinth_protocol::versions::{Expiry, VersionEntry};
+use plinth_protocol::object::lock::LegalHold;
+use plinth_protocol::object::versions::{Expiry, VersionEntry};
 
 /// Judges one page of versions.
 pub(super) struct Judge<'a> {

@@ -1,7 +1,7 @@
 //! The set of disks for which repair is postponed: those that are not serving according to the cluster map, and those
 //! that have just failed to store a fragment.
 
-use plinth_protocol::map::{ClusterMap, State};
+use plinth_protocol::cluster::map::{ClusterMap, State};
 use plinth_protocol::stripe::WIDTH_MAX;
 use plinth_protocol::{DiskId, PgId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,16 +1,16 @@
 //! The resync job: puts a bucket's existing versions into the replication queues. The job only lists versions; the
 //! shard decides which of them the bucket's rules select.
 
+use crate::bucket_scan::{META_TIMEOUT, object_counts};
 use crate::runner::{Next, Progress, Step, Worker};
-use crate::tour::{META_TIMEOUT, object_counts};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
 use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::meta::{BucketsQuery, JobCommand, JobKind, Outcome};
+use plinth_protocol::object::versions::VersionsQuery;
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::replication::{COPIES_MAX, QueueCopies, ReplicationChange, ResyncCursor};
-use plinth_protocol::versions::VersionsQuery;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
 use tokio::time::Instant;

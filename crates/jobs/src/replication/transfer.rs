@@ -3,14 +3,14 @@
 use super::allowance::SMALL_BYTES_MAX;
 use super::target::{META_TIMEOUT, Target};
 use plinth_client::Client;
-use plinth_protocol::encryption::Encryption;
 use plinth_protocol::events::QUEUE_TEXT_BYTES_MAX;
-use plinth_protocol::lock::{LegalHold, RetentionMode};
+use plinth_protocol::keys::encryption::Encryption;
 use plinth_protocol::meta::{ObjectQuery, ObjectView, Query, Reply};
+use plinth_protocol::object::lock::{LegalHold, RetentionMode};
+use plinth_protocol::object::versions::{VersionsPage, VersionsQuery};
 use plinth_protocol::replication::{
     ChangeTimes, CopyChange, CopyEntry, CopyQueue, Lane, Origin, Peer, REPLICA_HEADER, REPLICA_SUBRESOURCE, Replica,
 };
-use plinth_protocol::versions::{VersionsPage, VersionsQuery};
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, VersionId};
 use plinth_remote::{Method, RemoteError, Request, date_text, encode};
 use std::sync::Arc;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use md5::{Digest, Md5};
 use plinth_client::{DataKey, ObjectReader};
-use plinth_protocol::encryption::Encryption;
+use plinth_protocol::keys::encryption::Encryption;
 use plinth_protocol::meta::{PartsQuery, Query, Reply};
 use plinth_protocol::object::{Body, Checksum, ChecksumAlgorithm, ChecksumKind, PART_NUMBER_MAX};
 use plinth_protocol::{Failure, FailureKind};

@@ -26,7 +26,7 @@ fn owing(cluster: &Cluster) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 async fn stripes_with_fewest_fragments_come_first_in_all_shards() {
-    for level in [3, plinth_protocol::map::FEATURE_LEVEL] {
+    for level in [3, plinth_protocol::cluster::map::FEATURE_LEVEL] {
         let cluster = Cluster::new(Shape { code: Code::new(3, 3), splits: vec!["b", "c"], ..Shape::default() });
         cluster.meta.state.lock().unwrap().map.as_mut().unwrap().feature_level = level;
         let client = cluster.client().await;

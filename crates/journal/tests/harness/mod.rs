@@ -5,7 +5,7 @@ use bytes::Bytes;
 use plinth_journal::sim::{Chance, SimOp};
 use plinth_journal::*;
 use plinth_memory::buffer::AlignedBuf;
-use plinth_protocol::ids::{ClusterId, DiskId, Incarnation};
+use plinth_wire::ids::{ClusterId, DiskId, Incarnation};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -23,7 +23,7 @@ use super::scrub::{LogScrub, LogScrubStat, SCRUB_READ, in_use};
 use super::view::{Groups, Place};
 use crate::MetaError;
 use crate::config::share;
-use crate::lock::lock;
+use crate::mutex::lock;
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
 use plinth_journal::record::verify_record;

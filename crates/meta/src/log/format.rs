@@ -2,13 +2,13 @@
 
 use super::LogId;
 use super::record::*;
-use crate::batch::{BatchBuilder, decode_batch, encode_mutation};
 use crate::golden::{assert_golden, line};
 use crate::raft::words::{MembershipWords, StoredMembershipWords};
 use bytes::Bytes;
 use plinth_protocol::meta::{BucketCommand, Command, Mutation};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, GroupId, HybridTime, NodeId, RequestId};
+use plinth_state::machine::log_entry::{BatchBuilder, decode_batch, encode_mutation};
 use std::collections::BTreeMap;
 
 fn id(index: u64) -> LogId {

@@ -5,7 +5,7 @@ use super::LogId;
 use super::engine::{Change, LogLimits, Opened, RaftLog};
 use super::record::{EntryKind, LogEntry, VoteWords};
 use super::view::Groups;
-use crate::lock::lock;
+use crate::mutex::lock;
 use plinth_journal::{Disk, DiskIdentity, Format, SimDisk, segment::SEGMENT_BYTES_MIN};
 use plinth_protocol::{ClusterId, DiskId, GroupId, Incarnation, NodeId};
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use super::record::{LogEntry, VoteWords, decode_entries};
 use super::scrub::LogScrubStat;
 use super::view::{GroupView, Groups, Place};
 use crate::MetaError;
-use crate::lock::lock;
+use crate::mutex::lock;
 use plinth_env::Ended;
 use plinth_journal::driver::{self, Engine, QueueBounds, SendRefused};
 use plinth_journal::{

@@ -10,7 +10,7 @@ use super::engine::{Change, LogLimits, Opened, RaftLog};
 use super::record::{EntryKind, LogEntry, VoteWords};
 use super::view::Groups;
 use crate::MetaError;
-use crate::lock::lock;
+use crate::mutex::lock;
 use plinth_journal::sim::{Chance, SimFaults, Survival};
 use plinth_journal::{
     Area, Disk, DiskIdentity, Format, JournalOptions, SegmentState, SimDisk, segment::SEGMENT_BYTES_MIN,

@@ -60,7 +60,7 @@ numbered! {
     pub enum EntryKind {
         /// Nothing: a new leader's first entry.
         Blank = 1,
-        /// Mutations (`crate::batch`).
+        /// Mutations (`plinth_state::machine::log_entry`).
         Batch = 2,
         /// A membership (`crate::raft::words`).
         Membership = 3,

@@ -9,11 +9,11 @@ use super::record::{
     EntryKind, LogEntry, PurgeRecord, RecordKind, StateRecord, TruncateRecord, VoteRecord, VoteWords, decode_entries,
 };
 use super::view::{Groups, HybridTime0, Place, Slot};
-use crate::batch::batch_time;
-use crate::lock::lock;
+use crate::mutex::lock;
 use plinth_journal::Recovered;
 use plinth_protocol::GroupId;
 use plinth_protocol::wire::{Wire, WireError};
+use plinth_state::machine::log_entry::batch_time;
 use std::collections::BTreeMap;
 
 /// What has been read so far.

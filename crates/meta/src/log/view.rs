@@ -5,11 +5,11 @@
 
 use super::LogId;
 use super::record::{EntryKind, LogEntry, VoteWords};
-use crate::batch::batch_time;
-use crate::lock::lock;
+use crate::mutex::lock;
 use bytes::Bytes;
 use plinth_journal::{Generation, Position, Sequence};
 use plinth_protocol::{GroupId, HybridTime};
+use plinth_state::machine::log_entry::batch_time;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};

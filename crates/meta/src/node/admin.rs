@@ -2,15 +2,15 @@
 
 use super::voter::Inner;
 use crate::raft::message::{Change, Learner, RaftCall};
-use crate::state::layout::{self, LayoutError};
 use crate::voter_registry::remedy;
 use bytes::Bytes;
-use plinth_protocol::map::{ClusterMap, NodeRecord, ShardRecord, ShardStart, State};
+use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, ShardRecord, ShardStart, State};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, ClusterCommand, Command, LayoutOrder, LayoutOutcome, Outcome, SetVoters,
 };
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId, Method, NodeId, Role};
+use plinth_state::cluster::layout::{self, LayoutError};
 use plinth_transport::{Call, Peer};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,17 +31,27 @@ pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<
         AdminRequest::RemoveVoter(node) => remove_voter(inner, node).await.map(AdminReply::Done),
         AdminRequest::RebuildPlacement => rebuild_placement(inner).await.map(AdminReply::Done),
         AdminRequest::ApplyLayout(order) => apply_layout(inner, &order).await.map(AdminReply::Layout),
-        AdminRequest::MakePlan(order) => super::plans::make(inner, order).await.map(AdminReply::Plan),
-        AdminRequest::ApplyPlan(approval) => super::plans::apply(inner, approval).await.map(AdminReply::Plan),
+        AdminRequest::MakePlan(order) => super::cluster::plans::make(inner, order).await.map(AdminReply::Plan),
+        AdminRequest::ApplyPlan(approval) => super::cluster::plans::apply(inner, approval).await.map(AdminReply::Plan),
         AdminRequest::ReplaceUnneeded(order) => {
-            super::lost_disks::replace_unneeded(inner, &order).await.map(AdminReply::Done)
+            super::cluster::lost_disks::replace_unneeded(inner, &order).await.map(AdminReply::Done)
         }
-        AdminRequest::ReplaceDisk(name) => super::lost_disks::replace(inner, &name).await.map(AdminReply::Done),
-        AdminRequest::Drain(order) => super::leaving_disks::drain(inner, &order).await.map(AdminReply::Done),
-        AdminRequest::ReturnDisk(name) => super::leaving_disks::take_back(inner, &name).await.map(AdminReply::Done),
-        AdminRequest::Rebalance(order) => super::rebalancing::rebalance(inner, &order).await.map(AdminReply::Done),
-        AdminRequest::RemoveNode(name) => super::leaving_disks::remove_node(inner, &name).await.map(AdminReply::Done),
-        AdminRequest::RetireDisk(order) => super::leaving_disks::retire(inner, &order).await.map(AdminReply::Done),
+        AdminRequest::ReplaceDisk(name) => {
+            super::cluster::lost_disks::replace(inner, &name).await.map(AdminReply::Done)
+        }
+        AdminRequest::Drain(order) => super::cluster::leaving_disks::drain(inner, &order).await.map(AdminReply::Done),
+        AdminRequest::ReturnDisk(name) => {
+            super::cluster::leaving_disks::take_back(inner, &name).await.map(AdminReply::Done)
+        }
+        AdminRequest::Rebalance(order) => {
+            super::cluster::rebalancing::rebalance(inner, &order).await.map(AdminReply::Done)
+        }
+        AdminRequest::RemoveNode(name) => {
+            super::cluster::leaving_disks::remove_node(inner, &name).await.map(AdminReply::Done)
+        }
+        AdminRequest::RetireDisk(order) => {
+            super::cluster::leaving_disks::retire(inner, &order).await.map(AdminReply::Done)
+        }
         AdminRequest::FinalizeUpgrade => super::maintenance::finalize_upgrade(inner).await.map(AdminReply::Done),
         AdminRequest::AddDisk(_)
         | AdminRequest::Inspect(_)

@@ -1,8 +1,8 @@
-//! The leader's periodic task that trims its group's archive of row changes for backups. `state/grants.rs` applies the
+//! The leader's periodic task that trims its group's archive of row changes for backups. `state/backup/grants.rs` applies the
 //! command.
 
 use super::voter::{Inner, OpenGroup};
-use plinth_protocol::archive::ArchiveCommand;
+use plinth_protocol::backup::archive::ArchiveCommand;
 use std::time::Duration;
 
 /// How long the command may take.

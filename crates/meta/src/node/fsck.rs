@@ -7,18 +7,18 @@
 use super::groups::{GROUPS, LOG, groups_in, lost_entries};
 use super::voter_file;
 use crate::MetaError;
-use crate::files::Files;
-use crate::lock::lock;
 use crate::log::LogId;
 use crate::log::engine::journal_error;
 use crate::log::replay::Replay;
 use crate::log::view::Groups;
+use crate::mutex::lock;
 use crate::raft::snapshot::current_database;
 use crate::raft::words::StoredMembershipWords;
-use crate::state::{Applied, Database, Databases, Family, Machine, Reader, StateError, Store, check_row};
 use plinth_journal::{Disk, Recovery, is_disk};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{ClusterId, GroupId, NodeId};
+use plinth_state::store::file_system::Files;
+use plinth_state::{Applied, Database, Databases, Family, Machine, Reader, StateError, Store, check_row};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

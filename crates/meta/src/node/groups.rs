@@ -5,21 +5,21 @@ use super::reads::Reads;
 use super::voter::{Fenced, Inner, OpenGroup};
 use super::voter_file::{self, LogPlan};
 use crate::clock::NodeClock;
-use crate::files::Files;
-use crate::lock::lock;
 use crate::log::LogId;
 use crate::log::handle::{GroupLog, LogConfig, NodeLog};
+use crate::mutex::lock;
 use crate::raft::group::RaftGroup;
 use crate::raft::machine::{RegistryHook, Shard, ShardMachine};
 use crate::raft::network::Wires;
 use crate::retention::Retention;
 use crate::room::Room;
-use crate::state::{Database, Reader};
 use crate::voter_registry::VoterRegistry;
 use crate::{MetaConfig, MetaError};
-use plinth_protocol::map::ClusterMap;
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::{Query, Reply, VoterRecord};
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId};
+use plinth_state::store::file_system::Files;
+use plinth_state::{Database, Reader};
 use plinth_transport::Link;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -70,7 +70,7 @@ pub(super) async fn open_node(
         conditions: Mutex::default(),
         fenced,
         background: Mutex::default(),
-        scrubbed: Mutex::new(super::scrubbed::Scrubbed::new(tokio::time::Instant::now())),
+        scrubbed: Mutex::new(super::repair::scrubbed::Scrubbed::new(tokio::time::Instant::now())),
         requests: AtomicU64::new(0),
         voters: tokio::sync::Mutex::default(),
         leaving: AtomicBool::new(false),

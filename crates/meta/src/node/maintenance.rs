@@ -1,23 +1,24 @@
 //! Periodic maintenance by a voter: every replica keeps its log short; the leader of the system group also
 //! founds the cluster, records voters and runs the failure detector.
 
-use super::failure_detector::{FailureDetector, Ping, watched};
-use super::fences::Fences;
-use super::lost_disks::{self, LostDisks};
+use super::cluster::failure_detector::{FailureDetector, Ping, watched};
+use super::cluster::lost_disks::{self, LostDisks};
+use super::gc::fences::Fences;
 use super::proposer::Proposer;
 use super::voter::Inner;
 use crate::MetaError;
 use crate::raft::group::RaftGroup;
 use crate::room::Sizes;
-use crate::state::{Background, commands};
 use plinth_env::{RarePath, reached};
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, FEATURE_LEVEL_THREE, NodeRecord};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, FEATURE_LEVEL_THREE, NodeRecord};
 use plinth_protocol::meta::{
     ClusterCommand, Command, JobCommand, MOVED_GROUPS_MAX, Member, MovedGroup, Outcome, Query, RULES_STRICT,
     RefusalKind, Reply, SlotMoves,
 };
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Epoch, Failure, FailureKind, GROUP_SYSTEM, GroupId, Method, NodeId};
+use plinth_state::Background;
+use plinth_state::machine::commands;
 use plinth_transport::{Call, Peer};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -128,7 +129,7 @@ async fn tell_moves(inner: &Arc<Inner>, group: GroupId) -> Result<(), Failure> {
 /// apart what heavy commands have put off, and record what stripes owe since slots have moved.
 pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
     let (mut seen, mut fences) = (SeenMoves::default(), Fences::default());
-    let mut safe_point = super::safe_point::Steps::default();
+    let mut safe_point = super::gc::safe_point::Steps::default();
     loop {
         tokio::time::sleep(MAINTENANCE_INTERVAL).await;
         let Some(inner) = node.upgrade() else { return };
@@ -177,7 +178,7 @@ pub(super) async fn watch(node: Weak<Inner>, group: RaftGroup, leader_changes: A
     while changes.next().await {
         if let Some(reason) = group.failure() {
             if let Some(inner) = node.upgrade() {
-                super::conditions::handle_stop(&inner, group.group, &reason);
+                super::repair::replica_health::handle_stop(&inner, group.group, &reason);
             }
             return;
         }
@@ -244,13 +245,13 @@ async fn maintain(inner: &Arc<Inner>, leadership: &mut Leadership) {
     if leadership.pinged.is_none_or(|at| at.elapsed() >= interval) {
         leadership.pinged = Some(Instant::now());
         if let Some(map) = ping_nodes(inner, &mut leadership.failure_detector).await {
-            super::states::end_ejections(inner, &map).await;
-            super::states::end_restrictions(inner, &map).await;
+            super::cluster::states::end_ejections(inner, &map).await;
+            super::cluster::states::end_restrictions(inner, &map).await;
             lost_disks::tend(inner, &map, &mut leadership.lost_disks).await;
-            if let Err(failure) = super::incomplete_disks::tend(inner, &map).await {
+            if let Err(failure) = super::cluster::incomplete_disks::tend(inner, &map).await {
                 tracing::debug!(%failure, "census not ordered yet; retrying");
             }
-            if let Err(failure) = super::rebalancing::tend(inner, &map).await {
+            if let Err(failure) = super::cluster::rebalancing::tend(inner, &map).await {
                 tracing::debug!(%failure, "next round of the rebalance not begun yet; retrying");
             }
         }
@@ -340,7 +341,7 @@ async fn ping_nodes(inner: &Arc<Inner>, detector: &mut FailureDetector) -> Optio
             let (address, from) = (&node.address, node.state);
             tracing::info!(event = "node_state", node = %node.node, address, ?from, to = ?state, "node state");
             let reason = detector.reason(node.node, now);
-            if let Err(failure) = super::states::decide(inner, Member::Node(node.node), state, &reason).await {
+            if let Err(failure) = super::cluster::states::decide(inner, Member::Node(node.node), state, &reason).await {
                 tracing::debug!(node = %node.node, %failure, "node state not recorded yet; retrying");
             }
         }

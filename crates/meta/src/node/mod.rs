@@ -2,44 +2,33 @@
 
 mod admin;
 mod archive;
-mod conditions;
-mod damaged;
-mod failure_detector;
-mod fences;
+pub(crate) mod cluster;
 pub mod fsck;
+pub(crate) mod gc;
 mod groups;
-mod incomplete_disks;
-mod leaving_disks;
-mod levels;
-mod lost_disks;
 mod maintenance;
-mod plans;
 mod proposer;
 mod quotas;
 mod reads;
-mod rebalancing;
-mod recovery;
+pub(crate) mod repair;
 mod requests;
-mod safe_point;
-mod scrub;
-mod scrubbed;
-mod settling;
-mod states;
 pub mod survivor;
 mod voter;
 mod voter_file;
 
-pub use lost_disks::{groups_that_need, mass_failure, serves};
-pub use plans::map_after_plan;
-pub use rebalancing::obstacle as rebalance_obstacle;
+pub use crate::node::cluster::lost_disks::{groups_that_need, mass_failure, serves};
+pub use crate::node::cluster::plans::map_after_plan;
+pub use crate::node::cluster::rebalancing::obstacle as rebalance_obstacle;
 
-use crate::lock::lock;
+use crate::mutex::lock;
+use crate::node::cluster::settling;
+use crate::node::repair::{damaged, recovery, scrub};
 use crate::raft::group::Answer;
 use crate::raft::message::{Learner, RaftCall, RaftHeader, RaftReply};
 use crate::stats::{GroupStats, MetaStats};
 use crate::{MetaConfig, MetaError};
 use bytes::Bytes;
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, GroupQuery, MetaRequest, Mutation, Query, RaftStatus, Reply, TimedReply, VoterSight,
 };
@@ -226,7 +215,7 @@ impl MetaNode {
     }
 
     /// Returns what has been verified of the log and the databases, and what was damaged.
-    pub fn scrub_report(&self) -> plinth_protocol::scrub::ScrubReport {
+    pub fn scrub_report(&self) -> plinth_protocol::repair::scrub::ScrubReport {
         let groups = self.inner.open_groups();
         lock(&self.inner.scrubbed).report(Instant::now(), groups.iter().map(|open| open.raft.group))
     }

@@ -5,14 +5,13 @@
 //! and one apply.
 
 use crate::MetaLimits;
-use crate::batch::{BatchBuilder, encode_mutation};
 use crate::clock::NodeClock;
-use crate::lock::lock;
+use crate::mutex::lock;
 use crate::raft::group::{ProposeError, RaftGroup};
-use crate::state;
 use crate::stats::COMMIT_BUCKETS_MS;
 use plinth_protocol::meta::{Mutation, Outcome};
 use plinth_protocol::{Failure, FailureKind, HybridTime, NodeId};
+use plinth_state::machine::log_entry::{BatchBuilder, encode_mutation};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -23,7 +22,7 @@ use tokio::time::Instant;
 /// How long a leader that may not take proposals yet waits before it tries again.
 const NOT_YET_DELAY: Duration = Duration::from_millis(10);
 /// How far the last stamp in a group's log may lie back, in milliseconds. A longer gap means that the group stood still;
-/// one above a day holds expiry up (`state::machine`).
+/// one above a day holds expiry up (`plinth_state::machine`).
 const STAMP_GAP_MS_MAX: u64 = 60 * 60 * 1000;
 /// What a caller is told to wait where the queue is full, in milliseconds.
 const BUSY_RETRY_MS: u64 = 50;
@@ -92,8 +91,8 @@ impl Proposer {
 
     /// Queues a mutation and waits for its outcome.
     pub(crate) async fn mutate(&self, mutation: &Mutation, deadline: Instant) -> Result<Outcome, Failure> {
-        state::check(self.group.group, mutation)?;
-        let answer = self.enqueue(encode_mutation(mutation), state::row_operations(&mutation.command))?;
+        plinth_state::check(self.group.group, mutation)?;
+        let answer = self.enqueue(encode_mutation(mutation), plinth_state::row_operations(&mutation.command))?;
         match tokio::time::timeout_at(deadline, answer).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(Failure::new(FailureKind::Unknown, "the replica is stopping")),
@@ -144,7 +143,7 @@ impl Proposer {
         let (mut batch, mut bytes, mut rows) = (Vec::new(), 0, 0);
         while let Some(next) = queue.waiting.front() {
             let long = bytes + next.encoded.len() > self.limits.entry_bytes_max;
-            let heavy = rows + next.rows > state::ENTRY_ROWS_MAX;
+            let heavy = rows + next.rows > plinth_state::ENTRY_ROWS_MAX;
             if ((long || heavy) && !batch.is_empty()) || batch.len() >= self.limits.entry_mutations_max {
                 break;
             }

@@ -1,10 +1,10 @@
 //! The task by which a shard's leader copies quotas, and the usage in other shards, into the shard's log.
-//! `state/quota_plan.rs` computes the commands.
+//! `state/bucket/quota_plan.rs` computes the commands.
 
 use super::voter::Inner;
-use crate::lock::lock;
+use crate::mutex::lock;
 use futures_util::future::join_all;
-use plinth_protocol::map::FEATURE_LEVEL_FIVE;
+use plinth_protocol::cluster::map::FEATURE_LEVEL_FIVE;
 use plinth_protocol::meta::{BucketCommand, Command, JobCommand, Mutation, Outcome};
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId};
 use std::sync::atomic::Ordering;

@@ -1,7 +1,7 @@
 //! Linearizable reads: one confirmation of leadership for all reads that wait.
 
 use super::proposer::asked_elsewhere;
-use crate::lock::lock;
+use crate::mutex::lock;
 use crate::raft::group::RaftGroup;
 use crate::stats::ReplicaState;
 use plinth_env::{InjectedFault, injected};

@@ -1,11 +1,12 @@
 //! A voter's request path: commits mutations and answers queries, for clients and for the voter itself.
 
+use super::gc::fences;
+use super::proposer;
+use super::repair::replica_health;
 use super::voter::{Inner, OpenGroup};
-use super::{conditions, fences, proposer};
-use crate::state;
 use crate::stats::ReplicaState;
 use bytes::Bytes;
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_TWO};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_TWO};
 use plinth_protocol::meta::{ClusterCommand, Command, Mutation, Outcome, Query, RULES_STRICT, Reply};
 use plinth_protocol::wire::MESSAGE_BYTES_USUAL;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, RequestId};
@@ -39,8 +40,8 @@ impl Inner {
         let fitted = self.fit_level(mutation)?;
         let mutation = fitted.as_ref().unwrap_or(mutation);
         fences::check_condemned(self, mutation)?;
-        super::settling::check_end(self, mutation)?;
-        if state::grows(&mutation.command) {
+        super::cluster::settling::check_end(self, mutation)?;
+        if plinth_state::grows(&mutation.command) {
             self.wires.room.check_growth(self.config.node, || group.raft.status().voters)?;
         }
         if seen.is_some() {
@@ -98,7 +99,7 @@ impl Inner {
         self.check_closed(group)?;
         let open = self.group(group)?;
         if open.is_fenced.load(Ordering::Acquire) {
-            return Err(conditions::fenced());
+            return Err(replica_health::fenced());
         }
         open.reads.ready(deadline).await?;
         Ok(open)
@@ -113,7 +114,7 @@ impl Inner {
             true => self.wires.env.blocking(move || Ok(reader.query(&query))).await?,
             false => reader.query(&query),
         };
-        conditions::judge_read(self, &open, answer)
+        replica_health::judge_read(self, &open, answer)
     }
 
     /// As [`Inner::query`], with the reply's bytes.
@@ -137,7 +138,7 @@ impl Inner {
             true => self.wires.env.blocking(move || Ok(answer())).await?,
             false => answer(),
         };
-        conditions::judge_read(self, &open, answer)
+        replica_health::judge_read(self, &open, answer)
     }
 }
 

@@ -11,7 +11,6 @@
 
 use super::groups::{self, check_database, existing_groups, groups_folder, log_folder, reconcile, voter_records};
 use super::voter_file::{self, VoterFile};
-use crate::batch::{BatchBuilder, encode_mutation};
 use crate::log::LogId;
 use crate::log::handle::{GroupLog, NodeLog};
 use crate::log::record::{EntryKind, LogEntry, VoteWords};
@@ -21,10 +20,11 @@ use crate::voter_registry::VoterRegistry;
 use crate::{MetaConfig, MetaError};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use plinth_protocol::map::ClusterMap;
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::{ClusterCommand, Command, Mutation, Query, Recovery, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, HybridTime, NodeId, RequestId, Role};
+use plinth_state::machine::log_entry::{BatchBuilder, encode_mutation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 
 use super::proposer::Proposer;
 use super::reads::Reads;
-use super::scrubbed::Scrubbed;
+use super::repair::scrubbed::Scrubbed;
 use crate::log::handle::NodeLog;
 use crate::raft::group::RaftGroup;
 use crate::raft::network::Wires;
@@ -40,7 +40,7 @@ pub(crate) struct Inner {
     pub(super) fenced: UnboundedSender<Fenced>,
     pub(super) background: Mutex<Vec<JoinHandle<()>>>,
     pub(super) scrubbed: Mutex<Scrubbed>,
-    pub(super) quotas: Arc<Mutex<crate::state::quota_plan::QuotaPlanner>>,
+    pub(super) quotas: Arc<Mutex<plinth_state::bucket::quota_plan::QuotaPlanner>>,
     pub(super) requests: AtomicU64,
     /// Held while voters change: of two orders at once each would write the map that it read first.
     pub(super) voters: tokio::sync::Mutex<()>,

@@ -16,9 +16,9 @@
 //! after the last. A voter whose logs are changed in part does not start.
 
 use crate::MetaError;
-use crate::files::Files;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{ClusterId, NodeId, record};
+use plinth_state::store::file_system::Files;
 use std::path::Path;
 
 const VOTER: &str = "voter";
@@ -134,8 +134,8 @@ pub(crate) fn confirm(files: &dyn Files, folder: &Path) -> Result<(), MetaError>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::sim::{Fate, SimFiles};
     use crate::golden::{assert_golden, line};
+    use plinth_state::store::file_system::sim::{Fate, SimFiles};
 
     const FOLDER: &str = "/data/meta";
     const LOG: &str = "/data/meta/log";

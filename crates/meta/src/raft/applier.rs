@@ -5,12 +5,12 @@
 //! for all entries committed so far. Only one owner has the machine at a time, so a snapshot is never installed while
 //! an entry is applied.
 
-use crate::state::{Database, LogPosition, Machine};
 use crate::{Env, MetaError};
 use bytes::Bytes;
 use plinth_env::Worker;
 use plinth_protocol::GroupId;
 use plinth_protocol::meta::Outcome;
+use plinth_state::{Database, LogPosition, Machine};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 

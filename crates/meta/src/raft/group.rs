@@ -2,6 +2,7 @@
 //! from the rest of the crate.
 
 use super::fetch::{Giver, Taker};
+use super::log_store::LogStore;
 use super::machine::{Shard, ShardMachine, SnapshotFolder};
 use super::message::{
     AppendReply, AppendWords, BallotReply, BallotWords, COUNT_MAX, Change, FetchBegin, LogPair, RaftCall,
@@ -9,7 +10,6 @@ use super::message::{
 };
 use super::network::{Factory, Wires};
 use super::receiver::Receiver;
-use super::store::LogStore;
 use super::words::{
     Batch, Callback, Config, RaftEntry, Runtime, SnapshotMeta, from_log_entry, from_raft, from_raft_vote, stopped,
     to_raft, to_raft_vote,

@@ -6,12 +6,8 @@ use super::snapshot::{FolderGuard, ShardFolder};
 use super::words::{
     Config, RaftLeaderId, SnapshotMeta, StoredMembership, decode_stored, encode_stored, from_raft, to_raft,
 };
-use crate::batch::decode_batch;
-use crate::lock::lock;
 use crate::log::LogId;
-use crate::state::{
-    Applied, AppliedBatch, Database, LogPosition, Machine, Reader, StateError, patiently, row_operations,
-};
+use crate::mutex::lock;
 use crate::{Env, MetaError};
 use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -19,6 +15,10 @@ use openraft::{EntryPayload, OptionalSend};
 use plinth_env::{RarePath, reached};
 use plinth_protocol::meta::{ClusterCommand, Command, Mutation, Outcome};
 use plinth_protocol::{GROUP_SYSTEM, GroupId, HybridTime};
+use plinth_state::machine::log_entry::decode_batch;
+use plinth_state::{
+    Applied, AppliedBatch, Database, LogPosition, Machine, Reader, StateError, patiently, row_operations,
+};
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -490,9 +490,9 @@ impl RaftSnapshotBuilder<Config> for Flusher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{BatchBuilder, encode_mutation};
     use crate::raft::words::Batch;
     use plinth_protocol::{HybridTime, NodeId, RequestId};
+    use plinth_state::machine::log_entry::{BatchBuilder, encode_mutation};
     use std::sync::mpsc::{channel, sync_channel};
     use std::time::Duration;
 
@@ -571,9 +571,12 @@ mod tests {
         go_on.send(()).unwrap();
         let (_shard, mut machine) = open.await.unwrap().unwrap();
         let command = Command::Cluster(ClusterCommand::SetVoters(plinth_protocol::meta::SetVoters {
-            shard: plinth_protocol::map::ShardRecord {
+            shard: plinth_protocol::cluster::map::ShardRecord {
                 group: GroupId(1),
-                start: plinth_protocol::map::ShardStart { bucket: plinth_protocol::BucketId(0), key: String::new() },
+                start: plinth_protocol::cluster::map::ShardStart {
+                    bucket: plinth_protocol::BucketId(0),
+                    key: String::new(),
+                },
                 voters: vec![NodeId(1)],
             },
         }));

@@ -28,7 +28,7 @@ use openraft::raft::{
     TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkV2};
-use plinth_protocol::map::FEATURE_LEVEL;
+use plinth_protocol::cluster::map::FEATURE_LEVEL;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GroupId, Method, NodeId};
 use plinth_transport::{Call, Link, Peer};

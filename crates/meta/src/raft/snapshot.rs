@@ -16,9 +16,9 @@
 
 use super::message::{FetchFile, SnapshotFile};
 use crate::MetaError;
-use crate::files::Files;
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
+use plinth_state::store::file_system::Files;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

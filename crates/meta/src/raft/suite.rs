@@ -1,7 +1,7 @@
 //! Runs openraft's own storage test suite on Plinth's log and state machine, with a real io_uring and a real database.
 
+use super::log_store::LogStore;
 use super::machine::{Shard, ShardMachine};
-use super::store::LogStore;
 use super::words::Config;
 use crate::Env;
 use crate::log::handle::{LogConfig, NodeLog};

@@ -52,7 +52,7 @@ pub(crate) type Membership = openraft::Membership<u64, BasicNode>;
 pub(crate) type StoredMembership = openraft::StoredMembership<RaftLeaderId, u64, BasicNode>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<RaftLeaderId, u64, BasicNode>;
 
-/// The bytes of a batch of mutations (`crate::batch`).
+/// The bytes of a batch of mutations (`plinth_state::machine::log_entry`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Batch(pub(crate) Bytes);
 

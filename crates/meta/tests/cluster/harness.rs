@@ -4,7 +4,7 @@ use crate::virtual_time::{Process, host};
 pub use crate::virtual_time::{on_virtual_time, wall_ms};
 use bytes::Bytes;
 use plinth_meta::{Env, MetaConfig, MetaError, MetaLimits, MetaNode};
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, NodeRecord, ShardRecord, ShardStart, State};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, NodeRecord, ShardRecord, ShardStart, State};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::stripe::Code;
@@ -166,7 +166,7 @@ impl Cluster {
             fragment_bytes_max: 1 << 20,
             name: "test".into(),
             voters,
-            feature_level: plinth_protocol::map::FEATURE_LEVEL,
+            feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
             denied_nodes: vec![],
             revoked_certificates: vec![],
             next_pg: None,

@@ -1,7 +1,7 @@
 //! Tests of voters of two versions: commands that the older one could not read stay out of the logs.
 
 use crate::harness::*;
-use plinth_protocol::map::FEATURE_LEVEL;
+use plinth_protocol::cluster::map::FEATURE_LEVEL;
 use plinth_protocol::meta::*;
 use plinth_protocol::*;
 use std::sync::Arc;

@@ -18,7 +18,7 @@ mod virtual_time;
 
 use harness::*;
 use plinth_meta::{MetaError, MetaLimits};
-use plinth_protocol::map::State;
+use plinth_protocol::cluster::map::State;
 use plinth_protocol::meta::*;
 use plinth_protocol::*;
 use plinth_transport::Fault;

@@ -3,7 +3,7 @@
 use crate::harness::*;
 use plinth_meta::survivor::{self, Survivor};
 use plinth_meta::{Files, MetaError, SystemFiles};
-use plinth_protocol::map::State;
+use plinth_protocol::cluster::map::State;
 use plinth_protocol::meta::*;
 use plinth_protocol::*;
 use std::io;

@@ -3,7 +3,7 @@
 use crate::clock;
 use plinth_env::InjectedFault;
 use plinth_meta::MetaLimits;
-use plinth_protocol::lock::DAY_MS;
+use plinth_protocol::object::lock::DAY_MS;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -18,13 +18,13 @@ pub struct TestSection {
     pub clock_file: PathBuf,
     /// The length of a day for this gateway's lifecycle and inventory jobs, in seconds; 0 = real days. Rules delete that
     /// much sooner.
-    #[serde(deserialize_with = "crate::quantities::seconds")]
+    #[serde(deserialize_with = "plinth_local::quantities::seconds")]
     pub lifecycle_day_seconds: u32,
     /// The same for the waiting time before this metadata node destroys a key, and for the age of KEKs.
-    #[serde(deserialize_with = "crate::quantities::seconds")]
+    #[serde(deserialize_with = "plinth_local::quantities::seconds")]
     pub key_day_seconds: u32,
     /// The same for the times after which this metadata node fences writers, and destroys what failed uploads have left.
-    #[serde(deserialize_with = "crate::quantities::seconds")]
+    #[serde(deserialize_with = "plinth_local::quantities::seconds")]
     pub garbage_day_seconds: u32,
     /// Whether this metadata node keeps next to no Raft log, so that a voter that was away needs a snapshot.
     pub short_log: bool,

@@ -5,7 +5,7 @@ use super::*;
 fn write(text: &str) -> (tempfile::TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("plinth.toml");
-    crate::files::write_public(&file, text.as_bytes()).unwrap();
+    plinth_local::files::write_public(&file, text.as_bytes()).unwrap();
     (folder, file)
 }
 
@@ -133,7 +133,8 @@ fn every_size_and_duration_can_be_written_with_its_unit() {
     };
     let (_folder, file) = write(&default_text());
     let plain = Config::load(&file, &[]).unwrap();
-    crate::files::write_public(&file, default_text().lines().map(with_unit).collect::<String>().as_bytes()).unwrap();
+    plinth_local::files::write_public(&file, default_text().lines().map(with_unit).collect::<String>().as_bytes())
+        .unwrap();
     assert_eq!(Config::load(&file, &[]).unwrap(), plain);
     let cache = |value: &str| Config::load(&file, &[("PLINTH__META__CACHE_BYTES".to_string(), value.to_string())]);
     assert_eq!(cache("10GiB").unwrap().meta.cache_bytes, 10 << 30);
@@ -143,8 +144,8 @@ fn every_size_and_duration_can_be_written_with_its_unit() {
 #[test]
 fn later_files_win() {
     let (folder, file) = write(&default_text());
-    crate::files::make_folder(&folder.path().join("conf.d")).unwrap();
-    crate::files::write_public(&folder.path().join("conf.d/10.toml"), b"[log]\nlevel = \"debug\"\n").unwrap();
+    plinth_local::files::make_folder(&folder.path().join("conf.d")).unwrap();
+    plinth_local::files::write_public(&folder.path().join("conf.d/10.toml"), b"[log]\nlevel = \"debug\"\n").unwrap();
     assert_eq!(Config::load(&file, &[]).unwrap().log.level, "debug");
 }
 

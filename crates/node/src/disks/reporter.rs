@@ -6,7 +6,7 @@ use super::{
 };
 use plinth_client::Client;
 use plinth_iam::secret::draw;
-use plinth_protocol::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_THREE, FEATURE_LEVEL_TWO, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_THREE, FEATURE_LEVEL_TWO, State};
 use plinth_protocol::meta::{ClusterCommand, Command, Outcome, Refusal, RefusalKind, SetDiskState, WipeOrder};
 use plinth_protocol::storage::DiskStat;
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, NodeId};

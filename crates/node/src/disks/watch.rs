@@ -6,9 +6,9 @@
 
 use super::folder::{self, Files};
 use plinth_client::Client;
-use plinth_protocol::damage::MarkDisk;
-use plinth_protocol::map::{DiskMark, DiskRecord, FEATURE_LEVEL_ELEVEN, State};
+use plinth_protocol::cluster::map::{DiskMark, DiskRecord, FEATURE_LEVEL_ELEVEN, State};
 use plinth_protocol::meta::{ClusterCommand, Outcome};
+use plinth_protocol::repair::damage::MarkDisk;
 use plinth_protocol::storage::{IoClass, StorageAction, StorageRequest};
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, NodeId};
 use plinth_storage::{DiskMetrics, DiskStatsSnapshot, StorageNode};

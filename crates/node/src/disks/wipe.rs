@@ -1,6 +1,6 @@
 //! The safety check before a disk is wiped: the cluster must no longer need any of its data.
 
-use plinth_protocol::map::{ClusterMap, DiskRecord, MovedSlot, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, MovedSlot, State};
 use plinth_protocol::{Failure, FailureKind};
 
 /// Refuses to wipe a disk while anything may still be read from it, and says what would be lost.
@@ -39,7 +39,7 @@ pub fn check(map: &ClusterMap, disk: &DiskRecord) -> Result<(), Failure> {
 mod tests {
     use super::*;
     use crate::service::fake;
-    use plinth_protocol::map::PlacementGroup;
+    use plinth_protocol::cluster::map::PlacementGroup;
     use plinth_protocol::stripe::Code;
     use plinth_protocol::{DiskId, Incarnation, PgId};
 

@@ -1,8 +1,8 @@
 //! Exports a stopped metadata node's input for an offline census: the cluster map, the buckets, and the rows that refer
 //! to stripes.
 
-use crate::files;
 use plinth_jobs::census::StripeFileWriter;
+use plinth_local::files;
 use plinth_meta::Env;
 use plinth_meta::fsck::{NodeCheck, open_rows};
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, StripesQuery};

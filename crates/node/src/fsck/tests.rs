@@ -8,8 +8,8 @@ use bytes::Bytes;
 use plinth_jobs::census::FragmentList;
 use plinth_journal::Host;
 use plinth_meta::{MetaConfig, MetaLimits, MetaNode};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, NodeRecord, ShardRecord, ShardStart, State};
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, fragment_bytes, write_trailer};
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL, NodeRecord, ShardRecord, ShardStart, State};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::storage::{DeleteFragments, IoClass, StorageAction, StorageRequest};
@@ -368,7 +368,7 @@ fn a_folder_that_is_neither_is_refused() {
     ] {
         let refused = check(&path, None, &env()).unwrap_err();
         assert!(refused.code == ErrorCode::NotChecked && refused.text.contains(expected), "{refused}");
-        assert_eq!(refused.exit(), crate::error::Exit::Usage);
+        assert_eq!(refused.exit(), crate::admin::error::Exit::Usage);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Replaces node ids in log lines by the names that the commands' tables show, such as `m3` for `n4`.
 
-use plinth_protocol::map::ClusterMap;
+use plinth_protocol::cluster::map::ClusterMap;
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
 

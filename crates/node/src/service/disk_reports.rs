@@ -3,9 +3,9 @@
 //! Reports go into the cluster map, which every node needs and keeps in memory. So a compromised node must not be able
 //! to fill the map, pass a disk off as another node's, or undo operators' decisions.
 
-use crate::verdict::advice;
+use crate::admin::verdict::advice;
 use plinth_meta::MetaNode;
-use plinth_protocol::map::{ClusterMap, DiskRecord, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
 use plinth_protocol::meta::{ClusterCommand, Command, GroupQuery, MetaRequest, Query, Reply, SetDiskState};
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, NodeId};
 use tokio::sync::{Mutex, MutexGuard};

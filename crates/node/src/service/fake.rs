@@ -1,9 +1,9 @@
 //! A fake cluster for tests: one metadata node whose replies the test supplies.
 
-use crate::connect::client_config;
+use crate::cluster::connect::client_config;
 use bytes::Bytes;
 use plinth_client::Client;
-use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, State};
 use plinth_protocol::meta::{Command, GroupQuery, MetaRequest, Outcome, Query, Reply};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::wire::Wire;
@@ -67,7 +67,7 @@ pub fn map(disks: Vec<DiskRecord>) -> ClusterMap {
         fragment_bytes_max: 1 << 20,
         name: "fake".into(),
         voters: vec![VOTER],
-        feature_level: plinth_protocol::map::FEATURE_LEVEL,
+        feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,

@@ -2,11 +2,11 @@
 
 use super::Parts;
 use crate::disks::Memory;
-use crate::logging::history;
-use crate::machine::Machine;
+use crate::logging::recent;
+use crate::machine_facts::Machine;
 use crate::program::{Programs, Version};
-use plinth_protocol::inspection::Inspection;
-use plinth_protocol::map::FEATURE_LEVEL_TEN;
+use plinth_protocol::cluster::inspection::Inspection;
+use plinth_protocol::cluster::map::FEATURE_LEVEL_TEN;
 use plinth_protocol::meta::AdminReply;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
@@ -40,10 +40,10 @@ impl Parts {
         let config = super::started(&self.config, "configuration")?.clone();
         let text = match question {
             Inspection::Lines(query) => {
-                let (lines, last) = blocking(move || history::find(&query)).await?;
+                let (lines, last) = blocking(move || recent::find(&query)).await?;
                 format!("{{\"last\":{last},\"lines\":[{}]}}", lines.join(","))
             }
-            Inspection::Traffic(window_ms) => document(move || crate::traffic::latest(window_ms)).await?,
+            Inspection::Traffic(window_ms) => document(move || crate::logging::traffic::latest(window_ms)).await?,
             Inspection::Metrics => {
                 let registry = super::started(&self.registry, "metrics")?.upgrade().unwrap_or_default();
                 document(move || prometheus::TextEncoder::new().encode_to_string(&registry.gather()).ok()).await?

@@ -3,7 +3,7 @@
 //! The tests of the TLS server, the demo and the simulator's cluster all send them. A server that lacks one of the
 //! checks of callers grants one of these requests.
 
-use plinth_protocol::map::{ClusterMap, DiskRecord};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord};
 use plinth_protocol::meta::{ClusterCommand, Command, GroupQuery, MetaRequest, Mutation, Query};
 use plinth_protocol::repair::{RepairRequest, TicketedRequest};
 use plinth_protocol::storage::{IoClass, ListFragments, StorageAction, StorageRequest};

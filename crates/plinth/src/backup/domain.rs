@@ -6,9 +6,10 @@ use crate::profile::Profile;
 use clap::Args;
 use plinth_backup::repository::{Damage, Folder, Options, Problem, Repository, RepositoryError};
 use plinth_iam::kms::SecretKey;
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::text::hexadecimal;
-use plinth_node::{clock, files};
+use plinth_local::files;
+use plinth_local::typed_text::hexadecimal;
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::clock;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

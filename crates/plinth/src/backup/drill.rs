@@ -13,13 +13,13 @@ use plinth_backup::drill::{Drilled, drill};
 use plinth_backup::repository::BackupId;
 use plinth_backup::restore::Progress;
 use plinth_client::Client;
+use plinth_keys::kms::settings::KmsSection;
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_node::admin::wording::bytes_text;
 use plinth_node::clock::wall_clock_ms;
+use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::{MetaSection, RoleName, ScrubSection};
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::inheritance::Inheritance;
-use plinth_node::kms::settings::KmsSection;
-use plinth_node::wording::bytes_text;
-use plinth_protocol::archive::{ArchiveCommand, Grant};
+use plinth_protocol::backup::archive::{ArchiveCommand, Grant};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{GROUP_SYSTEM, NodeId, Role};
 use serde_json::json;
@@ -65,7 +65,7 @@ fn found(folder: &Path) -> Result<init::Laid, Error> {
 
 async fn connect(cluster: &Demo) -> Result<Client, Error> {
     let (name, role) = ("drill", Role::Restore);
-    let domain = plinth_node::admission::grant_id(name);
+    let domain = plinth_node::certificates::membership::grant_id(name);
     let operator = cluster.client(NodeId(plinth_protocol::meta::OPERATOR_NODE_MIN), Role::Admin).await?;
     operator
         .tell_all_groups(ArchiveCommand::Grant(Grant {

@@ -6,8 +6,8 @@ use crate::operator::report::table;
 use clap::Args;
 use plinth_backup::repository::{BackupId, Folder, PublicKey, State, Summary, Verified, verify_signatures};
 use plinth_backup::seals::verify_seals;
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::wording::{bytes_text, time_text};
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_sigv4::hex;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ pub struct VerifyArgs {
 }
 
 fn public_key(text: &str) -> Result<PublicKey, String> {
-    let key = plinth_node::text::hexadecimal::<32>(text)?;
+    let key = plinth_local::typed_text::hexadecimal::<32>(text)?;
     Ok(PublicKey::parse(&hex(&*key)).expect("32 bytes have 64 digits"))
 }
 

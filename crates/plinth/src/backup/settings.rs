@@ -1,11 +1,13 @@
 //! The settings of a backup agent: one TOML file. Relative paths start at its folder. Secrets are in separate files.
 
 use plinth_backup::repository::{Bucket, Folder, Target};
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
+use plinth_node::clock;
 use plinth_node::config::parse_strictly;
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::residency::{LocationSection, check_egress};
-use plinth_node::{clock, files, temporary_keys};
-use plinth_protocol::archive::Location;
+use plinth_node::config::residency::{LocationSection, check_egress};
+use plinth_node::config::temporary_keys;
+use plinth_protocol::backup::archive::Location;
 use plinth_remote::Remote;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -45,7 +47,7 @@ pub struct RepositorySection {
     #[serde(default)]
     pub offsite: bool,
     /// For how many days object lock protects each backup. The bucket must have object lock.
-    #[serde(default, deserialize_with = "plinth_node::quantities::days")]
+    #[serde(default, deserialize_with = "plinth_local::quantities::days")]
     pub lock_days: Option<u32>,
     /// Its folder.
     pub folder: Option<PathBuf>,

@@ -2,9 +2,9 @@
 //! private, and is removed afterwards.
 
 use plinth_backup::replay::Scratch;
-use plinth_meta::state::{Databases, RocksDatabases};
-use plinth_node::error::{Error, file_error};
-use plinth_node::files;
+use plinth_local::files;
+use plinth_node::admin::error::{Error, file_error};
+use plinth_state::{Databases, RocksDatabases};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 

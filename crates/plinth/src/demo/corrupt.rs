@@ -6,11 +6,11 @@
 use plinth_journal::HEAD_BYTES;
 use plinth_journal::record::Head;
 use plinth_journal::segment::RECORDS_START;
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::config::{Config, RoleName};
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::files;
 use plinth_protocol::frame::BLOCK_BYTES;
-use plinth_protocol::scrub::{CorruptOrder, ScrubPart};
+use plinth_protocol::repair::scrub::{CorruptOrder, ScrubPart};
 use plinth_protocol::stripe::FragmentHeader;
 use plinth_protocol::wire::Wire;
 use plinth_storage::checkpoint::KIND_CHECKPOINT_PART;

@@ -2,9 +2,10 @@
 
 use crate::init::{self, Laid, Plan, PlannedNode};
 use crate::profile::{PROFILE_FILE, Profile};
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
+use plinth_node::cluster::founding;
 use plinth_node::config::{Config, RoleName};
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::{files, founding};
 use plinth_protocol::meta::Founding;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -1,14 +1,14 @@
 //! The demo's nodes: planned on free ports, started and stopped in this process.
 
 use crate::init::{self, Laid, Plan, PlannedNode};
+use plinth_keys::kms::settings::KmsSection;
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::{Config, MetaSection, RoleName};
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::inheritance::Inheritance;
-use plinth_node::kms::settings::KmsSection;
 use plinth_node::node::{Network, Node};
 use plinth_node::service::ProcessControl;
 use plinth_protocol::meta::{AdminReply, AdminRequest};
-use plinth_protocol::scrub::{CorruptOrder, ScrubPart};
+use plinth_protocol::repair::scrub::{CorruptOrder, ScrubPart};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{Failure, FailureKind, NodeId, Role};
 use plinth_transport::{BoxFuture, Identity, LocalNetwork};
@@ -227,7 +227,7 @@ impl Demo {
         let nodes = self.nodes.lock().await;
         let any = nodes.values().next().ok_or_else(|| Error::new(ErrorCode::NodeRuns, "no node runs"))?;
         let identity = Identity { node, roles: vec![role], ..any.identity.clone() };
-        let config = plinth_node::connect::client_config(node, &any.config.cluster.meta, None);
+        let config = plinth_node::cluster::connect::client_config(node, &any.config.cluster.meta, None);
         drop(nodes);
         Ok(plinth_client::Client::connect(config, Arc::new(self.network.link(identity))).await?)
     }
@@ -298,7 +298,7 @@ impl ProcessControl for Demo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use plinth_node::files;
+    use plinth_local::files;
     use plinth_node::service::trespass;
 
     /// Held while a test looks for free ports or takes those that it found.

@@ -5,8 +5,8 @@
 
 use crate::operator::Report;
 use clap::Args;
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::files;
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
@@ -72,7 +72,7 @@ impl HttpsArgs {
             (false, None, None, _) => check_names(&self.s3_name).map(|()| Https::Own(self.s3_name.clone())),
             (false, Some(chain), Some(key), true) => {
                 let (chain_pem, key_pem) = (read(chain)?, Zeroizing::new(read(key)?));
-                let checked = plinth_node::https::check(&chain_pem, key_pem.as_bytes());
+                let checked = plinth_node::certificates::https::check(&chain_pem, key_pem.as_bytes());
                 checked.map_err(|text| failed(format!("{}: {text}", chain.display())))?;
                 Ok(Https::Given(chain_pem, key_pem))
             }

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use plinth_iam::kms::SecretKey;
+use plinth_keys::kms::settings::{KmsSection, ROOT_KEY};
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
+use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::parse_strictly;
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::files;
-use plinth_node::inheritance::Inheritance;
-use plinth_node::kms::settings::{KmsSection, ROOT_KEY};
-use plinth_node::security_profile::SecurityProfile;
+use plinth_node::config::security_profile::SecurityProfile;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 

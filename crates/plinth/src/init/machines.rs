@@ -4,11 +4,11 @@
 use super::https::{self, HttpsArgs};
 use super::keys::KeyArgs;
 use super::shards::SHARDS_MAX;
-use plinth_meta::state::placement::{Spread, count_domains};
+use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_node::config::RoleName;
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::security_profile::SecurityProfile;
+use plinth_node::config::security_profile::SecurityProfile;
 use plinth_protocol::stripe::Code;
+use plinth_state::cluster::placement::{Spread, count_domains};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io::{BufRead, Write};

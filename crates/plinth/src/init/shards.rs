@@ -2,7 +2,7 @@
 //!
 //! Bucket ids are random 64-bit numbers, so each shard gets about as many buckets as the others.
 
-use plinth_protocol::map::{ShardRecord, ShardStart};
+use plinth_protocol::cluster::map::{ShardRecord, ShardStart};
 use plinth_protocol::{BucketId, GroupId, NodeId};
 
 /// Most object shards of a new cluster. They all have the same voters, and each is a Raft group with a database, a thread

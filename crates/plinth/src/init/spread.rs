@@ -1,8 +1,8 @@
 //! Warns during `plinth init` if the chosen erasure code would lose data with one machine or one failure domain.
 
-use plinth_meta::state::placement::{Candidate, Spread};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{DiskId, NodeId};
+use plinth_state::cluster::placement::{Candidate, Spread};
 
 /// Returns the disks of machines, each given by its failure domain and its number of disks. Their sizes are not known yet.
 pub fn candidates(machines: impl Iterator<Item = (String, usize)>) -> Vec<Candidate> {

@@ -8,14 +8,14 @@ use crate::operator::jobs::{watch, who};
 use crate::operator::report::{Report, table};
 use bytes::Bytes;
 use command::{CloneArgs, RecoverArgs, SnapshotCommand};
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::wording::time_text;
-use plinth_protocol::map::FEATURE_LEVEL_EIGHT;
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::admin::wording::time_text;
+use plinth_protocol::bucket::snapshots::{Derivation, Moment, OriginKind, RecoverKeys};
+use plinth_protocol::cluster::map::FEATURE_LEVEL_EIGHT;
 use plinth_protocol::meta::{
     BucketsQuery, CreateJob, JobCommand, JobKind, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply,
 };
 use plinth_protocol::object::{BucketRow, KEY_BYTES_MAX};
-use plinth_protocol::snapshot::{Derivation, Moment, OriginKind, RecoverKeys};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime};
 use serde_json::json;

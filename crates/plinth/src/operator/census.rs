@@ -7,10 +7,10 @@ use crate::operator::jobs::{look, rows, watch, who};
 use crate::operator::report::Report;
 use bytes::Bytes;
 use plinth_jobs::census::{ANY_ORPHANS, CensusReport};
-use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
 use plinth_protocol::JobId;
-use plinth_protocol::damage::CENSUS_REASON;
 use plinth_protocol::meta::{Command as Change, CreateJob, JobCommand, JobKind, JobRow, JobState, Outcome, Reply};
+use plinth_protocol::repair::damage::CENSUS_REASON;
 use std::time::Duration;
 
 /// Pause between two looks at a census that a program waits for.

@@ -3,9 +3,9 @@
 use crate::operator::client::{COMMAND_TIME_MAX, Operator, deadline, find_node, unexpected};
 use crate::operator::command::CertCommand;
 use crate::operator::report::{Report, table};
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::wording::time_text;
-use plinth_protocol::map::{ClusterMap, NodeRecord, State};
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_node::admin::wording::time_text;
+use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, State};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, CertificateList, CertificateRow, CertifyOperator, CertifyRequest,
     ClusterCommand as ClusterChange, Command as Change, DenyNode, JoinTokenRow, OPERATOR_NODE_MIN, Query, Reply,

@@ -4,8 +4,8 @@
 use crate::operator::command::OutputFormat;
 use bytes::Bytes;
 use plinth_client::Client;
-use plinth_node::error::{Error, ErrorCode};
-use plinth_protocol::map::{ClusterMap, NodeRecord};
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::{AdminReply, AdminRequest, Command as Change, Outcome, Refusal, RefusalKind, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, HybridTime, Method};

@@ -7,15 +7,15 @@ use crate::operator::leader::unexpected_answer;
 use crate::operator::look::{Look, mark};
 use crate::operator::report::{Report, table};
 use crate::operator::{nodes, stripes};
-use plinth_node::disk_view::{self, DiskFacts, OwedCount};
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::view;
-use plinth_protocol::damage::ReplaceUnneeded;
-use plinth_protocol::map::{ClusterMap, DiskMark, DiskRecord, FEATURE_LEVEL_ELEVEN, NodeRecord, State};
+use plinth_node::admin::disk_view::{self, DiskFacts, OwedCount};
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::admin::view;
+use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, FEATURE_LEVEL_ELEVEN, NodeRecord, State};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, Cause, DiskDetails, DiskFolder, DrainOrder, DueQuery, LIST_ENTRIES_MAX, Member, Query,
     Reply, RetireOrder, WipeOrder,
 };
+use plinth_protocol::repair::damage::ReplaceUnneeded;
 use plinth_protocol::{DiskId, GROUP_SYSTEM, HybridTime, Role};
 use serde_json::json;
 

@@ -7,14 +7,14 @@ use crate::operator::findings::Severity::{Advice, Problem};
 use crate::operator::inspect::INSPECTION_TIME_MAX;
 use crate::operator::look::Look;
 use crate::operator::report::Report;
-use plinth_meta::state::exposure::{self, Loss};
+use plinth_node::admin::error::ErrorCode;
+use plinth_node::admin::wording::bytes_text;
 use plinth_node::config::{Config, RoleName};
-use plinth_node::error::ErrorCode;
-use plinth_node::machine::{Folder, Machine};
+use plinth_node::machine_facts::{Folder, Machine};
 use plinth_node::program::Programs;
-use plinth_node::wording::bytes_text;
-use plinth_protocol::inspection::Inspection;
-use plinth_protocol::map::FEATURE_LEVEL_TEN;
+use plinth_protocol::cluster::inspection::Inspection;
+use plinth_protocol::cluster::map::FEATURE_LEVEL_TEN;
+use plinth_state::cluster::exposure::{self, Loss};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -87,7 +87,7 @@ pub fn of_machine(config: &Config) -> Report {
     let disks = if config.has_role(RoleName::Storage) { &config.storage.disks[..] } else { &[] };
     let (machine, name, mut found) = (Machine::look(config, disks), &config.node.name, Findings::default());
     judge(&mut found, name, &machine);
-    if let Err(text) = plinth_node::machine::check_io_uring(config) {
+    if let Err(text) = plinth_node::machine_facts::check_io_uring(config) {
         found.add(Problem, "kernel", name, text, "allow io_uring: docs/operations/installing.md, What a machine needs");
     }
     found.ran("settings");
@@ -234,7 +234,7 @@ fn judge_folder(found: &mut Findings, node: &str, folder: &Folder, earlier: &[Fo
 mod tests {
     use super::*;
     use crate::operator::findings::Severity;
-    use plinth_node::machine::{Certificate, Mount, Route};
+    use plinth_node::machine_facts::{Certificate, Mount, Route};
     use serde_json::json;
 
     fn sound() -> Machine {

@@ -4,11 +4,11 @@ use crate::operator::client::{Operator, deadline};
 use crate::operator::command::DurabilityArgs;
 use crate::operator::jobs;
 use crate::operator::report::{Report, table};
-use plinth_meta::state::exposure;
-use plinth_node::disk_loss::{Circumstances, DiskLossError, LossView, foresee};
-use plinth_node::error::{Error, ErrorCode};
-use plinth_protocol::map::FEATURE_LEVEL_THREE;
+use plinth_node::admin::disk_loss::{Circumstances, DiskLossError, LossView, foresee};
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_protocol::cluster::map::FEATURE_LEVEL_THREE;
 use plinth_protocol::meta::JobKind;
+use plinth_state::cluster::exposure;
 
 pub mod command;
 

@@ -5,9 +5,9 @@ pub mod command;
 use crate::operator::client::{Operator, deadline, refused};
 use crate::operator::report::{Report, harmless, table};
 use command::{EventCommand, Queues};
-use plinth_node::backlog;
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::wording::bytes_text;
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_node::admin::events;
+use plinth_node::admin::wording::bytes_text;
 use plinth_protocol::GroupId;
 use plinth_protocol::events::{QueueChange, QueueName, QueueRow};
 use serde_json::json;
@@ -54,8 +54,8 @@ pub async fn run(operator: &Operator, command: &EventCommand) -> Result<Report, 
 }
 
 async fn list(operator: &Operator) -> Result<Report, Error> {
-    let backlogs = backlog::ask(&operator.client, deadline()).await?;
-    let cells = |of: &backlog::Backlog| {
+    let backlogs = events::ask(&operator.client, deadline()).await?;
+    let cells = |of: &events::Backlog| {
         vec![
             of.target.clone(),
             if of.account.is_empty() { "-".into() } else { of.account.clone() },
@@ -99,7 +99,7 @@ async fn test(operator: &Operator, target: &str) -> Result<Report, Error> {
 }
 
 async fn find(operator: &Operator, wanted: &Queues) -> Result<Vec<(GroupId, QueueRow)>, Error> {
-    let mut queues = backlog::queues(&operator.client, deadline()).await?;
+    let mut queues = events::queues(&operator.client, deadline()).await?;
     queues.retain(|(_, QueueRow { name, .. })| {
         name.target == wanted.target && wanted.account.as_ref().is_none_or(|account| *account == name.account)
     });

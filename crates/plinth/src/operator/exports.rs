@@ -3,10 +3,10 @@
 use crate::operator::client::Operator;
 use crate::operator::findings::Findings;
 use crate::operator::findings::Severity::Advice;
-use plinth_node::error::Error;
+use plinth_node::admin::error::Error;
+use plinth_protocol::bucket::inventory::Inventory;
 use plinth_protocol::bucket::{DocumentKind, DocumentName, DocumentsQuery, Versioning};
-use plinth_protocol::inventory::Inventory;
-use plinth_protocol::map::ClusterMap;
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::wire::Wire;

@@ -1,7 +1,7 @@
 //! The results of a list of checks, each with its fix: what `doctor` and `upgrade check` print.
 
 use crate::operator::report::Report;
-use plinth_node::error::Exit;
+use plinth_node::admin::error::Exit;
 use serde::Serialize;
 use serde_json::json;
 

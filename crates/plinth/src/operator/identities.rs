@@ -17,7 +17,7 @@ use command::*;
 use entities::{Kind, find_policy, find_provider};
 use plinth_iam::api::{POLICY_VERSIONS_MAX, Params};
 use plinth_iam::directory::Account;
-use plinth_node::error::{Error, file_error};
+use plinth_node::admin::error::{Error, file_error};
 use plinth_protocol::iam::PolicyRow;
 use serde_json::json;
 use std::path::Path;
@@ -131,9 +131,9 @@ fn boundary(account: &Account, attributes: &Attributes) -> Result<Option<String>
 }
 
 fn document(file: &Path) -> Result<String, Error> {
-    let text = plinth_node::files::read_text(file).map_err(|error| file_error(file, error))?;
+    let text = plinth_local::files::read_text(file).map_err(|error| file_error(file, error))?;
     let broken_line = serde_json::from_str::<serde::de::IgnoredAny>(&text).err().map(|error| error.line());
-    match broken_line.and_then(|line| Some((line, plinth_node::text::lookalike(&text, line)?))) {
+    match broken_line.and_then(|line| Some((line, plinth_local::typed_text::lookalike(&text, line)?))) {
         Some((line, cause)) => Err(invalid(format!("{}:{line}: {cause}", file.display()))),
         None => Ok(text),
     }

@@ -5,10 +5,10 @@ pub mod command;
 
 use crate::operator::client::Operator;
 use crate::operator::look::Look;
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::logging::history;
-use plinth_protocol::inspection::Inspection;
-use plinth_protocol::map::{NodeRecord, State};
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::logging::recent;
+use plinth_protocol::cluster::inspection::Inspection;
+use plinth_protocol::cluster::map::{NodeRecord, State};
 use plinth_protocol::meta::AdminRequest;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl Operator {
         let unknown = |text: String| Error::new(ErrorCode::UnexpectedAnswer, text);
         let bytes_max = match &question {
             // What is parsed takes many times its size, and a node may be stolen.
-            Inspection::Lines(query) => history::answer_bytes_max(query) + query.limit as usize + FRAMING_BYTES,
+            Inspection::Lines(query) => recent::answer_bytes_max(query) + query.limit as usize + FRAMING_BYTES,
             _ => usize::MAX,
         };
         match self.call(node, &AdminRequest::Inspect(question), time).await {

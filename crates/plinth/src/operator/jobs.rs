@@ -6,19 +6,19 @@ use crate::operator::jobs::command::{CondemnedCommand, GcCommand, JobCommand, Jo
 use crate::operator::look::Look;
 use crate::operator::report::{Report, harmless, table};
 use plinth_jobs::census::CensusReport;
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::garbage::Garbage;
-use plinth_node::wording::{bytes_text, time_text};
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_node::admin::gc::Garbage;
+use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
-use plinth_protocol::inventory::InventoryCursor;
-use plinth_protocol::lifecycle::{BucketTour, LifecycleCursor};
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE};
+use plinth_protocol::bucket::inventory::InventoryCursor;
+use plinth_protocol::bucket::lifecycle::{BucketTour, LifecycleCursor};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_THREE};
+use plinth_protocol::keys::reseal::EncryptCursor;
 use plinth_protocol::meta::{
     BucketsQuery, Command as Change, ControlJob, CreateJob, JobChange, JobCommand as JobChanges, JobKind, JobOrder,
     JobRow, JobState, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply, ShardStat,
 };
 use plinth_protocol::object::{BucketState, KEY_BYTES_MAX};
-use plinth_protocol::reseal::EncryptCursor;
 use plinth_protocol::wire::Wire;
 use serde_json::{Value, json};
 use std::io::{IsTerminal, Write};

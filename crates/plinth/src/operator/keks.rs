@@ -12,18 +12,19 @@ use crate::operator::leader::unexpected_answer;
 use crate::operator::report::{Report, table};
 use command::{KekCommand, KmsCommand, RekeyArgs, Target};
 use plinth_iam::secret::{draw, sha256};
-use plinth_node::error::{Error, ErrorCode, Exit, file_error};
-use plinth_node::wording::time_text;
-use plinth_node::{files, key_queries};
+use plinth_keys::queries;
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, Exit, file_error};
+use plinth_node::admin::wording::time_text;
 use plinth_protocol::HybridTime;
-use plinth_protocol::destruction::{Destructions, LiftVeto, Veto};
-use plinth_protocol::encryption::{KekRing, KekScope, KekVersion};
-use plinth_protocol::lock::DAY_MS;
-use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_SEVEN, NodeRecord};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_SEVEN, NodeRecord};
+use plinth_protocol::keys::destruction::{Destructions, LiftVeto, Veto};
+use plinth_protocol::keys::encryption::{KekRing, KekScope, KekVersion};
+use plinth_protocol::keys::rotation::{KeyTarget, RekeyCursor};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, CreateJob, JobChange, JobCommand, JobKind, KeyCommand, Outcome, Reply,
 };
-use plinth_protocol::rotation::{KeyTarget, RekeyCursor};
+use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::wire::Wire;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -56,7 +57,7 @@ async fn rekey(operator: &Operator, args: &RekeyArgs) -> Result<Report, Error> {
     let target = targets::find(operator, &args.target).await?;
     let age_ms = args.older_than.map_or(0, |age| age.as_millis() as u64);
     if args.dry_run {
-        let rings = key_queries::rings(&operator.client, &target).await?;
+        let rings = queries::rings(&operator.client, &target).await?;
         let old = rings.iter().filter(|ring| ring.age_ms(operator.cluster_ms()) >= Some(age_ms));
         let names: Vec<&str> = old.map(|ring| ring.bucket.as_str()).collect();
         let text = format!("Buckets that would get a new version: {}.\n{}", names.len(), names.join("\n"));
@@ -111,8 +112,8 @@ type Line = (Vec<String>, Value);
 async fn show(operator: &Operator, map: &ClusterMap, account: Option<String>) -> Result<Report, Error> {
     let voters = map.voters.iter().filter_map(|voter| map.node(*voter));
     let nodes = futures_util::future::join_all(voters.map(|node| provider_line(operator, node))).await;
-    let state = key_queries::destructions(&operator.client).await?;
-    let mut rings = key_queries::rings(&operator.client, &account.map_or(KeyTarget::All, KeyTarget::Account)).await?;
+    let state = queries::destructions(&operator.client).await?;
+    let mut rings = queries::rings(&operator.client, &account.map_or(KeyTarget::All, KeyTarget::Account)).await?;
     rings.sort_by(|one, other| (&one.account, &one.bucket).cmp(&(&other.account, &other.bucket)));
     let keks: Vec<Line> = rings.iter().map(|ring| ring_line(ring, &state, operator.cluster_ms())).collect();
     let vetoes: Vec<Line> = state.vetoes.iter().map(|veto| veto_line(veto, &state, &rings)).collect();

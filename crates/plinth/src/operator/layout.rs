@@ -9,19 +9,19 @@ use crate::operator::look::{Look, mark};
 use crate::operator::report::{Report, table};
 use plinth_client::RETENTION;
 use plinth_jobs::REPACK_RATE_BYTES;
-use plinth_meta::state::exposure;
-use plinth_meta::state::plans::find;
-use plinth_node::disk_loss::{repair_rate, span_text};
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::view;
-use plinth_node::waits::Waits;
-use plinth_node::wording::{bytes_text, time_text};
+use plinth_node::admin::disk_loss::{repair_rate, span_text};
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::admin::view;
+use plinth_node::admin::waits::Waits;
+use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
-use plinth_protocol::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, Forecast, JobKind, LayoutOutcome, LayoutPlan, NodeForecast, PlanAnswer, PlanApproval,
     PlanList, PlanName, PlanOrder, Query, Reply,
 };
+use plinth_state::cluster::exposure;
+use plinth_state::cluster::plans::find;
 use serde_json::{Value, json};
 
 /// Carries out a layout command.
@@ -85,7 +85,7 @@ fn warning_text(warning: &Option<String>) -> String {
 /// Returns what the moves of a plan will wait for.
 async fn waits(operator: &Operator, look: &Look, rounds: u64) -> Vec<String> {
     let (shards, backups) = tokio::join!(operator.shard_stats(look), operator.backups(look));
-    let collected = plinth_node::verdict::Collected { backups: &backups, ..look.collected(Some(&shards)) };
+    let collected = plinth_node::admin::verdict::Collected { backups: &backups, ..look.collected(Some(&shards)) };
     Waits { collected, retention_ms: RETENTION.as_millis() as u64, now_ms: operator.cluster_ms() }.of_moves(rounds)
 }
 

@@ -1,7 +1,7 @@
 //! Sends an operator's request to the leader of the system group, and follows changes of leadership.
 
 use crate::operator::client::{Operator, deadline};
-use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::meta::{AdminReply, AdminRequest};
 use std::time::Duration;

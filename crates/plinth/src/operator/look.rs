@@ -5,11 +5,11 @@
 //! many nodes are silent. Without a majority, the newest map that any node has seen is shown, marked as unconfirmed.
 
 use crate::operator::client::Operator;
-use plinth_node::backlog::{self, Backlog};
-use plinth_node::backups;
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::verdict::{Answers, Collected};
-use plinth_protocol::map::{ClusterMap, NodeRecord};
+use plinth_node::admin::backups;
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::admin::events::{self, Backlog};
+use plinth_node::admin::verdict::{Answers, Collected};
+use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::{AdminReply, AdminRequest, JobRow, NodeReport, Query, Reply, RestoreRow, ShardStat};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Epoch, Failure, FailureKind, Method, NodeId, Role};
@@ -43,9 +43,9 @@ pub struct Look {
     /// Restores that have not ended, likewise.
     pub restores: Vec<RestoreRow>,
     /// Versions that wait to be replicated, likewise.
-    pub replication: Vec<plinth_node::replication::Backlog>,
+    pub replication: Vec<plinth_node::admin::replication::Backlog>,
     /// Stripes by what they lack, where they were counted.
-    pub stripes: Option<plinth_node::redundancy::Redundancy>,
+    pub stripes: Option<plinth_node::admin::redundancy::Redundancy>,
     demo: bool,
 }
 
@@ -165,7 +165,7 @@ impl Operator {
         if !look.confirmed {
             return Vec::new();
         }
-        backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
+        events::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
     }
 
     /// Asks all groups for the grants for backups and restores.
@@ -181,15 +181,17 @@ impl Operator {
         if !look.confirmed {
             return Vec::new();
         }
-        plinth_node::restores::unfinished(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
+        plinth_node::admin::restores::unfinished(&self.client, Instant::now() + SHARD_TIME_MAX)
+            .await
+            .unwrap_or_default()
     }
 
     /// Asks all groups for the versions that wait to be replicated.
-    pub async fn replication(&self, look: &Look) -> Vec<plinth_node::replication::Backlog> {
+    pub async fn replication(&self, look: &Look) -> Vec<plinth_node::admin::replication::Backlog> {
         if !look.confirmed {
             return Vec::new();
         }
-        plinth_node::replication::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
+        plinth_node::admin::replication::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
     }
 
     async fn confirmed_map(&self) -> Option<ClusterMap> {
@@ -327,7 +329,7 @@ fn nobody(bootstrap: &[Peer], answers: &Answers) -> Error {
 /// Returns a metadata node to join through: a voter that takes part, where there is one.
 pub fn admitting(look: &Look) -> Option<&NodeRecord> {
     let metas = || look.map.nodes.iter().filter(|node| node.roles.contains(&Role::Meta));
-    let verdict = plinth_node::verdict::judge(&look.collected(None));
+    let verdict = plinth_node::admin::verdict::judge(&look.collected(None));
     let collected = look.collected(None);
     let votes = |node: &&NodeRecord| {
         let sound = collected.serves(node) && !verdict.states.contains_key(&node.node);
@@ -349,7 +351,7 @@ pub fn mark(look: &Look, mut value: serde_json::Value, text: String) -> (serde_j
 #[cfg(test)]
 mod tests {
     use super::*;
-    use plinth_node::error::Exit;
+    use plinth_node::admin::error::Exit;
 
     fn peer(id: u64) -> Peer {
         Peer { node: NodeId(id), incarnation: None, address: format!("host{id}:1") }

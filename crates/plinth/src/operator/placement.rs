@@ -4,14 +4,14 @@ use crate::operator::client::Operator;
 use crate::operator::disks;
 use crate::operator::look::Look;
 use crate::operator::report::{Report, table};
-use plinth_meta::state::keys;
-use plinth_node::disk_loss::span_text;
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::redundancy::Question;
-use plinth_node::wording::{bytes_text, disk_state_text};
+use plinth_node::admin::disk_loss::span_text;
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::admin::redundancy::Question;
+use plinth_node::admin::wording::{bytes_text, disk_state_text};
 use plinth_protocol::meta::{BucketsQuery, StripeHolder, StripesPlace, StripesQuery, StripesRow};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{DiskId, PgId, StripeId};
+use plinth_state::store::row_keys;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,7 +73,7 @@ async fn of_object(
     let bucket = found.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no bucket {name}")))?.bucket;
     let (question, mut placed) = (Question::new(&look.map, BTreeSet::new()), Vec::new());
     // Operators may not read objects' rows, which can hold data. They may page through the stripes, from any place on.
-    let (mut start, end) = (keys::object(bucket, key), keys::after(bucket, key));
+    let (mut start, end) = (row_keys::object(bucket, key), row_keys::after(bucket, key));
     start.pop();
     for holder in [StripeHolder::Object, StripeHolder::Part] {
         let mut after = Some(StripesPlace { holder, row: start.clone().into() });

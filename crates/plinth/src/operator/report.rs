@@ -1,7 +1,7 @@
 //! `Report`: the result of a command, printed as a table for people or as JSON for scripts.
 
 use crate::operator::command::OutputFormat;
-use plinth_node::error::{Error, Exit};
+use plinth_node::admin::error::{Error, Exit};
 use plinth_protocol::text::{escape_json, is_deceptive};
 use serde_json::{Value, json};
 use std::fmt;

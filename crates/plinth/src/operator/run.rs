@@ -15,10 +15,10 @@ use crate::operator::look::{admitting, mark};
 use crate::operator::report::{Report, table};
 use crate::operator::{census, certificates, doctor, lines, nodes, placement, stripes, top};
 use plinth_iam::secret::JoinToken;
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::view;
-use plinth_node::wording::{bytes_text, time_text};
-use plinth_protocol::map::NodeRecord;
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_node::admin::view;
+use plinth_node::admin::wording::{bytes_text, time_text};
+use plinth_protocol::cluster::map::NodeRecord;
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, BucketsQuery, ClusterCommand as ClusterChange, Command as Change, JoinTokenRow,
     LIST_ENTRIES_MAX, Outcome, Query, Reply,
@@ -143,7 +143,7 @@ async fn bucket_list(operator: &Operator) -> Result<Report, Error> {
             }
         }
     }
-    let restores = plinth_node::restores::unfinished(&operator.client, deadline()).await?;
+    let restores = plinth_node::admin::restores::unfinished(&operator.client, deadline()).await?;
     let (mut items, mut rows, mut after, mut notes) = (Vec::new(), Vec::new(), None, String::new());
     loop {
         let query =

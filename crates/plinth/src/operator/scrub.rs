@@ -4,10 +4,10 @@ use crate::operator::client::{COMMAND_TIME_MAX, Operator};
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::Look;
 use crate::operator::report::Report;
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::scrub::ScrubView;
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::admin::scrub::ScrubView;
 use plinth_protocol::meta::{AdminReply, AdminRequest};
-use plinth_protocol::scrub::{CorruptOrder, ScrubPart};
+use plinth_protocol::repair::scrub::{CorruptOrder, ScrubPart};
 use std::time::Duration;
 
 /// How long a node may take that has answered a moment ago.

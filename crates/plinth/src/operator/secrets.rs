@@ -5,8 +5,8 @@ use crate::operator::client::Operator;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::report::Report;
 use plinth_iam::secret::WrappingKey;
-use plinth_node::error::Error;
-use plinth_protocol::encryption::KekScope;
+use plinth_node::admin::error::Error;
+use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{AdminReply, AdminRequest};
 use serde_json::json;
 

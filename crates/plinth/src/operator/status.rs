@@ -4,8 +4,8 @@ use crate::operator::client::Operator;
 use crate::operator::look::Look;
 use crate::operator::report::Report;
 use crate::operator::{jobs, lines, scrub, stripes};
-use plinth_node::error::{Error, Exit};
-use plinth_node::view::{self, StatusView};
+use plinth_node::admin::error::{Error, Exit};
+use plinth_node::admin::view::{self, StatusView};
 use plinth_protocol::meta::JobRow;
 
 /// Looks at the cluster and judges it.

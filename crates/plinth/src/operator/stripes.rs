@@ -4,10 +4,10 @@
 use crate::operator::client::{Operator, deadline, find_node, unexpected};
 use crate::operator::look::Look;
 use crate::operator::report::{Report, table};
-use plinth_node::error::{Error, ErrorCode, Exit};
-use plinth_node::redundancy::{Question, Redundancy, Survey};
-use plinth_node::{verdict, view};
-use plinth_protocol::map::{DiskRecord, State};
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_node::admin::redundancy::{Question, Redundancy, Survey};
+use plinth_node::admin::{verdict, view};
+use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, ShardStat};
 use plinth_protocol::{DiskId, GROUP_SYSTEM};
 use serde_json::json;

@@ -15,12 +15,12 @@ use crate::operator::look::Look;
 use crate::operator::report::{Report, harmless, table};
 use crate::operator::{jobs, status, stripes};
 use command::{Conditions, StartArgs, UpgradeCommand};
-use plinth_node::error::{Error, ErrorCode, Exit};
+use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_node::admin::verdict;
+use plinth_node::admin::view::{self, StatusView};
 use plinth_node::program::{Programs, Version};
-use plinth_node::verdict;
-use plinth_node::view::{self, StatusView};
-use plinth_protocol::inspection::Inspection;
-use plinth_protocol::map::{FEATURE_LEVEL_TEN, NodeRecord};
+use plinth_protocol::cluster::inspection::Inspection;
+use plinth_protocol::cluster::map::{FEATURE_LEVEL_TEN, NodeRecord};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, CreateJob, JobCommand, JobEnd, JobKind, JobOrder, JobProgress, JobRow, JobState, Outcome,
     Reply, ReportJob,

@@ -2,11 +2,11 @@
 //! KEK, and the KMS unwraps the KEK.
 
 use plinth_client::{DataKey, Kek};
+use plinth_keys::service::KeyService;
+use plinth_node::admin::error::Error;
 use plinth_node::config::Config;
-use plinth_node::error::Error;
-use plinth_node::keks::KeyService;
 use plinth_protocol::ClusterId;
-use plinth_protocol::encryption::Envelope;
+use plinth_protocol::keys::encryption::Envelope;
 use plinth_protocol::stripe::FragmentHeader;
 use plinth_protocol::wire::Wire;
 use std::collections::BTreeMap;
@@ -38,10 +38,10 @@ impl Unlocker {
     pub fn open(config: &Config, runtime: Runtime) -> Result<Unlocker, Error> {
         // Only clusters from before there was a KMS need it, and it may have been lost with the node.
         let file = config.security.wrapping_key.as_deref();
-        let old = file.and_then(|file| plinth_node::identity::load_wrapping_key(file).ok());
+        let old = file.and_then(|file| plinth_node::certificates::identity::load_wrapping_key(file).ok());
         let old = old.as_ref().map(|key| key.as_slice());
         let service =
-            runtime.block_on(async { plinth_node::kms::open(ClusterId(0), &config.kms, old, &Default::default()) })?;
+            runtime.block_on(async { plinth_keys::kms::open(ClusterId(0), &config.kms, old, &Default::default()) })?;
         Ok(Unlocker { runtime, service, keks: BTreeMap::new(), first_failure: None })
     }
 

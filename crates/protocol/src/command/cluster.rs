@@ -3,10 +3,10 @@
 use super::iam::AccessKeyRow;
 use super::layout::{LayoutPlan, PlanApproval, check_that};
 use super::state::{Cordon, DecideState, DiskHint, Restrict};
-use crate::admission::{AdmitNode, CertificateRow, ConsumeJoinToken, DenyNode, JoinTokenRow, RegisterNode};
+use crate::cluster::map::{ClusterMap, DiskRecord, PlacementGroup, ShardRecord, State};
+use crate::cluster::membership::{AdmitNode, CertificateRow, ConsumeJoinToken, DenyNode, JoinTokenRow, RegisterNode};
 use crate::ids::{DiskId, Epoch, HybridTime, Incarnation, NodeId, PgId, WriterId};
-use crate::job::JOB_TEXT_BYTES_MAX;
-use crate::map::{ClusterMap, DiskRecord, PlacementGroup, ShardRecord, State};
+use crate::jobs::JOB_TEXT_BYTES_MAX;
 use crate::stripe::Code;
 use crate::wire::WireError;
 use crate::{choice, record};
@@ -85,7 +85,7 @@ choice! {
         /// Ends a node's cordon and denial if their time is over.
         175 => EndRestrictions(NodeId),
         /// Answered with whether the disk's marks have changed, as 1 or 0.
-        176 => MarkDisk(crate::damage::MarkDisk),
+        176 => MarkDisk(crate::repair::damage::MarkDisk),
     }
 }
 

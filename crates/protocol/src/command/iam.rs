@@ -11,10 +11,10 @@ choice! {
         77 => CreateAccessKey(AccessKeyRow),
         78 => RevokeAccessKey(String),
         190 => ChangeDirectory(crate::iam::DirectoryChange),
-        220 => ReportKeys(crate::key_activity::KeyReport),
-        221 => ClearLockout(crate::key_activity::ClearLockout),
+        220 => ReportKeys(crate::iam::key_activity::KeyReport),
+        221 => ClearLockout(crate::iam::key_activity::ClearLockout),
         /// Replaces secrets by compare-and-set.
-        330 => RewrapSecrets(Vec<crate::secrets::NewSecrets>),
+        330 => RewrapSecrets(Vec<crate::iam::secrets::NewSecrets>),
     }
 }
 
@@ -29,7 +29,7 @@ pub fn is_access_key_id(id: &str) -> bool {
 }
 
 record! {
-    /// An access key; the secret is wrapped as [`secrets`](crate::secrets) describes.
+    /// An access key; the secret is wrapped as [`secrets`](crate::iam::secrets) describes.
     pub struct AccessKeyRow {
         1 => id: String,
         2 => wrapped_secret: Hidden<Bytes>,

@@ -1,8 +1,8 @@
 //! Commands of a restore from backup. They import object versions that were written earlier, or in another cluster.
 
 use super::Repack;
-use crate::encryption::Envelope;
 use crate::ids::{BucketId, ClusterId, Epoch, HybridTime, UploadId, VersionId};
+use crate::keys::encryption::Envelope;
 use crate::object::{ObjectBody, ObjectRow, PartRow};
 use crate::{choice, numbered, record};
 

@@ -2,13 +2,13 @@
 //! and control of jobs.
 
 use super::layout::Repack;
-use crate::garbage::{GarbagePeriods, ParkDeletes, ReadHold};
+use crate::cluster::map::MovedSlot;
+use crate::gc::{GarbagePeriods, ParkDeletes, ReadHold};
 use crate::ids::{JobId, NodeId, PgId, StripeId};
-use crate::job::{
+use crate::jobs::{
     JOB_CURSOR_BYTES_MAX, JOB_LEASE_MS_MAX, JOB_RATE_BYTES_MIN, JOB_RESULT_BYTES_MAX, JOB_TEXT_BYTES_MAX, JobKind,
     JobProgress,
 };
-use crate::map::MovedSlot;
 use crate::repair::{OweDamaged, TicketScope};
 use crate::stripe::{Owner, StripeRef};
 use crate::wire::WireError;
@@ -36,7 +36,7 @@ choice! {
         /// them; answered with how many it has condemned.
         22 => Condemn(Condemn),
         /// Makes a shard confirm that nothing is left to write for the slot moves up to this one
-        /// ([`ClusterMap::slot_moves`](crate::map::ClusterMap::slot_moves)). A late commit from before these moves has
+        /// ([`ClusterMap::slot_moves`](crate::cluster::map::ClusterMap::slot_moves)). A late commit from before these moves has
         /// its moved fragments marked as missing, since the earlier disks are no longer read.
         23 => SettleMoves(u64),
         /// Cancels the deletion of condemned stripes; answered with how many there were.
@@ -55,7 +55,7 @@ choice! {
         /// Records a damaged or absent fragment as missing; answered with 1 if it was recorded, else 0.
         131 => OweDamaged(OweDamaged),
         /// Replaces the damage record of a stripe; answered with whether that has changed, as 1 or 0.
-        132 => RecordDamage(crate::damage::RecordDamage),
+        132 => RecordDamage(crate::repair::damage::RecordDamage),
         /// Advances a shard's safe point, and removes expired rows; answered with how many part rows were removed. The
         /// leader sends it.
         160 => AdvanceSafePoint(GarbagePeriods),
@@ -65,18 +65,18 @@ choice! {
         162 => ReleaseRead(ReadHold),
         /// Moves deletes that are due to the queue of a disk that does not answer.
         163 => ParkDeletes(ParkDeletes),
-        230 => LearnQuotas(crate::quota::LearnQuotas),
+        230 => LearnQuotas(crate::bucket::quotas::LearnQuotas),
         /// Deletes versions that lifecycle rules have expired.
-        260 => Expire(crate::versions::Expire),
+        260 => Expire(crate::object::versions::Expire),
         /// Delivers, tests, replays or drops the events of a queue.
         270 => ChangeQueue(crate::events::ChangeQueue),
-        300 => Reseal(Box<crate::reseal::Reseal>),
+        300 => Reseal(Box<crate::keys::reseal::Reseal>),
         /// Sends, retries or clears the entries of a queue of replication.
         380 => ChangeCopies(crate::replication::ChangeCopies),
         381 => QueueCopies(crate::replication::QueueCopies),
         /// Adds the next rows to a clone; the outcome is `Derived`.
         402 => FillClone(crate::ids::BucketId),
-        403 => RecoverKeys(crate::snapshot::RecoverKeys),
+        403 => RecoverKeys(crate::bucket::snapshots::RecoverKeys),
         /// Reports the progress of an upgrade, and takes or renews its lease. The operator's program picks its own
         /// fencing number; refused while another program holds the lease.
         500 => ReportUpgrade(ReportJob),
@@ -104,7 +104,7 @@ pub const MOVED_GROUPS_MAX: usize = 1000;
 record! {
     /// The slots that have moved, or one batch of them.
     pub struct SlotMoves {
-        /// [`ClusterMap::slot_moves`](crate::map::ClusterMap::slot_moves) of the map that the slots are taken from.
+        /// [`ClusterMap::slot_moves`](crate::cluster::map::ClusterMap::slot_moves) of the map that the slots are taken from.
         1 => moves: u64,
         /// At most [`MOVED_GROUPS_MAX`].
         2 => groups: Vec<MovedGroup>,

@@ -2,11 +2,11 @@
 //! shredding.
 
 use super::{Command, ImportCommand, JobCommand, JobEnd, ObjectChange, ObjectCommand, Step};
-use crate::destruction::{CancelShred, KeyTick, LiftVeto, OldKeks, OrderShred, SetGate, StepShred, Veto};
-use crate::encryption::{AddKek, Envelope, KekFloor};
 use crate::ids::{BucketId, JobId, NodeId};
-use crate::job::JobProgress;
-use crate::rotation::Rewrap;
+use crate::jobs::JobProgress;
+use crate::keys::destruction::{CancelShred, KeyTick, LiftVeto, OldKeks, OrderShred, SetGate, StepShred, Veto};
+use crate::keys::encryption::{AddKek, Envelope, KekFloor};
+use crate::keys::rotation::Rewrap;
 use crate::{choice, record};
 use bytes::Bytes;
 

@@ -2,7 +2,7 @@
 //! data with another code.
 
 use crate::ids::{HybridTime, StripeId};
-use crate::job::{JOB_TEXT_BYTES_MAX, JobChange, StripesPlace};
+use crate::jobs::{JOB_TEXT_BYTES_MAX, JobChange, StripesPlace};
 use crate::object::Body;
 use crate::record;
 use crate::stripe::{Code, Owner};

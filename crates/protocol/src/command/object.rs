@@ -1,9 +1,9 @@
 //! Commands for objects and multipart uploads: one shard decides each, in one commit.
 
-use crate::encryption::Envelope;
 use crate::iam::Acl;
 use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
-use crate::lock::{LegalHold, ObjectLock, Retention};
+use crate::keys::encryption::Envelope;
+use crate::object::lock::{LegalHold, ObjectLock, Retention};
 use crate::object::{
     Body, Checksum, ChecksumAlgorithm, ChecksumKind, Compression, Etag, ObjectBody, PartRow, StoredHeaders, Tags,
 };

@@ -1,8 +1,8 @@
 //! Records about the states of disks and nodes: the reasons for changes, and the marks and cordons of disks that serve
 //! but are avoided.
 
+use crate::cluster::map::{DiskMark, State};
 use crate::ids::{DiskId, HybridTime, NodeId};
-use crate::map::{DiskMark, State};
 use crate::{choice, record};
 
 /// Longest reason for a state, in bytes.

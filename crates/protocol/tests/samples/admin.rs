@@ -5,7 +5,7 @@ use super::registry::{DISK, map, node};
 use super::storage::stat;
 use bytes::Bytes;
 use plinth_protocol::meta::*;
-use plinth_protocol::scrub::*;
+use plinth_protocol::repair::scrub::*;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{Epoch, Failure, FailureKind, GroupId, Method, NodeId, Role};
 

@@ -3,8 +3,8 @@
 use super::Samples;
 use super::object::TIME;
 use bytes::Bytes;
-use plinth_protocol::archive::*;
-use plinth_protocol::encryption::{KekQuery, KekScope};
+use plinth_protocol::backup::archive::*;
+use plinth_protocol::keys::encryption::{KekQuery, KekScope};
 use plinth_protocol::meta::*;
 use plinth_protocol::{NodeId, Role};
 

@@ -7,8 +7,8 @@ use super::registry::{
     DISK, access_key, certificate, disk, disk_boot, founding, join_token, moved_slot, node, pg, shard, voter,
 };
 use bytes::Bytes;
+use plinth_protocol::cluster::map::State;
 use plinth_protocol::iam::{Actor, BucketAccess};
-use plinth_protocol::map::State;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{ChecksumAlgorithm, ChecksumKind};
 use plinth_protocol::stripe::Code;

@@ -2,9 +2,9 @@
 
 use super::Samples;
 use super::queries::{shard_stat, stripes_place, stripes_row};
-use plinth_protocol::damage::*;
-use plinth_protocol::map::DiskMark;
+use plinth_protocol::cluster::map::DiskMark;
 use plinth_protocol::meta::*;
+use plinth_protocol::repair::damage::*;
 use plinth_protocol::storage::{StorageAction, StorageReply};
 use plinth_protocol::{DiskId, NodeId};
 

@@ -3,10 +3,10 @@
 use super::Samples;
 use super::object::TIME;
 use bytes::Bytes;
-use plinth_protocol::destruction::*;
-use plinth_protocol::encryption::{Envelope, KekRing, KekScope, KekVersion, KmsKey, Retirement};
+use plinth_protocol::keys::destruction::*;
+use plinth_protocol::keys::encryption::{Envelope, KekRing, KekScope, KekVersion, KmsKey, Retirement};
+use plinth_protocol::keys::rotation::*;
 use plinth_protocol::meta::*;
-use plinth_protocol::rotation::*;
 use plinth_protocol::{BucketId, GroupId, JobId, NodeId};
 
 const BUCKET: BucketId = BucketId(0xb0);

@@ -5,11 +5,11 @@ use super::fragment::stripe;
 use super::object::*;
 use bytes::Bytes;
 use plinth_protocol::VersionId;
-use plinth_protocol::encryption::*;
-use plinth_protocol::lifecycle::BucketTour;
+use plinth_protocol::bucket::lifecycle::BucketTour;
+use plinth_protocol::keys::encryption::*;
+use plinth_protocol::keys::reseal::*;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::*;
-use plinth_protocol::reseal::*;
 
 const LEVEL: &str = "level 7";
 const SCOPE: KekScope = KekScope::Bucket(BUCKET);

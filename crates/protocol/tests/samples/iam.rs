@@ -2,8 +2,8 @@
 
 use super::Samples;
 use bytes::Bytes;
+use plinth_protocol::iam::key_activity::*;
 use plinth_protocol::iam::*;
-use plinth_protocol::key_activity::*;
 use plinth_protocol::meta::{Command, IamCommand, Query, Reply};
 use plinth_protocol::wire::Record;
 use plinth_protocol::{BucketId, Hidden, NodeId};
@@ -25,7 +25,7 @@ fn secret() -> Hidden<Bytes> {
 }
 
 fn account(samples: &mut Samples) -> Entity {
-    let quota = plinth_protocol::quota::Quota { bytes: Some(300), objects: None };
+    let quota = plinth_protocol::bucket::quotas::Quota { bytes: Some(300), objects: None };
     let limits = AccountLimits {
         directory_bytes: Some(1),
         buckets: Some(2),
@@ -140,7 +140,8 @@ pub fn samples(samples: &mut Samples) {
     let actor = Actor { principal: Some("arn".into()), source: Some("10.0.0.1".into()), node: Some(NodeId(3)) };
     samples.record([actor]);
     let key = EntityKey { account: "a".into(), kind: EntityKind::Key, name: "ID".into() };
-    let new = shown(samples, plinth_protocol::secrets::NewSecrets { key, old: vec![secret()], new: vec![secret()] });
+    let new =
+        shown(samples, plinth_protocol::iam::secrets::NewSecrets { key, old: vec![secret()], new: vec![secret()] });
     samples.families([Command::Iam(IamCommand::RewrapSecrets(vec![new]))]);
     samples.choice([plinth_protocol::meta::AdminRequest::RewrapSecrets]);
     samples.choice([plinth_protocol::meta::AdminReply::Rewrapped(300)]);

@@ -2,7 +2,7 @@
 
 use super::Samples;
 use plinth_protocol::JobId;
-use plinth_protocol::inspection::*;
+use plinth_protocol::cluster::inspection::*;
 use plinth_protocol::meta::*;
 
 pub fn samples(samples: &mut Samples) {

@@ -3,9 +3,9 @@
 use super::Samples;
 use super::object::TIME;
 use plinth_protocol::UploadId;
-use plinth_protocol::inventory::*;
-use plinth_protocol::lifecycle::*;
-use plinth_protocol::logging::*;
+use plinth_protocol::bucket::access_log::*;
+use plinth_protocol::bucket::inventory::*;
+use plinth_protocol::bucket::lifecycle::*;
 
 pub fn samples(samples: &mut Samples) {
     rules(samples);

@@ -4,7 +4,7 @@ use super::Samples;
 use super::registry::map;
 use bytes::Bytes;
 use plinth_protocol::PgId;
-use plinth_protocol::map_changes::{MapCursor, MapPage};
+use plinth_protocol::cluster::map_changes::{MapCursor, MapPage};
 use plinth_protocol::meta::{Query, RebuiltSlots, Reply};
 
 pub fn rebuilt() -> RebuiltSlots {

@@ -151,7 +151,10 @@ pub fn samples(samples: &mut Samples) {
         upload_row(),
         UploadRow { algorithm: None, kind: None, ..upload_row() },
         UploadRow { acl: object_acl(), initiator: Some("sales".into()), ..upload_row() },
-        UploadRow { counted: Some(plinth_protocol::quota::CountedParts { since: TIME, bytes: 300 }), ..upload_row() },
+        UploadRow {
+            counted: Some(plinth_protocol::bucket::quotas::CountedParts { since: TIME, bytes: 300 }),
+            ..upload_row()
+        },
     ]);
     samples.record([part_row(), PartRow { checksum: None, ..part_row() }]);
     // As the first version wrote it.

@@ -2,8 +2,8 @@
 
 use super::Samples;
 use super::object::TIME;
+use plinth_protocol::bucket::quotas::*;
 use plinth_protocol::meta::*;
-use plinth_protocol::quota::*;
 use plinth_protocol::{BucketId, UploadId};
 
 pub fn samples(samples: &mut Samples) {

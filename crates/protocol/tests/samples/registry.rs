@@ -3,7 +3,7 @@
 use super::Samples;
 use super::object::{BUCKET, TIME, key};
 use bytes::Bytes;
-use plinth_protocol::map::*;
+use plinth_protocol::cluster::map::*;
 use plinth_protocol::meta::{
     AccessKeyRow, CertificateRow, DiskBoot, DiskHistory, Founding, JoinTokenRow, RevokedCertificate, UsedToken,
     VoterRecord,
@@ -170,7 +170,7 @@ pub fn samples(samples: &mut Samples) {
         DiskRecord { used_bytes: None, quarantined: None, ..disk() },
         DiskRecord { write_stop_bytes: Some(6 << 40), ..disk() },
         DiskRecord { leaving: true, ..disk() },
-        DiskRecord { marks: plinth_protocol::map::DiskMark::ALL[1..3].to_vec(), ..disk() },
+        DiskRecord { marks: plinth_protocol::cluster::map::DiskMark::ALL[1..3].to_vec(), ..disk() },
     ]);
     samples.record([
         pg(),

@@ -3,11 +3,11 @@
 use super::Samples;
 use super::object::TIME;
 use bytes::Bytes;
+use plinth_protocol::bucket::lifecycle::FilterForm;
 use plinth_protocol::bucket::{BucketChange, BucketRules};
 use plinth_protocol::events::{QueueError, QueueLease};
-use plinth_protocol::lifecycle::FilterForm;
-use plinth_protocol::lock::ObjectLock;
 use plinth_protocol::meta::*;
+use plinth_protocol::object::lock::ObjectLock;
 use plinth_protocol::object::{Body, Etag, ObjectBody, ObjectRow, StoredHeaders, UploadRow};
 use plinth_protocol::replication::*;
 use plinth_protocol::wire::Wire;

@@ -2,12 +2,12 @@
 
 use super::Samples;
 use super::object::TIME;
+use plinth_protocol::bucket::snapshots::*;
 use plinth_protocol::bucket::{BucketChange, BucketRules};
-use plinth_protocol::destruction::Survey;
+use plinth_protocol::keys::destruction::Survey;
 use plinth_protocol::meta::*;
+use plinth_protocol::object::versions::SnapshotPage;
 use plinth_protocol::object::{Etag, ObjectRow};
-use plinth_protocol::snapshot::*;
-use plinth_protocol::versions::SnapshotPage;
 use plinth_protocol::{BucketId, RequestId, VersionId};
 
 const BUCKET: BucketId = BucketId(0xb0);

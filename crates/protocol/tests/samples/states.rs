@@ -2,7 +2,7 @@
 
 use super::Samples;
 use super::object::TIME;
-use plinth_protocol::map::{DiskMark, State};
+use plinth_protocol::cluster::map::{DiskMark, State};
 use plinth_protocol::meta::*;
 use plinth_protocol::{DiskId, NodeId};
 

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use plinth_protocol::VersionId;
 use plinth_protocol::bucket::*;
 use plinth_protocol::iam::BucketAccess;
-use plinth_protocol::lock::*;
 use plinth_protocol::meta::*;
+use plinth_protocol::object::lock::*;
+use plinth_protocol::object::versions::*;
 use plinth_protocol::object::*;
 use plinth_protocol::stripe::Owner;
-use plinth_protocol::versions::*;
 
 const LEVEL: &str = "level 6";
 const VERSION: VersionId = VersionId(0x0f1e_2d3c_4b5a_6978_8796_a5b4_c3d2_e1f0);

@@ -4,13 +4,14 @@
 //! steps, so invariant V11 checks instead whether a deferred delete has waited long enough.
 
 use crate::rows;
-use plinth_meta::state::rows::{CondemnedStripe, DeferredDelete};
-use plinth_meta::state::{Family, KeyRange, MemoryStore, keys};
 use plinth_models::Protocol;
 use plinth_models::garbage::{Action, Garbage, Purpose, State};
 use plinth_protocol::meta::{ClusterCommand, Command, JobCommand, ObjectCommand, Outcome, RefusalKind};
 use plinth_protocol::object::Body;
 use plinth_protocol::{StripeId, WriterId};
+use plinth_state::store::row_keys;
+use plinth_state::store::rows::{CondemnedStripe, DeferredDelete};
+use plinth_state::{Family, KeyRange, MemoryStore};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The code's rules, all of them.
@@ -65,8 +66,9 @@ impl Stripes {
             }
         }
         self.compare_rows(rows, collects)?;
-        let is_condemned =
-            |stripe: &StripeId| rows::row::<CondemnedStripe>(rows, Family::State, &keys::condemned(*stripe)).is_some();
+        let is_condemned = |stripe: &StripeId| {
+            rows::row::<CondemnedStripe>(rows, Family::State, &row_keys::condemned(*stripe)).is_some()
+        };
         orphans.iter().map(|orphan| orphan.stripe.stripe).filter(is_condemned).try_for_each(|stripe| self.audit(stripe))
     }
 

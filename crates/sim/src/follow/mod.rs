@@ -21,8 +21,8 @@ mod tests;
 use buckets::Buckets;
 use garbage::Stripes;
 use moves::Moves;
-use plinth_meta::state::{AppliedBatch, Database};
 use plinth_protocol::GroupId;
+use plinth_state::{AppliedBatch, Database};
 use requests::Requests;
 use std::collections::BTreeMap;
 

@@ -1,15 +1,16 @@
 //! Checks the placement groups and the rows of a run against the model `slot_move`.
 
 use crate::rows::{self, Place};
-use plinth_meta::state::rows::{OwedFragments, ShardRow};
-use plinth_meta::state::{Family, KeyRange, MemoryStore, keys};
 use plinth_models::slot_move::{Disks, Group, Known, Moved, Row, SlotMove};
-use plinth_protocol::map::{DiskRecord, MovedSlot, PlacementGroup, State};
+use plinth_protocol::cluster::map::{DiskRecord, MovedSlot, PlacementGroup, State};
 use plinth_protocol::meta::{ClusterCommand, Command, FilledIn, JobCommand, ObjectCommand, Outcome, SlotMoves};
 use plinth_protocol::object::Body;
 use plinth_protocol::repair::OweDamaged;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{DiskId, GROUP_SYSTEM, GroupId, PgId, StripeId};
+use plinth_state::store::row_keys;
+use plinth_state::store::rows::{OwedFragments, ShardRow};
+use plinth_state::{Family, KeyRange, MemoryStore};
 use std::collections::BTreeMap;
 
 /// The code's rules, all of them.
@@ -153,7 +154,7 @@ impl Moves {
 
     /// Compares all placement groups with those of the model. New ones are taken over.
     fn compare_groups(&mut self, rows: &MemoryStore, broken: &mut Vec<String>) {
-        let range = KeyRange::of_prefix(&[keys::registry::PG]);
+        let range = KeyRange::of_prefix(&[row_keys::registry::PG]);
         for (_, pg) in rows::records::<PlacementGroup>(rows, Family::Registry, &range) {
             let found = group_of(&mut self.numbers, &pg);
             match self.groups.insert(pg.pg, found.clone()) {
@@ -167,7 +168,7 @@ impl Moves {
 
     fn read_disks(&mut self, rows: &MemoryStore) {
         self.disks = Disks::default();
-        let range = KeyRange::of_prefix(&[keys::registry::DISK]);
+        let range = KeyRange::of_prefix(&[row_keys::registry::DISK]);
         for (_, disk) in rows::records::<DiskRecord>(rows, Family::Registry, &range) {
             let bit = 1 << number(&mut self.numbers, disk.disk);
             match disk.state {
@@ -367,7 +368,7 @@ fn parity(stripe: &StripeRef) -> u32 {
 
 /// Whether stripes still lack fragments since slots have moved, by the rows and not by the shard's counters.
 fn has_unsettled(rows: &MemoryStore, live: &[StripeRef]) -> bool {
-    let searched = rows::row::<ShardRow>(rows, Family::State, keys::SHARD).and_then(|shard| shard.searched);
+    let searched = rows::row::<ShardRow>(rows, Family::State, row_keys::SHARD).and_then(|shard| shard.searched);
     let owed = rows::records::<OwedFragments>(rows, Family::FillIns, &KeyRange::default());
     live.iter().any(|stripe| row_of(stripe).away != 0) || owed.iter().any(|(_, row)| Some(row.at) <= searched)
 }

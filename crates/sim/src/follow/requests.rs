@@ -1,12 +1,12 @@
 //! Checks a group's deduplication table against the model `late_retry`.
 
 use crate::rows;
-use plinth_meta::state::keys::{self, OutcomeKind};
-use plinth_meta::state::rows::ShardRow;
-use plinth_meta::state::{AppliedBatch, Family, MemoryStore, Store, View};
 use plinth_models::late_retry::{Known, LateRetry};
 use plinth_protocol::meta::{CLOCK_BOUND_MS, Outcome, REQUEST_RETENTION_MS, RefusalKind};
 use plinth_protocol::{HybridTime, RequestId};
+use plinth_state::store::row_keys::{self, OutcomeKind};
+use plinth_state::store::rows::ShardRow;
+use plinth_state::{AppliedBatch, Family, MemoryStore, Store, View};
 use std::collections::BTreeMap;
 
 struct Remembered {
@@ -75,12 +75,12 @@ impl Requests {
 
     /// Compares what the group has forgotten with the entry.
     fn forget(&mut self, now: HybridTime, rows: &MemoryStore) -> Result<(), String> {
-        let Some(shard) = rows::row::<ShardRow>(rows, Family::State, keys::SHARD) else { return Ok(()) };
+        let Some(shard) = rows::row::<ShardRow>(rows, Family::State, row_keys::SHARD) else { return Ok(()) };
         let mut early = None;
         if shard.requests != self.remembered.len() as u64 {
             let view = rows.view();
             self.remembered.retain(|request, row| {
-                let key = keys::outcome(OutcomeKind::Request, request.0);
+                let key = row_keys::outcome(OutcomeKind::Request, request.0);
                 let stays = view.get(Family::Tokens, &key).expect("rows in memory can be read").is_some();
                 if !stays {
                     self.forgotten = self.forgotten.max(row.issued);

@@ -2,8 +2,7 @@
 //! noticed.
 
 use super::*;
-use plinth_meta::state::{LogPosition, Machine, MemoryStore};
-use plinth_protocol::map::MovedSlot;
+use plinth_protocol::cluster::map::MovedSlot;
 use plinth_protocol::meta::{
     BucketCommand, ClusterCommand, Command, Condemn, FilledIn, JobCommand, MovedGroup, Mutation, ObjectCommand, Orphan,
     Outcome, PutObject, REQUEST_RETENTION_MS, Refusal, RefusalKind, SlotMoves,
@@ -11,6 +10,7 @@ use plinth_protocol::meta::{
 use plinth_protocol::object::{Body, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::stripe::{Code, Owner, StripeRef};
 use plinth_protocol::{BucketId, DiskId, HybridTime, NodeId, PgId, RequestId, StripeId, WriterId};
+use plinth_state::{LogPosition, Machine, MemoryStore};
 
 const GROUP: GroupId = GroupId(1);
 const BUCKET: BucketId = BucketId(5);

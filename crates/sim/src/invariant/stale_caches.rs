@@ -9,7 +9,7 @@ use crate::recorder::WorldClock;
 use plinth_client::Client;
 use plinth_iam::keys::{Attempt, Service};
 use plinth_iam::{KeyRing, secret};
-use plinth_node::keyring::ClusterKeys;
+use plinth_node::iam::keyring::ClusterKeys;
 use plinth_protocol::meta::{AccessKeyRow, Command, DeleteObject, IamCommand, ObjectCommand, Outcome, PutObject};
 use plinth_protocol::object::{Body, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::{BucketId, GROUP_SYSTEM, Hidden, HybridTime};

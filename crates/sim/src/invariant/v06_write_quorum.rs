@@ -4,7 +4,7 @@ use super::evidence::Evidence;
 use crate::machine::{FOLDER, Machine};
 use crate::node::disk_folder;
 use crate::replica::Replica;
-use plinth_protocol::map::{ClusterMap, PlacementGroup};
+use plinth_protocol::cluster::map::{ClusterMap, PlacementGroup};
 use plinth_protocol::object::Body;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{GROUP_SYSTEM, NodeId};

@@ -5,10 +5,10 @@ use super::evidence::Evidence;
 use crate::World;
 use crate::replica::Replica;
 use crate::world::RETENTION;
-use plinth_meta::state::Family;
-use plinth_meta::state::keys::parse_parked;
-use plinth_meta::state::rows::DeferredDelete;
 use plinth_protocol::GroupId;
+use plinth_state::Family;
+use plinth_state::store::row_keys::parse_parked;
+use plinth_state::store::rows::DeferredDelete;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

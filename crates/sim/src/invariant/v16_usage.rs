@@ -1,16 +1,17 @@
 //! Invariant V16: the usage counters of a shard equal the sums over its rows.
 
 use super::evidence::Evidence;
-use plinth_meta::state::rows::{OpenBucketRow, ShardRow};
-use plinth_meta::state::{Family, keys};
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::object::{ObjectRow, UploadRow};
+use plinth_state::Family;
+use plinth_state::store::row_keys;
+use plinth_state::store::rows::{OpenBucketRow, ShardRow};
 use std::collections::BTreeMap;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
     let mut broken = Vec::new();
     for (group, replica) in evidence.world.foremost().into_iter().filter(|(group, _)| *group != GROUP_SYSTEM) {
-        let Some(shard) = replica.row::<ShardRow>(Family::State, keys::SHARD) else { continue };
+        let Some(shard) = replica.row::<ShardRow>(Family::State, row_keys::SHARD) else { continue };
         let objects = replica.family::<ObjectRow>(Family::Objects);
         let bytes = objects.iter().map(|(_, row)| row.size_bytes).sum();
         let uploads = replica.family::<UploadRow>(Family::Uploads).len() as u64;
@@ -25,12 +26,12 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
         broken.extend(wrong.map(|(what, says, is)| format!("{group} counts {says} {what} and has {is}")));
         let mut buckets: BTreeMap<_, (u64, u64)> = BTreeMap::new();
         for (key, row) in &objects {
-            let bucket = keys::parse(key).expect("a replica reads its own keys").bucket;
+            let bucket = row_keys::parse(key).expect("a replica reads its own keys").bucket;
             let usage = buckets.entry(bucket).or_default();
             *usage = (usage.0 + 1, usage.1 + row.size_bytes);
         }
         for (bucket, usage) in buckets {
-            let row = replica.row::<OpenBucketRow>(Family::State, &keys::open_bucket(bucket));
+            let row = replica.row::<OpenBucketRow>(Family::State, &row_keys::open_bucket(bucket));
             if row.as_ref().map(|row| (row.objects, row.bytes)) != Some(usage) {
                 broken.push(format!("{group} has {usage:?} objects and bytes of {bucket}, and its row says {row:?}"));
             }

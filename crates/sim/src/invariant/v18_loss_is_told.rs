@@ -7,8 +7,8 @@
 
 use crate::World;
 use crate::replica::Replica;
-use plinth_node::overview::Overview;
-use plinth_node::verdict::{Answers, Verdict};
+use plinth_node::admin::verdict::{Answers, Verdict};
+use plinth_node::metrics::overview::Overview;
 use plinth_protocol::Role;
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -3,12 +3,13 @@
 use crate::objects::deadline;
 use plinth_client::{Client, ClientConfig};
 use plinth_meta::MetaLimits;
-use plinth_meta::state::{LogPosition, Machine, MemoryStore, placement};
-use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, State};
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;
 use plinth_sim::{Shape, Speed, Trace, World};
+use plinth_state::cluster::placement;
+use plinth_state::{LogPosition, Machine, MemoryStore};
 use plinth_transport::{BoxFuture, HEADER_BYTES_MAX, Identity, LocalNetwork, Peer, Request, Response, Service};
 use std::sync::{Arc, Mutex};
 

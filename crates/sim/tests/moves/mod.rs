@@ -6,7 +6,7 @@ use crate::objects::{bucket, content, deadline, get, put};
 use crate::world::{bucket_of, shard_stat};
 use bytes::Bytes;
 use plinth_client::Client;
-use plinth_protocol::map::ClusterMap;
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::Body;
 use plinth_protocol::stripe::StripeRef;

@@ -5,7 +5,7 @@ use plinth_backup::contents::StripeName;
 use plinth_backup::repository::recipient_of;
 use plinth_backup::seals::{Opened, verify_seals};
 use plinth_client::{CustomerKey, Protection};
-use plinth_protocol::archive::{ArchiveCommand, BindGrant, Grant};
+use plinth_protocol::backup::archive::{ArchiveCommand, BindGrant, Grant};
 use plinth_protocol::object::{Content, PartRow, StoredHeaders};
 use plinth_protocol::stripe::{Sealing, StripeRef};
 

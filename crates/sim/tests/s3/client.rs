@@ -6,7 +6,7 @@ use plinth_gateway::{Credential, Gateway, GatewayConfig, Metrics, StaticKeys, se
 use plinth_iam::keys::{Attempt, BoxFuture, KeyError};
 use plinth_iam::{KeyRing, secret};
 use plinth_node::clock::wall_clock_ms;
-use plinth_node::keyring::ClusterKeys;
+use plinth_node::iam::keyring::ClusterKeys;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::iam::{AccountRow, DirectoryChange, Edit, Entity, KeyRow, Subject};
 use plinth_protocol::meta::{IamCommand, ListQuery, Outcome};

@@ -5,9 +5,9 @@ use crate::s3::client::{Answer, Server, request};
 use crate::s3::cluster::Asked;
 use bytes::Bytes;
 use plinth_jobs::{LifecycleWorker, Next, Progress, Worker};
-use plinth_protocol::lifecycle::{BucketTour, LifecycleCursor};
-use plinth_protocol::lock::DAY_MS;
+use plinth_protocol::bucket::lifecycle::{BucketTour, LifecycleCursor};
 use plinth_protocol::meta::{Command, JobCommand};
+use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::wire::Wire;
 use std::time::Duration;
 

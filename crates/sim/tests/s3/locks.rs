@@ -1,4 +1,4 @@
-//! Object lock over HTTP: who may do what. `crates/meta/src/state/tests/locks.rs` has the clocks and garbage collection.
+//! Object lock over HTTP: who may do what. `crates/state/src/tests/locks.rs` has the clocks and garbage collection.
 
 use crate::s3::callers::with_md5;
 use crate::s3::client::{Request, Server, request};

@@ -4,8 +4,8 @@ use crate::s3::callers::with_md5;
 use crate::s3::client::{ACCESS_KEY, Answer, Request, SECRET, Server, request};
 use plinth_jobs::replication::{Limits, Target, replicate};
 use plinth_node::clock::wall_clock_ms;
+use plinth_protocol::object::versions::VersionsQuery;
 use plinth_protocol::replication::BucketGrants;
-use plinth_protocol::versions::VersionsQuery;
 use plinth_remote::{Remote, Settings};
 use serde_json::json;
 use std::sync::Arc;
@@ -176,7 +176,7 @@ async fn versions_arrive_with_their_ids_times_and_headers_and_a_refused_one_stop
 #[tokio::test]
 async fn a_linked_object_is_sent_whole_and_a_snapshot_does_not_show_a_late_replica() {
     use crate::s3::snapshots::{derive, recover};
-    use plinth_protocol::snapshot::OriginKind;
+    use plinth_protocol::bucket::snapshots::OriginKind;
     let server = Server::start_with(|config| config.replication_targets = [("south".into(), grants())].into()).await;
     for bucket in ["first", "copy"] {
         server.send(request("PUT", &format!("/{bucket}"))).await.expect_status(200);
@@ -193,7 +193,7 @@ async fn a_linked_object_is_sent_whole_and_a_snapshot_does_not_show_a_late_repli
     server.send(versioning("bucket", "Enabled")).await.expect_status(200);
     server.send(request("DELETE", "/bucket/k")).await.expect_status(204);
     server.send(configuration(&server, "south", "copy")).await.expect_status(200);
-    recover(&server, plinth_protocol::snapshot::Moment { bucket, ..moment }, false).await;
+    recover(&server, plinth_protocol::bucket::snapshots::Moment { bucket, ..moment }, false).await;
     derive(&server, "copy", OriginKind::Snapshot, "before").await;
 
     let settings = Settings::new(&format!("http://{}", server.address), ACCESS_KEY, SECRET);

@@ -6,12 +6,12 @@ use crate::s3::lifecycle::{own_tour, run_job};
 use crate::s3::versions::versioning;
 use plinth_client::{CustomerKey, Protection, Resealing};
 use plinth_jobs::EncryptWorker;
+use plinth_protocol::keys::reseal::EncryptCursor;
 use plinth_protocol::meta::{
     CreateUpload, ObjectCommand, ObjectQuery, ObjectView, Outcome, PartsQuery, PutObject, PutPart, Query, Reply,
     StripeHolder, StripesRow,
 };
 use plinth_protocol::object::{Content, Etag, ObjectBody, PartRow, StoredHeaders};
-use plinth_protocol::reseal::EncryptCursor;
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, FailureKind, HybridTime, RequestId, UploadId, VersionId};

@@ -6,11 +6,11 @@ use crate::s3::lifecycle::run_job;
 use crate::s3::versions::{id, upload, versioning};
 use plinth_jobs::{CloneWorker, EncryptWorker, RecoverWorker};
 use plinth_protocol::BucketId;
-use plinth_protocol::lifecycle::BucketTour;
+use plinth_protocol::bucket::lifecycle::BucketTour;
+use plinth_protocol::bucket::snapshots::{Moment, OriginKind, RecoverKeys};
+use plinth_protocol::keys::reseal::EncryptCursor;
 use plinth_protocol::meta::RefusalKind;
 use plinth_protocol::object::BucketRow;
-use plinth_protocol::reseal::EncryptCursor;
-use plinth_protocol::snapshot::{Moment, OriginKind, RecoverKeys};
 use plinth_protocol::wire::Wire;
 use serde_json::json;
 

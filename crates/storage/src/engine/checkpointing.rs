@@ -16,7 +16,7 @@ use crate::stats::add;
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
 use plinth_journal::{Append, Checkpoint, Placed, Refused, SegmentState, Stream};
-use plinth_protocol::wire::Wire;
+use plinth_wire::wire::Wire;
 use std::time::Instant;
 
 /// A checkpoint is worth its bytes when the log has grown by so many times its size.

@@ -15,7 +15,7 @@ use crate::tombstone::{KIND_FRAGMENT, TOMBSTONE_FRAGMENTS_MAX, TombstoneBody};
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
 use plinth_journal::{Append, DiskError, Refused, SegmentIndex, SegmentState, Stream};
-use plinth_protocol::FragmentId;
+use plinth_wire::FragmentId;
 use std::time::Instant;
 
 /// Index entries that one turn of a compaction looks at.

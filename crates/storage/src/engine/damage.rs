@@ -7,8 +7,8 @@ use super::request::Ticket;
 use crate::index::IndexEntry;
 use bytes::Bytes;
 use plinth_journal::{DiskError, Refused};
-use plinth_protocol::storage::{DAMAGED_FRAGMENTS_MAX, DamagedFragment, DamagedPage, StorageAction, StorageReply};
-use plinth_protocol::{Failure, FailureKind};
+use plinth_wire::storage::{DAMAGED_FRAGMENTS_MAX, DamagedFragment, DamagedPage, StorageAction, StorageReply};
+use plinth_wire::{Failure, FailureKind};
 use std::time::Instant;
 
 impl<T: Ticket> Engine<T> {

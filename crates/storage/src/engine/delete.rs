@@ -8,9 +8,9 @@ use crate::tombstone::{KIND_TOMBSTONE, TOMBSTONE_FRAGMENTS_MAX, TombstoneBody};
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
 use plinth_journal::{Append, Refused, Sequence, Stream};
-use plinth_protocol::storage::{DELETE_FRAGMENTS_MAX, DeletedFragments, StorageAction, StorageReply};
-use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, FailureKind, FragmentId};
+use plinth_wire::storage::{DELETE_FRAGMENTS_MAX, DeletedFragments, StorageAction, StorageReply};
+use plinth_wire::wire::Wire;
+use plinth_wire::{Failure, FailureKind, FragmentId};
 use std::collections::VecDeque;
 use std::time::Instant;
 

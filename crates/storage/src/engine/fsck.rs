@@ -13,11 +13,11 @@ use crate::index::{Index, IndexEntry, Place};
 use bytes::Bytes;
 use plinth_journal::{Damage, DamagedCopy, Disk, DiskIdentity, HEAD_BYTES, JournalError, Position, Recovery};
 use plinth_memory::buffer::BLOCK_BYTES;
-use plinth_protocol::FragmentId;
-use plinth_protocol::frame::{FRAME_BYTES, FrameError, verify_frames};
-use plinth_protocol::storage::FragmentEntry;
-use plinth_protocol::stripe::FragmentHeader;
-use plinth_protocol::wire::Wire;
+use plinth_wire::FragmentId;
+use plinth_wire::frame::{FRAME_BYTES, FrameError, verify_frames};
+use plinth_wire::storage::FragmentEntry;
+use plinth_wire::stripe::FragmentHeader;
+use plinth_wire::wire::Wire;
 use std::collections::{BTreeMap, HashSet};
 
 /// Most problems that a check names one by one; all are counted.

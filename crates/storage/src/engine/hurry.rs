@@ -4,7 +4,7 @@
 
 use super::Engine;
 use super::request::Ticket;
-use plinth_protocol::damage::Verification;
+use plinth_wire::storage::Verification;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 

@@ -34,11 +34,11 @@ use plinth_journal::{
     Completion, Event, Journal, JournalOptions, NewSegments, Operation, Placed, ReadToken, SegmentIndex, Sequence,
 };
 use plinth_memory::buffer::BLOCK_BYTES;
-use plinth_protocol::ids::{DiskId, Incarnation};
-use plinth_protocol::storage::{
+use plinth_wire::ids::{DiskId, Incarnation};
+use plinth_wire::storage::{
     DiskStat, FragmentEntry, FragmentPage, IoClass, LIST_FRAGMENTS_MAX, ListFragments, StorageAction, StorageReply,
 };
-use plinth_protocol::{Failure, FailureKind, FragmentId};
+use plinth_wire::{Failure, FailureKind, FragmentId};
 use progress::{Admitted, Appended, Checkpointing, Compaction, Deletes, Effect, Pending, ReadWork, Waiter};
 use round::{Burst, SCRUB_EVERY, Scrub};
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -195,7 +195,7 @@ impl<T: Ticket> Engine<T> {
             StorageAction::Read(read) => match self.index.get(read.fragment) {
                 None => return self.refuse(request, Failure::new(FailureKind::NotFound, "no such fragment")),
                 Some(entry) => {
-                    let frames = u64::from(read.count) * plinth_protocol::frame::FRAME_BYTES as u64;
+                    let frames = u64::from(read.count) * plinth_wire::frame::FRAME_BYTES as u64;
                     frames.min(u64::from(entry.place.payload_blocks) * BLOCK_BYTES as u64)
                 }
             },

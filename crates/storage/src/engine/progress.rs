@@ -7,8 +7,8 @@ use crate::dead::DeadRecord;
 use crate::index::{IndexEntry, Place};
 use bytes::Bytes;
 use plinth_journal::{Journal, Mark, Sequence};
-use plinth_protocol::FragmentId;
-use plinth_protocol::storage::{DamagedPage, IoClass};
+use plinth_wire::FragmentId;
+use plinth_wire::storage::{DamagedPage, IoClass};
 use std::collections::VecDeque;
 use std::time::Instant;
 

@@ -12,8 +12,8 @@ use crate::tombstone::KIND_FRAGMENT;
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
 use plinth_journal::{Append, Refused, Stream, record_bytes};
-use plinth_protocol::storage::{IoClass, StorageAction, StorageReply};
-use plinth_protocol::{Failure, FailureKind, FragmentId};
+use plinth_wire::storage::{IoClass, StorageAction, StorageReply};
+use plinth_wire::{Failure, FailureKind, FragmentId};
 use std::time::Instant;
 
 /// What a caller is told to wait, in milliseconds, while compaction makes room.

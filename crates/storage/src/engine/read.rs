@@ -13,11 +13,11 @@ use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
 use plinth_journal::{DiskError, HEAD_BYTES, ReadToken, Refused};
 use plinth_memory::buffer::AlignedBuf;
-use plinth_protocol::frame::{FrameError, verify_frames};
-use plinth_protocol::storage::{StorageAction, StorageReply};
-use plinth_protocol::stripe::FragmentHeader;
-use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, FailureKind, FragmentId};
+use plinth_wire::frame::{FrameError, verify_frames};
+use plinth_wire::storage::{StorageAction, StorageReply};
+use plinth_wire::stripe::FragmentHeader;
+use plinth_wire::wire::Wire;
+use plinth_wire::{Failure, FailureKind, FragmentId};
 use std::time::Instant;
 
 /// How often a range is read before its bytes count as damaged: one misdirected read is not rot.

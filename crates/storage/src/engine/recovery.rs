@@ -22,9 +22,9 @@ use plinth_journal::{
     SegmentState,
 };
 use plinth_memory::buffer::BLOCK_BYTES;
-use plinth_protocol::FragmentId;
-use plinth_protocol::stripe::FragmentHeader;
-use plinth_protocol::wire::Wire;
+use plinth_wire::FragmentId;
+use plinth_wire::stripe::FragmentHeader;
+use plinth_wire::wire::Wire;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,8 +1,8 @@
 //! Requests to a disk's engine, and the reply handle (`Ticket`) through which each is answered.
 
 use bytes::Bytes;
-use plinth_protocol::Failure;
-use plinth_protocol::storage::{IoClass, StorageAction, StorageReply};
+use plinth_wire::Failure;
+use plinth_wire::storage::{IoClass, StorageAction, StorageReply};
 use std::time::Instant;
 
 /// The answer to a request: the reply's header and, for a read, its frames.

@@ -1,7 +1,7 @@
 //! The state of a disk's scrub: its position in the current round, its schedule, and the search for the next fragments.
 
 use crate::index::{IndexEntry, Place};
-use plinth_protocol::FragmentId;
+use plinth_wire::FragmentId;
 use std::collections::{BinaryHeap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn search_keeps_the_nearest() {
         let mut search = Search::default();
-        let fragment = FragmentId { stripe: plinth_protocol::StripeId(1), index: 0 };
+        let fragment = FragmentId { stripe: plinth_wire::StripeId(1), index: 0 };
         let spot = |number: u32| (number.wrapping_mul(7919) % 10_007, 1);
         (0..10_007).for_each(|number| search.note((spot(number), fragment)));
         let found = search.nearest.into_sorted_vec();

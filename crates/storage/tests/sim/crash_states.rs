@@ -3,8 +3,8 @@
 use super::{Content, Sim, format_sim, small_options, start_of_time};
 use plinth_journal::SimDisk;
 use plinth_journal::sim::Survival;
-use plinth_protocol::FailureKind;
-use plinth_protocol::storage::IoClass;
+use plinth_wire::FailureKind;
+use plinth_wire::storage::IoClass;
 use std::collections::BTreeMap;
 
 /// Unflushed writes up to which every subset is tried; beyond, subsets that leave out or keep one.

@@ -5,9 +5,9 @@
 
 use super::{Content, Sim, small_options};
 use plinth_journal::{Area, SegmentIndex};
-use plinth_protocol::storage::{IoClass, StorageReply};
-use plinth_protocol::{FailureKind, FragmentId};
 use plinth_storage::{DiskPart, EngineOptions, check_disk};
+use plinth_wire::storage::{IoClass, StorageReply};
+use plinth_wire::{FailureKind, FragmentId};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestError, TestRunner};
 use std::cell::RefCell;

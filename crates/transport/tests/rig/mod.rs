@@ -5,10 +5,10 @@
 pub mod raw;
 
 use bytes::Bytes;
-use plinth_protocol::{ClusterId, Failure, FailureKind, Incarnation, Method, NodeId, Role};
 use plinth_transport::{
     Authority, BoxFuture, Call, Credentials, Identity, Peer, Request, Response, Server, ServerConfig, Service, TlsLink,
 };
+use plinth_wire::{ClusterId, Failure, FailureKind, Incarnation, Method, NodeId, Role};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};

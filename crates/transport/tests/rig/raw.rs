@@ -2,10 +2,10 @@
 //! outside async tasks.
 
 use plinth_memory::pool::BufferPool;
-use plinth_protocol::wire::Wire;
-use plinth_protocol::{ClusterId, Incarnation, NodeId};
 use plinth_transport::NodeCertificate;
-use plinth_transport::frame::{Bounds, Decoder, Frame, FrameKind, HELLO_VERSION, Hello, Lane, OutFrame};
+use plinth_transport::framing::{Bounds, Decoder, Frame, FrameKind, HELLO_VERSION, Hello, Lane, OutFrame};
+use plinth_wire::wire::Wire;
+use plinth_wire::{ClusterId, Incarnation, NodeId};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
@@ -164,7 +164,7 @@ impl RawClient {
 
 /// Reads what a failed or a good hello is answered with.
 pub fn failure_text(frame: &Frame) -> String {
-    plinth_protocol::Failure::decode(&frame.header).map_or_else(|_| "unreadable".to_string(), |failure| failure.text)
+    plinth_wire::Failure::decode(&frame.header).map_or_else(|_| "unreadable".to_string(), |failure| failure.text)
 }
 
 /// A callee that breaks rules: it shows a valid certificate, says hello, and answers every request

@@ -1,14 +1,14 @@
 //! Parses, validates and writes the XML of replication rules. A client reads its rules back in the form in which it
 //! sent them.
 
-use plinth_protocol::lifecycle::FilterForm;
+use plinth_protocol::bucket::lifecycle::FilterForm;
 use plinth_protocol::object::{KEY_BYTES_MAX, OBJECT_TAGS_MAX, Tags};
 use plinth_protocol::replication::{Destination, Exclusion, Replication, ReplicationFilter, ReplicationRule};
 
 use crate::error::{Code, S3Error, S3Result};
-use crate::head::is_bucket_name;
+use crate::http::head::is_bucket_name;
+use crate::object::tags;
 use crate::support::REPLICATION;
-use crate::tags;
 use crate::xml::{Element, Writer};
 
 /// S3's limits.

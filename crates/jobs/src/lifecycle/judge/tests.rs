@@ -2,9 +2,9 @@
 //! itself.
 
 use super::*;
-use plinth_protocol::lifecycle::{Expiration, FilterForm, LifecycleFilter, NoncurrentExpiration};
-use plinth_protocol::lock::{ObjectLock, Retention, RetentionMode};
+use plinth_protocol::bucket::lifecycle::{Expiration, FilterForm, LifecycleFilter, NoncurrentExpiration};
 use plinth_protocol::object::Etag;
+use plinth_protocol::object::lock::{ObjectLock, Retention, RetentionMode};
 use plinth_protocol::{HybridTime, RequestId, VersionId};
 use proptest::prelude::*;
 use proptest::{collection, option, sample};

@@ -11,8 +11,8 @@
 //! writes while it is open is its own affair, and not modelled.
 
 use super::*;
-use crate::files::SystemFiles;
-use crate::files::sim::{Fate, Moment, SimFiles};
+use plinth_state::store::file_system::SystemFiles;
+use plinth_state::store::file_system::sim::{Fate, Moment, SimFiles};
 use std::collections::BTreeSet;
 
 const FOLDER: &str = "/data/groups/7";
@@ -308,7 +308,7 @@ struct Real {
 
 impl Real {
     fn make(folder: &Path) -> Real {
-        use crate::state::{Batch, Family, LogPosition, Machine, RocksMemory, RocksStore, Store};
+        use plinth_state::{Batch, Family, LogPosition, Machine, RocksMemory, RocksStore, Store};
         let store = RocksStore::open(&folder.join("db"), &RocksMemory::default()).unwrap();
         let mut machine = Machine::open(store, plinth_protocol::GroupId(7)).unwrap();
         let databases = (1..2 + INSTALLS).map(|index| {
@@ -337,7 +337,7 @@ impl Versions for Real {
 
 #[test]
 fn real_database_opens_after_every_crash_state() {
-    use crate::state::{Family, Machine, RocksMemory, RocksStore, Store, View};
+    use plinth_state::{Family, Machine, RocksMemory, RocksStore, Store, View};
     let folder = tempfile::tempdir().unwrap();
     let versions = Real::make(folder.path());
     let mut opened = BTreeSet::new();

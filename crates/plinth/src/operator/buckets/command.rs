@@ -2,8 +2,8 @@
 
 use crate::operator::reason;
 use clap::{Args, Subcommand};
+use plinth_local::quantities::moment;
 use plinth_node::clock::wall_clock_ms;
-use plinth_node::quantities::moment;
 
 /// Snapshot commands.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]

@@ -1,6 +1,6 @@
 //! The options of `plinth durability`, as types.
 
-use plinth_node::quantities::rate;
+use plinth_local::quantities::rate;
 use std::str::FromStr;
 
 /// The share of all disks that fail in a year, in hundredths of a percent: 1 to 10,000.

@@ -1,7 +1,7 @@
 //! The command line of `plinth event`.
 
 use clap::{Args, Subcommand};
-use plinth_node::quantities::duration;
+use plinth_local::quantities::duration;
 use std::time::Duration;
 
 /// Commands for bucket notifications.

@@ -5,7 +5,7 @@ use crate::operator::credentials::ChangeError;
 use plinth_iam::api::{self, ApiError, Caller, Inputs, Params, Value};
 use plinth_iam::directory::{Account, Directory};
 use plinth_iam::secret::WrappingKey;
-use plinth_node::error::{Error, ErrorCode};
+use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_protocol::iam::{AccountState, Edit};
 use std::collections::BTreeMap;
 use std::sync::Arc;

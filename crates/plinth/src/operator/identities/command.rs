@@ -1,7 +1,7 @@
 //! The command lines for accounts and their users, groups, roles, policies and access keys.
 
 use clap::{Args, Subcommand};
-use plinth_node::quantities::{Unit, duration};
+use plinth_local::quantities::{Unit, duration};
 use plinth_protocol::iam::{ACCOUNT_ROOT, DIRECTORY_BYTES_MAX};
 use std::path::PathBuf;
 use std::time::Duration;

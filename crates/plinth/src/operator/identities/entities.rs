@@ -7,8 +7,8 @@ use plinth_iam::api::Params;
 use plinth_iam::arn;
 use plinth_iam::directory::Account;
 use plinth_iam::principal::{BUILT_IN_ACCOUNT, built_in_policies, managed_policy};
-use plinth_node::error::Error;
-use plinth_node::wording::time_text;
+use plinth_node::admin::error::Error;
+use plinth_node::admin::wording::time_text;
 use plinth_protocol::iam::*;
 use serde_json::{Value, json};
 

@@ -2,8 +2,8 @@
 
 use super::calls::invalid;
 use plinth_iam::session::is_session_id;
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::{files, text};
+use plinth_local::{files, typed_text};
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_protocol::meta::{ACCESS_KEY_ID_BYTES_MAX, is_access_key_id};
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Read};
@@ -42,7 +42,9 @@ fn input(file: Option<&Path>) -> Result<Secret, Error> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(INPUT_BYTES_MAX + 1));
     match std::io::stdin().take(INPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes) {
         Ok(count) if count > INPUT_BYTES_MAX => Err(invalid(FORMS)),
-        read => read.and_then(|_| text::lines(&bytes)).map_err(|error| file_error(Path::new("standard input"), error)),
+        read => {
+            read.and_then(|_| typed_text::lines(&bytes)).map_err(|error| file_error(Path::new("standard input"), error))
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The command lines that inspect a running cluster, such as `plinth top`, `events`, `slow` and `diag`.
 
 use clap::{Args, Subcommand, ValueEnum};
-use plinth_node::quantities::duration;
+use plinth_local::quantities::duration;
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use crate::operator::reason;
 use clap::Subcommand;
-use plinth_node::quantities::rate;
+use plinth_local::quantities::rate;
 use plinth_protocol::meta::JobKind;
 use plinth_protocol::{JobId, StripeId};
 use std::path::PathBuf;

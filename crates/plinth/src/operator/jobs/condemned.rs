@@ -4,9 +4,9 @@
 use crate::operator::client::{Operator, deadline, unexpected};
 use crate::operator::report::{Report, table};
 use bytes::Bytes;
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::wording::{bytes_text, time_text};
-use plinth_protocol::map::ClusterMap;
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::admin::wording::{bytes_text, time_text};
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::{
     BucketsQuery, CONDEMNED_AT_A_TIME_MAX, LIST_ENTRIES_MAX, Query, Reply, StripeHolder, StripesPlace, StripesQuery,
 };

@@ -1,9 +1,9 @@
 //! `plinth gc status`: shows the garbage collection job, its safe point, and the reasons why it is held back.
 
 use crate::operator::report::Report;
-use plinth_node::garbage::Garbage;
-use plinth_node::wording::{bytes_text, time_text};
-use plinth_protocol::map::ClusterMap;
+use plinth_node::admin::gc::Garbage;
+use plinth_node::admin::wording::{bytes_text, time_text};
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::{JobState, ShardStat};
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ pub(super) fn report(
     map: &ClusterMap,
     shards: &[ShardStat],
     garbage: &Garbage,
-    backups: &[plinth_node::backups::Domain],
+    backups: &[plinth_node::admin::backups::Domain],
     state: JobState,
     mut text: String,
     mut value: Value,

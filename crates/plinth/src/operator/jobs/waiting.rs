@@ -2,12 +2,12 @@
 
 use crate::operator::client::Operator;
 use crate::operator::look::Look;
-use plinth_node::garbage::Garbage;
-use plinth_node::key_queries;
-use plinth_node::waits::Waits;
-use plinth_node::wording::time_text;
+use plinth_keys::queries;
+use plinth_node::admin::gc::Garbage;
+use plinth_node::admin::waits::Waits;
+use plinth_node::admin::wording::time_text;
 use plinth_protocol::JobId;
-use plinth_protocol::destruction::ShredState;
+use plinth_protocol::keys::destruction::ShredState;
 use plinth_protocol::meta::{JobKind, JobRow, RETENTION_MS, ShardStat};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,8 +42,8 @@ async fn of_shred(operator: &Operator, job: &JobRow) -> Option<String> {
     if job.kind != JobKind::Shred {
         return None;
     }
-    let shred = key_queries::shred(&operator.client, job.id).await.ok()?;
-    let state = key_queries::destructions(&operator.client).await.ok()?;
+    let shred = queries::shred(&operator.client, job.id).await.ok()?;
+    let state = queries::destructions(&operator.client).await.ok()?;
     let due = state.clock.date_of(shred.due_ms).map_or_else(String::new, |ms| format!(", {}", time_text(ms)));
     match shred.state {
         ShredState::Waiting => Some(shred.obstacle(&state).unwrap_or(format!("the end of its waiting period{due}"))),

@@ -3,7 +3,7 @@
 use crate::operator::reason;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use plinth_node::quantities::duration;
+use plinth_local::quantities::duration;
 use plinth_protocol::JobId;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -7,14 +7,17 @@ use crate::operator::client::{Operator, unexpected};
 use crate::operator::jobs::who;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::report::{Report, table};
-use plinth_node::error::{Error, ErrorCode, file_error};
-use plinth_node::wording::{bytes_text, time_text};
-use plinth_node::{files, key_orders, key_queries};
-use plinth_protocol::destruction::{CancelShred, Destructions, OrderShred, SHRED_BUCKETS_MAX, ShredRow, ShredState};
-use plinth_protocol::encryption::{KekRing, KekScope};
-use plinth_protocol::map::ClusterMap;
+use plinth_keys::{queries, requests};
+use plinth_local::files;
+use plinth_node::admin::error::{Error, ErrorCode, file_error};
+use plinth_node::admin::wording::{bytes_text, time_text};
+use plinth_protocol::cluster::map::ClusterMap;
+use plinth_protocol::keys::destruction::{
+    CancelShred, Destructions, OrderShred, SHRED_BUCKETS_MAX, ShredRow, ShredState,
+};
+use plinth_protocol::keys::encryption::{KekRing, KekScope};
+use plinth_protocol::keys::rotation::KeyTarget;
 use plinth_protocol::meta::{AdminReply, AdminRequest, KeyCommand, Outcome, Reply};
-use plinth_protocol::rotation::KeyTarget;
 use plinth_protocol::{BucketId, JobId};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -48,7 +51,7 @@ async fn rings(operator: &Operator, name: &str, is_account: bool) -> Result<BTre
     let bare = buckets.into_iter().map(|row| KekRing::new(KekScope::Bucket(row.bucket), row.owner, row.name));
     let by_id = |ring: KekRing| if let KekScope::Bucket(id) = ring.scope { Some((id, ring)) } else { None };
     let mut rings: BTreeMap<_, _> = bare.filter_map(by_id).collect();
-    rings.extend(key_queries::rings(&operator.client, &target).await?.into_iter().filter_map(by_id));
+    rings.extend(queries::rings(&operator.client, &target).await?.into_iter().filter_map(by_id));
     rings.retain(|_, ring| !is_account || !ring.is_destroyed());
     match rings.len() {
         0 => Err(Error::new(ErrorCode::NotFound, format!("no bucket that has keys belongs to an account {name}"))),
@@ -68,7 +71,7 @@ async fn order(operator: &Operator, map: &ClusterMap, args: &ShredArgs, is_accou
         if let Some(why) = ring.why_not_to_shred() {
             return Err(refuse(why));
         }
-        let survey = key_queries::survey(&operator.client, *id).await?;
+        let survey = queries::survey(&operator.client, *id).await?;
         if let Some(why) = survey.why_not_to_shred(&ring.bucket) {
             return Err(refuse(why));
         }
@@ -118,15 +121,15 @@ fn outlook(shred: &ShredRow, state: &Destructions) -> String {
 }
 
 fn value(shred: &ShredRow, state: &Destructions) -> Value {
-    let (mut value, is_waiting) = (key_orders::describe(shred), shred.state == ShredState::Waiting);
+    let (mut value, is_waiting) = (requests::describe(shred), shred.state == ShredState::Waiting);
     value["due"] = json!(state.clock.date_of(shred.due_ms).filter(|_| is_waiting).map(time_text));
     value["held_by"] = json!(shred.obstacle(state).filter(|_| is_waiting));
     value
 }
 
 async fn list(operator: &Operator) -> Result<Report, Error> {
-    let state = key_queries::destructions(&operator.client).await?;
-    let shreds = key_queries::shreds(&operator.client).await?;
+    let state = queries::destructions(&operator.client).await?;
+    let shreds = queries::shreds(&operator.client).await?;
     let cells = |shred: &ShredRow| {
         let (by, state_name) = (shred.ordered.by.clone(), shred.state.name().into());
         vec![shred.job.to_string(), subject(shred), by, state_name, outlook(shred, &state)]
@@ -137,8 +140,8 @@ async fn list(operator: &Operator) -> Result<Report, Error> {
 }
 
 async fn show(operator: &Operator, job: JobId) -> Result<Report, Error> {
-    let shred = key_queries::shred(&operator.client, job).await?;
-    let state = key_queries::destructions(&operator.client).await?;
+    let shred = queries::shred(&operator.client, job).await?;
+    let state = queries::destructions(&operator.client).await?;
     let names: Vec<&str> = shred.buckets.iter().map(|of| of.name.as_str()).collect();
     let ordered = &shred.ordered;
     let lines = [

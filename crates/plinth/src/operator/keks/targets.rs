@@ -2,13 +2,13 @@
 
 use super::command::Target;
 use crate::operator::client::Operator;
-use plinth_node::error::{Error, ErrorCode};
-use plinth_node::key_queries;
-use plinth_node::wording::time_text;
-use plinth_protocol::destruction::Destructions;
+use plinth_keys::queries;
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_node::admin::wording::time_text;
+use plinth_protocol::keys::destruction::Destructions;
+use plinth_protocol::keys::rotation::KeyTarget;
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX};
 use plinth_protocol::object::BucketRow;
-use plinth_protocol::rotation::KeyTarget;
 
 /// Returns when the key clock shows a time, at the earliest.
 pub(super) fn date_of(state: &Destructions, due_ms: u64) -> String {
@@ -42,7 +42,7 @@ pub(super) async fn find(operator: &Operator, target: &Target) -> Result<KeyTarg
         (None, Some(account)) => {
             let target = KeyTarget::Account(account.clone());
             let has_none = buckets_of(operator, account).await?.is_empty()
-                && key_queries::rings(&operator.client, &target).await?.is_empty();
+                && queries::rings(&operator.client, &target).await?.is_empty();
             match has_none {
                 true => Err(Error::new(ErrorCode::NotFound, format!("no bucket belongs to an account {account}"))),
                 false => Ok(target),

@@ -1,7 +1,7 @@
 //! The command line of `plinth quota`.
 
 use clap::{Args, Subcommand};
-use plinth_node::quantities;
+use plinth_local::quantities;
 
 /// Lowest bandwidth that can be set. Below it, clients would give up on their bodies.
 const BYTES_PER_S_MIN: u64 = 1 << 20;

@@ -1,7 +1,7 @@
 //! The command line of `plinth replication`.
 
 use clap::Subcommand;
-use plinth_node::quantities::duration;
+use plinth_local::quantities::duration;
 use std::time::Duration;
 
 /// Commands for the replication of buckets.

@@ -3,8 +3,8 @@
 use crate::operator::client::Operator;
 use plinth_iam::arn;
 use plinth_iam::directory::{Directory, account_id};
-use plinth_node::error::{Error, ErrorCode};
-use plinth_protocol::map::FEATURE_LEVEL_ELEVEN;
+use plinth_node::admin::error::{Error, ErrorCode};
+use plinth_protocol::cluster::map::FEATURE_LEVEL_ELEVEN;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::replication::SENDERS_MAX;
 

@@ -5,8 +5,8 @@ use crate::operator::command::OutputFormat;
 use crate::operator::identities::command::{IdentityCommand, KeyCommand, NewKey};
 use bytes::Bytes;
 use plinth_client::{Client, ClientConfig};
+use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, State};
 use plinth_protocol::iam::{DirectoryEpoch, DirectoryPage};
-use plinth_protocol::map::{ClusterMap, NodeRecord, State};
 use plinth_protocol::meta::{
     ClusterCommand as ClusterChange, Command as Change, GroupQuery, IamCommand as IamChange, MetaRequest, NodeReport,
     TimedReply,
@@ -48,7 +48,7 @@ fn map() -> ClusterMap {
         fragment_bytes_max: 1 << 20,
         name: "fake".into(),
         voters: vec![VOTER],
-        feature_level: plinth_protocol::map::FEATURE_LEVEL,
+        feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
         denied_nodes: vec![],
         revoked_certificates: vec![],
         next_pg: None,
@@ -90,7 +90,12 @@ impl Voter {
             MetaRequest::Query(GroupQuery { query: Query::Kek(_), .. }) => {
                 let key = plinth_iam::secret::draw().into();
                 (
-                    Reply::Kek(plinth_protocol::encryption::KekLoan { version: 1, key, keep_ms: 1000, stored: None }),
+                    Reply::Kek(plinth_protocol::keys::encryption::KekLoan {
+                        version: 1,
+                        key,
+                        keep_ms: 1000,
+                        stored: None,
+                    }),
                     false,
                 )
             }

@@ -2,7 +2,7 @@
 
 use crate::operator::reason;
 use clap::{Args, Subcommand};
-use plinth_node::quantities::duration;
+use plinth_local::quantities::duration;
 use std::time::Duration;
 
 /// The steps of an upgrade. Install the new package on all machines first: that restarts nothing.

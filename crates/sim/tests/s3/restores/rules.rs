@@ -3,9 +3,9 @@
 use super::*;
 use crate::s3::client::OTHER_KEY;
 use crate::s3::snapshots::derive;
+use plinth_protocol::bucket::lifecycle::FilterForm;
 use plinth_protocol::bucket::{BucketChange, BucketRules, Versioning};
 use plinth_protocol::events::{EventKind, EventRule, Notifications};
-use plinth_protocol::lifecycle::FilterForm;
 use plinth_protocol::meta::{BucketAttempt, BucketCommand, ConfigureBucket, CreateBucket, Outcome};
 use plinth_protocol::replication::*;
 use plinth_protocol::{BucketId, GROUP_SYSTEM};

@@ -1,0 +1,79 @@
+//! Changes the configuration of a bucket, and reads its configuration documents.
+
+use crate::bucket::saga;
+use crate::client::{Client, unexpected};
+use crate::share::Tenant;
+use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, DocumentsPage, DocumentsQuery};
+use plinth_protocol::meta::{Outcome, Query, Reply};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long the question for a page of documents may take.
+const DOCUMENTS_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Client {
+    /// Changes the configuration of a bucket. The outcome is its new row, once every shard decides by it, or a refusal.
+    pub async fn configure_bucket(&self, bucket: &BucketRow, change: BucketChange) -> Result<Outcome, Failure> {
+        self.configure_bucket_at(bucket, change, None).await
+    }
+
+    /// As [`Client::configure_bucket`]. With a revision, it is refused as `PreconditionFailed` if the bucket has another.
+    pub async fn configure_bucket_at(
+        &self,
+        bucket: &BucketRow,
+        change: BucketChange,
+        revision: Option<u64>,
+    ) -> Result<Outcome, Failure> {
+        let configure = plinth_protocol::meta::ConfigureBucket { bucket: bucket.bucket, change, revision };
+        let outcome = saga::configure(&self.groups(), configure).await;
+        self.inner.buckets.forget(&bucket.name);
+        outcome
+    }
+
+    /// Returns a page of a bucket's documents, with every change that was acknowledged. Fails with `NotFound` if the
+    /// bucket has gone.
+    pub async fn documents(&self, query: DocumentsQuery) -> Result<DocumentsPage, Failure> {
+        match self.query(GROUP_SYSTEM, Query::Documents(query), Instant::now() + DOCUMENTS_TIMEOUT).await? {
+            Reply::Documents(page) => Ok(page),
+            Reply::Absent(_) => Err(Failure::new(FailureKind::NotFound, "the bucket has gone")),
+            _ => Err(unexpected("Documents")),
+        }
+    }
+
+    /// Has `meter` told the tenant and the bytes whenever [`Client::cached_document`] must fetch. The first meter stays.
+    pub fn meter_documents(&self, meter: impl Fn(&Tenant, u64) + Send + Sync + 'static) {
+        self.inner.buckets.meter.get_or_init(|| Box::new(meter));
+    }
+
+    /// Returns a bucket's only document of a kind, at least as new as the row. The system group is asked once for each
+    /// revision, and never about a kind that the row does not list.
+    pub async fn cached_document<T: Wire + Send + Sync + 'static>(
+        &self,
+        bucket: &BucketRow,
+        kind: DocumentKind,
+    ) -> Result<Option<Arc<T>>, Failure> {
+        if !bucket.documents.contains(&kind) {
+            return Ok(None);
+        }
+        if let Some(known) = self.inner.buckets.document(bucket, kind) {
+            return Ok(Some(known));
+        }
+        let query = DocumentsQuery { bucket: bucket.bucket, from: DocumentName { kind, id: String::new() }, limit: 1 };
+        let page = match Box::pin(self.documents(query)).await {
+            Err(failure) if failure.kind == FailureKind::NotFound => return Ok(None),
+            page => page?,
+        };
+        let Some(document) = page.documents.first() else { return Ok(None) };
+        if let Some(meter) = self.inner.buckets.meter.get() {
+            meter(&self.tenant, document.content.len() as u64);
+        }
+        let unreadable = |error| Failure::new(FailureKind::Corrupt, format!("{kind:?} of {}: {error}", bucket.bucket));
+        let content = Arc::new(T::decode(&document.content).map_err(unreadable)?);
+        self.inner.buckets.put_document((bucket.bucket, kind), page.revision, content.clone(), document.content.len());
+        Ok(Some(content))
+    }
+}

@@ -1,0 +1,244 @@
+//! The cluster view: the cluster map, indexed by what the data path looks up, with the health of each disk; and the
+//! choice of a placement group for a new stripe.
+
+use crate::cluster::health::DiskHealth;
+use crate::rng::Chance;
+use plinth_protocol::cluster::map::{
+    ClusterMap, FEATURE_LEVEL_FOUR, FragmentPlace, PlacementGroup, State, place_fragment,
+};
+use plinth_protocol::cluster::map_changes::MapCursor;
+use plinth_protocol::meta::{DueDelete, LeftCopies, Query};
+use plinth_protocol::stripe::{Code, StripeRef};
+use plinth_protocol::{DiskId, FragmentId, GROUP_SYSTEM, GroupId, Incarnation, NodeId, PgId};
+use plinth_transport::Peer;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+/// How many placement groups are looked at to find two without a bad disk.
+const DRAWS_MAX: usize = 8;
+
+/// Where a fragment lives: a disk, its node and its health.
+pub(crate) struct Location {
+    pub(crate) disk: DiskId,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) peer: Arc<Peer>,
+    /// Whether group 0 has both disk and node as serving.
+    pub(crate) up: bool,
+    /// Whether reads are worth a try: group 0 has neither disk nor node as not serving.
+    pub(crate) readable: bool,
+    /// Whether group 0 has given the disk up, and all that it held.
+    pub(crate) given_up: bool,
+    /// Whether group 0 has it as slow or suspect: it is read last.
+    pub(crate) ejected: bool,
+    /// Whether it refuses all writes because of its damage.
+    pub(crate) failing: bool,
+    /// Whether it is ejected, cordoned or damaged: new stripes go elsewhere if they can.
+    marked: bool,
+    pub(crate) health: Arc<DiskHealth>,
+}
+
+/// The map under one epoch, indexed.
+pub(crate) struct ClusterView {
+    pub(crate) map: Arc<ClusterMap>,
+    /// The map's revision; 0 if the cluster has told none.
+    pub(crate) revision: u64,
+    locations: HashMap<DiskId, Arc<Location>>,
+    peers: HashMap<NodeId, Arc<Peer>>,
+    /// Positions in `map.pgs` of the groups that take new stripes, each with the sum of free bytes
+    /// of the groups up to and including it.
+    open: Vec<(usize, u64)>,
+}
+
+impl ClusterView {
+    /// Indexes a map. The health of disks that the previous view knows is kept.
+    pub(crate) fn new(map: ClusterMap, before: Option<&ClusterView>) -> Self {
+        let peers = map.nodes.iter().map(|node| {
+            let peer = Peer { node: node.node, incarnation: Some(node.incarnation), address: node.address.clone() };
+            (node.node, Arc::new(peer))
+        });
+        let peers: HashMap<NodeId, Arc<Peer>> = peers.collect();
+        let mut locations = HashMap::with_capacity(map.disks.len());
+        for disk in &map.disks {
+            let Some(peer) = peers.get(&disk.node) else { continue };
+            let node_state = map.node(disk.node).map_or(State::Retired, |node| node.state);
+            let silent = |state| matches!(state, State::Down | State::Failed | State::Retired);
+            let known = before.and_then(|view| view.locations.get(&disk.disk));
+            let same = known.filter(|location| location.incarnation == disk.incarnation);
+            let location = Location {
+                disk: disk.disk,
+                incarnation: disk.incarnation,
+                peer: peer.clone(),
+                up: node_state == State::Up && disk.state == State::Up,
+                readable: !silent(node_state) && !silent(disk.state),
+                given_up: matches!(disk.state, State::Failed | State::Retired),
+                ejected: disk.ejection().is_some(),
+                failing: disk.is_failing(),
+                marked: !disk.marks.is_empty(),
+                health: same.map_or_else(Arc::default, |location| location.health.clone()),
+            };
+            locations.insert(disk.disk, Arc::new(location));
+        }
+        let mut view = ClusterView { map: Arc::new(map), revision: 0, locations, peers, open: Vec::new() };
+        view.open = view.weigh();
+        view
+    }
+
+    /// Lists the open groups of the map's code with the running sum of their free bytes.
+    fn weigh(&self) -> Vec<(usize, u64)> {
+        let free: HashMap<DiskId, u64> = self
+            .map
+            .disks
+            .iter()
+            .map(|disk| (disk.disk, disk.size_bytes.saturating_sub(disk.used_bytes.unwrap_or(0))))
+            .collect();
+        let mut sum = 0;
+        let mut open = Vec::new();
+        for (position, pg) in self.map.pgs.iter().enumerate() {
+            let usable = !pg.closed && pg.code == self.map.code && pg.disks.len() == pg.code.width();
+            if usable && pg.disks.iter().all(|disk| self.locations.contains_key(disk)) {
+                // In whole MiB and at least one, so that full groups can still be drawn as a last resort.
+                let room = pg.disks.iter().map(|disk| free[disk] >> 20).min().unwrap_or(0);
+                sum = u64::saturating_add(sum, room.max(1));
+                open.push((position, sum));
+            }
+        }
+        open
+    }
+
+    /// Returns the question for what has changed since this map.
+    pub(crate) fn map_query(&self) -> Query {
+        match self.map.feature_level {
+            1..FEATURE_LEVEL_FOUR => Query::Map(Some(self.map.epoch)),
+            _ => Query::MapChanges(MapCursor { revision: self.revision, after: None }),
+        }
+    }
+
+    /// Returns the code of new stripes.
+    pub(crate) fn code(&self) -> Code {
+        self.map.code
+    }
+
+    /// Returns a disk.
+    pub(crate) fn location(&self, disk: DiskId) -> Option<&Arc<Location>> {
+        self.locations.get(&disk)
+    }
+
+    /// Returns where a fragment of a stripe belongs by the current map.
+    pub(crate) fn fragment_place(&self, stripe: &StripeRef, index: u8) -> Option<&Arc<Location>> {
+        let disk = self.map.pg(stripe.pg)?.disks.get(stripe.slot(index))?;
+        self.locations.get(disk)
+    }
+
+    /// Returns where a fragment of a stripe is by the current map: on the disk before, where its slot has moved since the
+    /// stripe was written and that disk is being emptied. None where it was lost with that disk.
+    pub(crate) fn fragment_location(&self, stripe: &StripeRef, index: u8) -> Option<&Arc<Location>> {
+        let moved = &self.map.pg(stripe.pg)?.moved;
+        if moved.is_empty() && stripe.away.is_none() {
+            return self.fragment_place(stripe, index);
+        }
+        match place_fragment(moved, stripe, index) {
+            FragmentPlace::Present => self.fragment_place(stripe, index),
+            // Also where it has failed since: it may still be read when nothing else can.
+            FragmentPlace::Earlier(disk) => self.locations.get(&disk),
+            FragmentPlace::Lost => None,
+        }
+    }
+
+    /// Returns every disk that may have a fragment of a stripe: that of its slot, and the one before while it is being
+    /// emptied. None where the map does not know the disk of the slot.
+    pub(crate) fn fragment_places(&self, stripe: &StripeRef, index: u8) -> Option<Vec<&Arc<Location>>> {
+        let place = self.fragment_place(stripe, index)?;
+        let of_slot = self.map.pg(stripe.pg)?.moved.iter().filter(|moved| moved.slot as usize == stripe.slot(index));
+        let earlier = of_slot.filter_map(|moved| self.locations.get(moved.from.as_ref()?));
+        Some(std::iter::once(place).chain(earlier).collect())
+    }
+
+    /// Returns the copies that slots have left behind on a disk. What belongs there by now is none of them: its slot
+    /// has returned, and may be leaving again. None where this map is older than the copies.
+    pub(crate) fn left_copies(
+        &self,
+        stripe: &StripeRef,
+        left: &LeftCopies,
+    ) -> Option<Vec<(&Arc<Location>, FragmentId)>> {
+        let pg = self.map.pg(stripe.pg).filter(|pg| pg.generation >= stripe.generation)?;
+        let location = self.locations.get(&left.disk)?;
+        let is_left = |index: &u8| {
+            let mut later = pg.moved.iter().filter(|moved| moved.since > stripe.generation);
+            left.fragments & 1 << *index != 0
+                && !later.any(|moved| moved.slot as usize == stripe.slot(*index) && moved.from == Some(left.disk))
+                && pg.disks.get(stripe.slot(*index)).is_some_and(|disk| *disk != left.disk)
+        };
+        Some(stripe.indexes().filter(is_left).map(|index| (location, stripe.fragment(index))).collect())
+    }
+
+    /// Returns the placement groups of the old copies that rows name on a disk, each with its generation in this map.
+    pub(crate) fn generations_of_copies(&self, rows: &[DueDelete], disk: DiskId) -> Vec<(PgId, u32)> {
+        let rows = rows.iter().filter(|row| row.copies.as_ref().is_some_and(|left| left.disk == disk));
+        let groups = rows.flat_map(|row| &row.stripes).filter_map(|stripe| self.map.pg(stripe.pg));
+        groups.map(|pg| (pg.pg, pg.generation)).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Returns how to reach a node.
+    pub(crate) fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
+        self.peers.get(&node).cloned()
+    }
+
+    /// Returns the voters of a group.
+    pub(crate) fn voters(&self, group: GroupId) -> &[NodeId] {
+        if group == GROUP_SYSTEM {
+            return &self.map.voters;
+        }
+        self.map.shards.iter().find(|shard| shard.group == group).map_or(&[], |shard| &shard.voters)
+    }
+
+    /// Returns the object shards' groups, each once.
+    pub(crate) fn shard_groups(&self) -> BTreeSet<GroupId> {
+        self.map.shards.iter().map(|shard| shard.group).collect()
+    }
+
+    /// Chooses a placement group for a new stripe: two drawn by free space, then the one whose
+    /// busiest disk is least loaded. Groups with disks that are down, struck, full or in `shunned`
+    /// are taken only where no other exists, those with the fewest such disks first.
+    pub(crate) fn choose_pg(&self, chance: &Chance, now_ms: u64, shunned: &[DiskId]) -> Option<&PlacementGroup> {
+        let (_, total) = *self.open.last()?;
+        let mut sound: Vec<&PlacementGroup> = Vec::with_capacity(2);
+        for _ in 0..DRAWS_MAX {
+            let draw = chance.below(total);
+            let pg = &self.map.pgs[self.open[self.open.partition_point(|&(_, sum)| sum <= draw)].0];
+            if self.bad_disks(pg, now_ms, shunned) == (0, 0) {
+                sound.push(pg);
+            }
+            if sound.len() == 2 {
+                break;
+            }
+        }
+        match sound[..] {
+            [] => self.choose_among_all(chance, now_ms, shunned),
+            [only] => Some(only),
+            [one, other, ..] => Some(if self.load(one) <= self.load(other) { one } else { other }),
+        }
+    }
+
+    /// Looks at every open group, from a random one on, for the fewest bad disks and then the least load.
+    fn choose_among_all(&self, chance: &Chance, now_ms: u64, shunned: &[DiskId]) -> Option<&PlacementGroup> {
+        let start = chance.below(self.open.len() as u64) as usize;
+        let (before, from) = self.open.split_at(start);
+        let groups = from.iter().chain(before).map(|&(position, _)| &self.map.pgs[position]);
+        groups.min_by_key(|pg| (self.bad_disks(pg, now_ms, shunned), self.load(pg)))
+    }
+
+    /// Counts the disks that would fail a write, and those that are only marked: a mark never makes a group lose to
+    /// one that can't be written.
+    fn bad_disks(&self, pg: &PlacementGroup, now_ms: u64, shunned: &[DiskId]) -> (usize, usize) {
+        pg.disks.iter().fold((0, 0), |(bad, marked), disk| {
+            let location = &self.locations[disk];
+            let is_bad =
+                shunned.contains(disk) || !location.up || location.failing || !location.health.takes_stripes(now_ms);
+            (bad + usize::from(is_bad), marked + usize::from(location.marked))
+        })
+    }
+
+    fn load(&self, pg: &PlacementGroup) -> u64 {
+        pg.disks.iter().map(|disk| self.locations[disk].health.load()).max().unwrap_or(0)
+    }
+}

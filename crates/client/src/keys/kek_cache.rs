@@ -1,0 +1,59 @@
+//! The client's cache of leased key-encryption keys (KEKs). Each is kept until its key lease (`Loan`) ends.
+
+use crate::keys::sealing::Kek;
+use plinth_protocol::Failure;
+use plinth_protocol::keys::encryption::KekScope;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
+
+/// Most KEKs that are remembered; beyond them the memory starts anew.
+const KEKS_MAX: usize = 100_000;
+
+/// A scope, and a version or the one for new keys.
+pub(crate) type Name = (KekScope, Option<u32>);
+
+/// An answer, and until when it counts.
+#[derive(Clone)]
+pub(crate) struct Loan {
+    pub(crate) kek: Result<Arc<Kek>, Failure>,
+    pub(crate) until: Instant,
+    pub(crate) renew: Instant,
+}
+
+pub(crate) enum Entry {
+    /// All who want it wait for one question.
+    Asking(Arc<OnceCell<Loan>>),
+    Known(Loan),
+}
+
+/// The borrowed KEKs.
+#[derive(Default)]
+pub(crate) struct Keks(Mutex<BTreeMap<Name, Entry>>);
+
+impl Keks {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, Entry>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Wipes what has been kept for long enough.
+    pub(crate) fn forget_old(&self) {
+        let now = Instant::now();
+        self.lock().retain(|_, entry| match entry {
+            Entry::Asking(asking) => Arc::strong_count(asking) > 1,
+            Entry::Known(loan) => loan.until > now,
+        });
+    }
+
+    pub(crate) fn keep(&self, (scope, version): Name, loan: &Loan) {
+        let mut known = self.lock();
+        if known.len() >= KEKS_MAX {
+            known.clear();
+        }
+        if let Ok(kek) = &loan.kek {
+            known.insert((scope, Some(kek.version)), Entry::Known(loan.clone()));
+        }
+        known.insert((scope, version), Entry::Known(loan.clone()));
+    }
+}

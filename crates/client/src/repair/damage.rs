@@ -1,0 +1,129 @@
+//! Repairs the fragments that a disk has quarantined as damaged, after a scrub, a read or a start found the damage.
+//!
+//! Each is rebuilt in place from the other fragments of its stripe. The metadata decides whether a fragment is still
+//! needed; the fragment itself only names the row to look up.
+
+use crate::client::Client;
+use crate::cluster::view::ClusterView;
+use crate::read::check_stripe;
+use futures_util::StreamExt;
+use plinth_protocol::storage::DamagedFragment;
+use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
+use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, StripeId};
+
+/// Fragments that are written anew at a time: a small share of disks and network, clients come first.
+const MENDS_AT_A_TIME: usize = 4;
+
+/// What has come of one page of a disk's damaged fragments.
+#[derive(Debug, Clone, Copy)]
+pub struct MendedPage {
+    /// Its last fragment, if another page follows.
+    pub next: Option<FragmentId>,
+    /// Whether each fragment is recorded in its shard, or is needed by no row.
+    pub is_recorded: bool,
+}
+
+impl Client {
+    /// Returns the disks that serve and have reported damage, as the map has it.
+    pub fn damaged_disks(&self) -> Vec<DiskId> {
+        let view = self.view();
+        let damaged = view.map.disks.iter().filter(|disk| disk.quarantined.is_some_and(|count| count > 0));
+        damaged.map(|disk| disk.disk).filter(|disk| view.location(*disk).is_some_and(|location| location.up)).collect()
+    }
+
+    /// Records one page of the fragments that a disk keeps as damaged, after the given one. With `may_mend`, also writes
+    /// them anew.
+    ///
+    /// What no row refers to stays as it is: its object may not be published yet, or its deletion waits for its time.
+    pub async fn mend_disk(
+        &self,
+        disk: DiskId,
+        after: Option<FragmentId>,
+        may_mend: bool,
+    ) -> Result<MendedPage, Failure> {
+        let view = self.view();
+        let nowhere = || Failure::new(FailureKind::Unavailable, "the disk does not serve");
+        let location = view.location(disk).filter(|location| location.up).ok_or_else(nowhere)?;
+        let page = self.damaged_fragments(location, after).await?;
+        let next = page.fragments.last().map(|damaged| damaged.fragment).filter(|_| page.more);
+        let mend = |damaged: DamagedFragment| async move {
+            let fragment = damaged.fragment;
+            let traced = self.mend_damaged(disk, damaged, may_mend).await;
+            traced.inspect_err(|failure| tracing::debug!(%fragment, %disk, %failure, "damage not recorded")).is_ok()
+        };
+        let traced: Vec<bool> =
+            futures_util::stream::iter(page.fragments).map(mend).buffered(MENDS_AT_A_TIME).collect().await;
+        Ok(MendedPage { next, is_recorded: !traced.contains(&false) })
+    }
+
+    /// Records a damaged fragment if a row needs it on this disk, and tries to write it anew. Fails if it may be needed
+    /// and is not recorded.
+    async fn mend_damaged(&self, disk: DiskId, damaged: DamagedFragment, may_mend: bool) -> Result<(), Failure> {
+        let DamagedFragment { fragment, header } = damaged;
+        let header = match header {
+            Some(header) => Some(header),
+            None => self.header_of_neighbour(&self.view(), disk, fragment).await,
+        };
+        let nameless = || Failure::new(FailureKind::NotFound, "no fragment of the stripe names its owner");
+        let owner = header.and_then(|header| header.owner).ok_or_else(nameless)?;
+        let Some(stripe) = self.stripe_of(owner.clone(), fragment.stripe).await? else { return Ok(()) };
+        check_stripe(&stripe)?;
+        let is_here = stripe.indexes().any(|index| index == fragment.index)
+            && self.view().fragment_location(&stripe, fragment.index).is_some_and(|location| location.disk == disk);
+        if is_here {
+            self.record_damage(&owner, &stripe).await?;
+        }
+        if is_here
+            && may_mend
+            && let Err(failure) = self.mend_missing(&stripe, fragment.index).await
+        {
+            tracing::debug!(%fragment, %disk, %failure, "damaged fragment not written anew");
+        }
+        Ok(())
+    }
+
+    /// Asks the owner's row for a stripe; none where it doesn't refer to it, or no more.
+    pub(crate) async fn stripe_of(&self, owner: Owner, stripe: StripeId) -> Result<Option<StripeRef>, Failure> {
+        let stripes = self.stripes_of(self.group_of(owner.bucket, &owner.key), owner).await?;
+        Ok(stripes.into_iter().find(|known| known.stripe == stripe))
+    }
+
+    /// Looks for the header of another fragment of the stripe, where the damaged one has lost its own: on the disks of
+    /// each placement group that would have placed it here.
+    async fn header_of_neighbour(
+        &self,
+        view: &ClusterView,
+        disk: DiskId,
+        fragment: FragmentId,
+    ) -> Option<FragmentHeader> {
+        for pg in view.map.pgs.iter().filter(|pg| pg.disks.contains(&disk)) {
+            let (k, m) = (pg.code.k, pg.code.m);
+            // Enough of a reference to find its places. Every stripe has its first data fragment, and all of parity.
+            let guess = StripeRef {
+                stripe: fragment.stripe,
+                pg: pg.pg,
+                generation: pg.generation,
+                code: pg.code,
+                payload_bytes: 1,
+                fragment_payload_bytes: 1,
+                missing: None,
+                plain_bytes: None,
+                sealing: None,
+                pack_offset: None,
+                away: None,
+            };
+            if view.fragment_place(&guess, fragment.index).is_none_or(|location| location.disk != disk) {
+                continue;
+            }
+            for index in std::iter::once(0).chain(k..k.saturating_add(m)).filter(|index| *index != fragment.index) {
+                let Some(location) = view.fragment_place(&guess, index).filter(|place| place.readable) else {
+                    continue;
+                };
+                if let Ok(Some(header)) = self.fragment_header(location, guess.fragment(index)).await {
+                    return Some(header);
+                }
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,227 @@
+//! Writes one fragment to the disk where it belongs: a missing (`owed`) fragment, or one that is still on the former
+//! disk of a slot that has moved.
+//!
+//! A gateway asks the storage node of the destination disk to do the work, so that the data does not pass through
+//! gateways. If that node fails, the gateway does the work itself. Either way the gateway records the result.
+
+use crate::client::{Client, unexpected};
+use crate::cluster::view::{ClusterView, Location};
+use crate::read::check_stripe;
+use bytes::Bytes;
+use plinth_env::{RarePath, reached};
+use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::frame::fragment_bytes;
+use plinth_protocol::meta::{Command, FilledIn, JobCommand, Outcome, RefusalKind};
+use plinth_protocol::repair::{
+    Foreground, OweDamaged, RebuildFragment, Rebuilt, RepairRequest, TicketAction, TicketScope,
+};
+use plinth_protocol::storage::IoClass;
+use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, Method, NodeId, PgId, StripeId};
+use plinth_transport::{BoxFuture, Call};
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long one request to a shard may take.
+const META_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a worker may take to answer a ping, and the system group to issue its ticket.
+const TICKET_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a worker may take for one fragment.
+const REBUILD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A storage node that has a ticket to rebuild fragments for this gateway.
+#[derive(Debug)]
+pub struct Worker {
+    node: NodeId,
+    fence: u64,
+    /// Set once it has failed at something that the gateway could do: it is not asked again under this ticket.
+    is_bypassed: AtomicBool,
+}
+
+/// Why a fragment was not filled in.
+#[derive(Debug)]
+pub enum Unfilled {
+    /// Its disk does not take it, and would not take others.
+    Disk(Failure),
+    /// The reason concerns this stripe, or the metadata.
+    Stripe(Failure),
+}
+
+impl Client {
+    /// Gets a storage node a ticket for these stripes.
+    ///
+    /// Fails with `Conflict` if another gateway directs the node. After any other failure the caller may do the work itself.
+    pub async fn engage(&self, node: NodeId, stripes: BTreeMap<PgId, Vec<StripeId>>) -> Result<Worker, Failure> {
+        let unable = |text: &str| Failure::new(FailureKind::Unavailable, format!("{node} {text}"));
+        let peer = self.view().peer(node).ok_or_else(|| unable("is not on the map"))?;
+        // An older node would close the connection, with the requests of clients on it.
+        let ping = Call { method: Method::Ping, header: Bytes::new(), payload: Vec::new(), deadline: TICKET_TIMEOUT };
+        let answer = self.inner.link.call(&peer, ping).await.map_err(|failure| unable(&failure.text))?;
+        if !self.has_level(FEATURE_LEVEL_FOUR) || u32::decode(&answer.header).unwrap_or(0) < FEATURE_LEVEL_FOUR {
+            return Err(unable("or the metadata nodes run an older version"));
+        }
+        let scope = TicketScope { gateway: self.config().node, worker: node, action: TicketAction::Read, stripes };
+        let issue = Command::Job(JobCommand::IssueTicket(scope));
+        match self.mutate(GROUP_SYSTEM, issue, None, Instant::now() + TICKET_TIMEOUT).await? {
+            Outcome::Ticket(fence) => Ok(Worker { node, fence, is_bypassed: AtomicBool::new(false) }),
+            Outcome::Refused(refusal) if refusal.kind == RefusalKind::JobConflict => {
+                Err(Failure::new(FailureKind::Conflict, refusal.text))
+            }
+            Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Unavailable, refusal.text)),
+            _ => Err(unexpected("IssueTicket")),
+        }
+    }
+
+    /// Makes a fragment durable where it belongs, and records that in its shard. Returns what the worker has told of its
+    /// load, if the worker did it.
+    pub fn fill_in<'a>(
+        &'a self,
+        group: GroupId,
+        (owner, stripe): &'a (Owner, StripeRef),
+        index: u8,
+        worker: Option<&'a Worker>,
+    ) -> BoxFuture<'a, Result<Option<Foreground>, Unfilled>> {
+        Box::pin(async move {
+            check_stripe(stripe).map_err(Unfilled::Stripe)?;
+            let view = self.view();
+            let nowhere = || Unfilled::Disk(Failure::new(FailureKind::Unavailable, "the disk does not serve"));
+            let location = view.fragment_place(stripe, index).filter(|location| location.up).ok_or_else(nowhere)?;
+            let (fragment, mut load) = (stripe.fragment(index), None);
+            // The put that the writer gave up may have arrived after all.
+            if !self.has_fragment(location, fragment).await.map_err(Unfilled::Disk)? {
+                let whole = StripeRef { missing: None, away: None, ..stripe.clone() };
+                let header = FragmentHeader {
+                    fragment,
+                    stripe: whole,
+                    owner: Some(owner.clone()),
+                    made: self.made(),
+                    envelope: None,
+                    is_compressed: false,
+                    kek: None,
+                };
+                let worker =
+                    worker.filter(|worker| worker.node == location.peer.node && !worker.is_bypassed.load(Relaxed));
+                if let Some(worker) = worker {
+                    match self.order_rebuild(&view, location, worker, stripe, header.clone()).await {
+                        Ok(told) => load = Some(told),
+                        Err(failure) => tracing::info!(%fragment, worker = %worker.node, %failure, "a worker failed"),
+                    }
+                }
+                if load.is_none() {
+                    self.write_fragment(&view, location, stripe, header).await?;
+                    worker.inspect(|worker| worker.is_bypassed.store(true, Relaxed));
+                }
+                self.inner.counters.fill_in_bytes.add(fragment_bytes(stripe.fragment_payload(index)) as u64);
+            }
+            self.record_filled(&view, group, owner, stripe, index).await.map_err(Unfilled::Stripe)?;
+            reached(RarePath::FragmentFilledIn);
+            self.inner.counters.fragments_filled_in.add(1);
+            self.inner.counters.fragments_by_workers.add(u64::from(load.is_some()));
+            Ok(load)
+        })
+    }
+
+    async fn order_rebuild(
+        &self,
+        view: &ClusterView,
+        location: &Location,
+        worker: &Worker,
+        stripe: &StripeRef,
+        header: FragmentHeader,
+    ) -> Result<Foreground, Failure> {
+        let order = RepairRequest::Rebuild(RebuildFragment {
+            fence: worker.fence,
+            disk: location.disk,
+            incarnation: location.incarnation,
+            generation: view.map.pg(stripe.pg).map_or(0, |pg| pg.generation),
+            stripe: stripe.clone(),
+            header,
+        });
+        let call =
+            Call { method: Method::Repair, header: order.to_bytes(), payload: Vec::new(), deadline: REBUILD_TIMEOUT };
+        let rebuilt = Rebuilt::decode(&self.inner.link.call(&location.peer, call).await?.header)?;
+        for index in stripe.indexes().filter(|index| rebuilt.damaged >> index & 1 == 1) {
+            self.note_damage(stripe, index, &Failure::new(FailureKind::Corrupt, "as a worker says"));
+        }
+        reached(RarePath::RebuiltByWorker);
+        Ok(rebuilt.foreground)
+    }
+
+    /// Does a worker's work in this process.
+    async fn write_fragment(
+        &self,
+        view: &ClusterView,
+        location: &Location,
+        stripe: &StripeRef,
+        header: FragmentHeader,
+    ) -> Result<(), Unfilled> {
+        let fragment = header.fragment;
+        let frames = self.fragment_for(view, stripe, fragment.index).await.map_err(Unfilled::Stripe)?;
+        let Err(failure) = self.put_fragment(location, IoClass::Repair, header, frames).await else { return Ok(()) };
+        match failure.kind {
+            // Somebody else filled it in meanwhile, or deleted the object.
+            FailureKind::Conflict if self.has_fragment(location, fragment).await.map_err(Unfilled::Disk)? => Ok(()),
+            FailureKind::Conflict | FailureKind::Invalid | FailureKind::Corrupt => Err(Unfilled::Stripe(failure)),
+            _ => Err(Unfilled::Disk(failure)),
+        }
+    }
+
+    /// Records that a fragment is durable where this view has its place.
+    pub(crate) async fn record_filled(
+        &self,
+        view: &ClusterView,
+        group: GroupId,
+        owner: &Owner,
+        stripe: &StripeRef,
+        index: u8,
+    ) -> Result<(), Failure> {
+        let generation = view.map.pg(stripe.pg).map(|pg| pg.generation);
+        let done = FilledIn { owner: owner.clone(), stripe: stripe.stripe, fragments: 1 << index, generation };
+        self.mutate(group, Command::Job(JobCommand::FillIn(done)), None, Instant::now() + META_TIMEOUT).await.map(drop)
+    }
+
+    /// Records a fragment as owed if its own disk confirms that it is damaged or absent. Returns the shard and the owner
+    /// if it was recorded.
+    pub(crate) async fn owe_damaged(
+        &self,
+        location: &Location,
+        owner: Option<&Owner>,
+        stripe: &StripeRef,
+        index: u8,
+    ) -> Option<(GroupId, Owner)> {
+        let is_place = self.view().fragment_place(stripe, index).is_some_and(|place| place.disk == location.disk);
+        let owner = owner.filter(|_| is_place && self.has_level(FEATURE_LEVEL_FOUR))?;
+        if self.has_fragment(location, stripe.fragment(index)).await.ok()? {
+            return None;
+        }
+        let group = self.group_of(owner.bucket, &owner.key);
+        let owe = JobCommand::OweDamaged(OweDamaged { owner: owner.clone(), stripe: stripe.clone(), index });
+        let outcome = self.mutate(group, Command::Job(owe), None, Instant::now() + META_TIMEOUT).await;
+        (outcome == Ok(Outcome::Changed(1))).then(|| (group, owner.clone()))
+    }
+
+    /// A worker's part: reads from other disks by its ticket. Returns the frames of the fragment, and as bits the other
+    /// fragments that it found damaged.
+    pub fn frames_for<'a>(&'a self, order: &'a RebuildFragment) -> BoxFuture<'a, Result<(Bytes, u32), Failure>> {
+        Box::pin(async move {
+            let (stripe, fragment) = (&order.stripe, order.header.fragment);
+            check_stripe(stripe)?;
+            if !stripe.indexes().any(|index| stripe.fragment(index) == fragment) {
+                return Err(Failure::new(FailureKind::Invalid, format!("{fragment} is not of {}", stripe.stripe)));
+            }
+            if self.map().pg(stripe.pg).is_none_or(|pg| pg.generation < order.generation) {
+                self.refresh_map().await?;
+            }
+            let worker = Client { ticket: Some(order.fence), ..self.clone() };
+            let frames = worker.fragment_for(&self.view(), stripe, fragment.index).await;
+            let mut noted = self.inner.damaged.lock().unwrap_or_else(PoisonError::into_inner);
+            let damaged = stripe.indexes().filter(|index| noted.remove(&stripe.fragment(*index)).is_some());
+            let damaged = damaged.fold(0, |bits, index| bits | 1 << index);
+            Ok((frames?, damaged))
+        })
+    }
+}

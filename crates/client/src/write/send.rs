@@ -1,0 +1,255 @@
+//! Sends the fragments of a stripe to their disks in parallel, and returns once the write quorum has acknowledged.
+
+use crate::client::Client;
+use crate::cluster::view::Location;
+use crate::keys::sealing::DataKey;
+use crate::write::filling::ClosedStripe;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use plinth_env::{InjectedFault, RarePath, injected, reached};
+use plinth_protocol::keys::encryption::{Envelope, KekVersion};
+use plinth_protocol::storage::IoClass;
+use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{DiskId, Failure, FailureKind};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a stripe is sent, each time to another placement group.
+const STRIPE_TRIES_MAX: usize = 4;
+/// Shortest time before a stripe is answered without its slowest fragment: an owed fragment is work
+/// for later and one loss less that the stripe survives until then.
+const WRITE_HEDGE_MIN: Duration = Duration::from_millis(250);
+/// Longest such time.
+const WRITE_HEDGE_MAX: Duration = Duration::from_secs(2);
+/// When a stripe that others of its disks have taken is given up and sent elsewhere: two of its disks
+/// are silent. Where no disk at all has answered by then, the whole is slow, and more writes would
+/// make it slower.
+const WRITE_STALL: Duration = Duration::from_secs(4);
+/// The hedge deadline in multiples of the 95th percentile of writes.
+const WRITE_HEDGE_FACTOR: u32 = 3;
+
+/// How many fragments must be durable before a stripe of `data` data and `parity` parity fragments
+/// is answered: all, or all but one where then still one more than `data` are.
+fn quorum(data: usize, parity: usize) -> usize {
+    if parity >= 2 { data + parity - 1 } else { data + parity }
+}
+
+/// Says of a stripe what its last disk said, in words that hold for the object.
+fn about_the_cluster(failure: Failure) -> Failure {
+    match failure.kind {
+        FailureKind::Full | FailureKind::Busy | FailureKind::Unavailable => failure,
+        _ => Failure { kind: FailureKind::Unavailable, ..failure },
+    }
+}
+
+/// Most bytes of keys in the header of a fragment. Only a long context of SSE-KMS makes more.
+const LABEL_BYTES_MAX: usize = 1400;
+
+/// What a scan of the disks needs to know beside the owner of a stripe.
+#[derive(Clone, Default)]
+pub(crate) struct Label {
+    pub(crate) envelope: Option<Box<Envelope>>,
+    pub(crate) kek: Option<Box<KekVersion>>,
+    pub(crate) is_compressed: bool,
+    /// When the bytes were first written, if they are only written anew now. A scan orders the writes of a key by this time.
+    pub(crate) made: Option<u64>,
+}
+
+impl Label {
+    /// Returns the label of a write; without its keys if they don't fit. A scan can't open SSE-C, and its envelope would let
+    /// the thief of a disk try passwords.
+    pub(crate) fn new(key: Option<&DataKey>, is_compressed: bool) -> Label {
+        let key = key.filter(|key| key.envelope().customer.is_none());
+        let keys = key.and_then(|key| Some((Box::new(key.envelope().clone()), Box::new(key.kek()?.clone()))));
+        let fits = |(envelope, kek): &(Box<Envelope>, Box<KekVersion>)| {
+            envelope.to_wire().len() + kek.to_wire().len() <= LABEL_BYTES_MAX
+        };
+        let (envelope, kek) = keys.filter(fits).unzip();
+        Label { envelope, kek, is_compressed, made: None }
+    }
+}
+
+impl Client {
+    /// Makes a stripe durable; returns how a row refers to it. Fails with `Full`, `Busy` or
+    /// `Unavailable`: what else a disk may answer says nothing about the object.
+    pub(crate) async fn send_stripe(&self, closed: ClosedStripe, label: (Owner, Label)) -> Result<StripeRef, Failure> {
+        let sent = std::pin::pin!(self.send_until_durable(closed, label));
+        self.unless_cut_off(crate::route::majority::STRIPE_PATIENCE, FailureKind::Unavailable, sent).await
+    }
+
+    async fn send_until_durable(&self, mut closed: ClosedStripe, label: (Owner, Label)) -> Result<StripeRef, Failure> {
+        let mut shunned: Vec<DiskId> = Vec::new();
+        let mut tries = 0;
+        loop {
+            tries += 1;
+            match self.try_stripe(&closed, &label, &mut shunned).await {
+                Ok(reference) => {
+                    self.inner.counters.stripes_written.add(1);
+                    self.inner.counters.bytes_written.add(closed.payload_bytes);
+                    return Ok(reference);
+                }
+                Err(failure) if tries == STRIPE_TRIES_MAX => return Err(about_the_cluster(failure)),
+                Err(failure) => {
+                    tracing::info!(stripe = %closed.stripe, %failure, "stripe not durable: sent again elsewhere");
+                    self.inner.counters.stripes_resent.add(1);
+                    // A new id: of the first one, any subset of fragments may exist.
+                    let stripe = self.new_stripe_id().await?;
+                    closed = closed.renamed(stripe, &self.inner.pool);
+                }
+            }
+        }
+    }
+
+    /// Sends a stripe to one placement group. On failure `shunned` has the disks that failed.
+    async fn try_stripe(
+        &self,
+        closed: &ClosedStripe,
+        (owner, label): &(Owner, Label),
+        shunned: &mut Vec<DiskId>,
+    ) -> Result<StripeRef, Failure> {
+        let view = self.view();
+        let none = || Failure::new(FailureKind::Unavailable, format!("no placement group of code {}", closed.code));
+        let pg = view.choose_pg(&self.inner.chance, self.inner.uptime.ms(), shunned).ok_or_else(none)?;
+        if pg.code != closed.code {
+            return Err(Failure::new(FailureKind::Unavailable, "the cluster's code changed while the stripe was made"));
+        }
+        let mut reference = StripeRef {
+            stripe: closed.stripe,
+            pg: pg.pg,
+            generation: pg.generation,
+            code: closed.code,
+            payload_bytes: closed.payload_bytes,
+            fragment_payload_bytes: closed.fragment_payload_bytes,
+            missing: None,
+            plain_bytes: None,
+            sealing: closed.sealing,
+            pack_offset: None,
+            away: None,
+        };
+        let locations: Vec<Arc<Location>> = (closed.fragments.iter())
+            .map(|(index, _)| view.location(pg.disks[reference.slot(*index)]).cloned().ok_or_else(none))
+            .collect::<Result<_, _>>()?;
+        let data = closed.fragments.iter().filter(|(index, _)| *index < closed.code.k).count();
+        let quorum = quorum(data, closed.fragments.len() - data);
+        let spared = self.spared(&locations, locations.len() - quorum);
+        let made = label.made.unwrap_or_else(|| self.made());
+        let puts: FuturesUnordered<_> = (closed.fragments.iter().zip(&locations).enumerate())
+            .filter(|(position, _)| spared >> position & 1 == 0)
+            .map(|(position, ((index, frames), location))| {
+                let header = FragmentHeader {
+                    fragment: reference.fragment(*index),
+                    stripe: reference.clone(),
+                    owner: Some(owner.clone()),
+                    kek: label.kek.clone(),
+                    made,
+                    envelope: label.envelope.clone(),
+                    is_compressed: label.is_compressed,
+                };
+                let put = self.put_fragment(location, IoClass::Write, header, frames.clone());
+                async move { (position, put.await) }
+            })
+            .collect();
+        let durable = self.await_quorum(puts, quorum, &locations, spared, shunned).await?;
+        let owed = (0..closed.fragments.len()).filter(|position| durable >> position & 1 == 0);
+        let missing = owed.fold(0u32, |bits, position| bits | 1 << closed.fragments[position].0);
+        reference.missing = (missing != 0).then_some(missing);
+        Ok(reference)
+    }
+
+    /// Returns the positions, as bits, whose disks get no fragment: known not to answer, and no more of them than the
+    /// quorum can do without. They are owed their fragments; nobody waits for them.
+    fn spared(&self, locations: &[Arc<Location>], most: usize) -> u32 {
+        let now_ms = self.inner.uptime.ms();
+        let bad = |location: &Location| !location.readable || !location.health.takes_stripes(now_ms);
+        let spared = locations.iter().enumerate().filter(|(_, location)| bad(location));
+        let spared = spared.fold(0u32, |bits, (position, _)| bits | 1 << position);
+        // Where the quorum needs one of them, each gets its chance.
+        if spared.count_ones() as usize <= most { spared } else { 0 }
+    }
+
+    /// How long a stripe waits for its slowest fragment.
+    pub(crate) fn write_patience(&self) -> Duration {
+        (self.inner.write_latency.get() * WRITE_HEDGE_FACTOR).clamp(WRITE_HEDGE_MIN, WRITE_HEDGE_MAX)
+    }
+
+    /// Waits until the stripe can be answered; `spared` are the positions that were not sent. Returns the positions that are durable as bits.
+    async fn await_quorum<F>(
+        &self,
+        mut puts: FuturesUnordered<F>,
+        quorum: usize,
+        locations: &[Arc<Location>],
+        spared: u32,
+        shunned: &mut Vec<DiskId>,
+    ) -> Result<u32, Failure>
+    where
+        F: Future<Output = (usize, Result<(), Failure>)>,
+    {
+        let started = Instant::now();
+        let hedge = tokio::time::sleep_until(started + self.write_patience());
+        let stall = tokio::time::sleep_until(started + WRITE_STALL);
+        tokio::pin!(hedge, stall);
+        let (mut stall_due, mut stalled) = (true, false);
+        let (mut durable, mut hedged, mut failed) = (0u32, false, spared.count_ones() as usize);
+        let mut last_failure = None;
+        loop {
+            let count = durable.count_ones() as usize;
+            if count + failed == locations.len() && count >= quorum {
+                self.inner.counters.quorums_short.add(u64::from(failed > 0));
+                return Ok(durable);
+            }
+            if hedged && count >= quorum {
+                self.inner.counters.quorums_hedged.add(1);
+                reached(RarePath::WriteHedged);
+                self.strike_slow(locations, durable | spared);
+                return Ok(if injected(InjectedFault::CountFragmentsUnderWay) { u32::MAX } else { durable });
+            }
+            if stalled {
+                shunned.extend(self.strike_slow(locations, durable | spared));
+                return Err(Failure::new(FailureKind::Unavailable, "several disks are silent"));
+            }
+            if locations.len() - failed < quorum {
+                return Err(last_failure.expect("something failed, else all can still become durable"));
+            }
+            tokio::select! {
+                biased;
+                Some((position, outcome)) = puts.next() => match outcome {
+                    Ok(()) => {
+                        self.inner.write_latency.note(started.elapsed());
+                        durable |= 1 << position;
+                    }
+                    Err(failure) => {
+                        failed += 1;
+                        shunned.push(locations[position].disk);
+                        last_failure = Some(failure);
+                    }
+                },
+                () = &mut hedge, if !hedged => hedged = true,
+                () = &mut stall, if stall_due => (stall_due, stalled) = (false, durable != 0),
+            }
+        }
+    }
+
+    /// Gives a strike to the disks whose fragment was waited for in vain; returns them.
+    fn strike_slow(&self, locations: &[Arc<Location>], excused: u32) -> Vec<DiskId> {
+        let slow = locations.iter().enumerate().filter(|(position, _)| excused >> position & 1 == 0);
+        let struck = slow.map(|(_, location)| {
+            self.strike(location);
+            location.health.streak.describe(true, false);
+            location.disk
+        });
+        struck.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quorum_is_all_but_one_and_never_below_one_more_than_the_data() {
+        assert_eq!((quorum(1, 0), quorum(1, 1), quorum(2, 1)), (1, 2, 3));
+        assert_eq!((quorum(1, 2), quorum(3, 2), quorum(1, 4), quorum(8, 3)), (2, 4, 4, 10));
+    }
+}

@@ -1,0 +1,68 @@
+//! The ACL, tags and lock that a request sets on a new object, and the headers that show tags and lock to a reader.
+//! Each property needs its own permission.
+
+use http::{HeaderMap, HeaderValue};
+use plinth_iam::policy::Action;
+use plinth_protocol::iam::Acl;
+use plinth_protocol::object::lock::ObjectLock;
+use plinth_protocol::object::{ObjectRow, Tags};
+
+use super::object_acl;
+use crate::call::Call;
+use crate::error::{Code, S3Result};
+use crate::object::token::{FieldHash, add_record};
+use crate::object::{lock, tags};
+
+/// The properties that a request names for the object that it creates.
+pub(crate) struct Properties {
+    pub acl: Option<Box<Acl>>,
+    pub tags: Tags,
+    pub lock: Option<Box<ObjectLock>>,
+}
+
+impl Properties {
+    /// Reads them from the headers, and checks that the caller may set them.
+    pub fn read(call: &Call<'_>) -> S3Result<Self> {
+        let (tags, lock) = (tags::from_header(call.head)?, lock::from_headers(call.head)?);
+        let named = lock.unwrap_or_default();
+        let needed = [
+            (!tags.is_empty(), Action::PutObjectTagging),
+            (named.retention.is_some(), Action::PutObjectRetention),
+            (named.legal_hold.is_some(), Action::PutObjectLegalHold),
+        ];
+        for (_, action) in needed.into_iter().filter(|(is_needed, _)| *is_needed) {
+            if !call.access.also_allows(call.grant()?, action, None) {
+                return Err(Code::AccessDenied.into());
+            }
+        }
+        Ok(Properties { acl: object_acl::of_new_object(call)?, tags, lock: lock.map(Box::new) })
+    }
+
+    /// Adds them to the parameters of a client token.
+    pub fn add_to(&self, hash: &mut FieldHash) {
+        if let Some(acl) = &self.acl {
+            add_record(hash, acl);
+        }
+        if !self.tags.is_empty() || self.lock.is_some() {
+            add_record(hash, &self.tags);
+            add_record(hash, &self.lock);
+        }
+    }
+}
+
+/// Puts into the answer of a read what the caller may know of the object's tags and lock.
+pub(crate) fn write_headers(call: &Call<'_>, row: &ObjectRow, out: &mut HeaderMap) -> S3Result<()> {
+    let grant = call.grant()?;
+    let may = |action| call.access.also_allows(grant, action, Some(row));
+    if !row.tags.is_empty() && may(Action::GetObjectTagging) {
+        out.insert("x-amz-tagging-count", HeaderValue::from(row.tags.len()));
+    }
+    if let Some(status) = row.replicated.as_ref().and_then(|replicated| replicated.status()) {
+        out.insert("x-amz-replication-status", HeaderValue::from_static(status));
+    }
+    if let Some(own) = &row.lock {
+        let retention = own.retention.filter(|_| may(Action::GetObjectRetention));
+        lock::write_headers(out, retention, own.legal_hold.filter(|_| may(Action::GetObjectLegalHold)));
+    }
+    Ok(())
+}

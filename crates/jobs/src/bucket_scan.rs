@@ -1,0 +1,96 @@
+//! A job's bucket scan: iterates resumably over all buckets in name order, or over those with a given kind of
+//! configuration. It measures progress by the shards' object counters.
+
+use crate::configured::next;
+use crate::runner::Progress;
+use plinth_client::Client;
+use plinth_protocol::bucket::DocumentKind;
+use plinth_protocol::bucket::lifecycle::BucketTour;
+use plinth_protocol::meta::{Query, Reply, ShardStat};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::{BucketId, Failure, FailureKind, GroupId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a request to the metadata may take.
+pub(crate) const META_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns the bucket to work on as it is now: the one that the tour is inside, else the next; nothing at the end.
+pub(crate) async fn bucket(
+    client: &Client,
+    kind: Option<DocumentKind>,
+    tour: &mut BucketTour,
+) -> Result<Option<Stop>, Failure> {
+    if let Some(name) = tour.bucket.as_deref().filter(|_| tour.is_inside) {
+        return Ok(Some(client.bucket_now(name).await?.map_or(Stop::Gone, Stop::At)));
+    }
+    let counts = object_counts(client).await?;
+    let count = |row: &BucketRow| counts.get(&row.bucket).copied().unwrap_or(0);
+    if tour.total.is_none() {
+        let (mut total, mut after) = (0u64, None);
+        while let Some(row) = next(client, kind, tour.only.as_deref(), after).await? {
+            total = total.saturating_add(count(&row));
+            after = Some(row.name);
+        }
+        tour.total = Some(total);
+    }
+    let Some(row) = next(client, kind, tour.only.as_deref(), tour.bucket.clone()).await? else { return Ok(None) };
+    (tour.bucket, tour.is_inside, tour.left) = (Some(row.name.clone()), true, count(&row));
+    Ok(Some(Stop::At(Arc::new(row))))
+}
+
+/// Where a tour is.
+pub(crate) enum Stop {
+    /// At this bucket.
+    At(Arc<BucketRow>),
+    /// At one that has been deleted meanwhile.
+    Gone,
+}
+
+/// Counts objects of the bucket as done.
+pub(crate) fn advance(tour: &mut BucketTour, objects: u64, progress: &Progress) {
+    let objects = objects.min(tour.left);
+    (tour.done, tour.left) = (tour.done.saturating_add(objects), tour.left - objects);
+    progress.tell(tour.done, tour.total.max(Some(tour.done)), "objects");
+}
+
+/// Goes through the bucket's objects another time.
+pub(crate) async fn repeat(client: &Client, tour: &mut BucketTour, bucket: BucketId) -> Result<(), Failure> {
+    let count = object_counts(client).await?.get(&bucket).copied().unwrap_or(0);
+    tour.total = tour.total.map(|total| total.saturating_add(count));
+    (tour.done, tour.left) = (tour.done.saturating_add(tour.left), count);
+    Ok(())
+}
+
+/// Leaves the bucket. What no rule has selected counts as done.
+pub(crate) fn leave(tour: &mut BucketTour, progress: &Progress) {
+    advance(tour, u64::MAX, progress);
+    tour.is_inside = false;
+}
+
+pub(crate) async fn shard_stat(client: &Client, shard: GroupId) -> Result<ShardStat, Failure> {
+    match client.query(shard, Query::ShardStat, Instant::now() + META_TIMEOUT).await? {
+        Reply::ShardStat(stat) => Ok(stat),
+        _ => Err(Failure::new(FailureKind::Internal, "unexpected answer: ShardStat")),
+    }
+}
+
+pub(crate) async fn object_counts(client: &Client) -> Result<BTreeMap<BucketId, u64>, Failure> {
+    let shards: BTreeSet<GroupId> = client.map().shards.iter().map(|shard| shard.group).collect();
+    let mut counts = BTreeMap::new();
+    for shard in shards {
+        for (bucket, usage) in shard_stat(client, shard).await?.buckets {
+            let count = counts.entry(bucket).or_insert(0u64);
+            *count = count.saturating_add(usage.objects);
+        }
+    }
+    Ok(counts)
+}
+
+/// Returns a group's time in milliseconds since 1970. No clock of this machine counts.
+pub(crate) fn time_ms(client: &Client, group: GroupId) -> Result<u64, Failure> {
+    let unknown = || Failure::new(FailureKind::Unavailable, format!("the time of {group} is not known"));
+    Ok(client.group_time(group).ok_or_else(unknown)?.millis())
+}

@@ -1,0 +1,192 @@
+//! The repack job: rewrites stored data with the erasure code that new objects get.
+//!
+//! It scans the rows of all shards, and rewrites each object or part that has a stripe of another code. A row that
+//! fails does not block others, and the next pass retries it. The job ends after a pass that finds nothing. A rewritten
+//! row is not found again, so a step may be repeated, and two workers at once only waste work.
+
+use crate::orders::time_of;
+use crate::runner::{Next, Progress, Step, Worker};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use plinth_client::Client;
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
+use plinth_protocol::meta::{JobKind, Query, RepackCursor, Reply, StripeHolder, StripesQuery, StripesRow};
+use plinth_protocol::stripe::{Code, StripeRef};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, StripeId};
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Bytes of objects that are rewritten in a second, unless an operator sets another rate.
+pub const REPACK_RATE_BYTES: u64 = 50 << 20;
+/// Rows of one step, and their bytes. A larger row has a step of its own.
+const STEP_ROWS_MAX: usize = 256;
+const STEP_BYTES_MAX: u64 = 32 << 20;
+/// Rows that are rewritten at a time.
+const ROWS_IN_FLIGHT_MAX: usize = 8;
+/// Passes in a row that rewrite nothing of what they find, after which the job fails.
+const FRUITLESS_PASSES_MAX: u64 = 10;
+/// Pause after the first such pass. It doubles with each, so that together they outlast a restart.
+const FRUITLESS_PAUSE: Duration = Duration::from_secs(1);
+/// Share of each disk, as one part in so many, that is left to clients: old stripes go only after the retention period.
+/// Several times the steps in which disks report their used bytes.
+const HEADROOM_PARTS: u64 = 25;
+/// Longest description of a row that failed, in bytes: the cursor holds it.
+const OBSTACLE_BYTES_MAX: usize = 1_500;
+/// How long a shard may take to tell its size.
+const META_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Rewrites stored data with another code.
+pub struct RepackWorker;
+
+impl Worker for RepackWorker {
+    fn kind(&self) -> JobKind {
+        JobKind::Repack
+    }
+
+    fn step<'a>(
+        &'a self,
+        client: &'a Client,
+        cursor: Option<Bytes>,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Step, Failure>> {
+        Box::pin(async move {
+            let mut cursor = RepackCursor::decode(&cursor.unwrap_or_default())?;
+            let shards: BTreeSet<GroupId> = client.map().shards.iter().map(|shard| shard.group).collect();
+            if cursor.total.is_none() {
+                cursor.total = Some(stored_bytes(client, &shards).await?);
+            }
+            match shards.iter().nth(cursor.shards as usize) {
+                Some(shard) => rewrite_some(client, *shard, &mut cursor, progress).await?,
+                None if cursor.found => begin_pass(&mut cursor).await?,
+                None => {
+                    let RepackCursor { code, bytes, .. } = cursor;
+                    progress.tell(bytes, Some(bytes), "bytes");
+                    let result = RepackCursor::result(code);
+                    return Ok(Step { bytes: 0, next: Next::Done(result) });
+                }
+            }
+            progress.tell(cursor.bytes, cursor.total.max(Some(cursor.bytes)), "bytes");
+            // The step has kept to the rate by itself.
+            Ok(Step { bytes: 0, next: Next::GoOn(cursor.to_bytes()) })
+        })
+    }
+}
+
+async fn stored_bytes(client: &Client, shards: &BTreeSet<GroupId>) -> Result<u64, Failure> {
+    let mut bytes = 0u64;
+    for shard in shards {
+        if let Reply::ShardStat(stat) = client.query(*shard, Query::ShardStat, Instant::now() + META_TIMEOUT).await? {
+            bytes = bytes.saturating_add(stat.object_bytes);
+        }
+    }
+    Ok(bytes)
+}
+
+async fn begin_pass(cursor: &mut RepackCursor) -> Result<(), Failure> {
+    if cursor.fruitless >= FRUITLESS_PASSES_MAX {
+        let example = cursor.obstacle.as_deref().unwrap_or_default();
+        let text = format!("some objects keep their code, such as {example}; see plinth census run");
+        return Err(Failure::new(FailureKind::Invalid, text));
+    }
+    tokio::time::sleep(FRUITLESS_PAUSE * (1 << cursor.fruitless) / 2).await;
+    (cursor.shards, cursor.found, cursor.fruitless) = (0, false, cursor.fruitless + 1);
+    Ok(())
+}
+
+fn is_wanted(row: &StripesRow, code: Code) -> bool {
+    row.holder != StripeHolder::Deleted
+        && row.stripes.iter().any(|stripe| stripe.code != code)
+        && row.stripes.iter().all(|stripe| stripe.code.m <= code.m)
+}
+
+fn bytes_of(row: &StripesRow) -> u64 {
+    row.stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add)
+}
+
+/// Fails with `Unavailable` while no placement group of the code can take a whole stripe.
+pub fn check_target(map: &ClusterMap, code: Code) -> Result<(), Failure> {
+    let takes = |disk: &&DiskRecord| {
+        disk.state == State::Up
+            && map.node(disk.node).is_some_and(|node| node.state == State::Up)
+            && disk.used_bytes.unwrap_or(0).saturating_add(disk.size_bytes / HEADROOM_PARTS) <= disk.write_stop()
+    };
+    let taking: BTreeSet<DiskId> = map.disks.iter().filter(takes).map(|disk| disk.disk).collect();
+    if map.pgs.iter().any(|pg| !pg.closed && pg.code == code && pg.disks.iter().all(|disk| taking.contains(disk))) {
+        return Ok(());
+    }
+    let text = format!("no open placement group of code {code} has all its disks up and with room");
+    Err(Failure::new(FailureKind::Unavailable, text))
+}
+
+/// Rewrites the next rows of a shard.
+async fn rewrite_some(
+    client: &Client,
+    shard: GroupId,
+    cursor: &mut RepackCursor,
+    progress: &Progress,
+) -> Result<(), Failure> {
+    let query = StripesQuery { after: cursor.after.clone(), from: StripeId(0), to: None };
+    let mut page = client.stripes_page(shard, query).await?;
+    page.rows.retain(|row| is_wanted(row, cursor.code));
+    let rows = page.rows.get(cursor.skipped as usize..).unwrap_or_default();
+    let mut bytes = 0u64;
+    let fits = |row: &&StripesRow| {
+        bytes = bytes.saturating_add(bytes_of(row));
+        bytes <= STEP_BYTES_MAX
+    };
+    let mut count = rows.iter().take(STEP_ROWS_MAX).take_while(fits).count().max(1);
+    if !rows.is_empty() {
+        check_target(&client.map(), cursor.code)?;
+        cursor.found = true;
+        count = rewrite(client, shard, &rows[..count], cursor, progress).await;
+    }
+    if count >= rows.len() {
+        (cursor.after, cursor.skipped) = (page.next.filter(|next| next.holder != StripeHolder::Deleted), 0);
+        cursor.shards += u64::from(cursor.after.is_none());
+    }
+    Ok(())
+}
+
+/// Rewrites rows at the job's rate, and returns how many it has tried. After a failure it begins no more: the
+/// next step looks at the disks first.
+async fn rewrite(
+    client: &Client,
+    shard: GroupId,
+    rows: &[StripesRow],
+    cursor: &mut RepackCursor,
+    progress: &Progress,
+) -> usize {
+    let due = Mutex::new(Instant::now());
+    let pace = |bytes| {
+        let mut due = due.lock().unwrap_or_else(PoisonError::into_inner);
+        *due += time_of(bytes, progress.rate().unwrap_or(REPACK_RATE_BYTES));
+        tokio::time::sleep_until(*due)
+    };
+    let (mut running, mut begun, skipped) = (FuturesUnordered::new(), 0, cursor.skipped);
+    loop {
+        while let Some(row) =
+            rows.get(begun).filter(|_| running.len() < ROWS_IN_FLIGHT_MAX && cursor.skipped == skipped)
+        {
+            running.push(async move { (row, client.repack(shard, row, pace).await) });
+            begun += 1;
+        }
+        match running.next().await {
+            None => return begun,
+            Some((row, Ok(()))) => {
+                (cursor.bytes, cursor.fruitless) = (cursor.bytes.saturating_add(bytes_of(row)), 0);
+                progress.tell(cursor.bytes, cursor.total.max(Some(cursor.bytes)), "bytes");
+            }
+            Some((row, Err(failure))) => {
+                tracing::debug!(bucket = %row.bucket, key = row.key, %failure, "not repacked in this pass");
+                let mut text = format!("{:?} in bucket {}: {failure}", row.key, row.bucket);
+                text.truncate(text.floor_char_boundary(OBSTACLE_BYTES_MAX));
+                (cursor.obstacle, cursor.skipped) = (Some(text), cursor.skipped + 1);
+            }
+        }
+    }
+}

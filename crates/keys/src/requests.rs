@@ -1,0 +1,72 @@
+//! A metadata node's handlers for two requests of operators: adding a version to a KEK, and issuing the certificate of
+//! a shred.
+
+use crate::queries;
+use crate::service::{self, KekError, KeyService};
+use plinth_client::Client;
+use plinth_local::quantities::time_text;
+use plinth_meta::MetaNode;
+use plinth_protocol::keys::destruction::{ShredBucket, ShredRow, ShredState, SignedDocument};
+use plinth_protocol::keys::encryption::{KekScope, KmsKey};
+use plinth_protocol::{Failure, FailureKind, JobId};
+use plinth_transport::authority::Authority;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+/// What a certificate says of itself.
+const STATEMENT: &str = "The KMS has confirmed the destruction of the keys that are listed. They wrapped every remaining \
+    version of the KEKs of these buckets, and every loan of those versions has ended since. No version of an object was \
+    locked or unencrypted then. Not covered: names, sizes, tags and user metadata; the MD5s and checksums of objects of \
+    SSE-S3; data that was stored unencrypted at an earlier time; copies of the keys that were made outside the cluster. The \
+    backup domains that are listed could borrow these KEKs: each keeps its copies until it runs `plinth backup forget`.";
+
+/// Gives a KEK a new version, and returns the number of its newest one.
+pub async fn add_version(
+    keys: &KeyService,
+    meta: &MetaNode,
+    scope: KekScope,
+    deadline: Instant,
+) -> Result<u32, Failure> {
+    let added = async {
+        keys.add_version(meta, &service::ring(meta, scope, deadline).await?, deadline).await?;
+        Ok(service::ring(meta, scope, deadline).await?.versions.last().map_or(0, |last| last.number))
+    };
+    added.await.map_err(|error: KekError| match error {
+        KekError::Failed(failure) => failure,
+        // Not `Unavailable`: that would be tried again at the next leader.
+        error => Failure::new(FailureKind::Conflict, format!("no version was added: {error}")),
+    })
+}
+
+/// Returns a shred as operators and auditors read it.
+pub fn describe(shred: &ShredRow) -> Value {
+    let key = |key: &KmsKey| json!({"provider": key.provider, "name": key.name});
+    let bucket = |of: &ShredBucket| {
+        json!({"name": of.name, "id": of.bucket.to_string(), "objects": of.objects, "bytes": of.bytes,
+            "keys": of.keys.iter().map(key).collect::<Vec<_>>()})
+    };
+    let [ordered, ended] = [Some(&shred.ordered), shred.ended.as_ref()]
+        .map(|change| change.map(|it| json!({"by": it.by, "at": time_text(it.at.millis()), "reason": it.reason})));
+    json!({"id": shred.job.to_string(), "state": shred.state.name(), "account": shred.account,
+        "of": if shred.is_account { "account" } else { "bucket" }, "erasure_request": shred.is_erasure,
+        "ordered": ordered, "destroyed": shred.destroyed.map(|at| time_text(at.millis())), "ended": ended,
+        "backup_domains": shred.backups,
+        "buckets": shred.buckets.iter().map(bucket).collect::<Vec<_>>()})
+}
+
+/// Returns the certificate of a shred. Fails with `Conflict` unless that is done.
+pub async fn certify(client: &Client, authority: &Authority, job: JobId) -> Result<SignedDocument, Failure> {
+    let shred = queries::shred(client, job).await?;
+    if shred.state != ShredState::Done {
+        let text = format!("shred {job} has no certificate: it is {}", shred.state.name());
+        return Err(Failure::new(FailureKind::Conflict, text));
+    }
+    let cluster = json!({"id": authority.cluster().to_string(), "name": client.map().name,
+        "ca_sha256": authority.fingerprint().to_string()});
+    let document = json!({"apiVersion": "plinth/v1", "kind": "ShredCertificate", "cluster": cluster,
+        "statement": STATEMENT, "shred": describe(&shred)});
+    let text = format!("{document}\n");
+    let signature =
+        authority.sign_document(&text).map_err(|error| Failure::new(FailureKind::Internal, error.to_string()));
+    Ok(SignedDocument { signature: signature?.into(), text })
+}

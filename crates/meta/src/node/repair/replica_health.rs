@@ -1,0 +1,120 @@
+//! Detects replicas that are damaged or out of space, stops them from answering, and reports their condition to callers
+//! and operators. `recovery` brings them back.
+
+use crate::mutex::lock;
+use crate::node::voter::{Condition, Fenced, Inner, OpenGroup};
+use plinth_protocol::meta::{RaftGroupStatus, RaftStatus};
+use plinth_protocol::{Failure, FailureKind, GroupId};
+use std::sync::atomic::Ordering;
+
+impl Inner {
+    /// Returns a node's view of its groups: open ones, and those that are being brought back.
+    pub(crate) fn raft_status(&self) -> RaftStatus {
+        let conditions = lock(&self.conditions).clone();
+        let shortage = self.wires.room.shortage();
+        let mut groups: Vec<RaftGroupStatus> = self.open_groups().iter().map(|group| group.raft.status()).collect();
+        for status in &mut groups {
+            let condition = conditions.get(&status.group).map(|condition| condition.text.clone());
+            status.condition = condition.or_else(|| shortage.clone().map(|why| format!("no room for growth: {why}")));
+        }
+        for (group, condition) in conditions.iter().filter(|(_, condition)| condition.is_closed) {
+            if groups.iter().all(|status| status.group != *group) {
+                groups.push(closed_status(*group, condition));
+            }
+        }
+        RaftStatus { groups }
+    }
+
+    /// Returns how many replicas answer nothing for now and are being brought back.
+    pub(crate) fn recovering(&self) -> usize {
+        lock(&self.conditions).values().filter(|condition| condition.is_fenced).count()
+    }
+
+    /// Fails where a replica is closed until it can come back.
+    pub(crate) fn check_closed(&self, group: GroupId) -> Result<(), Failure> {
+        match lock(&self.conditions).get(&group).filter(|condition| condition.is_closed) {
+            Some(condition) => Err(Failure::new(FailureKind::Unavailable, condition.text.clone())),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn set_condition(&self, group: GroupId, condition: Condition) {
+        lock(&self.conditions).insert(group, condition);
+    }
+
+    /// Has a replica brought back.
+    fn order_recovery(&self, replica: Fenced) {
+        // Where nobody listens any more, the node is ending.
+        let _ = self.fenced.send(replica);
+    }
+}
+
+fn closed_status(group: GroupId, condition: &Condition) -> RaftGroupStatus {
+    RaftGroupStatus {
+        group,
+        leader: None,
+        term: 0,
+        last_log: 0,
+        applied: 0,
+        voters: Vec::new(),
+        learners: Vec::new(),
+        matched: Vec::new(),
+        stopped: Some(condition.text.clone()),
+        condition: Some(condition.text.clone()),
+    }
+}
+
+/// Looks at an answer to a read: where the database turned out to be damaged, the replica is fenced, and the failure
+/// sends the caller to another one.
+pub(crate) fn judge_read<T>(inner: &Inner, open: &OpenGroup, answer: Result<T, Failure>) -> Result<T, Failure> {
+    match (answer, open.raft.shard().damage()) {
+        (Err(_), Some(why)) => Err(fence(inner, open, why)),
+        (answer, _) => answer,
+    }
+}
+
+/// Fences a replica whose database is damaged, and starts to rebuild it. Where no peer has the rows, nothing would be won
+/// by silence: what can be read is answered.
+pub(crate) fn fence(inner: &Inner, open: &OpenGroup, why: String) -> Failure {
+    let group = open.raft.group;
+    if open.raft.status().voters.len() < 2 {
+        let text = format!("its database is damaged and no other replica has its rows: {why}");
+        if lock(&inner.conditions).contains_key(&group) {
+            return Failure::new(FailureKind::Corrupt, text);
+        }
+        lock(&inner.scrubbed).note_damaged(group);
+        tracing::error!(%group, why, "database is damaged; there is no peer to rebuild it from");
+        inner.set_condition(group, Condition { text: text.clone(), is_fenced: false, is_closed: false });
+        return Failure::new(FailureKind::Corrupt, text);
+    }
+    if !open.is_fenced.swap(true, Ordering::AcqRel) {
+        lock(&inner.scrubbed).note_damaged(group);
+        tracing::error!(%group, why, "database is damaged: the replica is fenced and rebuilt from a peer");
+        let text = format!("its database is damaged and is being rebuilt from a peer: {why}");
+        inner.set_condition(group, Condition { text, is_fenced: true, is_closed: false });
+        inner.order_recovery(Fenced::Damaged(group));
+    }
+    fenced()
+}
+
+/// What a fenced replica answers: another one has the rows.
+pub(crate) fn fenced() -> Failure {
+    Failure::new(FailureKind::Unavailable, "this replica is being rebuilt; another one answers")
+}
+
+/// Decides how a replica that has stopped comes back.
+pub(crate) fn handle_stop(inner: &Inner, group: GroupId, reason: &str) {
+    let Ok(open) = inner.group(group) else { return };
+    if open.raft.shard().lacks_space() {
+        if !open.is_fenced.swap(true, Ordering::AcqRel) {
+            tracing::error!(%group, reason, "database has no space: the replica is opened again once there is room");
+            let text = format!("its database found no space; it resumes by itself: {reason}");
+            inner.set_condition(group, Condition { text, is_fenced: true, is_closed: true });
+            inner.order_recovery(Fenced::NoSpace(group));
+        }
+    } else if let Some(why) = open.raft.shard().damage() {
+        fence(inner, &open, why);
+    } else {
+        tracing::error!(%group, reason, "replica stopped; it takes part again once the node is started again");
+    }
+}

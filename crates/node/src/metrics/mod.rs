@@ -1,0 +1,8 @@
+//! A node's metrics and readiness, and the socket that serves them.
+
+pub mod export;
+pub mod healing;
+pub mod measure;
+pub mod observe;
+pub mod overview;
+pub mod process;

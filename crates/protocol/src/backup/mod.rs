@@ -1,0 +1,3 @@
+//! Records of backups.
+
+pub mod archive;

@@ -1,0 +1,176 @@
+//! Lifecycle configurations (S3 User Guide, "Lifecycle configuration elements"), and when their rules fall due.
+
+pub use crate::bucket::filter_form::FilterForm;
+use crate::ids::{HybridTime, UploadId};
+use crate::object::{ObjectRow, Tags};
+use crate::{choice, record};
+
+/// Most rules of a bucket (S3).
+pub const LIFECYCLE_RULES_MAX: usize = 1000;
+
+record! {
+    /// The document of the kind `Lifecycle`.
+    pub struct Lifecycle {
+        1 => rules: Vec<LifecycleRule>,
+        /// The minimum size of transitions is `varies_by_storage_class`. Only stored and shown: there are no transitions.
+        2 => minimum_varies: bool,
+    }
+}
+
+record! {
+    /// A lifecycle rule: a filter, and the actions for the objects and uploads that it selects.
+    pub struct LifecycleRule {
+        1 => id: String,
+        2 => enabled: bool,
+        3 => filter: LifecycleFilter,
+        4 => expiration: Option<Expiration>,
+        5 => noncurrent: Option<NoncurrentExpiration>,
+        /// Open uploads are aborted this many days after they began.
+        6 => abort_days: Option<u32>,
+    }
+}
+
+record! {
+    /// Conditions that must all hold.
+    pub struct LifecycleFilter {
+        1 => form: FilterForm,
+        2 => prefix: Option<String>,
+        3 => tags: Tags,
+        /// Bounds of the size in bytes, both exclusive.
+        4 => larger_than: Option<u64>,
+        5 => smaller_than: Option<u64>,
+    }
+}
+
+choice! {
+    /// When current versions expire.
+    pub enum Expiration {
+        /// This many days after they were written.
+        1 => Days(u32),
+        /// From this time on, in milliseconds since 1970.
+        2 => Date(u64),
+        /// Never. If true, a delete marker is removed once its key has no other version.
+        3 => Markers(bool),
+    }
+}
+
+record! {
+    /// When noncurrent versions expire.
+    #[derive(Copy)]
+    pub struct NoncurrentExpiration {
+        /// This many days after their successor was written.
+        1 => days: u32,
+        /// Only if this many newer noncurrent versions remain.
+        2 => newer: Option<u32>,
+    }
+}
+
+/// Returns the first midnight that is more than `days` after a time, in milliseconds since 1970.
+pub fn due_ms(since: HybridTime, days: u32, day_ms: u64) -> u64 {
+    (since.millis() / day_ms + u64::from(days) + 1).saturating_mul(day_ms)
+}
+
+impl LifecycleFilter {
+    /// Returns the prefix; without one, that of all keys.
+    pub fn prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or_default()
+    }
+
+    /// Returns whether the filter selects a version. A delete marker has no bytes and no tags.
+    pub fn selects(&self, key: &str, row: &ObjectRow) -> bool {
+        key.starts_with(self.prefix())
+            && self.larger_than.is_none_or(|bytes| row.size_bytes > bytes)
+            && self.smaller_than.is_none_or(|bytes| row.size_bytes < bytes)
+            && self.tags.iter().all(|tag| row.tags.contains(tag))
+    }
+}
+
+impl Lifecycle {
+    /// Returns the rules that are enabled.
+    pub fn enabled(&self) -> impl Iterator<Item = &LifecycleRule> {
+        self.rules.iter().filter(|rule| rule.enabled)
+    }
+
+    /// Returns when a current version expires, and the first of the rules that say so.
+    pub fn expiry(&self, key: &str, row: &ObjectRow, day_ms: u64) -> Option<(u64, &LifecycleRule)> {
+        let due = |rule: &LifecycleRule| match rule.expiration.as_ref()? {
+            Expiration::Days(days) => Some(due_ms(row.modified, *days, day_ms)),
+            Expiration::Date(at_ms) => Some(*at_ms),
+            Expiration::Markers(removes) => (*removes && row.marker).then_some(0),
+        };
+        let rules = self.enabled().filter_map(|rule| Some((due(rule)?, rule)));
+        rules.filter(|(_, rule)| rule.filter.selects(key, row)).min_by_key(|(at_ms, _)| *at_ms)
+    }
+
+    /// Returns when an open upload is aborted, and the first of the rules that say so.
+    pub fn abort(&self, key: &str, initiated: HybridTime, day_ms: u64) -> Option<(u64, &LifecycleRule)> {
+        let rules = self.enabled().filter_map(|rule| Some((due_ms(initiated, rule.abort_days?, day_ms), rule)));
+        rules.filter(|(_, rule)| key.starts_with(rule.filter.prefix())).min_by_key(|(at_ms, _)| *at_ms)
+    }
+}
+
+record! {
+    /// The cursor of a job's bucket scan, which visits buckets in name order.
+    #[derive(Default)]
+    pub struct BucketTour {
+        /// Limits the scan to one bucket, at an operator's request.
+        1 => only: Option<String>,
+        /// The bucket that is being worked on, or the last one.
+        2 => bucket: Option<String>,
+        3 => is_inside: bool,
+        /// Object counts from the shards' counters: those that are done, those of all buckets, and the rest of this
+        /// bucket.
+        4 => done: u64,
+        5 => total: Option<u64>,
+        6 => left: u64,
+    }
+}
+
+record! {
+    /// The cursor of a lifecycle job.
+    #[derive(Default)]
+    pub struct LifecycleCursor {
+        1 => tour: BucketTour,
+        2 => place: LifecyclePlace,
+        /// Versions and delete markers that have expired, and uploads that have been aborted.
+        3 => expired: u64,
+        4 => aborted: u64,
+        /// Buckets that were left unfinished: expiry is held in their shard, or their configuration kept changing.
+        5 => held: u64,
+        6 => unsteady: u64,
+    }
+}
+
+record! {
+    /// The position of a lifecycle job within a bucket.
+    #[derive(Default)]
+    pub struct LifecyclePlace {
+        /// The versions are done.
+        1 => at_uploads: bool,
+        /// The last prefix of a rule whose keys are done.
+        2 => prefix: Option<String>,
+        /// The last version that was evaluated.
+        3 => version: Option<JudgedVersion>,
+        /// The last upload.
+        4 => upload: Option<(String, UploadId)>,
+        /// How often the configuration has changed between an evaluation and its commit.
+        5 => changes: u32,
+    }
+}
+
+record! {
+    /// The facts about a key's newer versions that are needed to evaluate its older ones.
+    pub struct JudgedVersion {
+        1 => key: String,
+        2 => modified: HybridTime,
+        /// The time of the oldest version that is kept.
+        3 => kept: HybridTime,
+        /// How many noncurrent versions are kept, without delete markers.
+        4 => newer: u32,
+        /// When the version was evaluated, in milliseconds of the shard's time.
+        5 => judged_ms: u64,
+        /// When the version arrived, if that was later than `modified`: the next version has been noncurrent since
+        /// then.
+        6 -> arrived: Option<HybridTime>,
+    }
+}

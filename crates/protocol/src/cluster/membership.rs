@@ -1,0 +1,138 @@
+//! Records of cluster membership: join tokens, node certificates and their renewal, and the deny list.
+
+use crate::cluster::map::NodeRecord;
+use crate::ids::{HybridTime, NodeId};
+use crate::record;
+use crate::rpc::Role;
+
+pub use crate::rpc::OPERATOR_NAME_BYTES_MAX;
+
+/// Most certificates on the revocation list. Each leaves the list when it expires.
+pub const REVOKED_CERTIFICATES_MAX: usize = 4096;
+/// First node id of operators: above every id that the registry assigns to nodes.
+pub const OPERATOR_NODE_MIN: u64 = 1 << 62;
+
+record! {
+    /// A join token: only its hash is kept.
+    pub struct JoinTokenRow {
+        /// SHA-256 of the token.
+        1 => hash: [u8; 32],
+        2 => expires: HybridTime,
+        3 => roles: Vec<Role>,
+        /// The node that the token has admitted.
+        16 -> used: Option<UsedToken>,
+    }
+}
+
+record! {
+    /// The use of a join token. A node that missed the reply and retries with the same key gets the same answer.
+    pub struct UsedToken {
+        1 => node: NodeId,
+        /// SHA-256 of the public key that the node asked a certificate for.
+        2 => public_key: [u8; 32],
+    }
+}
+
+record! {
+    /// Uses up a join token. Later versions send [`AdmitNode`], which uses a token up only if the node is admitted.
+    pub struct ConsumeJoinToken {
+        1 => hash: [u8; 32],
+        2 => roles: Vec<Role>,
+    }
+}
+
+record! {
+    /// Registers a new or returning node. Id 0 asks for a new id.
+    pub struct RegisterNode {
+        1 => node: NodeRecord,
+        /// Hash of the node's certificate public key (SHA-256).
+        2 => public_key: Option<[u8; 32]>,
+    }
+}
+
+record! {
+    /// Admission of a node: uses its token up and registers it, both or neither.
+    pub struct AdmitNode {
+        /// SHA-256 of the token.
+        1 => token: [u8; 32],
+        /// The new node, under id 0, with its public key.
+        2 => register: RegisterNode,
+    }
+}
+
+record! {
+    /// All join tokens that have not expired.
+    pub struct JoinTokenList {
+        1 => tokens: Vec<JoinTokenRow>,
+    }
+}
+
+record! {
+    /// The system group's record of a certificate, stored before the certificate is handed out.
+    pub struct CertificateRow {
+        /// The serial number that the authority drew.
+        1 => serial: u128,
+        2 => node: NodeId,
+        3 => roles: Vec<Role>,
+        /// First and last second of validity since 1970.
+        4 => valid_from_s: u64,
+        5 => valid_until_s: u64,
+        /// SHA-256 of the public key.
+        6 => public_key: [u8; 32],
+        /// The operator's name, if the certificate is a named operator's.
+        7 => operator: Option<String>,
+    }
+}
+
+record! {
+    /// A revoked certificate, which is refused until it expires.
+    pub struct RevokedCertificate {
+        1 => serial: u128,
+        2 => valid_until_s: u64,
+    }
+}
+
+record! {
+    /// All unexpired certificates, including revoked ones.
+    pub struct CertificateList {
+        1 => certificates: Vec<CertificateRow>,
+        2 => revoked: Vec<RevokedCertificate>,
+    }
+}
+
+record! {
+    /// Puts a node on the deny list or takes it off.
+    pub struct DenyNode {
+        1 => node: NodeId,
+        2 => denied: bool,
+    }
+}
+
+record! {
+    /// A request of a node or an operator to renew or record its current certificate.
+    pub struct CertifyRequest {
+        /// Certificate signing request, PEM, for the key of the current certificate. If absent, the current certificate
+        /// is only recorded.
+        1 => csr: Option<String>,
+    }
+}
+
+record! {
+    /// The answer to a [`CertifyRequest`].
+    pub struct CertifyReply {
+        /// The new certificate and the cluster's CA, PEM, where one was asked for.
+        1 => certificate: Option<String>,
+    }
+}
+
+record! {
+    /// An operator's request for an operator certificate.
+    pub struct CertifyOperator {
+        1 => name: String,
+        /// Certificate signing request, PEM.
+        2 => csr: String,
+        3 => days: u64,
+        /// The role of the [grant](crate::backup::archive::Grant) with this name, if the certificate is for a grant.
+        120 => role: Option<Role>,
+    }
+}

@@ -1,0 +1,8 @@
+//! Records about the cluster itself: its map, its members, and their reports.
+
+pub mod inspection;
+pub(crate) mod joining;
+pub mod map;
+pub mod map_changes;
+pub(crate) mod membership;
+pub(crate) mod node_report;

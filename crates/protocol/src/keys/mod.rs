@@ -1,0 +1,6 @@
+//! Records of key management: wrapped keys, their rotation and destruction, and re-encryption.
+
+pub mod destruction;
+pub mod encryption;
+pub mod reseal;
+pub mod rotation;

@@ -1,0 +1,155 @@
+//! Computes the quota updates that each object shard needs, from one voter's replicas of all groups.
+
+use super::quotas::usage;
+use crate::StateError;
+use crate::machine::Reader;
+use crate::machine::paging::read;
+use crate::store::row_keys;
+use crate::store::rows::{self, AccountQuotaRow, BucketName, OpenBucketRow};
+use crate::store::{Cursor, Family, KeyRange, Store, View};
+use plinth_protocol::bucket::quotas::{LearnQuotas, QUOTA_BUCKETS_MAX, QuotaUsage};
+use plinth_protocol::cluster::map::ShardRecord;
+use plinth_protocol::iam::{AccountLimits, DirectoryRow, Entity};
+use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The replicas that a voter can read.
+pub type Replicas<S> = BTreeMap<GroupId, Reader<S>>;
+/// Commands, each with its shard.
+pub type Plan = Vec<(GroupId, LearnQuotas)>;
+
+/// The accounts that have quotas, as of a change of the IAM directory.
+#[derive(Default)]
+pub struct QuotaPlanner {
+    number: u64,
+    as_of: Option<HybridTime>,
+    accounts: BTreeMap<String, AccountLimits>,
+}
+
+fn unknown() -> Failure {
+    Failure::new(FailureKind::Unavailable, "this voter's replicas don't tell the quotas yet")
+}
+
+fn scan<V: View>(
+    view: &V,
+    family: Family,
+    range: &KeyRange,
+    mut take: impl FnMut(&[u8], &[u8]) -> Result<(), StateError>,
+) -> Result<(), StateError> {
+    let mut cursor = view.cursor(family, range)?;
+    while let Some((place, row)) = cursor.item() {
+        take(place, row)?;
+        cursor.step()?;
+    }
+    Ok(())
+}
+
+impl QuotaPlanner {
+    /// Reads what has changed in the directory. The row of an account is never removed.
+    fn follow<S: Store>(&mut self, replicas: &Replicas<S>) -> Result<(), Failure> {
+        let system = replicas.get(&GROUP_SYSTEM).ok_or_else(unknown)?;
+        self.as_of = Some(system.applied()?.time);
+        let view = system.view();
+        let start = row_keys::directory_row(self.number.saturating_add(1));
+        let range = KeyRange { start, ..KeyRange::of_prefix(&[row_keys::registry::DIRECTORY_ROW]) };
+        Ok(scan(&view, Family::Registry, &range, |_, row| {
+            let DirectoryRow { number, key, entity } = rows::decode(Family::Registry, row)?;
+            match entity {
+                Some(Entity::Account(row)) if row.limits.has_quotas() => self.accounts.insert(key.account, row.limits),
+                Some(Entity::Account(_)) => self.accounts.remove(&key.account),
+                _ => None,
+            };
+            self.number = number;
+            Ok(())
+        })?)
+    }
+
+    /// Plans for every account that has quotas, or had some that a shard still knows.
+    pub fn plan_all<S: Store>(&mut self, replicas: &Replicas<S>) -> Result<Plan, Failure> {
+        self.follow(replicas)?;
+        let mut accounts: BTreeSet<String> = self.accounts.keys().cloned().collect();
+        for replica in replicas.values() {
+            scan(&replica.view(), Family::State, &KeyRange::of_prefix(&[row_keys::ACCOUNT_QUOTA]), |place, _| {
+                accounts.insert(String::from_utf8_lossy(&place[1..]).into_owned());
+                Ok(())
+            })?;
+        }
+        // An account with a bucket in a shard that can't be read here waits, and the others go on.
+        Ok(accounts.iter().filter_map(|account| self.plan(replicas, account).ok()).flatten().collect())
+    }
+
+    /// Plans for the owner of a new bucket. Fails if some account has quotas and the bucket is not known here yet.
+    pub fn plan_bucket<S: Store>(&mut self, replicas: &Replicas<S>, bucket: BucketId) -> Result<Plan, Failure> {
+        let followed = self.follow(replicas);
+        if self.accounts.is_empty() {
+            return Ok(Plan::new());
+        }
+        followed?;
+        let view = replicas.get(&GROUP_SYSTEM).ok_or_else(unknown)?.view();
+        let name: BucketName = read(&view, Family::Registry, &row_keys::bucket_id(bucket))?.ok_or_else(unknown)?;
+        let row: BucketRow = read(&view, Family::Registry, &row_keys::bucket_name(&name.name))?.ok_or_else(unknown)?;
+        if self.accounts.contains_key(&row.owner) { self.plan(replicas, &row.owner) } else { Ok(Plan::new()) }
+    }
+
+    fn plan<S: Store>(&self, replicas: &Replicas<S>, account: &str) -> Result<Plan, Failure> {
+        let (limits, as_of) = (self.accounts.get(account), self.as_of.ok_or_else(unknown)?);
+        let account_quota = limits.and_then(|limits| limits.quota);
+        let (mut shards, mut total) = (Vec::new(), QuotaUsage::default());
+        for (group, buckets) in buckets_by_shard(replicas.get(&GROUP_SYSTEM).ok_or_else(unknown)?, account)? {
+            let view = replicas.get(&group).ok_or_else(unknown)?.view();
+            let (mut used, mut changes) = (QuotaUsage::default(), Vec::new());
+            for bucket in buckets {
+                let row: Option<OpenBucketRow> = read(&view, Family::State, &row_keys::open_bucket(bucket.bucket))?;
+                let Some(row) = row else { continue };
+                used = used.plus(usage(&row));
+                let wanted = limits.map(|limits| limits.bucket_quotas.get(&bucket.name).copied().unwrap_or_default());
+                if row.quota.map(|own| own.quota) != wanted {
+                    changes.push((bucket.bucket, wanted));
+                }
+            }
+            total = total.plus(used);
+            let known: Option<AccountQuotaRow> = read(&view, Family::State, &row_keys::account_quota(account))?;
+            shards.push((group, used, changes, known));
+        }
+        let (quota, mut plan) = (account_quota.unwrap_or_default(), Plan::new());
+        for (group, used, changes, known) in shards {
+            let elsewhere = account_quota.map(|_| total.minus(used)).unwrap_or_default();
+            let is_outdated = known.is_some_and(|known| (known.quota, known.elsewhere) != (quota, elsewhere));
+            for part in changes.chunks(QUOTA_BUCKETS_MAX).chain((is_outdated && changes.is_empty()).then_some(&[][..]))
+            {
+                let counted = part.iter().filter_map(|(bucket, wanted)| Some((*bucket, (*wanted)?))).collect();
+                let released = part.iter().filter(|(_, wanted)| wanted.is_none()).map(|(bucket, _)| *bucket).collect();
+                plan.push((
+                    group,
+                    LearnQuotas { account: account.to_owned(), quota, elsewhere, counted, released, as_of },
+                ));
+            }
+        }
+        Ok(plan)
+    }
+}
+
+/// Returns the buckets of an account by the shard that holds their keys. A bucket does not span shards.
+fn buckets_by_shard<S: Store>(system: &Reader<S>, account: &str) -> Result<BTreeMap<GroupId, Vec<BucketRow>>, Failure> {
+    let (mut starts, mut found) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+    scan(&system.view(), Family::Registry, &KeyRange::of_prefix(&[row_keys::registry::SHARD]), |_, row| {
+        let shard: ShardRecord = rows::decode(Family::Registry, row)?;
+        starts.insert(shard.start.bucket, shard.group);
+        Ok(())
+    })?;
+    let mut query =
+        BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: Some(account.to_owned()) };
+    loop {
+        let Reply::Buckets(page) = system.query(&Query::Buckets(query.clone()))? else { return Err(unknown()) };
+        query.after = page.buckets.last().map(|row| row.name.clone());
+        for row in page.buckets.into_iter().filter(|row| row.owner == account) {
+            let (_, group) = starts.range(..=row.bucket).next_back().ok_or_else(unknown)?;
+            found.entry(*group).or_default().push(row);
+        }
+        if !page.more || query.after.is_none() {
+            return Ok(found);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The system group's record of each disk's last start and last change of state. It detects old images and copies of
+//! disks.
+//!
+//! Each disk counts its own starts. An old image of a disk presents a count that the group has already seen, or a log
+//! that ends before a position that the disk had reached. So does the second of two copies to register. Such a disk
+//! lacks fragments that the cluster relies on, and has some that were deleted, so it is refused like an old voter
+//! (`voter_registry`). These records are not in the cluster map: they change often, and only operators read them.
+
+use crate::StateError;
+use crate::machine::apply::{Apply, refuse};
+use crate::store::row_keys;
+use crate::store::rows::Kept;
+use crate::store::{Family, View};
+use plinth_protocol::DiskId;
+use plinth_protocol::cluster::map::{DiskRecord, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_THREE};
+use plinth_protocol::meta::{DiskBoot, DiskHistory, Member, Outcome, RefusalKind};
+
+impl<V: View> Apply<'_, V> {
+    fn disk_history(&self, disk: DiskId) -> Result<Kept<DiskHistory>, StateError> {
+        let row = self.read_kept(Family::Registry, &row_keys::disk_history(disk))?;
+        Ok(row.unwrap_or_else(|| Kept::new(DiskHistory { boot: None, since: None, restarted: None })))
+    }
+
+    /// Takes note of a start of a disk, or of how far its log has got since. Of a disk that no start is known of, any
+    /// is taken: it is new, or was founded before starts were recorded.
+    pub(crate) fn record_disk(&mut self, boot: &DiskBoot) -> Result<Outcome, StateError> {
+        if self.get(Family::Registry, &row_keys::node(boot.node))?.is_none() {
+            return Ok(refuse(RefusalKind::NoSuchNode, format!("{} is not registered", boot.node)));
+        }
+        let mut row = self.disk_history(boot.disk)?;
+        let known = row.record.boot.as_ref();
+        if let Some(why) = known.and_then(|known| outdated(known, boot)) {
+            return Ok(refuse(RefusalKind::OutdatedDisk, why));
+        }
+        let registered: Option<DiskRecord> = self.read(Family::Registry, &row_keys::disk(boot.disk))?;
+        if let Some(disk) = registered.filter(|disk| disk.node != boot.node) {
+            return Ok(refuse(RefusalKind::ForeignDisk, format!("it is {}, a disk of another node", disk.name)));
+        }
+        // Reports of one start may overtake each other.
+        let told = known.filter(|known| is_same_start(known, boot)).map_or(0, |known| known.floor);
+        let now = Some(DiskBoot { floor: boot.floor.max(told), ..boot.clone() });
+        if known.is_some_and(|known| !is_same_start(known, boot)) && self.has_level(FEATURE_LEVEL_FOUR)? {
+            row.record.restarted = Some(self.now);
+        }
+        if row.record.boot != now {
+            row.record.boot = now;
+            self.rewrite(row_keys::disk_history(boot.disk), &row);
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Takes note of the time where a disk's state has changed.
+    pub(crate) fn note_disk_state(&mut self, before: Option<&DiskRecord>, now: &DiskRecord) -> Result<(), StateError> {
+        let is_same = before.is_some_and(|before| (before.state, before.leaving) == (now.state, now.leaving));
+        // Voters of an older version keep no such rows, and all replicas must have the same.
+        if is_same || !self.has_level(FEATURE_LEVEL_THREE)? {
+            return Ok(());
+        }
+        let mut row = self.disk_history(now.disk)?;
+        row.record.since = Some(self.now);
+        self.rewrite(row_keys::disk_history(now.disk), &row);
+        self.note_change(Member::Disk(now.disk), super::states::disk_reason(before, now))
+    }
+}
+
+fn is_same_start(known: &DiskBoot, boot: &DiskBoot) -> bool {
+    (known.incarnation, known.boot, known.session) == (boot.incarnation, boot.boot, boot.session)
+}
+
+/// Says why a disk is not the one whose last start is known, where that is so.
+fn outdated(known: &DiskBoot, boot: &DiskBoot) -> Option<String> {
+    if known.incarnation != boot.incarnation {
+        let is_older = boot.incarnation < known.incarnation;
+        return is_older
+            .then(|| format!("it is {}, and {} is known: an old image", boot.incarnation, known.incarnation));
+    }
+    if is_same_start(known, boot) {
+        return None;
+    }
+    if boot.boot <= known.boot {
+        let (own, last) = (boot.boot, known.boot);
+        return Some(format!("its start {own} is not newer than start {last}, which is known: an old image or a copy"));
+    }
+    (boot.floor < known.floor)
+        .then(|| format!("its log ends at {}, and had reached {}: an old image", boot.floor, known.floor))
+}

@@ -1,0 +1,64 @@
+//! The checks that every mutation passes before its command is applied: the right group, deduplication by request id
+//! and client token, and the writer fence.
+
+use super::apply::{Apply, decided, refuse};
+use super::commands::rule;
+use crate::StateError;
+use crate::store::View;
+use crate::store::row_keys::OutcomeKind;
+use plinth_env::{InjectedFault, RarePath, injected, reached};
+use plinth_protocol::meta::{Mutation, Outcome, RefusalKind};
+
+impl<V: View> Apply<'_, V> {
+    /// Decides one mutation: a known request gets its first outcome again.
+    pub(crate) fn decide(&mut self, mutation: &Mutation) -> Result<Outcome, StateError> {
+        if mutation.group != self.group || !rule(&mutation.command).group.is(self.group) {
+            return Ok(refuse(RefusalKind::Invalid, "the command is for another group"));
+        }
+        // Until it is removed it counts, also after its time: only with the removal does the watermark rise.
+        let known = self.remembered(OutcomeKind::Request, mutation.request.0)?;
+        if let Some(first) = known.filter(|_| !injected(InjectedFault::ForgetRequests)) {
+            reached(RarePath::RequestRepeated);
+            return Ok(first.outcome);
+        }
+        // Neither refusal is remembered: the first one stands for ever, the second says nothing about the request.
+        if let Err(refusal) = self.check_issued(mutation.issued) {
+            return Ok(Outcome::Refused(refusal));
+        }
+        let outcome = self.decide_new(mutation)?;
+        self.remember_request(mutation.request, &outcome, mutation.issued);
+        Ok(outcome)
+    }
+
+    fn decide_new(&mut self, mutation: &Mutation) -> Result<Outcome, StateError> {
+        let Some(token) = &mutation.token else {
+            return self.decide_unfenced(mutation);
+        };
+        let known = self.remembered(OutcomeKind::Token, token.scope)?;
+        if let Some(first) = self.valid(&known) {
+            if first.parameters == Some(token.parameters) {
+                return Ok(Outcome::Replayed(Box::new(first.outcome.clone())));
+            }
+            if token.strict {
+                return Ok(refuse(RefusalKind::TokenMismatch, "the token came with other parameters before"));
+            }
+        }
+        let outcome = self.decide_unfenced(mutation)?;
+        self.remember_token(token, &outcome, known);
+        Ok(outcome)
+    }
+
+    fn decide_unfenced(&mut self, mutation: &Mutation) -> Result<Outcome, StateError> {
+        if let Some(writer) = mutation.writer
+            && let Err(refusal) = self.check_fence(writer)
+        {
+            return Ok(Outcome::Refused(refusal));
+        }
+        decided!(self.check_gate(&mutation.command));
+        decided!(self.check_standing(&mutation.command));
+        decided!(self.check_kek_floor(&mutation.command));
+        let outcome = self.execute(mutation.request, &mutation.command)?;
+        self.write_raised(mutation.request, mutation.actor.as_ref(), &outcome)?;
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,467 @@
+//! Answers read-only queries from a consistent view of a group's rows.
+
+use super::paging::{Taken, after, each_row, read};
+use crate::bucket::{configuration, point_in_time};
+use crate::gc::{deletes, safe_point};
+use crate::object::stripe_holder::Holder;
+use crate::object::{listing, version_listing, version_lookup};
+use crate::repair::moves::is_exposed;
+use crate::repair::tokens;
+use crate::store::row_keys;
+use crate::store::row_keys::registry;
+use crate::store::rows::{
+    self, BucketName, BucketsByAccount, MapHeader, NodeRow, OpenBucketRow, OwedFragments, ShardRow,
+};
+use crate::store::{Cursor, Family, KeyRange, View};
+use crate::{StateError, census, iam, jobs};
+use bytes::Bytes;
+use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
+use plinth_protocol::cluster::map_changes::MapCursor;
+use plinth_protocol::meta::{
+    AccessKeyList, BucketUsage, BucketsPage, BucketsQuery, CertificateList, DiskHistory, DueQuery, FillInPage,
+    FillInRow, JoinTokenList, ObjectQuery, ObjectView, PartsPage, PartsQuery, Query, RefusalKind, Reply, ShardStat,
+    UploadQuery, VoterList,
+};
+use plinth_protocol::object::{BucketRow, ObjectBody, PartRow, UploadRow};
+use plinth_protocol::stripe::{Owner, StripeRef};
+use plinth_protocol::wire::{Wire, WireError, encode_varint};
+use plinth_protocol::{BucketId, Epoch, Failure, FailureKind, GROUP_SYSTEM, GroupId, UploadId, WriterId};
+
+/// The variant of `Reply` that holds a listing; a test holds it to the protocol's.
+const REPLY_LIST: u64 = 4;
+
+type Answered = Result<Reply, StateError>;
+
+/// Answers a query from one view.
+pub(crate) fn answer<V: View>(view: &V, group: GroupId, query: &Query) -> Result<Reply, Failure> {
+    let of_any = matches!(query, Query::Grants | Query::Rows(_) | Query::RowDigests(_) | Query::Archive(_));
+    if !of_any && of_system(query) != (group == GROUP_SYSTEM) {
+        return Err(Failure::new(FailureKind::Invalid, "the query is for another kind of group"));
+    }
+    if matches!(query, Query::Map(_) | Query::MapChanges(_))
+        && view.get(Family::Registry, &row_keys::header())?.is_none()
+    {
+        return Err(Failure::new(FailureKind::Unavailable, "the cluster is not founded yet"));
+    }
+    if is_incomplete(view, query)? {
+        return Ok(Reply::Absent(RefusalKind::BucketNotReady));
+    }
+    Ok(answer_from(view, query)?)
+}
+
+/// Answers a query in wire form.
+pub(crate) fn answer_encoded<V: View>(
+    view: &V,
+    group: GroupId,
+    query: &Query,
+    is_late: &dyn Fn() -> bool,
+    out: &mut Vec<u8>,
+) -> Result<(), Failure> {
+    match query {
+        Query::List(list) if group != GROUP_SYSTEM && is_open(view, list.bucket)? && !is_incomplete(view, query)? => {
+            encode_varint(REPLY_LIST, out);
+            Ok(listing::list_encoded(view, list, is_late, out)?)
+        }
+        _ => {
+            answer(view, group, query)?.encode(out);
+            Ok(())
+        }
+    }
+}
+
+fn of_system(query: &Query) -> bool {
+    match query {
+        Query::Map(_)
+        | Query::MapChanges(_)
+        | Query::Bucket(_)
+        | Query::Buckets(_)
+        | Query::Documents(_)
+        | Query::KekRing(_)
+        | Query::Kek(_)
+        | Query::SealedKek(_)
+        | Query::Location
+        | Query::KekRings(_)
+        | Query::Destructions
+        | Query::Shreds(_)
+        | Query::Restores
+        | Query::AccessKey(_)
+        | Query::AccessKeys
+        | Query::Directory(_)
+        | Query::State(_)
+        | Query::Voters
+        | Query::Plans(_)
+        | Query::JoinToken(_)
+        | Query::JoinTokens
+        | Query::Ticket(_)
+        | Query::Certificates
+        | Query::Jobs(_)
+        | Query::Disk(_) => true,
+        Query::Object(_)
+        | Query::Versions(_)
+        | Query::Body(_)
+        | Query::Parts(_)
+        | Query::Upload(_)
+        | Query::List(_)
+        | Query::Uploads(_)
+        | Query::DueDeletes(_)
+        | Query::ParkedDeletes(_)
+        | Query::KeptParts(_)
+        | Query::Fit(_)
+        | Query::Quotas(_)
+        | Query::Garbage
+        | Query::Grants
+        | Query::Rows(_)
+        | Query::RowDigests(_)
+        | Query::Archive(_)
+        | Query::Queues(_)
+        | Query::Events(_)
+        | Query::CopyQueues(_)
+        | Query::Copies(_)
+        | Query::FillIns(_)
+        | Query::Exposed(_)
+        | Query::Repairs(_)
+        | Query::Stripes(_)
+        | Query::DamagedStripes(_)
+        | Query::Envelopes(_)
+        | Query::Survey(_)
+        | Query::Derivation(_)
+        | Query::Snapshot(_)
+        | Query::ShardStat => false,
+    }
+}
+
+fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
+    if let Some(bucket) = bucket_of(query)
+        && !is_open(view, bucket)?
+    {
+        return Ok(Reply::Absent(RefusalKind::NoSuchBucket));
+    }
+    match query {
+        Query::Object(query) => object(view, query),
+        Query::Snapshot(query) => point_in_time::list(view, query),
+        Query::Derivation(bucket) => point_in_time::describe(view, *bucket),
+        Query::Versions(query) => version_listing::list(view, query).map(Reply::Versions),
+        Query::Body(owner) => body(view, owner),
+        Query::Documents(query) => configuration::documents(view, query),
+        Query::KekRing(scope) => {
+            Ok(crate::keys::keks::ring(view, *scope)?.map_or(Reply::Absent(RefusalKind::NoSuchBucket), Reply::KekRing))
+        }
+        // A node that has a KMS answers it before it gets here.
+        Query::Kek(_) | Query::SealedKek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
+        // The node answers it before it gets here.
+        Query::Location => Ok(Reply::Absent(RefusalKind::Invalid)),
+        Query::KekRings(query) => crate::keys::destruction::rings(view, query).map(Reply::KekRings),
+        Query::Destructions => crate::keys::destruction::destructions(view).map(Reply::Destructions),
+        Query::Restores => crate::backup::import::restores(view).map(Reply::Restores),
+        Query::Shreds(from) => crate::keys::shreds::page(view, *from).map(Reply::Shreds),
+        Query::Envelopes(query) => crate::keys::envelopes::below(view, query).map(Reply::Envelopes),
+        Query::Survey(query) => crate::keys::envelopes::survey(view, query).map(Reply::Survey),
+        Query::Parts(query) => parts(view, query),
+        Query::Upload(query) => upload(view, query),
+        Query::List(query) => listing::list(view, query).map(Reply::List),
+        Query::Uploads(query) => listing::uploads(view, query).map(Reply::Uploads),
+        Query::DueDeletes(query) => deletes::due(view, query).map(Reply::DueDeletes),
+        Query::ParkedDeletes(query) => deletes::parked(view, query).map(Reply::DueDeletes),
+        Query::KeptParts(query) => safe_point::kept_parts(view, query).map(Reply::Parts),
+        Query::Fit(query) => crate::bucket::quotas::fit(view, query).map(Reply::Outcome),
+        Query::Quotas(from) => crate::bucket::quotas::page(view, *from).map(Reply::Quotas),
+        Query::Queues(query) => crate::events::queues(view, query).map(Reply::Queues),
+        Query::Events(queue) => crate::events::events(view, queue).map(Reply::Events),
+        Query::CopyQueues(query) => crate::replication::copy_queues::queues(view, query).map(Reply::CopyQueues),
+        Query::Copies(query) => crate::replication::copy_queues::entries(view, query).map(Reply::Copies),
+        Query::Garbage => safe_point::stat(view).map(Reply::Garbage),
+        Query::Grants => crate::backup::grants::all(view).map(Reply::Grants),
+        Query::Rows(query) => crate::backup::archive::rows_page(view, query).map(Reply::Rows),
+        Query::RowDigests(query) => crate::backup::archive::digests_page(view, query).map(Reply::RowDigests),
+        Query::Archive(query) => crate::backup::archive::page(view, query).map(Reply::Archive),
+        Query::FillIns(query) => fill_ins(view, query, |_| true),
+        Query::Repairs(query) => tokens::page(view, query).map(Reply::Repairs),
+        Query::Ticket(worker) => one(view, &row_keys::ticket(*worker), RefusalKind::NoSuchJob, Reply::Ticket),
+        Query::Exposed(query) => exposed(view, query),
+        Query::Stripes(query) => census::stripes(view, query).map(Reply::Stripes),
+        Query::DamagedStripes(after) => crate::repair::damage::page(view, after.as_ref()).map(Reply::Stripes),
+        Query::ShardStat => shard_stat(view),
+        Query::Map(known) => map(view, *known).map(|reply| reply.unwrap_or(Reply::MapUnchanged)),
+        Query::MapChanges(cursor) => map_changes(view, cursor),
+        Query::Bucket(name) => one(view, &row_keys::bucket_name(name), RefusalKind::NoSuchBucket, Reply::Bucket),
+        Query::Buckets(query) => buckets(view, query),
+        Query::AccessKey(id) => iam::access_key(view, id),
+        Query::Directory(after) => iam::changes(view, *after).map(Reply::Directory),
+        Query::AccessKeys => Ok(Reply::AccessKeys(AccessKeyList { keys: registered(view, registry::ACCESS_KEY)? })),
+        Query::Plans(id) => {
+            Ok(Reply::Plans(crate::cluster::plans::listed(registered(view, row_keys::registry::PLAN)?, *id)))
+        }
+        Query::State(member) => {
+            Ok(Reply::State(read(view, Family::Registry, &row_keys::state_note(*member))?.unwrap_or_default()))
+        }
+        Query::Voters => Ok(Reply::Voters(VoterList { voters: registered(view, registry::VOTER)? })),
+        Query::JoinToken(hash) => one(view, &row_keys::join_token(hash), RefusalKind::InvalidToken, Reply::JoinToken),
+        Query::JoinTokens => Ok(Reply::JoinTokens(JoinTokenList { tokens: registered(view, registry::JOIN_TOKEN)? })),
+        Query::Certificates => certificates(view),
+        Query::Jobs(query) => Ok(Reply::Jobs(jobs::listed(registered(view, row_keys::registry::JOB)?, query))),
+        Query::Disk(disk) => disk_history(view, *disk),
+    }
+}
+
+fn disk_history<V: View>(view: &V, disk: plinth_protocol::DiskId) -> Answered {
+    let row = read(view, Family::Registry, &row_keys::disk_history(disk))?;
+    Ok(Reply::Disk(row.unwrap_or(DiskHistory { boot: None, since: None, restarted: None })))
+}
+
+/// Answers with one row of the registry.
+fn one<V: View, T: Wire>(view: &V, key: &[u8], absent: RefusalKind, reply: fn(T) -> Reply) -> Answered {
+    Ok(read(view, Family::Registry, key)?.map_or(Reply::Absent(absent), reply))
+}
+
+/// Returns the bucket that must be open for a query.
+fn bucket_of(query: &Query) -> Option<BucketId> {
+    match query {
+        Query::Object(query) => Some(query.bucket),
+        Query::Versions(query) => Some(query.bucket),
+        Query::Parts(query) => Some(query.bucket),
+        Query::Upload(query) => Some(query.bucket),
+        Query::List(query) | Query::Snapshot(query) => Some(query.bucket),
+        Query::Uploads(query) => Some(query.bucket),
+        _ => None,
+    }
+}
+
+fn is_open<V: View>(view: &V, bucket: BucketId) -> Result<bool, StateError> {
+    Ok(view.get(Family::State, &row_keys::open_bucket(bucket))?.is_some())
+}
+
+/// Returns whether a query would list a part of a clone as if it were all.
+fn is_incomplete<V: View>(view: &V, query: &Query) -> Result<bool, StateError> {
+    let listed = bucket_of(query).filter(|_| matches!(query, Query::List(_) | Query::Versions(_)));
+    let Some(bucket) = listed else { return Ok(false) };
+    Ok(point_in_time::derivation(view, bucket)?.is_some_and(|derived| !derived.is_ready))
+}
+
+fn open_upload<V: View>(
+    view: &V,
+    bucket: BucketId,
+    key: &str,
+    upload: UploadId,
+) -> Result<Option<UploadRow>, StateError> {
+    let row: Option<UploadRow> = read(view, Family::Uploads, &row_keys::upload(bucket, key, upload))?;
+    let opened = listing::opened(view, bucket)?;
+    Ok(row.filter(|row| opened.is_some_and(|opened| row.initiated >= opened)))
+}
+
+fn registered<V: View, T: Wire>(view: &V, tag: u8) -> Result<Vec<T>, StateError> {
+    let mut cursor = view.cursor(Family::Registry, &KeyRange::of_prefix(&[tag]))?;
+    let mut records = Vec::new();
+    while let Some((_, row)) = cursor.item() {
+        records.push(rows::decode(Family::Registry, row)?);
+        cursor.step()?;
+    }
+    Ok(records)
+}
+
+fn object<V: View>(view: &V, query: &ObjectQuery) -> Answered {
+    let row = match version_lookup::find(view, query.bucket, &query.key, query.version)? {
+        None => match point_in_time::shown(view, query.bucket, &query.key, query.version)? {
+            Ok(row) => row,
+            Err(why) => return Ok(Reply::Absent(why)),
+        },
+        Some(found) if found.row.marker => return Ok(Reply::Marker(found.row)),
+        Some(found) => found.row,
+    };
+    let link = row.link.as_deref().copied();
+    let row = match link {
+        Some(link) => point_in_time::followed(view, &query.key, link, row)?,
+        None => row,
+    };
+    if !query.body {
+        return Ok(Reply::Object(ObjectView { row, body: None }));
+    }
+    let key = match link {
+        Some(link) => row_keys::body(link.bucket, &query.key, Some(link.version)),
+        None => Holder::of_object(query.bucket, &query.key, &row).row(),
+    };
+    // The two rows come and go in one batch: one without the other is damage.
+    let Some(body) = read::<V, ObjectBody>(view, Family::Bodies, &key)? else {
+        return Err(StateError::Row { family: Family::Bodies.name(), source: WireError::Truncated });
+    };
+    Ok(Reply::Object(ObjectView { row, body: Some(body) }))
+}
+
+fn body<V: View>(view: &V, owner: &Owner) -> Answered {
+    Ok(version_lookup::body_of(view, owner)?.map_or(Reply::Absent(RefusalKind::NoSuchKey), |row| Reply::Body(row.body)))
+}
+
+fn certificates<V: View>(view: &V) -> Answered {
+    let certificates = registered(view, row_keys::registry::CERTIFICATE)?;
+    let header: Option<MapHeader> = read(view, Family::Registry, &row_keys::header())?;
+    let revoked = header.map(|header| header.revoked).unwrap_or_default();
+    Ok(Reply::Certificates(CertificateList { certificates, revoked }))
+}
+
+fn upload<V: View>(view: &V, query: &UploadQuery) -> Answered {
+    let row = open_upload(view, query.bucket, &query.key, query.upload)?;
+    Ok(row.map_or(Reply::Absent(RefusalKind::NoSuchUpload), Reply::Upload))
+}
+
+/// Whether an upload is open, or has become an object that still exists.
+fn has_upload<V: View>(view: &V, bucket: BucketId, key: &str, upload: UploadId) -> Result<bool, StateError> {
+    if open_upload(view, bucket, key, upload)?.is_some() {
+        return Ok(true);
+    }
+    Ok(version_lookup::finished(view, bucket, key, upload)?.is_some())
+}
+
+fn parts<V: View>(view: &V, query: &PartsQuery) -> Answered {
+    if !has_upload(view, query.bucket, &query.key, query.upload)? {
+        return Ok(Reply::Absent(RefusalKind::NoSuchUpload));
+    }
+    let mut range = KeyRange::of_prefix(&row_keys::upload(query.bucket, &query.key, query.upload));
+    range.start = row_keys::part(query.bucket, &query.key, query.upload, query.from);
+    let mut page = PartsPage { parts: Vec::new(), more: false };
+    page.more = each_row(view, Family::Parts, &range, query.limit, |place, row| {
+        let number = row_keys::parse_part_number(place).map_err(rows::unreadable(Family::Parts))?;
+        page.parts.push((number, rows::decode::<PartRow>(Family::Parts, row)?));
+        Ok(Taken::Line)
+    })?;
+    Ok(Reply::Parts(page))
+}
+
+/// Answers with the stripes that bear no further loss; where there are none, without a look at the others.
+fn exposed<V: View>(view: &V, query: &DueQuery) -> Answered {
+    let shard: Option<ShardRow> = read(view, Family::State, row_keys::SHARD)?;
+    match shard.and_then(|shard| shard.exposed) {
+        Some(1..) => fill_ins(view, query, is_exposed),
+        _ => Ok(Reply::FillIns(FillInPage { rows: Vec::new(), more: false })),
+    }
+}
+
+fn fill_ins<V: View>(view: &V, query: &DueQuery, is_wanted: fn(&StripeRef) -> bool) -> Answered {
+    let mut page = FillInPage { rows: Vec::new(), more: false };
+    page.more = each_row(view, Family::FillIns, &after(&query.after), query.limit, |place, row| {
+        let row: OwedFragments = rows::decode(Family::FillIns, row)?;
+        if row.at >= query.before || !is_wanted(&row.stripe) {
+            return Ok(Taken::Nothing);
+        }
+        page.rows.push(FillInRow { row: Bytes::copy_from_slice(place), owner: row.owner, stripe: row.stripe });
+        Ok(Taken::Line)
+    })?;
+    Ok(Reply::FillIns(page))
+}
+
+fn shard_stat<V: View>(view: &V) -> Answered {
+    let shard: Option<ShardRow> = read(view, Family::State, row_keys::SHARD)?;
+    let mut buckets = Vec::new();
+    let mut cursor = view.cursor(Family::State, &KeyRange::of_prefix(row_keys::OPEN_BUCKETS))?;
+    while let Some((place, row)) = cursor.item() {
+        let bucket = row_keys::parse_open_bucket(place).map_err(rows::unreadable(Family::State))?;
+        let row: OpenBucketRow = rows::decode(Family::State, row)?;
+        buckets.push((bucket, BucketUsage { objects: row.objects, bytes: row.bytes }));
+        cursor.step()?;
+    }
+    let count = |of: fn(&ShardRow) -> u64| shard.as_ref().map_or(0, of);
+    Ok(Reply::ShardStat(ShardStat {
+        objects: count(|shard| shard.objects),
+        object_bytes: count(|shard| shard.object_bytes),
+        uploads: count(|shard| shard.uploads),
+        deferred_deletes: count(|shard| shard.deferred_deletes),
+        fill_ins: count(|shard| shard.fill_ins),
+        discards: shard.as_ref().and_then(|shard| shard.discards).filter(|discards| *discards > 0),
+        fence: shard.as_ref().map_or(WriterId(0), |shard| shard.fence),
+        buckets,
+        expiry_held_ms: shard.as_ref().and_then(|shard| shard.expiry_held_ms),
+        exposed: shard.as_ref().and_then(|shard| shard.exposed),
+        lost: shard.as_ref().and_then(|shard| shard.lost),
+        away: shard.as_ref().and_then(|shard| shard.away),
+        unsettled: shard.as_ref().and_then(|shard| shard.unsettled),
+        leftovers: deletes::has_leftovers(view, shard.as_ref().and_then(|shard| shard.left_at))?,
+        recovered: shard.as_ref().and_then(|shard| shard.recovered.clone()),
+        condemned: shard.as_ref().and_then(|shard| shard.condemned),
+        damaged: shard.as_ref().and_then(|shard| shard.damaged),
+        damaged_lost: shard.as_ref().and_then(|shard| shard.damaged_lost),
+        // What the last move means is known once all rows have been looked through.
+        moves: shard.filter(|shard| !shard.searches).and_then(|shard| shard.moves),
+    }))
+}
+
+fn map<V: View>(view: &V, known: Option<Epoch>) -> Result<Option<Reply>, StateError> {
+    let Some(header) = read::<V, MapHeader>(view, Family::Registry, &row_keys::header())? else {
+        return Ok(None);
+    };
+    if known == Some(header.epoch) {
+        return Ok(Some(Reply::MapUnchanged));
+    }
+    let nodes: Vec<NodeRow> = registered(view, row_keys::registry::NODE)?;
+    Ok(Some(Reply::Map(ClusterMap {
+        nodes: nodes.into_iter().map(|row| NodeRecord { public_key: row.public_key, ..row.node }).collect(),
+        disks: registered(view, row_keys::registry::DISK)?,
+        pgs: registered(view, row_keys::registry::PG)?,
+        ..bare_map(view, header)?
+    })))
+}
+
+fn map_changes<V: View>(view: &V, cursor: &MapCursor) -> Answered {
+    let header = read(view, Family::Registry, &row_keys::header())?;
+    let known: Option<rows::MapRevision> = read(view, Family::Registry, &row_keys::map_revision())?;
+    let Some((header, known)) = header.zip(known) else { return answer_from(view, &Query::Map(None)) };
+    if cursor.revision == known.revision && cursor.after.is_none() {
+        return Ok(Reply::MapUnchanged);
+    }
+    Ok(Reply::MapChanges(Box::new(crate::cluster::map_changes::page(view, &known, cursor, bare_map(view, header)?)?)))
+}
+
+/// Returns the map without nodes, disks and placement groups.
+fn bare_map<V: View>(view: &V, header: MapHeader) -> Result<ClusterMap, StateError> {
+    let mut shards: Vec<plinth_protocol::cluster::map::ShardRecord> = registered(view, row_keys::registry::SHARD)?;
+    shards.sort_by(|a, b| (a.start.bucket, &a.start.key).cmp(&(b.start.bucket, &b.start.key)));
+    Ok(ClusterMap {
+        cluster: header.cluster,
+        epoch: header.epoch,
+        nodes: Vec::new(),
+        disks: Vec::new(),
+        pgs: Vec::new(),
+        shards,
+        code: header.code,
+        fragment_bytes_max: header.fragment_bytes_max,
+        name: header.name,
+        voters: header.voters,
+        feature_level: header.feature_level,
+        denied_nodes: header.denied,
+        revoked_certificates: header.revoked.into_iter().map(|revoked| revoked.serial).collect(),
+        next_pg: header.next_pg,
+        guards_replicas: header.guards_replicas,
+    })
+}
+
+/// Answers from the list by account.
+fn buckets_of<V: View>(view: &V, query: &BucketsQuery, account: &str) -> Answered {
+    let mut range = KeyRange::of_prefix(&row_keys::bucket_of_account(account, &query.prefix));
+    if let Some(after) = &query.after {
+        range.start = range.start.max([&row_keys::bucket_of_account(account, after)[..], &[0]].concat());
+    }
+    let mut page = BucketsPage { buckets: Vec::new(), more: false };
+    page.more = each_row(view, Family::Registry, &range, query.limit, |_, row| {
+        let BucketName { name } = rows::decode(Family::Registry, row)?;
+        let bucket: Option<BucketRow> = read(view, Family::Registry, &row_keys::bucket_name(&name))?;
+        page.buckets.extend(bucket);
+        Ok(Taken::Line)
+    })?;
+    Ok(Reply::Buckets(page))
+}
+
+fn buckets<V: View>(view: &V, query: &BucketsQuery) -> Answered {
+    if let Some(account) = &query.account {
+        let progress: Option<BucketsByAccount> = read(view, Family::Registry, &row_keys::buckets_by_account())?;
+        if progress.is_some_and(|progress| progress.complete) {
+            return buckets_of(view, query, account);
+        }
+    }
+    let mut range = KeyRange::of_prefix(&row_keys::bucket_name(&query.prefix));
+    if let Some(after) = &query.after {
+        range.start = range.start.max([&row_keys::bucket_name(after)[..], &[0]].concat());
+    }
+    let mut page = BucketsPage { buckets: Vec::new(), more: false };
+    page.more = each_row(view, Family::Registry, &range, query.limit, |_, row| {
+        page.buckets.push(rows::decode::<BucketRow>(Family::Registry, row)?);
+        Ok(Taken::Line)
+    })?;
+    Ok(Reply::Buckets(page))
+}

@@ -1,0 +1,424 @@
+//! Tracks the fragments that an object shard must rebuild or copy after slots of placement groups have moved to other
+//! disks.
+//!
+//! When the system group declares a disk lost or drains it, the disk's slots go to other, empty disks, and their
+//! placement groups get a new generation. In each stripe of an earlier generation, the fragment of a moved slot is
+//! *missing* (`owed`) if its disk was lost. It is *away* if its disk is being drained, and can still be read there.
+//!
+//! A shard learns of moves by `LearnMoves`. From then on it marks such fragments whenever a stripe's row is written, so
+//! that a gateway with an old map does no harm. `OweMoved` scans the older rows, a bounded number at a time. Background
+//! work then writes the marked fragments to their new disks, as after a hedged write, and the shard's counters show how
+//! much is left.
+//!
+//! A stripe that would miss more fragments than its code tolerates is lost. Its row stays unchanged, and is counted.
+
+use crate::StateError;
+use crate::gc::queues::{OBJECT_BODY_TAG, PART_BODY_TAG, rewrite_stripes};
+use crate::machine::apply::{Apply, Decided, count_down, count_up, refusal, refuse};
+use crate::object::stripe_holder::{Holder, owner};
+use crate::object::version_lookup;
+use crate::store::row_keys;
+use crate::store::rows::{self, Kept, MoveSearch, MovedSlots, OwedFragments};
+use crate::store::{Family, KeyRange, View};
+use bytes::Bytes;
+use plinth_protocol::cluster::map::{FragmentPlace, MovedSlot, fragments_moved, place_fragment};
+use plinth_protocol::meta::{Outcome, RefusalKind, SlotMoves};
+use plinth_protocol::object::{Body, ObjectBody, PartRow};
+use plinth_protocol::repair::OweDamaged;
+use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::{HybridTime, PgId, StripeId};
+use std::collections::BTreeMap;
+
+/// Rows that one `OweMoved` looks at; few in unit tests, so that a search takes several.
+const SEARCH_ROWS_MAX: usize = if cfg!(test) { 3 } else { 2_000 };
+/// Bytes of rows that one `OweMoved` reads, but for the last row.
+const SEARCH_BYTES_MAX: usize = 2 << 20;
+
+/// What the moves mean for a stripe.
+enum Since {
+    /// It has all that its reference says.
+    Whole,
+    /// It lacks fragments where they belong now; this is how its row must refer to it.
+    Lacks(StripeRef),
+    /// It has lost more fragments than its code bears.
+    Lost,
+}
+
+/// Returns how the row of a stripe must refer to it since slots have moved, whether its code bears that or not.
+pub(crate) fn catch_up(stripe: &StripeRef, slots: &[MovedSlot]) -> StripeRef {
+    let (mut missing, mut away) = (stripe.missing.unwrap_or(0), 0);
+    for index in stripe.indexes().filter(|index| !stripe.is_missing(*index)) {
+        match place_fragment(slots, stripe, index) {
+            FragmentPlace::Present => {}
+            FragmentPlace::Earlier(_) => away |= 1 << index,
+            FragmentPlace::Lost => missing |= 1 << index,
+        }
+    }
+    let generation = slots.iter().map(|slot| slot.since).fold(stripe.generation, u32::max);
+    let some = |bits| Some(bits).filter(|bits| *bits != 0);
+    StripeRef { generation, missing: some(missing), away: some(away), ..stripe.clone() }
+}
+
+/// Whether a stripe has lost more fragments than its code bears.
+fn is_lost(stripe: &StripeRef) -> bool {
+    stripe.missing.unwrap_or(0).count_ones() > u32::from(stripe.code.m)
+}
+
+fn judge(stripe: &StripeRef, slots: &[MovedSlot]) -> Since {
+    let after = catch_up(stripe, slots);
+    match () {
+        () if fragments_moved(slots, stripe) == 0 && after.away == stripe.away => Since::Whole,
+        () if is_lost(&after) => Since::Lost,
+        () => Since::Lacks(after),
+    }
+}
+
+/// Whether a stripe owes as many fragments as its code bears: with one more it is lost.
+pub(crate) fn is_exposed(stripe: &StripeRef) -> bool {
+    let owed = stripe.missing.unwrap_or(0).count_ones();
+    owed > 0 && owed >= u32::from(stripe.code.m)
+}
+
+/// Whether a stripe has fragments on disks that are being emptied.
+pub(crate) fn has_away(stripe: &StripeRef) -> bool {
+    stripe.away.is_some_and(|away| away != 0)
+}
+
+/// A stripe of a row that has to change.
+struct Change {
+    ordinal: u32,
+    offset: u64,
+    before: StripeRef,
+    after: StripeRef,
+}
+
+impl<V: View> Apply<'_, V> {
+    /// Takes over which slots have moved. Once all are known, the rows that are there have to be looked through.
+    pub(crate) fn learn_moves(&mut self, moves: &SlotMoves) -> Result<Outcome, StateError> {
+        if self.shard.record.moves.unwrap_or(0) >= moves.moves {
+            return Ok(Outcome::Done);
+        }
+        for group in &moves.groups {
+            let place = row_keys::moved_group(group.pg);
+            let known = self.read_kept::<MovedSlots>(Family::State, &place)?;
+            let mut slots = group.slots.clone();
+            match known.map(|known| known.record) {
+                // A leader that was told late must not take back what a later one has told.
+                Some(known) if known.generation > group.generation => continue,
+                Some(known) if known.generation == group.generation => forget_ended(&mut slots, &known.slots),
+                _ => {}
+            }
+            let row = Kept::new(MovedSlots { slots, generation: group.generation });
+            self.batch.put(Family::State, place, row.encode());
+        }
+        if moves.complete {
+            self.shard.record.moves = Some(moves.moves);
+            self.shard.record.searches = true;
+            // Deletes that were ordered before know nothing of the moves.
+            self.note_left();
+            let search = MoveSearch { parts: false, after: None, lost: 0 };
+            self.put(Family::State, row_keys::MOVE_SEARCH.to_vec(), &search);
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Returns the slots of a placement group that have moved, as far as the shard knows.
+    pub(crate) fn moved_slots(&self, pg: PgId) -> Result<Vec<MovedSlot>, StateError> {
+        Ok(self.moved_group(pg)?.slots)
+    }
+
+    /// The same with the group's generation then; 0 where the shard has not heard of any.
+    fn moved_group(&self, pg: PgId) -> Result<MovedSlots, StateError> {
+        let unknown = MovedSlots { slots: Vec::new(), generation: 0 };
+        if self.shard.record.moves.is_none() {
+            return Ok(unknown);
+        }
+        let mut group = self.read::<MovedSlots>(Family::State, &row_keys::moved_group(pg))?.unwrap_or(unknown);
+        if self.shard.record.settled == self.shard.record.moves {
+            group.slots.iter_mut().for_each(|slot| slot.from = None);
+        }
+        Ok(group)
+    }
+
+    /// Confirms that nothing is left to write since these moves. The earlier disks of slots may be taken away then: what is
+    /// committed late by a map from before the moves is owed from now on, or refused.
+    pub(crate) fn settle_moves(&mut self, moves: u64) -> Outcome {
+        let shard = &mut self.shard.record;
+        let is_over = shard.moves.unwrap_or(0) == moves
+            && !shard.searches
+            && shard.unsettled.unwrap_or(0) == 0
+            && shard.away.unwrap_or(0) == 0;
+        if !is_over {
+            return refuse(RefusalKind::StaleEpoch, "stripes still lack fragments since slots have moved");
+        }
+        shard.settled = Some(moves);
+        Outcome::Done
+    }
+
+    /// Counts one row more that says what a stripe lacks.
+    pub(crate) fn count_owing(&mut self) {
+        let shard = &mut self.shard.record;
+        count_up(shard.owing.get_or_insert(0), 1);
+        // The entry that has ended the search can write more such rows, of the same time.
+        if shard.searched == Some(self.now) {
+            count_up(shard.unsettled.get_or_insert(0), 1);
+        }
+    }
+
+    /// Counts one such row less, which was written at `at`.
+    pub(crate) fn count_owing_done(&mut self, at: HybridTime) {
+        let shard = &mut self.shard.record;
+        count_down(shard.owing.get_or_insert(0), 1);
+        if shard.searched.is_some_and(|searched| at <= searched) {
+            count_down(shard.unsettled.get_or_insert(0), 1);
+        }
+    }
+
+    /// Counts the lost stripes no more that go with a body. Nothing where there are none.
+    pub(crate) fn forget_lost(&mut self, stripes: &[StripeRef]) -> Result<(), StateError> {
+        if self.shard.record.lost.is_none() || self.shard.record.searches {
+            return Ok(());
+        }
+        for stripe in stripes {
+            if matches!(judge(stripe, &self.moved_slots(stripe.pg)?), Since::Lost) {
+                let lost = self.shard.record.lost.unwrap_or(0).saturating_sub(1);
+                self.shard.record.lost = Some(lost).filter(|lost| *lost > 0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a stripe after fragments have been placed, as bits, by a generation of its placement group. Those whose slots
+    /// have moved since then are as the moves have left them. Unchanged where too few would be there.
+    pub(crate) fn after_placing(
+        &self,
+        stripe: &StripeRef,
+        placed: u32,
+        generation: u32,
+    ) -> Result<StripeRef, StateError> {
+        let known = self.moved_group(stripe.pg)?;
+        // The stripe may be of a later map than the shard has heard of: then any slot may have moved since.
+        let is_unknown = generation < stripe.generation && known.generation < stripe.generation;
+        let late = match is_unknown {
+            true => u32::MAX,
+            false => fragments_moved(&known.slots, &StripeRef { generation, ..stripe.clone() }),
+        };
+        let mut after = catch_up(stripe, &known.slots);
+        let left = |bits: Option<u32>| bits.map(|bits| bits & !(placed & !late)).filter(|bits| *bits != 0);
+        (after.missing, after.away) = (left(after.missing), left(after.away));
+        Ok(if is_lost(&after) { stripe.clone() } else { after })
+    }
+
+    /// Returns a new body as its row must have it, where slots have moved since its stripes were written. Refuses one with a
+    /// stripe that has no fragment to spare since then: its write would have waited for one more.
+    pub(crate) fn since_moves(&self, body: &Body) -> Decided<Option<Body>> {
+        let Body::Stripes(stripes) = body else { return Ok(Ok(None)) };
+        if self.shard.record.moves.is_none() {
+            return Ok(Ok(None));
+        }
+        let mut changed = None;
+        for (position, stripe) in stripes.iter().enumerate() {
+            match judge(stripe, &self.moved_slots(stripe.pg)?) {
+                Since::Whole => {}
+                Since::Lacks(after) if after.missing == stripe.missing || !is_exposed(&after) => {
+                    changed.get_or_insert_with(|| stripes.clone())[position] = after;
+                }
+                Since::Lacks(_) | Since::Lost => {
+                    let text = "too few fragments are left: disks were given up or emptied while they were written";
+                    return Ok(Err(refusal(RefusalKind::StaleEpoch, text)));
+                }
+            }
+        }
+        Ok(Ok(changed.map(Body::Stripes)))
+    }
+
+    /// Counts a stripe among those that owe fragments, that bear no further loss, and that have fragments away, as its
+    /// reference changes.
+    pub(crate) fn count_lacks(&mut self, before: Option<&StripeRef>, after: Option<&StripeRef>) {
+        let count =
+            |counter: &mut u64, is: fn(&StripeRef) -> bool| match (before.is_some_and(is), after.is_some_and(is)) {
+                (false, true) => count_up(counter, 1),
+                (true, false) => count_down(counter, 1),
+                _ => {}
+            };
+        let shard = &mut self.shard.record;
+        count(&mut shard.fill_ins, |stripe| stripe.missing.is_some_and(|missing| missing != 0));
+        for (counter, is) in [(&mut shard.exposed, is_exposed as fn(&StripeRef) -> bool), (&mut shard.away, has_away)] {
+            count(counter.get_or_insert(0), is);
+            *counter = counter.filter(|count| *count > 0);
+        }
+    }
+
+    /// Looks through some of the rows that were there when slots moved, and records what they owe.
+    pub(crate) fn owe_moved(&mut self) -> Result<Outcome, StateError> {
+        let Some(mut search) = self.read::<MoveSearch>(Family::State, row_keys::MOVE_SEARCH)? else {
+            return Ok(Outcome::Done);
+        };
+        let is_done = match search.parts {
+            false => self.search_objects(&mut search)?,
+            true => self.search_parts(&mut search)?,
+        };
+        match (is_done, search.parts) {
+            (false, _) => self.put(Family::State, row_keys::MOVE_SEARCH.to_vec(), &search),
+            (true, false) => {
+                let parts = MoveSearch { parts: true, after: None, lost: search.lost };
+                self.put(Family::State, row_keys::MOVE_SEARCH.to_vec(), &parts);
+            }
+            (true, true) => {
+                self.batch.delete(Family::State, row_keys::MOVE_SEARCH.to_vec());
+                let shard = &mut self.shard.record;
+                (shard.searches, shard.searched, shard.unsettled) = (false, Some(self.now), shard.owing);
+                self.shard.record.lost = Some(search.lost).filter(|lost| *lost > 0);
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Looks at the next objects; returns whether they were the last. Only those are read whole that have stripes of their
+    /// own: the others' bytes are in their row, which costs most of the reading.
+    fn search_objects(&mut self, search: &mut MoveSearch) -> Result<bool, StateError> {
+        let places = version_lookup::bodies(self, search.after.as_deref(), SEARCH_ROWS_MAX)?;
+        let is_done = places.len() < SEARCH_ROWS_MAX;
+        let mut bytes = 0;
+        for (place, has_stripes) in places {
+            if bytes >= SEARCH_BYTES_MAX {
+                return Ok(false);
+            }
+            if has_stripes && let Some(row) = self.get(Family::Bodies, &place)? {
+                bytes += row.len();
+                let parsed = row_keys::parse(&place).map_err(rows::unreadable(Family::Objects))?;
+                let body: ObjectBody = rows::decode(Family::Bodies, &row)?;
+                let holder = Holder::of_body(&parsed).map_err(rows::unreadable(Family::Bodies))?;
+                search.lost += self.owe_in(holder, &body.body, &row)?;
+            }
+            search.after = Some(Bytes::from(place));
+        }
+        Ok(is_done)
+    }
+
+    /// Looks at the next parts; returns whether they were the last.
+    fn search_parts(&mut self, search: &mut MoveSearch) -> Result<bool, StateError> {
+        let (mut parts, mut bytes) = (Vec::new(), 0);
+        self.each(Family::Parts, &after(search), |place, row| {
+            bytes += row.len();
+            parts.push((place.to_vec(), row.to_vec()));
+            Ok(parts.len() < SEARCH_ROWS_MAX && bytes < SEARCH_BYTES_MAX)
+        })?;
+        let is_done = parts.len() < SEARCH_ROWS_MAX && bytes < SEARCH_BYTES_MAX;
+        for (place, row) in parts {
+            let parsed = row_keys::parse(&place).map_err(rows::unreadable(Family::Parts))?;
+            let number = row_keys::parse_part_number(&place).map_err(rows::unreadable(Family::Parts))?;
+            let id = parsed.suffix.len().checked_sub(2).map_or(parsed.suffix, |end| &parsed.suffix[..end]);
+            let upload = row_keys::parse_upload(id).map_err(rows::unreadable(Family::Parts))?;
+            let part: PartRow = rows::decode(Family::Parts, &row)?;
+            let holder = Holder::of_part(parsed.bucket, &parsed.key, upload, number);
+            search.lost += self.owe_in(holder, &part.body, &row)?;
+            search.after = Some(Bytes::from(place));
+        }
+        Ok(is_done)
+    }
+
+    /// Records what the stripes of one row owe; returns how many of them are lost.
+    fn owe_in(&mut self, holder: Holder<'_>, body: &Body, row: &[u8]) -> Result<u64, StateError> {
+        let Body::Stripes(stripes) = body else { return Ok(0) };
+        let (mut changes, mut lost, mut offset) = (Vec::new(), 0, 0u64);
+        for (ordinal, stripe) in stripes.iter().enumerate() {
+            match judge(stripe, &self.moved_slots(stripe.pg)?) {
+                Since::Whole => {}
+                Since::Lacks(after) => {
+                    changes.push(Change { ordinal: ordinal as u32, offset, before: stripe.clone(), after });
+                }
+                Since::Lost => lost += 1,
+            }
+            offset = offset.saturating_add(stripe.object_bytes());
+        }
+        if !changes.is_empty() {
+            self.owe_changes(holder, row, changes)?;
+        }
+        Ok(lost)
+    }
+
+    /// Records a damaged fragment as owed. Does nothing if its slot has moved since it was looked for, or if the stripe
+    /// would owe more than its code bears: readers then still try all that may be there.
+    pub(crate) fn owe_damaged(&mut self, damaged: &OweDamaged) -> Result<Outcome, StateError> {
+        let OweDamaged { owner, stripe: seen, index } = damaged;
+        let holder = version_lookup::holder_of(self, owner)?;
+        let family = if holder.part.is_some() { Family::Parts } else { Family::Bodies };
+        let Some(row) = self.get(family, &holder.row())? else { return Ok(Outcome::Changed(0)) };
+        let body = match holder.part {
+            None => rows::decode::<ObjectBody>(family, &row)?.body,
+            Some(_) => rows::decode::<PartRow>(family, &row)?.body,
+        };
+        let Body::Stripes(stripes) = body else { return Ok(Outcome::Changed(0)) };
+        let Some(ordinal) = stripes.iter().position(|stripe| stripe.stripe == seen.stripe) else {
+            return Ok(Outcome::Changed(0));
+        };
+        let before = stripes[ordinal].clone();
+        let is_in_place = before.generation == seen.generation
+            && before.indexes().any(|stored| stored == *index)
+            && !before.is_missing(*index)
+            && !before.is_away(*index)
+            && matches!(judge(&before, &self.moved_slots(before.pg)?), Since::Whole);
+        let bit = 1u32.checked_shl(u32::from(*index)).unwrap_or(0);
+        let after = StripeRef { missing: Some(before.missing.unwrap_or(0) | bit), ..before.clone() };
+        if !is_in_place || is_lost(&after) {
+            return Ok(Outcome::Changed(0));
+        }
+        let offset = stripes[..ordinal].iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
+        self.owe_changes(holder, &row, vec![Change { ordinal: ordinal as u32, offset, before, after }])?;
+        Ok(Outcome::Changed(1))
+    }
+
+    /// Writes the changed stripes into their row, and what they owe beside it.
+    fn owe_changes(&mut self, holder: Holder<'_>, row: &[u8], changes: Vec<Change>) -> Result<(), StateError> {
+        let (family, tag) = match holder.part {
+            None => (Family::Bodies, OBJECT_BODY_TAG),
+            Some(_) => (Family::Parts, PART_BODY_TAG),
+        };
+        let new: BTreeMap<StripeId, &StripeRef> =
+            changes.iter().map(|change| (change.after.stripe, &change.after)).collect();
+        let rewritten = rewrite_stripes(row, tag, |stripe| match new.get(&stripe.stripe) {
+            Some(after) => {
+                *stripe = (*after).clone();
+                true
+            }
+            None => false,
+        });
+        let place = holder.row();
+        if let Some(row) = rewritten.map_err(rows::unreadable(family))? {
+            self.batch.put(family, place.clone(), row);
+        }
+        for change in changes {
+            self.owe_change(holder, &place, change)?;
+        }
+        Ok(())
+    }
+
+    fn owe_change(&mut self, holder: Holder<'_>, place: &[u8], change: Change) -> Result<(), StateError> {
+        let Change { ordinal, offset, before, after } = change;
+        self.count_lacks(Some(&before), Some(&after));
+        let owed = row_keys::fill_in(after.stripe, place);
+        if let Some(mut row) = self.read_kept::<OwedFragments>(Family::FillIns, &owed)? {
+            row.record.stripe = after;
+            self.batch.put(Family::FillIns, owed, row.encode());
+            return Ok(());
+        }
+        let row = OwedFragments { at: self.now, owner: owner(holder, ordinal, offset), stripe: after };
+        self.put(Family::FillIns, owed, &row);
+        self.count_owing();
+        Ok(())
+    }
+}
+
+/// Takes over from a known list of the same generation which earlier disks are no sources any more.
+fn forget_ended(slots: &mut [MovedSlot], known: &[MovedSlot]) {
+    let has_ended = |slot: &MovedSlot| {
+        known.iter().any(|known| (known.slot, known.since) == (slot.slot, slot.since) && known.from.is_none())
+    };
+    slots.iter_mut().filter(|slot| has_ended(slot)).for_each(|slot| slot.from = None);
+}
+
+fn after(search: &MoveSearch) -> KeyRange {
+    let start = search.after.as_ref().map(|place| [place, &[0][..]].concat()).unwrap_or_default();
+    KeyRange { start, end: None }
+}

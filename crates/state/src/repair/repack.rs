@@ -1,0 +1,96 @@
+//! Repacking: replaces the stripes of an object or part with new stripes that hold the same bytes, by compare-and-set.
+//!
+//! All stripes of the row change in one commit, which costs as much as an overwrite. Nothing else of the row changes, so
+//! clients see no difference. A part keeps its row when its upload is completed, so that does not disturb the commit.
+
+use crate::StateError;
+use crate::machine::apply::{Apply, refuse};
+use crate::object::stripe_holder::Holder;
+use crate::store::rows::Kept;
+use crate::store::{Family, View};
+use plinth_protocol::StripeId;
+use plinth_protocol::meta::{Outcome, RefusalKind, Repack};
+use plinth_protocol::object::{Body, ObjectBody, PartRow};
+use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::wire::Record;
+use std::collections::BTreeSet;
+
+/// Whether new stripes are whole, and bear as many losses as any of the old ones.
+fn keeps_redundancy(old: &[StripeRef], new: &[StripeRef]) -> bool {
+    let parity = old.iter().map(|stripe| stripe.code.m).max().unwrap_or(0);
+    new.iter().all(|stripe| stripe.code.m >= parity && stripe.missing.unwrap_or(0) == 0)
+}
+
+impl<V: View> Apply<'_, V> {
+    pub(crate) fn repack(&mut self, repack: &Repack) -> Result<Outcome, StateError> {
+        self.replace_stripes(repack, false)
+    }
+
+    /// The same for stripes that can't be read. Any redundancy is more than they have.
+    pub(crate) fn replace_lost(&mut self, repack: &Repack) -> Result<Outcome, StateError> {
+        self.replace_stripes(repack, true)
+    }
+
+    fn replace_stripes(&mut self, repack: &Repack, is_lost: bool) -> Result<Outcome, StateError> {
+        let new = repack.body.stripes();
+        if new.is_empty() || new.iter().any(|stripe| stripe.pack_offset.is_some()) {
+            return Ok(refuse(RefusalKind::Invalid, "a repack needs stripes of its own"));
+        }
+        if let Err(refusal) = self.check_body(&repack.body, repack.size_bytes) {
+            return Ok(Outcome::Refused(refusal));
+        }
+        let holder = Holder::named(&repack.owner);
+        match holder.part {
+            None => self.exchange(Family::Bodies, holder, repack, is_lost, |row: &mut ObjectBody| &mut row.body),
+            Some(_) => self.exchange(Family::Parts, holder, repack, is_lost, |row: &mut PartRow| &mut row.body),
+        }
+    }
+
+    fn exchange<T: Record>(
+        &mut self,
+        family: Family,
+        holder: Holder<'_>,
+        repack: &Repack,
+        is_lost: bool,
+        body_of: fn(&mut T) -> &mut Body,
+    ) -> Result<Outcome, StateError> {
+        let row: Option<Kept<T>> = self.read_kept(family, &holder.row())?;
+        let Some(mut row) = row else { return self.discard_rewritten(holder, &repack.body) };
+        let old = &*body_of(&mut row.record);
+        let held: BTreeSet<StripeId> = old.stripes().iter().map(|stripe| stripe.stripe).collect();
+        if repack.body.stripes().iter().any(|stripe| held.contains(&stripe.stripe)) {
+            return Ok(refuse(RefusalKind::AlreadyExists, "the row refers to the new stripes already"));
+        }
+        let sealing = old.stripes().first().and_then(|stripe| stripe.sealing);
+        let is_same = old.stripes().iter().map(|stripe| &stripe.stripe).eq(&repack.old)
+            && old.stripes().iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add) == repack.size_bytes
+            && repack.body.stripes().iter().all(|stripe| stripe.sealing == sealing);
+        let new = match is_lost {
+            true => self.since_moves(&repack.body)?.ok().map(|moved| moved.unwrap_or_else(|| repack.body.clone())),
+            false => self.rewritten(old, &repack.body)?,
+        };
+        let Some(new) = new.filter(|_| is_same) else {
+            return self.discard_rewritten(holder, &repack.body);
+        };
+        self.free(holder, body_of(&mut row.record))?;
+        self.owe_fragments(holder, &new);
+        *body_of(&mut row.record) = new;
+        self.batch.put(family, holder.row(), row.encode());
+        Ok(Outcome::Changed(1))
+    }
+
+    /// Returns a body that is to replace another one as its row must have it; nothing if that would lower the redundancy.
+    pub(crate) fn rewritten(&self, old: &Body, new: &Body) -> Result<Option<Body>, StateError> {
+        let new = self.since_moves(new)?.ok().map(|moved| moved.unwrap_or_else(|| new.clone()));
+        Ok(new.filter(|new| keeps_redundancy(old.stripes(), new.stripes())))
+    }
+
+    /// Queues the stripes of a rewrite that has lost. As orphans they would take their space for weeks.
+    pub(crate) fn discard_rewritten(&mut self, holder: Holder<'_>, body: &Body) -> Result<Outcome, StateError> {
+        if self.since_moves(body)? != Ok(None) {
+            self.note_left();
+        }
+        self.doom(holder, body.stripes().iter().cloned());
+        Ok(Outcome::Changed(0))
+    }
+}

@@ -1,0 +1,424 @@
+//! The replication queues of an object shard: versions that wait in the outbox to be copied to another location.
+//!
+//! | key in the outbox                                                              | row         |
+//! |--------------------------------------------------------------------------------|-------------|
+//! | 228, bucket id 8, target, 00, bucket at the target, 00                         | `CopyQueue` |
+//! | 229, the same, lane 1, time of entry 8, key of the object, its version's time 8 | `CopyEntry` |
+//!
+//! Numbers are big-endian. A version's row records the lane and time of each of its queue entries, so they are found
+//! without a search. An entry holds no object data: the sender reads the version when it sends it. A deferred entry
+//! keeps its original time, so that it counts towards the lag, and the deferred versions of a key keep their order.
+
+use crate::machine::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
+use crate::machine::paging::{Taken, each_row, read};
+use crate::object::version_lookup::{self, Version};
+use crate::store::{Family, KeyRange, View};
+use crate::store::{row_keys, rows};
+use crate::{StateError, events};
+use bytes::Bytes;
+use plinth_protocol::bucket::BucketRules;
+use plinth_protocol::events::{QUEUE_LEASE_MS, QueueError, QueueLease};
+use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectChange, Outcome, RefusalKind};
+use plinth_protocol::object::ObjectRow;
+use plinth_protocol::replication::*;
+use plinth_protocol::{BucketId, HybridTime};
+
+/// What the keys of queues begin with.
+pub(crate) const QUEUE: u8 = 228;
+/// What the keys of entries begin with.
+pub(crate) const ENTRY: u8 = 229;
+
+fn name_key(tag: u8, name: &CopyQueueName) -> Vec<u8> {
+    let Destination { target, bucket } = &name.destination;
+    [&[tag][..], &name.bucket.0.to_be_bytes(), target.as_bytes(), &[0], bucket.as_bytes(), &[0]].concat()
+}
+
+fn lane_key(name: &CopyQueueName, lane: Lane) -> Vec<u8> {
+    [&name_key(ENTRY, name)[..], &[lane as u8]].concat()
+}
+
+/// Returns the part of a lane from a time on. Deleted rows before it would slow a read down.
+fn lane_from(name: &CopyQueueName, lane: Lane, since: HybridTime) -> KeyRange {
+    let prefix = lane_key(name, lane);
+    KeyRange { start: [&prefix[..], &since.0.to_be_bytes()].concat(), ..KeyRange::of_prefix(&prefix) }
+}
+
+fn entry_key(name: &CopyQueueName, copy: &RemoteCopy, key: &str, row: &ObjectRow) -> Vec<u8> {
+    let start = lane_from(name, copy.lane, copy.since).start;
+    [&start[..], &row_keys::object(name.bucket, key), &row.modified.0.to_be_bytes()].concat()
+}
+
+fn time_of(name: &CopyQueueName, place: &[u8]) -> Option<HybridTime> {
+    let bytes = place.get(lane_key(name, Lane::New).len()..)?.first_chunk()?;
+    Some(HybridTime(u64::from_be_bytes(*bytes)))
+}
+
+fn is_abandoned(rules: &BucketRules, name: &CopyQueueName) -> bool {
+    rules.replication.as_ref().is_none_or(|all| all.rules.iter().all(|rule| rule.destination != name.destination))
+}
+
+fn copy_of<'a>(row: &'a ObjectRow, destination: &Destination) -> Option<&'a RemoteCopy> {
+    row.replicated.as_ref()?.copy(destination)
+}
+
+/// Returns whether a version waits for a destination, or has failed there.
+pub(crate) fn is_queued(row: &ObjectRow) -> bool {
+    row.replicated.as_ref().is_some_and(|all| all.copies.iter().any(|copy| copy.lane.is_queued()))
+}
+
+fn is_replica(row: &ObjectRow) -> bool {
+    row.replicated.as_ref().is_some_and(|all| all.origin.is_some())
+}
+
+impl<V: View> Apply<'_, V> {
+    /// Queues a new version, and returns its row if that changes. A replica goes no further, so nothing runs in a circle.
+    pub(crate) fn queue_new(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        row: &ObjectRow,
+    ) -> Result<Option<ObjectRow>, StateError> {
+        let rules = self.rules(bucket)?;
+        let Some(replication) = rules.replication.as_deref().filter(|_| !is_replica(row)) else { return Ok(None) };
+        let mut row = ObjectRow { replicated: None, ..row.clone() };
+        for rule in replication.rules_for(key, &row) {
+            let name = CopyQueueName { bucket, destination: rule.destination.clone() };
+            self.move_copy(&name, key, &mut row, Lane::New, None)?;
+        }
+        Ok(Some(row))
+    }
+
+    /// Notes that a client has changed the tags or the lock of a version, and queues it again. The caller writes the row.
+    pub(crate) fn queue_change(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        row: &mut ObjectRow,
+        change: &ObjectChange,
+    ) -> Result<(), StateError> {
+        let Some(replicated) = row.replicated.as_deref_mut() else { return Ok(()) };
+        let time = match change {
+            ObjectChange::Tags(_) => &mut replicated.changed.tags,
+            ObjectChange::Retention(_) => &mut replicated.changed.retention,
+            ObjectChange::LegalHold(_) => &mut replicated.changed.legal_hold,
+            ObjectChange::Envelope(_) | ObjectChange::Replica(_) => return Ok(()),
+        };
+        *time = Some(self.now).max(time.map(HybridTime::next));
+        let rules = self.rules(bucket)?;
+        let Some(replication) = rules.replication.as_deref() else { return Ok(()) };
+        let selecting = replication.rules_for(key, row);
+        for destination in replication.destinations() {
+            let wants =
+                |rule: &&ReplicationRule| rule.destination == *destination && rule.replica_changes == Some(true);
+            let lane = copy_of(row, destination).map(|copy| copy.lane);
+            let is_due = match is_replica(row) {
+                true => lane.is_none_or(|lane| lane == Lane::Done) && selecting.iter().any(wants),
+                // Also if its new tags no longer match: the replica would keep the old ones.
+                false => lane == Some(Lane::Done),
+            };
+            if is_due {
+                self.move_copy(&CopyQueueName { bucket, destination: destination.clone() }, key, row, Lane::New, None)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the entries of a version that is destroyed.
+    pub(crate) fn unqueue(&mut self, bucket: BucketId, key: &str, row: &ObjectRow) -> Result<(), StateError> {
+        for copy in row.replicated.iter().flat_map(|all| &all.copies) {
+            let name = CopyQueueName { bucket, destination: copy.destination.clone() };
+            self.remove_entry(&name, copy.lane, entry_key(&name, copy, key, row))?;
+        }
+        Ok(())
+    }
+
+    /// Moves a version to the end of a lane. The caller writes the row.
+    fn move_copy(
+        &mut self,
+        name: &CopyQueueName,
+        key: &str,
+        row: &mut ObjectRow,
+        lane: Lane,
+        reason: Option<String>,
+    ) -> Result<(), StateError> {
+        let old = copy_of(row, &name.destination).cloned();
+        if let Some(old) = &old {
+            self.remove_entry(name, old.lane, entry_key(name, old, key, row))?;
+        }
+        let (destination, stored) = (name.destination.clone(), old.and_then(|old| old.stored));
+        let copy = RemoteCopy { destination, lane, since: self.now, stored };
+        let rules = self.rules(name.bucket)?;
+        let generation = rules.standing.as_ref().map_or(0, |standing| standing.generation);
+        let (version, size_bytes) = (row.version_id(), row.size_bytes);
+        let entry = CopyEntry { key: key.to_owned(), version, size_bytes, generation, tries: 0, reason, from: None };
+        self.enter_lane(name, row, copy, &entry)
+    }
+
+    /// Gives a version that has no entry a place, and an entry if that lane has any. The caller writes the row.
+    fn enter_lane(
+        &mut self,
+        name: &CopyQueueName,
+        row: &mut ObjectRow,
+        copy: RemoteCopy,
+        entry: &CopyEntry,
+    ) -> Result<(), StateError> {
+        let rules = self.rules(name.bucket)?;
+        if let Some(replication) = rules.replication.as_deref().filter(|_| copy.lane.is_queued()) {
+            let mut queue = self.copy_queue(name)?.unwrap_or_else(|| CopyQueue::new(name.clone(), replication));
+            let count = queue.lane(copy.lane);
+            count_up(&mut count.versions, 1);
+            count_up(&mut count.bytes, entry.size_bytes);
+            count.since = Some(count.since.map_or(copy.since, |since| since.min(copy.since)));
+            self.put(Family::Outbox, entry_key(name, &copy, &entry.key, row), entry);
+            self.put(Family::Outbox, name_key(QUEUE, name), &queue);
+        }
+        let copies = &mut row.replicated.get_or_insert_default().copies;
+        copies.retain(|other| other.destination != name.destination);
+        copies.push(copy);
+        Ok(())
+    }
+
+    /// Takes a version that waits out of the way of the others, or fails it. The caller writes the row.
+    fn defer_copy(
+        &mut self,
+        name: &CopyQueueName,
+        key: &str,
+        row: &mut ObjectRow,
+        end: &CopyEnd,
+    ) -> Result<(), StateError> {
+        let Some(copy) = copy_of(row, &name.destination).cloned() else { return Ok(()) };
+        let (place, reason) = (entry_key(name, &copy, key, row), end.error().map(str::to_owned));
+        let entry = self.read::<CopyEntry>(Family::Outbox, &place)?.map(|entry| {
+            let tries = entry.tries + u32::from(matches!(end, CopyEnd::Error(_)));
+            CopyEntry { tries, reason: reason.clone(), from: entry.from.or(Some(copy.lane)), ..entry }
+        });
+        match entry.filter(|entry| entry.tries < COPY_TRIES_MAX) {
+            None => self.move_copy(name, key, row, Lane::Failed, reason)?,
+            Some(entry) if copy.lane == Lane::Deferred => self.put(Family::Outbox, place, &entry),
+            Some(entry) => {
+                self.remove_entry(name, copy.lane, place)?;
+                self.enter_lane(name, row, RemoteCopy { lane: Lane::Deferred, ..copy }, &entry)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_queue(&self, name: &CopyQueueName) -> Result<Option<CopyQueue>, StateError> {
+        self.read(Family::Outbox, &name_key(QUEUE, name))
+    }
+
+    /// Removes an entry if it exists. A row that was restored from a backup may name one that does not.
+    fn remove_entry(&mut self, name: &CopyQueueName, lane: Lane, place: Vec<u8>) -> Result<(), StateError> {
+        let entry: Option<CopyEntry> = if lane.is_queued() { self.read(Family::Outbox, &place)? } else { None };
+        let Some(entry) = entry else { return Ok(()) };
+        let since = time_of(name, &place);
+        self.batch.delete(Family::Outbox, place);
+        let Some(mut queue) = self.copy_queue(name)? else { return Ok(()) };
+        let count = queue.lane(lane);
+        count_down(&mut count.versions, 1);
+        count_down(&mut count.bytes, entry.size_bytes);
+        if count.versions == 0 {
+            count.since = None;
+        } else if let Some(since) = since.filter(|_| since == count.since) {
+            let first = self.scan(Family::Outbox, &lane_from(name, lane, since), 1)?;
+            count.since = first.first().and_then(|(place, _)| time_of(name, place));
+        }
+        self.put(Family::Outbox, name_key(QUEUE, name), &queue);
+        Ok(())
+    }
+
+    fn rewrite_version(&mut self, bucket: BucketId, key: &str, version: &Version) {
+        let (family, place) = version.place(bucket, key);
+        self.put(family, place, &version.row);
+    }
+
+    pub(crate) fn queue_copies(&mut self, order: &QueueCopies) -> Result<Outcome, StateError> {
+        let bucket = order.bucket;
+        decided!(self.bucket(bucket));
+        let rules = self.rules(bucket)?;
+        if rules.revision < order.revision {
+            return Ok(refuse(RefusalKind::StaleEpoch, "the shard does not know the bucket's configuration yet"));
+        }
+        let Some((replication, due)) = rules.replication.as_deref().zip(rules.resync) else {
+            return Ok(Outcome::Changed(0));
+        };
+        let mut queued = 0;
+        for (key, id) in order.versions.iter().take(COPIES_MAX) {
+            let Some(mut version) = version_lookup::find(self, bucket, key, Some(*id))? else { continue };
+            let before = queued;
+            for rule in replication.rules_for(key, &version.row) {
+                if is_asked_for(&due, rule, &version.row) {
+                    let name = CopyQueueName { bucket, destination: rule.destination.clone() };
+                    self.move_copy(&name, key, &mut version.row, Lane::Old, None)?;
+                    queued += 1;
+                }
+            }
+            if queued > before {
+                self.rewrite_version(bucket, key, &version);
+            }
+        }
+        Ok(Outcome::Changed(queued))
+    }
+
+    pub(crate) fn change_copies(&mut self, order: &ChangeCopies) -> Result<Outcome, StateError> {
+        let name = &order.queue;
+        let Some(mut queue) = self.copy_queue(name)? else {
+            return Ok(refuse(RefusalKind::NoSuchQueue, format!("nothing is replicated to {}", name.destination)));
+        };
+        let is_abandoned = is_abandoned(&*self.rules(name.bucket)?, name);
+        if is_abandoned != (order.change == CopyChange::Clear) {
+            return Ok(refuse(RefusalKind::JobConflict, "the bucket's destinations have changed"));
+        }
+        match &order.change {
+            CopyChange::Lease(node) if queue.is_free(*node, self.now) => {
+                queue.lease =
+                    Some(QueueLease { node: *node, fence: self.index, until: self.now.after(QUEUE_LEASE_MS) });
+                self.put(Family::Outbox, name_key(QUEUE, name), &queue);
+            }
+            CopyChange::Lease(_) => return Ok(refuse(RefusalKind::JobConflict, "the queue is not free")),
+            CopyChange::Report(report) => decided!(self.take_results(queue.clone(), report)),
+            CopyChange::Retry(before) => self.empty_lane(&mut queue, Lane::Failed, *before, Some(Lane::Old))?,
+            CopyChange::GiveUp(before) => self.empty_lane(&mut queue, Lane::Failed, *before, Some(Lane::GivenUp))?,
+            CopyChange::Clear => {
+                let lanes = [Lane::New, Lane::Old, Lane::Failed, Lane::Deferred];
+                match lanes.into_iter().find(|lane| queue.lane(*lane).since.is_some()) {
+                    Some(lane) => self.empty_lane(&mut queue, lane, HybridTime(u64::MAX), None)?,
+                    None => self.batch.delete(Family::Outbox, name_key(QUEUE, name)),
+                }
+            }
+        }
+        Ok(Outcome::CopyQueue(Box::new(self.copy_queue(name)?.unwrap_or(queue))))
+    }
+
+    fn take_results(&mut self, mut queue: CopyQueue, report: &CopyReport) -> Decided<()> {
+        let Some(lease) = queue.lease.clone().filter(|lease| lease.fence == report.fence) else {
+            return Ok(Err(refusal(RefusalKind::JobConflict, "the lease has ended")));
+        };
+        let stored = report.results.iter().filter(|result| matches!(result.end, CopyEnd::Stored(_))).count();
+        count_up(&mut queue.done, stored as u64);
+        let before = queue.error.take();
+        queue.lease = Some(QueueLease { until: self.now.after(QUEUE_LEASE_MS), ..lease });
+        match &report.error {
+            // Another gateway may reach the target.
+            Some(reason) => (queue.error, queue.lease) = (Some(events::next_error(before, reason, self.now)), None),
+            None => {
+                // It tells operators why versions are deferred, and holds nothing up.
+                let reason = report.results.iter().find_map(|result| result.end.error());
+                let new = reason.map(|reason| QueueError { reason: reason.into(), tries: 0, retry_at: self.now });
+                queue.error = new.or(before);
+            }
+        }
+        self.put(Family::Outbox, name_key(QUEUE, &queue.name), &queue);
+        // From the last, so that the first entry of a lane is seldom looked for.
+        for result in report.results.iter().take(COPIES_MAX).rev() {
+            self.take_result(&queue.name, result)?;
+        }
+        let Some(mut queue) = self.copy_queue(&queue.name)? else { return Ok(Ok(())) };
+        let has_recovered = !queue.is_pending() || report.results.iter().any(|result| result.end.is_final());
+        if has_recovered && report.error.is_none() && queue.error.is_some() {
+            let is_deferring = queue.deferred().versions > 0;
+            queue.error = queue.error.filter(|_| is_deferring).map(|error| QueueError { tries: 0, ..error });
+            self.put(Family::Outbox, name_key(QUEUE, &queue.name), &queue);
+        }
+        Ok(Ok(()))
+    }
+
+    fn take_result(&mut self, name: &CopyQueueName, result: &CopyResult) -> Result<(), StateError> {
+        let key = &result.key;
+        let Some(mut version) = version_lookup::find(self, name.bucket, key, Some(result.version))? else {
+            return Ok(());
+        };
+        let (row, waits) = (&mut version.row, [Lane::New, Lane::Old, Lane::Deferred]);
+        if !copy_of(row, &name.destination).is_some_and(|copy| waits.contains(&copy.lane)) {
+            return Ok(());
+        }
+        match &result.end {
+            CopyEnd::Stored(id) => {
+                let replicated = row.replicated.get_or_insert_default();
+                let own = replicated.copies.iter_mut().filter(|copy| copy.destination == name.destination);
+                own.for_each(|copy| copy.stored = Some(id.clone()));
+                if replicated.changed == result.changed {
+                    self.move_copy(name, key, row, Lane::Done, None)?;
+                }
+            }
+            CopyEnd::Refused(reason) => self.move_copy(name, key, row, Lane::Failed, Some(reason.clone()))?,
+            CopyEnd::Error(_) | CopyEnd::Later(_) | CopyEnd::Behind => self.defer_copy(name, key, row, &result.end)?,
+        }
+        self.rewrite_version(name.bucket, key, &version);
+        Ok(())
+    }
+
+    /// Moves the first entries of a lane to another one; without one, their versions forget the destination.
+    fn empty_lane(
+        &mut self,
+        queue: &mut CopyQueue,
+        lane: Lane,
+        before: HybridTime,
+        to: Option<Lane>,
+    ) -> Result<(), StateError> {
+        let Some(since) = queue.lane(lane).since.filter(|since| *since < before) else { return Ok(()) };
+        let name = &queue.name;
+        let range = KeyRange { end: Some(lane_from(name, lane, before).start), ..lane_from(name, lane, since) };
+        for (place, entry) in self.scan(Family::Outbox, &range, COPIES_MAX)?.into_iter().rev() {
+            let CopyEntry { key, version, .. } = rows::decode(Family::Outbox, &entry)?;
+            self.remove_entry(name, lane, place)?;
+            let Some(mut version) = version_lookup::find(self, name.bucket, &key, Some(version))? else { continue };
+            match (to, version.row.replicated.as_deref_mut()) {
+                (Some(lane), _) => self.move_copy(name, &key, &mut version.row, lane, None)?,
+                (None, Some(all)) => all.copies.retain(|copy| copy.destination != name.destination),
+                (None, None) => {}
+            }
+            self.rewrite_version(name.bucket, &key, &version);
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a resync wants a version that a rule selects. What has failed is left to an operator's retry.
+fn is_asked_for(due: &Resync, rule: &ReplicationRule, row: &ObjectRow) -> bool {
+    let (lane, changed) = match row.replicated.as_deref() {
+        Some(all) => (all.copy(&rule.destination).map(|copy| copy.lane), all.changed),
+        None => (None, ChangeTimes::default()),
+    };
+    let is_since = |time: Option<HybridTime>| due.since.is_some() && time >= due.since;
+    let last_change = changed.tags.max(changed.retention).max(changed.legal_hold);
+    match lane {
+        Some(Lane::Done) => due.all,
+        Some(_) => false,
+        None if is_replica(row) => due.all || rule.replica_changes == Some(true) && is_since(last_change),
+        None => due.all || due.existing && rule.existing == Some(true) || is_since(Some(row.modified)),
+    }
+}
+
+/// Answers with a page of the shard's queues.
+pub(crate) fn queues<V: View>(view: &V, query: &CopyQueuesQuery) -> Result<CopyQueuesPage, StateError> {
+    let mut range = KeyRange::of_prefix(&[QUEUE]);
+    if let Some(after) = &query.after {
+        range.start = [&name_key(QUEUE, after)[..], &[0]].concat();
+    }
+    let mut queues = Vec::new();
+    let more = each_row(view, Family::Outbox, &range, LIST_ENTRIES_MAX, |_, row| {
+        let queue: CopyQueue = rows::decode(Family::Outbox, row)?;
+        let rules: Option<BucketRules> = read(view, Family::State, &row_keys::bucket_rules(queue.name.bucket))?;
+        queues.push(CopyQueue { is_abandoned: is_abandoned(&rules.unwrap_or_default(), &queue.name), ..queue });
+        Ok(Taken::Line)
+    })?;
+    Ok(CopyQueuesPage { queues, more })
+}
+
+/// Answers with a page of a lane.
+pub(crate) fn entries<V: View>(view: &V, query: &CopiesQuery) -> Result<CopiesPage, StateError> {
+    let mut page = CopiesPage { entries: Vec::new(), last: None };
+    let queue: Option<CopyQueue> = read(view, Family::Outbox, &name_key(QUEUE, &query.queue))?;
+    let Some(since) = queue.and_then(|mut queue| queue.lane(query.lane).since) else { return Ok(page) };
+    let mut range = lane_from(&query.queue, query.lane, since);
+    if let Some(after) = query.after.as_ref().filter(|after| range.contains(after)) {
+        range.start = [&after[..], &[0]].concat();
+    }
+    each_row(view, Family::Outbox, &range, COPIES_MAX as u32, |place, row| {
+        page.entries.push(rows::decode(Family::Outbox, row)?);
+        page.last = Some(Bytes::copy_from_slice(place));
+        Ok(Taken::Line)
+    })?;
+    Ok(page)
+}

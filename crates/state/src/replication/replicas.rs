@@ -1,0 +1,288 @@
+//! The receiving side of bucket replication: stores incoming replicas, and refuses the writes that a failover forbids.
+//!
+//! A replica keeps the id and the time of its source, so it takes the right place among the versions of its key
+//! whenever it arrives. Receiving it twice changes nothing.
+
+use crate::StateError;
+use crate::events::Subject;
+use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
+use crate::object::stripe_holder::Holder;
+use crate::object::version_lookup::{self, Version};
+use crate::object::versions::Succession;
+use crate::store::row_keys;
+use crate::store::{Family, View};
+use plinth_protocol::bucket::{BucketRules, Versioning};
+use plinth_protocol::events::EventKind;
+use plinth_protocol::meta::{
+    ChangeObject, Command, ObjectChange, ObjectCommand, Outcome, PutObject, Refusal, RefusalKind, RetentionChange,
+};
+use plinth_protocol::object::lock::ObjectLock;
+use plinth_protocol::object::versions::Removal;
+use plinth_protocol::object::{Etag, ObjectRow, Tags};
+use plinth_protocol::replication::*;
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{BucketId, HybridTime, RequestId};
+
+/// How many neighbouring times are tried for a replica whose own one is taken.
+const PLACES_MAX: u64 = 1024;
+
+/// Changes the rules of a bucket, whose revision is about to rise, or refuses to.
+pub(crate) fn change_rules(rules: &mut BucketRules, change: &ReplicationChange) -> Result<(), Refusal> {
+    let wrong = |text: &str| Err(refusal(RefusalKind::WrongBucketState, text));
+    let (due, revision) = (rules.resync.unwrap_or_default(), rules.revision.saturating_add(1));
+    match change {
+        ReplicationChange::Configure(_) | ReplicationChange::Stand(_)
+            if rules.versioning != Some(Versioning::Enabled) =>
+        {
+            return wrong("Versioning must be enabled on a bucket that replicates.");
+        }
+        ReplicationChange::Configure(new) => {
+            let existing = new.rules.iter().any(|rule| rule.enabled && rule.existing == Some(true));
+            rules.resync = (existing || due.all || due.since.is_some()).then_some(Resync { revision, existing, ..due });
+            rules.replication = Some(Box::new(new.clone()));
+        }
+        ReplicationChange::Remove => (rules.replication, rules.resync) = (None, None),
+        ReplicationChange::Resync(_) if rules.replication.is_none() => return wrong("The bucket does not replicate."),
+        ReplicationChange::Resync(more) => {
+            let since = due.since.into_iter().chain(more.since).min();
+            rules.resync =
+                Some(Resync { revision, existing: due.existing || more.existing, since, all: due.all || more.all });
+        }
+        ReplicationChange::Accept(senders) => rules.senders = Some(Box::new(senders.clone())),
+        ReplicationChange::Resynced(done) => rules.resync = rules.resync.filter(|due| due.revision != *done),
+        ReplicationChange::Stand((old, new)) => {
+            if *old != rules.standing() || new.generation < old.generation {
+                return Err(refusal(
+                    RefusalKind::PreconditionFailed,
+                    "the bucket has had another failover or failback",
+                ));
+            }
+            rules.standing = Some(Box::new(new.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a change that another location has made wins. Of two at one time, both locations choose the same.
+fn wins(theirs: (Option<HybridTime>, &impl Wire), ours: (Option<HybridTime>, &impl Wire)) -> bool {
+    theirs.0.is_some() && (theirs.0, theirs.1.to_wire()) > (ours.0, ours.1.to_wire())
+}
+
+/// Gives a new row what it has as a replica.
+pub(crate) fn adopt(row: &mut ObjectRow, replica: Option<&Replica>) {
+    row.replicated = replica.map(|replica| {
+        Box::new(Replicated { origin: Some(replica.origin.clone()), changed: replica.changed, copies: Vec::new() })
+    });
+}
+
+impl<V: View> Apply<'_, V> {
+    /// Refuses what the standing of its bucket does not allow. A Complete is judged by its upload.
+    pub(crate) fn check_standing(&mut self, command: &Command) -> Decided<()> {
+        let (bucket, replica) = match command {
+            Command::Object(ObjectCommand::PutObject(put)) => (put.bucket, put.replica.as_deref()),
+            Command::Object(ObjectCommand::CreateUpload(create)) => (create.bucket, create.replica.as_deref()),
+            Command::Object(ObjectCommand::DeleteObject(delete)) => (delete.bucket, delete.replica.as_deref()),
+            Command::Object(ObjectCommand::ChangeObject(ChangeObject { bucket, change, .. })) => match change {
+                ObjectChange::Replica(state) => (*bucket, Some(&state.replica)),
+                _ => (*bucket, None),
+            },
+            _ => return Ok(Ok(())),
+        };
+        self.check_writer(bucket, replica)
+    }
+
+    /// Refuses a client on a standby, and a replica that is fenced or from the future.
+    pub(crate) fn check_writer(&mut self, bucket: BucketId, replica: Option<&Replica>) -> Decided<()> {
+        let rules = self.rules(bucket)?;
+        let Some(replica) = replica else {
+            let is_standby = rules.standing.as_ref().is_some_and(|standing| standing.is_standby);
+            return Ok(if is_standby { Err(refusal(RefusalKind::Standby, "it takes only replicas")) } else { Ok(()) });
+        };
+        let (generation, ChangeTimes { tags, retention, legal_hold }) = (rules.standing().generation, replica.changed);
+        let latest = Some(replica.origin.time).max(tags).max(retention).max(legal_hold);
+        Ok(Err(match self.bucket(bucket)? {
+            Err(refusal) => refusal,
+            Ok(_) if rules.versioning != Some(Versioning::Enabled) => {
+                refusal(RefusalKind::WrongBucketState, "Versioning must be enabled on a bucket that takes replicas.")
+            }
+            Ok(_) if replica.generation < generation => {
+                refusal(RefusalKind::StaleGeneration, format!("the bucket is in generation {generation}"))
+            }
+            Ok(_) => match latest > Some(self.now.after(SOURCE_AHEAD_MS_MAX)) {
+                true => refusal(RefusalKind::SourceInFuture, "the source's time is in the future"),
+                false => return Ok(Ok(())),
+            },
+        }))
+    }
+
+    /// Returns the version that a replica is, if the key has it already. Refuses one that it has had.
+    pub(crate) fn known_replica(&self, bucket: BucketId, key: &str, replica: &Replica) -> Decided<Option<Version>> {
+        Ok(match version_lookup::indexed(self, bucket, key, replica.version)? {
+            Some(entry) if entry.gone => Err(refusal(RefusalKind::VersionDeleted, "the version was deleted here")),
+            Some(_) => Ok(version_lookup::find(self, bucket, key, Some(replica.version))?),
+            None => Ok(None),
+        })
+    }
+
+    /// Works out what a new version, which may be a replica, would do to a key that has this current object.
+    pub(crate) fn succession_of(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        current: Option<ObjectRow>,
+        replica: Option<&Replica>,
+    ) -> Decided<Succession> {
+        let Some(replica) = replica else { return self.succession(bucket, key, current).map(Ok) };
+        if let Err(refusal) = self.known_replica(bucket, key, replica)? {
+            return Ok(Err(refusal));
+        }
+        let Some(modified) = self.place_of(bucket, key, current.as_ref(), replica)? else {
+            return Ok(Err(refusal(RefusalKind::LimitExceeded, "the key has too many versions of that time")));
+        };
+        let latest = version_lookup::find(self, bucket, key, None)?.map(|latest| latest.row.modified);
+        Ok(Ok(Succession::at(modified, current, latest > Some(modified))))
+    }
+
+    /// Returns the time under which a replica stands: its own, unless another version of the key has that.
+    ///
+    /// Then it goes after those that it beats by (time, location, id). If there is no room before one that beats it, it
+    /// goes before them all. So every location has the same latest version.
+    fn place_of(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        current: Option<&ObjectRow>,
+        replica: &Replica,
+    ) -> Result<Option<HybridTime>, StateError> {
+        let at = |time: HybridTime| match current.filter(|row| row.modified == time) {
+            Some(row) => Ok(Some(row.clone())),
+            None => self.read::<ObjectRow>(Family::Versions, &row_keys::history(bucket, key, time)),
+        };
+        let own = replica.origin.time.0;
+        for time in (own..own.saturating_add(PLACES_MAX)).map(HybridTime) {
+            let Some(other) = at(time)? else { return Ok(Some(time)) };
+            let origin = other.replicated.as_ref().and_then(|all| all.origin.clone());
+            let origin = origin.unwrap_or(Origin { time: other.modified, location: replica.here.clone() });
+            if (&origin, other.version_id()) > (&replica.origin, replica.version) {
+                break;
+            }
+        }
+        for time in (own.saturating_sub(PLACES_MAX)..own).rev().map(HybridTime) {
+            if at(time)?.is_none() {
+                return Ok(Some(time));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the lock that a replica names, without a retention that has ended on its way.
+    pub(crate) fn running_lock(&self, lock: Option<&ObjectLock>) -> Option<Box<ObjectLock>> {
+        let retention = lock?.retention.filter(|retention| retention.until_ms > self.expiry_now.millis());
+        Some(Box::new(ObjectLock { retention, ..*lock? })).filter(|lock| **lock != ObjectLock::default())
+    }
+
+    /// Publishes a replica, unless the key has it or has had it.
+    pub(crate) fn put_replica(
+        &mut self,
+        request: RequestId,
+        put: &PutObject,
+        replica: &Replica,
+        current: Option<ObjectRow>,
+    ) -> Result<Outcome, StateError> {
+        let holder = Holder { bucket: put.bucket, key: &put.key, part: None, id: Some(replica.version) };
+        let known = match self.known_replica(put.bucket, &put.key, replica)? {
+            Ok(Some(known)) => known,
+            Ok(None) => {
+                let lock = self.running_lock(put.lock.as_deref());
+                let put = PutObject { lock, version: Some(replica.version), ..put.clone() };
+                return self.write_object(request, &put, current);
+            }
+            Err(refusal) => return self.refuse_body(holder, &put.body.body, refusal),
+        };
+        if known.row.request != request {
+            self.refuse_body(holder, &put.body.body, refusal(RefusalKind::AlreadyExists, "the key has the version"))?;
+        }
+        let lock = put.lock.as_deref().copied().unwrap_or_default();
+        self.merge(put.bucket, &put.key, known, replica, (&put.tags, lock))
+    }
+
+    /// Makes the replica of a delete marker.
+    pub(crate) fn mark_replica(
+        &mut self,
+        request: RequestId,
+        bucket: BucketId,
+        key: &str,
+        replica: &Replica,
+    ) -> Result<Outcome, StateError> {
+        if let Some(known) = decided!(self.known_replica(bucket, key, replica)) {
+            return Ok(Outcome::Removed(Removal { version: replica.version, marker: known.row.marker }));
+        }
+        let current = self.read(Family::Objects, &row_keys::object(bucket, key))?;
+        let succession = decided!(self.succession_of(bucket, key, current, Some(replica)));
+        let row = ObjectRow::new(0, Etag { md5: [0; 16], parts: None }, succession.modified, request);
+        let mut row = ObjectRow { marker: true, version: Some(replica.version), ..row };
+        adopt(&mut row, Some(replica));
+        decided!(self.announce(bucket, key, EventKind::MarkerCreated, Subject::Removed(row.version)));
+        Ok(Outcome::Removed(decided!(self.put_marker(bucket, key, succession, row, false))))
+    }
+
+    /// Takes over the changes of tags and lock that a version has had in another location.
+    pub(crate) fn change_replica(
+        &mut self,
+        change: &ChangeObject,
+        state: &ReplicaState,
+    ) -> Result<Outcome, StateError> {
+        match decided!(self.known_replica(change.bucket, &change.key, &state.replica)) {
+            Some(known) => self.merge(change.bucket, &change.key, known, &state.replica, (&state.tags, state.lock)),
+            None => Ok(refuse(RefusalKind::NoSuchVersion, "the key has no such version")),
+        }
+    }
+
+    /// Keeps the later of two changes, of each kind. A retention is no easier to shorten than for a client.
+    fn merge(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        mut version: Version,
+        replica: &Replica,
+        (tags, theirs): (&Tags, ObjectLock),
+    ) -> Result<Outcome, StateError> {
+        let (row, then) = (&mut version.row, replica.changed);
+        let before = row.replicated.as_ref().map(|all| all.changed).unwrap_or_default();
+        let (mut changed, mut lock) = (before, row.lock.as_deref().copied().unwrap_or_default());
+        let (has_other_tags, retention_before) = (row.tags != *tags, lock.retention);
+        if wins((then.tags, tags), (before.tags, &row.tags)) {
+            (row.tags, changed.tags) = (tags.clone(), then.tags);
+        }
+        if wins((then.legal_hold, &theirs.legal_hold), (before.legal_hold, &lock.legal_hold)) {
+            (lock.legal_hold, changed.legal_hold) = (theirs.legal_hold, then.legal_hold);
+        }
+        if wins((then.retention, &theirs.retention), (before.retention, &lock.retention)) {
+            let retention = self.running_lock(Some(&theirs)).and_then(|lock| lock.retention);
+            let change = RetentionChange { retention, bypass: replica.bypass };
+            (lock, changed.retention) =
+                (decided!(Ok::<_, StateError>(self.change_retention(lock, &change))), then.retention);
+        }
+        row.lock = (lock.retention.is_some() || lock.legal_hold.is_some()).then(|| Box::new(lock));
+        if row.lock.is_some() {
+            decided!(self.check_lock_enabled(bucket));
+        }
+        if row.marker {
+            return Ok(refuse(RefusalKind::DeleteMarker, "it is a delete marker"));
+        }
+        let tagged = if row.tags.is_empty() { EventKind::TagsDeleted } else { EventKind::TagsPut };
+        let events = [
+            (has_other_tags && row.tags == *tags, tagged),
+            (lock.retention != retention_before, EventKind::RetentionPut),
+        ];
+        for (_, kind) in events.into_iter().filter(|(happened, _)| *happened && replica.announces) {
+            decided!(self.announce(bucket, key, kind, Subject::Object(row)));
+        }
+        if changed != ChangeTimes::default() {
+            row.replicated.get_or_insert_default().changed = changed;
+            let (family, place) = version.place(bucket, key);
+            self.put(family, place, &version.row);
+        }
+        Ok(Outcome::Object(version.row))
+    }
+}

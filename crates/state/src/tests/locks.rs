@@ -1,0 +1,209 @@
+//! Object lock: every kind of protection against every way to lose a version.
+
+use super::uploads::{UPLOAD, complete, create, listed, part};
+use super::versions::{
+    Shard, advance, all_versions, delete_version, expire, put_version, rule, ruled_by, with_versioning,
+};
+use super::*;
+use plinth_env::InjectedFault;
+use plinth_protocol::bucket::{BucketRules, Versioning};
+use plinth_protocol::object::lock::RetentionMode::{Compliance, Governance};
+use plinth_protocol::object::lock::{
+    DAY_MS, DefaultRetention, LegalHold, LockRule, ObjectLock, Retention, RetentionMode,
+};
+
+const VERSION: VersionId = VersionId(UPLOAD.0);
+const UNTIL_MS: u64 = START_MS + 3 * DAY_MS;
+const TEN_YEARS_MS: u64 = 3653 * DAY_MS;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Protection {
+    Retained(RetentionMode),
+    ByDefault(RetentionMode),
+    Held,
+}
+
+const PROTECTIONS: [Protection; 5] = [
+    Protection::Retained(Compliance),
+    Protection::Retained(Governance),
+    Protection::ByDefault(Compliance),
+    Protection::ByDefault(Governance),
+    Protection::Held,
+];
+
+fn locking(default: Option<DefaultRetention>) -> BucketRules {
+    BucketRules { lock: Some(LockRule { default }), ..with_versioning(Versioning::Enabled) }
+}
+
+/// A shard whose key `k` has one protected version: a plain one, or one of so many parts that they go in the background.
+fn protected(protection: Protection, multipart: bool) -> Shard {
+    let (default, retention, legal_hold) = match protection {
+        Protection::Retained(mode) => (None, Some(Retention { mode, until_ms: UNTIL_MS }), None),
+        Protection::ByDefault(mode) => (Some(DefaultRetention { mode, count: 3, in_years: false }), None, None),
+        Protection::Held => (None, None, Some(LegalHold::On)),
+    };
+    let mut shard = ruled_by(locking(default));
+    // What the command says of jumps is not believed.
+    let lock = default.is_none().then(|| Box::new(ObjectLock { retention, legal_hold, jumped_ms: Some(u64::MAX) }));
+    if !multipart {
+        object_row(shard.run(ObjectCommand::PutObject(PutObject { lock, ..put_version("k", UPLOAD.0 as u64) }).into()));
+        return shard;
+    }
+    shard.run(ObjectCommand::CreateUpload(CreateUpload { lock, ..create("k", UPLOAD) }).into());
+    let parts = [1, 2, 3].map(|number| part(number, 5 << 20, number.into()));
+    parts.iter().for_each(|put| _ = shard.run(ObjectCommand::PutPart(put.clone()).into()));
+    object_row(shard.run(ObjectCommand::CompleteUpload(complete(listed(&parts.each_ref()))).into()));
+    shard
+}
+
+fn change(shard: &mut Shard, change: ObjectChange) -> Outcome {
+    let change = ChangeObject { bucket: BUCKET, key: "k".into(), version: Some(VERSION), request: None, change };
+    shard.run(ObjectCommand::ChangeObject(change).into())
+}
+
+fn retain(shard: &mut Shard, retention: Option<(RetentionMode, u64)>, bypass: bool) -> Outcome {
+    let retention = retention.map(|(mode, until_ms)| Retention { mode, until_ms });
+    change(shard, ObjectChange::Retention(RetentionChange { retention, bypass }))
+}
+
+fn remove(shard: &mut Shard, bypass: bool) -> Outcome {
+    shard.run(ObjectCommand::DeleteObject(DeleteObject { bypass, ..delete_version("k", VERSION) }).into())
+}
+
+/// Lets time pass in steps that are no jumps.
+fn wait(shard: &mut Shard, ms: u64) {
+    const STEP_MS: u64 = 9 * 60_000;
+    (0..ms.div_ceil(STEP_MS)).for_each(|_| advance(shard, STEP_MS));
+}
+
+/// Returns whether the version can be read, and whether garbage collection would destroy any bytes.
+fn state(shard: &mut Shard) -> (bool, bool) {
+    shard.run(ClusterCommand::ConfirmTime.into());
+    shard.run(JobCommand::TakeApart.into());
+    advance(shard, 3_600_000);
+    let query = ObjectQuery { bucket: BUCKET, key: "k".into(), body: true, version: Some(VERSION) };
+    (matches!(shard.query(Query::Object(query)), Reply::Object(_)), !shard.doomed().is_empty())
+}
+
+/// What somebody may do before deleting the version; the argument says whether they may bypass governance.
+type Attempt = fn(&mut Shard, bool);
+
+const ATTEMPTS: [(&str, Attempt); 11] = [
+    ("nothing", |_, _| {}),
+    ("overwrite", |shard, _| _ = shard.run(ObjectCommand::PutObject(put_version("k", 9)).into())),
+    ("delete marker", |shard, _| _ = shard.run(ObjectCommand::DeleteObject(delete("k")).into())),
+    ("remove the retention", |shard, bypass| _ = retain(shard, None, bypass)),
+    ("shorten the retention", |shard, bypass| {
+        retain(shard, Some((Governance, shard.now_ms + 9)), bypass);
+        retain(shard, Some((Compliance, shard.now_ms + 9)), bypass);
+        advance(shard, 1_000);
+    }),
+    ("suspend versioning and drop the lock", |shard, _| {
+        assert_refused(rule(shard, with_versioning(Versioning::Enabled)), RefusalKind::Invalid);
+        let suspended = BucketRules { versioning: Some(Versioning::Suspended), ..locking(None) };
+        assert_refused(rule(shard, suspended), RefusalKind::Invalid);
+        assert_eq!(rule(shard, locking(None)), Outcome::Done);
+    }),
+    ("delete the bucket", |shard, _| {
+        assert_refused(shard.run(BucketCommand::CloseBucket(BUCKET).into()), RefusalKind::BucketNotEmpty);
+    }),
+    ("lifecycle", |shard, _| {
+        assert_eq!(shard.run(expire(&all_versions(shard, 9)[0], None)), Outcome::Changed(1), "a marker");
+        let versions = all_versions(shard, 9);
+        assert_eq!(shard.run(expire(&versions[1], Some(&versions[0]))), Outcome::Changed(0));
+    }),
+    ("clock ten years ahead", |shard, _| advance(shard, TEN_YEARS_MS)),
+    ("clock ahead by hours, again and again", |shard, _| (0..9).for_each(|_| advance(shard, DAY_MS / 2))),
+    ("a jump of ten years confirmed", |shard, _| {
+        advance(shard, TEN_YEARS_MS);
+        shard.run(ClusterCommand::ConfirmTime.into());
+    }),
+];
+
+fn walk_matrix() -> Result<(), String> {
+    for (protection, multipart) in PROTECTIONS.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        for ((name, attempt), bypass) in ATTEMPTS.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+            let mut shard = protected(protection, multipart);
+            attempt(&mut shard, bypass);
+            remove(&mut shard, bypass);
+            let yields =
+                bypass && matches!(protection, Protection::Retained(Governance) | Protection::ByDefault(Governance));
+            let (readable, destroyed) = state(&mut shard);
+            if readable == yields || destroyed != yields {
+                return Err(format!(
+                    "{protection:?}, {name}, bypass {bypass}: readable {readable}, destroyed {destroyed}"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn nothing_protected_disappears() {
+    walk_matrix().unwrap();
+}
+
+#[test]
+fn the_matrix_notices_a_lock_that_is_ignored() {
+    plinth_tests::catches(InjectedFault::IgnoreObjectLock, "lock matrix", walk_matrix);
+}
+
+#[test]
+fn garbage_collection_keeps_the_bytes_of_a_locked_version_that_a_bug_has_deleted() {
+    for (protection, multipart) in PROTECTIONS.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut shard = protected(protection, multipart);
+        InjectedFault::IgnoreObjectLock.inject(|| remove(&mut shard, false));
+        assert_eq!(state(&mut shard), (false, false), "{protection:?}");
+        wait(&mut shard, 3 * DAY_MS);
+        assert_eq!(state(&mut shard), (false, protection != Protection::Held), "{protection:?}");
+    }
+}
+
+#[test]
+fn a_retention_ends_after_its_time_less_all_jumps() {
+    for jump_ms in [0, TEN_YEARS_MS] {
+        let mut shard = protected(Protection::Retained(Compliance), false);
+        advance(&mut shard, jump_ms);
+        shard.run(ClusterCommand::ConfirmTime.into());
+        wait(&mut shard, 5 * DAY_MS / 2);
+        assert_refused(remove(&mut shard, true), RefusalKind::ObjectLocked);
+        wait(&mut shard, DAY_MS / 2);
+        assert!(matches!(remove(&mut shard, false), Outcome::Removed(_)));
+        assert_eq!(state(&mut shard), (false, true));
+    }
+}
+
+#[test]
+fn a_retention_that_is_set_while_the_clock_is_ahead_holds() {
+    let mut shard = protected(Protection::Held, false);
+    advance(&mut shard, TEN_YEARS_MS);
+    object_row(retain(&mut shard, Some((Compliance, UNTIL_MS)), false));
+    object_row(change(&mut shard, ObjectChange::LegalHold(LegalHold::Off)));
+    shard.run(ClusterCommand::ConfirmTime.into());
+    assert_refused(remove(&mut shard, true), RefusalKind::ObjectLocked);
+}
+
+#[test]
+fn a_retention_is_extended_by_anyone_and_changes_its_mode_only_by_bypass() {
+    let mut shard = protected(Protection::Retained(Governance), false);
+    object_row(retain(&mut shard, Some((Governance, UNTIL_MS + 1)), false));
+    assert_refused(retain(&mut shard, Some((Governance, UNTIL_MS)), false), RefusalKind::ObjectLocked);
+    assert_refused(retain(&mut shard, Some((Compliance, UNTIL_MS + 1)), false), RefusalKind::ObjectLocked);
+    assert_refused(retain(&mut shard, Some((Governance, START_MS)), true), RefusalKind::RetentionOver);
+    object_row(retain(&mut shard, Some((Compliance, UNTIL_MS)), true));
+    assert_refused(retain(&mut shard, Some((Governance, UNTIL_MS + 9)), true), RefusalKind::ObjectLocked);
+}
+
+#[test]
+fn a_bucket_without_object_lock_takes_no_lock() {
+    let mut shard = ruled_by(with_versioning(Versioning::Enabled));
+    let lock = Some(Box::new(ObjectLock { legal_hold: Some(LegalHold::On), ..ObjectLock::default() }));
+    let create = CreateUpload { lock: lock.clone(), ..create("k", UPLOAD) };
+    for command in
+        [ObjectCommand::PutObject(PutObject { lock, ..put_version("k", 1) }), ObjectCommand::CreateUpload(create)]
+    {
+        assert_refused(shard.run(command.into()), RefusalKind::LockNotEnabled);
+    }
+    assert_refused(change(&mut shard, ObjectChange::LegalHold(LegalHold::On)), RefusalKind::LockNotEnabled);
+}
