@@ -11,7 +11,7 @@ pub(crate) mod unknown;
 
 use crate::client::{Client, unexpected};
 use plinth_protocol::bucket::BucketChange;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_TWO;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::BucketAccess;
 use plinth_protocol::meta::{BucketsPage, BucketsQuery, Command, CreateBucket, Outcome, Query, Reply};
 use plinth_protocol::object::{BucketRow, BucketState};
@@ -96,7 +96,7 @@ impl Client {
 
     /// Fails with `Conflict` where some voters may not know numbered changes of buckets.
     fn check_numbers(&self) -> Result<(), Failure> {
-        if self.has_level(FEATURE_LEVEL_TWO) {
+        if self.has_feature(Feature::NumberedBucketChanges) {
             return Ok(());
         }
         let text =

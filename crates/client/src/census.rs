@@ -5,7 +5,7 @@
 
 use crate::client::{Client, unexpected};
 use crate::read::check_stripe;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_SIX;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     Command, Condemn, JobCommand, ObjectQuery, Orphan, Outcome, PartsQuery, Query, Reply, Restore, StripeHolder,
     StripesPage, StripesPlace, StripesQuery, StripesRow,
@@ -94,7 +94,7 @@ impl Client {
         let (bucket, key, part) = (owner.bucket, owner.key.clone(), owner.part);
         let query = match owner.upload.zip(part) {
             Some((upload, from)) => Query::Parts(PartsQuery { bucket, key, upload, from, limit: 1 }),
-            None if self.has_level(FEATURE_LEVEL_SIX) => Query::Body(owner),
+            None if self.has_feature(Feature::Versions) => Query::Body(owner),
             None => Query::Object(ObjectQuery { bucket, key, body: true, version: None }),
         };
         let body = match self.query(group, query, Instant::now() + META_TIMEOUT).await? {

@@ -13,7 +13,7 @@ use crate::route::group_times::GroupTimes;
 use crate::share::{Shared, Tenant};
 use crate::write::writer_lease::WriterSlot;
 use plinth_memory::classes::Pool;
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_SIX};
+use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::{
     BucketId, ClusterId, Epoch, Failure, FailureKind, FragmentId, GROUP_SYSTEM, GroupId, HybridTime, NodeId, VersionId,
@@ -171,7 +171,7 @@ impl Client {
 
     /// Draws the id of an object that is about to be written; none while the cluster can't have versions.
     pub fn draw_version(&self) -> Option<VersionId> {
-        self.has_level(FEATURE_LEVEL_SIX).then(|| VersionId(self.draw().max(1)))
+        self.has_feature(Feature::Versions).then(|| VersionId(self.draw().max(1)))
     }
 
     /// Returns wall time by the configured clock: for signatures and people, never for what is stored.

@@ -1,7 +1,7 @@
 //! Client calls that list, read and change the event queues (the outbox) in the object shards.
 
 use crate::client::Client;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_SIX;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::events::{ChangeQueue, EventsPage, QueueChange, QueueName, QueueRow, QueuesQuery};
 use plinth_protocol::meta::{JobCommand, Outcome, Query, Refusal, Reply};
 use plinth_protocol::{Failure, FailureKind, GroupId};
@@ -14,7 +14,7 @@ fn unexpected(wanted: &str) -> Failure {
 impl Client {
     /// Lists the queues of a shard; none before feature level 6.
     pub async fn queues(&self, group: GroupId, deadline: Instant) -> Result<Vec<QueueRow>, Failure> {
-        let (mut queues, mut more) = (Vec::<QueueRow>::new(), self.has_level(FEATURE_LEVEL_SIX));
+        let (mut queues, mut more) = (Vec::<QueueRow>::new(), self.has_feature(Feature::Events));
         while more {
             let query = Query::Queues(QueuesQuery { after: queues.last().map(|row| row.name.clone()) });
             let Reply::Queues(page) = self.query(group, query, deadline).await? else {

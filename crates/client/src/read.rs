@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use opening::SealedStripe;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES};
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectView, PartsPage, PartsQuery, Query, Reply};
 use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Compression, ObjectBody, PartRow, PartSpan};
@@ -563,7 +563,7 @@ impl Parts {
             let group = client.group_of(query.bucket, &query.key);
             let ask = |query| client.query(group, query, Instant::now() + PARTS_TIMEOUT);
             let mut reply = ask(Query::Parts(query.clone())).await?;
-            if matches!(reply, Reply::Absent(_)) && client.has_level(FEATURE_LEVEL_FOUR) {
+            if matches!(reply, Reply::Absent(_)) && client.has_feature(Feature::SafePoint) {
                 reply = ask(Query::KeptParts(query)).await?;
             }
             match reply {

@@ -1,7 +1,7 @@
 //! Client calls that list, read and change the replication queues in the object shards.
 
 use crate::client::{Client, unexpected};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_EIGHT;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{JobCommand, Outcome, Query, Refusal, Reply};
 use plinth_protocol::replication::{
     ChangeCopies, CopiesPage, CopiesQuery, CopyChange, CopyQueue, CopyQueueName, CopyQueuesQuery,
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 impl Client {
     /// Returns whether every node knows replication.
     pub fn can_replicate(&self) -> bool {
-        self.has_level(FEATURE_LEVEL_EIGHT)
+        self.has_feature(Feature::Replication)
     }
 
     /// Lists the queues of a shard; none before feature level 8.

@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::cluster::view::ClusterView;
 use crate::counters::Timed;
 use bytes::Bytes;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_TWO;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{
     ClientToken, Command, GroupQuery, ImportCommand, MetaRequest, Mutation, ObjectCommand, Outcome, Query, RefusalKind,
@@ -109,15 +109,14 @@ impl Client {
         Ok(reply)
     }
 
-    /// Whether the cluster is known to be at the feature level from which on groups tell their times; voters below
-    /// can't read a request that asks for it.
-    pub(crate) fn has_level(&self, level: u32) -> bool {
-        self.view().map.feature_level >= level
+    /// Returns whether the cluster's level has a feature.
+    pub(crate) fn has_feature(&self, feature: Feature) -> bool {
+        self.view().map.has(feature)
     }
 
     /// Returns what a request says of the times seen; nothing where the answer would tell none.
     fn seen(&self) -> Option<HybridTime> {
-        self.has_level(FEATURE_LEVEL_TWO).then(|| self.inner.times.highest())
+        self.has_feature(Feature::IssueTimes).then(|| self.inner.times.highest())
     }
 
     /// Returns the time at which a request to a group is issued now, asking the group where it has never answered yet.
@@ -129,7 +128,7 @@ impl Client {
 
     /// Asks a group that has never answered yet for its time.
     pub async fn learn_time(&self, group: GroupId, deadline: Instant) -> Result<(), Failure> {
-        if self.has_level(FEATURE_LEVEL_TWO) && !self.inner.times.knows(group) {
+        if self.has_feature(Feature::IssueTimes) && !self.inner.times.knows(group) {
             let query = match group {
                 GROUP_SYSTEM => self.view().map_query(),
                 _ => Query::ShardStat,

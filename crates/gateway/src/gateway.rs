@@ -6,6 +6,7 @@ use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, heade
 use hyper::body::{Body as _, Incoming};
 use plinth_client::{Client, Tenant};
 use plinth_protocol::bucket::DocumentKind;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_transport::source_of;
 use plinth_transport::trace::{self, Side, Span};
@@ -133,9 +134,7 @@ impl Gateway {
         let is_asked = follows_client_traces && parent.is_some_and(|(_, is_sampled)| is_sampled);
         let is_drawn = f64::from(self.inner.client.draw() as u32) < trace_ratio * (f64::from(u32::MAX) + 1.0);
         // An older node would close the connection on a call with a context.
-        if !(is_asked || is_drawn)
-            || self.inner.client.map().feature_level < plinth_protocol::cluster::map::FEATURE_LEVEL_TEN
-        {
+        if !(is_asked || is_drawn) || !self.inner.client.map().has(Feature::Traces) {
             return None;
         }
         let parent = parent.map_or_else(trace::Context::new_trace, |(context, _)| context);

@@ -10,7 +10,7 @@ use plinth_iam::policy::Action;
 use plinth_protocol::bucket::lifecycle::Lifecycle;
 use plinth_protocol::bucket::quotas::FitQuery;
 use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind, DocumentName, DocumentsPage, DocumentsQuery};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_SIX;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::events::{QueueChange, QueueName};
 use plinth_protocol::iam::{BucketAccess, Edit, Entity, EntityKind};
 use plinth_protocol::keys::encryption::{Envelope, KekScope, KmsChoice};
@@ -261,9 +261,9 @@ impl Store {
         if self.client.can_replicate() { Ok(()) } else { Code::NotImplemented.fail(text) }
     }
 
-    /// Returns whether every node knows a feature level.
-    pub fn has_level(&self, level: u32) -> bool {
-        self.client.map().feature_level >= level
+    /// Returns whether the cluster's level has a feature.
+    pub fn has_feature(&self, feature: Feature) -> bool {
+        self.client.map().has(feature)
     }
 
     /// Returns whether a bucket for which no senders are named refuses replicas.
@@ -480,7 +480,7 @@ impl Store {
     /// Commits the tags that were made from those of a revision. Returns false if the bucket has changed since.
     pub async fn change_bucket_tags(&self, grant: &Grant, change: BucketChange, revision: u64) -> S3Result<bool> {
         let bucket = bucket_of(grant, &[Action::TagResource, Action::UntagResource])?;
-        if !self.has_level(plinth_protocol::cluster::map::FEATURE_LEVEL_ELEVEN) {
+        if !self.has_feature(Feature::NamedSenders) {
             return Code::NotImplemented.fail("This needs feature level 11: the cluster's upgrade is not finalized.");
         }
         match self.client.configure_bucket_at(bucket, change, Some(revision)).await? {
@@ -625,7 +625,7 @@ pub(crate) async fn read_upload_envelope(
 
 /// Leaves the name `null` out while voters may not know versions: until then it is the current object's.
 fn for_cluster(client: &Client, version: Option<VersionId>) -> Option<VersionId> {
-    version.filter(|id| *id != VersionId::NULL || client.map().feature_level >= FEATURE_LEVEL_SIX)
+    version.filter(|id| *id != VersionId::NULL || client.map().has(Feature::Versions))
 }
 
 /// Returns the actions that allow a change of an object.

@@ -45,7 +45,7 @@ use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use orphans::{Orphans, Referred};
 use plinth_client::Client;
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_THREE};
+use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, StripeHolder, StripesQuery, StripesRow};
 use plinth_protocol::storage::{FragmentPage, LIST_FRAGMENTS_MAX};
 use plinth_protocol::stripe::StripeRef;
@@ -108,7 +108,7 @@ pub fn run<'a>(
     limits: CensusLimits,
 ) -> BoxFuture<'a, Result<CensusReport, Failure>> {
     Box::pin(async move {
-        if client.map().feature_level < FEATURE_LEVEL_THREE {
+        if !client.map().has(Feature::Jobs) {
             let text =
                 "a census needs feature level 3, which the cluster reaches once all metadata nodes run this version";
             return Err(Failure::new(FailureKind::Unavailable, text));

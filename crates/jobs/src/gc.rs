@@ -10,7 +10,7 @@ use crate::orders::Orders;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join};
 use plinth_client::Client;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{CLOCK_BOUND_MS, DueQuery, JobKind, ParkedQuery, Query, Reply};
 use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, HybridTime};
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,7 +96,7 @@ impl Collector {
             self.client.learn_time(group, Instant::now() + META_TIMEOUT).await?;
             return self.collect(group, None).await;
         }
-        if self.client.map().feature_level >= FEATURE_LEVEL_FOUR {
+        if self.client.map().has(Feature::ParkedDeletes) {
             for (disk, _) in self.client.garbage_stat(group).await?.parked {
                 self.collect(group, Some(disk)).await?;
             }

@@ -3,7 +3,7 @@
 
 use plinth_client::Client;
 use plinth_protocol::GROUP_SYSTEM;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_THREE;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{JobKind, JobRow, JobState, JobsQuery, Query, Reply};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -54,7 +54,7 @@ impl Orders {
     }
 
     async fn learn(&mut self, client: &Client) {
-        if client.map().feature_level < FEATURE_LEVEL_THREE {
+        if !client.map().has(Feature::Jobs) {
             // Nobody can have ordered anything yet.
             self.answered_at = Some(Instant::now());
             return;

@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use pace::{Effort, Pace};
 use parked::Parked;
 use plinth_client::{Client, Unfilled};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{DueQuery, JobKind, LIST_ENTRIES_MAX, Query, Reply};
 use plinth_protocol::repair::{Foreground, RepairsPage, RepairsQuery, TICKET_STRIPES_MAX};
 use plinth_protocol::stripe::{Owner, StripeRef};
@@ -188,7 +188,7 @@ impl Repair {
         };
         let parked = self.shared().parked.slots(&client.map(), Instant::now());
         let query = RepairsQuery { before, after: after.clone(), spare, parked };
-        let asked = match client.map().feature_level >= FEATURE_LEVEL_FOUR {
+        let asked = match client.map().has(Feature::RepairQueue) {
             true => Query::Repairs(query.clone()),
             false => Query::FillIns(DueQuery { before, after, limit: LIST_ENTRIES_MAX, age_ms: None }),
         };

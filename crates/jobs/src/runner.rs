@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_THREE;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     Command, JOB_CURSOR_BYTES_MAX, JOB_RESULT_BYTES_MAX, JobCommand, JobEnd, JobKind, JobProgress, JobRow, JobState,
     JobsQuery, LeaseJob, Outcome, Query, Reply, ReportJob,
@@ -155,7 +155,7 @@ async fn serve(client: &Client, worker: &dyn Worker) {
 
 /// Takes a job over that nobody has, where there is one of this kind.
 async fn take(client: &Client, kind: JobKind) -> Result<Option<Held<'_>>, Failure> {
-    if client.map().feature_level < FEATURE_LEVEL_THREE {
+    if !client.map().has(Feature::Jobs) {
         return Ok(None);
     }
     let unexpected = || Failure::new(FailureKind::Internal, "unexpected answer: Jobs");

@@ -7,7 +7,7 @@
 use crate::configured;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
-use plinth_protocol::cluster::map::{FEATURE_LEVEL_FOUR, FEATURE_LEVEL_SIX, FEATURE_LEVEL_THREE};
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     Command, CreateJob, DAILY_IDLE_MS_MIN, JOB_IDLE_MS_MIN, JobCommand, JobKind, JobRow, JobState, JobsQuery, Outcome,
     Query, Reply,
@@ -43,7 +43,7 @@ pub(crate) async fn run(client: &Client) {
 }
 
 async fn look(client: &Client, running_for: Duration) -> Result<(), Failure> {
-    if client.map().feature_level < FEATURE_LEVEL_THREE {
+    if !client.map().has(Feature::Jobs) {
         return Ok(());
     }
     let query = Query::Jobs(JobsQuery::new(true));
@@ -98,7 +98,7 @@ pub(crate) async fn run_daily(client: &Client, kind: JobKind, needs: DocumentKin
     };
     loop {
         tokio::time::sleep(client.jitter(Duration::from_millis(pause_ms))).await;
-        if client.map().feature_level >= FEATURE_LEVEL_SIX
+        if client.map().has(Feature::DailyJobs)
             && let Err(failure) = look().await
         {
             tracing::info!(%kind, %failure, "whether a daily job is due is not known; it is asked again");
@@ -126,7 +126,7 @@ fn is_due(jobs: &[JobRow], now: HybridTime, running_for: Duration) -> bool {
 /// Returns when some disk was last started again.
 async fn last_restart(client: &Client) -> Result<Option<HybridTime>, Failure> {
     let (map, mut last) = (client.map(), None);
-    if map.feature_level < FEATURE_LEVEL_FOUR {
+    if !map.has(Feature::DiskRestarts) {
         return Ok(None);
     }
     for disk in &map.disks {

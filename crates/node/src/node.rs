@@ -26,6 +26,7 @@ use plinth_iam::secret::{WrappingKey, draw};
 use plinth_jobs::{Maintenance, Runner};
 use plinth_keys::manager::Keeper;
 use plinth_meta::{Env, MetaConfig, MetaLimits, MetaNode};
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::map::State;
 use plinth_protocol::meta::{ClusterCommand, Command, DiskDetails, SetNodeState};
 use plinth_protocol::*;
@@ -508,7 +509,7 @@ async fn keep_level(client: Client, memory: Arc<Memory>, mut stop: watch::Receiv
     while memory.level() < map::FEATURE_LEVEL {
         let is_last = tokio::time::timeout(RETRY_AFTER, stop.wait_for(|stop| *stop)).await.is_ok();
         let (level, memory) = (client.map().feature_level, memory.clone());
-        if level >= map::FEATURE_LEVEL_TEN
+        if level >= Feature::ManagedUpgrades.level()
             && level > memory.level()
             && let Ok(Err(error)) = tokio::task::spawn_blocking(move || memory.remember_level(level)).await
         {

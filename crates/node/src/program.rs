@@ -3,7 +3,7 @@
 
 use crate::config::Config;
 use plinth_local::files;
-use plinth_protocol::cluster::map::{FEATURE_LEVEL, FEATURE_LEVEL_TEN};
+use plinth_protocol::cluster::map::{FEATURE_LEVEL, Feature};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::ffi::OsStr;
@@ -118,7 +118,7 @@ impl Launch {
         let obstacle = match &version {
             Err(why) => Some(why.clone()),
             // It does not know the question, and is never started by order.
-            Ok(staged) if staged.feature_level < FEATURE_LEVEL_TEN => None,
+            Ok(staged) if staged.feature_level < Feature::ManagedUpgrades.level() => None,
             Ok(_) => {
                 let words = ["config", "check", "--offline", "--config"].map(OsStr::new);
                 self.ask(&[&words[..], &[self.config.as_ref()]].concat(), deadline).await.err()

@@ -4,7 +4,7 @@
 //! *Standing work*, such as repair, always exists, and every gateway does a part of it. A *one-off job* has an end, and
 //! one worker at a time.
 
-use crate::cluster::map::{FEATURE_LEVEL, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_SEVEN, FEATURE_LEVEL_SIX};
+use crate::cluster::map::{FEATURE_LEVEL, Feature};
 use crate::ids::{HybridTime, JobId, NodeId};
 use crate::{numbered, record};
 use bytes::Bytes;
@@ -262,13 +262,13 @@ impl JobsQuery {
     pub fn knows(&self, kind: JobKind) -> bool {
         match kind {
             JobKind::Repair | JobKind::Garbage | JobKind::Relocation | JobKind::Census => true,
-            JobKind::Buckets | JobKind::Repack | JobKind::Rebalance => self.level >= Some(FEATURE_LEVEL_FOUR),
-            JobKind::Lifecycle | JobKind::Inventory => self.level >= Some(FEATURE_LEVEL_SIX),
-            JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => self.level >= Some(FEATURE_LEVEL_SEVEN),
-            JobKind::Resync | JobKind::Clone | JobKind::Recover => {
-                self.level >= Some(crate::cluster::map::FEATURE_LEVEL_EIGHT)
-            }
-            JobKind::Upgrade => self.level >= Some(crate::cluster::map::FEATURE_LEVEL_TEN),
+            JobKind::Buckets => self.level >= Some(Feature::BucketsJob.level()),
+            JobKind::Repack | JobKind::Rebalance => self.level >= Some(Feature::LayoutPlans.level()),
+            JobKind::Lifecycle | JobKind::Inventory => self.level >= Some(Feature::DailyJobs.level()),
+            JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => self.level >= Some(Feature::Encryption.level()),
+            JobKind::Resync => self.level >= Some(Feature::Replication.level()),
+            JobKind::Clone | JobKind::Recover => self.level >= Some(Feature::Snapshots.level()),
+            JobKind::Upgrade => self.level >= Some(Feature::ManagedUpgrades.level()),
         }
     }
 }

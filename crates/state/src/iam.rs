@@ -18,7 +18,7 @@ use crate::machine::paging::{Taken, each_row, read};
 use crate::store::row_keys;
 use crate::store::rows::{self, BucketName, DirectoryHeader, DirectoryStamp, KeyOwner, ShardRow};
 use plinth_protocol::BucketId;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FIVE;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::*;
 use plinth_protocol::meta::{AccessKeyRow, CreateBucket, LIST_ENTRIES_MAX, Outcome, RefusalKind, Reply};
 use plinth_protocol::object::BucketRow;
@@ -330,7 +330,7 @@ impl<V: View> Apply<'_, V> {
         }
         decided!(self.check_new_secrets(std::slice::from_ref(&key.wrapped_secret)));
         let key = AccessKeyRow { created: self.now, ..key.clone() };
-        if self.has_level(FEATURE_LEVEL_FIVE)? {
+        if self.has_feature(Feature::Iam)? {
             self.adopt_key(&key)?;
         }
         self.put(Family::Registry, place, &key);

@@ -19,7 +19,7 @@ use super::store::{Family, View};
 use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
 use crate::store::row_keys;
 use crate::store::rows::{Kept, NodeRow};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     ANY_ORPHANS, ControlJob, CreateJob, FINISHED_JOBS_MAX, JOB_ID_FIRST, JobChange, JobEnd, JobKind, JobLease, JobList,
     JobOrder, JobRate, JobRow, JobState, JobsQuery, LeaseJob, Outcome, RefusalKind, ReportJob, ReportRekey,
@@ -29,7 +29,7 @@ use plinth_protocol::{JobId, NodeId};
 impl<V: View> Apply<'_, V> {
     pub(crate) fn job(&self, id: JobId) -> Decided<Kept<JobRow>> {
         let row = self.read_kept(Family::Registry, &row_keys::job(id))?;
-        let is_known = Some(id) != JobKind::Buckets.standing_id() || self.has_level(FEATURE_LEVEL_FOUR)?;
+        let is_known = Some(id) != JobKind::Buckets.standing_id() || self.has_feature(Feature::BucketsJob)?;
         let row = row.or_else(|| JobRow::standing(id).filter(|_| is_known).map(Kept::new));
         Ok(row.ok_or_else(|| refusal(RefusalKind::NoSuchJob, format!("there is no job {id}"))))
     }
@@ -70,7 +70,7 @@ impl<V: View> Apply<'_, V> {
         };
         // The latest repack stays: it tells that the placement groups of other codes are empty.
         let repack = rows.iter().rev().find(|row| row.kind == JobKind::Repack).map(|row| row.id);
-        let kept = if self.has_level(plinth_protocol::cluster::map::FEATURE_LEVEL_ELEVEN)? { repack } else { None };
+        let kept = if self.has_feature(Feature::KeptRepack)? { repack } else { None };
         let finished = rows.iter().filter(|row| row.state.is_finished() && Some(row.id) != kept);
         let finished: Vec<JobId> = finished.map(|row| row.id).collect();
         for old in &finished[..finished.len().saturating_sub(FINISHED_JOBS_MAX)] {
@@ -120,7 +120,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::JobConflict, format!("another worker has taken {} over", job.id)));
         };
         let lifts_limit = report.cursor.as_deref() == Some(ANY_ORPHANS) && job.cursor != report.cursor;
-        if lifts_limit && self.has_level(FEATURE_LEVEL_FOUR)? {
+        if lifts_limit && self.has_feature(Feature::OrphanLimit)? {
             return Ok(refuse(RefusalKind::Invalid, "only an operator lets a census condemn any number of orphans"));
         }
         if let Some(end) = &report.end {

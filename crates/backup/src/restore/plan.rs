@@ -12,7 +12,7 @@ use crate::restore_error::{RestoreError, Result, failed};
 use aws_lc_rs::digest::{SHA256, digest};
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_EIGHT;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{ACCOUNT_ROOT, AccountState, BucketAccess};
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, RestoreRow};
 use plinth_protocol::object::BucketRow;
@@ -131,7 +131,7 @@ pub(super) async fn plan(
     mut order: Order,
     progress: Arc<Progress>,
 ) -> Result<Restore> {
-    if target.map().feature_level < FEATURE_LEVEL_EIGHT {
+    if !target.map().has(Feature::Backups) {
         return Err(failed(FailureKind::Conflict, "the target keeps to an older version: see plinth upgrade status"));
     }
     let backups = match order.backup {

@@ -2,7 +2,7 @@
 //! decides on any action.
 
 use crate::client::{Client, Inner};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{ClusterCommand, DiskHint};
 use plinth_protocol::{GROUP_SYSTEM, Role};
 use std::sync::{Arc, Weak};
@@ -39,7 +39,7 @@ impl Client {
     fn due_hints(&self) -> Vec<DiskHint> {
         let (view, node, now_ms) = (self.view(), self.inner.config.node, self.inner.uptime.ms());
         let is_gateway = view.map.node(node).is_some_and(|own| own.roles.contains(&Role::Gateway));
-        if !is_gateway || view.map.feature_level < FEATURE_LEVEL_FOUR {
+        if !is_gateway || !view.map.has(Feature::SlowDisks) {
             return Vec::new();
         }
         let (mut up, mut struck, mut hints) = (0, 0, Vec::new());

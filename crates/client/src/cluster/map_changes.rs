@@ -2,7 +2,7 @@
 //! the whole map.
 
 use crate::client::{Client, unexpected};
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_FOUR};
+use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::cluster::map_changes::MapCursor;
 use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
@@ -26,7 +26,7 @@ impl Client {
         let view = self.view();
         let (mut query, mut partial) = (view.map_query(), None);
         for _ in 0..PAGES_MAX {
-            let is_guess = view.map.feature_level < FEATURE_LEVEL_FOUR && matches!(query, Query::MapChanges(_));
+            let is_guess = !view.map.has(Feature::MapChanges) && matches!(query, Query::MapChanges(_));
             let (map, next) = match self.query(GROUP_SYSTEM, query, deadline).await.inspect(|_| self.note_majority()) {
                 // Before the first map nobody knows whether the voters can read the question.
                 Err(failure) if is_guess && failure.kind == FailureKind::Invalid => {

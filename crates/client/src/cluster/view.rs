@@ -3,9 +3,7 @@
 
 use crate::cluster::health::DiskHealth;
 use crate::rng::Chance;
-use plinth_protocol::cluster::map::{
-    ClusterMap, FEATURE_LEVEL_FOUR, FragmentPlace, PlacementGroup, State, place_fragment,
-};
+use plinth_protocol::cluster::map::{ClusterMap, Feature, FragmentPlace, PlacementGroup, State, place_fragment};
 use plinth_protocol::cluster::map_changes::MapCursor;
 use plinth_protocol::meta::{DueDelete, LeftCopies, Query};
 use plinth_protocol::stripe::{Code, StripeRef};
@@ -108,7 +106,7 @@ impl ClusterView {
     /// Returns the question for what has changed since this map.
     pub(crate) fn map_query(&self) -> Query {
         match self.map.feature_level {
-            1..FEATURE_LEVEL_FOUR => Query::Map(Some(self.map.epoch)),
+            level if (1..Feature::MapChanges.level()).contains(&level) => Query::Map(Some(self.map.epoch)),
             _ => Query::MapChanges(MapCursor { revision: self.revision, after: None }),
         }
     }

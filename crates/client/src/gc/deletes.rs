@@ -9,7 +9,7 @@ use crate::read::check_stripe;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use plinth_env::{InjectedFault, RarePath, injected, reached};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{Command, DueDelete, FinishDeletes, JobCommand, Outcome, ParkDeletes};
 use plinth_protocol::storage::DELETE_FRAGMENTS_MAX;
 use plinth_protocol::stripe::Owner;
@@ -113,7 +113,9 @@ impl Client {
         let count = rows.len();
         let command = match obstacle {
             None => JobCommand::FinishDeletes(FinishDeletes { rows }),
-            Some(disk) if self.has_level(FEATURE_LEVEL_FOUR) => JobCommand::ParkDeletes(ParkDeletes { disk, rows }),
+            Some(disk) if self.has_feature(Feature::ParkedDeletes) => {
+                JobCommand::ParkDeletes(ParkDeletes { disk, rows })
+            }
             Some(_) => return Ok(0),
         };
         match self.mutate(group, Command::Job(command), None, Instant::now() + META_TIMEOUT).await? {

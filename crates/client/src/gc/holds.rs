@@ -7,7 +7,7 @@
 
 use crate::client::{Client, Inner, unexpected};
 use crate::read::readers::{LongRead, Reclaimable};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{Command, GarbageStat, JobCommand, Outcome, Query, ReadHold, Reply};
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -31,7 +31,7 @@ async fn watch_readers(inner: Weak<Inner>) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let Some(client) = inner.upgrade().map(Client::own) else { return };
-        if client.has_level(FEATURE_LEVEL_FOUR) {
+        if client.has_feature(Feature::SafePoint) {
             let (windows, next) = client.inner.readers.among(numbers.clone());
             numbers = numbers.end..next;
             for window in windows {

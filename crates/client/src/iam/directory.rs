@@ -6,7 +6,7 @@
 use crate::client::{Client, Inner, unexpected};
 use plinth_env::{InjectedFault, injected};
 use plinth_iam::directory::{Directory, Follower};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FIVE;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{DirectoryChange, ENTITY_BYTES_MAX, Edit};
 use plinth_protocol::meta::{IamCommand, Outcome, Query, Refusal, RefusalKind, Reply};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
@@ -36,7 +36,7 @@ impl Client {
     pub async fn directory(&self) -> Result<Arc<Directory>, Failure> {
         match self.inner.directory.current() {
             (directory, Some(at)) if at.elapsed() < DIRECTORY_AGE_MAX => Ok(directory),
-            (empty, None) if !self.has_level(FEATURE_LEVEL_FIVE) => Ok(empty),
+            (empty, None) if !self.has_feature(Feature::Iam) => Ok(empty),
             (directory, Some(_)) if injected(InjectedFault::CacheKeysForEver) => Ok(directory),
             _ => self.directory_now().await,
         }
@@ -55,11 +55,11 @@ impl Client {
         // Others wait for this too: it must not queue behind one tenant's requests.
         let client = Client::own(self.inner.clone());
         Box::pin(async move {
-            if !client.has_level(FEATURE_LEVEL_FIVE) {
+            if !client.has_feature(Feature::Iam) {
                 // It may have been raised just now. If nobody says so, the empty directory grants nothing.
                 let _ = timeout_at(Instant::now() + DIRECTORY_AGE_MAX, client.refresh_old_map()).await;
             }
-            if client.has_level(FEATURE_LEVEL_FIVE) {
+            if client.has_feature(Feature::Iam) {
                 client.refresh_directory().await?;
             }
             Ok(client.inner.directory.current().0)

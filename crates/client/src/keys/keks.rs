@@ -8,7 +8,7 @@ use crate::client::{Client, unexpected};
 use crate::keys::kek_cache::{Entry, Loan, Name};
 use crate::keys::sealing::{CustomerKey, DataKey, Kek, Protection};
 use plinth_iam::kms::SecretKey;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_SEVEN;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::encryption::{Envelope, KekQuery, KekScope};
 use plinth_protocol::meta::{Command, ObjectView, Query, RefusalKind, Reply};
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM};
@@ -93,7 +93,7 @@ impl Client {
 
     /// Returns whether every node can read what is encrypted.
     pub fn can_encrypt(&self) -> bool {
-        self.has_level(FEATURE_LEVEL_SEVEN)
+        self.has_feature(Feature::Encryption)
     }
 
     /// Draws the DEK of a new object or upload. Fails as [`Client::kek`] does.

@@ -6,7 +6,7 @@
 use crate::client::{Client, unexpected};
 use crate::read::check_stripe;
 use futures_util::future::join_all;
-use plinth_protocol::cluster::map::{DiskMark, FEATURE_LEVEL_ELEVEN};
+use plinth_protocol::cluster::map::{DiskMark, Feature};
 use plinth_protocol::meta::{
     ClusterCommand, Command, JobCommand, Outcome, Query, Reply, StripesPage, StripesPlace, StripesRow,
 };
@@ -46,7 +46,7 @@ impl Examined {
 impl Client {
     /// Records the damage of a stripe as its row has it. Does nothing below feature level 11.
     pub async fn record_damage(&self, owner: &Owner, stripe: &StripeRef) -> Result<(), Failure> {
-        if self.has_level(FEATURE_LEVEL_ELEVEN) {
+        if self.has_feature(Feature::DamageRecords) {
             self.record_examined(owner, stripe, &self.examine(stripe).await?).await?;
         }
         Ok(())
@@ -55,7 +55,7 @@ impl Client {
     /// Records the damage of a stripe that a read has met. A disk that has lost a fragment without knowing it may have lost
     /// more, so it is marked for a census.
     pub(crate) async fn record_damage_of_read(&self, owner: &Owner, id: StripeId) -> Result<(), Failure> {
-        if !self.has_level(FEATURE_LEVEL_ELEVEN) {
+        if !self.has_feature(Feature::DamageRecords) {
             return Ok(());
         }
         let Some(stripe) = self.stripe_of(owner.clone(), id).await? else { return Ok(()) };

@@ -9,7 +9,7 @@ use crate::cluster::view::{ClusterView, Location};
 use crate::read::check_stripe;
 use bytes::Bytes;
 use plinth_env::{RarePath, reached};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::frame::fragment_bytes;
 use plinth_protocol::meta::{Command, FilledIn, JobCommand, Outcome, RefusalKind};
 use plinth_protocol::repair::{
@@ -61,7 +61,9 @@ impl Client {
         // An older node would close the connection, with the requests of clients on it.
         let ping = Call { method: Method::Ping, header: Bytes::new(), payload: Vec::new(), deadline: TICKET_TIMEOUT };
         let answer = self.inner.link.call(&peer, ping).await.map_err(|failure| unable(&failure.text))?;
-        if !self.has_level(FEATURE_LEVEL_FOUR) || u32::decode(&answer.header).unwrap_or(0) < FEATURE_LEVEL_FOUR {
+        if !self.has_feature(Feature::RepairTokens)
+            || u32::decode(&answer.header).unwrap_or(0) < Feature::RepairTokens.level()
+        {
             return Err(unable("or the metadata nodes run an older version"));
         }
         let scope = TicketScope { gateway: self.config().node, worker: node, action: TicketAction::Read, stripes };
@@ -194,7 +196,7 @@ impl Client {
         index: u8,
     ) -> Option<(GroupId, Owner)> {
         let is_place = self.view().fragment_place(stripe, index).is_some_and(|place| place.disk == location.disk);
-        let owner = owner.filter(|_| is_place && self.has_level(FEATURE_LEVEL_FOUR))?;
+        let owner = owner.filter(|_| is_place && self.has_feature(Feature::RepairQueue))?;
         if self.has_fragment(location, stripe.fragment(index)).await.ok()? {
             return None;
         }

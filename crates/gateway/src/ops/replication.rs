@@ -6,6 +6,7 @@ pub(crate) mod replicas;
 
 use http::{Response, StatusCode};
 use plinth_protocol::bucket::{BucketChange, Versioning};
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::replication::{DESTINATIONS_MAX, REPLICATION_BYTES_MAX, Replication, ReplicationChange};
 
 use super::bucket::configuration::configure;
@@ -47,7 +48,7 @@ pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         // A decision can take a millisecond.
         tokio::task::yield_now().await;
     }
-    let is_checked = call.store.has_level(plinth_protocol::cluster::map::FEATURE_LEVEL_ELEVEN);
+    let is_checked = call.store.has_feature(Feature::NamedSenders);
     let replication =
         Replication { bucket: bucket.name.clone(), account: bucket.owner.clone(), role, rules, is_checked };
     if replication.check().is_err() {

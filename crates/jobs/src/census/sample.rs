@@ -7,7 +7,7 @@
 use super::compare::Part;
 use futures_util::future::join_all;
 use plinth_client::Client;
-use plinth_protocol::cluster::map::{DiskMark, FEATURE_LEVEL_ELEVEN};
+use plinth_protocol::cluster::map::{DiskMark, Feature};
 use plinth_protocol::repair::damage::Verification;
 use plinth_protocol::{DiskId, StripeId};
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub(super) struct Sampled(BTreeMap<DiskId, Verification>);
 
 /// Has all disks verify their samples, and waits for them. So many disks are asked at a time.
 pub(super) async fn verify(client: &Client, at_a_time: usize) -> Sampled {
-    if client.map().feature_level < FEATURE_LEVEL_ELEVEN {
+    if !client.map().has(Feature::DamageRecords) {
         return Sampled::default();
     }
     let mut running: Vec<DiskId> =

@@ -7,7 +7,7 @@
 use crate::orders::Orders;
 use futures_util::StreamExt;
 use plinth_client::Client;
-use plinth_protocol::cluster::map::{DiskMark, FEATURE_LEVEL_ELEVEN, FEATURE_LEVEL_THREE};
+use plinth_protocol::cluster::map::{DiskMark, Feature};
 use plinth_protocol::meta::{JobKind, StripesPlace, StripesRow};
 use plinth_protocol::{DiskId, Failure, FragmentId, GroupId};
 use std::collections::{BTreeSet, HashMap};
@@ -58,7 +58,7 @@ impl Damage {
         self.client.handle_noted(may_mend).await;
         self.ask_disks(may_mend).await;
         let groups: BTreeSet<GroupId> = map.shards.iter().map(|shard| shard.group).collect();
-        for group in groups.into_iter().filter(|_| map.feature_level >= FEATURE_LEVEL_ELEVEN) {
+        for group in groups.into_iter().filter(|_| map.has(Feature::DamageRecords)) {
             if let Err(failure) = self.check_records(group, may_mend).await {
                 tracing::debug!(%group, %failure, "damage records are checked in the next round");
             }
@@ -92,7 +92,7 @@ impl Damage {
     async fn ask_disks(&mut self, may_mend: bool) {
         let (is_early, map) = (self.asked.is_some_and(|at| at.elapsed() < ASK_EVERY), self.client.map());
         // Disks of older versions don't know the question.
-        if is_early || !may_mend || map.feature_level < FEATURE_LEVEL_THREE {
+        if is_early || !may_mend || !map.has(Feature::DamagedLists) {
             return;
         }
         self.asked = Some(Instant::now());

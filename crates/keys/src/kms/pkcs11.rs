@@ -17,7 +17,7 @@ use cryptoki::types::AuthPin;
 use plinth_iam::kms::{BadKey, KmsError, SecretKey};
 use plinth_iam::secret::sha256;
 use plinth_local::files;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_ELEVEN;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::encryption::{KEY_BYTES, WRAPPED_KEY_BYTES};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -48,7 +48,7 @@ impl Token {
 
     /// Returns whether the cluster may still go back to a program that opens only AES-KWP.
     fn needs_kwp(&self) -> bool {
-        self.feature_level.load(Ordering::Relaxed) < FEATURE_LEVEL_ELEVEN
+        self.feature_level.load(Ordering::Relaxed) < Feature::HsmGcm.level()
     }
 
     /// Initialises the module anew, which has it look for its tokens again, and logs in.

@@ -9,7 +9,7 @@ use plinth_client::Client;
 use plinth_iam::kms::{KmsError, SecretKey};
 use plinth_meta::MetaNode;
 use plinth_protocol::GROUP_SYSTEM;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_SEVEN;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::encryption::{KekRing, KekScope};
 use plinth_protocol::keys::rotation::{KeyTarget, ProviderState, RingsQuery};
 use plinth_protocol::meta::{NodeReason, Query, Reply};
@@ -84,7 +84,7 @@ impl KmsProbe {
     pub async fn run(&self, keys: &KeyService, meta: &MetaNode, client: Option<&Client>) -> ProviderState {
         keys.note_feature_level(meta);
         let mut outage = round_trip(keys, meta).await.err();
-        if let Some(client) = client.filter(|it| outage.is_none() && it.map().feature_level >= FEATURE_LEVEL_SEVEN) {
+        if let Some(client) = client.filter(|it| outage.is_none() && it.map().has(Feature::Encryption)) {
             let tried = self.try_stored(keys, client).await;
             // If the KMS has gone down meanwhile, the failures tell nothing about these KEKs.
             if tried.values().any(Option::is_some) {

@@ -6,7 +6,7 @@ use super::settings::{FileSection, Pkcs11Section, VaultSection};
 use super::*;
 use plinth_iam::kms::BadKey;
 use plinth_local::files;
-use plinth_protocol::cluster::map::{FEATURE_LEVEL_ELEVEN, FEATURE_LEVEL_TEN};
+use plinth_protocol::cluster::map::Feature;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 fn opened(section: &KmsSection) -> Arc<dyn Kms> {
     section.check().unwrap();
     let service = open(ClusterId(7), section, None, &Arc::default()).unwrap();
-    service.feature_level.store(FEATURE_LEVEL_ELEVEN, Relaxed);
+    service.feature_level.store(Feature::HsmGcm.level(), Relaxed);
     service.providers[section.provider.name()].clone()
 }
 
@@ -197,11 +197,11 @@ async fn softhsm_encrypts_from_level_eleven_on_and_opens_both_forms() {
     let service = open(ClusterId(7), &section, None, &Arc::default()).unwrap();
     let (kms, key) = (&service.providers["pkcs11"], SecretKey::new(&Vec::from_iter(100..132)).unwrap());
 
-    service.feature_level.store(FEATURE_LEVEL_TEN, Relaxed);
+    service.feature_level.store(Feature::HsmGcm.level() - 1, Relaxed);
     kms.create("early").await.unwrap();
     let early = kms.wrap("early", &key).await.unwrap();
     assert_eq!(early.len(), 40, "the older program opens it");
-    service.feature_level.store(FEATURE_LEVEL_ELEVEN, Relaxed);
+    service.feature_level.store(Feature::HsmGcm.level(), Relaxed);
     import_key(&settings.module, "wraps", true);
     import_key(&settings.module, "encrypts", false);
     assert_eq!(kms.unwrap_key("early", &early).await.unwrap().expose(), key.expose());

@@ -5,7 +5,7 @@ use crate::queries::{deadline, unexpected};
 use crate::service::{KekError, KeyService};
 use plinth_client::Client;
 use plinth_meta::MetaNode;
-use plinth_protocol::cluster::map::{FEATURE_LEVEL_SEVEN, State};
+use plinth_protocol::cluster::map::{Feature, State};
 use plinth_protocol::keys::destruction::OldKeks;
 use plinth_protocol::keys::encryption::{KekRing, KekScope};
 use plinth_protocol::meta::{JobKind, JobRow, JobsQuery, KeyCommand, Outcome, Query, RaftGroupStatus, Reply};
@@ -44,7 +44,7 @@ impl Steps {
     /// Pauses, and returns whether this node leads the system group then, as far as it knows.
     pub(super) async fn pause(&self) -> bool {
         tokio::time::sleep(LOOK_EVERY.min(self.real(Duration::from_millis(DAY_MS / 4)))).await;
-        self.meta.leads(GROUP_SYSTEM) && self.client.map().feature_level >= FEATURE_LEVEL_SEVEN
+        self.meta.leads(GROUP_SYSTEM) && self.client.map().has(Feature::Encryption)
     }
 
     /// Returns the unfinished jobs of a kind.

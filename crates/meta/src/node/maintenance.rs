@@ -10,7 +10,7 @@ use crate::MetaError;
 use crate::raft::group::RaftGroup;
 use crate::room::Sizes;
 use plinth_env::{RarePath, reached};
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, FEATURE_LEVEL_THREE, NodeRecord};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, Feature, NodeRecord};
 use plinth_protocol::meta::{
     ClusterCommand, Command, JobCommand, MOVED_GROUPS_MAX, Member, MovedGroup, Outcome, Query, RULES_STRICT,
     RefusalKind, Reply, SlotMoves,
@@ -136,13 +136,13 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
         let Ok(open) = inner.group(group) else { continue };
         let known = open.raft.shard().reader().background().map_or(u64::MAX, |background| background.moves);
         if open.raft.is_leader()
-            && inner.level() >= FEATURE_LEVEL_THREE
+            && inner.level() >= Feature::SlotMoves.level()
             && seen.look(&inner) > known
             && let Err(failure) = tell_moves(&inner, group).await
         {
             tracing::debug!(%group, %failure, "moves of slots not told yet; retrying");
         }
-        if open.raft.is_leader() && inner.level() >= FEATURE_LEVEL_THREE {
+        if open.raft.is_leader() && inner.level() >= Feature::WriterFences.level() {
             fences.tend(&inner, &open).await;
         }
         super::archive::tend(&inner, &open).await;

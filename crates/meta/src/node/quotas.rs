@@ -4,7 +4,7 @@
 use super::voter::Inner;
 use crate::mutex::lock;
 use futures_util::future::join_all;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FIVE;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{BucketCommand, Command, JobCommand, Mutation, Outcome};
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId};
 use std::sync::atomic::Ordering;
@@ -47,7 +47,7 @@ pub(super) async fn cover_opened(inner: &Inner, mutation: &Mutation, outcome: &O
 
 /// Tells these shards about all accounts, or about the owner of one bucket. Returns how long the replicas were read.
 async fn tell(inner: &Inner, shards: &[GroupId], bucket: Option<BucketId>) -> Result<Duration, Failure> {
-    if shards.is_empty() || inner.level() < FEATURE_LEVEL_FIVE {
+    if shards.is_empty() || inner.level() < Feature::Quotas.level() {
         return Ok(Duration::ZERO);
     }
     let sound = inner.open_groups().into_iter().filter(|open| !open.is_fenced.load(Ordering::Acquire));

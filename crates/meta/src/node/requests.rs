@@ -6,7 +6,7 @@ use super::repair::replica_health;
 use super::voter::{Inner, OpenGroup};
 use crate::stats::ReplicaState;
 use bytes::Bytes;
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_TWO};
+use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::meta::{ClusterCommand, Command, Mutation, Outcome, Query, RULES_STRICT, Reply};
 use plinth_protocol::wire::MESSAGE_BYTES_USUAL;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, RequestId};
@@ -65,7 +65,7 @@ impl Inner {
             Ok(_) if self.level() == 0 => {
                 return Err(Failure::new(FailureKind::Unavailable, "this voter does not know the feature level yet"));
             }
-            Ok(_) if self.level() >= FEATURE_LEVEL_TWO => {
+            Ok(_) if self.level() >= Feature::StrictRules.level() => {
                 let raise = self.own_mutation(open.raft.group, ClusterCommand::RaiseRules(RULES_STRICT).into());
                 // Whatever becomes of this command, the caller's own has not been proposed.
                 let raised = open.proposer.mutate(&raise, deadline).await;

@@ -5,7 +5,7 @@ use crate::admin::wording::{bytes_text, time_text};
 use crate::metrics::export::gauge;
 use plinth_client::Client;
 use plinth_protocol::backup::archive::{Attempts, GrantRow, Grants, Setback};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_EIGHT;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::{GROUP_SYSTEM, HybridTime, Role};
 use prometheus::proto::MetricFamily;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ pub struct Domain {
 
 /// Asks all groups at once. There are no domains if the system group does not answer.
 pub async fn ask(client: &Client, deadline: Instant) -> Vec<Domain> {
-    if client.map().feature_level < FEATURE_LEVEL_EIGHT {
+    if !client.map().has(Feature::Backups) {
         return Vec::new();
     }
     let Ok(system) = client.grants(GROUP_SYSTEM, deadline).await else { return Vec::new() };

@@ -2,7 +2,7 @@
 
 use crate::metrics::export::gauge;
 use plinth_client::Client;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{GarbageStat, JobKind, JobRow, JobState, ShardStat};
 use plinth_protocol::{DiskId, GroupId, HybridTime};
 use prometheus::proto::MetricFamily;
@@ -21,7 +21,7 @@ impl Garbage {
     /// Asks all shards at once; none before feature level 4.
     pub async fn ask(client: &Client) -> Garbage {
         let (map, mut garbage) = (client.map(), Garbage::default());
-        if map.feature_level < FEATURE_LEVEL_FOUR {
+        if !map.has(Feature::SafePoint) {
             return garbage;
         }
         let groups: BTreeSet<GroupId> = map.shards.iter().map(|shard| shard.group).collect();

@@ -3,7 +3,7 @@
 use crate::metrics::export::gauge;
 use plinth_client::Client;
 use plinth_protocol::bucket::quotas::{CountedBucket, Quota, QuotaUsage};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FIVE;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::{BucketId, Failure, FailureKind};
 use prometheus::proto::MetricFamily;
@@ -19,7 +19,7 @@ pub type Counted = BTreeMap<BucketId, CountedBucket>;
 /// Asks all shards; none before feature level 5.
 pub async fn ask(client: &Client, deadline: Instant) -> Result<Counted, Failure> {
     let (map, mut counted) = (client.map(), Counted::new());
-    for shard in map.shards.iter().filter(|_| map.feature_level >= FEATURE_LEVEL_FIVE) {
+    for shard in map.shards.iter().filter(|_| map.has(Feature::Quotas)) {
         let mut next = Some(0);
         while let Some(from) = next {
             let Reply::Quotas(page) = client.query(shard.group, Query::Quotas(BucketId(from)), deadline).await? else {

@@ -4,14 +4,14 @@
 use crate::admin::wording::time_text;
 use plinth_client::Client;
 use plinth_keys::queries::unexpected;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_EIGHT;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{Query, Reply, RestoreRow};
 use plinth_protocol::{Failure, GROUP_SYSTEM};
 use tokio::time::Instant;
 
 /// Asks the system group for them.
 pub async fn unfinished(client: &Client, deadline: Instant) -> Result<Vec<RestoreRow>, Failure> {
-    if client.map().feature_level < FEATURE_LEVEL_EIGHT {
+    if !client.map().has(Feature::Backups) {
         return Ok(Vec::new());
     }
     match client.query(GROUP_SYSTEM, Query::Restores, deadline).await? {

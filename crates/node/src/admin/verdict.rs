@@ -8,7 +8,7 @@
 use crate::admin::wording::bytes_text;
 use crate::admin::wording::{state_text, time_text};
 use plinth_protocol::cluster::map::{
-    ClusterMap, DiskRecord, FEATURE_LEVEL, FEATURE_LEVEL_FIVE, NodeRecord, PlacementGroup, State,
+    ClusterMap, DiskRecord, FEATURE_LEVEL, Feature, NodeRecord, PlacementGroup, State,
 };
 use plinth_protocol::meta::{JobRow, NodeReason, NodeReport, RaftGroupStatus, ShardStat, VoterSight};
 use plinth_protocol::stripe::Code;
@@ -177,7 +177,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     for (code, text, next) in backups.chain(collected.restores.iter().map(crate::admin::restores::warning)) {
         found.warn(code, text, next);
     }
-    if (FEATURE_LEVEL_FIVE..FEATURE_LEVEL).contains(&collected.map.feature_level) {
+    if (Feature::UpgradeByVoters.level()..FEATURE_LEVEL).contains(&collected.map.feature_level) {
         let level = collected.map.feature_level;
         let text = format!(
             "an upgrade is not finalized: the cluster stays at feature level {level}, without what level {FEATURE_LEVEL} \

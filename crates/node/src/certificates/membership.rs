@@ -16,6 +16,7 @@ use crate::config::inheritance::Inheritance;
 use bytes::Bytes;
 use plinth_client::Client;
 use plinth_iam::secret::JoinToken;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, State};
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
@@ -99,7 +100,7 @@ impl Admission {
         }
         self.check_token(&token, &request.roles, public_key, deadline).await?;
         let level = self.client.map().feature_level;
-        if request.level.unwrap_or(plinth_protocol::cluster::map::FEATURE_LEVEL_NINE) < level {
+        if request.level.unwrap_or(Feature::ManagedUpgrades.level() - 1) < level {
             let text = format!("the cluster is at feature level {level}, which this program is too old for");
             return Err(Failure::new(FailureKind::Conflict, text));
         }
@@ -134,7 +135,7 @@ impl Admission {
     }
 
     fn reply(&self, node: NodeRecord, certificate: String, map: ClusterMap) -> JoinReply {
-        let is_lent = map.feature_level >= plinth_protocol::cluster::map::FEATURE_LEVEL_SEVEN;
+        let is_lent = map.has(Feature::Encryption);
         let wraps = node.roles.contains(&Role::Meta) || (node.roles.contains(&Role::Gateway) && !is_lent);
         let wrapping_key = self.wrapping_key.as_ref().filter(|_| wraps).map(|key| Bytes::copy_from_slice(key).into());
         let admits = node.roles.contains(&Role::Meta);

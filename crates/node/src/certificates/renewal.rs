@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::metrics::measure::Measures;
 use bytes::Bytes;
 use plinth_local::files;
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_TWO, State};
+use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
 use plinth_protocol::meta::{CertifyReply, CertifyRequest};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, Incarnation, Method, NodeId, Role};
@@ -120,7 +120,7 @@ impl Renewal {
         self.write().await;
         self.remind();
         // Voters of an older version know of no certificates.
-        let is_known = self.peers.client().is_some_and(|client| client.map().feature_level >= FEATURE_LEVEL_TWO);
+        let is_known = self.peers.client().is_some_and(|client| client.map().has(Feature::RecordedCertificates));
         if !is_known || self.retry.is_some_and(|at| Instant::now() < at) {
             return;
         }

@@ -8,7 +8,7 @@
 
 use crate::service::Parts;
 use plinth_client::Client;
-use plinth_protocol::cluster::map::{FEATURE_LEVEL_TWO, State};
+use plinth_protocol::cluster::map::{Feature, State};
 use plinth_protocol::meta::{ClusterCommand, Command, NodeAddress, Outcome};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, NodeId};
 use std::sync::{Arc, PoisonError};
@@ -109,7 +109,7 @@ impl Announcer {
         // Voters of an older version can't be told.
         let record = map
             .node(self.node)
-            .filter(|_| map.feature_level >= FEATURE_LEVEL_TWO)
+            .filter(|_| map.has(Feature::AnnouncedAddresses))
             .map(|node| (node.address.as_str(), node.state));
         let registered = record.map(|(address, _)| address);
         if let Some(address) = registered.filter(|_| progress.is_elsewhere()) {

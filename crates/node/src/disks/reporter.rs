@@ -6,7 +6,7 @@ use super::{
 };
 use plinth_client::Client;
 use plinth_iam::secret::draw;
-use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_THREE, FEATURE_LEVEL_TWO, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, State};
 use plinth_protocol::meta::{ClusterCommand, Command, Outcome, Refusal, RefusalKind, SetDiskState, WipeOrder};
 use plinth_protocol::storage::DiskStat;
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, NodeId};
@@ -71,7 +71,7 @@ impl Reporter {
         self.memory.note_map(&map);
         for (number, stat) in self.storage.disks().iter().enumerate() {
             // Voters of an older version can't read a start.
-            if map.feature_level >= FEATURE_LEVEL_THREE && !self.record_start(starts, stat, deadline).await {
+            if map.has(Feature::DiskHistory) && !self.record_start(starts, stat, deadline).await {
                 continue;
             }
             let is_first = !reported.contains(&stat.disk);
@@ -205,7 +205,7 @@ impl Reporter {
             size_bytes: stat.size_bytes,
             used_bytes: Some(stat.used_bytes),
             quarantined: Some(stat.quarantined),
-            write_stop_bytes: stat.write_stop_bytes.filter(|_| map.feature_level >= FEATURE_LEVEL_TWO),
+            write_stop_bytes: stat.write_stop_bytes.filter(|_| map.has(Feature::WriteStop)),
             leaving: false,
             marks: vec![],
         };

@@ -6,7 +6,7 @@
 
 use super::folder::{self, Files};
 use plinth_client::Client;
-use plinth_protocol::cluster::map::{DiskMark, DiskRecord, FEATURE_LEVEL_ELEVEN, State};
+use plinth_protocol::cluster::map::{DiskMark, DiskRecord, Feature, State};
 use plinth_protocol::meta::{ClusterCommand, Outcome};
 use plinth_protocol::repair::damage::MarkDisk;
 use plinth_protocol::storage::{IoClass, StorageAction, StorageRequest};
@@ -103,7 +103,7 @@ impl Watch {
         watched.look_at_folder(open).await;
         let (map, stats) = (self.client.map(), &open.stats);
         let known = map.disk(open.disk).filter(|disk| disk.state == State::Up);
-        let Some(disk) = known.filter(|_| map.feature_level >= FEATURE_LEVEL_ELEVEN) else { return Ok(()) };
+        let Some(disk) = known.filter(|_| map.has(Feature::DamageRecords)) else { return Ok(()) };
         watched.failure = watched.failure.take().or_else(|| beyond_bound(stats));
         self.storage.refuse_puts(open.disk, watched.failure.is_some() || disk.is_failing());
         if !watched.is_resumed && disk.marks.contains(&DiskMark::Damaged) {

@@ -8,7 +8,7 @@ use crate::metrics::export::gauge;
 use crate::metrics::healing::{self, Pace};
 use plinth_client::Client;
 use plinth_meta::{GroupStats, MetaStats, ReplicaState};
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_THREE, State};
+use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
 use plinth_protocol::meta::{BucketsQuery, JobRow, JobsQuery, LIST_ENTRIES_MAX, NodeReport, Query, Reply, ShardStat};
 use plinth_protocol::{BucketId, GROUP_SYSTEM, GroupId, NodeId};
 use prometheus::proto::MetricFamily;
@@ -118,7 +118,7 @@ impl Overview {
             overview.names = page.buckets.into_iter().map(|bucket| (bucket.bucket, bucket.name)).collect();
         }
         let jobs = Query::Jobs(JobsQuery::new(true));
-        if client.map().feature_level >= FEATURE_LEVEL_THREE
+        if client.map().has(Feature::Jobs)
             && let Ok(Reply::Jobs(list)) = client.query(GROUP_SYSTEM, jobs, deadline).await
         {
             overview.jobs = list.jobs;

@@ -6,7 +6,7 @@ use crate::logging::recent;
 use crate::machine_facts::Machine;
 use crate::program::{Programs, Version};
 use plinth_protocol::cluster::inspection::Inspection;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_TEN;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::AdminReply;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
@@ -82,7 +82,7 @@ impl Parts {
         }
         let next = staged.unwrap_or(running);
         let level = self.peers.get().and_then(|peers| Some(peers.client()?.map().feature_level));
-        let level = level.unwrap_or(FEATURE_LEVEL_TEN);
+        let level = level.unwrap_or(Feature::ManagedUpgrades.level());
         if next.feature_level < level {
             return refuse(format!("{next} is installed, and the cluster is at feature level {level}"));
         }

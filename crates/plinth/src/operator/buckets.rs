@@ -11,7 +11,7 @@ use command::{CloneArgs, RecoverArgs, SnapshotCommand};
 use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_node::admin::wording::time_text;
 use plinth_protocol::bucket::snapshots::{Derivation, Moment, OriginKind, RecoverKeys};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_EIGHT;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     BucketsQuery, CreateJob, JobCommand, JobKind, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply,
 };
@@ -76,7 +76,7 @@ fn only_root(name: &str) -> String {
 }
 
 async fn check_level(operator: &Operator) -> Result<(), Error> {
-    if operator.map().await?.feature_level < FEATURE_LEVEL_EIGHT {
+    if !operator.map().await?.has(Feature::Snapshots) {
         let text = "some nodes run a version that knows no snapshots; upgrade them all, see plinth status";
         return Err(Error::new(ErrorCode::Conflict, text));
     }

@@ -10,7 +10,7 @@ use crate::operator::{nodes, stripes};
 use plinth_node::admin::disk_view::{self, DiskFacts, OwedCount};
 use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_node::admin::view;
-use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, FEATURE_LEVEL_ELEVEN, NodeRecord, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, Feature, NodeRecord, State};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, Cause, DiskDetails, DiskFolder, DrainOrder, DueQuery, LIST_ENTRIES_MAX, Member, Query,
     Reply, RetireOrder, WipeOrder,
@@ -50,7 +50,7 @@ async fn replace(operator: &Operator, name: &str) -> Result<Report, Error> {
     let (map, by_groups) = (&look.map, AdminRequest::ReplaceDisk(name.into()));
     let disk = find_disk(map, name)?;
     let is_in_service = plinth_meta::serves(map, disk) && !disk.is_failing();
-    if map.feature_level < FEATURE_LEVEL_ELEVEN || is_in_service || disk.state == State::Retired {
+    if !map.has(Feature::DamageRecords) || is_in_service || disk.state == State::Retired {
         return change(operator, name, by_groups).await;
     }
     let is_damaged = operator.shard_stats(&look).await.iter().any(|shard| shard.damaged.is_some());

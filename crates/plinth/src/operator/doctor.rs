@@ -13,7 +13,7 @@ use plinth_node::config::{Config, RoleName};
 use plinth_node::machine_facts::{Folder, Machine};
 use plinth_node::program::Programs;
 use plinth_protocol::cluster::inspection::Inspection;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_TEN;
+use plinth_protocol::cluster::map::Feature;
 use plinth_state::cluster::exposure::{self, Loss};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report {
     for (node, machine) in &machines {
         match machine {
             Ok(machine) => judge(&mut found, &node.name, machine),
-            Err(error) if error.code == ErrorCode::UnexpectedAnswer && look.map.feature_level >= FEATURE_LEVEL_TEN => {
+            Err(error) if error.code == ErrorCode::UnexpectedAnswer && look.map.has(Feature::MachineFacts) => {
                 let text = "its program is older than the cluster's feature level allows";
                 found.add(Problem, "nodes", &node.name, text.into(), "upgrade the node");
             }

@@ -6,7 +6,7 @@ use crate::operator::jobs;
 use crate::operator::report::{Report, table};
 use plinth_node::admin::disk_loss::{Circumstances, DiskLossError, LossView, foresee};
 use plinth_node::admin::error::{Error, ErrorCode};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_THREE;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::JobKind;
 use plinth_state::cluster::exposure;
 
@@ -15,7 +15,7 @@ pub mod command;
 /// Carries out `plinth durability`.
 pub(crate) async fn run(operator: &Operator, args: &DurabilityArgs) -> Result<Report, Error> {
     let look = operator.look_confirmed().await?;
-    let jobs = match look.map.feature_level >= FEATURE_LEVEL_THREE {
+    let jobs = match look.map.has(Feature::Jobs) {
         true => jobs::rows(operator, true, deadline()).await?,
         false => Vec::new(),
     };

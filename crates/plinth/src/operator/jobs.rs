@@ -12,7 +12,7 @@ use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::bucket::inventory::InventoryCursor;
 use plinth_protocol::bucket::lifecycle::{BucketTour, LifecycleCursor};
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_THREE};
+use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::keys::reseal::EncryptCursor;
 use plinth_protocol::meta::{
     BucketsQuery, Command as Change, ControlJob, CreateJob, JobChange, JobCommand as JobChanges, JobKind, JobOrder,
@@ -337,7 +337,7 @@ fn when(milliseconds: u64) -> Option<String> {
 /// Looks at the cluster; fails where it has no jobs yet.
 pub(crate) async fn look(operator: &Operator) -> Result<Look, Error> {
     let look = operator.look_confirmed().await?;
-    if look.map.feature_level < FEATURE_LEVEL_THREE {
+    if !look.map.has(Feature::Jobs) {
         let text = "some metadata nodes run a version that knows no jobs; upgrade them all, see plinth status";
         return Err(Error::new(ErrorCode::Conflict, text));
     }
@@ -353,7 +353,7 @@ pub(crate) async fn rows(operator: &Operator, finished: bool, until: Instant) ->
 
 /// Returns all jobs for `status`, which goes on without them where nobody tells.
 pub(crate) async fn known(operator: &Operator, look: &Look) -> Vec<JobRow> {
-    if !look.confirmed || look.map.feature_level < FEATURE_LEVEL_THREE {
+    if !look.confirmed || !look.map.has(Feature::Jobs) {
         return Vec::new();
     }
     rows(operator, true, Instant::now() + STATUS_TIME_MAX).await.unwrap_or_default()

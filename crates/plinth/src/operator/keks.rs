@@ -17,7 +17,7 @@ use plinth_local::files;
 use plinth_node::admin::error::{Error, ErrorCode, Exit, file_error};
 use plinth_node::admin::wording::time_text;
 use plinth_protocol::HybridTime;
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_SEVEN, NodeRecord};
+use plinth_protocol::cluster::map::{ClusterMap, Feature, NodeRecord};
 use plinth_protocol::keys::destruction::{Destructions, LiftVeto, Veto};
 use plinth_protocol::keys::encryption::{KekRing, KekScope, KekVersion};
 use plinth_protocol::keys::rotation::{KeyTarget, RekeyCursor};
@@ -37,7 +37,7 @@ const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
 /// Carries out a command for keys.
 pub async fn run(operator: &Operator, command: &KekCommand) -> Result<Report, Error> {
     let map = operator.map().await?;
-    if map.feature_level < FEATURE_LEVEL_SEVEN {
+    if !map.has(Feature::Encryption) {
         let text = "some nodes run a version that encrypts nothing; upgrade them all, see plinth status";
         return Err(Error::new(ErrorCode::Conflict, text));
     }

@@ -15,7 +15,7 @@ use plinth_node::admin::view;
 use plinth_node::admin::waits::Waits;
 use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, Forecast, JobKind, LayoutOutcome, LayoutPlan, NodeForecast, PlanAnswer, PlanApproval,
     PlanList, PlanName, PlanOrder, Query, Reply,
@@ -65,7 +65,7 @@ async fn shares(operator: &Operator) -> Result<Report, Error> {
 async fn look(operator: &Operator) -> Result<Look, Error> {
     let mut look = operator.look_confirmed().await?;
     look.jobs = jobs::known(operator, &look).await;
-    if look.map.feature_level < FEATURE_LEVEL_FOUR {
+    if !look.map.has(Feature::LayoutPlans) {
         let text = "some metadata nodes run a version that knows no layout plans; upgrade them all, see plinth status";
         return Err(Error::new(ErrorCode::Conflict, text));
     }

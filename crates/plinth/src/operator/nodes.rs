@@ -7,7 +7,7 @@ use crate::operator::report::Report;
 use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_node::admin::view;
 use plinth_node::admin::wording::{state_text, time_text};
-use plinth_protocol::cluster::map::{ClusterMap, DiskMark, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_NINE};
+use plinth_protocol::cluster::map::{ClusterMap, DiskMark, Feature};
 use plinth_protocol::meta::{Cause, ClusterCommand, Cordon, Member, Query, Reply, Restrict, StateNote};
 use plinth_protocol::{DiskId, GROUP_SYSTEM, NodeId, Role};
 use serde_json::json;
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Returns what the system group knows of a state; nothing if it can't be asked.
 pub(crate) async fn note(operator: &Operator, look: &Look, member: Member) -> StateNote {
     if look.confirmed
-        && look.map.feature_level >= FEATURE_LEVEL_FOUR
+        && look.map.has(Feature::StateNotes)
         && let Ok(Reply::State(note)) = operator.client.query(GROUP_SYSTEM, Query::State(member), deadline()).await
     {
         return note;
@@ -26,7 +26,7 @@ pub(crate) async fn note(operator: &Operator, look: &Look, member: Member) -> St
 
 /// Fails while some metadata nodes don't know the orders of this version.
 pub(crate) fn require_upgraded(map: &ClusterMap) -> Result<(), Error> {
-    match map.feature_level >= FEATURE_LEVEL_FOUR {
+    match map.has(Feature::StateNotes) {
         true => Ok(()),
         false => Err(Error::new(ErrorCode::Conflict, "some metadata nodes run an older version: upgrade them first")),
     }
@@ -77,7 +77,7 @@ pub(crate) fn restriction(
     cordon: Option<String>,
     lasts: Duration,
 ) -> Result<ClusterCommand, Error> {
-    if map.feature_level < FEATURE_LEVEL_NINE {
+    if !map.has(Feature::TimedRestrictions) {
         return Err(Error::new(
             ErrorCode::Conflict,
             "the cluster keeps to an older version, which lacks --for: see plinth upgrade status",

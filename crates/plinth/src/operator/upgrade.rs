@@ -20,7 +20,7 @@ use plinth_node::admin::verdict;
 use plinth_node::admin::view::{self, StatusView};
 use plinth_node::program::{Programs, Version};
 use plinth_protocol::cluster::inspection::Inspection;
-use plinth_protocol::cluster::map::{FEATURE_LEVEL_TEN, NodeRecord};
+use plinth_protocol::cluster::map::{Feature, NodeRecord};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, CreateJob, JobCommand, JobEnd, JobKind, JobOrder, JobProgress, JobRow, JobState, Outcome,
     Reply, ReportJob,
@@ -125,7 +125,7 @@ fn check_programs(found: &mut Findings, nodes: &Inspected<'_, Programs>, level: 
 
 /// Returns the latest upgrade.
 async fn job(operator: &Operator, look: &Look) -> Result<Option<JobRow>, Error> {
-    if !look.confirmed || look.map.feature_level < FEATURE_LEVEL_TEN {
+    if !look.confirmed || !look.map.has(Feature::ManagedUpgrades) {
         return Ok(None);
     }
     Ok(jobs::rows(operator, true, deadline()).await?.into_iter().rev().find(|row| row.kind == JobKind::Upgrade))
@@ -224,7 +224,7 @@ async fn unprotected(operator: &Operator, look: &Look, level: u32) -> String {
 
 async fn start(operator: &Operator, args: &StartArgs) -> Result<Report, Error> {
     let look = operator.look_confirmed().await?;
-    if look.map.feature_level < FEATURE_LEVEL_TEN {
+    if !look.map.has(Feature::ManagedUpgrades) {
         let text = "below feature level 10, restart the nodes by hand or with Ansible; then: plinth upgrade finalize";
         return Err(Error::new(ErrorCode::Conflict, text));
     }

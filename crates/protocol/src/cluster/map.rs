@@ -6,6 +6,7 @@ use crate::stripe::{Code, StripeRef, WIDTH_MAX};
 use crate::{numbered, record};
 use std::collections::BTreeSet;
 
+pub use super::feature::{FEATURE_LEVEL, Feature};
 pub use crate::storage::WRITE_STOP_PERCENT;
 
 numbered! {
@@ -232,46 +233,6 @@ record! {
     }
 }
 
-/// The highest feature level that this version supports.
-///
-/// | level | since | voters may be sent, and their logs may hold |
-/// |-------|-------|---------------------------------------------|
-/// | 1 | 0.1.0 of November 2026 (02a86df) | what that version knew |
-/// | 2 | 0.1.0 of December 2026 (bc286d7) | numbered changes of buckets, issue times, strict rules, announced addresses, recorded certificates, admission in one commit, the deny list, where a disk's writes stop |
-/// | 3 | 0.1.0 of December 2026 (0d47c52) | slots of placement groups that move to other disks, disks that are being emptied, jobs |
-/// | 4 | 0.1.0 of December 2026 (7590b5a) | job tickets, layout plans, repacking, the safe point and reader holds, slow disks, changes of the map |
-/// | 5 | 0.1.0 of December 2026 (0425011) | the IAM directory, ACLs of objects, quotas |
-/// | 6 | 0.1.0 of December 2026 (cea1ced) | configurations of buckets, versions, object lock, tags, events, appends, transactions |
-/// | 7 | 0.1.0 of December 2026 (ccd0506) | envelopes, KEKs with their rotation and destruction, compression |
-/// | 8 | 0.1.0 of December 2026 (824b60b) | the archive for backups, restored versions, replication |
-/// | 9 | 0.1.0 of December 2026 (61702a0) | cordons and denials that end by themselves |
-/// | 10 | 0.1.0 of December 2026 (8861f64b) | upgrades as jobs, trace contexts in calls |
-/// | 11 | this version | records of damaged fragments, a latest repack job that is kept, KEKs that an HSM encrypts by AES-GCM, named senders of replicas |
-///
-/// A cluster is at the level that its map names. An operator has it raised once every node knows the next one. Until then
-/// nobody sends what an older node could not read, or would apply otherwise.
-pub const FEATURE_LEVEL: u32 = FEATURE_LEVEL_ELEVEN;
-/// The second level.
-pub const FEATURE_LEVEL_TWO: u32 = 2;
-/// The third level.
-pub const FEATURE_LEVEL_THREE: u32 = 3;
-/// The fourth level.
-pub const FEATURE_LEVEL_FOUR: u32 = 4;
-/// The fifth level.
-pub const FEATURE_LEVEL_FIVE: u32 = 5;
-/// The sixth level.
-pub const FEATURE_LEVEL_SIX: u32 = 6;
-/// The seventh level.
-pub const FEATURE_LEVEL_SEVEN: u32 = 7;
-/// The eighth level.
-pub const FEATURE_LEVEL_EIGHT: u32 = 8;
-/// The ninth level.
-pub const FEATURE_LEVEL_NINE: u32 = 9;
-/// The tenth level.
-pub const FEATURE_LEVEL_TEN: u32 = 10;
-/// The eleventh level.
-pub const FEATURE_LEVEL_ELEVEN: u32 = 11;
-
 record! {
     /// The first bucket and key that a shard owns.
     pub struct ShardStart {
@@ -311,6 +272,11 @@ record! {
 }
 
 impl ClusterMap {
+    /// Returns whether the cluster's level has a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.feature_level >= feature.level()
+    }
+
     /// Returns the node with this id.
     pub fn node(&self, node: NodeId) -> Option<&NodeRecord> {
         self.nodes.iter().find(|record| record.node == node)

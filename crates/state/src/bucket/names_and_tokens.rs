@@ -11,7 +11,7 @@ use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
 use crate::store::rows::{BucketName, BucketsByAccount, Kept, NodeRow};
 use crate::store::{Family, KeyRange, View};
 use crate::store::{row_keys, rows};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_TWO;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{
     AdmitNode, BucketAttempt, ConsumeJoinToken, CreateBucket, JoinTokenRow, Outcome, RefusalKind, UsedToken,
@@ -81,7 +81,8 @@ impl<V: View> Apply<'_, V> {
 
     /// Whether all voters keep the list by account, or it has been begun.
     fn lists_by_account(&self) -> Result<bool, StateError> {
-        Ok(self.has_level(FEATURE_LEVEL_TWO)? || self.get(Family::Registry, &row_keys::buckets_by_account())?.is_some())
+        Ok(self.has_feature(Feature::BucketsByAccount)?
+            || self.get(Family::Registry, &row_keys::buckets_by_account())?.is_some())
     }
 
     /// Enters some more buckets into the list by account, until those that an older version made are in it.

@@ -12,7 +12,7 @@ use crate::store::row_keys;
 use crate::store::rows::Kept;
 use crate::store::{Family, View};
 use plinth_protocol::DiskId;
-use plinth_protocol::cluster::map::{DiskRecord, FEATURE_LEVEL_FOUR, FEATURE_LEVEL_THREE};
+use plinth_protocol::cluster::map::{DiskRecord, Feature};
 use plinth_protocol::meta::{DiskBoot, DiskHistory, Member, Outcome, RefusalKind};
 
 impl<V: View> Apply<'_, V> {
@@ -39,7 +39,7 @@ impl<V: View> Apply<'_, V> {
         // Reports of one start may overtake each other.
         let told = known.filter(|known| is_same_start(known, boot)).map_or(0, |known| known.floor);
         let now = Some(DiskBoot { floor: boot.floor.max(told), ..boot.clone() });
-        if known.is_some_and(|known| !is_same_start(known, boot)) && self.has_level(FEATURE_LEVEL_FOUR)? {
+        if known.is_some_and(|known| !is_same_start(known, boot)) && self.has_feature(Feature::DiskRestarts)? {
             row.record.restarted = Some(self.now);
         }
         if row.record.boot != now {
@@ -53,7 +53,7 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn note_disk_state(&mut self, before: Option<&DiskRecord>, now: &DiskRecord) -> Result<(), StateError> {
         let is_same = before.is_some_and(|before| (before.state, before.leaving) == (now.state, now.leaving));
         // Voters of an older version keep no such rows, and all replicas must have the same.
-        if is_same || !self.has_level(FEATURE_LEVEL_THREE)? {
+        if is_same || !self.has_feature(Feature::DiskHistory)? {
             return Ok(());
         }
         let mut row = self.disk_history(now.disk)?;

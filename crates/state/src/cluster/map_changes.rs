@@ -11,7 +11,7 @@ use crate::store::row_keys::{self, registry};
 use crate::store::rows::{self, Kept, MapHeader, MapRevision, MapStamp, NodeRow};
 use crate::store::{Cursor, Family, KeyRange, View};
 use bytes::Bytes;
-use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_FOUR, NodeRecord, PlacementGroup};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, NodeRecord, PlacementGroup};
 use plinth_protocol::cluster::map_changes::{MAP_PAGE_BYTES_MAX, MapCursor, MapPage};
 use plinth_protocol::meta::{ChangePlacement, RefusalKind};
 use plinth_protocol::wire::WireError;
@@ -30,7 +30,9 @@ fn without_statistics(disk: DiskRecord) -> DiskRecord {
 impl<V: View> Apply<'_, V> {
     /// Begins a new epoch for a disk that has changed, unless only its statistics have.
     pub(crate) fn bump_epoch_for(&mut self, header: Kept<MapHeader>, before: DiskRecord, after: DiskRecord) {
-        if header.record.feature_level < FEATURE_LEVEL_FOUR || without_statistics(before) != without_statistics(after) {
+        if header.record.feature_level < Feature::MapChanges.level()
+            || without_statistics(before) != without_statistics(after)
+        {
             self.bump_epoch(header);
         }
     }
@@ -46,7 +48,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(());
         }
         let epoch = match self.header()? {
-            Ok(header) if header.record.feature_level >= FEATURE_LEVEL_FOUR => header.record.epoch,
+            Ok(header) if header.record.feature_level >= Feature::MapChanges.level() => header.record.epoch,
             _ => return Ok(()),
         };
         // After a recovery it is higher than any that the lost voters have given out.

@@ -9,7 +9,7 @@ use crate::store::row_keys;
 use crate::store::rows::{self, Kept, MapHeader, NodeRow, WriterRow};
 use crate::store::{Family, KeyRange, View};
 use plinth_protocol::cluster::map::{
-    DiskRecord, FEATURE_LEVEL, FEATURE_LEVEL_FIVE, NodeRecord, PlacementGroup, ShardRecord, State,
+    DiskRecord, FEATURE_LEVEL, Feature, NodeRecord, PlacementGroup, ShardRecord, State,
 };
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, ChangePlacement, Founding, Member, NodeAddress, Outcome, Refusal, RefusalKind, RegisterNode,
@@ -39,9 +39,9 @@ impl<V: View> Apply<'_, V> {
         Ok(header.ok_or_else(not_founded))
     }
 
-    /// Whether the cluster is at a feature level; not before its founding.
-    pub(crate) fn has_level(&self, level: u32) -> Result<bool, StateError> {
-        Ok(self.header()?.is_ok_and(|header| header.record.feature_level >= level))
+    /// Returns whether the cluster's level has a feature.
+    pub(crate) fn has_feature(&self, feature: Feature) -> Result<bool, StateError> {
+        Ok(self.header()?.is_ok_and(|header| header.record.feature_level >= feature.level()))
     }
 
     /// Raises the cluster's feature level; what follows in the log may be what it covers.
@@ -51,7 +51,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::Invalid, format!("feature level {level} is not known here")));
         }
         if header.record.feature_level < level {
-            if header.record.feature_level < FEATURE_LEVEL_FIVE && level >= FEATURE_LEVEL_FIVE {
+            if header.record.feature_level < Feature::Iam.level() && level >= Feature::Iam.level() {
                 self.found_directory()?;
             }
             header.record.feature_level = level;
@@ -117,7 +117,7 @@ impl<V: View> Apply<'_, V> {
         for key in &founding.keys {
             self.put(Family::Registry, row_keys::access_key(&key.id), key);
         }
-        if map.feature_level >= FEATURE_LEVEL_FIVE {
+        if map.has(Feature::Iam) {
             self.found_directory()?;
         }
         Ok(Outcome::Done)

@@ -11,7 +11,7 @@
 //! other successor: a rebuilt fragment is better than none, and `plinth status` warns of the result.
 
 use super::placement::{Candidate, candidates, mix};
-use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_FOUR, MovedSlot, PlacementGroup, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, MovedSlot, PlacementGroup, State};
 use plinth_protocol::meta::ChangePlacement;
 use plinth_protocol::{DiskId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,7 +136,7 @@ impl<'a> Planner<'a> {
         }
         let lost = map.disks.iter().filter(|disk| is_lost(disk)).map(|disk| disk.disk).collect();
         let leaving = map.disks.iter().filter(|disk| disk.leaving && !is_lost(disk)).map(|disk| disk.disk).collect();
-        let may_return = map.feature_level >= FEATURE_LEVEL_FOUR;
+        let may_return = map.has(Feature::SlotReturns);
         Planner { places, domains, serving, lost, leaving, targets, may_return }
     }
 
@@ -381,7 +381,7 @@ mod tests {
 
     #[test]
     fn a_slot_that_loses_its_next_disk_returns_to_its_source_however_full_that_is() {
-        let mut map = ClusterMap { feature_level: FEATURE_LEVEL_FOUR, ..cluster(5, Code::new(3, 2)) };
+        let mut map = ClusterMap { feature_level: Feature::SlotReturns.level(), ..cluster(5, Code::new(3, 2)) };
         map.disks.push(disk(9, 1));
         map.disks[0].leaving = true;
         apply(&mut map);

@@ -8,7 +8,7 @@ use crate::machine::apply::{Apply, decided, refuse};
 use crate::store::row_keys;
 use crate::store::rows::{Kept, NodeRow};
 use crate::store::{Family, View};
-use plinth_protocol::cluster::map::{DiskMark, DiskRecord, FEATURE_LEVEL_FOUR, NodeRecord, State};
+use plinth_protocol::cluster::map::{DiskMark, DiskRecord, Feature, NodeRecord, State};
 use plinth_protocol::meta::{
     Cause, Cordon, DecideState, DenyNode, DiskHint, Ejection, Member, Outcome, RefusalKind, Restrict, SetDiskState,
     SetNodeState, StateNote,
@@ -63,7 +63,7 @@ impl<V: View> Apply<'_, V> {
     /// Records that a state has changed now, and why.
     pub(crate) fn note_change(&mut self, member: Member, reason: &str) -> Result<(), StateError> {
         // Voters of an older version keep no such rows, and all replicas must have the same.
-        if self.has_level(FEATURE_LEVEL_FOUR)? {
+        if self.has_feature(Feature::StateNotes)? {
             let mut note = self.state_note(member)?;
             note.record.changed = Some(Cause { at: self.now, reason: reason.into() });
             self.rewrite(row_keys::state_note(member), &note);

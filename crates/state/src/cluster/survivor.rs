@@ -9,7 +9,7 @@ use crate::machine::apply::{Apply, decided};
 use crate::store::row_keys;
 use crate::store::rows::{Kept, MapHeader, NodeRow};
 use crate::store::{Family, View};
-use plinth_protocol::cluster::map::{FEATURE_LEVEL_THREE, PlacementGroup, ShardRecord, State};
+use plinth_protocol::cluster::map::{Feature, PlacementGroup, ShardRecord, State};
 use plinth_protocol::meta::{LOST_LOG, Outcome, Recovery, VoterRecord};
 use plinth_protocol::{Epoch, GROUP_SYSTEM, NodeId, PgId, Role, WriterId};
 use std::collections::BTreeSet;
@@ -70,7 +70,7 @@ impl<V: View> Apply<'_, V> {
         map.next_node = NodeId(map.next_node.0.saturating_add(NODES_SKIPPED));
         map.next_writer = WriterId(map.next_writer.0.saturating_add(WRITERS_SKIPPED));
         // Who reads this command knows the level, and there is no other voter.
-        map.feature_level = map.feature_level.max(FEATURE_LEVEL_THREE);
+        map.feature_level = map.feature_level.max(Feature::SurvivorRecovery.level());
         self.bump_epoch(header);
         Ok(())
     }

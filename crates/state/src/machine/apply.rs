@@ -10,7 +10,7 @@ use crate::store::rows::{self, Kept, OpenBucketRow, ShardRow};
 use crate::store::{Batch, Cursor, Family, KeyRange, View};
 use plinth_env::{InjectedFault, RarePath, injected, reached};
 use plinth_protocol::bucket::BucketRules;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_TWO;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::events::{Event, QueueName};
 use plinth_protocol::meta::{Outcome, RULES_STRICT, Refusal, RefusalKind};
 use plinth_protocol::object::lock::ObjectLock;
@@ -170,7 +170,7 @@ impl<'a, V: View> Apply<'a, V> {
     /// rows would differ.
     pub(crate) fn holds_expiry(&self) -> Result<bool, StateError> {
         match self.group {
-            GROUP_SYSTEM => self.has_level(FEATURE_LEVEL_TWO),
+            GROUP_SYSTEM => self.has_feature(Feature::StrictRules),
             _ => Ok(self.follows(RULES_STRICT)),
         }
     }

@@ -4,7 +4,7 @@
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use plinth_iam::policy::Action;
 use plinth_protocol::bucket::BucketRules;
-use plinth_protocol::cluster::map::FEATURE_LEVEL_ELEVEN;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{ChangeObject, ObjectChange, ObjectCommand, RefusalKind};
 use plinth_protocol::object::lock::{LegalHold, ObjectLock};
 use plinth_protocol::replication::{PEER_HEADER, Peer, REPLICA_HEADER, Replica, ReplicaState};
@@ -55,7 +55,7 @@ async fn authorised(call: &Call<'_>, action: Action) -> S3Result<Replica> {
     check_changes(call, &replica, action).await?;
     let version = replica.version.to_string();
     let bypass = replica.changed.retention.is_some() && call.access.may_bypass(call.grant()?, Some(&version)).await?;
-    let announces = call.store.has_level(FEATURE_LEVEL_ELEVEN);
+    let announces = call.store.has_feature(Feature::NamedSenders);
     Ok(Replica { here: call.inner.config.location.clone(), bypass, announces, ..replica })
 }
 

@@ -10,7 +10,7 @@
 //! without their version id, and an older gateway would open a bucket without its object lock.
 
 use crate::node::voter::Inner;
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, FEATURE_LEVEL_FIVE, FEATURE_LEVEL_TWO};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, Feature};
 use plinth_protocol::meta::{Mutation, RULES_STRICT};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, NodeId};
 use plinth_state::machine::commands::rule;
@@ -38,8 +38,8 @@ impl Inner {
             let background = group.and_then(|open| open.raft.shard().reader().background().ok());
             background.is_some_and(|background| background.rules >= RULES_STRICT)
         };
-        if level < FEATURE_LEVEL_TWO && mutation.group != GROUP_SYSTEM && is_ruled() {
-            FEATURE_LEVEL_TWO
+        if level < Feature::StrictRules.level() && mutation.group != GROUP_SYSTEM && is_ruled() {
+            Feature::StrictRules.level()
         } else {
             level
         }
@@ -49,7 +49,7 @@ impl Inner {
     /// Fails with `Conflict` where nothing would be left of it.
     pub(crate) fn fit_level(&self, mutation: &Mutation) -> Result<Option<Mutation>, Failure> {
         let wanted = rule(&mutation.command).level;
-        if wanted < FEATURE_LEVEL_TWO && mutation.issued.is_none() {
+        if wanted < Feature::IssueTimes.level() && mutation.issued.is_none() {
             return Ok(None);
         }
         let level = self.level_for(mutation);
@@ -60,7 +60,7 @@ impl Inner {
             let text = "the cluster keeps to an older version: upgrade all nodes, then run plinth upgrade finalize";
             return Err(Failure::new(FailureKind::Conflict, text));
         }
-        let is_older = level < FEATURE_LEVEL_TWO && mutation.issued.is_some();
+        let is_older = level < Feature::IssueTimes.level() && mutation.issued.is_some();
         Ok(is_older.then(|| Mutation { issued: None, ..mutation.clone() }))
     }
 
@@ -77,7 +77,7 @@ impl Inner {
         // Of voters too: one that is away may have been given the older program since it last told.
         let others_know = pinged.all(|level| level >= FEATURE_LEVEL);
         // A node that is gone for good must not keep the cluster from the levels that it takes to remove it.
-        Some(if others_know { FEATURE_LEVEL } else { FEATURE_LEVEL_FIVE })
+        Some(if others_know { FEATURE_LEVEL } else { Feature::UpgradeByVoters.level() })
             .filter(|next| voters_know && *next > map.feature_level)
     }
 }

@@ -3,7 +3,7 @@
 use super::lost_disks::{COMMAND_MAX, move_slots, serves};
 use super::states::decide;
 use crate::node::voter::Inner;
-use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, FEATURE_LEVEL_THREE, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, Feature, State};
 use plinth_protocol::meta::{ClusterCommand, Command, DrainOrder, Member, Outcome, RetireOrder, SetLeaving};
 use plinth_protocol::repair::damage::MarkDisk;
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, Role};
@@ -83,7 +83,7 @@ fn obstacle(map: &ClusterMap, after: &ClusterMap, disks: &[&DiskRecord]) -> Opti
 /// Has disks emptied. Refused where the others can't take what they hold.
 pub(crate) async fn drain(inner: &Arc<Inner>, order: &DrainOrder) -> Result<String, Failure> {
     let map = inner.cluster_map().await?;
-    if map.feature_level < FEATURE_LEVEL_THREE {
+    if !map.has(Feature::SlotMoves) {
         return refuse(FailureKind::Conflict, "some metadata nodes run an older version: upgrade them first");
     }
     let disks = named(&map, &order.names)?;

@@ -6,7 +6,7 @@
 
 use super::states::decide;
 use crate::node::voter::Inner;
-use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, FEATURE_LEVEL_THREE, PlacementGroup, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, PlacementGroup, State};
 use plinth_protocol::meta::{ClusterCommand, Command, Member, Outcome};
 use plinth_protocol::repair::damage::ReplaceUnneeded;
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM};
@@ -77,7 +77,7 @@ impl LostDisks {
 
 /// Gives up what has been away for too long, and has other disks take the places of lost ones.
 pub(crate) async fn tend(inner: &Arc<Inner>, map: &ClusterMap, lost: &mut LostDisks) {
-    if map.feature_level < FEATURE_LEVEL_THREE {
+    if !map.has(Feature::SlotMoves) {
         return;
     }
     let give_up = Duration::from_millis(inner.config.limits.give_up_ms);
@@ -122,7 +122,7 @@ pub(crate) async fn replace(inner: &Arc<Inner>, name: &str) -> Result<String, Fa
     let Some(disk) = map.disks.iter().find(|disk| disk.name == name || disk.disk.to_string() == name) else {
         return refuse(FailureKind::NotFound, format!("no disk is named {name}; see plinth disk list"));
     };
-    if map.feature_level < FEATURE_LEVEL_THREE {
+    if !map.has(Feature::SlotMoves) {
         return refuse(FailureKind::Conflict, "some metadata nodes run an older version: upgrade them first".into());
     }
     if serves(&map, disk) {

@@ -3,7 +3,7 @@
 
 use super::lost_disks::{COMMAND_MAX, serves};
 use crate::node::voter::Inner;
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_THREE, MovedSlot, PlacementGroup, State};
+use plinth_protocol::cluster::map::{ClusterMap, Feature, MovedSlot, PlacementGroup, State};
 use plinth_protocol::meta::{
     ChangePlacement, ClusterCommand, Command, JobCommand, JobEnd, JobKind, JobProgress, JobState, JobsQuery, LeaseJob,
     Outcome, Query, RebalanceOrder, Reply, ReportJob,
@@ -25,7 +25,7 @@ fn refuse(text: String) -> Result<String, Failure> {
 
 /// Says why data can't be moved now, where that is so.
 pub fn obstacle(map: &ClusterMap) -> Option<String> {
-    if map.feature_level < FEATURE_LEVEL_THREE {
+    if !map.has(Feature::SlotMoves) {
         return Some("some metadata nodes run an older version: upgrade them first".to_owned());
     }
     let waiting = replacement::waiting(map).count();
@@ -196,7 +196,7 @@ mod tests {
             fragment_bytes_max: 1 << 20,
             name: "test".into(),
             voters: vec![],
-            feature_level: FEATURE_LEVEL_THREE,
+            feature_level: Feature::SlotMoves.level(),
             denied_nodes: vec![],
             revoked_certificates: vec![],
             next_pg: None,

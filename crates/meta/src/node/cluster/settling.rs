@@ -5,7 +5,7 @@
 //! lagging replica can delay a decision, but never cause an early one.
 
 use crate::node::voter::Inner;
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_FOUR};
+use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::meta::{ClusterCommand, Command, MOVED_GROUPS_MAX, Mutation, Query, Reply};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
 use plinth_state::repair::rebuilt::Rebuilt;
@@ -51,7 +51,9 @@ pub(crate) async fn run(node: Weak<Inner>) {
     loop {
         tokio::time::sleep(std::mem::replace(&mut rest, LOOK_EVERY)).await;
         let Some(inner) = node.upgrade() else { return };
-        if inner.level() >= FEATURE_LEVEL_FOUR && inner.group(GROUP_SYSTEM).is_ok_and(|open| open.raft.is_leader()) {
+        if inner.level() >= Feature::EarlySettling.level()
+            && inner.group(GROUP_SYSTEM).is_ok_and(|open| open.raft.is_leader())
+        {
             match settle_rebuilt(&inner).await {
                 Ok(looked) => rest = rest.max(looked * REST_FACTOR),
                 Err(failure) => tracing::debug!(%failure, "rebuilt slots not settled yet; retrying"),

@@ -2,7 +2,7 @@
 //! denials.
 
 use crate::node::voter::Inner;
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_FOUR, State};
+use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
 use plinth_protocol::meta::{ClusterCommand, DecideState, Member, Outcome, Query, Reply, SetDiskState, SetNodeState};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
 use std::time::Duration;
@@ -13,7 +13,7 @@ const CHANGE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Commits a state; with its reason if all voters can read that.
 pub(crate) async fn decide(inner: &Inner, member: Member, state: State, reason: &str) -> Result<(), Failure> {
     let command = match member {
-        _ if inner.level() >= FEATURE_LEVEL_FOUR => {
+        _ if inner.level() >= Feature::StateNotes.level() => {
             ClusterCommand::DecideState(DecideState { member, state, reason: reason.into() })
         }
         Member::Disk(disk) => {

@@ -2,7 +2,7 @@
 //! `state/gc/safe_point.rs` applies the command.
 
 use crate::node::voter::{Inner, OpenGroup};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_FOUR;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{Command, GarbagePeriods, JobCommand, Outcome};
 use plinth_state::KEPT_ROWS_MAX;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(crate) struct Steps {
 impl Steps {
     /// Takes a step, if this node leads and one is due.
     pub(crate) async fn tend(&mut self, inner: &Inner, open: &OpenGroup) {
-        if !open.raft.is_leader() || inner.level() < FEATURE_LEVEL_FOUR {
+        if !open.raft.is_leader() || inner.level() < Feature::SafePoint.level() {
             return;
         }
         let (group, limits) = (open.raft.group, &inner.config.limits);

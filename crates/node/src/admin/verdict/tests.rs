@@ -1,5 +1,6 @@
 use super::*;
 use crate::admin::view;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::map::{ShardRecord, ShardStart};
 use plinth_protocol::meta::{NodeReason, RaftStatus, Recovery};
 use plinth_protocol::stripe::MATRIX_VANDERMONDE;
@@ -780,7 +781,7 @@ fn a_shard_without_a_leader_stops_its_own_buckets_alone() {
 #[test]
 fn an_upgrade_that_is_not_finalized_names_both_levels() {
     let mut scene = scene(5, 3, 2);
-    for level in FEATURE_LEVEL_FIVE..FEATURE_LEVEL {
+    for level in Feature::UpgradeByVoters.level()..FEATURE_LEVEL {
         scene.map.feature_level = level;
         let text = scene.verdict().reasons.remove(0).text;
         let levels = format!("feature level {level}, without what level {FEATURE_LEVEL} adds");

@@ -4,13 +4,13 @@ use crate::operator::client::Operator;
 use plinth_iam::arn;
 use plinth_iam::directory::{Directory, account_id};
 use plinth_node::admin::error::{Error, ErrorCode};
-use plinth_protocol::cluster::map::FEATURE_LEVEL_ELEVEN;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::replication::SENDERS_MAX;
 
 /// Returns the ARNs of the senders that an operator has named, if they all exist.
 pub(super) async fn find(operator: &Operator, row: &BucketRow, from: &[String]) -> Result<Vec<String>, Error> {
-    if operator.client.map().feature_level < FEATURE_LEVEL_ELEVEN {
+    if !operator.client.map().has(Feature::NamedSenders) {
         return Err(Error::new(ErrorCode::Conflict, "senders need feature level 11: plinth upgrade finalize"));
     }
     if from.len() > SENDERS_MAX {

@@ -5,7 +5,7 @@ use super::forecast::forecast;
 use crate::node::cluster::leaving_disks::{named, without_successor};
 use crate::node::cluster::lost_disks::{groups_that_need, serves};
 use crate::node::cluster::rebalancing;
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL_FOUR, State};
+use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
 use plinth_protocol::meta::{Forecast, LayoutOrder, LayoutOutcome, PlanOrder, PlanSteps};
 use plinth_protocol::stripe::{Code, WIDTH_MAX};
 use plinth_protocol::wire::{Wire, encode_counted};
@@ -31,7 +31,7 @@ fn refuse<T>(text: impl std::fmt::Display) -> Result<T, Failure> {
 
 /// Works an order out. Fails with `Conflict` where the cluster can't carry it out.
 pub(super) fn draft(map: &ClusterMap, order: &PlanOrder) -> Result<Draft, Failure> {
-    if map.feature_level < FEATURE_LEVEL_FOUR {
+    if !map.has(Feature::LayoutPlans) {
         return refuse("some metadata nodes run an older version: upgrade them first");
     }
     let (drain, replace) = (to_drain(map, &order.drain)?, to_replace(map, &order.replace)?);

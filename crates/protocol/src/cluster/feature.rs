@@ -1,0 +1,148 @@
+//! Feature levels: the table of the features that older versions lack, and of the level that brings each.
+//!
+//! A cluster is at the level that its map names. An operator raises the level once every node knows the next one. Until
+//! then no node sends a message that an older node could not read, or would apply differently. Level 1 is version 0.1.0
+//! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
+
+/// The highest feature level that this version supports.
+pub const FEATURE_LEVEL: u32 = 11;
+
+macro_rules! features {
+    ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
+        /// A feature that a cluster has from a certain level on.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Feature {
+            $($($(#[$doc])* $name,)*)*
+        }
+
+        impl Feature {
+            /// Returns the lowest level that has the feature.
+            pub const fn level(self) -> u32 {
+                match self {
+                    $($(Feature::$name)|* => $level,)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    // Since 0.1.0 of December 2026 (bc286d7).
+    2 => {
+        /// Numbered changes of buckets.
+        NumberedBucketChanges,
+        /// The list of each account's buckets.
+        BucketsByAccount,
+        /// Mutations carry the time at which they were issued.
+        IssueTimes,
+        /// The strict rules of the state machine.
+        StrictRules,
+        /// Nodes announce their addresses.
+        AnnouncedAddresses,
+        /// Recorded certificates, admission in one commit, and the deny list.
+        RecordedCertificates,
+        /// Disks report the usage at which their writes stop.
+        WriteStop,
+    }
+    // Since 0.1.0 of December 2026 (0d47c52).
+    3 => {
+        /// Slots of placement groups move to other disks: from lost or leaving disks, and to rebalance.
+        SlotMoves,
+        /// Background jobs.
+        Jobs,
+        /// Records of each disk's last start and last change of state.
+        DiskHistory,
+        /// Shards refuse the stripes of old writers.
+        WriterFences,
+        /// Disks list their damaged fragments.
+        DamagedLists,
+        /// Recovery of a cluster from one voter.
+        SurvivorRecovery,
+    }
+    // Since 0.1.0 of December 2026 (7590b5a).
+    4 => {
+        /// Storage nodes repair under repair tokens.
+        RepairTokens,
+        /// The queue of repairs in order of urgency, which also takes damaged fragments.
+        RepairQueue,
+        /// Layout plans, with their jobs that repack and rebalance.
+        LayoutPlans,
+        /// The safe point of garbage collection, and the holds of readers.
+        SafePoint,
+        /// Deletes are parked while their disk is away.
+        ParkedDeletes,
+        /// Gateways report slow disks.
+        SlowDisks,
+        /// Readers fetch only the changes of the map.
+        MapChanges,
+        /// Cordons, and recorded reasons for the states of nodes and disks.
+        StateNotes,
+        /// Records of each disk's last restart.
+        DiskRestarts,
+        /// Single slots are settled while others still move.
+        EarlySettling,
+        /// A slot that loses its next disk returns to its source.
+        SlotReturns,
+        /// The standing job for unfinished changes of buckets.
+        BucketsJob,
+        /// Only an operator lifts the limit on the orphans that a census condemns.
+        OrphanLimit,
+    }
+    // Since 0.1.0 of December 2026 (0425011).
+    5 => {
+        /// The IAM directory, and ACLs of objects.
+        Iam,
+        /// Quotas of accounts and buckets.
+        Quotas,
+        /// The levels up to this one are reached as soon as all voters know them, whatever other nodes run.
+        UpgradeByVoters,
+    }
+    // Since 0.1.0 of December 2026 (cea1ced).
+    6 => {
+        /// Versions of objects; with them came object lock, tags, appends, transactions and configurations of buckets.
+        Versions,
+        /// Event notifications.
+        Events,
+        /// The daily jobs: lifecycle rules and inventories.
+        DailyJobs,
+    }
+    // Since 0.1.0 of December 2026 (ccd0506).
+    7 => {
+        /// Envelopes, KEKs with their leases, rotation and destruction, and compression.
+        Encryption,
+    }
+    // Since 0.1.0 of December 2026 (824b60b).
+    8 => {
+        /// The archive for backups, and restored versions.
+        Backups,
+        /// Bucket replication.
+        Replication,
+        /// Snapshots and clones of buckets, and point-in-time recovery.
+        Snapshots,
+    }
+    // Since 0.1.0 of December 2026 (61702a0).
+    9 => {
+        /// Cordons and denials that end by themselves.
+        TimedRestrictions,
+    }
+    // Since 0.1.0 of December 2026 (8861f64b).
+    10 => {
+        /// Upgrades as jobs: nodes report their programs and levels, and restart on request.
+        ManagedUpgrades,
+        /// Trace contexts in calls.
+        Traces,
+        /// Nodes report the facts about their machines.
+        MachineFacts,
+    }
+    // Since this version.
+    11 => {
+        /// Records of damaged fragments, and marks of damaged disks.
+        DamageRecords,
+        /// The latest repack job is kept.
+        KeptRepack,
+        /// KEKs that an HSM encrypts by AES-GCM.
+        HsmGcm,
+        /// Named senders of replicas.
+        NamedSenders,
+    }
+}
