@@ -8,28 +8,32 @@ use plinth_tests::tree::{File, Tree, manifest_keys};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The layers of the crates: an import points to a lower layer, never up or sideways.
-const LAYERS: [(&str, u8); 21] = [
+const LAYERS: [(&str, u8); 25] = [
     ("env", 1),
     ("memory", 1),
-    ("protocol", 1),
+    ("wire", 1),
     ("sigv4", 1),
     ("erasure", 1),
     ("history", 1),
     ("models", 1),
+    ("protocol", 2),
     ("transport", 2),
     ("journal", 2),
-    ("iam", 2),
     ("remote", 2),
-    ("client", 3),
-    ("meta", 3),
-    ("storage", 3),
-    ("gateway", 4),
-    ("jobs", 4),
-    ("backup", 4),
-    ("console", 4),
-    ("node", 5),
-    ("sim", 6),
-    ("plinth", 6),
+    ("iam", 3),
+    ("client", 4),
+    ("state", 4),
+    ("storage", 4),
+    ("local", 4),
+    ("meta", 5),
+    ("gateway", 5),
+    ("jobs", 5),
+    ("backup", 5),
+    ("console", 5),
+    ("keys", 6),
+    ("node", 7),
+    ("sim", 8),
+    ("plinth", 8),
 ];
 
 /// The system itself: what the simulator replaces. The crates that it runs get it as an argument.
@@ -37,7 +41,7 @@ const SYSTEM_NAMES: [&str; 7] =
     ["UringDisk", "UringDisks", "RocksStore", "RocksDatabases", "SystemFiles", "Threads", "spawn_blocking"];
 
 /// The crates that the simulator runs.
-const SIMULATED_CRATES: [&str; 4] = ["client", "jobs", "meta", "storage"];
+const SIMULATED_CRATES: [&str; 5] = ["client", "jobs", "meta", "state", "storage"];
 
 /// The files of these crates that may name the system, each with why.
 const SYSTEM_FILES: [(&str, &str); 6] = [
@@ -54,6 +58,12 @@ const NAMES_FORBIDDEN: [&str; 8] = ["util", "utils", "common", "helper", "helper
 
 /// Lines of a file, its tests apart.
 const FILE_LINES_MAX: usize = 1000;
+
+/// Files directly in one folder of product code, its tests apart.
+const FOLDER_FILES_MAX: usize = 25;
+
+/// The folders that may have more, each with why.
+const LARGE_FOLDERS: [(&str, &str); 1] = [("crates/plinth/src/operator", "has one file for each group of commands")];
 
 /// Lines of a function that hold code.
 const FUNCTION_LINES_MAX: usize = 70;
@@ -146,6 +156,55 @@ fn imports_point_down_the_layers() {
         }
     }
     check("Imports point to a lower layer:", broken);
+}
+
+/// Returns the packages that a crate and its tests are built from: the dependencies that are not optional, and theirs
+/// within the workspace.
+fn built_from(tree: &Tree, name: &str) -> BTreeSet<String> {
+    let (mut found, mut open) = (BTreeSet::new(), vec![name.to_string()]);
+    while let Some(next) = open.pop() {
+        let Some(manifest) = tree.text(&format!("crates/{next}/Cargo.toml")) else { continue };
+        let counts = |header: &str| header == "dependencies" || next == name && header == "dev-dependencies";
+        for (key, line) in manifest_keys(manifest, counts) {
+            let is_optional = manifest.lines().nth(line - 1).is_some_and(|text| text.contains("optional = true"));
+            if !is_optional && found.insert(key.to_string()) {
+                open.extend(key.strip_prefix("plinth-").map(str::to_string));
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn a_new_metadata_command_rebuilds_nothing_of_the_data_path() {
+    let tree = Tree::read();
+    assert!(built_from(&tree, "meta").contains("plinth-protocol"), "manifests are read");
+    let broken = ["journal", "transport", "storage"].into_iter();
+    let broken = broken.filter(|name| built_from(&tree, name).contains("plinth-protocol"));
+    check("These crates take plinth-wire, never plinth-protocol:", broken.map(str::to_string).collect());
+}
+
+#[test]
+fn the_state_machine_is_tested_without_rocksdb_or_openraft() {
+    let tree = Tree::read();
+    let mut broken: Vec<String> = built_from(&tree, "state").into_iter().collect();
+    broken.retain(|name| name.contains("rocksdb") || name == "openraft");
+    if tree.text("crates/state/Cargo.toml").expect("the crate exists").contains("\ndefault =") {
+        broken.push("a default feature".into());
+    }
+    check("plinth-state builds these only with its feature `rocksdb`, if at all:", broken);
+}
+
+#[test]
+fn folders_stay_small() {
+    let files = rust_files(&Tree::read());
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for file in files.iter().filter(|file| file.source.lines_outside_tests() > 0) {
+        *counts.entry(file.path.rsplit_once('/').map_or("", |(folder, _)| folder)).or_default() += 1;
+    }
+    counts.retain(|folder, count| *count > FOLDER_FILES_MAX && !LARGE_FOLDERS.iter().any(|(large, _)| large == folder));
+    let broken = counts.iter().map(|(folder, count)| format!("{folder}: {count} files; group them by feature"));
+    check(&format!("Folders have at most {FOLDER_FILES_MAX} files, tests apart:"), broken.collect());
 }
 
 /// The source of each crate's files that are no tests, by their path below `src/`.

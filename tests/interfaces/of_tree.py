@@ -33,8 +33,14 @@ def metrics(root: pathlib.Path) -> set[str]:
     return {name for source in sources for name in re.findall(r'"((?:plinth|process)_\w+)",\s+(?:"[A-Z1]|help,)', source)}
 
 
+def source_with(root: pathlib.Path, name: str, mark: str) -> str:
+    """Finds a source file by its name and content, because its folder differs between releases."""
+    (source,) = (text for file in root.glob(f"crates/*/src/**/{name}") if mark in (text := file.read_text()))
+    return source
+
+
 def exit_codes(root: pathlib.Path) -> set[str]:
-    variants = (root / "crates/node/src/admin/error.rs").read_text().partition("pub enum Exit {")[2].partition("\n}")[0]
+    variants = source_with(root, "error.rs", "pub enum Exit {").partition("pub enum Exit {")[2].partition("\n}")[0]
     return {f"{number} {name}" for name, number in re.findall(r"(\w+) = (\d+),", variants)}
 
 
@@ -69,7 +75,7 @@ def json_fields(root: pathlib.Path) -> set[str]:
 
 def admin_routes(root: pathlib.Path) -> set[str]:
     """A Rust test keeps docs/admin-api.json equal to the console's table of routes."""
-    lines = {f"GET {path}" for path in re.findall(r'"(/[\w/]+)" =>', (root / "crates/node/src/metrics/observe.rs").read_text())}
+    lines = {f"GET {path}" for path in re.findall(r'"(/[\w/]+)" =>', source_with(root, "observe.rs", "/health/live"))}
     for path, methods in json.loads((root / "docs/admin-api.json").read_text())["paths"].items():
         for method, operation in methods.items():
             route, media = f"{method.upper()} {path}", "application/json"

@@ -15,6 +15,7 @@ FILES = {
     "backup.toml": ("backup.toml", "The settings of a [backup agent](../operations/backup-repository.md).", "plinth"),
     "init-file": ("cluster.toml", "A [new cluster](../operations/first-cluster.md), for `plinth init --file`.", "plinth"),
 }
+KMS_SETTINGS = "crates/keys/src/kms/settings.rs"
 STRUCTS = {"plinth.toml": ("crates/node/src/config.rs", "Config"), **of_tree.SETTINGS}
 
 
@@ -89,7 +90,7 @@ def settings(root: pathlib.Path, listed: set[str], defaults: set[str]) -> str:
     paragraphs = ["# Settings", f"Every key of the settings files. `[]` marks a table that can be repeated. {BLESS}"]
     for kind, (heading, purpose, crate) in FILES.items():
         file, struct = STRUCTS[kind]
-        structs = structs_in([*sorted(root.glob(f"crates/{crate}/src/**/*.rs")), root / file])
+        structs = structs_in([root / KMS_SETTINGS, *sorted(root.glob(f"crates/{crate}/src/**/*.rs")), root / file])
         known = {f"{kind}: {key}": meaning for key, meaning in meanings(structs, struct)}
         unknown = sorted(line for line in listed if line.startswith(f"{kind}: ") and not known.get(line))
         assert not unknown, f"these settings have no doc comment: {unknown}"

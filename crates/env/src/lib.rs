@@ -2,7 +2,7 @@
 //!
 //! Library code gets these from its caller, so that the simulator can run the same code on one thread and on virtual
 //! time. Monotonic time and tasks come from tokio in both cases. Disks, files and databases are arguments too:
-//! `plinth_journal::Disks`, `plinth_meta::Files`, `plinth_meta::Databases`.
+//! `plinth_journal::Disks`, `plinth_meta::Files`, `plinth_state::Databases`.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 

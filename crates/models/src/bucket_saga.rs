@@ -6,7 +6,7 @@
 //! have died, a job continues.
 //!
 //! The model has one bucket name, two shards, and one key in each. `crates/client/src/bucket/saga.rs` sends the steps,
-//! `crates/state/src/bucket/names_and_tokens.rs` and `buckets.rs` beside it decide them, and
+//! `crates/state/src/bucket/names_and_tokens.rs` and `open_buckets.rs` beside it decide them, and
 //! `crates/state/src/tests/models/bucket_saga.rs` checks them against the model.
 
 use crate::explorer::{Property, Protocol};

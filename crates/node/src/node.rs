@@ -26,8 +26,7 @@ use plinth_iam::secret::{WrappingKey, draw};
 use plinth_jobs::{Maintenance, Runner};
 use plinth_keys::manager::Keeper;
 use plinth_meta::{Env, MetaConfig, MetaLimits, MetaNode};
-use plinth_protocol::cluster::map::Feature;
-use plinth_protocol::cluster::map::State;
+use plinth_protocol::cluster::map::{FEATURE_LEVEL, Feature, State};
 use plinth_protocol::meta::{ClusterCommand, Command, DiskDetails, SetNodeState};
 use plinth_protocol::*;
 use plinth_transport::{BoxFuture, Credentials, Identity, Link, LocalNetwork, Server, ServerConfig, TlsLink};
@@ -506,7 +505,7 @@ async fn announce(
 
 /// Writes down each feature level that the cluster reaches, so that no older program starts on this node's data.
 async fn keep_level(client: Client, memory: Arc<Memory>, mut stop: watch::Receiver<bool>) {
-    while memory.level() < map::FEATURE_LEVEL {
+    while memory.level() < FEATURE_LEVEL {
         let is_last = tokio::time::timeout(RETRY_AFTER, stop.wait_for(|stop| *stop)).await.is_ok();
         let (level, memory) = (client.map().feature_level, memory.clone());
         if level >= Feature::ManagedUpgrades.level()

@@ -2,7 +2,7 @@
 //! disks.
 //!
 //! Each disk stores its own start counter, so the counter survives any failure of the node. The system group keeps each
-//! disk's last counter and last reported log position (`state::disk_history` of `plinth_meta`).
+//! disk's last counter and last reported log position (`state/cluster/disk_history.rs`).
 
 use plinth_protocol::meta::DiskBoot;
 use plinth_protocol::storage::DiskStat;

@@ -47,7 +47,7 @@ pub struct Rule {
     /// The roles that may send it.
     pub callers: &'static [Role],
     /// The feature level from which on it may stand in a log: voters below it can't read it, or would apply it otherwise
-    /// ([`FEATURE_LEVEL`](plinth_protocol::cluster::map::FEATURE_LEVEL)).
+    /// ([`Feature`](plinth_protocol::cluster::map::Feature)).
     pub level: u32,
 }
 
@@ -159,7 +159,7 @@ commands! { apply, request:
         RaiseFeatureLevel(level) => System, NOBODY, 1, apply.raise_feature_level(*level);
         SetLeaving(set) => System, NOBODY, 3, apply.set_leaving(set);
         SettleRebuilt(groups) => System, NOBODY, 4, apply.settle_rebuilt(groups);
-        // Whoever copies the last fragment sees that it was the last. The leader checks it (`node::settling`).
+        // Whoever copies the last fragment sees that it was the last. The leader checks it (`meta/node/cluster/settling.rs`).
         EndMoves(moves) => System, GATEWAYS, 3, apply.end_moves(*moves);
         RecordDisk(boot) => System, STORAGE, 3, apply.record_disk(boot);
     }

@@ -1,7 +1,7 @@
 //! Access control for metadata requests: the commands and queries that each node role may send. The default is to deny.
 //!
 //! [`Method::callers`](plinth_protocol::Method::callers) lists the roles that may call the metadata service at all. The
-//! table of commands (`state::commands`) and the table of queries here narrow that down. A storage node reports on its
+//! table of commands (`commands.rs`) and the table of queries here narrow that down. A storage node reports on its
 //! own disks and reads the map; it cannot create an access key, a join token or a voter. Commands without callers come
 //! from the metadata nodes themselves and never over the wire.
 

@@ -1,7 +1,7 @@
 //! Declares disks lost, after a time-out or at an operator's request, and has other disks take their slots.
 //!
-//! A disk that is declared lost is `Failed` for good. Its slots go to other disks (`state::replacement`), and the
-//! object shards record its fragments as missing (`state::moves`). The steps are: the disk's state, the placement
+//! A disk that is declared lost is `Failed` for good. Its slots go to other disks (`state/cluster/replacement.rs`), and the
+//! object shards record its fragments as missing (`state/repair/moves.rs`). The steps are: the disk's state, the placement
 //! groups, the rows, the fragments. Each step is decided by a commit, so a new leader continues from the last one.
 
 use super::states::decide;
