@@ -3,7 +3,7 @@
 use plinth_tests::tree::Tree;
 
 /// Retired words, each with the term to use instead.
-const RETIRED: [(&str, &str); 22] = [
+const RETIRED: [(&str, &str); 26] = [
     ("belief", "cache TTL, or what is assumed"),
     ("chart", "cluster view"),
     ("desk", "join service"),
@@ -14,6 +14,8 @@ const RETIRED: [(&str, &str); 22] = [
     ("housekeeping", "maintenance, garbage collection"),
     ("journey", "request trace"),
     ("ledger", "voter registry"),
+    ("loan", "key lease"),
+    ("loans", "key leases"),
     ("planted", "injected (a fault)"),
     ("pulse", "heartbeat"),
     ("recall", "deduplication table"),
@@ -23,6 +25,8 @@ const RETIRED: [(&str, &str); 22] = [
     ("strangers", "unauthenticated peers"),
     ("sweep", "expiry, garbage collection"),
     ("sweeps", "expiry, garbage collection"),
+    ("tour", "bucket scan"),
+    ("tours", "bucket scans"),
     ("trouble", "error"),
     ("visitor", "join request"),
     ("visitors", "join requests"),
@@ -33,6 +37,9 @@ const EXEMPT: [&str; 1] = ["tests/words.rs"];
 
 /// Names that a library and a standard have chosen.
 const FOREIGN_NAMES: [&str; 3] = ["serde::de::Visitor", "SameSite", "sameSite"];
+
+/// Names in golden files, texts that users see, and the glossary's entry for those texts.
+const PUBLISHED: [&str; 5] = ["BucketTour", "KekLoan", "every loan of those", "the last loan ends", "key lease (loan)"];
 
 /// The words of a line, in lower case: `PulseTimer`, `pulse_timer` and `PULSE_TIMER` are two each.
 fn words(line: &str) -> Vec<String> {
@@ -67,7 +74,8 @@ fn retired_words_stay_retired() {
             broken.extend(instead_of(&word).map(|instead| format!("{}: its name has `{word}`: {instead}", file.path)));
         }
         for (index, line) in file.text.lines().enumerate() {
-            let line = FOREIGN_NAMES.iter().fold(line.to_owned(), |line, name| line.replace(name, ""));
+            let line =
+                FOREIGN_NAMES.iter().chain(&PUBLISHED).fold(line.to_owned(), |line, name| line.replace(name, ""));
             let retired = words(&line).into_iter().filter_map(|word| Some((instead_of(&word)?, word)));
             broken.extend(retired.map(|(instead, word)| format!("{}:{}: `{word}`: {instead}", file.path, index + 1)));
         }

@@ -18,7 +18,7 @@ import wire
 from cluster import Cluster, ClusterError
 from polling import until
 
-LOAN_SECONDS = 6
+LEASE_SECONDS = 6
 MARK = b"marked-for-the-kms-test"
 # One inline, one in stripes.
 BODIES = {"small": MARK * 10, "large": MARK * 10_000}
@@ -103,7 +103,7 @@ def configured(kms, folder):
     """Writes the file for `plinth init --kms`, and closes the KMS at the end."""
     with contextlib.closing(kms):
         kms.file = folder / "kms.toml"
-        kms.file.write_text(f'[kms]\nprovider = "{kms.name}"\ncache_seconds = {LOAN_SECONDS}\n[kms.{kms.name}]\n{kms.table}\n')
+        kms.file.write_text(f'[kms]\nprovider = "{kms.name}"\ncache_seconds = {LEASE_SECONDS}\n[kms.{kms.name}]\n{kms.table}\n')
         yield kms
 
 
@@ -133,7 +133,7 @@ class OutageTest:
     """What holds for every provider that the fixture `kms` gives."""
 
     @pytest.mark.alone
-    def test_an_outage_stops_requests_when_the_loan_ends_and_leaves_nothing_in_clear(self, new_cluster, kms):
+    def test_an_outage_stops_requests_when_the_lease_ends_and_leaves_nothing_in_clear(self, new_cluster, kms):
         cluster = small_cluster(new_cluster, kms=["--kms", kms.file, "--security-profile", kms.profile])
         cluster.start(cluster.nodes)
         status = cluster.command("status")
@@ -147,8 +147,8 @@ class OutageTest:
         assert_reads(cluster, "kept", attempts=1)
         once.put("kept", "meanwhile", MARK)
         assert status_of(once, "PUT", "/unused/first", MARK) == 503, "it has no key yet"
-        until(lambda: status_of(once, "GET", "/kept/small") == 503, "the loan ends", seconds=LOAN_SECONDS + 10)
-        assert time.monotonic() - went > LOAN_SECONDS / 3
+        until(lambda: status_of(once, "GET", "/kept/small") == 503, "the lease ends", seconds=LEASE_SECONDS + 10)
+        assert time.monotonic() - went > LEASE_SECONDS / 3
         assert status_of(once, "PUT", "/kept/late", BODIES["large"]) == 503
         assert "K701" in codes(cluster)
         restart(cluster, cluster.of_role("meta"))
@@ -334,12 +334,12 @@ class TestSecrets:
     @pytest.mark.alone
     def test_a_key_that_is_cached_goes_on_when_the_kms_fails_and_the_directory_changes(self, new_cluster):
         cluster = small_cluster(new_cluster, meta=1)
-        cluster.node("m1").settings = {"PLINTH__KMS__CACHE_SECONDS": str(LOAN_SECONDS)}
+        cluster.node("m1").settings = {"PLINTH__KMS__CACHE_SECONDS": str(LEASE_SECONDS)}
         cluster.start(cluster.nodes)
         assert [file.parent.name for file in cluster.folder.rglob("wrapping.key")] == ["m1"]
         used, other = (cluster.command("key", "create", "--account", "root") for _ in range(2))
         s3, began = wire.S3(cluster.endpoint, used["access_key"], used["secret_key"], attempts=1), time.monotonic()
-        until(lambda: s3.request("GET", "/") and time.monotonic() - began > LOAN_SECONDS + 1, "the first loan has ended")
+        until(lambda: s3.request("GET", "/") and time.monotonic() - began > LEASE_SECONDS + 1, "the first lease has ended")
         (cluster.folder / "kms").rename(cluster.folder / "away")
         cluster.command("key", "revoke", other["access_key"])
         # The gateway has the change once it refuses that key.

@@ -40,7 +40,7 @@ impl Client {
         std::iter::once(GROUP_SYSTEM).chain(groups).collect()
     }
 
-    /// Returns what a group knows of backup domains.
+    /// Returns what a group knows of backup agents.
     pub async fn grants(&self, group: GroupId, deadline: Instant) -> Result<Grants, Failure> {
         match self.query(group, Query::Grants, deadline).await? {
             Reply::Grants(grants) => Ok(grants),

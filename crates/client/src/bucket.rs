@@ -74,7 +74,7 @@ impl Client {
         changes: Vec<BucketChange>,
     ) -> Result<Outcome, Failure> {
         self.check_numbers()?;
-        let bucket = BucketId(self.inner.chance.u64());
+        let bucket = BucketId(self.inner.rng.u64());
         let create =
             CreateBucket { bucket, name: name.into(), owner: owner.into(), location, numbered: true, access, changes };
         let changes_directory = create.access.is_some();

@@ -8,7 +8,7 @@ use crate::counters::{CounterSnapshot, Counters};
 use crate::iam::directory_copy::DirectoryCopy;
 use crate::keys::kek_cache::Keks;
 use crate::read::readers::Readers;
-use crate::rng::Chance;
+use crate::rng::SharedRng;
 use crate::route::group_times::GroupTimes;
 use crate::share::{Shared, Tenant};
 use crate::write::writer_lease::WriterSlot;
@@ -53,7 +53,7 @@ pub(crate) struct Inner {
     pub(crate) config: ClientConfig,
     pub(crate) link: Arc<dyn Link>,
     pub(crate) bootstrap: Vec<Arc<Peer>>,
-    pub(crate) chance: Chance,
+    pub(crate) rng: SharedRng,
     pub(crate) uptime: Uptime,
     pub(crate) counters: Counters,
     view: RwLock<Arc<ClusterView>>,
@@ -142,7 +142,7 @@ impl Client {
 
     /// Draws a time between half of `around` and one and a half of it, so that many clients do not act at once.
     pub fn jitter(&self, around: Duration) -> Duration {
-        self.inner.chance.jitter(around)
+        self.inner.rng.jitter(around)
     }
 
     /// Returns the map as last learned.
@@ -166,7 +166,7 @@ impl Client {
 
     /// Draws 128 random bits, for upload ids and request ids.
     pub fn draw(&self) -> u128 {
-        self.inner.chance.u128()
+        self.inner.rng.u128()
     }
 
     /// Draws the id of an object that is about to be written; none while the cluster can't have versions.
@@ -228,7 +228,7 @@ impl Inner {
         Inner {
             link,
             bootstrap: config.peers.iter().cloned().map(Arc::new).collect(),
-            chance: Chance::new(config.seed),
+            rng: SharedRng::new(config.seed),
             uptime: Uptime::new(),
             counters: Counters::default(),
             view: RwLock::new(Arc::new(ClusterView::new(empty_map(), None))),
@@ -285,7 +285,7 @@ fn empty_map() -> ClusterMap {
 async fn keep_map_fresh(inner: Weak<Inner>) {
     let mut trimmed = Instant::now();
     loop {
-        let Some(pause) = inner.upgrade().map(|inner| inner.chance.jitter(inner.config.map_refresh_every)) else {
+        let Some(pause) = inner.upgrade().map(|inner| inner.rng.jitter(inner.config.map_refresh_every)) else {
             return;
         };
         tokio::time::sleep(pause).await;

@@ -1,4 +1,4 @@
-//! The client's random number generator (`Chance`). All tasks share it, and it starts from the configured seed.
+//! The client's random number generator. All tasks share it, and it starts from the configured seed.
 
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -6,13 +6,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A generator that all tasks of the client share.
-pub(crate) struct Chance {
+pub(crate) struct SharedRng {
     rng: Mutex<StdRng>,
 }
 
-impl Chance {
+impl SharedRng {
     pub(crate) fn new(seed: [u8; 32]) -> Self {
-        Chance { rng: Mutex::new(StdRng::from_seed(seed)) }
+        SharedRng { rng: Mutex::new(StdRng::from_seed(seed)) }
     }
 
     fn lock(&self) -> MutexGuard<'_, StdRng> {

@@ -44,8 +44,8 @@ const REFRESH_GAP: Duration = Duration::from_millis(200);
 /// Returns a new request's id: when in the upper 48 bits, in milliseconds since 1970, chance in the lower 80. A group
 /// keeps what it remembers by this id, so new ones stand side by side, and so do those that go. A clock that errs costs
 /// this order, nothing else.
-fn fresh_request(now_ms: u64, chance: u128) -> RequestId {
-    RequestId(u128::from(now_ms) << 80 | chance >> 48)
+fn fresh_request(now_ms: u64, rng: u128) -> RequestId {
+    RequestId(u128::from(now_ms) << 80 | rng >> 48)
 }
 
 impl Client {
@@ -62,7 +62,7 @@ impl Client {
         deadline: Instant,
     ) -> Result<Outcome, Failure> {
         let writer = writer_of(&command);
-        let request = fresh_request((self.inner.config.clock)(), self.inner.chance.u128());
+        let request = fresh_request((self.inner.config.clock)(), self.inner.rng.u128());
         let issued = self.issue_time(group, deadline).await?;
         let seen = self.seen();
         let actor = self.actor.as_ref().map(|(principal, address)| Actor {
@@ -78,7 +78,7 @@ impl Client {
             (outcome, _) = self.ask_outcome(&mutation, deadline).await?;
         }
         while is_under_old_kek(&outcome) && Box::pin(self.renew_keys(&mut mutation.command)).await? {
-            mutation.request = fresh_request((self.inner.config.clock)(), self.inner.chance.u128());
+            mutation.request = fresh_request((self.inner.config.clock)(), self.inner.rng.u128());
             mutation.issued = self.inner.times.now(group);
             (outcome, alone) = self.ask_outcome(&mutation, deadline).await?;
         }
@@ -213,7 +213,7 @@ impl Client {
             match search.judge(failure, peer.node)? {
                 Step::Next => {}
                 Step::Pause(pause) => {
-                    let pause = self.inner.chance.jitter(pause);
+                    let pause = self.inner.rng.jitter(pause);
                     tokio::time::sleep_until((Instant::now() + pause).min(deadline)).await;
                     self.hint_map_changed(group);
                 }
@@ -393,7 +393,7 @@ impl Search {
         if self.voters == 0 {
             return None;
         }
-        let cursor = self.cursor.get_or_insert_with(|| client.inner.chance.below(self.voters as u64) as usize);
+        let cursor = self.cursor.get_or_insert_with(|| client.inner.rng.below(self.voters as u64) as usize);
         *cursor = (*cursor + 1) % self.voters;
         self.asked += 1;
         if bootstrap {

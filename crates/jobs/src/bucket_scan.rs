@@ -17,31 +17,33 @@ use tokio::time::Instant;
 /// How long a request to the metadata may take.
 pub(crate) const META_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns the bucket to work on as it is now: the one that the tour is inside, else the next; nothing at the end.
+/// Returns the bucket to work on as it is now: the one that the bucket scan is inside, else the next; nothing at the end.
 pub(crate) async fn bucket(
     client: &Client,
     kind: Option<DocumentKind>,
-    tour: &mut BucketTour,
+    bucket_scan: &mut BucketTour,
 ) -> Result<Option<Stop>, Failure> {
-    if let Some(name) = tour.bucket.as_deref().filter(|_| tour.is_inside) {
+    if let Some(name) = bucket_scan.bucket.as_deref().filter(|_| bucket_scan.is_inside) {
         return Ok(Some(client.bucket_now(name).await?.map_or(Stop::Gone, Stop::At)));
     }
     let counts = object_counts(client).await?;
     let count = |row: &BucketRow| counts.get(&row.bucket).copied().unwrap_or(0);
-    if tour.total.is_none() {
+    if bucket_scan.total.is_none() {
         let (mut total, mut after) = (0u64, None);
-        while let Some(row) = next(client, kind, tour.only.as_deref(), after).await? {
+        while let Some(row) = next(client, kind, bucket_scan.only.as_deref(), after).await? {
             total = total.saturating_add(count(&row));
             after = Some(row.name);
         }
-        tour.total = Some(total);
+        bucket_scan.total = Some(total);
     }
-    let Some(row) = next(client, kind, tour.only.as_deref(), tour.bucket.clone()).await? else { return Ok(None) };
-    (tour.bucket, tour.is_inside, tour.left) = (Some(row.name.clone()), true, count(&row));
+    let Some(row) = next(client, kind, bucket_scan.only.as_deref(), bucket_scan.bucket.clone()).await? else {
+        return Ok(None);
+    };
+    (bucket_scan.bucket, bucket_scan.is_inside, bucket_scan.left) = (Some(row.name.clone()), true, count(&row));
     Ok(Some(Stop::At(Arc::new(row))))
 }
 
-/// Where a tour is.
+/// Where a bucket scan is.
 pub(crate) enum Stop {
     /// At this bucket.
     At(Arc<BucketRow>),
@@ -50,24 +52,24 @@ pub(crate) enum Stop {
 }
 
 /// Counts objects of the bucket as done.
-pub(crate) fn advance(tour: &mut BucketTour, objects: u64, progress: &Progress) {
-    let objects = objects.min(tour.left);
-    (tour.done, tour.left) = (tour.done.saturating_add(objects), tour.left - objects);
-    progress.tell(tour.done, tour.total.max(Some(tour.done)), "objects");
+pub(crate) fn advance(bucket_scan: &mut BucketTour, objects: u64, progress: &Progress) {
+    let objects = objects.min(bucket_scan.left);
+    (bucket_scan.done, bucket_scan.left) = (bucket_scan.done.saturating_add(objects), bucket_scan.left - objects);
+    progress.tell(bucket_scan.done, bucket_scan.total.max(Some(bucket_scan.done)), "objects");
 }
 
 /// Goes through the bucket's objects another time.
-pub(crate) async fn repeat(client: &Client, tour: &mut BucketTour, bucket: BucketId) -> Result<(), Failure> {
+pub(crate) async fn repeat(client: &Client, bucket_scan: &mut BucketTour, bucket: BucketId) -> Result<(), Failure> {
     let count = object_counts(client).await?.get(&bucket).copied().unwrap_or(0);
-    tour.total = tour.total.map(|total| total.saturating_add(count));
-    (tour.done, tour.left) = (tour.done.saturating_add(tour.left), count);
+    bucket_scan.total = bucket_scan.total.map(|total| total.saturating_add(count));
+    (bucket_scan.done, bucket_scan.left) = (bucket_scan.done.saturating_add(bucket_scan.left), count);
     Ok(())
 }
 
 /// Leaves the bucket. What no rule has selected counts as done.
-pub(crate) fn leave(tour: &mut BucketTour, progress: &Progress) {
-    advance(tour, u64::MAX, progress);
-    tour.is_inside = false;
+pub(crate) fn leave(bucket_scan: &mut BucketTour, progress: &Progress) {
+    advance(bucket_scan, u64::MAX, progress);
+    bucket_scan.is_inside = false;
 }
 
 pub(crate) async fn shard_stat(client: &Client, shard: GroupId) -> Result<ShardStat, Failure> {

@@ -43,7 +43,7 @@ impl Worker for EncryptWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let mut cursor = cursor.map_or(Ok(EncryptCursor::default()), |bytes| EncryptCursor::decode(&bytes))?;
-            let has_more = match bucket_scan::bucket(client, None, &mut cursor.tour).await? {
+            let has_more = match bucket_scan::bucket(client, None, &mut cursor.bucket_scan).await? {
                 Some(Stop::At(bucket)) if cursor.is_for_all && is_shredded(client, &bucket).await => false,
                 Some(Stop::At(bucket)) => {
                     let pass = Pass { client, bucket: &bucket, progress, due: Mutex::new(Instant::now()) };
@@ -58,13 +58,13 @@ impl Worker for EncryptWorker {
                 Some(Stop::Gone) => false,
                 None if cursor.failed > 0 => return Err(Failure::new(FailureKind::Invalid, result(&cursor))),
                 None => {
-                    progress.tell(cursor.tour.done, Some(cursor.tour.done), "objects");
+                    progress.tell(cursor.bucket_scan.done, Some(cursor.bucket_scan.done), "objects");
                     return Ok(Step { bytes: 0, next: Next::Done(result(&cursor)) });
                 }
             };
             if !has_more {
                 cursor.place = EncryptPlace::default();
-                bucket_scan::leave(&mut cursor.tour, progress);
+                bucket_scan::leave(&mut cursor.bucket_scan, progress);
             }
             // The pass has kept the rate by itself.
             Ok(Step { bytes: 0, next: Next::GoOn(cursor.to_bytes()) })
@@ -167,7 +167,7 @@ impl<'a> Pass<'a> {
         }
         let passed = &page.entries[..passed];
         bucket_scan::advance(
-            &mut cursor.tour,
+            &mut cursor.bucket_scan,
             passed.iter().filter(|entry| !entry.row.marker).count() as u64,
             self.progress,
         );

@@ -73,8 +73,10 @@ impl Worker for InventoryWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let mut cursor = cursor.map_or(Ok(InventoryCursor::default()), |bytes| InventoryCursor::decode(&bytes))?;
-            let Some(stop) = bucket_scan::bucket(client, Some(DocumentKind::Inventory), &mut cursor.tour).await? else {
-                progress.tell(cursor.tour.done, Some(cursor.tour.done), "objects");
+            let Some(stop) =
+                bucket_scan::bucket(client, Some(DocumentKind::Inventory), &mut cursor.bucket_scan).await?
+            else {
+                progress.tell(cursor.bucket_scan.done, Some(cursor.bucket_scan.done), "objects");
                 return Ok(Step { bytes: 0, next: Next::Done(result(&cursor)) });
             };
             let document = match &stop {
@@ -85,7 +87,7 @@ impl Worker for InventoryWorker {
                 self.go_on(client, bucket, document, &mut cursor, progress).await?;
             } else {
                 (cursor.after, cursor.report) = (None, None);
-                bucket_scan::leave(&mut cursor.tour, progress);
+                bucket_scan::leave(&mut cursor.bucket_scan, progress);
             }
             Ok(Step { bytes: 0, next: Next::GoOn(cursor.to_bytes()) })
         })
@@ -132,8 +134,8 @@ impl InventoryWorker {
             Some(place) if place.is_listed => {
                 report.write_manifest(&place).await.inspect(|()| cursor.written += 1).map(|()| None)
             }
-            Some(place) => report.write_file(place, &mut cursor.tour, progress).await.map(Some),
-            None => report.begin(&id, configuration, &mut cursor.tour, cursor.after.is_none()).await,
+            Some(place) => report.write_file(place, &mut cursor.bucket_scan, progress).await.map(Some),
+            None => report.begin(&id, configuration, &mut cursor.bucket_scan, cursor.after.is_none()).await,
         };
         use FailureKind::{Denied, Invalid, NotFound};
         match step {
@@ -187,7 +189,7 @@ impl Report<'_> {
         &self,
         id: &str,
         configuration: [u8; 16],
-        tour: &mut BucketTour,
+        bucket_scan: &mut BucketTour,
         is_first: bool,
     ) -> Result<Option<ReportPlace>, Failure> {
         if !self.inventory.enabled {
@@ -197,7 +199,7 @@ impl Report<'_> {
         let (id, digest) = (id.to_owned(), [0; 16]);
         let place = ReportPlace { id, configuration, began_ms, name, files: 0, digest, after: None, is_listed: false };
         let destination = self.client.check_delivery(self.delivery(), &self.data_prefix(&place)).await?.bucket;
-        if self.inventory.weekly && tour.only.is_none() {
+        if self.inventory.weekly && bucket_scan.only.is_none() {
             let day = began_ms / self.worker.day_ms;
             let sunday_ms = day.saturating_sub((day + FIRST_WEEKDAY) % 7) * self.worker.day_ms;
             let prefix = format!("{}hive/dt=", self.folder);
@@ -208,7 +210,7 @@ impl Report<'_> {
         }
         if !is_first {
             // Each further report goes through the bucket's objects once more.
-            bucket_scan::repeat(self.client, tour, self.bucket.bucket).await?;
+            bucket_scan::repeat(self.client, bucket_scan, self.bucket.bucket).await?;
         }
         Ok(Some(place))
     }
@@ -250,7 +252,7 @@ impl Report<'_> {
     async fn write_file(
         &self,
         mut place: ReportPlace,
-        tour: &mut BucketTour,
+        bucket_scan: &mut BucketTour,
         progress: &Progress,
     ) -> Result<ReportPlace, Failure> {
         let (format, columns, source) =
@@ -263,7 +265,11 @@ impl Report<'_> {
                 tokio::task::yield_now().await;
             }
             rows += entries.len();
-            bucket_scan::advance(tour, entries.iter().filter(|entry| !entry.row.marker).count() as u64, progress);
+            bucket_scan::advance(
+                bucket_scan,
+                entries.iter().filter(|entry| !entry.row.marker).count() as u64,
+                progress,
+            );
             place.after = entries.last().map(|entry| (entry.key.clone(), entry.row.modified)).or(place.after);
             place.is_listed = !more;
         }

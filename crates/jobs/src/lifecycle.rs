@@ -69,14 +69,15 @@ impl Worker for LifecycleWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let mut cursor = cursor.map_or(Ok(LifecycleCursor::default()), |bytes| LifecycleCursor::decode(&bytes))?;
-            let page = match bucket_scan::bucket(client, Some(DocumentKind::Lifecycle), &mut cursor.tour).await? {
+            let page = match bucket_scan::bucket(client, Some(DocumentKind::Lifecycle), &mut cursor.bucket_scan).await?
+            {
                 Some(Stop::At(bucket)) => match self.page(client, &bucket, &mut cursor, progress).await {
                     Err(failure) if failure.kind == FailureKind::NotFound => Page::Last,
                     page => page?,
                 },
                 Some(Stop::Gone) => Page::Last,
                 None => {
-                    progress.tell(cursor.tour.done, Some(cursor.tour.done), "objects");
+                    progress.tell(cursor.bucket_scan.done, Some(cursor.bucket_scan.done), "objects");
                     return Ok(Step { bytes: 0, next: Next::Done(result(&cursor)) });
                 }
             };
@@ -87,7 +88,7 @@ impl Worker for LifecycleWorker {
                     cursor.held += u64::from(matches!(page, Page::Held));
                     cursor.unsteady += u64::from(matches!(page, Page::Refused));
                     cursor.place = LifecyclePlace::default();
-                    bucket_scan::leave(&mut cursor.tour, progress);
+                    bucket_scan::leave(&mut cursor.bucket_scan, progress);
                 }
             }
             Ok(Step { bytes: 0, next: Next::GoOn(cursor.to_bytes()) })
@@ -193,7 +194,7 @@ impl Pass<'_> {
                 Err(stop) => return Ok(stop),
             }
         }
-        bucket_scan::advance(&mut cursor.tour, objects as u64, progress);
+        bucket_scan::advance(&mut cursor.bucket_scan, objects as u64, progress);
         cursor.place.version = last.filter(|_| more);
         if !more {
             cursor.place.prefix = Some(prefix.into());

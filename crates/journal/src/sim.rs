@@ -24,12 +24,12 @@ type Pages = BTreeMap<(Area, u64), Page>;
 
 /// Splitmix64: deterministic chance, the same on every machine and version.
 #[derive(Clone, Debug)]
-pub struct Chance(u64);
+pub struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     /// Starts a sequence of draws from a seed.
-    pub fn new(seed: u64) -> Chance {
-        Chance(seed)
+    pub fn new(seed: u64) -> SeededRng {
+        SeededRng(seed)
     }
 
     /// Draws 64 bits.
@@ -144,7 +144,7 @@ pub struct SimDisk {
     unflushed: Vec<Unflushed>,
     next_write: u64,
     in_flight: VecDeque<(OpId, Work)>,
-    chance: Chance,
+    rng: SeededRng,
     faults: SimFaults,
     fail_at: Vec<(SimOp, u64)>,
     trace: Option<Vec<Moment>>,
@@ -170,7 +170,7 @@ impl Clone for SimDisk {
             unflushed: self.unflushed.clone(),
             next_write: self.next_write,
             in_flight: VecDeque::new(),
-            chance: self.chance.clone(),
+            rng: self.rng.clone(),
             faults: self.faults,
             fail_at: self.fail_at.clone(),
             trace: None,
@@ -192,7 +192,7 @@ impl SimDisk {
             unflushed: Vec::new(),
             next_write: 0,
             in_flight: VecDeque::new(),
-            chance: Chance::new(seed),
+            rng: SeededRng::new(seed),
             faults: SimFaults::default(),
             fail_at: Vec::new(),
             trace: None,
@@ -203,7 +203,7 @@ impl SimDisk {
 
     /// Starts the disk's chance anew from a seed.
     pub fn reseed(&mut self, seed: u64) {
-        self.chance = Chance::new(seed);
+        self.rng = SeededRng::new(seed);
     }
 
     /// Sets how often operations fail from now on.
@@ -266,18 +266,18 @@ impl SimDisk {
     /// Cuts the power: any subset of the unflushed writes survives, torn or whole, drawn from the
     /// seed. Operations in flight vanish; planned faults are forgotten.
     pub fn crash(&mut self) {
-        let style = self.chance.below(4);
+        let style = self.rng.below(4);
         let mut survivals = Vec::with_capacity(self.unflushed.len());
         for _ in 0..self.unflushed.len() {
             let draw = match style {
                 0 => 0,
                 1 => 1,
-                _ => self.chance.below(4),
+                _ => self.rng.below(4),
             };
             survivals.push(match draw {
                 0 => Survival::Lost,
                 1 => Survival::Whole,
-                _ => Survival::Torn { seed: self.chance.draw(), blocks: draw == 3 },
+                _ => Survival::Torn { seed: self.rng.draw(), blocks: draw == 3 },
             });
         }
         self.crash_with(&survivals);
@@ -290,8 +290,8 @@ impl SimDisk {
         for (write, survival) in unflushed.iter().zip(survivals) {
             let sectors = write.data.len() / SECTOR_BYTES;
             let mut torn = match survival {
-                Survival::Torn { seed, .. } => Chance::new(*seed),
-                _ => Chance::new(0),
+                Survival::Torn { seed, .. } => SeededRng::new(*seed),
+                _ => SeededRng::new(0),
             };
             let mut kept = false;
             for sector in 0..sectors {
@@ -321,7 +321,7 @@ impl SimDisk {
     /// are forgotten.
     pub fn kill(&mut self) {
         let mut unflushed = std::mem::take(&mut self.unflushed);
-        unflushed.retain(|write| write.completed || self.chance.below(2) == 0);
+        unflushed.retain(|write| write.completed || self.rng.below(2) == 0);
         self.current = self.durable.clone();
         for write in &mut unflushed {
             write.completed = true;
@@ -367,11 +367,11 @@ impl SimDisk {
             return Work::Fail(DiskError::NoArea(area));
         }
         self.trace_moment();
-        if self.chance.per_million(self.faults.lost_write) {
+        if self.rng.per_million(self.faults.lost_write) {
             return Work::Write { unflushed: None, durable: false };
         }
         let mut offset = offset;
-        if self.chance.per_million(self.faults.misdirected_write)
+        if self.rng.per_million(self.faults.misdirected_write)
             && self.exists(area, offset + (data.len() + BLOCK_BYTES) as u64)
         {
             offset += BLOCK_BYTES as u64;
@@ -379,7 +379,7 @@ impl SimDisk {
         copy_in(&mut self.current, area, offset, &data);
         let id = self.next_write;
         self.next_write += 1;
-        let fails = self.is_planned_failure(SimOp::Write) || self.chance.per_million(self.faults.write_error);
+        let fails = self.is_planned_failure(SimOp::Write) || self.rng.per_million(self.faults.write_error);
         let data = Arc::new(data);
         self.unflushed.push(Unflushed { id, area, offset, data, completed: false, given_up: fails });
         if fails { Work::Fail(DiskError::Errno(EIO)) } else { Work::Write { unflushed: Some(id), durable } }
@@ -388,13 +388,13 @@ impl SimDisk {
     /// Makes these writes durable, or gives them up.
     fn finish_sync(&mut self, writes: &[u64]) -> Result<(), DiskError> {
         self.trace_moment();
-        if self.is_planned_failure(SimOp::Sync) || self.chance.per_million(self.faults.sync_error) {
+        if self.is_planned_failure(SimOp::Sync) || self.rng.per_million(self.faults.sync_error) {
             for write in self.unflushed.iter_mut().filter(|write| writes.contains(&write.id)) {
                 write.given_up = true;
             }
             return Err(DiskError::Errno(EIO));
         }
-        if self.chance.per_million(self.faults.lying_sync) {
+        if self.rng.per_million(self.faults.lying_sync) {
             return Ok(());
         }
         let unflushed = std::mem::take(&mut self.unflushed);
@@ -423,7 +423,7 @@ impl SimDisk {
                 Ok(Done::Written)
             }
             Work::Read { area, offset, mut buffer } => {
-                if self.is_planned_failure(SimOp::Read) || self.chance.per_million(self.faults.read_error) {
+                if self.is_planned_failure(SimOp::Read) || self.rng.per_million(self.faults.read_error) {
                     return Err(DiskError::Errno(EIO));
                 }
                 copy_out(&self.current, area, offset, &mut buffer);
@@ -517,11 +517,11 @@ impl Disk for SimDisk {
         let before = completions.len();
         // Each call completes a part of what is in flight, so that orders vary and crashes between are possible.
         while !self.in_flight.is_empty() {
-            let index = if self.shuffle { self.chance.below(self.in_flight.len() as u64) as usize } else { 0 };
+            let index = if self.shuffle { self.rng.below(self.in_flight.len() as u64) as usize } else { 0 };
             let (id, work) = self.in_flight.remove(index).expect("the index is below the length");
             let result = self.finish(work);
             completions.push(Completion { id, result });
-            if self.shuffle && self.chance.below(4) == 0 {
+            if self.shuffle && self.rng.below(4) == 0 {
                 break;
             }
         }

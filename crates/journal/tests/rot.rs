@@ -3,7 +3,7 @@
 
 use crate::harness;
 use crate::harness::{IDENTITY, World, formatted, options};
-use plinth_journal::sim::Chance;
+use plinth_journal::sim::SeededRng;
 use plinth_journal::*;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -12,21 +12,21 @@ use std::collections::BTreeMap;
 const CASES: u32 = 400;
 
 /// Flips bits or fills blocks with noise at random places.
-fn damage(disk: &mut SimDisk, chance: &mut Chance) {
+fn damage(disk: &mut SimDisk, rng: &mut SeededRng) {
     let segments = disk.segments();
-    for _ in 0..1 + chance.below(4) {
-        let (area, bytes) = match chance.below(8) {
+    for _ in 0..1 + rng.below(4) {
+        let (area, bytes) = match rng.below(8) {
             0 => (Area::Super, SUPER_BYTES),
             _ => {
-                let (segment, bytes) = segments[chance.below(segments.len() as u64) as usize];
+                let (segment, bytes) = segments[rng.below(segments.len() as u64) as usize];
                 (Area::Segment(segment), bytes)
             }
         };
         // Mostly at the front of a block, where heads are.
-        let block = chance.below(bytes / 4096) * 4096;
-        let within = if chance.below(3) == 0 { chance.below(4096) } else { chance.below(200) };
-        for byte in 0..[1, 1, 64][chance.below(3) as usize] {
-            disk.rot(area, (block + within + byte).min(bytes - 1), chance.draw() as u8);
+        let block = rng.below(bytes / 4096) * 4096;
+        let within = if rng.below(3) == 0 { rng.below(4096) } else { rng.below(200) };
+        for byte in 0..[1, 1, 64][rng.below(3) as usize] {
+            disk.rot(area, (block + within + byte).min(bytes - 1), rng.draw() as u8);
         }
     }
 }
@@ -38,7 +38,7 @@ fn check(seed: u64, steps: &[harness::Step]) -> Result<(), String> {
     let mut disk = world.disk.take().unwrap();
     world.journal = None;
     let floor = Recovery::start(disk.clone(), Some(IDENTITY)).map_err(|error| error.to_string())?.floor();
-    damage(&mut disk, &mut Chance::new(seed ^ 0xbad));
+    damage(&mut disk, &mut SeededRng::new(seed ^ 0xbad));
     // Two rotten superblocks may outvote nothing: a refusal is an answer too.
     let Ok(mut recovery) = Recovery::start(disk, Some(IDENTITY)) else { return Ok(()) };
     let mut found = BTreeMap::new();

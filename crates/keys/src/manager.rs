@@ -1,7 +1,7 @@
-//! The key manager (`Keeper`): rotates and destroys key-encryption keys (KEKs), and carries out shreds, which make data
+//! The key manager: rotates and destroys key-encryption keys (KEKs), and carries out shreds, which make data
 //! unreadable by destroying its keys.
 //!
-//! Every metadata node runs a [`Keeper`], which is idle unless that node leads the system group. It keeps no state that
+//! Every metadata node runs a [`KeyManager`], which is idle unless that node leads the system group. It keeps no state that
 //! the next leader needs. Each step may be done twice, even by a former leader that does not yet know that it was
 //! replaced.
 
@@ -20,7 +20,7 @@ use steps::Steps;
 pub use retired::KEK_AGE_MS_MAX;
 
 /// Rotates and destroys KEKs.
-pub struct Keeper {
+pub struct KeyManager {
     /// The node's voter.
     pub meta: MetaNode,
     /// Its KMS.
@@ -31,10 +31,10 @@ pub struct Keeper {
     pub speed: u64,
 }
 
-impl Keeper {
+impl KeyManager {
     /// Works until it is dropped.
     pub fn run(self) -> BoxFuture<'static, ()> {
-        let Keeper { meta, keys, client, speed } = self;
+        let KeyManager { meta, keys, client, speed } = self;
         let steps = Steps { meta, keys, client, speed: speed.max(1) };
         // Side by side: a pass through a large bucket delays no other kind of work.
         Box::pin(async move {

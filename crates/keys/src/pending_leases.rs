@@ -1,4 +1,4 @@
-//! Coalesces and bounds the requests for key leases (`Loans`) while the KMS is creating or unwrapping their KEKs.
+//! Coalesces and bounds the requests for key leases while the KMS is creating or unwrapping their KEKs.
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
@@ -10,34 +10,36 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Most KEKs of buckets that are being made or unwrapped at a time. The KEK of the secrets, without which nobody can sign a
 /// request, waits for no more than these.
-const LOANS_AT_A_TIME_MAX: usize = 16;
+const KEY_LEASES_AT_A_TIME_MAX: usize = 16;
 
 type Name = (KekScope, Option<u32>);
-type Loan = Shared<BoxFuture<'static, Result<Reply, Failure>>>;
+type PendingLease = Shared<BoxFuture<'static, Result<Reply, Failure>>>;
 
-/// The loans that are under way. Whoever asks again, or for the same, waits for the same work.
+/// The key leases that are under way. Whoever asks again, or for the same, waits for the same work.
 #[derive(Clone, Default)]
-pub struct Loans(Arc<Mutex<BTreeMap<Name, Loan>>>);
+pub struct PendingLeases(Arc<Mutex<BTreeMap<Name, PendingLease>>>);
 
-impl Loans {
+impl PendingLeases {
     /// Returns the work for a query, and begins it unless it is under way; nothing if too much is.
     pub fn join(
         &self,
         query: &KekQuery,
         work: impl Future<Output = Result<Reply, Failure>> + Send + 'static,
-    ) -> Option<Loan> {
+    ) -> Option<PendingLease> {
         let (name, all) = ((query.scope, query.version), self.clone());
-        let mut loans = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !loans.contains_key(&name) && (query.scope == KekScope::Secrets || loans.len() < LOANS_AT_A_TIME_MAX) {
+        let mut key_leases = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !key_leases.contains_key(&name)
+            && (query.scope == KekScope::Secrets || key_leases.len() < KEY_LEASES_AT_A_TIME_MAX)
+        {
             let task = tokio::spawn(async move {
                 let reply = work.await;
                 all.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
                 reply
             });
             let stopped = |_| Err(Failure::new(FailureKind::Unavailable, "the node is stopping"));
-            loans.insert(name, task.map(move |done| done.unwrap_or_else(stopped)).boxed().shared());
+            key_leases.insert(name, task.map(move |done| done.unwrap_or_else(stopped)).boxed().shared());
         }
-        loans.get(&name).cloned()
+        key_leases.get(&name).cloned()
     }
 }
 
@@ -49,19 +51,22 @@ mod tests {
 
     #[tokio::test]
     async fn one_kek_is_unwrapped_once_at_a_time_and_buckets_leave_room_for_the_secrets() {
-        let loans = Loans::default();
+        let key_leases = PendingLeases::default();
         let of = |bucket| KekQuery { scope: KekScope::Bucket(BucketId(bucket)), version: None };
         let answer = |kind| std::future::ready(Ok(Reply::Absent(kind)));
-        let first = loans.join(&of(0), answer(RefusalKind::NoSuchKek)).unwrap();
+        let first = key_leases.join(&of(0), answer(RefusalKind::NoSuchKek)).unwrap();
         assert!(
-            (1..LOANS_AT_A_TIME_MAX as u64).all(|bucket| loans.join(&of(bucket), std::future::pending()).is_some())
+            (1..KEY_LEASES_AT_A_TIME_MAX as u64)
+                .all(|bucket| key_leases.join(&of(bucket), std::future::pending()).is_some())
         );
-        assert!(loans.join(&of(100), std::future::pending()).is_none());
+        assert!(key_leases.join(&of(100), std::future::pending()).is_none());
         assert!(
-            loans.join(&KekQuery { scope: KekScope::Secrets, version: None }, answer(RefusalKind::Invalid)).is_some()
+            key_leases
+                .join(&KekQuery { scope: KekScope::Secrets, version: None }, answer(RefusalKind::Invalid))
+                .is_some()
         );
-        assert_eq!(loans.join(&of(0), answer(RefusalKind::Invalid)).unwrap().await, first.await);
+        assert_eq!(key_leases.join(&of(0), answer(RefusalKind::Invalid)).unwrap().await, first.await);
         tokio::task::yield_now().await;
-        assert!(loans.join(&of(100), std::future::pending()).is_some());
+        assert!(key_leases.join(&of(100), std::future::pending()).is_some());
     }
 }

@@ -17,6 +17,7 @@ pub(crate) fn deadline() -> Instant {
     Instant::now() + REQUEST_TIME_MAX
 }
 
+/// Returns the failure for a reply of another kind than the `wanted` one.
 pub fn unexpected(wanted: &str) -> Failure {
     Failure::new(FailureKind::Internal, format!("unexpected answer: {wanted}"))
 }

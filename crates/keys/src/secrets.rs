@@ -57,7 +57,7 @@ impl SecretKeys<'_> {
             return Ok(self.first.cloned());
         }
         match self.keys.lend(self.meta, KekQuery { scope: KekScope::Secrets, version }, deadline).await? {
-            Reply::Kek(loan) => Ok(Some(WrappingKey::new(loan.version, &*loan.key))),
+            Reply::Kek(key_lease) => Ok(Some(WrappingKey::new(key_lease.version, &*key_lease.key))),
             Reply::Absent(RefusalKind::NoSuchKek) => Ok(None),
             _ => Err(conflict("the KMS is not available; see plinth kms show".into())),
         }

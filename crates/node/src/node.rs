@@ -24,7 +24,7 @@ use plinth_client::{Client, ClientConfig};
 use plinth_gateway::{Gateway, GatewayConfig};
 use plinth_iam::secret::{WrappingKey, draw};
 use plinth_jobs::{Maintenance, Runner};
-use plinth_keys::manager::Keeper;
+use plinth_keys::manager::KeyManager;
 use plinth_meta::{Env, MetaConfig, MetaLimits, MetaNode};
 use plinth_protocol::cluster::map::{FEATURE_LEVEL, Feature, State};
 use plinth_protocol::meta::{ClusterCommand, Command, DiskDetails, SetNodeState};
@@ -524,7 +524,7 @@ async fn keep_level(client: Client, memory: Arc<Memory>, mut stop: watch::Receiv
 async fn keep_keys(client: Client, parts: Arc<Parts>, speed: u64, mut stop: watch::Receiver<bool>) {
     let Some((meta, keys)) = parts.meta.get().zip(parts.keys.get()) else { return };
     tokio::select! {
-        () = Keeper { meta: meta.clone(), keys: keys.clone(), client: client.clone(), speed }.run() => {}
+        () = KeyManager { meta: meta.clone(), keys: keys.clone(), client: client.clone(), speed }.run() => {}
         () = parts.kms_probe.watch(keys, meta, &client) => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }

@@ -82,8 +82,8 @@ pub struct Parts {
     pub restart: tokio::sync::Notify,
     disk_reports: DiskReports,
     repair: RepairService,
-    floors: old_copies::Floors,
-    loans: plinth_keys::pending_leases::Loans,
+    old_copies: old_copies::OldCopyGuard,
+    key_leases: plinth_keys::pending_leases::PendingLeases,
 }
 
 /// A node's metrics. They refer to its parts, which therefore must not keep them alive.
@@ -174,7 +174,7 @@ impl Parts {
                 let peers = started(&self.peers, "storage")?;
                 peers.check_data(&request.caller, request.certificate.as_deref(), request.deadline).await?;
                 let storage = started(&self.storage, "storage")?;
-                let (reply, payload) = match self.floors.admit(&header)? {
+                let (reply, payload) = match self.old_copies.admit(&header)? {
                     None => storage.handle(header, request.payload, request.deadline).await?,
                     Some(copies) => Box::pin(copies.delete(storage, peers.client(), header, request.deadline)).await?,
                 };

@@ -126,13 +126,13 @@ impl Cluster {
 
     /// Has a metadata node rotate and destroy keys, with waiting times that pass `speed` times as fast, until the task is
     /// aborted. That must be before the node stops.
-    pub async fn start_keeper(&self, node: NodeId, speed: u64) -> tokio::task::JoinHandle<()> {
+    pub async fn start_key_manager(&self, node: NodeId, speed: u64) -> tokio::task::JoinHandle<()> {
         let parts = &self.nodes[&node].service.parts;
         let (meta, keys) = parts.meta.get().cloned().zip(parts.keys.get().cloned()).expect("it is a metadata node");
         let link = self.link(identity(&self.map, self.map.node(node).expect("the node is in the founding map")));
         let config = client_config(&self.map, node, &env(), u64::from_le_bytes(plinth_iam::secret::draw()));
         let client = Client::connect(config, link).await.expect("the cluster answers");
-        tokio::spawn(plinth_keys::manager::Keeper { meta, keys, client, speed }.run())
+        tokio::spawn(plinth_keys::manager::KeyManager { meta, keys, client, speed }.run())
     }
 
     /// Returns the folder of a metadata node.

@@ -1,7 +1,7 @@
 //! Simulated disks, with latency and faults. Their contents survive a crash of their machine.
 
 use crate::trace::Trace;
-use plinth_journal::sim::{Chance, SimFaults};
+use plinth_journal::sim::{SeededRng, SimFaults};
 use plinth_journal::{
     Action, Area, Completion, Disk, Disks, JournalError, Operation, Recovery, SegmentIndex, SimDisk, Waker,
 };
@@ -219,7 +219,7 @@ impl Disks for SimDisks {
         }
         self.mark(folder).map_err(failed)?;
         let mut media = lock(&self.media);
-        let seed = Chance::new(self.seed ^ media.len() as u64).draw();
+        let seed = SeededRng::new(self.seed ^ media.len() as u64).draw();
         let disk = SimDisk::new(seed, SEGMENTS_MAX);
         let medium = Arc::new(Mutex::new(Medium { disk, is_open: false, is_slow: false, is_writing: false }));
         media.insert(folder.to_owned(), medium.clone());

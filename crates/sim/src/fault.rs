@@ -3,7 +3,7 @@
 use crate::disk::Ailment;
 use crate::replica::Replica;
 use crate::{Shape, World};
-use plinth_journal::sim::Chance;
+use plinth_journal::sim::SeededRng;
 use plinth_protocol::NodeId;
 use plinth_protocol::meta::{AdminRequest, DrainOrder, PlanOrder, RebalanceOrder};
 use plinth_protocol::stripe::Code;
@@ -132,8 +132,8 @@ const DRIFT_PPM_MAX: u64 = 50_000;
 
 impl Fault {
     /// Draws a fault of a cluster of this shape.
-    pub(crate) fn draw(chance: &mut Chance, shape: &Shape) -> Fault {
-        let mut below = |bound| chance.below(bound);
+    pub(crate) fn draw(rng: &mut SeededRng, shape: &Shape) -> Fault {
+        let mut below = |bound| rng.below(bound);
         let node = NodeId(1 + below(shape.metas + shape.storages));
         match below(20) {
             0..3 => Fault::PowerCut(node),

@@ -4,7 +4,7 @@ use crate::disk::{SimDisks, Speed};
 use crate::executor::Inline;
 use crate::trace::Trace;
 use plinth_journal::Host;
-use plinth_journal::sim::Chance;
+use plinth_journal::sim::SeededRng;
 use plinth_meta::{Env, Fate, Files, SimFiles};
 use plinth_state::{AppliedBatch, Database, Databases, MemoryDatabases, MemoryStore, StateError};
 use std::collections::BTreeMap;
@@ -131,10 +131,10 @@ impl Machine {
     }
 
     /// Cuts the power: of what is not durable any part survives.
-    pub(crate) fn lose_power(&self, chance: &mut Chance) {
+    pub(crate) fn lose_power(&self, rng: &mut SeededRng) {
         lock(&self.open).clear();
         self.disks.crash();
-        self.files.crash(|| [Fate::Lost, Fate::Kept, Fate::Torn][chance.below(3) as usize]);
+        self.files.crash(|| [Fate::Lost, Fate::Kept, Fate::Torn][rng.below(3) as usize]);
     }
 
     /// Ends the process: the machine keeps what it has taken.

@@ -3,7 +3,7 @@
 use crate::kms::MemoryKms;
 use plinth_client::{Client, ClientConfig};
 use plinth_iam::kms::Kms;
-use plinth_journal::sim::Chance;
+use plinth_journal::sim::SeededRng;
 use plinth_keys::service::KeyService;
 use plinth_meta::{Env, MetaConfig, MetaLimits, MetaNode};
 use plinth_node::certificates::peers::PeerCheck;
@@ -123,8 +123,8 @@ pub(crate) fn disk_folder(folder: &Path, node: NodeId) -> PathBuf {
 pub(crate) fn client_config(map: &ClusterMap, node: NodeId, env: &Env, seed: u64) -> ClientConfig {
     let metas = map.nodes.iter().filter(|node| node.roles.contains(&Role::Meta));
     let peers = metas.map(|node| Peer { node: node.node, incarnation: None, address: node.address.clone() });
-    let mut chance = Chance::new(seed);
-    let seed = std::array::from_fn(|_| chance.draw() as u8);
+    let mut rng = SeededRng::new(seed);
+    let seed = std::array::from_fn(|_| rng.draw() as u8);
     let mut config = ClientConfig::new(node, peers.collect(), env.clock.clone(), seed);
     config.connect_timeout = Duration::from_secs(20);
     config

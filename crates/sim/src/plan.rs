@@ -12,7 +12,7 @@ use crate::recorder::Records;
 use crate::trace::Trace;
 use crate::{Shape, Speed, Weather, Workload, World};
 use plinth_history::{Bounds, History, Report, check};
-use plinth_journal::sim::Chance;
+use plinth_journal::sim::SeededRng;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{NodeId, Role};
 use std::fmt;
@@ -95,8 +95,8 @@ impl Plan {
     /// Draws a run. One fault lasts at a time, so that a minority of voters and one fragment of a stripe are gone at most;
     /// only a power cut everywhere takes more, and leaves what was durable.
     pub fn draw(seed: u64) -> Plan {
-        let mut chance = Chance::new(seed);
-        let mut one_of = |count: u64| chance.below(count);
+        let mut rng = SeededRng::new(seed);
+        let mut one_of = |count: u64| rng.below(count);
         let (storages, code) = [(3, Code::new(1, 2)), (5, Code::new(3, 2)), (6, Code::new(3, 2))][one_of(3) as usize];
         let (metas, shards) = ([1, 3, 3, 3][one_of(4) as usize], [1, 4][one_of(2) as usize]);
         let shape = Shape { metas, storages, code, fragment_bytes_max: 256 << 10, shards };
@@ -116,9 +116,9 @@ impl Plan {
         let loss = Plan::draw_loss(seed, &shape);
         let end = loss.map_or(RUN, |loss| loss.begins - LOST_BEFORE_END);
         while begins < end && events.len() < 12 {
-            let lasts = Duration::from_millis(1 + chance.below(8_000));
-            events.push(Event { number: 0, begins, lasts, fault: Fault::draw(&mut chance, &shape) });
-            begins += lasts + Duration::from_millis(500 + chance.below(8_000));
+            let lasts = Duration::from_millis(1 + rng.below(8_000));
+            events.push(Event { number: 0, begins, lasts, fault: Fault::draw(&mut rng, &shape) });
+            begins += lasts + Duration::from_millis(500 + rng.below(8_000));
         }
         let drain = Plan::draw_before_fault(seed ^ DRAIN, DRAINS_ONE_IN, Fault::Drain, &shape, &events);
         let rebalance = Plan::draw_before_fault(seed ^ REBALANCE, REBALANCES_ONE_IN, Fault::Rebalance, &shape, &events);
@@ -137,12 +137,12 @@ impl Plan {
 
     /// Draws whether a cluster that has a disk to spare loses one for good, after all other faults.
     fn draw_loss(seed: u64, shape: &Shape) -> Option<Event> {
-        let mut chance = Chance::new(seed ^ LOSS);
-        let node = NodeId(1 + shape.metas + chance.below(shape.storages));
+        let mut rng = SeededRng::new(seed ^ LOSS);
+        let node = NodeId(1 + shape.metas + rng.below(shape.storages));
         let can_spare = shape.storages > shape.code.width() as u64;
         let lasts = LOST_BEFORE_END;
         let event = Event { number: 0, begins: RUN - lasts, lasts, fault: Fault::LostDisk(node) };
-        (can_spare && chance.below(LOSES_DISK_ONE_IN) == 0).then_some(event)
+        (can_spare && rng.below(LOSES_DISK_ONE_IN) == 0).then_some(event)
     }
 
     /// Draws whether something happens to a storage node just before one of the faults. Its effect lasts while they go on.
@@ -153,11 +153,11 @@ impl Plan {
         shape: &Shape,
         events: &[Event],
     ) -> Option<Event> {
-        let mut chance = Chance::new(seed);
-        let fault = fault(NodeId(1 + shape.metas + chance.below(shape.storages)));
-        let before = events.get(chance.below(events.len().max(1) as u64) as usize)?;
+        let mut rng = SeededRng::new(seed);
+        let fault = fault(NodeId(1 + shape.metas + rng.below(shape.storages)));
+        let before = events.get(rng.below(events.len().max(1) as u64) as usize)?;
         let event = Event { number: 0, begins: before.begins - BEFORE_FAULT, lasts: Duration::ZERO, fault };
-        (chance.below(one_in) == 0).then_some(event)
+        (rng.below(one_in) == 0).then_some(event)
     }
 
     /// Returns the node whose disk gets its first slots by a rebalance.

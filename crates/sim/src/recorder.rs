@@ -5,7 +5,7 @@ use crate::trace::Trace;
 use md5::{Digest, Md5};
 use plinth_client::{Client, DataKey};
 use plinth_history::{History, Input, Operation, Outcome, Output, Verb};
-use plinth_journal::sim::Chance;
+use plinth_journal::sim::SeededRng;
 use plinth_protocol::meta::{
     ClientToken, Command, CompletePart, CompleteUpload, CreateUpload, DeleteObject, Expectation, ExpectationKind,
     ListQuery, ObjectCommand, ObjectQuery, Outcome as Decided, PutObject, PutPart, Query, RefusalKind, Reply,
@@ -80,10 +80,10 @@ fn status(status: u16) -> Output {
 
 /// The bytes of a write: they tell their writer and its serial number, and no two writes have the same.
 pub(crate) fn content(client: u32, serial: u64, size: usize) -> Vec<u8> {
-    let mut chance = Chance::new(u64::from(client) << 32 | serial);
+    let mut rng = SeededRng::new(u64::from(client) << 32 | serial);
     let mut bytes = format!("{client}.{serial};").into_bytes();
     while bytes.len() < size {
-        bytes.extend_from_slice(&chance.draw().to_le_bytes());
+        bytes.extend_from_slice(&rng.draw().to_le_bytes());
     }
     bytes
 }

@@ -7,7 +7,7 @@ use crate::recorder::{BUCKET, Condition, Recorder, Records, content};
 use plinth_client::Client;
 use plinth_client::saga::{self, Groups};
 use plinth_history::Verb;
-use plinth_journal::sim::Chance;
+use plinth_journal::sim::SeededRng;
 use plinth_protocol::meta::{Command, CreateBucket, Outcome};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::{BucketId, Failure, GroupId};
@@ -41,7 +41,7 @@ impl World {
         for number in 1..=workload.clients {
             let seed = self.draw();
             self.recording(number, records, durability, async move |recorder| {
-                recorder.work(workload, Chance::new(seed)).await;
+                recorder.work(workload, SeededRng::new(seed)).await;
             });
         }
     }
@@ -133,26 +133,26 @@ impl Groups for Shards<'_> {
 }
 
 impl Recorder {
-    async fn work(&self, workload: Workload, mut chance: Chance) {
+    async fn work(&self, workload: Workload, mut rng: SeededRng) {
         let end = Instant::now() + workload.lasts;
         let mut serial = 0;
         while Instant::now() < end {
             serial += 1;
-            self.request(&key_name(chance.below(workload.keys)), serial, &mut chance).await;
+            self.request(&key_name(rng.below(workload.keys)), serial, &mut rng).await;
             // As the background work of a gateway does with the damage that its reads have met.
             self.client.mend().await;
-            let pause_us = chance.below(workload.pause_max.as_micros() as u64 + 1);
+            let pause_us = rng.below(workload.pause_max.as_micros() as u64 + 1);
             tokio::time::sleep(Duration::from_micros(pause_us)).await;
         }
     }
 
-    async fn request(&self, key: &str, serial: u64, chance: &mut Chance) {
+    async fn request(&self, key: &str, serial: u64, rng: &mut SeededRng) {
         let conditions = [Condition::None, Condition::None, Condition::Absent, Condition::Matches];
-        let condition = conditions[chance.below(4) as usize];
-        let size = SIZES[chance.below(SIZES.len() as u64) as usize];
+        let condition = conditions[rng.below(4) as usize];
+        let size = SIZES[rng.below(SIZES.len() as u64) as usize];
         let bytes = || content(self.number, serial, size);
-        match chance.below(20) {
-            0..7 => self.put(key, &bytes(), condition, chance.below(3) == 0).await,
+        match rng.below(20) {
+            0..7 => self.put(key, &bytes(), condition, rng.below(3) == 0).await,
             7 => self.upload(key, &bytes(), condition).await,
             8..11 => self.delete(key, condition).await,
             11..18 => self.get(key, Verb::Get).await,

@@ -14,7 +14,7 @@ use crate::trace::Trace;
 use plinth_client::{Client, ClientConfig};
 use plinth_jobs::{Maintenance, RepackWorker, Runner};
 use plinth_journal::JournalError;
-use plinth_journal::sim::Chance;
+use plinth_journal::sim::SeededRng;
 use plinth_meta::MetaLimits;
 use plinth_node::service::NodeService;
 use plinth_protocol::cluster::map::ClusterMap;
@@ -115,7 +115,7 @@ pub struct Weather {
 /// What decides about each message that no single cut stops.
 struct Sky {
     weather: Weather,
-    chance: Chance,
+    rng: SeededRng,
     /// Nodes whose messages wait, each until when.
     held: BTreeMap<NodeId, u64>,
     lines: crate::line::Lines,
@@ -141,7 +141,7 @@ pub struct World {
     last_ns: Rc<Cell<u64>>,
     /// How many fragments have had a bit flipped.
     pub(crate) rotten_fragments: u64,
-    chance: Chance,
+    rng: SeededRng,
     /// What clients will do from the next step on.
     clients: Vec<LocalFuture>,
     /// The KMS of all metadata nodes.
@@ -180,16 +180,16 @@ impl World {
         trace: Trace,
         change: fn(&mut MetaLimits),
     ) -> World {
-        let mut chance = Chance::new(seed);
+        let mut rng = SeededRng::new(seed);
         let nodes = (1..=shape.metas + shape.storages).map(NodeId).chain([CLIENT_NODE]);
         let machines: BTreeMap<NodeId, Machine> =
-            nodes.map(|node| (node, Machine::new(chance.draw(), speed, trace.about(node)))).collect();
+            nodes.map(|node| (node, Machine::new(rng.draw(), speed, trace.about(node)))).collect();
         let map = Arc::new(found(&shape, new, Path::new(FOLDER), |node| machines[&node].host()));
         let mut builder = turmoil::Builder::new();
-        builder.tick_duration(STEP).simulation_duration(RUN_MAX).rng_seed(chance.draw());
+        builder.tick_duration(STEP).simulation_duration(RUN_MAX).rng_seed(rng.draw());
         let sky = Sky {
             weather: Weather::default(),
-            chance: Chance::new(chance.draw()),
+            rng: SeededRng::new(rng.draw()),
             held: BTreeMap::new(),
             lines: Default::default(),
             deletes: Vec::new(),
@@ -205,7 +205,7 @@ impl World {
             wall_ms: Arc::new(AtomicU64::new(START_MS)),
             last_ns: Rc::default(),
             rotten_fragments: 0,
-            chance,
+            rng,
             clients: Vec::new(),
             failed: Rc::default(),
             kms: Arc::default(),
@@ -268,7 +268,7 @@ impl World {
     /// Makes a node's machine a host; turmoil runs this again at each restart.
     fn add(&mut self, node: NodeId, change: fn(&mut MetaLimits)) {
         let (machines, services, map) = (self.machines.clone(), self.services.clone(), self.map.clone());
-        let (wall_ms, network, seed) = (self.wall_ms.clone(), self.network.clone(), self.chance.draw());
+        let (wall_ms, network, seed) = (self.wall_ms.clone(), self.network.clone(), self.rng.draw());
         let (failed, kms) = (self.failed.clone(), self.kms.clone());
         self.sim.host(self.name(node), move || {
             let (machines, services, map) = (machines.clone(), services.clone(), map.clone());
@@ -281,7 +281,7 @@ impl World {
                     env: machine.env(&wall_ms),
                     folder: FOLDER.into(),
                     link: Arc::new(network.link(identity.clone())),
-                    seed: Chance::new(seed ^ machine.count_start()).draw(),
+                    seed: SeededRng::new(seed ^ machine.count_start()).draw(),
                     limits: limits(),
                     map_refresh_every: Some(STALE_MAP),
                     bytes_in_flight_max: BYTES_IN_FLIGHT_MAX,
@@ -307,8 +307,8 @@ impl World {
 
     /// Returns how a client reaches the cluster from a machine.
     fn client_config(&mut self, machine: &Machine) -> ClientConfig {
-        let mut config = client_config(&self.map, CLIENT_NODE, &machine.env(&self.wall_ms), self.chance.draw());
-        if self.chance.below(FRESH_MAP_ONE_IN) > 0 {
+        let mut config = client_config(&self.map, CLIENT_NODE, &machine.env(&self.wall_ms), self.rng.draw());
+        if self.rng.below(FRESH_MAP_ONE_IN) > 0 {
             config.map_refresh_every = STALE_MAP;
         }
         config.fill_in_after = Duration::from_secs(1);
@@ -340,7 +340,7 @@ impl World {
     /// Cuts the power of a node: it stops in the middle of everything.
     pub fn crash(&mut self, node: NodeId) {
         self.stop(node);
-        self.machines[&node].lose_power(&mut self.chance);
+        self.machines[&node].lose_power(&mut self.rng);
     }
 
     /// Ends the process of a node; the machine keeps what it has taken.
@@ -396,7 +396,7 @@ impl World {
 
     /// Draws a number from the world's seed.
     pub fn draw(&mut self) -> u64 {
-        self.chance.draw()
+        self.rng.draw()
     }
 
     /// Returns a clock, in nanoseconds since the start, that all hosts can share: no two readings are the same, and of
@@ -525,8 +525,8 @@ impl Sky {
         let until = [passage.from, passage.to].iter().filter_map(|node| self.held.get(node)).max();
         let held = Duration::from_millis(until.map_or(0, |until| until.saturating_sub(now_ms)));
         let held = held + self.lines.pass(passage, Duration::from_millis(now_ms) + held);
-        let delay_us = self.chance.below(self.weather.delay_max.as_micros() as u64 + 1);
-        match self.chance.below(1_000_000) < self.weather.lost {
+        let delay_us = self.rng.below(self.weather.delay_max.as_micros() as u64 + 1);
+        match self.rng.below(1_000_000) < self.weather.lost {
             true => Fault::Lose,
             false => Fault::Delay(held + Duration::from_micros(delay_us)),
         }

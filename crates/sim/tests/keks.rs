@@ -31,7 +31,7 @@ struct Test {
     cluster: Cluster,
     gateway: Client,
     operator: Client,
-    keeper: JoinHandle<()>,
+    key_manager: JoinHandle<()>,
 }
 
 async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
@@ -57,18 +57,18 @@ impl Test {
         cluster.stop_node(META).await;
         cluster.start_node(META).await;
         let (gateway, operator) = (cluster.client().await, cluster.operator_over(|link| link).await);
-        let keeper = cluster.start_keeper(META, speed).await;
-        Test { cluster, gateway, operator, keeper }
+        let key_manager = cluster.start_key_manager(META, speed).await;
+        Test { cluster, gateway, operator, key_manager }
     }
 
-    async fn restart_keeper(&mut self) {
-        self.keeper.abort();
-        self.keeper = self.cluster.start_keeper(META, SPEED).await;
+    async fn restart_key_manager(&mut self) {
+        self.key_manager.abort();
+        self.key_manager = self.cluster.start_key_manager(META, SPEED).await;
     }
 
     async fn stop(mut self) {
-        self.keeper.abort();
-        let _ = (&mut self.keeper).await;
+        self.key_manager.abort();
+        let _ = (&mut self.key_manager).await;
         for node in self.cluster.map.nodes.clone() {
             self.cluster.stop_node(node.node).await;
         }
@@ -286,11 +286,11 @@ async fn everything_is_read_after_the_old_version_has_been_destroyed() {
     test.commit(bucket, "kms", test.begin(bucket, "kms", Protection::Kms(kms)).await).await;
     let late = test.begin(bucket, "late-large", Protection::Bucket).await;
     let complete = test.upload(bucket, "upload-large").await;
-    // A new keeper goes on with the job once the KMS is back.
+    // A new key manager goes on with the job once the KMS is back.
     test.cluster.kms.set_down(true);
     let job = test.rekey(KeyTarget::All).await;
     test.wait_days(1).await;
-    test.restart_keeper().await;
+    test.restart_key_manager().await;
     test.cluster.kms.set_down(false);
     let job = test.ended(job).await;
     assert_eq!(job.result.as_deref(), Some("buckets with a new KEK version: 2; DEKs wrapped anew: 8"));
@@ -327,11 +327,11 @@ async fn no_key_of_the_kms_opens_shredded_data_or_an_older_copy_of_its_rows() {
     test.cluster.kms.set_down(true);
     test.lift().await;
     test.reaches(job, ShredState::Destroying).await;
-    test.restart_keeper().await;
+    test.restart_key_manager().await;
     test.cluster.kms.set_down(false);
     let shred = test.reaches(job, ShredState::Done).await;
     assert!(!views.iter().any(|view| test.is_exposed(view, &rings)));
-    assert!(shred.ended.unwrap().at >= shred.destroyed.unwrap().after(KEEP.as_millis() as u64), "loans have ended");
+    assert!(shred.ended.unwrap().at >= shred.destroyed.unwrap().after(KEEP.as_millis() as u64), "leases have ended");
     assert_eq!(shred.buckets.iter().map(|of| (of.objects, of.bytes, of.keys.len())).next(), Some((2, 200_100, 2)));
     assert_eq!(test.read(bucket, "a", None).await.unwrap_err().text, KEK_DESTROYED);
     assert_eq!(test.gateway.kek(KekScope::Bucket(bucket), None).await.err().unwrap().text, KEK_DESTROYED);
@@ -395,7 +395,7 @@ async fn a_kek_is_rotated_after_a_year_without_an_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_loan_spares_the_kms_and_ends_while_that_is_down() {
+async fn a_key_lease_spares_the_kms_and_ends_while_that_is_down() {
     let test = Test::start(1).await;
     let bucket = test.bucket("busy", Vec::new()).await;
     test.put(bucket, "a").await;
@@ -404,10 +404,10 @@ async fn a_loan_spares_the_kms_and_ends_while_that_is_down() {
     for _ in 0..1000 {
         client.key_of(bucket, &view, None).await.unwrap();
     }
-    let loans = 1 + (began.elapsed().as_millis() / (KEEP / 2).as_millis()) as u64;
-    assert!((1..=loans).contains(&(test.cluster.kms.calls() - calls)));
+    let key_leases = 1 + (began.elapsed().as_millis() / (KEEP / 2).as_millis()) as u64;
+    assert!((1..=key_leases).contains(&(test.cluster.kms.calls() - calls)));
     test.cluster.kms.set_down(true);
-    let failure = until("the loan ends", async || client.key_of(bucket, &view, None).await.err()).await;
+    let failure = until("the lease ends", async || client.key_of(bucket, &view, None).await.err()).await;
     assert!(began.elapsed() >= KEEP && failure.kind == FailureKind::Unavailable, "{failure}");
     assert_eq!(client.default_key(bucket).await.err().map(|it| it.kind), Some(FailureKind::Unavailable));
     test.cluster.kms.set_down(false);

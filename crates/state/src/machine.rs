@@ -314,7 +314,7 @@ impl<S: Store> Reader<S> {
         Ok(next)
     }
 
-    /// Returns whether the archive is to be trimmed, or a backup domain dropped, at the group's present time.
+    /// Returns whether the archive is to be trimmed, or a backup agent dropped, at the group's present time.
     pub fn has_archive_work(&self, now: impl FnOnce() -> HybridTime) -> Result<bool, StateError> {
         crate::backup::grants::has_work(&self.store.view(), now)
     }

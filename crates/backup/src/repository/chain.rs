@@ -50,7 +50,7 @@ record! {
         1 => id: BackupId,
         /// The Merkle root of its blobs.
         2 => root: [u8; 32],
-        /// When it was made, by the backup domain's clock. The source has no say in it.
+        /// When it was made, by the backup agent's clock. The source has no say in it.
         3 => created_ms: u64,
         /// It restores any time from this one to `latest`.
         4 => earliest: HybridTime,

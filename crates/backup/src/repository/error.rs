@@ -26,7 +26,7 @@ pub enum RepositoryError {
     /// A file is refused.
     #[error(transparent)]
     Damaged(#[from] Problem),
-    /// The backup domain has destroyed this KEK.
+    /// The backup agent has destroyed this KEK.
     #[error("the KEK {0} was destroyed by plinth backup forget")]
     Forgotten(String),
     /// The cluster has been restored as another one, and is backed up no more.

@@ -31,7 +31,7 @@ const SEEN: &str = "seen/";
 /// How a repository is used.
 #[derive(Clone)]
 pub struct Options {
-    /// The backup domain's clock.
+    /// The backup agent's clock.
     pub clock: WallClock,
     /// For how many days object lock protects a backup. Locks end at midnight UTC, so they are extended once a day.
     pub lock_days: Option<u32>,

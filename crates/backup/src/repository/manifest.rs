@@ -50,7 +50,7 @@ pub struct Manifest {
     pub parent: Option<BackupId>,
     /// The Merkle root of its blobs.
     pub root: [u8; 32],
-    /// When it was made, by the backup domain's clock.
+    /// When it was made, by the backup agent's clock.
     pub created_ms: u64,
     /// How many blobs it has.
     pub blobs: u64,

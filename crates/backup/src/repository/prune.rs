@@ -27,7 +27,7 @@ type Period = fn(u64) -> String;
 
 /// Which backups a prune keeps: those that any rule keeps, the newest one, and those that are locked.
 ///
-/// Times are those of the backup domain's clock, in UTC. Periods without a backup don't count.
+/// Times are those of the backup agent's clock, in UTC. Periods without a backup don't count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keep {
     /// So many of the newest.

@@ -130,7 +130,7 @@ impl Reader {
         self.get_key(&key_of(id)).await
     }
 
-    /// Returns a KEK version; `Forgotten` if the backup domain has destroyed it.
+    /// Returns a KEK version; `Forgotten` if the backup agent has destroyed it.
     pub async fn kek(&self, name: KekName) -> Result<SecretKey> {
         Ok(self.repository.kek(&self.forgotten, name).await?.key)
     }

@@ -55,7 +55,7 @@ impl Client {
         name: &str,
     ) -> Decided<(BucketId, Derivation)> {
         let (origin, group) = (Origin { kind, parent: parent.bucket }, self.group_of(parent.bucket, ""));
-        let mut drawn = std::iter::repeat_with(|| BucketId(self.inner.chance.u64()));
+        let mut drawn = std::iter::repeat_with(|| BucketId(self.inner.rng.u64()));
         let bucket = drawn.find(|id| self.group_of(*id, "") == group).expect("the draws do not end");
         let create = CreateBucket {
             bucket,

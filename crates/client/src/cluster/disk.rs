@@ -188,7 +188,7 @@ impl Client {
             if failure.kind == FailureKind::Busy && waited < BUSY_WAIT_MAX {
                 self.inner.counters.busy_waits.add(1);
                 let told = Duration::from_millis(failure.retry_after_ms.unwrap_or(0));
-                let pause = self.inner.chance.jitter(told.clamp(BUSY_PAUSE_MIN, BUSY_PAUSE_MAX));
+                let pause = self.inner.rng.jitter(told.clamp(BUSY_PAUSE_MIN, BUSY_PAUSE_MAX));
                 waited += pause;
                 tokio::time::sleep(pause).await;
                 continue;

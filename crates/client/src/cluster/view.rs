@@ -2,7 +2,7 @@
 //! choice of a placement group for a new stripe.
 
 use crate::cluster::health::DiskHealth;
-use crate::rng::Chance;
+use crate::rng::SharedRng;
 use plinth_protocol::cluster::map::{ClusterMap, Feature, FragmentPlace, PlacementGroup, State, place_fragment};
 use plinth_protocol::cluster::map_changes::MapCursor;
 use plinth_protocol::meta::{DueDelete, LeftCopies, Query};
@@ -197,11 +197,11 @@ impl ClusterView {
     /// Chooses a placement group for a new stripe: two drawn by free space, then the one whose
     /// busiest disk is least loaded. Groups with disks that are down, struck, full or in `shunned`
     /// are taken only where no other exists, those with the fewest such disks first.
-    pub(crate) fn choose_pg(&self, chance: &Chance, now_ms: u64, shunned: &[DiskId]) -> Option<&PlacementGroup> {
+    pub(crate) fn choose_pg(&self, rng: &SharedRng, now_ms: u64, shunned: &[DiskId]) -> Option<&PlacementGroup> {
         let (_, total) = *self.open.last()?;
         let mut sound: Vec<&PlacementGroup> = Vec::with_capacity(2);
         for _ in 0..DRAWS_MAX {
-            let draw = chance.below(total);
+            let draw = rng.below(total);
             let pg = &self.map.pgs[self.open[self.open.partition_point(|&(_, sum)| sum <= draw)].0];
             if self.bad_disks(pg, now_ms, shunned) == (0, 0) {
                 sound.push(pg);
@@ -211,15 +211,15 @@ impl ClusterView {
             }
         }
         match sound[..] {
-            [] => self.choose_among_all(chance, now_ms, shunned),
+            [] => self.choose_among_all(rng, now_ms, shunned),
             [only] => Some(only),
             [one, other, ..] => Some(if self.load(one) <= self.load(other) { one } else { other }),
         }
     }
 
     /// Looks at every open group, from a random one on, for the fewest bad disks and then the least load.
-    fn choose_among_all(&self, chance: &Chance, now_ms: u64, shunned: &[DiskId]) -> Option<&PlacementGroup> {
-        let start = chance.below(self.open.len() as u64) as usize;
+    fn choose_among_all(&self, rng: &SharedRng, now_ms: u64, shunned: &[DiskId]) -> Option<&PlacementGroup> {
+        let start = rng.below(self.open.len() as u64) as usize;
         let (before, from) = self.open.split_at(start);
         let groups = from.iter().chain(before).map(|&(position, _)| &self.map.pgs[position]);
         groups.min_by_key(|pg| (self.bad_disks(pg, now_ms, shunned), self.load(pg)))

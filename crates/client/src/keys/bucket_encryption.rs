@@ -60,7 +60,7 @@ impl Client {
             }
         };
         let kek = self.kek(KekScope::Bucket(bucket.bucket), None).await?;
-        let key = kek.new_key(self.inner.chance.u64(), &Protection::Bucket);
+        let key = kek.new_key(self.inner.rng.u64(), &Protection::Bucket);
         kek.open(&kek.rewrap(&kek, key.envelope(), kms.map(Box::new))?, None).map(Some)
     }
 }

@@ -1,4 +1,4 @@
-//! The client's cache of leased key-encryption keys (KEKs). Each is kept until its key lease (`Loan`) ends.
+//! The client's cache of leased key-encryption keys (KEKs). Each is kept until its key lease (`KeyLease`) ends.
 
 use crate::keys::sealing::Kek;
 use plinth_protocol::Failure;
@@ -16,7 +16,7 @@ pub(crate) type Name = (KekScope, Option<u32>);
 
 /// An answer, and until when it counts.
 #[derive(Clone)]
-pub(crate) struct Loan {
+pub(crate) struct KeyLease {
     pub(crate) kek: Result<Arc<Kek>, Failure>,
     pub(crate) until: Instant,
     pub(crate) renew: Instant,
@@ -24,8 +24,8 @@ pub(crate) struct Loan {
 
 pub(crate) enum Entry {
     /// All who want it wait for one question.
-    Asking(Arc<OnceCell<Loan>>),
-    Known(Loan),
+    Asking(Arc<OnceCell<KeyLease>>),
+    Known(KeyLease),
 }
 
 /// The borrowed KEKs.
@@ -42,18 +42,18 @@ impl Keks {
         let now = Instant::now();
         self.lock().retain(|_, entry| match entry {
             Entry::Asking(asking) => Arc::strong_count(asking) > 1,
-            Entry::Known(loan) => loan.until > now,
+            Entry::Known(key_lease) => key_lease.until > now,
         });
     }
 
-    pub(crate) fn keep(&self, (scope, version): Name, loan: &Loan) {
+    pub(crate) fn keep(&self, (scope, version): Name, key_lease: &KeyLease) {
         let mut known = self.lock();
         if known.len() >= KEKS_MAX {
             known.clear();
         }
-        if let Ok(kek) = &loan.kek {
-            known.insert((scope, Some(kek.version)), Entry::Known(loan.clone()));
+        if let Ok(kek) = &key_lease.kek {
+            known.insert((scope, Some(kek.version)), Entry::Known(key_lease.clone()));
         }
-        known.insert((scope, version), Entry::Known(loan.clone()));
+        known.insert((scope, version), Entry::Known(key_lease.clone()));
     }
 }

@@ -5,7 +5,7 @@
 //! while the KMS is down, reads and writes continue until the lease ends; then both fail with `Unavailable`.
 
 use crate::client::{Client, unexpected};
-use crate::keys::kek_cache::{Entry, Loan, Name};
+use crate::keys::kek_cache::{Entry, KeyLease, Name};
 use crate::keys::sealing::{CustomerKey, DataKey, Kek, Protection};
 use plinth_iam::kms::SecretKey;
 use plinth_protocol::cluster::map::Feature;
@@ -21,7 +21,7 @@ const KEK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a failure is the answer to the same question, and the pause between two tries to renew a KEK.
 const FAILURE_FOR: Duration = Duration::from_secs(1);
 /// Longest time that a KEK is kept, whatever its lender says.
-pub const KEK_KEEP_MAX: Duration = Duration::from_millis(plinth_protocol::keys::destruction::LOAN_MS_MAX);
+pub const KEK_KEEP_MAX: Duration = Duration::from_millis(plinth_protocol::keys::destruction::KEY_LEASE_MS_MAX);
 
 impl Client {
     /// Returns a version of a KEK, or without one that for new keys.
@@ -31,12 +31,12 @@ impl Client {
     pub async fn kek(&self, scope: KekScope, version: Option<u32>) -> Result<Arc<Kek>, Failure> {
         let (name, now) = ((scope, version), Instant::now());
         let asking = match self.inner.keks.lock().entry(name).or_insert_with(|| Entry::Asking(Arc::default())) {
-            Entry::Known(loan) if now < loan.until => {
-                if now >= loan.renew {
-                    loan.renew = now + FAILURE_FOR;
+            Entry::Known(key_lease) if now < key_lease.until => {
+                if now >= key_lease.renew {
+                    key_lease.renew = now + FAILURE_FOR;
                     tokio::spawn(Client::own(self.inner.clone()).renew_kek(name));
                 }
-                return loan.kek.clone();
+                return key_lease.kek.clone();
             }
             Entry::Asking(asking) => asking.clone(),
             ended => {
@@ -46,31 +46,31 @@ impl Client {
             }
         };
         let borrow = || async {
-            let loan = self.borrow_kek(name).await;
-            self.inner.keks.keep(name, &loan);
-            loan
+            let key_lease = self.borrow_kek(name).await;
+            self.inner.keks.keep(name, &key_lease);
+            key_lease
         };
         // Boxed, so that the futures of all requests stay small.
         Box::pin(asking.get_or_init(borrow)).await.kek.clone()
     }
 
     async fn renew_kek(self, name: Name) {
-        let loan = self.borrow_kek(name).await;
-        // Only the word that it is destroyed ends a loan early.
-        if loan.kek.as_ref().err().is_none_or(|failure| failure.kind == FailureKind::Denied) {
-            self.inner.keks.keep(name, &loan);
+        let key_lease = self.borrow_kek(name).await;
+        // Only the word that it is destroyed ends a key lease early.
+        if key_lease.kek.as_ref().err().is_none_or(|failure| failure.kind == FailureKind::Denied) {
+            self.inner.keks.keep(name, &key_lease);
         }
     }
 
-    async fn borrow_kek(&self, (scope, version): Name) -> Loan {
+    async fn borrow_kek(&self, (scope, version): Name) -> KeyLease {
         let asked = Instant::now();
         self.inner.counters.keks_borrowed.add(1);
         let reply = self.query(GROUP_SYSTEM, Query::Kek(KekQuery { scope, version }), asked + KEK_TIMEOUT).await;
         let lent = reply.and_then(|reply| match reply {
-            Reply::Kek(loan) if version.is_none_or(|version| version == loan.version) => {
-                let key = SecretKey::new(&*loan.key).map_err(|error| unexpected(&error.to_string()))?;
-                let kek = Kek { version: loan.version, key, stored: loan.stored.map(Arc::new) };
-                Ok((kek, Duration::from_millis(loan.keep_ms).min(KEK_KEEP_MAX)))
+            Reply::Kek(key_lease) if version.is_none_or(|version| version == key_lease.version) => {
+                let key = SecretKey::new(&*key_lease.key).map_err(|error| unexpected(&error.to_string()))?;
+                let kek = Kek { version: key_lease.version, key, stored: key_lease.stored.map(Arc::new) };
+                Ok((kek, Duration::from_millis(key_lease.keep_ms).min(KEK_KEEP_MAX)))
             }
             Reply::Absent(RefusalKind::NoSuchKek) => Err(Failure::new(FailureKind::Denied, KEK_DESTROYED)),
             Reply::Absent(RefusalKind::NoSuchBucket) => Err(Failure::new(FailureKind::NotFound, "the bucket has gone")),
@@ -78,10 +78,10 @@ impl Client {
             _ => Err(unexpected("Kek")),
         });
         match lent {
-            Ok((kek, keep)) => Loan { kek: Ok(Arc::new(kek)), until: asked + keep, renew: asked + keep / 2 },
+            Ok((kek, keep)) => KeyLease { kek: Ok(Arc::new(kek)), until: asked + keep, renew: asked + keep / 2 },
             Err(failure) => {
                 let until = Instant::now() + FAILURE_FOR;
-                Loan { kek: Err(failure), until, renew: until }
+                KeyLease { kek: Err(failure), until, renew: until }
             }
         }
     }
@@ -98,7 +98,7 @@ impl Client {
 
     /// Draws the DEK of a new object or upload. Fails as [`Client::kek`] does.
     pub async fn new_key(&self, bucket: BucketId, protection: &Protection) -> Result<DataKey, Failure> {
-        Ok(self.kek(KekScope::Bucket(bucket), None).await?.new_key(self.inner.chance.u64(), protection))
+        Ok(self.kek(KekScope::Bucket(bucket), None).await?.new_key(self.inner.rng.u64(), protection))
     }
 
     /// Draws the DEK of an object for which nobody has chosen anything: SSE-S3. None while nodes of an older version are in

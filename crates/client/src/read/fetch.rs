@@ -89,7 +89,7 @@ impl Client {
             if let Err(failure) = self.refresh_old_map().await {
                 tracing::debug!(%failure, "map not refreshed");
             }
-            tokio::time::sleep(self.inner.chance.jitter(ROUND_PAUSE * 2u32.pow(round - 1))).await;
+            tokio::time::sleep(self.inner.rng.jitter(ROUND_PAUSE * 2u32.pow(round - 1))).await;
         }
     }
 

@@ -111,7 +111,7 @@ impl Client {
     ) -> Result<StripeRef, Failure> {
         let view = self.view();
         let none = || Failure::new(FailureKind::Unavailable, format!("no placement group of code {}", closed.code));
-        let pg = view.choose_pg(&self.inner.chance, self.inner.uptime.ms(), shunned).ok_or_else(none)?;
+        let pg = view.choose_pg(&self.inner.rng, self.inner.uptime.ms(), shunned).ok_or_else(none)?;
         if pg.code != closed.code {
             return Err(Failure::new(FailureKind::Unavailable, "the cluster's code changed while the stripe was made"));
         }

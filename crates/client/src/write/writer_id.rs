@@ -38,7 +38,7 @@ impl Client {
             });
         }
         let sequence = lease.next_sequence();
-        Ok(StripeId::new(lease.writer, sequence, self.inner.chance.below(1 << 24) as u32))
+        Ok(StripeId::new(lease.writer, sequence, self.inner.rng.below(1 << 24) as u32))
     }
 
     /// Takes a writer id where there is none. Whoever comes while another one asks waits for that answer, and takes

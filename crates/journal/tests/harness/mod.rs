@@ -2,7 +2,7 @@
 #![allow(dead_code, clippy::unwrap_used, clippy::disallowed_methods)]
 
 use bytes::Bytes;
-use plinth_journal::sim::{Chance, SimOp};
+use plinth_journal::sim::{SeededRng, SimOp};
 use plinth_journal::*;
 use plinth_memory::buffer::AlignedBuf;
 use plinth_wire::ids::{ClusterId, DiskId, Incarnation};
@@ -45,16 +45,16 @@ pub fn payload(seed: u64, blocks: usize) -> Bytes {
         return Bytes::new();
     }
     let mut buffer = AlignedBuf::zeroed(blocks * 4096);
-    let mut chance = Chance::new(seed);
+    let mut rng = SeededRng::new(seed);
     for word in buffer.chunks_exact_mut(8) {
-        word.copy_from_slice(&chance.draw().to_le_bytes());
+        word.copy_from_slice(&rng.draw().to_le_bytes());
     }
     buffer.freeze()
 }
 
 pub fn body(seed: u64, bytes: usize) -> Vec<u8> {
-    let mut chance = Chance::new(seed);
-    (0..bytes).map(|_| chance.draw() as u8).collect()
+    let mut rng = SeededRng::new(seed);
+    (0..bytes).map(|_| rng.draw() as u8).collect()
 }
 
 #[derive(Clone, Debug)]
@@ -141,7 +141,7 @@ pub struct World {
     pub disk: Option<SimDisk>,
     pub journal: Option<Journal>,
     pub now: Instant,
-    chance: Chance,
+    rng: SeededRng,
     /// Every record that may be on the disk.
     pub records: BTreeMap<Sequence, Record>,
     /// Sequences that an earlier recovery has not returned: they must never come back.
@@ -173,7 +173,7 @@ impl World {
             disk: Some(disk),
             journal: None,
             now: Instant::now(),
-            chance: Chance::new(seed),
+            rng: SeededRng::new(seed),
             records: BTreeMap::new(),
             gone: BTreeSet::new(),
             released: BTreeSet::new(),
@@ -231,7 +231,7 @@ impl World {
     }
 
     pub fn append(&mut self, stream: u8, body_bytes: u16, blocks: u8, reserve: bool) -> Checked<()> {
-        let seed = self.chance.draw();
+        let seed = self.rng.draw();
         let body = body(seed, usize::from(body_bytes));
         let payload = payload(seed ^ 1, usize::from(blocks));
         let kind = KIND_CONSUMER_MIN + (seed % 5) as u8;
@@ -283,7 +283,7 @@ impl World {
             disk: Some(disk),
             journal: None,
             now: self.now,
-            chance: Chance::new(self.states_left),
+            rng: SeededRng::new(self.states_left),
             records: self.records.clone(),
             gone: self.gone.clone(),
             released: self.released.clone(),
@@ -307,7 +307,7 @@ impl World {
         disk.start_trace();
         for moment in moments {
             // One moment in three, so that the states are spread over the whole run.
-            if self.chance.below(3) > 0 {
+            if self.rng.below(3) > 0 {
                 continue;
             }
             let sectors: Vec<_> = moment.unflushed().iter().map(|(_, _, sectors)| *sectors).collect();
@@ -441,7 +441,7 @@ impl World {
 
     fn set_checkpoint(&mut self) -> Checked<()> {
         let journal = self.journal.as_mut().unwrap();
-        let note = Bytes::copy_from_slice(&self.chance.draw().to_le_bytes());
+        let note = Bytes::copy_from_slice(&self.rng.draw().to_le_bytes());
         let checkpoint = Checkpoint { mark: journal.mark(), note };
         match journal.set_checkpoint(checkpoint.clone()) {
             Ok(()) => self.checkpoint_asked = Some(checkpoint),
@@ -553,7 +553,7 @@ impl World {
         self.check_checkpoint(&recovery)?;
         let mut skipped = Sequence(0);
         if let Some(checkpoint) = recovery.checkpoint().cloned()
-            && self.chance.below(2) == 0
+            && self.rng.below(2) == 0
         {
             skipped = checkpoint.mark.sequence;
             recovery.skip_to(&checkpoint.mark);

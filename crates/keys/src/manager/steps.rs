@@ -18,7 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// The shortest pause, however fast the key clock runs.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// What a keeper works with.
+/// What a key manager works with.
 pub(super) struct Steps {
     pub(super) meta: MetaNode,
     pub(super) keys: KeyService,

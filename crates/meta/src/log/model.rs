@@ -11,7 +11,7 @@ use super::record::{EntryKind, LogEntry, VoteWords};
 use super::view::Groups;
 use crate::MetaError;
 use crate::mutex::lock;
-use plinth_journal::sim::{Chance, SimFaults, Survival};
+use plinth_journal::sim::{SeededRng, SimFaults, Survival};
 use plinth_journal::{
     Area, Disk, DiskIdentity, Format, JournalOptions, SegmentState, SimDisk, segment::SEGMENT_BYTES_MIN,
 };
@@ -52,7 +52,7 @@ impl GroupModel {
 }
 
 struct World {
-    chance: Chance,
+    rng: SeededRng,
     now: Instant,
     disk: Option<SimDisk>,
     log: Option<RaftLog<usize, (GroupId, LogId)>>,
@@ -100,7 +100,7 @@ impl World {
         };
         plinth_journal::format(&mut disk, &format).map_err(|error| error.to_string())?;
         let mut world = World {
-            chance: Chance::new(seed ^ 0xabcd),
+            rng: SeededRng::new(seed ^ 0xabcd),
             now: start_of_time(),
             disk: Some(disk),
             log: None,
@@ -260,32 +260,32 @@ impl World {
     }
 
     fn operate(&mut self) -> Checked<()> {
-        let group = GroupId(self.chance.below(GROUPS));
+        let group = GroupId(self.rng.below(GROUPS));
         let model = self.states.last().expect("never empty").get(&group).cloned().unwrap_or_default();
         let bytes: usize = model.entries.iter().map(|entry| entry.payload.len()).sum();
         if bytes > GROUP_BYTES_MAX {
             let upto = model.entries[model.entries.len() * 3 / 4].id;
             return self.change(Change::Purge(group, upto));
         }
-        match self.chance.below(20) {
+        match self.rng.below(20) {
             0..=8 => {
                 let entries = self.draw_entries(&model);
                 self.change(Change::Append(group, entries))
             }
             9..=10 => {
                 self.term += 1;
-                let vote = VoteWords { term: self.term, node: NodeId(1), committed: self.chance.below(2) == 0 };
+                let vote = VoteWords { term: self.term, node: NodeId(1), committed: self.rng.below(2) == 0 };
                 self.change(Change::Vote(group, vote))
             }
             11 if !model.entries.is_empty() => {
-                let keep = self.chance.below(model.entries.len() as u64) as usize;
+                let keep = self.rng.below(model.entries.len() as u64) as usize;
                 // Who truncates does so for another leader: an id never comes twice.
                 self.term += 1;
                 let last = if keep == 0 { model.purged } else { Some(model.entries[keep - 1].id) };
                 self.change(Change::Truncate(group, last))
             }
             12 if !model.entries.is_empty() => {
-                let at = self.chance.below(model.entries.len() as u64) as usize;
+                let at = self.rng.below(model.entries.len() as u64) as usize;
                 self.change(Change::Purge(group, model.entries[at].id))
             }
             13 => self.crash(),
@@ -303,10 +303,10 @@ impl World {
 
     fn draw_entries(&mut self, model: &GroupModel) -> Vec<LogEntry> {
         let first = model.last().map_or(0, |last| last.index + 1);
-        let count = 1 + self.chance.below(3);
+        let count = 1 + self.rng.below(3);
         (first..first + count)
             .map(|index| {
-                let length = [0, 20, 300, 5_000, 14_000][self.chance.below(5) as usize];
+                let length = [0, 20, 300, 5_000, 14_000][self.rng.below(5) as usize];
                 let payload: Vec<u8> = (0..length).map(|at: u64| (at ^ index ^ self.term) as u8).collect();
                 let id = LogId { term: self.term, leader: NodeId(1), index };
                 LogEntry {
@@ -395,7 +395,7 @@ fn take_apart(seed: u64, states_left: usize) -> Checked<usize> {
     let mut tried = 0;
     for _ in 0..OPERATIONS {
         let acknowledged = world.acknowledged;
-        match world.chance.below(3) {
+        match world.rng.below(3) {
             0 => world.turn()?,
             _ => world.operate()?,
         }
@@ -450,7 +450,7 @@ fn try_state(world: &World, moment: &SimDisk, acknowledged: usize, survivals: &[
     let mut disk = moment.clone();
     disk.crash_with(survivals);
     let mut fork = World {
-        chance: Chance::new(1),
+        rng: SeededRng::new(1),
         now: world.now,
         disk: Some(disk),
         log: None,
@@ -506,7 +506,7 @@ fn the_scrub_finds_nothing_in_a_sound_log_whatever_happens_to_it() {
         let (mut world, mut verified_bytes) = (World::new(seed).unwrap(), 0);
         for _ in 0..OPERATIONS {
             world.operate().unwrap();
-            for _ in 0..world.chance.below(8) {
+            for _ in 0..world.rng.below(8) {
                 let log = world.log.as_mut().unwrap();
                 let stat = log.handle_scrub();
                 assert_eq!((stat.found, log.journal().fenced()), (0, None));

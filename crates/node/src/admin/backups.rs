@@ -150,7 +150,7 @@ pub(crate) fn serialize<S: serde::Serializer>(domains: &[Domain], serializer: S)
     serializer.collect_seq(domains.iter().map(Domain::value))
 }
 
-/// Exports the backup domains.
+/// Exports the backup agents.
 pub fn families(domains: &[Domain]) -> [MetricFamily; 4] {
     let each = |name, help, of: fn(&Domain) -> u64| {
         let value = |domain: &Domain| (vec![("domain", domain.name().to_owned())], of(domain) as f64);

@@ -184,7 +184,7 @@ error_codes! {
     RepositoryUnfit: E2064, Unsupported;
     /// A file of a repository is corrupt, truncated, foreign, downgraded, reordered or withheld.
     BackupRefused: E2065, Problem;
-    /// The backup domain has destroyed a KEK that is needed.
+    /// The backup agent has destroyed a KEK that is needed.
     KekForgotten: E2066, NotFound;
     /// The cluster has been restored as another one.
     ClusterSucceeded: E2067, Conflict;

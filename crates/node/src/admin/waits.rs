@@ -14,7 +14,7 @@ const DISKS_NAMED_MAX: usize = 5;
 
 /// What is known of a cluster whose jobs are explained.
 pub struct Waits<'a> {
-    /// With the shards' counts, the jobs and the backup domains.
+    /// With the shards' counts, the jobs and the backup agents.
     pub collected: Collected<'a>,
     /// How long deleted data is kept, in milliseconds.
     pub retention_ms: u64,

@@ -18,6 +18,7 @@ use plinth_client::Client;
 use plinth_iam::secret::JoinToken;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, State};
+use plinth_protocol::keys::destruction;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;

@@ -33,7 +33,7 @@ const ENTRY_BYTES: usize = 2048;
 const BYTES_PER_TOKEN_BYTE: usize = 8;
 /// Pause between two reports: it bounds the commits that a flood of wrong signatures causes.
 const REPORT_EVERY: Duration = Duration::from_millis(500);
-/// Pause between two looks at the loans: well below half of the shortest one.
+/// Pause between two looks at the key leases: well below half of the shortest one.
 const BORROW_EVERY: Duration = Duration::from_millis(500);
 
 type Found = Result<Arc<Credential>, KeyError>;
@@ -79,7 +79,7 @@ impl Cached {
 }
 
 impl ClusterKeys {
-    /// Makes a key ring, and starts the tasks that report its use and renew its loans for as long as it exists.
+    /// Makes a key ring, and starts the tasks that report its use and renew its key leases for as long as it exists.
     pub fn start(client: Client, wrapping_key: Option<WrappingKey>, lockout: LockoutRules) -> Arc<Self> {
         let state = Mutex::new(State {
             cache: BTreeMap::new(),
@@ -214,7 +214,7 @@ impl KeyRing for ClusterKeys {
     }
 }
 
-/// Cached credentials don't use their KEK, so its loan would end unnoticed. The next change of the directory empties the
+/// Cached credentials don't use their KEK, so its key lease would end unnoticed. The next change of the directory empties the
 /// cache, and an outage of the KMS would then stop all requests at once.
 async fn keep_borrowing(keys: Weak<ClusterKeys>) {
     loop {

@@ -21,7 +21,7 @@ impl Parts {
         Ok(SecretKeys { keys, meta, first: self.wrapping_key.get() })
     }
 
-    /// Gives a backup domain a KEK, sealed to the recipient of its grant.
+    /// Gives a backup agent a KEK, sealed to the recipient of its grant.
     pub(super) async fn lend_sealed(
         &self,
         domain: NodeId,
@@ -36,7 +36,7 @@ impl Parts {
         let denied = |why: &str| Failure::new(FailureKind::Denied, format!("no KEK is sealed for {domain}: {why}"));
         let to = bound.and_then(|row| row.grant.recipient).ok_or_else(|| denied("it has no grant with a recipient"))?;
         match self.lend(query, deadline).await? {
-            Reply::Kek(loan) => SecretKey::new(&*loan.key)
+            Reply::Kek(key_lease) => SecretKey::new(&*key_lease.key)
                 .and_then(|key| recipient::seal(&to, &key))
                 .map(Reply::SealedKek)
                 .map_err(|error| denied(&error.to_string())),
@@ -53,7 +53,7 @@ impl Parts {
         let asked = query.clone();
         let work = async move { keys.lend(&meta, asked, Instant::now() + WORK_TIME_MAX).await };
         let busy = || Failure::new(FailureKind::Busy, "the KEK is not ready yet");
-        match tokio::time::timeout(ANSWER_TIME_MAX, self.loans.join(&query, work).ok_or_else(busy)?).await {
+        match tokio::time::timeout(ANSWER_TIME_MAX, self.key_leases.join(&query, work).ok_or_else(busy)?).await {
             Ok(Ok(Reply::Absent(RefusalKind::KmsUnavailable))) => {
                 self.kms_probe.suspect(query.scope);
                 Ok(Reply::Absent(RefusalKind::KmsUnavailable))

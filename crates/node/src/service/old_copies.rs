@@ -28,13 +28,13 @@ const RETRY_MS: u64 = 100;
 
 /// The old copies that a node's disks are deleting.
 #[derive(Clone, Default)]
-pub struct Floors {
+pub struct OldCopyGuard {
     hidden: Arc<Mutex<BTreeSet<(DiskId, FragmentId)>>>,
 }
 
 /// The fragments of one delete. They are hidden until this is dropped.
 pub(super) struct OldCopies {
-    floors: Floors,
+    guard: OldCopyGuard,
     fragments: Vec<(DiskId, FragmentId)>,
     generations: Vec<(PgId, u32)>,
 }
@@ -43,7 +43,7 @@ fn conflict(text: impl Into<String>) -> Failure {
     Failure::new(FailureKind::Conflict, text)
 }
 
-impl Floors {
+impl OldCopyGuard {
     fn hidden(&self) -> MutexGuard<'_, BTreeSet<(DiskId, FragmentId)>> {
         self.hidden.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -58,11 +58,7 @@ impl Floors {
                     return Err(conflict("these old copies, or too many others, are being deleted already"));
                 }
                 hidden.extend(&fragments);
-                return Ok(Some(OldCopies {
-                    floors: self.clone(),
-                    fragments,
-                    generations: delete.generations.clone(),
-                }));
+                return Ok(Some(OldCopies { guard: self.clone(), fragments, generations: delete.generations.clone() }));
             }
             StorageAction::Put(header) if request.class == IoClass::Repair => header.fragment,
             StorageAction::Stat(fragment) => *fragment,
@@ -111,7 +107,7 @@ impl OldCopies {
 
 impl Drop for OldCopies {
     fn drop(&mut self) {
-        let mut hidden = self.floors.hidden();
+        let mut hidden = self.guard.hidden();
         for fragment in &self.fragments {
             hidden.remove(fragment);
         }
@@ -126,11 +122,11 @@ mod tests {
 
     #[test]
     fn a_repair_does_not_find_a_copy_that_is_being_deleted() {
-        let (floors, fragment) = (Floors::default(), FragmentId { stripe: StripeId(1), index: 0 });
+        let (guard, fragment) = (OldCopyGuard::default(), FragmentId { stripe: StripeId(1), index: 0 });
         let admit = |disk, action| {
             let request =
                 StorageRequest { disk: DiskId(disk), incarnation: Incarnation(1), class: IoClass::Repair, action };
-            floors.admit(&request).map_err(|failure| failure.kind)
+            guard.admit(&request).map_err(|failure| failure.kind)
         };
         let delete =
             StorageAction::Delete(DeleteFragments { fragments: vec![fragment], generations: vec![(PgId(0), 2)] });

@@ -82,11 +82,11 @@ async fn start(
             return Err(Error::new(ErrorCode::NotFound, format!("there is no bucket {name}; see plinth bucket list")));
         }
     }
-    let tour = BucketTour { only, ..BucketTour::default() };
+    let bucket_scan = BucketTour { only, ..BucketTour::default() };
     let (kind, cursor) = match job {
-        StartedJob::Lifecycle => (JobKind::Lifecycle, LifecycleCursor { tour, ..Default::default() }.to_bytes()),
-        StartedJob::Encrypt => (JobKind::Encrypt, EncryptCursor { tour, ..options }.to_bytes()),
-        StartedJob::Inventory => (JobKind::Inventory, InventoryCursor { tour, ..Default::default() }.to_bytes()),
+        StartedJob::Lifecycle => (JobKind::Lifecycle, LifecycleCursor { bucket_scan, ..Default::default() }.to_bytes()),
+        StartedJob::Encrypt => (JobKind::Encrypt, EncryptCursor { bucket_scan, ..options }.to_bytes()),
+        StartedJob::Inventory => (JobKind::Inventory, InventoryCursor { bucket_scan, ..Default::default() }.to_bytes()),
     };
     let create =
         CreateJob { kind, by: who(operator).await?, reason: reason.into(), idle_ms: None, cursor: Some(cursor) };
@@ -393,7 +393,7 @@ async fn list(operator: &Operator) -> Result<Report, Error> {
     Ok(Report::done("JobList", json!({ "items": items }), text))
 }
 
-/// Adds the jobs, backup domains and queues of events to a look; returns the shards' counts.
+/// Adds the jobs, backup agents and queues of events to a look; returns the shards' counts.
 async fn complete(operator: &Operator, look: &mut Look) -> Vec<ShardStat> {
     let (shards, jobs, backups, backlogs) = tokio::join!(
         operator.shard_stats(look),

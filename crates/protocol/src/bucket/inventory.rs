@@ -88,7 +88,7 @@ record! {
     /// The cursor of an inventory job.
     #[derive(Default)]
     pub struct InventoryCursor {
-        1 => tour: BucketTour,
+        1 => bucket_scan: BucketTour,
         /// The last configuration of the bucket that is done.
         2 => after: Option<String>,
         3 => report: Option<ReportPlace>,

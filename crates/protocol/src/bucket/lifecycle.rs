@@ -130,7 +130,7 @@ record! {
     /// The cursor of a lifecycle job.
     #[derive(Default)]
     pub struct LifecycleCursor {
-        1 => tour: BucketTour,
+        1 => bucket_scan: BucketTour,
         2 => place: LifecyclePlace,
         /// Versions and delete markers that have expired, and uploads that have been aborted.
         3 => expired: u64,

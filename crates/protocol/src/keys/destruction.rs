@@ -15,7 +15,7 @@ pub const DESTRUCTION_WAIT_MS: u64 = 7 * DAY_MS;
 /// The same for an erasure request.
 pub const ERASURE_WAIT_MS: u64 = 3 * DAY_MS;
 /// Longest time that any client keeps a KEK, in milliseconds.
-pub const LOAN_MS_MAX: u64 = 60 * 60 * 1000;
+pub const KEY_LEASE_MS_MAX: u64 = 60 * 60 * 1000;
 /// Most milliseconds that one tick adds to the [`KeyClock`], at its real speed.
 pub const TICK_MS_MAX: u64 = 2 * 60 * 1000;
 /// Most vetoes. A full list blocks every destruction, so that filling it cannot keep a veto out.

@@ -41,7 +41,7 @@ record! {
     /// The cursor of a job that encrypts.
     #[derive(Default)]
     pub struct EncryptCursor {
-        1 => tour: BucketTour,
+        1 => bucket_scan: BucketTour,
         /// Only keys that begin with this.
         2 => prefix: String,
         /// Objects that are already encrypted get new DEKs too.

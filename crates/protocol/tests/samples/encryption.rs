@@ -90,7 +90,7 @@ fn keks(samples: &mut Samples) {
     let ring = KekRing { versions: vec![kek_version()], ..KekRing::new(SCOPE, "sales".into(), "orders".into()) };
     let (add, floor) = (AddKek { scope: SCOPE, version: kek_version() }, KekFloor { bucket: BUCKET, version: 2 });
     let query = KekQuery { scope: SCOPE, version: Some(2) };
-    let loan = KekLoan { version: 2, key: [9; KEY_BYTES].into(), keep_ms: 300_000, stored: Some(kek_version()) };
+    let key_lease = KekLoan { version: 2, key: [9; KEY_BYTES].into(), keep_ms: 300_000, stored: Some(kek_version()) };
     samples.choice([SCOPE, KekScope::Secrets]);
     samples.record([kek_version().kms_key]);
     samples.record([kek_version()]);
@@ -98,11 +98,11 @@ fn keks(samples: &mut Samples) {
     samples.record([add.clone()]);
     samples.record([floor.clone()]);
     samples.record([query.clone()]);
-    samples.record([loan.clone()]);
+    samples.record([key_lease.clone()]);
     samples.families([KeyCommand::AddKek(add), KeyCommand::RaiseKekFloor(floor)].map(Command::Key));
     samples.family::<KeyCommand>();
     samples.choice([Query::KekRing(SCOPE), Query::Kek(query)]);
-    samples.choice([Reply::KekRing(ring), Reply::Kek(loan)]);
+    samples.choice([Reply::KekRing(ring), Reply::Kek(key_lease)]);
 }
 
 fn job(samples: &mut Samples) {
@@ -125,11 +125,19 @@ fn job(samples: &mut Samples) {
         tries: 1,
         is_dense: true,
     };
-    let (tour, prefix) = (BucketTour::default(), "2026/".into());
+    let (bucket_scan, prefix) = (BucketTour::default(), "2026/".into());
     samples.record([content]);
     samples.record([reseal.clone()]);
     samples.choice([reseal.target.clone(), ResealTarget::Part((UPLOAD, 3))]);
     samples.families([Command::Job(JobCommand::Reseal(Box::new(reseal)))]);
     samples.record([place.clone()]);
-    samples.record([EncryptCursor { tour, prefix, is_for_all: true, place, sealed: 4, of_customers: 2, failed: 1 }]);
+    samples.record([EncryptCursor {
+        bucket_scan,
+        prefix,
+        is_for_all: true,
+        place,
+        sealed: 4,
+        of_customers: 2,
+        failed: 1,
+    }]);
 }

@@ -14,7 +14,7 @@ pub fn samples(samples: &mut Samples) {
     samples.numbered(LogKeys::ALL);
 }
 
-fn tour() -> BucketTour {
+fn bucket_scan() -> BucketTour {
     BucketTour { only: Some("b".into()), bucket: Some("b".into()), is_inside: true, done: 1, total: Some(3), left: 2 }
 }
 
@@ -51,14 +51,14 @@ fn rules(samples: &mut Samples) {
         changes: 1,
     };
     samples.record([LifecycleCursor {
-        tour: tour(),
+        bucket_scan: bucket_scan(),
         place: place.clone(),
         expired: 1,
         aborted: 2,
         held: 3,
         unsteady: 4,
     }]);
-    samples.record([tour()]);
+    samples.record([bucket_scan()]);
     samples.record([place]);
     samples.record([version]);
 }
@@ -98,7 +98,7 @@ fn inventories(samples: &mut Samples) {
         is_listed: true,
     };
     samples.record([InventoryCursor {
-        tour: tour(),
+        bucket_scan: bucket_scan(),
         after: Some("a".into()),
         report: Some(report.clone()),
         written: 1,

@@ -17,7 +17,7 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> i
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer, length) };
     for chunk in bytes.chunks_mut(8) {
         STATE.set(STATE.get().wrapping_add(1));
-        let drawn = plinth_journal::sim::Chance::new(STATE.get()).draw().to_le_bytes();
+        let drawn = plinth_journal::sim::SeededRng::new(STATE.get()).draw().to_le_bytes();
         chunk.copy_from_slice(&drawn[..chunk.len()]);
     }
     length as isize

@@ -2,7 +2,7 @@
 
 use crate::s3::callers::{ANONYMOUS, policy, with_md5};
 use crate::s3::client::{Answer, OTHER_KEY, Request, Server, request};
-use crate::s3::lifecycle::{enable_versions, own_tour, put, run_job};
+use crate::s3::lifecycle::{enable_versions, own_bucket_scan, put, run_job};
 use md5::Digest as _;
 use plinth_jobs::{InventoryWorker, Next, Progress, Worker};
 use plinth_protocol::bucket::inventory::InventoryCursor;
@@ -36,7 +36,7 @@ fn put_logging(server: &Server, target: &str) -> Request {
 }
 
 async fn write_reports(server: &Server, twice: bool) -> String {
-    let cursor = InventoryCursor { tour: own_tour(server), ..InventoryCursor::default() };
+    let cursor = InventoryCursor { bucket_scan: own_bucket_scan(server), ..InventoryCursor::default() };
     run_job(server, &WORKER, cursor.to_bytes(), twice).await
 }
 
@@ -165,15 +165,15 @@ async fn a_weekly_report_is_written_once_and_none_whose_files_were_replaced() {
     server.send(request("PUT", "/out")).await.expect_status(200);
     put(&server, "k", "v").await;
     server.send(put_inventory("a", inventory(&server, "a", "out"))).await.expect_status(204);
-    let (progress, mut tour) = (Progress::default(), own_tour(&server));
+    let (progress, mut bucket_scan) = (Progress::default(), own_bucket_scan(&server));
     let step =
         async |cursor: InventoryCursor| match WORKER.step(&server.client, Some(cursor.to_bytes()), &progress).await {
             Ok(plinth_jobs::Step { next: Next::GoOn(next), .. }) => InventoryCursor::decode(&next).unwrap(),
             other => panic!("{other:?}"),
         };
     // As the daily job, when it has come to this bucket.
-    (tour.bucket, tour.is_inside) = (tour.only.take(), true);
-    let first = InventoryCursor { tour, ..InventoryCursor::default() };
+    (bucket_scan.bucket, bucket_scan.is_inside) = (bucket_scan.only.take(), true);
+    let first = InventoryCursor { bucket_scan, ..InventoryCursor::default() };
     let listed = step(step(first.clone()).await).await;
     let file = format!("/out/{}", delivered(&server).await[0]);
     server.send(request("PUT", &file).body("forged")).await.expect_status(200);

@@ -39,7 +39,7 @@ pub async fn enable_versions(server: &Server) {
 }
 
 /// The way through the test's bucket alone: other tests share the cluster.
-pub fn own_tour(server: &Server) -> BucketTour {
+pub fn own_bucket_scan(server: &Server) -> BucketTour {
     BucketTour { only: Some(server.own("bucket")), ..BucketTour::default() }
 }
 
@@ -60,7 +60,7 @@ pub async fn run_job(server: &Server, worker: &dyn Worker, mut cursor: Bytes, tw
 async fn apply_rules(server: &Server, twice: bool) -> String {
     // This is the time that is to pass, not a state that is waited for.
     tokio::time::sleep(Duration::from_millis(10)).await;
-    let cursor = LifecycleCursor { tour: own_tour(server), ..LifecycleCursor::default() };
+    let cursor = LifecycleCursor { bucket_scan: own_bucket_scan(server), ..LifecycleCursor::default() };
     run_job(server, &LifecycleWorker { day_ms: 1 }, cursor.to_bytes(), twice).await
 }
 

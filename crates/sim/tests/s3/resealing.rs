@@ -2,7 +2,7 @@
 
 use crate::s3::callers::with_md5;
 use crate::s3::client::{Server, request};
-use crate::s3::lifecycle::{own_tour, run_job};
+use crate::s3::lifecycle::{own_bucket_scan, run_job};
 use crate::s3::versions::versioning;
 use plinth_client::{CustomerKey, Protection, Resealing};
 use plinth_jobs::EncryptWorker;
@@ -145,7 +145,7 @@ impl<'a> Rows<'a> {
 }
 
 async fn encrypt(server: &Server, is_for_all: bool, twice: bool) -> String {
-    let cursor = EncryptCursor { tour: own_tour(server), is_for_all, ..EncryptCursor::default() };
+    let cursor = EncryptCursor { bucket_scan: own_bucket_scan(server), is_for_all, ..EncryptCursor::default() };
     run_job(server, &EncryptWorker, cursor.to_bytes(), twice).await
 }
 

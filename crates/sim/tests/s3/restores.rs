@@ -57,7 +57,7 @@ fn content(size: usize) -> Vec<u8> {
     (0..size).map(|at| (at * 7 + at / 1000 + size) as u8).collect()
 }
 
-/// A cluster, and a backup domain beside it.
+/// A cluster, and a backup agent beside it.
 struct Backed {
     s3: Server,
     puller: Client,

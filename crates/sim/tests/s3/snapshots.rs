@@ -139,8 +139,8 @@ async fn a_clone_begins_as_its_snapshot_and_goes_its_own_way() {
     let first = first_objects(&server, "snap").await;
     assert_eq!(first_objects(&server, "clone").await, first);
     for (bucket, result) in [("clone", "0 objects"), ("bucket", "9 objects")] {
-        let tour = BucketTour { only: Some(server.own(bucket)), ..BucketTour::default() };
-        let cursor = EncryptCursor { tour, is_for_all: true, ..EncryptCursor::default() };
+        let bucket_scan = BucketTour { only: Some(server.own(bucket)), ..BucketTour::default() };
+        let cursor = EncryptCursor { bucket_scan, is_for_all: true, ..EncryptCursor::default() };
         assert!(run_job(&server, &EncryptWorker, cursor.to_bytes(), false).await.starts_with(result));
     }
     assert_eq!(first_objects(&server, "clone").await, first, "it follows the source's new DEKs");

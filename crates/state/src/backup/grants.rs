@@ -136,7 +136,7 @@ impl<V: View> Apply<'_, V> {
         self.sum_up_followers()
     }
 
-    /// Returns the names of the backup domains that could borrow a KEK which was made at this time.
+    /// Returns the names of the backup agents that could borrow a KEK which was made at this time.
     pub(crate) fn borrowers_since(&self, made: HybridTime) -> Result<Vec<String>, StateError> {
         let (rows, revoked): (Vec<GrantRow>, Vec<RevokedGrant>) = (tagged(self, GRANT)?, tagged(self, REVOKED_GRANT)?);
         let present = rows.into_iter().filter(|row| row.grant.role == Role::Backup).map(|row| row.grant.name);

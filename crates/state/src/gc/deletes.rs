@@ -83,7 +83,7 @@ pub(crate) fn due<V: View>(view: &V, query: &DueQuery) -> Result<DuePage, StateE
     let mut page = DuePage { rows: Vec::new(), more: false };
     let Some(shard) = collecting(view)? else { return Ok(page) };
     let asked = query.before.before(shard.expiry_held_ms.unwrap_or(0));
-    // A shard that has no safe point yet waits for its backup domains all the same.
+    // A shard that has no safe point yet waits for its backup agents all the same.
     let asked = shard.archive.and_then(|archive| archive.copied).map_or(asked, |copied| asked.min(copied));
     let (before, holds) = shard.safe_point.map_or((asked, 0), |point| (asked.min(point.at), point.holds));
     let end = vec![row_keys::PARKED];

@@ -30,7 +30,7 @@ const HOLDS_SHOWN_MAX: u32 = 20;
 pub const KEPT_ROWS_MAX: usize = 500;
 
 impl<V: View> Apply<'_, V> {
-    /// Moves the safe point on. It never goes back, it waits for the copy watermarks of backup domains, and it stands still
+    /// Moves the safe point on. It never goes back, it waits for the copy watermarks of backup agents, and it stands still
     /// until a recovery is confirmed.
     pub(crate) fn advance_safe_point(&mut self, periods: &GarbagePeriods) -> Result<Outcome, StateError> {
         let (at, counted_after) = (HybridTime(0), self.now);

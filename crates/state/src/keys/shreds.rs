@@ -20,7 +20,7 @@ use crate::store::{Cursor, Family, KeyRange, View};
 use crate::store::{row_keys, rows};
 use plinth_protocol::JobId;
 use plinth_protocol::keys::destruction::{
-    CancelShred, DESTRUCTION_WAIT_MS, ERASURE_WAIT_MS, LOAN_MS_MAX, OrderShred, SHRED_KEYS_MAX, SHREDS_MAX,
+    CancelShred, DESTRUCTION_WAIT_MS, ERASURE_WAIT_MS, KEY_LEASE_MS_MAX, OrderShred, SHRED_KEYS_MAX, SHREDS_MAX,
     ShredBucket, ShredRow, ShredState, ShredStep, ShredsPage, StepShred,
 };
 use plinth_protocol::keys::encryption::{ALL_VERSIONS, KekRing, KekScope};
@@ -30,8 +30,8 @@ use plinth_protocol::meta::{
 
 /// Bytes of rows after which a page of shreds ends. The largest row has about 600 KiB.
 const PAGE_BYTES_MAX: usize = 128 << 10;
-/// A loan counts as longer by one part in this many: the borrower's clock may be slow.
-const LOAN_MARGIN_SHARE: u64 = 50;
+/// A key lease counts as longer by one part in this many: the borrower's clock may be slow.
+const KEY_LEASE_MARGIN_SHARE: u64 = 50;
 
 /// Returns the shreds from an id on.
 pub(crate) fn page<V: View>(view: &V, from: JobId) -> Result<ShredsPage, StateError> {
@@ -130,8 +130,9 @@ impl<V: View> Apply<'_, V> {
                 if self.rings_of(&shred)?.iter().all(|ring| ring.versions.is_empty()) =>
             {
                 // An earlier leader may have lent for longer than this one does.
-                let loan_ms = keep_ms.min(&LOAN_MS_MAX).saturating_mul(state.clock.speed).max(LOAN_MS_MAX);
-                shred.due_ms = self.due_after(loan_ms.saturating_add(loan_ms / LOAN_MARGIN_SHARE))?;
+                let key_lease_ms =
+                    keep_ms.min(&KEY_LEASE_MS_MAX).saturating_mul(state.clock.speed).max(KEY_LEASE_MS_MAX);
+                shred.due_ms = self.due_after(key_lease_ms.saturating_add(key_lease_ms / KEY_LEASE_MARGIN_SHARE))?;
                 (shred.state, shred.is_frozen, shred.destroyed) = (ShredState::Evicting, false, Some(self.now));
             }
             (ShredState::Evicting, ShredStep::Finish) if is_due => self.end_shred(&mut shred, ShredState::Done, ""),

@@ -41,6 +41,7 @@ impl Rebuilt {
         Rebuilt { moves: map.slot_moves(), groups: map.pgs.iter().filter_map(entry).collect() }
     }
 
+    /// Returns whether no slot is left that could be settled.
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }

@@ -336,7 +336,7 @@ pub const PARKED: u8 = 0xff;
 
 /// What the keys of grants for backups and restores begin with in the state family.
 pub const GRANT: u8 = 220;
-/// What the keys of the revoked grants of backup domains begin with there.
+/// What the keys of the revoked grants of backup agents begin with there.
 pub const REVOKED_GRANT: u8 = 221;
 
 /// What the keys of accounts' quotas begin with in the state family.

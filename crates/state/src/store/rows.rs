@@ -245,7 +245,7 @@ record! {
         42 => damaged_lost: Option<u64>,
         /// Milliseconds of all jumps of time, confirmed or not, since the shard has had a bucket with object lock.
         70 => jumped_ms: Option<u64>,
-        /// Absent until a backup domain follows the group for the first time.
+        /// Absent until a backup agent follows the group for the first time.
         120 => archive: Option<plinth_protocol::backup::archive::ArchiveState>,
     }
 }
@@ -260,7 +260,7 @@ record! {
 }
 
 record! {
-    /// A former backup domain. It may still have KEKs.
+    /// A former backup agent. It may still have KEKs.
     pub struct RevokedGrant {
         1 => name: String,
         2 => at: HybridTime,

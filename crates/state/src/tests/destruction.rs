@@ -218,7 +218,7 @@ fn shred_takes_its_steps_in_their_order_and_none_early() {
         run(&mut system, KeyCommand::ForgetKeks(OldKeks { scope: SCOPE, below: ALL_VERSIONS })).unwrap();
         assert_eq!(step(&mut system, ShredStep::Destroyed(0)), Ok(ShredState::Evicting));
         wait(&mut system, 1);
-        assert_eq!(step(&mut system, ShredStep::Finish), Err(RefusalKind::NotDue), "a loan may last an hour");
+        assert_eq!(step(&mut system, ShredStep::Finish), Err(RefusalKind::NotDue), "a lease may last an hour");
         wait(&mut system, 1);
         assert_eq!((step(&mut system, ShredStep::Finish), job_state(&system)), (Ok(ShredState::Done), JobState::Done));
         assert_eq!(add(&mut system, BUCKET, 1, true), Err(RefusalKind::NoSuchKek));

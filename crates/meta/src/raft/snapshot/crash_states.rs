@@ -147,9 +147,9 @@ fn fates(moment: &Moment) -> Vec<Vec<Fate>> {
             all.push((0..count).map(|other| if other == at { Fate::Lost } else { Fate::Kept }).collect());
             all.push((0..count).map(|other| if other == at { Fate::Kept } else { Fate::Lost }).collect());
         }
-        let mut chance = plinth_journal::sim::Chance::new(count as u64);
+        let mut rng = plinth_journal::sim::SeededRng::new(count as u64);
         for _ in 0..DRAWN {
-            all.push((0..count).map(|_| [Fate::Lost, Fate::Kept, Fate::Torn][chance.below(3) as usize]).collect());
+            all.push((0..count).map(|_| [Fate::Lost, Fate::Kept, Fate::Torn][rng.below(3) as usize]).collect());
         }
     }
     for at in 0..count {

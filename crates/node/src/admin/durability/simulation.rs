@@ -32,12 +32,12 @@ const ERROR_MAX: f64 = 0.05;
 const COUNT_ERROR_MAX: f64 = 0.1;
 
 /// Draws exponentially distributed times.
-struct Chance(StdRng);
+struct SeededRng(StdRng);
 
-impl Chance {
+impl SeededRng {
     fn time(&mut self, mean_seconds: f64) -> u64 {
-        let chance: f64 = self.0.random();
-        (-(1.0 - chance).ln() * mean_seconds) as u64
+        let uniform: f64 = self.0.random();
+        (-(1.0 - uniform).ln() * mean_seconds) as u64
     }
 }
 
@@ -100,7 +100,7 @@ struct Simulation {
     planned: u64,
     now: u64,
     disks_made: u64,
-    chance: Chance,
+    rng: SeededRng,
     assumptions: Assumptions,
     seen: Seen,
 }
@@ -114,7 +114,7 @@ impl Simulation {
             planned: 0,
             now: 0,
             disks_made: 0,
-            chance: Chance(StdRng::seed_from_u64(seed)),
+            rng: SeededRng(StdRng::seed_from_u64(seed)),
             assumptions,
             seen: Seen::default(),
         };
@@ -177,7 +177,7 @@ impl Simulation {
             leaving: false,
             marks: vec![],
         });
-        let life = self.chance.time(YEAR_SECONDS / self.assumptions.failures_per_year);
+        let life = self.rng.time(YEAR_SECONDS / self.assumptions.failures_per_year);
         self.after(life, Event::Fails(disk));
     }
 
@@ -223,7 +223,7 @@ impl Simulation {
         let is_used = |disk| pgs.iter().any(|pg| pg.disks.contains(&disk));
         self.map.disks.retain(|one| one.state != State::Failed || is_used(one.disk));
         self.add_disk((disk.0 % u128::from(NODES)) as u64);
-        let time = self.chance.time(self.assumptions.rebuild.as_secs_f64());
+        let time = self.rng.time(self.assumptions.rebuild.as_secs_f64());
         self.seen.rebuild_seconds += time;
         self.seen.rebuilds += 1;
         self.after(time, Event::AreRebuilt(slots));
@@ -310,17 +310,17 @@ fn simulated_clusters_lose_as_much_as_computed() {
 fn rebuilds_that_take_equally_long_lose_as_much_as_computed() {
     const LOSSES: u64 = 10_000;
     let (width, mean, window) = (CODE.width(), 1e9, 10_000_000);
-    let mut chance = Chance(StdRng::seed_from_u64(plinth_tests::seed::seed()));
+    let mut rng = SeededRng(StdRng::seed_from_u64(plinth_tests::seed::seed()));
     let (mut losses, mut time, mut since) = (0, 0, 0);
     while losses < LOSSES {
         // When each disk fails next; it was missing until a window after the time before.
-        let mut fails: Vec<u64> = (0..width).map(|_| since + chance.time(mean)).collect();
+        let mut fails: Vec<u64> = (0..width).map(|_| since + rng.time(mean)).collect();
         let mut missing_until = vec![0; width];
         loop {
             let disk = (0..width).min_by_key(|disk| fails[*disk]).expect("there are several");
             let now = fails[disk];
             missing_until[disk] = now + window;
-            fails[disk] = now + window + chance.time(mean);
+            fails[disk] = now + window + rng.time(mean);
             if missing_until.iter().filter(|until| **until > now).count() > usize::from(CODE.m) {
                 (losses, time, since) = (losses + 1, time + now - since, now);
                 break;

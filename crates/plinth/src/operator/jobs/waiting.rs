@@ -16,7 +16,7 @@ use tokio::time::timeout;
 /// How long a further question may take. Without its answer a wait is told less exactly, or not at all.
 const QUESTION_TIME_MAX: Duration = Duration::from_millis(1_700);
 
-/// Returns what the jobs of a look wait for; it has the backup domains and the queues of events too.
+/// Returns what the jobs of a look wait for; it has the backup agents and the queues of events too.
 /// Those that don't wait are left out.
 pub(crate) async fn of_jobs(operator: &Operator, look: &Look, shards: &[ShardStat]) -> BTreeMap<JobId, Vec<String>> {
     // The shards are asked again only if the retention period matters, and if they answer.
