@@ -104,7 +104,7 @@ pub async fn run(args: JoinArgs) -> Result<Report, Error> {
         roles: args.roles.iter().map(|&role| role.into()).collect(),
         address: args.listen.to_string(),
         domain: args.domain.clone(),
-        level: Some(map::FEATURE_LEVEL),
+        level: Some(plinth_protocol::cluster::map::FEATURE_LEVEL),
     };
     let reply = ask(&args.meta, Fingerprint(token.ca_fingerprint), request.to_bytes())
         .await

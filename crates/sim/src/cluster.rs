@@ -5,6 +5,7 @@ use plinth_client::Client;
 use plinth_journal::Host;
 use plinth_meta::{Env, MetaLimits};
 use plinth_node::clock::wall_clock_ms;
+use plinth_protocol::backup::archive;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, ShardRecord, ShardStart, State};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::*;

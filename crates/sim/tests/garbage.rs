@@ -7,6 +7,7 @@ use plinth_client::{Client, ObjectReader};
 use plinth_env::InjectedFault;
 use plinth_jobs::Maintenance;
 use plinth_jobs::census::{self, CensusLimits};
+use plinth_protocol::cluster::map;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, Etag, ObjectBody, PartRow, StoredHeaders};
 use plinth_protocol::stripe::Owner;

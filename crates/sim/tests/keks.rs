@@ -9,6 +9,7 @@ use plinth_protocol::keys::destruction::{LiftVeto, OrderShred, ShredRow, ShredSt
 use plinth_protocol::keys::encryption::{KekRing, KekScope, KmsChoice};
 use plinth_protocol::keys::rotation::{KeyTarget, RekeyCursor};
 use plinth_protocol::meta::*;
+use plinth_protocol::object::lock;
 use plinth_protocol::object::lock::{LegalHold, LockRule};
 use plinth_protocol::object::{Content, Etag, ObjectBody, PartRow, StoredHeaders};
 use plinth_protocol::stripe::{Code, Owner};
