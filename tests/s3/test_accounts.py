@@ -155,7 +155,8 @@ class TestAccounts:
             assert code(s3.copy_object, **place, IfNoneMatch=value, CopySource=f"{LANDING}/day-2")
         for version in [{}, {"VersionId": "null"}]:
             assert code(s3.delete_object, **place, **version) == DENIED
-            assert code(s3.delete_objects, Bucket=LANDING, Delete={"Objects": [{"Key": "day-1", **version}]}) == DENIED
+            many = s3.delete_objects(Bucket=LANDING, Delete={"Objects": [{"Key": "day-1", **version}]})
+            assert ([error["Code"] for error in many["Errors"]], many.get("Deleted")) == ([DENIED], None)
         assert s3.get_object(**place)["Body"].read() == b"first"
 
     def test_the_federated_role_serves_its_subject_until_it_is_revoked(self):

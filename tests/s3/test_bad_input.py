@@ -66,7 +66,7 @@ OBJECT_CASES = [
     ("a checksum of another length", "PUT", "", {"x-amz-checksum-sha256": CRC_OF_HELLO}, b"hello", {}, ["InvalidRequest"]),
     ("a scope of another day", "PUT", "", {}, b"hello", {"authorization": "AWS4-HMAC-SHA256 Credential=x/20200101/us-east-1/s3/aws4_request,SignedHeaders=host,Signature=0"}, ["AuthorizationHeaderMalformed"]),
     ("a scope of another service", "PUT", "", {}, b"hello", {"authorization": "AWS4-HMAC-SHA256 Credential=x/20200101/us-east-1/ec2/aws4_request,SignedHeaders=host,Signature=0"}, ["AuthorizationHeaderMalformed"]),
-    ("the old signature", "PUT", "", {}, b"hello", {"authorization": "AWS x:y"}, ["InvalidRequest"]),
+    ("the old signature of nobody", "PUT", "", {}, b"hello", {"authorization": "AWS x:y"}, ["InvalidAccessKeyId"]),
     ("a token of nobody", "PUT", "", {"x-amz-security-token": "x"}, b"hello", {}, ["InvalidToken"]),
     ("a token with a space", "PUT", "", {"x-amz-client-token": "a b"}, b"hello", {}, ["InvalidArgument"]),
     ("part number 0", "PUT", "partNumber=0&uploadId=UPLOAD", {}, b"hello", {}, ["InvalidArgument"]),

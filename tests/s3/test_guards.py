@@ -34,6 +34,12 @@ def send(s3, method, target, body="", headers=None):
     return s3.once(method, path, query, body.encode(), headers)
 
 
+def is_denied(answer):
+    """DeleteObjects denies key by key."""
+    status, _, body = answer
+    return status == 403 or b"<DeleteResult" in body and b"<Code>AccessDenied<" in body and b"<Deleted>" not in body
+
+
 def tagging(value):
     return f"<Tagging><TagSet><Tag><Key>class</Key><Value>{value}</Value></Tag></TagSet></Tagging>"
 
@@ -241,7 +247,7 @@ class TestGuards:
         cases, passed = denials_in_versions(version) + denials_of_acls() + denials_of_writes(), []
         for action, condition, requests in cases:
             self.allow_all_but({"Action": f"s3:{action}", "Condition": condition})
-            passed += [(status, action, condition, *request) for request in requests if (status := send(self.user, *request)[0]) != 403]
+            passed += [(action, condition, *request) for request in requests if not is_denied(send(self.user, *request))]
             send(self.root, "PUT", f"/held/k?tagging&versionId={version}", tagging("secret"))
         assert not passed, "\n".join(map(str, passed))
         # Each was refused for the denial and nothing else.

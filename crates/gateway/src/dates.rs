@@ -90,8 +90,10 @@ impl Seconds {
         Self::checked(n(0, 4)?, n(4, 6)?, n(6, 8)?, n(9, 11)?, n(11, 13)?, n(13, 15)?)
     }
 
-    /// Reads an HTTP date in any of the three forms of RFC 9110, section 5.6.7. Signers of version 2 write `+0000` for GMT.
+    /// Reads an HTTP date in any of the three forms of RFC 9110, section 5.6.7. For GMT, s3cmd writes `+0000` and
+    /// botocore `-0000`.
     pub fn parse_http(text: &str) -> Option<Self> {
+        let text = text.replace(" -0000", " GMT");
         let words: Vec<&str> = text.split([' ', '-', ',']).filter(|word| !word.is_empty()).collect();
         let month = |word: &str| MONTHS.iter().position(|name| name.eq_ignore_ascii_case(word)).map(|at| at as i64 + 1);
         let clock = |word: &str| {
@@ -146,6 +148,9 @@ mod tests {
     fn all_three_http_forms_are_read() {
         for text in ["Wed, 21 Oct 2015 07:28:00 GMT", "Wednesday, 21-Oct-15 07:28:00 GMT", "Wed Oct 21 07:28:00 2015"] {
             assert_eq!(Seconds::parse_http(text), Some(AT), "{text}");
+        }
+        for (zone, wanted) in [("+0000", Some(AT)), ("-0000", Some(AT)), ("-0700", None), ("0000", None)] {
+            assert_eq!(Seconds::parse_http(&format!("Wed, 21 Oct 2015 07:28:00 {zone}")), wanted, "{zone}");
         }
         for text in ["", "yesterday", "Wed, 31 Feb 2015 07:28:00 GMT", "Wed, 21 Oct 2015 24:28:00 GMT"] {
             assert_eq!(Seconds::parse_http(text), None, "{text}");

@@ -87,7 +87,7 @@ impl<'a> Claim<'a> {
             return check_expiry(Seconds(text.parse().map_err(|_| invalid())?), now).map(|()| earliest_signing(now));
         }
         let text = head.header("x-amz-date")?.or(head.header("date")?).unwrap_or_default();
-        match Seconds::parse_http(&text).or_else(|| Seconds::parse_amz(&text)) {
+        match Seconds::parse_http(&text).or_else(|| Seconds::parse_amz(&text)).filter(|date| date.0 >= 0) {
             Some(date) if (now.0 - date.0).abs() > SKEW_S_MAX => Err(skewed(date, now)),
             Some(date) => Ok(date),
             None => Code::AccessDenied.fail("AWS authentication requires a valid Date or x-amz-date header"),

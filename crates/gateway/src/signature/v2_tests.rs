@@ -45,6 +45,8 @@ fn the_published_request_verifies_in_both_styles_and_for_fifteen_minutes() {
     assert_eq!(code(&get("other.s3.amazonaws.com", "/johnsmith/photos/puppy.jpg")), Some(Code::SignatureDoesNotMatch));
     let late = verify_at(&in_host, Seconds(NOW.0 + SKEW_S_MAX + 1));
     assert_eq!(late.err().unwrap().code(), Code::RequestTimeTooSkewed);
+    let before_1970 = [("date", "Fri, 07 Jul 1950 21:53:04 GMT"), ("authorization", &authorization)];
+    assert_eq!(code(&head("GET", "/johnsmith/photos/puppy.jpg", &before_1970)), Some(Code::AccessDenied));
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn a_session_gains_nothing_when_its_policy_is_deleted_or_unreadable() {
     let policy_arns = vec![world.managed("own", "one", &allow("*")), world.managed("own", "two", &allow("*"))];
     let session = in_session(&role, Session { policy_arns, ..Session::default() });
     assert_eq!(world.get(&session), Ok(()));
-    world.managed("own", "two", &allow("s3:OfALaterVersion"));
+    world.managed("own", "two", &json!({"Effect": "Deny", "Action": "s3:OfALaterVersion", "Resource": "*"}));
     assert_eq!(world.get(&session), Err(Denial::Explicit(Layer::Session)));
     world.remove(EntityKind::Policy, "two");
     assert_eq!(world.get(&session), Err(Denial::Explicit(Layer::Session)));
