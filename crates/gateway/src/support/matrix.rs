@@ -39,7 +39,7 @@ const REASONS: &[(&str, &[&str])] = &[
     ("never: log objects belong to the owner of their bucket", &["targetgrants"]),
     ("never: AWS has ended it", &["torrent"]),
     ("never: accounts have no MFA devices or e-mail addresses", &["mfa", "emailaddress"]),
-    ("never: not part of AWS's API", &["content-range", "allow-unordered", "rdma"]),
+    ("never: not part of AWS's API", &["content-range", "rdma"]),
 ];
 
 #[test]

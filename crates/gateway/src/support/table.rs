@@ -800,5 +800,6 @@ pub const PARAMETERS: &[ParameterRow] = &[
     ParameterRow { support: Refused(NotImplemented), ..selector("max-directory-buckets", ALL) },
     ParameterRow { support: Refused(NotImplemented), ..selector("annotationName", ALL) },
     ParameterRow { support: Refused(NotImplemented), ..selector("part", ALL) },
-    ParameterRow { support: Refused(NotImplemented), ..selector("allow-unordered", ALL) },
+    // Ceph's parameter permits any order, so a sorted listing fulfils it.
+    ParameterRow { support: Harmless, ..selector("allow-unordered", ALL) },
 ];
