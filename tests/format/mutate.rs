@@ -102,8 +102,7 @@ pub fn each_change(corpus: &[Vec<u8>], runs: u64, body: impl Fn(&[u8])) {
         for _ in 0..runs {
             let bytes = change(&mut numbers, corpus, sample);
             let caught = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| body(&bytes)));
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            assert!(caught.is_ok(), "panics on {hex}");
+            assert!(caught.is_ok(), "panics on {}", plinth_tests::hex(&bytes));
         }
     }
 }

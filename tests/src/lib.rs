@@ -17,3 +17,13 @@ pub use catches::{catches, note_caught};
 pub use own_process::in_own_process;
 pub use source::Source;
 pub use tree::Tree;
+
+/// Returns bytes in lower-case hexadecimal, as golden files have them.
+pub fn hex(bytes: &[u8]) -> String {
+    data_encoding::HEXLOWER.encode(bytes)
+}
+
+/// Reads lower-case hexadecimal. Panics on any other text.
+pub fn from_hex(digits: &str) -> Vec<u8> {
+    data_encoding::HEXLOWER.decode(digits.as_bytes()).expect("lower-case hexadecimal")
+}

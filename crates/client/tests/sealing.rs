@@ -228,7 +228,7 @@ fn the_blocks_of_the_golden_file_open() {
     let golden = |name: &str| -> Vec<u8> {
         let mut lines = include_str!("../../../tests/format/sealed_blocks.hex").lines();
         let digits = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).unwrap();
-        (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect()
+        plinth_tests::from_hex(digits)
     };
     let counted = |from: u8| Vec::from_iter(from..from + 32);
     let kek = Kek { key: SecretKey::new(&counted(0)).unwrap(), ..kek() };

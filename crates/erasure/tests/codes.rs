@@ -131,7 +131,7 @@ fn parity_of_matrix_1_is_golden() {
         for data_count in [1, code.0] {
             let data: Vec<_> = (0..data_count).map(|index| noise(u64::from(index) + 1, 48)).collect();
             for (index, cell) in encode(&Codec::get(shape(code)).unwrap(), &data).iter().enumerate() {
-                let hex: String = cell.iter().map(|byte| format!("{byte:02x}")).collect();
+                let hex = plinth_tests::hex(cell);
                 found += &format!("{}+{} {data_count} {} {hex}\n", code.0, code.1, usize::from(code.0) + index);
             }
         }

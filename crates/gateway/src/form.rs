@@ -275,13 +275,5 @@ fn write(xml: &mut Writer, name: &str, value: &Value) {
 
 /// Encodes as RFC 3986 does. Some SDKs would read `+` as a space, and others would not.
 fn percent_encoded(text: &str) -> String {
-    let digit = |half: u8| char::from(b"0123456789ABCDEF"[usize::from(half)]);
-    let mut encoded = String::with_capacity(2 * text.len());
-    for byte in text.bytes() {
-        match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            true => encoded.push(byte.into()),
-            false => encoded.extend(['%', digit(byte >> 4), digit(byte & 15)]),
-        }
-    }
-    encoded
+    crate::head::encode(text, crate::head::is_unreserved)
 }

@@ -3,6 +3,7 @@
 //! Path and query are kept as sent beside their decoded forms, because the signature covers the
 //! former and the operation needs the latter. One typed [`Target`] serves authorisation and action.
 
+use data_encoding::HEXUPPER;
 use http::{HeaderMap, HeaderName, Method, Uri, header};
 use plinth_protocol::UploadId;
 use std::borrow::Cow;
@@ -304,11 +305,17 @@ pub fn is_unreserved(byte: u8) -> bool {
 
 /// Percent-encodes all but the ASCII bytes that `keep` names.
 pub fn encode(text: &str, keep: fn(u8) -> bool) -> String {
-    let mut out = String::with_capacity(text.len());
+    let mut out = String::with_capacity(2 * text.len());
     for byte in text.bytes() {
-        if keep(byte) { out.push(byte as char) } else { out.push_str(&format!("%{byte:02X}")) }
+        if keep(byte) { out.push(byte as char) } else { push_encoded(&mut out, byte) }
     }
     out
+}
+
+/// Appends the percent-encoding of a byte, in upper case.
+pub fn push_encoded(out: &mut String, byte: u8) {
+    out.push('%');
+    HEXUPPER.encode_append(&[byte], out);
 }
 
 /// Writes a key as the path of a URL.

@@ -6,6 +6,7 @@ use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use data_encoding::BASE32_NOPAD;
 use plinth_protocol::secrets::{join_version, split_version};
 use plinth_protocol::{Failure, FailureKind, Hidden};
 use zeroize::Zeroizing;
@@ -72,9 +73,7 @@ impl From<SecretError> for Failure {
 
 /// Draws an access key: 85 random bits in the id, 240 in the secret.
 pub fn draw_access_key() -> FreshKey {
-    const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
-    let random: [u8; 17] = draw();
-    let id: String = random.iter().map(|byte| ALPHABET[usize::from(byte % 32)] as char).collect();
+    let id = &BASE32_NOPAD.encode(&draw::<11>())[..17];
     FreshKey { id: format!("PLK{id}"), secret: STANDARD.encode(draw::<30>()) }
 }
 

@@ -3,17 +3,11 @@
 //! `PLINTH_BLESS=1` writes the files anew; a change there is a change of the format.
 
 use plinth_protocol::wire::Wire;
-use std::fmt::{Debug, Write};
+use plinth_tests::hex;
+use std::fmt::Debug;
 
 #[path = "../../../tests/format/golden.rs"]
 mod file;
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut out, byte| {
-        write!(out, "{byte:02x}").unwrap();
-        out
-    })
-}
 
 /// Compares lines of a name and bytes with a golden file.
 pub(crate) fn assert_golden(file: &str, lines: &[(&str, Vec<u8>)]) {

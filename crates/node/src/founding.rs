@@ -45,8 +45,7 @@ mod tests {
         let member = std::env::var("CARGO_MANIFEST_DIR").expect("cargo tells its tests");
         let golden = std::fs::read_to_string(format!("{member}/../../tests/format/founding_record.hex")).unwrap();
         let digits = golden.split_whitespace().nth(1).expect("a name and its bytes");
-        let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("hexadecimal");
-        let file: Vec<u8> = (0..digits.len()).step_by(2).map(byte).collect();
+        let file = plinth_tests::from_hex(digits);
         let founding = decode(&file).expect("a known version").expect("a founding record");
         assert_eq!(encode(&founding), file);
         let mut later = file;

@@ -174,7 +174,7 @@ impl Export<'_> {
                     return if out.has_failed { Err(error) } else { Ok(()) };
                 }
             }
-            written = Some((out.hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect(), out.bytes));
+            written = Some((plinth_sigv4::hex(out.hash.finish().as_ref()), out.bytes));
             Ok(())
         })?;
         Ok(written)

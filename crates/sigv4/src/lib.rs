@@ -7,6 +7,7 @@
 //! The signing key of the day is derived once and kept: a request costs two hashes and one HMAC.
 
 use aws_lc_rs::{digest, hmac};
+use data_encoding::HEXLOWER;
 use std::fmt::Write;
 
 /// The payload hash that says "the body is not part of the signature".
@@ -133,10 +134,7 @@ pub fn sha256_hex(bytes: &[u8]) -> String {
 
 /// Returns bytes in lower-case hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    HEXLOWER.encode(bytes)
 }
 
 #[cfg(test)]

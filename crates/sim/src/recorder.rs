@@ -2,6 +2,7 @@
 
 use crate::invariant::v06_write_quorum::Durability;
 use crate::trace::Trace;
+use data_encoding::HEXLOWER;
 use md5::{Digest, Md5};
 use plinth_client::{Client, DataKey};
 use plinth_history::{History, Input, Operation, Outcome, Output, Verb};
@@ -92,10 +93,6 @@ fn md5(bytes: &[u8]) -> [u8; 16] {
     Md5::digest(bytes).into()
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Nothing names an object before its commit: a failure before it has had no effect.
 fn without_effect(failure: Failure) -> Failure {
     Failure { kind: FailureKind::Unavailable, ..failure }
@@ -167,7 +164,7 @@ impl Recorder {
         let mut input = Input {
             etag: Some(named.clone()),
             size: Some(bytes.len() as u64),
-            sha: Some(hex(&etag.md5)),
+            sha: Some(HEXLOWER.encode(&etag.md5)),
             token: has_token.then(|| format!("{:x}", token.scope)),
             ..Input::default()
         };
@@ -209,7 +206,7 @@ impl Recorder {
         let mut input = Input {
             etag: Some(etag.clone()),
             size: Some(bytes.len() as u64),
-            sha: Some(hex(&part)),
+            sha: Some(HEXLOWER.encode(&part)),
             ..Input::default()
         };
         let expectation = self.expectation(key, condition, &mut input);
@@ -249,7 +246,7 @@ impl Recorder {
                 bucket,
                 key: key_text,
                 upload,
-                parts: vec![CompletePart { number: 1, etag: hex(&part), checksum: None }],
+                parts: vec![CompletePart { number: 1, etag: HEXLOWER.encode(&part), checksum: None }],
                 expectation,
                 size_bytes: None,
                 checksum: None,
@@ -305,7 +302,7 @@ impl Recorder {
             while let Some(piece) = reader.next().await {
                 bytes.extend_from_slice(&piece?);
             }
-            Ok(Output { etag, size: Some(bytes.len() as u64), sha: Some(hex(&md5(&bytes))), ..status(200) })
+            Ok(Output { etag, size: Some(bytes.len() as u64), sha: Some(HEXLOWER.encode(&md5(&bytes))), ..status(200) })
         };
         self.record(verb, key, Input::default(), asked).await;
     }

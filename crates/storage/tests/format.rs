@@ -16,9 +16,7 @@ fn hex(name: &str, bytes: &[u8]) -> String {
     let mut text = format!("# {name}: {} bytes, zeros left out\n", bytes.len());
     for (index, line) in bytes.chunks(32).enumerate() {
         if line.iter().any(|byte| *byte != 0) {
-            text += &format!("{:03x} ", index * 32);
-            text.extend(line.iter().map(|byte| format!("{byte:02x}")));
-            text.push('\n');
+            text += &format!("{:03x} {}\n", index * 32, plinth_tests::hex(line));
         }
     }
     text

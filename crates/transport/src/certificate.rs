@@ -5,6 +5,7 @@
 
 use crate::cryptography::provider;
 use crate::error::TransportError;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use plinth_protocol::Incarnation;
 use plinth_protocol::meta::OPERATOR_NAME_BYTES_MAX;
 use rcgen::{DistinguishedName, DnType};
@@ -42,7 +43,7 @@ impl Fingerprint {
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER.encode_write(&self.0, f)
     }
 }
 impl fmt::Debug for Fingerprint {
@@ -53,16 +54,8 @@ impl fmt::Debug for Fingerprint {
 impl FromStr for Fingerprint {
     type Err = TransportError;
     fn from_str(text: &str) -> Result<Self, TransportError> {
-        let invalid = || refuse("fingerprint is not 64 hexadecimal digits");
-        if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(invalid());
-        }
-        let mut bytes = [0; 32];
-        for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().chunks(2)) {
-            let digits = std::str::from_utf8(digits).map_err(|_| invalid())?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| invalid())?;
-        }
-        Ok(Fingerprint(bytes))
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok().and_then(|bytes| bytes.try_into().ok());
+        bytes.map(Fingerprint).ok_or_else(|| refuse("fingerprint is not 64 hexadecimal digits"))
     }
 }
 

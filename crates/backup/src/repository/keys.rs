@@ -12,6 +12,7 @@
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
+use data_encoding::HEXLOWER;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::recipient::RecipientKey;
 use std::fmt;
@@ -53,12 +54,8 @@ pub fn recipient_of(key: &SecretKey) -> [u8; 32] {
 
 /// Reads exactly so many bytes in lower-case hexadecimal.
 pub fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let digit = |digit: &u8| b"0123456789abcdef".iter().position(|known| known == digit).map(|value| value as u8);
     let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-        *byte = digit(&pair[0])? << 4 | digit(&pair[1])?;
-    }
-    (text.len() == 2 * N).then_some(bytes)
+    (text.len() == 2 * N && HEXLOWER.decode_mut(text.as_bytes(), &mut bytes).is_ok()).then_some(bytes)
 }
 
 pub(super) struct Keys {

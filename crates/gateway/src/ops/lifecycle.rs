@@ -93,6 +93,5 @@ fn value(text: String) -> HeaderValue {
 
 /// Percent-encodes what can't stand in a quoted part of a header. Spaces stay, as they do at AWS.
 fn encoded(id: &str) -> String {
-    let stays = |byte: u8| (b' '..=b'~').contains(&byte) && !b"\"%\\".contains(&byte);
-    id.bytes().map(|byte| if stays(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    crate::head::encode(id, |byte| (b' '..=b'~').contains(&byte) && !b"\"%\\".contains(&byte))
 }

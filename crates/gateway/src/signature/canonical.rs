@@ -3,14 +3,7 @@
 use std::borrow::Cow;
 
 use crate::error::{Code, S3Error, S3Result};
-use crate::head::{HEADER_COUNT_MAX, Head, hex_byte, is_unreserved};
-
-fn push_encoded(out: &mut String, byte: u8) {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    out.push('%');
-    out.push(HEX[usize::from(byte >> 4)] as char);
-    out.push(HEX[usize::from(byte & 15)] as char);
-}
+use crate::head::{HEADER_COUNT_MAX, Head, hex_byte, is_unreserved, push_encoded};
 
 /// Decodes each escape once and encodes it anew, as S1 has it: `%7E` and `~`, `%2f` and `%2F` are one form. What an escape
 /// stands for never takes part in the structure: `%2F` stays an escape. `plus` is what an unencoded `+` means.

@@ -9,6 +9,7 @@ mod v2;
 mod validity;
 
 use aws_lc_rs::{constant_time, digest, hmac};
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use http::header;
 use plinth_protocol::meta::is_access_key_id;
 use std::borrow::Cow;
@@ -71,13 +72,7 @@ impl PayloadProof {
 
 fn hex_32(text: &str) -> Option<[u8; 32]> {
     let mut out = [0; 32];
-    if text.len() != 64 {
-        return None;
-    }
-    for (byte, pair) in out.iter_mut().zip(text.as_bytes().chunks(2)) {
-        *byte = crate::head::hex_byte(pair)?;
-    }
-    Some(out)
+    (text.len() == 64 && HEXLOWER_PERMISSIVE.decode_mut(text.as_bytes(), &mut out).is_ok()).then_some(out)
 }
 
 /// Who sent a request, and what remains to be proved about its body.
@@ -201,9 +196,7 @@ impl ChunkSigner {
 
 /// Writes bytes as lower-case hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
-    const HEX: &[u8; 16] = b"0123456789abcdef";
-    let digits = bytes.iter().flat_map(|byte| [HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]);
-    String::from_utf8(digits.collect()).expect("digits are ASCII")
+    HEXLOWER.encode(bytes)
 }
 
 /// What a request claims about its signature, from the header or the query.

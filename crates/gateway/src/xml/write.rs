@@ -1,5 +1,7 @@
 //! Writes XML straight into a buffer: a listing of a thousand keys is one allocation.
 
+use data_encoding::HEXLOWER;
+
 /// The namespace of S3's documents. Errors carry none.
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
@@ -102,13 +104,11 @@ impl Writer {
 
     /// Writes an ETag in quotes, lower-case hex, with its part count.
     pub fn etag(&mut self, name: &str, etag: &plinth_protocol::object::Etag) {
-        const HEX: &[u8; 16] = b"0123456789abcdef";
+        let mut digits = [0; 32];
+        HEXLOWER.encode_mut(&etag.md5, &mut digits);
         self.open(name);
         self.out.extend_from_slice(b"&quot;");
-        for byte in etag.md5 {
-            self.out.push(HEX[usize::from(byte >> 4)]);
-            self.out.push(HEX[usize::from(byte & 15)]);
-        }
+        self.out.extend_from_slice(&digits);
         if let Some(parts) = etag.parts {
             self.out.push(b'-');
             self.out.extend_from_slice(parts.to_string().as_bytes());

@@ -1,6 +1,7 @@
 //! The context that an IAM API handler receives: an authorised call with its caller, parameters and resource. A handler
 //! gets exactly the entity that the caller was authorised for.
 
+use data_encoding::BASE32_NOPAD;
 use plinth_protocol::iam::{AccountState, Edit, Label, Subject};
 use plinth_protocol::{Failure, FailureKind};
 use std::collections::BTreeMap;
@@ -60,8 +61,7 @@ pub struct Inputs<'a> {
 impl Inputs<'_> {
     /// Returns an id with 85 random bits.
     pub(super) fn id(&self, prefix: &str) -> String {
-        let letter = |byte: &u8| char::from(b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"[usize::from(byte % 32)]);
-        prefix.chars().chain(self.random[..17].iter().map(letter)).collect()
+        format!("{prefix}{}", &BASE32_NOPAD.encode(&self.random[..11])[..17])
     }
 
     /// Returns 240 random bits that no id shows.

@@ -214,8 +214,7 @@ async fn softhsm_encrypts_from_level_eleven_on_and_opens_both_forms() {
         include_str!("../../../../tests/format/pkcs11_wrapped_keks.hex").lines().filter(|it| !it.starts_with('#'))
     {
         let (name, hex) = line.split_once(' ').unwrap();
-        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-        let wrapped: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+        let wrapped = plinth_tests::from_hex(hex);
         assert_eq!(kms.unwrap_key(name, &wrapped).await.unwrap().expose(), key.expose(), "{line}");
     }
 }

@@ -177,8 +177,7 @@ pub(crate) async fn node_deny(
 
 /// Returns a token's id: the beginning of its hash, which tells nothing of the token.
 pub(crate) fn token_id(hash: &[u8; 32]) -> String {
-    let digits: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-    digits[..TOKEN_ID_DIGITS].to_string()
+    plinth_sigv4::hex(hash)[..TOKEN_ID_DIGITS].to_string()
 }
 
 async fn tokens(operator: &Operator) -> Result<Vec<JoinTokenRow>, Error> {

@@ -71,9 +71,7 @@ impl Sample {
         let mut text = format!("# {}: {} bytes\n", self.name, self.bytes.len());
         for (index, line) in self.bytes.chunks(LINE_BYTES).enumerate() {
             if line.iter().any(|byte| *byte != 0) {
-                text += &format!("{:03x} ", index * LINE_BYTES);
-                text.extend(line.iter().map(|byte| format!("{byte:02x}")));
-                text.push('\n');
+                text += &format!("{:03x} {}\n", index * LINE_BYTES, plinth_tests::hex(line));
             }
         }
         text
@@ -91,10 +89,8 @@ pub fn read_hex(text: &str) -> Vec<(String, Vec<u8>)> {
         } else {
             let (offset, digits) = line.split_once(' ').unwrap();
             let offset = usize::from_str_radix(offset, 16).unwrap();
-            let bytes = &mut samples.last_mut().unwrap().1[offset..];
-            for (at, byte) in bytes.iter_mut().take(digits.len() / 2).enumerate() {
-                *byte = u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).unwrap();
-            }
+            let bytes = plinth_tests::from_hex(digits);
+            samples.last_mut().unwrap().1[offset..][..bytes.len()].copy_from_slice(&bytes);
         }
     }
     samples

@@ -52,7 +52,7 @@ async fn read(server: &Server, key: &str) -> Answer {
 }
 
 fn md5(bytes: &[u8]) -> String {
-    md5::Md5::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+    plinth_tests::hex(&md5::Md5::digest(bytes))
 }
 
 #[tokio::test]

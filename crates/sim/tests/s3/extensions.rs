@@ -53,7 +53,7 @@ async fn z1_appends_make_a_multipart_object_of_whatever_was_there() {
         let read =
             server.send(request("GET", &format!("/bucket/{key}")).header("x-amz-checksum-mode", "ENABLED")).await;
         let md5 = Md5::digest(pieces.iter().flat_map(Md5::digest).collect::<Vec<u8>>());
-        let etag = format!("\"{}-{}\"", md5.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), pieces.len());
+        let etag = format!("\"{}-{}\"", plinth_tests::hex(&md5), pieces.len());
         assert!(read.body == pieces.concat(), "{key}");
         assert_eq!((read.header("etag"), read.header("x-amz-meta-of")), (Some(&*etag), first.map(|_| key)));
         let whole = server.send(request("PUT", "/bucket/whole").body(pieces.concat())).await;

@@ -60,8 +60,7 @@ fn samples_text() -> String {
 }
 
 fn to_hex(bytes: &[u8]) -> String {
-    let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    digits.chunks(32).map(|line| line.concat() + "\n").collect()
+    bytes.chunks(32).map(|line| plinth_tests::hex(line) + "\n").collect()
 }
 
 #[test]
@@ -73,8 +72,7 @@ fn frames_are_those_of_the_golden_file() {
 fn golden_bytes_decode_to_what_was_meant() {
     let text = golden::golden(GOLDEN, &samples_text());
     let digits: String = text.lines().filter(|line| !line.starts_with('#')).collect();
-    let bytes: Vec<u8> =
-        (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect();
+    let bytes = plinth_tests::from_hex(&digits);
     let frames = decode_all(&bytes, 5, Bounds::NODE).unwrap();
     assert_eq!(frames.len(), 7);
     let hello = Hello::decode(&frames[0].header).unwrap();

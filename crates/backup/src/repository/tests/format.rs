@@ -62,8 +62,7 @@ async fn the_golden_repository_is_restored() {
     assert!(found.lines().take(2).eq(golden.lines().take(2)), "the format has changed");
     let target = Arc::new(Memory::default());
     for (name, digits) in golden.lines().map(|line| line.split_once(' ').unwrap()) {
-        let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
-        target.overwrite(name, (0..digits.len()).step_by(2).map(byte).collect(), 0);
+        target.overwrite(name, data_encoding::HEXLOWER.decode(digits.as_bytes()).unwrap().into(), 0);
     }
     let repository = Repository::open(target, &key(0)).await.unwrap();
     assert_sound(&repository, 1).await;

@@ -304,11 +304,8 @@ fn encoded_list(item: &[u8]) -> Vec<u8> {
 
 /// Reads the commands of a golden file of this crate (name and digits in a line), each as a mutation.
 fn read_commands(text: &str) -> Vec<Vec<u8>> {
-    let bytes = |digits: &str| -> Vec<u8> {
-        (0..digits.len() / 2).map(|at| u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).unwrap()).collect()
-    };
     let lines = text.lines().filter_map(|line| line.split_once(' '));
-    let commands = lines.filter_map(|(_, digits)| Command::decode(&bytes(digits)).ok());
+    let commands = lines.filter_map(|(_, digits)| Command::decode(&plinth_tests::from_hex(digits)).ok());
     let mutation = |command| {
         Mutation {
             group: SHARD,
@@ -336,9 +333,7 @@ fn read_hex(text: &str) -> Vec<Vec<u8>> {
             samples.push(vec![0; length.and_then(|length| length.parse().ok()).unwrap_or(0)]);
         } else if let (Some((offset, digits)), Some(sample)) = (line.split_once(' '), samples.last_mut()) {
             let offset = usize::from_str_radix(offset, 16).unwrap();
-            for at in 0..digits.len() / 2 {
-                sample[offset + at] = u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).unwrap();
-            }
+            sample[offset..][..digits.len() / 2].copy_from_slice(&plinth_tests::from_hex(digits));
         }
     }
     samples.retain(|sample| !sample.is_empty());
