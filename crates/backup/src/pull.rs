@@ -24,6 +24,7 @@ use copier::{Copier, Origin};
 use futures_util::future::try_join_all;
 use outcome::unexpected;
 use plinth_client::Client;
+use plinth_env::Backoff;
 use plinth_iam::recipient::RecipientKey;
 use plinth_protocol::archive::{ArchiveCommand, ArchiveMark, ArchiveQuery, BindGrant, ConfirmCopy};
 use plinth_protocol::meta::{Outcome, Query, Reply};
@@ -31,7 +32,6 @@ use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, NodeId};
 use rows::{QUERY_TIME_MAX, RowCopy, ask};
 use start::{Standing, Start};
-use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -39,8 +39,8 @@ use tokio::time::Instant;
 const CHANGES_BYTES_MAX: u64 = 1 << 20;
 /// Blobs of changes after which the next backup is a full one, unless the rows have more. A restore replays them all.
 const CHANGE_BLOBS_MAX: usize = 1_000;
-/// Pause before the groups are marked again, while the time of one is behind that of another.
-const MARK_PAUSE: Duration = Duration::from_millis(2);
+/// Pauses before the groups are marked again, while the time of one is behind that of another.
+const MARK_BACKOFF: Backoff = Backoff::unbounded(2);
 
 /// How to back up.
 #[derive(Debug, Clone, Copy, Default)]
@@ -211,7 +211,7 @@ impl Pull<'_> {
 
     /// Returns marks up to which the archive is complete beyond this time.
     async fn marks_after(&self, time: HybridTime) -> Result<Marks, PullError> {
-        let (deadline, mut pause) = (Instant::now() + QUERY_TIME_MAX, MARK_PAUSE);
+        let (deadline, mut pauses) = (Instant::now() + QUERY_TIME_MAX, 0);
         loop {
             let marks = self.marks(ArchiveCommand::MarkArchive).await?;
             if marks.complete_to() > time {
@@ -221,8 +221,8 @@ impl Pull<'_> {
                 let text = "the times of the cluster's groups are far apart; see plinth status";
                 return Err(Failure::new(FailureKind::Unavailable, text).into());
             }
-            tokio::time::sleep(pause).await;
-            pause *= 2;
+            tokio::time::sleep(MARK_BACKOFF.pause(pauses)).await;
+            pauses += 1;
         }
     }
 

@@ -13,7 +13,7 @@ use crate::layout::{frame_range, run_bytes};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use plinth_env::{RarePath, reached};
+use plinth_env::{Backoff, RarePath, reached};
 use plinth_erasure::{Plan, WIDTH_MAX};
 use plinth_protocol::frame::{FRAME_BYTES, TRAILER_BYTES};
 use plinth_protocol::storage::IoClass;
@@ -26,8 +26,8 @@ use tokio::time::Instant;
 
 /// How often a read is tried before it fails, the map refreshed in between.
 const ROUNDS_MAX: u32 = 4;
-/// Pause before the second round; doubles with each further one.
-const ROUND_PAUSE: Duration = Duration::from_millis(50);
+/// Pauses between those rounds.
+const ROUND_BACKOFF: Backoff = Backoff::unbounded(50);
 /// Shortest time before a read is hedged.
 const READ_HEDGE_MIN: Duration = Duration::from_millis(10);
 /// Shortest time after which a read counts as stalled.
@@ -89,7 +89,7 @@ impl Client {
             if let Err(failure) = self.refresh_old_map().await {
                 tracing::debug!(%failure, "map not refreshed");
             }
-            tokio::time::sleep(self.inner.chance.jitter(ROUND_PAUSE * 2u32.pow(round - 1))).await;
+            tokio::time::sleep(self.inner.chance.jitter(ROUND_BACKOFF.pause(round - 1))).await;
         }
     }
 

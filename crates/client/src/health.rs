@@ -6,15 +6,14 @@
 //! has succeeded. Writes never try: they avoid the disk until it has answered a background probe.
 
 use crate::streak::Streak;
+use plinth_env::Backoff;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a disk is avoided after its first strike; doubles with each further one.
-const AVOID_MS_MIN: u64 = 500;
-/// Longest time for which a disk is avoided without another try.
-const AVOID_MS_MAX: u64 = 15_000;
+/// How long a disk is avoided after a strike, without another try.
+const AVOID: Backoff = Backoff { first_ms: 500, max_ms: 15_000 };
 /// How long the one request that tries a disk again keeps the others away.
 const RETRY_GAP_MS: u64 = 500;
 /// How long a disk that said it was full gets no new stripes.
@@ -81,11 +80,9 @@ impl DiskHealth {
         if !self.streak.strike(now_ms) && self.strikes.load(Relaxed) != 0 && self.is_out.load(SeqCst) {
             return;
         }
-        let strikes = self.strikes.fetch_add(1, Relaxed).min(16);
-        let avoid = (AVOID_MS_MIN << strikes).min(AVOID_MS_MAX);
+        let avoid = AVOID.pause_ms(self.strikes.fetch_add(1, Relaxed));
         self.avoid_until_ms.fetch_max(now_ms + avoid, Relaxed);
-        let strikes = self.write_strikes.fetch_add(1, Relaxed).min(16);
-        let pause = (AVOID_MS_MIN << strikes).min(AVOID_MS_MAX);
+        let pause = AVOID.pause_ms(self.write_strikes.fetch_add(1, Relaxed));
         self.probe_at_ms.fetch_max(now_ms + pause, Relaxed);
         self.is_out.store(true, SeqCst);
     }
@@ -234,9 +231,9 @@ mod tests {
     fn strikes_never_avoid_for_longer_than_the_bound() {
         let disk = DiskHealth::default();
         (0..100).for_each(|_| disk.strike(0));
-        assert!(disk.is_sound(AVOID_MS_MIN), "one stall");
+        assert!(disk.is_sound(AVOID.first_ms), "one stall");
         (1..=100).for_each(|second| disk.strike(second * 1000));
-        assert!(disk.is_sound(100_000 + AVOID_MS_MAX));
+        assert!(disk.is_sound(100_000 + AVOID.max_ms));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use crate::client::Client;
 use crate::cluster_view::ClusterView;
 use crate::counters::Timed;
 use bytes::Bytes;
+use plinth_env::Backoff;
 use plinth_protocol::iam::Actor;
 use plinth_protocol::map::FEATURE_LEVEL_TWO;
 use plinth_protocol::meta::{
@@ -21,10 +22,8 @@ use tokio::time::Instant;
 
 /// Longest wait for one voter's answer before another voter is asked.
 const TRY_MAX: Duration = Duration::from_millis(1500);
-/// First pause after all voters of a group have been asked in vain.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// Longest pause between two rounds.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// Pauses after all voters of a group have been asked in vain. Its bounds also hold for the pause that a busy leader names.
+const BACKOFF: Backoff = Backoff { first_ms: 10, max_ms: 250 };
 /// Most hints that are followed without a pause: two nodes that name each other must not spin.
 const HINTS_MAX: u32 = 3;
 /// How long a refresh of the map may take.
@@ -343,7 +342,8 @@ struct Search {
     /// Position of the next voter to ask.
     cursor: Option<usize>,
     voters: usize,
-    pause: Duration,
+    /// Rounds in which all voters have been asked in vain.
+    rounds: u32,
     /// Somebody answers for the group, if only that its queue is full.
     is_busy: bool,
     /// Whether the request changes anything.
@@ -365,7 +365,6 @@ impl Hint {
 
 impl Search {
     fn new(leader: Option<NodeId>, is_mutation: bool) -> Self {
-        let pause = PAUSE_MIN;
         let hint = leader.map(|node| Hint { node, address: None });
         Search {
             hint,
@@ -373,7 +372,7 @@ impl Search {
             asked: 0,
             cursor: None,
             voters: 0,
-            pause,
+            rounds: 0,
             is_busy: false,
             is_mutation,
             unknown: false,
@@ -417,7 +416,7 @@ impl Search {
                 self.is_busy = true;
                 // The same node again: it leads, but its queue is full.
                 self.hint = Some(Hint { node: asked, address: None });
-                return Ok(Step::Pause(Duration::from_millis(busy).clamp(PAUSE_MIN, PAUSE_MAX)));
+                return Ok(Step::Pause(Duration::from_millis(busy.clamp(BACKOFF.first_ms, BACKOFF.max_ms))));
             }
             FailureKind::Unknown => self.unknown = self.is_mutation,
             // This voter is not well; another one, or this one later, has the outcome of the try before.
@@ -434,9 +433,8 @@ impl Search {
         }
         self.asked = 0;
         self.hints_followed = 0;
-        let pause = self.pause;
-        self.pause = (pause * 2).min(PAUSE_MAX);
-        Ok(Step::Pause(pause))
+        self.rounds += 1;
+        Ok(Step::Pause(BACKOFF.pause(self.rounds - 1)))
     }
 
     /// Says what is known at the deadline.

@@ -2,14 +2,16 @@
 //!
 //! Library code gets these from its caller, so that the simulator can run the same code on one thread and on virtual
 //! time. Monotonic time and tasks come from tokio in both cases. Disks, files and databases are arguments too:
-//! `plinth_journal::Disks`, `plinth_meta::Files`, `plinth_meta::Databases`.
+//! `plinth_journal::Disks`, `plinth_meta::Files`, `plinth_meta::Databases`. [`Backoff`] computes the pauses of retries.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod backoff;
 mod fault_injection;
 mod rare_path;
 mod threads;
 
+pub use backoff::Backoff;
 pub use fault_injection::{InjectedFault, injected};
 pub use rare_path::{RarePath, reached};
 pub use threads::Threads;

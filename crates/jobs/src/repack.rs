@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use plinth_client::Client;
+use plinth_env::Backoff;
 use plinth_protocol::map::{ClusterMap, DiskRecord, State};
 use plinth_protocol::meta::{JobKind, Query, RepackCursor, Reply, StripeHolder, StripesQuery, StripesRow};
 use plinth_protocol::stripe::{Code, StripeRef};
@@ -30,8 +31,8 @@ const STEP_BYTES_MAX: u64 = 32 << 20;
 const ROWS_IN_FLIGHT_MAX: usize = 8;
 /// Passes in a row that rewrite nothing of what they find, after which the job fails.
 const FRUITLESS_PASSES_MAX: u64 = 10;
-/// Pause after the first such pass. It doubles with each, so that together they outlast a restart.
-const FRUITLESS_PAUSE: Duration = Duration::from_secs(1);
+/// Pauses between passes: 1 s after the first such pass. Together they outlast a restart.
+const FRUITLESS_BACKOFF: Backoff = Backoff::unbounded(500);
 /// Share of each disk, as one part in so many, that is left to clients: old stripes go only after the retention period.
 /// Several times the steps in which disks report their used bytes.
 const HEADROOM_PARTS: u64 = 25;
@@ -93,7 +94,7 @@ async fn begin_pass(cursor: &mut RepackCursor) -> Result<(), Failure> {
         let text = format!("some objects keep their code, such as {example}; see plinth census run");
         return Err(Failure::new(FailureKind::Invalid, text));
     }
-    tokio::time::sleep(FRUITLESS_PAUSE * (1 << cursor.fruitless) / 2).await;
+    tokio::time::sleep(FRUITLESS_BACKOFF.pause(cursor.fruitless as u32)).await;
     (cursor.shards, cursor.found, cursor.fruitless) = (0, false, cursor.fruitless + 1);
     Ok(())
 }

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use plinth_env::WallClock;
+use plinth_env::{Backoff, WallClock};
 use plinth_sigv4::Signer;
 use std::io;
 use std::net::IpAddr;
@@ -30,10 +30,8 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(4);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// Bytes of an error's body that are read.
 const ERROR_BYTES_MAX: usize = 64 << 10;
-/// The pause before the second try. It doubles.
-const PAUSE_FIRST: Duration = Duration::from_millis(100);
-/// The longest pause.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Pauses between the tries of a request.
+const BACKOFF: Backoff = Backoff { first_ms: 100, max_ms: 5_000 };
 /// How long a key is used before its renewal is asked again.
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
@@ -209,15 +207,14 @@ impl Remote {
     /// An earlier try may have taken effect: a conditional write may then fail on its own result, and a write to a bucket
     /// with versions may make two.
     pub async fn call(&self, mut request: Request) -> Result<Answer, RemoteError> {
-        let (mut pause, mut tries) = (PAUSE_FIRST, 1);
+        let mut tries = 1;
         loop {
             let again = request.again().filter(|_| tries < self.0.tries);
             match (self.call_once(request).await, again) {
                 (Err(error), Some(again)) if error.is_transient() => request = again,
                 (result, _) => return result,
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            sleep(BACKOFF.pause(tries - 1)).await;
             tries += 1;
         }
     }

@@ -18,6 +18,7 @@ use crate::error::TransportError;
 use crate::frame::{Bounds, FrameKind, HELLO_VERSION, Hello, Lane, OutFrame};
 use crate::local::serve_in_process;
 use crate::session::Session;
+use plinth_env::Backoff;
 use plinth_memory::pool::BufferPool;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{ClusterId, Failure, FailureKind, Incarnation, Method, NodeId};
@@ -36,10 +37,8 @@ pub const BULK_CONNECTIONS: usize = 2;
 pub const SMALL_PAYLOAD_BYTES_MAX: usize = 64 << 10;
 /// Longest time for connecting: TCP, TLS and hellos.
 pub const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// First pause after a failed attempt to connect; it doubles with each further one.
-pub const BACKOFF_MIN: Duration = Duration::from_millis(20);
-/// Longest pause between attempts to connect.
-pub const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Pauses between failed attempts to connect.
+const CONNECT_BACKOFF: Backoff = Backoff { first_ms: 20, max_ms: 1_000 };
 /// Other addresses of a node that a link remembers; the oldest goes first.
 pub const ADDRESSES_MAX: usize = 4;
 /// How long one address may be silent before the next one is tried beside it.
@@ -446,7 +445,7 @@ impl Drop for ConnectGuard<'_> {
                 LaneState::Ready(Arc::new(connection))
             }
             Err(failure) => {
-                let pause = BACKOFF_MIN.saturating_mul(1 << self.attempts.min(16)).min(BACKOFF_MAX);
+                let pause = CONNECT_BACKOFF.pause(self.attempts);
                 LaneState::Backoff { until: Instant::now() + pause, attempts: self.attempts + 1, failure }
             }
         };

@@ -2,6 +2,7 @@
 
 use crate::restore_error::{RestoreError, Result, failed};
 use plinth_client::Client;
+use plinth_env::Backoff;
 use plinth_protocol::meta::{Command, Outcome, Query, RefusalKind, Reply};
 use plinth_protocol::{FailureKind, GroupId};
 use std::time::Duration;
@@ -9,9 +10,9 @@ use tokio::time::Instant;
 
 /// How long one request to the target may take: longer than an election.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
-/// How often a piece of work is tried, and the pause after the first try, which doubles.
+/// How often a piece of work is tried, and the pauses between the tries.
 pub(super) const TRIES_MAX: u32 = 6;
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::unbounded(500);
 
 pub(super) fn unexpected() -> RestoreError {
     failed(FailureKind::Internal, "the cluster gave an answer that this program does not know")
@@ -64,7 +65,7 @@ pub(super) async fn with_tries<T, F: Future<Output = Result<T>>>(
             Err(error) if is_passing(&error) && tries + 1 < TRIES_MAX => {}
             done => return done,
         }
-        tokio::time::sleep(target.jitter(FIRST_PAUSE * (1 << tries))).await;
+        tokio::time::sleep(target.jitter(BACKOFF.pause(tries))).await;
         tries += 1;
     }
 }

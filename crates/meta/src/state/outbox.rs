@@ -13,6 +13,7 @@ use super::apply::{Apply, Decided, count_up, decided, refusal, refuse};
 use super::paging::{Taken, each_row, read};
 use super::store::{Family, KeyRange, View};
 use super::{StateError, rows};
+use plinth_env::Backoff;
 use plinth_protocol::events::*;
 use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, Outcome, RefusalKind};
@@ -26,10 +27,8 @@ pub(super) const QUEUE: u8 = 1;
 pub(super) const EVENT: u8 = 2;
 /// Most events that one command removes: more than a page, so that removal keeps up with delivery.
 pub(super) const TRIM_ROWS_MAX: usize = 2 * LIST_ENTRIES_MAX as usize;
-/// Pause after the first failed delivery, in milliseconds. Each further one doubles it.
-const RETRY_MS_MIN: u64 = 250;
-/// Longest such pause.
-const RETRY_MS_MAX: u64 = 16_000;
+/// Pauses between failed deliveries.
+const RETRY_BACKOFF: Backoff = Backoff { first_ms: 250, max_ms: 16_000 };
 
 fn name_key(tag: u8, name: &QueueName) -> Vec<u8> {
     [&[tag], name.target.as_bytes(), &[0], name.account.as_bytes(), &[0]].concat()
@@ -233,7 +232,7 @@ impl<V: View> Apply<'_, V> {
 /// Returns the error of a queue after one more failure.
 pub(super) fn next_error(before: Option<QueueError>, reason: &str, now: HybridTime) -> QueueError {
     let before = before.map_or(0, |error| error.tries);
-    let retry_at = now.after((RETRY_MS_MIN << before.min(16)).min(RETRY_MS_MAX));
+    let retry_at = now.after(RETRY_BACKOFF.pause_ms(before));
     QueueError { reason: reason.to_owned(), tries: before.saturating_add(1), retry_at }
 }
 
