@@ -4,7 +4,6 @@
 //! observability sockets are on loopback. All data is in one folder, which is deleted at Ctrl-C unless `--keep` names
 //! it.
 
-pub mod caller;
 pub mod corrupt;
 mod kept;
 pub mod nodes;

@@ -1,17 +1,17 @@
 //! The demo's self-test: exercises the running cluster step by step, and prints a line only for a step that has
 //! succeeded.
 
-use crate::demo::caller::Caller;
 use crate::demo::nodes::{BUCKET, Demo};
 use crate::init::{Laid, Plan};
 use bytes::Bytes;
-use http::{Method, StatusCode};
 use plinth_client::Client;
 use plinth_iam::secret::sha256;
 use plinth_node::error::{Error, ErrorCode};
 use plinth_protocol::map::State;
 use plinth_protocol::meta::{AdminReply, AdminRequest, DueQuery, Query, Reply};
 use plinth_protocol::{GROUP_SYSTEM, GroupId, HybridTime, NodeId, Role};
+use plinth_remote::{Answer, Method, Remote, RemoteError, Request, Settings, StatusCode};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ const STEP_TIME_MAX: Duration = Duration::from_secs(30);
 /// Pause between two looks at a state that is to come.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// What creating a bucket answers in a demo that was kept.
-const OWNED: &[u8] = b"BucketAlreadyOwnedByYou";
+const OWNED: &str = "BucketAlreadyOwnedByYou";
 /// Bytes of the object that is put and read back.
 const OBJECT_BYTES: usize = 8 << 20;
 
@@ -37,7 +37,7 @@ pub struct Step {
 pub struct SelfTest<'a> {
     demo: &'a Demo,
     plan: &'a Plan,
-    caller: Caller,
+    s3: Settings,
     human: bool,
     started: Instant,
 }
@@ -46,8 +46,8 @@ impl<'a> SelfTest<'a> {
     /// Makes a test.
     pub fn new(demo: &'a Demo, plan: &'a Plan, laid: &Laid, human: bool, started: Instant) -> Self {
         let endpoint = plan.nodes.iter().find_map(|node| node.s3).expect("a demo has a gateway");
-        let caller = Caller { endpoint, access_key: laid.access_key.clone(), secret_key: laid.secret_key.0.clone() };
-        SelfTest { demo, plan, caller, human, started }
+        let s3 = Settings::new(&format!("http://{endpoint}"), &laid.access_key, &laid.secret_key.0);
+        SelfTest { demo, plan, s3, human, started }
     }
 
     /// Runs all steps; the first that does not hold ends it.
@@ -104,11 +104,10 @@ impl<'a> SelfTest<'a> {
     async fn storage(&self, client: &Client) -> Result<String, Error> {
         let map = client.map();
         let nodes = map.nodes.iter().filter(|node| node.roles.contains(&Role::Storage)).count();
-        let (status, body) =
-            self.caller.send(Method::PUT, &format!("/{BUCKET}"), Bytes::new()).await.map_err(broken)?;
-        let is_kept = status == StatusCode::CONFLICT && body.windows(OWNED.len()).any(|part| part == OWNED);
-        if !is_kept {
-            expect(status, StatusCode::OK, "creating the bucket", &body)?;
+        if let Err(error) = self.send(Request::new(Method::PUT, BUCKET, "")).await
+            && error.code() != Some(OWNED)
+        {
+            return Err(failed("creating the bucket", error));
         }
         Ok(format!("{nodes} storage nodes, {} disks, code {}", map.disks.len(), map.code))
     }
@@ -149,17 +148,20 @@ impl<'a> SelfTest<'a> {
         }
     }
 
+    /// Sends a request once, on a connection of its own.
+    async fn send(&self, request: Request) -> Result<Answer, RemoteError> {
+        Remote::open(&self.s3, Arc::new(plinth_node::clock::wall_clock_ms))?.call_once(request).await
+    }
+
     async fn put(&self, key: &str, object: &Bytes) -> Result<(), Error> {
-        let path = format!("/{BUCKET}/{key}");
-        let (status, body) = self.caller.send(Method::PUT, &path, object.clone()).await.map_err(broken)?;
-        expect(status, StatusCode::OK, "put", &body)
+        let request = Request::new(Method::PUT, BUCKET, key).body(object.clone());
+        self.send(request).await.map(drop).map_err(|error| failed("put", error))
     }
 
     async fn get(&self, key: &str, object: &Bytes) -> Result<(), Error> {
-        let path = format!("/{BUCKET}/{key}");
-        let (status, body) = self.caller.send(Method::GET, &path, Bytes::new()).await.map_err(broken)?;
-        expect(status, StatusCode::OK, "get", &body)?;
-        if sha256(&body) != sha256(object) {
+        let request = Request::new(Method::GET, BUCKET, key).answer_bytes_max(OBJECT_BYTES);
+        let answer = self.send(request).await.map_err(|error| failed("get", error))?;
+        if sha256(&answer.body) != sha256(object) {
             return Err(broken("the object read back is not the one that was put"));
         }
         Ok(())
@@ -203,21 +205,18 @@ fn random_bytes() -> Bytes {
     Bytes::from(bytes)
 }
 
-fn expect(status: StatusCode, wanted: StatusCode, what: &str, body: &Bytes) -> Result<(), Error> {
-    if status == wanted {
-        return Ok(());
+fn failed(what: &str, error: RemoteError) -> Error {
+    match error {
+        RemoteError::Refused { status, code, message, .. } => {
+            broken(format!("{what}: status {status}, {}", said(status, &code, &message)))
+        }
+        other => broken(other),
     }
-    Err(broken(format!("{what}: status {status}, {}", said(status, &String::from_utf8_lossy(body)))))
 }
 
 /// Returns what an S3 error says, and for one that a demo meets on a full machine what helps.
-fn said(status: StatusCode, body: &str) -> String {
-    let part =
-        |name: &str| body.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>")).map(|(text, _)| text);
-    let text = match (part("Code"), part("Message")) {
-        (Some(code), Some(message)) => format!("{code}: {message}"),
-        _ => body.to_owned(),
-    };
+fn said(status: StatusCode, code: &str, message: &str) -> String {
+    let text = if code.is_empty() { message.to_owned() } else { format!("{code}: {message}") };
     match status {
         StatusCode::INSUFFICIENT_STORAGE => format!(
             "{text} The metadata keeps 512 MiB of the file system free: make room where the demo's data is (TMPDIR, or \
@@ -237,10 +236,9 @@ mod tests {
 
     #[test]
     fn a_demo_on_a_full_machine_says_where_to_make_room() {
-        let body = "<?xml?><Error><Code>InsufficientStorage</Code><Message>The cluster is full.</Message></Error>";
-        let text = said(StatusCode::INSUFFICIENT_STORAGE, body);
+        let text = said(StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage", "The cluster is full.");
         assert!(text.starts_with("InsufficientStorage: The cluster is full. ") && text.contains("TMPDIR"), "{text}");
-        assert_eq!(said(StatusCode::FORBIDDEN, "<Code>A</Code><Message>B</Message>"), "A: B");
-        assert_eq!(said(StatusCode::BAD_GATEWAY, "no XML"), "no XML");
+        assert_eq!(said(StatusCode::FORBIDDEN, "A", "B"), "A: B");
+        assert_eq!(said(StatusCode::BAD_GATEWAY, "", "no XML"), "no XML");
     }
 }
