@@ -6,7 +6,9 @@ use crate::saga::{self, Groups};
 use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::iam::BucketAccess;
 use plinth_protocol::map::FEATURE_LEVEL_TWO;
-use plinth_protocol::meta::{BucketsPage, BucketsQuery, Command, CreateBucket, Outcome, Query, Reply};
+use plinth_protocol::meta::{
+    BucketsPage, BucketsQuery, Command, CreateBucket, LIST_ENTRIES_MAX, Outcome, Query, Reply,
+};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId};
 use std::sync::Arc;
@@ -15,6 +17,52 @@ use tokio::time::Instant;
 
 /// How long a whole saga, or one look at a bucket, may take.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A walk over buckets in name order, which asks for one page at a time.
+pub struct BucketWalk<'a> {
+    client: &'a Client,
+    /// The query for the next page; none after the last page.
+    query: Option<BucketsQuery>,
+    rows: std::vec::IntoIter<BucketRow>,
+    patience: Duration,
+}
+
+impl BucketWalk<'_> {
+    /// Sets how long the request for one page may take.
+    pub fn patience(self, patience: Duration) -> Self {
+        BucketWalk { patience, ..self }
+    }
+
+    /// Returns the next bucket, whatever its state.
+    pub async fn next(&mut self) -> Result<Option<BucketRow>, Failure> {
+        if let Some(query) = self.query.as_ref().filter(|_| self.rows.len() == 0) {
+            let page = self.client.buckets_within(query.clone(), self.patience).await?;
+            let last = page.buckets.last().filter(|_| page.more);
+            self.query = last.map(|last| BucketsQuery { after: Some(last.name.clone()), ..query.clone() });
+            self.rows = page.buckets.into_iter();
+        }
+        Ok(self.rows.next())
+    }
+
+    /// Returns the next bucket that is wanted.
+    pub async fn find(mut self, is_wanted: impl Fn(&BucketRow) -> bool) -> Result<Option<BucketRow>, Failure> {
+        while let Some(row) = self.next().await? {
+            if is_wanted(&row) {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns all remaining buckets that are wanted.
+    pub async fn filter(mut self, is_wanted: impl Fn(&BucketRow) -> bool) -> Result<Vec<BucketRow>, Failure> {
+        let mut rows = Vec::new();
+        while let Some(row) = self.next().await? {
+            rows.extend(is_wanted(&row).then_some(row));
+        }
+        Ok(rows)
+    }
+}
 
 impl Client {
     /// Returns an active bucket by name, from memory of the last seconds where possible. When a shard
@@ -47,11 +95,24 @@ impl Client {
 
     /// Returns a page of buckets in name order; those half-way in or out are among them, with their state.
     pub async fn buckets(&self, query: BucketsQuery) -> Result<BucketsPage, Failure> {
-        let deadline = Instant::now() + BUCKET_TIMEOUT;
-        match self.query(GROUP_SYSTEM, Query::Buckets(query), deadline).await? {
+        self.buckets_within(query, BUCKET_TIMEOUT).await
+    }
+
+    async fn buckets_within(&self, query: BucketsQuery, patience: Duration) -> Result<BucketsPage, Failure> {
+        match self.query(GROUP_SYSTEM, Query::Buckets(query), Instant::now() + patience).await? {
             Reply::Buckets(page) => Ok(page),
             _ => Err(unexpected("Buckets")),
         }
+    }
+
+    /// Walks over the buckets of a query. Its limit is the size of a page.
+    pub fn walk_buckets(&self, query: BucketsQuery) -> BucketWalk<'_> {
+        BucketWalk { client: self, query: Some(query), rows: Default::default(), patience: BUCKET_TIMEOUT }
+    }
+
+    /// Walks over all buckets. With an account, buckets of other accounts may be left out.
+    pub fn all_buckets(&self, account: Option<String>) -> BucketWalk<'_> {
+        self.walk_buckets(BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account })
     }
 
     /// Creates a bucket in group 0 and every shard. The outcome is the active row, or the refusal

@@ -68,6 +68,7 @@ mod write;
 mod writer_id;
 mod writer_lease;
 
+pub use bucket::BucketWalk;
 pub use bucket_encryption::BucketEncryption;
 pub use checking::{CheckedStripe, StripeKey};
 pub use client::Client;

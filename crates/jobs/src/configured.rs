@@ -17,18 +17,11 @@ pub(crate) async fn next(
     after: Option<String>,
 ) -> Result<Option<BucketRow>, Failure> {
     let prefix = only.unwrap_or_default().to_owned();
-    let mut query = BucketsQuery { prefix, after, limit: BUCKETS_AT_A_TIME, account: None };
+    let query = BucketsQuery { prefix, after, limit: BUCKETS_AT_A_TIME, account: None };
     let is_wanted = |row: &BucketRow| {
         row.state == BucketState::Active
             && kind.is_none_or(|kind| row.documents.contains(&kind))
             && only.is_none_or(|name| name == row.name)
     };
-    loop {
-        let page = client.buckets(query.clone()).await?;
-        query.after = page.buckets.last().filter(|_| page.more).map(|row| row.name.clone());
-        let found = page.buckets.into_iter().find(is_wanted);
-        if found.is_some() || query.after.is_none() {
-            return Ok(found);
-        }
-    }
+    client.walk_buckets(query).find(is_wanted).await
 }

@@ -14,7 +14,7 @@ use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::iam::{ACCOUNT_ROOT, AccountState, BucketAccess};
 use plinth_protocol::map::FEATURE_LEVEL_EIGHT;
-use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, RestoreRow};
+use plinth_protocol::meta::{BucketsQuery, Query, Reply, RestoreRow};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Epoch, FailureKind, GROUP_SYSTEM, HybridTime};
@@ -328,17 +328,9 @@ impl Restore {
     }
 
     async fn has_snapshots(&self, bucket: &BucketRow) -> Result<bool> {
-        let account = Some(bucket.owner.clone());
-        let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account };
         let is_of_it = |row: &BucketRow| row.rules().origin.is_some_and(|origin| origin.parent == bucket.bucket);
-        loop {
-            let page = self.target.buckets(query.clone()).await?;
-            let has_one = page.buckets.iter().any(|row| row.rules().is_snapshot() && is_of_it(row));
-            if has_one || !page.more {
-                return Ok(has_one);
-            }
-            query.after = page.buckets.last().map(|last| last.name.clone());
-        }
+        let buckets = self.target.all_buckets(Some(bucket.owner.clone()));
+        Ok(buckets.find(|row| row.rules().is_snapshot() && is_of_it(row)).await?.is_some())
     }
 
     async fn look_at_target(&mut self, plan: &mut BucketPlan) -> Result<()> {

@@ -59,16 +59,10 @@ impl Worker for ResyncWorker {
 }
 
 async fn first_due(client: &Client) -> Result<Option<(BucketRow, u64)>, Failure> {
-    let mut query = BucketsQuery { prefix: String::new(), after: None, limit: BUCKETS_AT_A_TIME, account: None };
-    loop {
-        let page = client.buckets(query.clone()).await?;
-        query.after = page.buckets.last().filter(|_| page.more).map(|row| row.name.clone());
-        let mut active = page.buckets.into_iter().filter(|row| row.state == BucketState::Active);
-        let found = active.find_map(|row| row.rules().resync.map(|due| (row, due.revision)));
-        if found.is_some() || query.after.is_none() {
-            return Ok(found);
-        }
-    }
+    let query = BucketsQuery { prefix: String::new(), after: None, limit: BUCKETS_AT_A_TIME, account: None };
+    let is_due = |row: &BucketRow| row.state == BucketState::Active && row.rules().resync.is_some();
+    let found = client.walk_buckets(query).find(is_due).await?;
+    Ok(found.and_then(|row| row.rules().resync.map(|due| (row, due.revision))))
 }
 
 /// Does the next versions; returns whether the bucket has more.

@@ -11,9 +11,7 @@ use command::{CloneArgs, RecoverArgs, SnapshotCommand};
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::wording::time_text;
 use plinth_protocol::map::FEATURE_LEVEL_EIGHT;
-use plinth_protocol::meta::{
-    BucketsQuery, CreateJob, JobCommand, JobKind, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply,
-};
+use plinth_protocol::meta::{BucketsQuery, CreateJob, JobCommand, JobKind, JobsQuery, Outcome, Query, Reply};
 use plinth_protocol::object::{BucketRow, KEY_BYTES_MAX};
 use plinth_protocol::snapshot::{Derivation, Moment, OriginKind, RecoverKeys};
 use plinth_protocol::wire::Wire;
@@ -92,17 +90,8 @@ async fn find(operator: &Operator, name: &str) -> Result<BucketRow, Error> {
 
 /// Returns the buckets that are snapshots or clones, or can have snapshots.
 async fn all_buckets(operator: &Operator, account: Option<String>) -> Result<Vec<BucketRow>, Error> {
-    let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account };
-    let mut all = Vec::new();
-    loop {
-        let page = operator.client.buckets(query.clone()).await?;
-        query.after = page.buckets.last().map(|row| row.name.clone());
-        let may_matter = |row: &BucketRow| row.rules().origin.is_some() || row.rules().versioning.is_some();
-        all.extend(page.buckets.into_iter().filter(may_matter));
-        if !page.more || query.after.is_none() {
-            return Ok(all);
-        }
-    }
+    let may_matter = |row: &BucketRow| row.rules().origin.is_some() || row.rules().versioning.is_some();
+    Ok(operator.client.all_buckets(account).filter(may_matter).await?)
 }
 
 fn children(all: &[BucketRow], parent: BucketId) -> Vec<&str> {

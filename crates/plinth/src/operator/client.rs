@@ -8,8 +8,9 @@ use plinth_node::error::{Error, ErrorCode};
 use plinth_protocol::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::{AdminReply, AdminRequest, Command as Change, Outcome, Refusal, RefusalKind, Reply};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{GROUP_SYSTEM, HybridTime, Method};
+use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime, Method};
 use plinth_transport::{Call, Link, Peer};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -88,6 +89,15 @@ impl Operator {
 
 pub(crate) fn deadline() -> Instant {
     Instant::now() + COMMAND_TIME_MAX
+}
+
+/// Returns the names of all buckets.
+pub(crate) async fn bucket_names(operator: &Operator) -> Result<HashMap<BucketId, String>, Error> {
+    let (mut buckets, mut names) = (operator.client.all_buckets(None).patience(COMMAND_TIME_MAX), HashMap::new());
+    while let Some(row) = buckets.next().await? {
+        names.insert(row.bucket, row.name);
+    }
+    Ok(names)
 }
 
 /// Returns the error of a command that `main` carries out itself.

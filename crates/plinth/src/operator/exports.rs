@@ -7,7 +7,7 @@ use plinth_node::error::Error;
 use plinth_protocol::bucket::{DocumentKind, DocumentName, DocumentsQuery, Versioning};
 use plinth_protocol::inventory::Inventory;
 use plinth_protocol::map::ClusterMap;
-use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX};
+use plinth_protocol::meta::LIST_ENTRIES_MAX;
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::wire::Wire;
 
@@ -50,23 +50,19 @@ pub async fn check(operator: &Operator, map: &ClusterMap, found: &mut Findings) 
 /// Returns the buckets that take anybody's replicas, those with unchecked replication, and those with unchecked inventories.
 async fn find(operator: &Operator, map: &ClusterMap) -> Result<[Vec<String>; 3], Error> {
     let mut names: [Vec<String>; 3] = Default::default();
-    let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
-    loop {
-        let page = operator.client.buckets(query.clone()).await?;
-        for row in page.buckets.iter().filter(|row| row.state == BucketState::Active && !row.rules().is_snapshot()) {
+    let mut buckets = operator.client.all_buckets(None);
+    while let Some(row) = buckets.next().await? {
+        if row.state == BucketState::Active && !row.rules().is_snapshot() {
             let rules = row.rules();
             let holds = [
                 !map.guards_replicas && rules.senders.is_none() && rules.versioning == Some(Versioning::Enabled),
                 rules.replication.as_ref().is_some_and(|replication| !replication.is_checked),
-                row.documents.contains(&DocumentKind::Inventory) && has_unchecked_inventory(operator, row).await?,
+                row.documents.contains(&DocumentKind::Inventory) && has_unchecked_inventory(operator, &row).await?,
             ];
             names.iter_mut().zip(holds).for_each(|(names, holds)| names.extend(holds.then(|| row.name.clone())));
         }
-        query.after = page.buckets.last().filter(|_| page.more).map(|row| row.name.clone());
-        if query.after.is_none() {
-            return Ok(names);
-        }
     }
+    Ok(names)
 }
 
 async fn has_unchecked_inventory(operator: &Operator, row: &BucketRow) -> Result<bool, Error> {

@@ -15,7 +15,7 @@ use plinth_protocol::lifecycle::{BucketTour, LifecycleCursor};
 use plinth_protocol::map::{ClusterMap, FEATURE_LEVEL_THREE};
 use plinth_protocol::meta::{
     BucketsQuery, Command as Change, ControlJob, CreateJob, JobChange, JobCommand as JobChanges, JobKind, JobOrder,
-    JobRow, JobState, JobsQuery, LIST_ENTRIES_MAX, Outcome, Query, Reply, ShardStat,
+    JobRow, JobState, JobsQuery, Outcome, Query, Reply, ShardStat,
 };
 use plinth_protocol::object::{BucketState, KEY_BYTES_MAX};
 use plinth_protocol::reseal::EncryptCursor;
@@ -217,16 +217,12 @@ impl Shown {
         if self.row.kind != JobKind::Buckets {
             return Ok(());
         }
-        let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
+        let mut buckets = operator.client.all_buckets(None);
         let left = self.left.insert(Left { count: 0, unit: "buckets", exposed: 0, lost: 0, is_exact: true });
-        loop {
-            let page = operator.client.buckets(query.clone()).await?;
-            left.count += page.buckets.iter().filter(|row| row.state != BucketState::Active).count() as u64;
-            query.after = page.buckets.last().filter(|_| page.more).map(|row| row.name.clone());
-            if query.after.is_none() {
-                return Ok(());
-            }
+        while let Some(row) = buckets.next().await? {
+            left.count += u64::from(row.state != BucketState::Active);
         }
+        Ok(())
     }
 
     fn progress_text(&self) -> String {

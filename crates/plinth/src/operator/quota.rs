@@ -13,7 +13,7 @@ use plinth_node::wording::bytes_text;
 use plinth_protocol::BucketId;
 use plinth_protocol::iam::{AccountLimits, AccountRow, AccountState, Edit, Entity};
 use plinth_protocol::map::ClusterMap;
-use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply};
+use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::quota::{Quota, QuotaUsage};
 use serde_json::{Value, json};
@@ -124,18 +124,8 @@ impl Usage {
     async fn ask(operator: &Operator) -> Result<Usage, Error> {
         let (map, client) = (operator.map().await?, &operator.client);
         client.refresh_map().await?;
-        let (mut buckets, mut used) = (Vec::<BucketRow>::new(), BTreeMap::<_, QuotaUsage>::new());
-        loop {
-            let after = buckets.last().map(|row| row.name.clone());
-            let page = client
-                .buckets(BucketsQuery { prefix: String::new(), after, limit: LIST_ENTRIES_MAX, account: None })
-                .await?;
-            buckets.extend(page.buckets);
-            if !page.more {
-                break;
-            }
-        }
-        buckets.retain(|row| row.state == BucketState::Active);
+        let buckets = client.all_buckets(None).filter(|row| row.state == BucketState::Active).await?;
+        let mut used = BTreeMap::<_, QuotaUsage>::new();
         for shard in &map.shards {
             let reply = client.query(shard.group, Query::ShardStat, deadline()).await?;
             let Reply::ShardStat(stat) = reply else { return Err(unexpected(&reply)) };

@@ -10,7 +10,7 @@ use plinth_node::error::{Error, ErrorCode};
 use plinth_node::replication::{self, Backlog};
 use plinth_node::wording::bytes_text;
 use plinth_protocol::bucket::BucketChange;
-use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Outcome};
+use plinth_protocol::meta::{BucketsQuery, Outcome};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::replication::{
     CopiesQuery, CopyChange, CopyQueue, Lane, ReplicationChange, Resync, Senders, Standing,
@@ -117,15 +117,11 @@ fn backlog_table(backlogs: &[Backlog]) -> String {
 
 async fn list(operator: &Operator) -> Result<Report, Error> {
     let (all, mut backlogs) = (replication::ask(&operator.client, deadline()).await?, Vec::new());
-    let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
-    loop {
-        let page = operator.client.buckets(query.clone()).await?;
-        backlogs.extend(page.buckets.iter().flat_map(|row| backlogs_of(row, &all)));
-        query.after = page.buckets.last().filter(|_| page.more).map(|row| row.name.clone());
-        if query.after.is_none() {
-            return Ok(Report::done("ReplicationList", json!({ "items": backlogs }), backlog_table(&backlogs)));
-        }
+    let mut buckets = operator.client.all_buckets(None);
+    while let Some(row) = buckets.next().await? {
+        backlogs.extend(backlogs_of(&row, &all));
     }
+    Ok(Report::done("ReplicationList", json!({ "items": backlogs }), backlog_table(&backlogs)))
 }
 
 async fn queues_of(operator: &Operator, row: &BucketRow) -> Result<Vec<(GroupId, CopyQueue)>, Error> {

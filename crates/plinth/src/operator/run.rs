@@ -1,6 +1,6 @@
 //! Carries out an operator's command against a cluster.
 
-use crate::operator::client::{COMMAND_TIME_MAX, Operator, deadline, find_node, refused, unexpected, works_on_files};
+use crate::operator::client::{COMMAND_TIME_MAX, Operator, deadline, find_node, refused, works_on_files};
 use crate::operator::command::{
     BucketCommand, ClockCommand, ClusterCommand, Command, NodeCommand, RaftCommand, RepairCommand, RoleChoice,
     TokenCommand,
@@ -20,8 +20,7 @@ use plinth_node::view;
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::map::NodeRecord;
 use plinth_protocol::meta::{
-    AdminReply, AdminRequest, BucketsQuery, ClusterCommand as ClusterChange, Command as Change, JoinTokenRow,
-    LIST_ENTRIES_MAX, Outcome, Query, Reply,
+    AdminReply, AdminRequest, ClusterCommand as ClusterChange, Command as Change, JoinTokenRow, Outcome, Query, Reply,
 };
 use plinth_protocol::{GROUP_SYSTEM, HybridTime, Role};
 use serde_json::json;
@@ -144,38 +143,27 @@ async fn bucket_list(operator: &Operator) -> Result<Report, Error> {
         }
     }
     let restores = plinth_node::restores::unfinished(&operator.client, deadline()).await?;
-    let (mut items, mut rows, mut after, mut notes) = (Vec::new(), Vec::new(), None, String::new());
-    loop {
-        let query =
-            BucketsQuery { prefix: String::new(), after: after.clone(), limit: LIST_ENTRIES_MAX, account: None };
-        let page = match operator.client.query(GROUP_SYSTEM, Query::Buckets(query), deadline()).await? {
-            Reply::Buckets(page) => page,
-            other => return Err(unexpected(&other)),
-        };
-        for bucket in &page.buckets {
-            let (objects, bytes) = usage.get(&bucket.bucket).copied().unwrap_or_default();
-            let created = time_text(bucket.created.millis());
-            let shard = map.shard(bucket.bucket, "").map(|shard| shard.group);
-            let is_unfinished = restores.iter().any(|restore| plinth_backup::restore::has_made(restore, bucket));
-            if is_unfinished {
-                notes += &format!("{}: its restore is unfinished; see plinth status\n", bucket.name);
-            }
-            rows.push(vec![
-                bucket.name.clone(),
-                bucket.owner.clone(),
-                objects.to_string(),
-                bytes_text(bytes),
-                shard.map_or("-".into(), |group| group.to_string()),
-                created.clone(),
-            ]);
-            items.push(json!({"name": bucket.name, "id": bucket.bucket.to_string(), "owner": bucket.owner,
+    let (mut items, mut rows, mut notes) = (Vec::new(), Vec::new(), String::new());
+    let mut buckets = operator.client.all_buckets(None).patience(COMMAND_TIME_MAX);
+    while let Some(bucket) = buckets.next().await? {
+        let (objects, bytes) = usage.get(&bucket.bucket).copied().unwrap_or_default();
+        let created = time_text(bucket.created.millis());
+        let shard = map.shard(bucket.bucket, "").map(|shard| shard.group);
+        let is_unfinished = restores.iter().any(|restore| plinth_backup::restore::has_made(restore, &bucket));
+        if is_unfinished {
+            notes += &format!("{}: its restore is unfinished; see plinth status\n", bucket.name);
+        }
+        rows.push(vec![
+            bucket.name.clone(),
+            bucket.owner.clone(),
+            objects.to_string(),
+            bytes_text(bytes),
+            shard.map_or("-".into(), |group| group.to_string()),
+            created.clone(),
+        ]);
+        items.push(json!({"name": bucket.name, "id": bucket.bucket.to_string(), "owner": bucket.owner,
                 "objects": objects, "bytes": bytes, "shard": shard.map(|group| group.0), "created": created,
                 "restore_unfinished": is_unfinished}));
-        }
-        after = page.buckets.last().map(|bucket| bucket.name.clone());
-        if !page.more || after.is_none() {
-            break;
-        }
     }
     Ok(Report::done(
         "BucketList",

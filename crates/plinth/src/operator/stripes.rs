@@ -1,17 +1,18 @@
 //! Scans the rows of stripes for operators' commands: finds the objects that are in danger now, or would be without a
 //! disk or a node.
 
-use crate::operator::client::{Operator, deadline, find_node, unexpected};
+use crate::operator::client::{Operator, bucket_names, find_node};
 use crate::operator::look::Look;
 use crate::operator::report::{Report, table};
 use plinth_node::error::{Error, ErrorCode, Exit};
 use plinth_node::redundancy::{Question, Redundancy, Survey};
 use plinth_node::{verdict, view};
+use plinth_protocol::DiskId;
 use plinth_protocol::map::{DiskRecord, State};
-use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, ShardStat};
-use plinth_protocol::{DiskId, GROUP_SYSTEM};
+use plinth_protocol::meta::ShardStat;
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::time::Duration;
 
 /// How long `status` reads rows.
@@ -33,17 +34,7 @@ pub(crate) async fn count(operator: &Operator, look: &Look, shards: &[ShardStat]
 
 /// Returns `bucket/key` for each of the worst objects.
 async fn names(operator: &Operator, survey: &Survey) -> Result<Vec<String>, Error> {
-    let (mut buckets, mut after, mut more) = (BTreeMap::new(), None, !survey.worst.is_empty());
-    while more {
-        let query = BucketsQuery { prefix: String::new(), after, limit: LIST_ENTRIES_MAX, account: None };
-        let page = match operator.client.query(GROUP_SYSTEM, Query::Buckets(query), deadline()).await? {
-            Reply::Buckets(page) => page,
-            other => return Err(unexpected(&other)),
-        };
-        after = page.buckets.last().map(|bucket| bucket.name.clone());
-        more = page.more && after.is_some();
-        buckets.extend(page.buckets.into_iter().map(|bucket| (bucket.bucket, bucket.name)));
-    }
+    let buckets = if survey.worst.is_empty() { HashMap::new() } else { bucket_names(operator).await? };
     let named = survey.worst.iter().map(|object| match buckets.get(&object.bucket) {
         Some(bucket) => format!("{bucket}/{}", object.key),
         None => format!("{}/{}", object.bucket, object.key),

@@ -1,17 +1,15 @@
 //! `plinth gc condemned`: lists and restores condemned stripes, the leftovers of failed uploads that are scheduled for
 //! destruction.
 
-use crate::operator::client::{Operator, deadline, unexpected};
+use crate::operator::client::{Operator, bucket_names};
 use crate::operator::report::{Report, table};
 use bytes::Bytes;
 use plinth_node::error::{Error, ErrorCode};
 use plinth_node::wording::{bytes_text, time_text};
 use plinth_protocol::map::ClusterMap;
-use plinth_protocol::meta::{
-    BucketsQuery, CONDEMNED_AT_A_TIME_MAX, LIST_ENTRIES_MAX, Query, Reply, StripeHolder, StripesPlace, StripesQuery,
-};
+use plinth_protocol::meta::{CONDEMNED_AT_A_TIME_MAX, StripeHolder, StripesPlace, StripesQuery};
 use plinth_protocol::stripe::StripeRef;
-use plinth_protocol::{BucketId, GROUP_SYSTEM, GroupId, HybridTime, StripeId};
+use plinth_protocol::{BucketId, GroupId, HybridTime, StripeId};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -45,22 +43,6 @@ async fn all(operator: &Operator, map: &ClusterMap) -> Result<Vec<Condemned>, Er
         }
     }
     Ok(found)
-}
-
-async fn bucket_names(operator: &Operator) -> Result<HashMap<BucketId, String>, Error> {
-    let mut names = HashMap::new();
-    let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
-    loop {
-        let page = match operator.client.query(GROUP_SYSTEM, Query::Buckets(query.clone()), deadline()).await? {
-            Reply::Buckets(page) => page,
-            other => return Err(unexpected(&other)),
-        };
-        query.after = page.buckets.last().map(|row| row.name.clone());
-        names.extend(page.buckets.into_iter().map(|row| (row.bucket, row.name)));
-        if !page.more || query.after.is_none() {
-            return Ok(names);
-        }
-    }
 }
 
 /// Lists condemned stripes, the first to be destroyed first.

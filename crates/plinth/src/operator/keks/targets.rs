@@ -6,7 +6,7 @@ use plinth_node::error::{Error, ErrorCode};
 use plinth_node::key_queries;
 use plinth_node::wording::time_text;
 use plinth_protocol::destruction::Destructions;
-use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX};
+use plinth_protocol::meta::BucketsQuery;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::rotation::KeyTarget;
 
@@ -22,17 +22,7 @@ pub(super) async fn bucket(operator: &Operator, name: &str) -> Result<BucketRow,
 }
 
 pub(super) async fn buckets_of(operator: &Operator, account: &str) -> Result<Vec<BucketRow>, Error> {
-    let mut query =
-        BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: Some(account.into()) };
-    let mut rows = Vec::new();
-    loop {
-        let page = operator.client.buckets(query.clone()).await?;
-        query.after = page.buckets.last().filter(|_| page.more).map(|row| row.name.clone());
-        rows.extend(page.buckets.into_iter().filter(|row| row.owner == account));
-        if query.after.is_none() {
-            return Ok(rows);
-        }
-    }
+    Ok(operator.client.all_buckets(Some(account.into())).filter(|row| row.owner == account).await?)
 }
 
 /// Fails for an account without buckets and KEKs: its name may be mistyped.
