@@ -19,7 +19,7 @@ import wire
 from backups import Domain
 from cluster import Cluster
 from commands import eventually
-from polling import let_pass, polls, until
+from polling import let_pass, until, watch
 from test_rot import BLOCK, FRAGMENT, flip_in_record
 
 BUCKET = "rot"
@@ -128,10 +128,7 @@ class TestProvoked(monitoring.WithPrograms):
             self.s3.put(BUCKET, f"{prefix}{index}", os.urandom(20_000))
 
     def wait(self, holds, what):
-        for _ in polls(SECONDS_MAX, every=0.5):
-            if holds(firing := self.prometheus.firing()):
-                return firing
-        pytest.fail(f"{what}; firing: {sorted(firing)}")
+        return watch(self.prometheus.firing, holds, what, SECONDS_MAX, every=0.5)
 
     def silent(self, *names):
         """Waits until these are neither firing nor about to."""

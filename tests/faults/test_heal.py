@@ -14,7 +14,7 @@ import pytest
 import wire
 from faults import FaultTest, takes_minutes
 from load import MIB, Load, body
-from polling import polls
+from polling import watch
 
 FULL = os.environ.get("PLINTH_FULL") == "1"
 OBJECTS = int(os.environ.get("PLINTH_HEAL_OBJECTS", "20000" if FULL else "400"))
@@ -78,10 +78,7 @@ class HealTest(FaultTest):
         self.assert_holds(load.problems() + load.check_everything()[0])
 
     def wait_for(self, holds, seconds, what):
-        for _ in polls(seconds, every=0.5 if FULL else 0.2):
-            if holds(status := self.cluster.command("status")):
-                return status
-        pytest.fail(f"not within {seconds} s: {what}; status: {status}")
+        return watch(lambda: self.cluster.command("status"), holds, what, seconds, every=0.5 if FULL else 0.2)
 
     def lose_disk(self, name):
         """The node runs on with an empty folder where its disk was."""

@@ -22,10 +22,8 @@ SIZES = [100, 5_000, 20_000, 300_000]
 STRIPES = OBJECTS // 4 * 3
 TOLD_SECONDS_MAX = 15
 HEALED_SECONDS_MAX = 120
-
-
-def wait_for(what, holds, seconds):
-    until(holds, what, seconds, every=0.3)
+# Seconds between two polls.
+EVERY = 0.3
 
 
 class LossTest(FaultTest):
@@ -67,7 +65,7 @@ class TestThreeAtOnce(LossTest):
         assert self.status()["lost_stripes"] == len(reported)
         print(f"    {len(reported)} of {STRIPES} stripes are lost; all other objects read", flush=True)
         assert self.reasons()["R305"]["next"] == "plinth disk replace s2/d0"
-        wait_for("the metric", lambda: self.metric("plinth_stripes")[-1:] == [len(reported)], 30)
+        until(lambda: self.metric("plinth_stripes")[-1:] == [len(reported)], "the metric", 30, EVERY)
         assert "too few other disks" in command("disk", "replace", "s2/d0", wanted=6)["message"]
         for verb in ("wipe", "retire"):
             refusal = str(command("disk", verb, "s1/d0", "--confirm", "s1/d0", wanted=6))
@@ -92,10 +90,10 @@ class TestThreeAtOnce(LossTest):
         for name in names:
             command("disk", "replace", f"{name}/d0")
         for name in names:
-            wait_for("nothing needs the disk", lambda name=name: self.may_retire(f"{name}/d0"), HEALED_SECONDS_MAX)
+            until(lambda name=name: self.may_retire(f"{name}/d0"), "nothing needs the disk", HEALED_SECONDS_MAX, EVERY)
             assert "D208" in self.reasons(), "a dead disk is a warning until it is retired"
             command("disk", "retire", f"{name}/d0", "--confirm", f"{name}/d0")
-        wait_for("health", lambda: self.status()["health"] == "OK", TOLD_SECONDS_MAX)
+        until(lambda: self.status()["health"] == "OK", "health", TOLD_SECONDS_MAX, EVERY)
 
     def put_objects(self):
         s3 = self.s3()
@@ -103,7 +101,7 @@ class TestThreeAtOnce(LossTest):
         objects = {f"o/{index:05}": body("loss", index, SIZES[index % 4]) for index in range(OBJECTS)}
         for key, content in objects.items():
             s3.put("loss", key, content)
-        wait_for("nothing is owed", lambda: self.status()["owed_stripes"] == 0, HEALED_SECONDS_MAX)
+        until(lambda: self.status()["owed_stripes"] == 0, "nothing is owed", HEALED_SECONDS_MAX, EVERY)
         return objects
 
     def lose_one_and_rebuild(self):
@@ -124,7 +122,7 @@ class TestThreeAtOnce(LossTest):
         assert b"###] 100 %" in os.read(ours, 4096)
         os.close(ours)
         os.close(terminal)
-        wait_for("nothing needs the disk", lambda: self.may_retire("s1/d0"), HEALED_SECONDS_MAX)
+        until(lambda: self.may_retire("s1/d0"), "nothing needs the disk", HEALED_SECONDS_MAX, EVERY)
 
     def may_retire(self, name):
         try:
@@ -141,7 +139,7 @@ class TestThreeAtOnce(LossTest):
             shutil.rmtree(node.folder / "d0")
             (node.folder / "d0").mkdir()
             node.start()
-        wait_for("the loss", lambda: all(self.disk(f"{name}/d0")["state"] == "DOWN" for name in names), TOLD_SECONDS_MAX)
+        until(lambda: all(self.disk(f"{name}/d0")["state"] == "DOWN" for name in names), "the loss", TOLD_SECONDS_MAX, EVERY)
 
     def read(self, key):
         try:
@@ -167,13 +165,13 @@ class TestAvoidedDisks(LossTest):
         assert "every placement group" in str(command("node", "cordon", "s2", wanted=6))
         assert "new fans" in command("node", "show", "s1")["cordon"]["reason"]
         assert "N203" in self.reasons()
-        wait_for("no new stripes", lambda: not takes_stripes(), TOLD_SECONDS_MAX)
+        until(lambda: not takes_stripes(), "no new stripes", TOLD_SECONDS_MAX, EVERY)
         command("node", "uncordon", "s1")
-        wait_for("new stripes", takes_stripes, TOLD_SECONDS_MAX)
+        until(takes_stripes, "new stripes", TOLD_SECONDS_MAX, EVERY)
         place = command("disk", "locate", "s1/d0")
         assert place["path"] == str(self.cluster.node("s1").folder / "d0") and place["device"], place
         self.cluster.node("s1").kill()
-        wait_for("a reason", lambda: "refused" in str(command("node", "show", "s1")["changed"]), TOLD_SECONDS_MAX)
+        until(lambda: "refused" in str(command("node", "show", "s1")["changed"]), "a reason", TOLD_SECONDS_MAX, EVERY)
 
     @takes_minutes
     def test_a_slow_disk_is_ejected_and_comes_back(self):
@@ -195,8 +193,8 @@ class TestAvoidedDisks(LossTest):
         with concurrent.futures.ThreadPoolExecutor(1) as pool:
             pool.submit(hold_up)
             try:
-                wait_for("the disk is slow", is_ejected, HEALED_SECONDS_MAX)
+                until(is_ejected, "the disk is slow", HEALED_SECONDS_MAX, EVERY)
             finally:
                 done.set()
         assert "D206" in self.reasons() and "g1 stall" in self.disk("s1/d0")["cause"]
-        wait_for("the disk is back", lambda: self.disk("s1/d0")["state"] == "UP", HEALED_SECONDS_MAX)
+        until(lambda: self.disk("s1/d0")["state"] == "UP", "the disk is back", HEALED_SECONDS_MAX, EVERY)

@@ -17,7 +17,7 @@ import pytest
 
 import wire
 from cluster import Cluster
-from polling import polls
+from polling import watch
 
 TRUTH_SECONDS_MAX = 15.0
 # A node that stops in good order says so; nobody waits for its silence.
@@ -303,10 +303,7 @@ class TestTruth:
 
     def wait_for(self, problems, seconds):
         """Polls until nothing is wrong."""
-        for _ in polls(seconds):
-            if not (found := problems()):
-                return
-        pytest.fail(f"after {seconds} s: " + "\n".join(map(str, found)))
+        watch(problems, lambda found: not found, "no problem is left", seconds)
 
     def plinth(self, *words):
         return [self.cluster.plinth, "--profile", self.cluster.profile, *map(str, words)]

@@ -2,6 +2,9 @@
 
 import time
 from collections.abc import Callable, Iterator
+from typing import TypeVar
+
+Seen = TypeVar("Seen")
 
 
 def polls(seconds: float, every: float = 0.1) -> Iterator[None]:
@@ -17,6 +20,14 @@ def until(holds: Callable[[], object], what: str | Callable[[], object], seconds
     """Fails the test unless `holds` returns a true value in time. A function as `what` is called only for the failure."""
     if not any(holds() for _ in polls(seconds, every)):
         raise AssertionError(f"not within {seconds} s: {what() if callable(what) else what}")
+
+
+def watch(look: Callable[[], Seen], holds: Callable[[Seen], object], what: str, seconds: float, every: float = 0.1) -> Seen:
+    """As `until`, for a state that `look` reads. Returns the state that holds; a failure shows the last one."""
+    for _ in polls(seconds, every):
+        if holds(seen := look()):
+            return seen
+    raise AssertionError(f"not within {seconds} s: {what}; last seen: {seen}")
 
 
 def let_pass(seconds: float, why: str) -> None:

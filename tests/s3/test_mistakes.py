@@ -11,7 +11,7 @@ import loopback
 import wire
 from clients import OfOurOwn
 from cluster import Cluster, ClusterError, answer_of, url_of
-from polling import let_pass, polls, until
+from polling import let_pass, until, watch
 
 WAIT_SECONDS_MAX = 60
 
@@ -205,11 +205,10 @@ class TestFull(OfOurOwn):
             assert abs(written - stop) < size * 4 // 100, "where it was said to stop"
 
     def wait_for(self, cluster, code):
-        for _ in polls(WAIT_SECONDS_MAX, every=0.5):
-            reasons = cluster.command("status")["reasons"]
-            if found := [reason for reason in reasons if reason["code"] == code]:
-                return found[0]
-        pytest.fail(f"no {code}: {reasons}")
+        def reasons():
+            return {reason["code"]: reason for reason in reversed(cluster.command("status")["reasons"])}
+
+        return watch(reasons, lambda found: code in found, code, WAIT_SECONDS_MAX, every=0.5)[code]
 
     def wait_for_metric(self, cluster, code):
         """The leader's metrics follow its own look at the cluster, every few seconds."""

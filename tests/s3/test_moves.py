@@ -9,7 +9,7 @@ import pytest
 import wire
 from clients import OfOurOwn
 from cluster import Cluster, ClusterError
-from polling import polls
+from polling import watch
 
 WAIT_SECONDS_MAX = 60
 CONTENT = bytes(range(256)) * 4096
@@ -40,14 +40,13 @@ class TestMoves(OfOurOwn):
     client = "moved nodes"
 
     def wait_for(self, what, probe):
-        for _ in polls(WAIT_SECONDS_MAX, every=0.2):
+        def look():
             try:
-                last = probe()
-                if last is True:
-                    return
+                return probe()
             except ClusterError as error:
-                last = error
-        pytest.fail(f"never happened: {what}; last: {last}")
+                return error
+
+        watch(look, lambda seen: seen is True, what, WAIT_SECONDS_MAX, every=0.2)
 
     def is_known_at(self, cluster, addresses):
         nodes = {node["name"]: node for node in cluster.command("node", "list")["items"]}
