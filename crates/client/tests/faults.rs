@@ -491,7 +491,7 @@ async fn a_disk_that_group_0_has_down_is_not_waited_for() {
     cluster.disk(12).set_mood(Mood::Slow(Duration::from_secs(600)));
     {
         let mut state = cluster.meta.state.lock().unwrap();
-        let map = state.map.as_mut().unwrap();
+        let map = &mut state.map;
         map.epoch = Epoch(2);
         map.nodes.iter_mut().find(|node| node.node == NodeId(12)).unwrap().state = State::Down;
     }
@@ -547,7 +547,7 @@ async fn a_client_that_was_idle_for_days_takes_a_new_writer_before_it_writes() {
     put(&client, "key0", &noise(0, SIZE)).await.unwrap();
     tokio::time::sleep(plinth_client::WRITER_AGE_MAX * 2).await;
     // Shards have fenced the old one: with it the first write would fail.
-    cluster.meta.state.lock().unwrap().fence = 2;
+    cluster.meta.state.lock().unwrap().fence(2);
     let second = put(&client, "key1", &noise(1, SIZE)).await.unwrap();
     assert_eq!(stripes(&second)[0].stripe.writer(), WriterId(2));
     // While group 0 is away, an old one is better than none.
@@ -595,7 +595,7 @@ async fn a_refresh_brings_what_has_changed_a_moment_after_the_last_one() {
     let cluster = Cluster::new(Shape::default());
     let client = cluster.client().await;
     for epoch in [Epoch(2), Epoch(3)] {
-        cluster.meta.state.lock().unwrap().map.as_mut().unwrap().epoch = epoch;
+        cluster.meta.state.lock().unwrap().map.epoch = epoch;
         client.refresh_map().await.unwrap();
         assert_eq!(client.map().epoch, epoch);
     }

@@ -97,13 +97,13 @@ async fn newer_maps_are_taken_and_older_ones_not() {
     let mut map = (*client.map()).clone();
     map.epoch = Epoch(5);
     map.name = "newer".into();
-    cluster.meta.state.lock().unwrap().map = Some(map.clone());
+    cluster.meta.state.lock().unwrap().map = map.clone();
     let changed = Instant::now();
     eventually("the newer map arrives", || client.map().name == "newer").await;
     assert!(changed.elapsed() < Duration::from_secs(1), "{:?}", changed.elapsed());
     map.epoch = Epoch(4);
     map.name = "older".into();
-    cluster.meta.state.lock().unwrap().map = Some(map);
+    cluster.meta.state.lock().unwrap().map = map;
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(client.map().name, "newer");
 }
@@ -123,7 +123,7 @@ async fn buckets_come_and_go_in_every_shard() {
         panic!()
     };
     assert_eq!(row.state, BucketState::Active);
-    assert_eq!(cluster.meta.state.lock().unwrap().open.len(), 3);
+    assert_eq!(cluster.meta.state.lock().unwrap().open_buckets(), 3);
     assert_eq!(client.bucket("name").await.unwrap().unwrap().bucket, row.bucket);
     assert_eq!(
         refused(client.create_bucket("name", "me", None, None, Vec::new()).await.unwrap()),
@@ -134,7 +134,7 @@ async fn buckets_come_and_go_in_every_shard() {
         RefusalKind::BucketExists
     );
     assert_eq!(client.delete_bucket("name", row.bucket).await.unwrap(), Outcome::Done);
-    assert_eq!(cluster.meta.state.lock().unwrap().open.len(), 0);
+    assert_eq!(cluster.meta.state.lock().unwrap().open_buckets(), 0);
     assert_eq!(client.bucket("name").await.unwrap(), None);
     assert_eq!(refused(client.delete_bucket("name", row.bucket).await.unwrap()), RefusalKind::NoSuchBucket);
 }
@@ -162,41 +162,10 @@ async fn a_bucket_with_objects_stays_open_in_every_shard() {
     let Outcome::Bucket(row) = client.create_bucket("name", "me", None, None, Vec::new()).await.unwrap() else {
         panic!()
     };
-    {
-        let mut state = cluster.meta.state.lock().unwrap();
-        let body = plinth_protocol::object::ObjectBody {
-            headers: no_headers(),
-            body: Body::Inline(Default::default()),
-            compression: None,
-            envelope: None,
-        };
-        state.objects.insert((row.bucket, "zebra".into()), (fakes_row(), body));
-    }
+    publish_in(&client, row.bucket, "zebra", 0, Body::Inline(Default::default())).await.unwrap();
     assert_eq!(refused(client.delete_bucket("name", row.bucket).await.unwrap()), RefusalKind::BucketNotEmpty);
-    assert_eq!(cluster.meta.state.lock().unwrap().open.len(), 3);
+    assert_eq!(cluster.meta.state.lock().unwrap().open_buckets(), 3);
     assert_eq!(client.bucket_now("name").await.unwrap().unwrap().state, BucketState::Active);
-}
-
-fn fakes_row() -> plinth_protocol::object::ObjectRow {
-    plinth_protocol::object::ObjectRow {
-        size_bytes: 0,
-        etag: plinth_protocol::object::Etag { md5: [0; 16], parts: None },
-        modified: plinth_protocol::HybridTime(1),
-        checksum: None,
-        upload: None,
-        request: plinth_protocol::RequestId(0),
-        acl: None,
-        home: None,
-        lock: None,
-        made: None,
-        marker: false,
-        tags: Vec::new(),
-        version: None,
-        encryption: None,
-        replicated: None,
-        link: None,
-        arrived: None,
-    }
 }
 
 #[tokio::test(start_paused = true)]

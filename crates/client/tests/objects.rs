@@ -2,9 +2,9 @@
 
 use crate::fakes::*;
 use plinth_protocol::meta::{ObjectCommand, ObjectView, Outcome};
-use plinth_protocol::object::{Body, INLINE_BYTES_MAX, PartRow};
+use plinth_protocol::object::{Body, INLINE_BYTES_MAX, PartSpan};
 use plinth_protocol::stripe::Code;
-use plinth_protocol::{FailureKind, GroupId, HybridTime, RequestId, UploadId};
+use plinth_protocol::{FailureKind, GroupId, UploadId};
 use proptest::prelude::*;
 
 /// Sizes around every edge of the layout of 3+2 with fragments of 4 frames.
@@ -165,30 +165,21 @@ async fn ranges_beyond_the_object_are_refused() {
     assert_eq!(read(&client, "key", &bare, 0..1).await.unwrap_err().kind, FailureKind::Invalid);
 }
 
-/// Publishes an object of parts whose sizes alternate between inline and several stripes.
-async fn put_parts(client: &plinth_client::Client, cluster: &Cluster, sizes: &[usize]) -> (Vec<u8>, ObjectView) {
-    let upload = UploadId(9);
-    let mut whole = Vec::new();
-    let mut numbers = Vec::new();
+/// Returns an object of parts whose sizes alternate between inline and several stripes. A shard completes no upload of
+/// such small parts, so the upload stays open, and the object's view is made here.
+async fn put_parts(client: &plinth_client::Client, sizes: &[usize]) -> (Vec<u8>, ObjectView) {
+    let (upload, mut whole, mut spans) = (UploadId(9), Vec::new(), Vec::new());
     for (position, &size) in sizes.iter().enumerate() {
         let bytes = noise(position as u64 + 77, size);
         let number = position as u16 * 3 + 1;
-        let body = write(client, "mpu", &bytes, 1 << 20, true).await.unwrap();
-        let part = PartRow {
-            size_bytes: size as u64,
-            md5: [0; 16],
-            modified: HybridTime(1),
-            checksum: None,
-            body,
-            request: RequestId(0),
-            compression: None,
-            envelope: None,
-        };
-        cluster.meta.state.lock().unwrap().parts.insert((upload, number), part);
-        numbers.push(number);
+        put_part(client, "mpu", upload, number, &bytes).await;
+        spans.push(PartSpan { number, size_bytes: size as u64, checksum: None, md5: None });
         whole.extend_from_slice(&bytes);
     }
-    let view = cluster.meta.state.lock().unwrap().complete(BUCKET, "mpu", upload, &numbers);
+    put(client, "mpu", &[]).await.unwrap();
+    let mut view = view(client, "mpu").await.unwrap();
+    (view.row.size_bytes, view.row.upload) = (whole.len() as u64, Some(upload));
+    view.body.as_mut().unwrap().body = Body::Parts(spans);
     (whole, view)
 }
 
@@ -196,7 +187,7 @@ async fn put_parts(client: &plinth_client::Client, cluster: &Cluster, sizes: &[u
 async fn objects_of_parts_read_in_order_also_across_inline_parts() {
     let cluster = Cluster::new(Shape::default());
     let client = cluster.client().await;
-    let (whole, view) = put_parts(&client, &cluster, &[900_000, 10, 300_000, 4096, 1, 1_700_000, 55]).await;
+    let (whole, view) = put_parts(&client, &[900_000, 10, 300_000, 4096, 1, 1_700_000, 55]).await;
     check(&whole, &read(&client, "mpu", &view, 0..whole.len() as u64).await.unwrap(), "whole");
     for start in (0..whole.len()).step_by(333_331) {
         let end = (start + 700_000).min(whole.len());
@@ -208,8 +199,8 @@ async fn objects_of_parts_read_in_order_also_across_inline_parts() {
 async fn an_object_whose_parts_vanish_breaks_instead_of_ending_early() {
     let cluster = Cluster::new(Shape::default());
     let client = cluster.client().await;
-    let (whole, view) = put_parts(&client, &cluster, &[100_000, 100_000]).await;
-    cluster.meta.state.lock().unwrap().parts.clear();
+    let (whole, view) = put_parts(&client, &[100_000, 100_000]).await;
+    cluster.meta.state.lock().unwrap().lose_parts();
     let failure = read(&client, "mpu", &view, 0..whole.len() as u64).await.unwrap_err();
     assert_eq!(failure.kind, FailureKind::Conflict);
 }
@@ -219,12 +210,12 @@ async fn rows_are_published_with_the_writer_of_their_stripes() {
     let cluster = Cluster::new(Shape::default());
     let client = cluster.client().await;
     let body = write(&client, "key", &noise(1, 10_000), 10_000, true).await.unwrap();
-    cluster.meta.state.lock().unwrap().fence = 2;
+    cluster.meta.state.lock().unwrap().fence(2);
     let failure = publish(&client, "key", 10_000, body).await.unwrap_err();
     assert_eq!(failure.kind, FailureKind::Fenced);
     // The next stripes are made under a new writer id, above the fence.
     put(&client, "key", &noise(1, 10_000)).await.unwrap();
-    assert_eq!(cluster.meta.state.lock().unwrap().writers, 2);
+    assert_eq!(cluster.meta.state.lock().unwrap().writers(), 2);
 }
 
 #[tokio::test]

@@ -6,10 +6,10 @@ use crate::fakes::*;
 use plinth_client::Client;
 use plinth_jobs::Maintenance;
 use plinth_jobs::census::{self, CensusLimits, CensusReport, StripeCounts};
-use plinth_protocol::meta::{Command, DeleteObject, JobKind, JobRow, JobState, ObjectCommand, Outcome, PutPart};
-use plinth_protocol::object::{BucketRow, BucketState, PartRow};
-use plinth_protocol::stripe::{Owner, StripeRef};
-use plinth_protocol::{FailureKind, HybridTime, RequestId, UploadId};
+use plinth_protocol::meta::{Command, DeleteObject, JobKind, JobRow, JobState, ObjectCommand, Outcome};
+use plinth_protocol::object::{BucketRow, BucketState};
+use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::{FailureKind, HybridTime, UploadId};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// So few fragments that a census takes several parts.
@@ -60,24 +60,7 @@ async fn a_whole_cluster_is_found_whole_in_any_number_of_parts() {
     let client = cluster.client().await;
     puts(&client, 6).await;
     // A part of an upload counts like an object.
-    let (upload, number) = (UploadId(5), 3);
-    let owner = Owner { upload: Some(upload), part: Some(number), ..owner("parts") };
-    let mut writer = client.write(owner, Some(SIZE as u64), Default::default());
-    writer.write(&noise(9, SIZE)).await.unwrap();
-    let body = writer.finish().await.unwrap().body;
-    let part = PartRow {
-        size_bytes: SIZE as u64,
-        md5: [0; 16],
-        modified: HybridTime(0),
-        checksum: None,
-        body,
-        request: RequestId(0),
-        compression: None,
-        envelope: None,
-    };
-    let put =
-        Command::Object(ObjectCommand::PutPart(PutPart { bucket: BUCKET, key: "parts".into(), upload, number, part }));
-    client.mutate(client.group_of(BUCKET, "a"), put, None, soon()).await.unwrap();
+    put_part(&client, "parts", UploadId(5), 3, &noise(9, SIZE)).await;
 
     let found = count(&client).await;
     let fragments: u64 = cluster.disks.values().map(|disk| disk.fragments().len() as u64).sum();
@@ -137,7 +120,7 @@ async fn objects_that_can_not_be_read_are_named() {
         rules: None,
         unsettled: false,
     };
-    cluster.meta.state.lock().unwrap().buckets.insert("warehouse".into(), row);
+    cluster.meta.state.lock().unwrap().put_bucket(&row);
     puts(&client, 2).await;
     let body = put(&client, "gone", &noise(7, SIZE)).await.unwrap();
     (0..3).for_each(|index| lose(&cluster, &stripes(&body)[0], index));
@@ -195,8 +178,8 @@ async fn garbage_is_counted_by_its_kind_and_left_alone() {
     let deleted = stripes(&view(&client, "key0").await.unwrap().body.unwrap().body).len() as u64 * 5;
     delete(&client, "key0").await;
     // Its row is lost.
-    let (_, body) = cluster.meta.state.lock().unwrap().objects.remove(&(BUCKET, "key1".into())).unwrap();
-    let unclaimed = stripes(&body.body).len() as u64 * 5;
+    let unclaimed = stripes(&view(&client, "key1").await.unwrap().body.unwrap().body).len() as u64 * 5;
+    cluster.meta.state.lock().unwrap().lose_object("key1");
     // Somebody copied a fragment to the one disk that its placement group does not have.
     let stripe = stripes(&view(&client, "key2").await.unwrap().body.unwrap().body)[0].clone();
     let holder = cluster.holder(stripe.fragment(0)).unwrap();
@@ -212,7 +195,7 @@ async fn garbage_is_counted_by_its_kind_and_left_alone() {
         assert!(found.is_sound(), "garbage harms nobody");
     }
     // Once the gateway's writer is fenced, nothing can refer to it any more.
-    cluster.meta.state.lock().unwrap().fence = 100;
+    cluster.meta.state.lock().unwrap().fence(100);
     let found = count(&client).await;
     assert_eq!((found.unpublished.fragments, found.orphans.fragments), (0, unclaimed));
     assert_eq!(fragments(), before + 1, "a census deletes nothing");
@@ -247,7 +230,7 @@ async fn what_failed_uploads_have_left_is_destroyed_two_weeks_after_a_census_has
     let limits = CensusLimits { orphans_percent_max: 50, ..FEW };
     let found = count_with(&client, limits).await;
     assert_eq!((found.orphan_stripes, found.condemned), (0, 0), "their gateway may still publish them");
-    cluster.meta.state.lock().unwrap().fence = 100;
+    cluster.meta.state.lock().unwrap().fence(100);
     let found = count_with(&client, limits).await;
     assert_eq!((found.orphan_stripes, found.condemned, found.not_condemned), (3, 2, None));
     let found = count_with(&client, limits).await;
@@ -277,7 +260,7 @@ async fn a_disk_that_lists_without_end_neither_stalls_a_census_nor_hides_orphans
     let client = cluster.client().await;
     puts(&client, 3).await;
     abandon(&client, "a").await;
-    cluster.meta.state.lock().unwrap().fence = 100;
+    cluster.meta.state.lock().unwrap().fence(100);
     cluster.disk(12).invents.store(true, Relaxed);
     let found = count_with(&client, CensusLimits { fragments_max: 6_000, orphans_percent_max: 100, ..FEW }).await;
     assert_eq!(found.disks_not_counted.iter().map(|disk| disk.name.as_str()).collect::<Vec<_>>(), ["node12/d0"]);
@@ -295,8 +278,8 @@ async fn an_orphan_with_damaged_fragments_only_is_condemned() {
     }
     {
         let mut state = cluster.meta.state.lock().unwrap();
-        state.fence = 100;
-        let map = state.map.as_mut().unwrap();
+        state.fence(100);
+        let map = &mut state.map;
         map.epoch.0 += 1;
         map.disks.iter_mut().for_each(|disk| disk.quarantined = Some(1));
     }
@@ -311,25 +294,20 @@ async fn nothing_is_condemned_where_rows_may_be_missing() {
     let cluster = Cluster::new(Shape::default());
     let client = cluster.client().await;
     puts(&client, 10).await;
-    cluster.meta.state.lock().unwrap().fence = 100;
+    cluster.meta.state.lock().unwrap().fence(100);
     // A shard has lost half of its rows, and says that nothing refers to their stripes.
-    let mut lost = Vec::new();
-    for number in 0..5 {
-        let place = (BUCKET, format!("key{number}"));
-        let object = cluster.meta.state.lock().unwrap().objects.remove(&place).unwrap();
-        lost.push((place, object));
-    }
+    let lost = [0, 1, 2, 3, 4].map(|number| cluster.meta.state.lock().unwrap().lose_object(&format!("key{number}")));
     let found = count(&client).await;
     assert_eq!((found.orphan_stripes, found.condemned), (5, 0));
     assert!(found.not_condemned.unwrap().contains("--any-orphans"));
-    assert!(cluster.meta.state.lock().unwrap().deletes.is_empty());
+    assert!(cluster.meta.state.lock().unwrap().deletes().is_empty());
     // An operator says that it is so. Then the rows come back: the next census keeps their stripes.
     let any = CensusLimits { orphans_percent_max: 100, ..CensusLimits::default() };
     assert_eq!(count_with(&client, any).await.condemned, 5);
-    cluster.meta.state.lock().unwrap().objects.extend(lost);
+    lost.into_iter().for_each(|rows| cluster.meta.state.lock().unwrap().bring_back(rows));
     let found = count(&client).await;
     assert_eq!((found.restored, found.is_sound()), (5, false));
-    assert!(cluster.meta.state.lock().unwrap().deletes.is_empty());
+    assert!(cluster.meta.state.lock().unwrap().deletes().is_empty());
     collect_after(&cluster, &client, 30).await;
     gets(&client, 10).await;
     assert!(count(&client).await.is_sound());
@@ -343,15 +321,15 @@ async fn a_shard_without_rows_is_noticed_among_others() {
     abandon(&client, "a").await;
     let object = {
         let mut state = cluster.meta.state.lock().unwrap();
-        state.fence = 100;
+        state.fence(100);
         // The only row of the second shard.
-        state.objects.remove(&(BUCKET, "key9".into())).unwrap()
+        state.lose_object("key9")
     };
     let limits = CensusLimits { orphans_percent_max: 20, ..CensusLimits::default() };
     let found = count_with(&client, limits).await;
     assert_eq!((found.orphan_stripes, found.condemned), (2, 1), "2 of 11 are few, 1 of 1 is not");
     assert!(found.not_condemned.unwrap().contains("--any-orphans"));
-    cluster.meta.state.lock().unwrap().objects.insert((BUCKET, "key9".into()), object);
+    cluster.meta.state.lock().unwrap().bring_back(object);
     collect_after(&cluster, &client, 30).await;
     gets(&client, 10).await;
 }
@@ -361,11 +339,11 @@ async fn several_censuses_condemn_no_more_than_one() {
     let cluster = Cluster::new(Shape::default());
     let client = cluster.client().await;
     puts(&client, 20).await;
-    cluster.meta.state.lock().unwrap().fence = 100;
+    cluster.meta.state.lock().unwrap().fence(100);
     let limits = CensusLimits { orphans_percent_max: 10, ..CensusLimits::default() };
     // Rows go one after the other.
     for (number, condemned) in [(0, 1), (1, 1), (2, 0), (3, 0)] {
-        cluster.meta.state.lock().unwrap().objects.remove(&(BUCKET, format!("key{number}"))).unwrap();
+        cluster.meta.state.lock().unwrap().lose_object(&format!("key{number}"));
         assert_eq!(count_with(&client, limits).await.condemned, condemned, "{number}");
     }
 }
@@ -380,13 +358,14 @@ async fn nothing_is_condemned_while_garbage_collection_is_paused() {
     garbage.state = JobState::Paused;
     {
         let mut state = cluster.meta.state.lock().unwrap();
-        (state.fence, state.jobs) = (100, vec![garbage]);
+        state.fence(100);
+        state.set_jobs(&[garbage]);
     }
     let any = CensusLimits { orphans_percent_max: 100, ..CensusLimits::default() };
     let found = count_with(&client, any).await;
     assert_eq!((found.orphan_stripes, found.condemned), (1, 0));
     assert!(found.not_condemned.unwrap().contains("paused"));
-    cluster.meta.state.lock().unwrap().jobs.clear();
+    cluster.meta.state.lock().unwrap().set_jobs(&[]);
     assert_eq!(count_with(&client, any).await.condemned, 1);
 }
 
@@ -427,7 +406,7 @@ async fn objects_that_are_deleted_meanwhile_leave_no_orphans() {
     let client = cluster.client().await;
     puts(&client, 40).await;
     // All writers are fenced: whatever has no row is an orphan.
-    cluster.meta.state.lock().unwrap().fence = 100;
+    cluster.meta.state.lock().unwrap().fence(100);
     *cluster.meta.narrow.lock().await = std::time::Duration::from_millis(3);
     let deleting = async {
         for number in 0..40 {
@@ -448,7 +427,7 @@ async fn objects_that_are_deleted_meanwhile_leave_no_orphans() {
 #[tokio::test(start_paused = true)]
 async fn older_metadata_nodes_are_not_asked() {
     let cluster = Cluster::new(Shape::default());
-    cluster.meta.state.lock().unwrap().map.as_mut().unwrap().feature_level = 2;
+    cluster.meta.state.lock().unwrap().map.feature_level = 2;
     let client = cluster.client().await;
     let failure = census::run(&client, &mut |_, _| {}, CensusLimits::default()).await.unwrap_err();
     assert_eq!(failure.kind, FailureKind::Unavailable);

@@ -5,16 +5,15 @@
 
 use crate::fakes::*;
 use bytes::Bytes;
-use plinth_client::Client;
 use plinth_jobs::Maintenance;
 use plinth_protocol::map::MovedSlot;
 use plinth_protocol::meta::{
-    Command, DeleteObject, DueDelete, JobChange, JobKind, JobRate, JobRow, JobState, LeftCopies, ObjectCommand,
-    Outcome, PutPart,
+    Command, DeleteObject, DueDelete, JobChange, JobCommand, JobKind, JobRate, JobRow, JobState, LeftCopies,
+    MovedGroup, ObjectCommand, Outcome, SlotMoves,
 };
-use plinth_protocol::object::{BucketState, PartRow};
-use plinth_protocol::stripe::{Owner, StripeRef};
-use plinth_protocol::{DiskId, GroupId, HybridTime, RequestId, UploadId};
+use plinth_protocol::object::BucketState;
+use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::{DiskId, GroupId, HybridTime, UploadId};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -26,11 +25,11 @@ async fn owed_fragments_are_filled_in_and_the_rows_go() {
     puts(&client, 6).await;
     Maintenance::run_once(&client).await;
     assert_eq!(client.counters().fragments_filled_in, 0, "the disk is still gone");
-    assert!(!cluster.meta.state.lock().unwrap().fill_ins.is_empty());
-    let owing: Vec<_> = cluster.meta.state.lock().unwrap().fill_ins.values().map(|row| row.2.clone()).collect();
+    assert!(!cluster.meta.state.lock().unwrap().fill_ins().is_empty());
+    let owing: Vec<_> = cluster.meta.state.lock().unwrap().fill_ins().into_iter().map(|row| row.stripe).collect();
     cluster.revive(12);
     Maintenance::run_once(&client).await;
-    assert!(cluster.meta.state.lock().unwrap().fill_ins.is_empty());
+    assert!(cluster.meta.state.lock().unwrap().fill_ins().is_empty());
     let owed_bytes = |stripe: &StripeRef| {
         let owed = stripe.indexes().filter(|index| stripe.is_missing(*index));
         owed.map(|index| stripe.fragment_payload(index) as u64).sum::<u64>()
@@ -83,9 +82,7 @@ async fn fragments_that_disks_find_damaged_are_written_anew() {
     let client = cluster.client().await;
     let body = put(&client, "key", &noise(0, SIZE)).await.unwrap();
     let stripe = stripes(&body)[0].clone();
-    let upload = UploadId(9);
-    let part_owner = Owner { upload: Some(upload), part: Some(3), ..owner("parts") };
-    let part = part_of(&client, part_owner, upload).await;
+    let part = stripes(&put_part(&client, "parts", UploadId(9), 3, &noise(1, SIZE)).await)[0].clone();
     // What nobody has published yet is not written anew, and not deleted either.
     let unpublished = write(&client, "later", &noise(2, SIZE), 100_000, true).await.unwrap();
     let later = stripes(&unpublished)[0].clone();
@@ -94,7 +91,7 @@ async fn fragments_that_disks_find_damaged_are_written_anew() {
         let disk = cluster.holder(fragment).unwrap();
         cluster.disks[&disk].quarantine(fragment, has_header);
         let mut state = cluster.meta.state.lock().unwrap();
-        let map = state.map.as_mut().unwrap();
+        let map = &mut state.map;
         map.epoch.0 += 1;
         map.disks.iter_mut().find(|record| record.disk == disk).unwrap().quarantined = Some(1);
     }
@@ -108,29 +105,6 @@ async fn fragments_that_disks_find_damaged_are_written_anew() {
     cluster.kill(cluster.holder(stripe.fragment(1)).unwrap().0 as u64 - 1000);
     cluster.kill(cluster.holder(stripe.fragment(2)).unwrap().0 as u64 - 1000);
     assert!(get(&cluster.client().await, "key").await.unwrap() == noise(0, SIZE));
-}
-
-/// Uploads a part and returns its first stripe.
-async fn part_of(client: &Client, owner: Owner, upload: UploadId) -> StripeRef {
-    let (bytes, key) = (noise(1, SIZE), owner.key.clone());
-    let number = owner.part.unwrap();
-    let mut writer = client.write(owner, Some(bytes.len() as u64), Default::default());
-    writer.write(&bytes).await.unwrap();
-    let body = writer.finish().await.unwrap().body;
-    let stripe = stripes(&body)[0].clone();
-    let part = PartRow {
-        size_bytes: SIZE as u64,
-        md5: [0; 16],
-        modified: HybridTime(1),
-        checksum: None,
-        body,
-        request: RequestId(0),
-        compression: None,
-        envelope: None,
-    };
-    let put = ObjectCommand::PutPart(PutPart { bucket: BUCKET, key: key.clone(), upload, number, part });
-    client.mutate(client.group_of(BUCKET, &key), Command::Object(put), None, soon()).await.unwrap();
-    stripe
 }
 
 #[tokio::test(start_paused = true)]
@@ -164,10 +138,10 @@ async fn deletes_wait_for_their_retention_and_for_every_disk() {
     cluster.kill(14);
     Maintenance::run_once(&client).await;
     assert!(fragments() < before);
-    assert_eq!(cluster.meta.state.lock().unwrap().deletes.len(), 2, "a silent disk keeps the row");
+    assert_eq!(cluster.meta.state.lock().unwrap().deletes().len(), 2, "a silent disk keeps the row");
     cluster.revive(14);
     Maintenance::run_once(&client).await;
-    assert_eq!(cluster.meta.state.lock().unwrap().deletes.len(), 0);
+    assert_eq!(cluster.meta.state.lock().unwrap().deletes().len(), 0);
     let stripes_left: std::collections::BTreeSet<_> =
         cluster.disks.values().flat_map(|disk| disk.fragments()).map(|fragment| fragment.stripe).collect();
     assert_eq!(stripes_left.len(), 1);
@@ -178,7 +152,7 @@ async fn deletes_wait_for_their_retention_and_for_every_disk() {
 fn order(cluster: &Cluster, kind: JobKind, order: impl Fn(&mut JobRow)) {
     let mut row = JobRow::standing(kind.standing_id().unwrap()).unwrap();
     order(&mut row);
-    cluster.meta.state.lock().unwrap().jobs = vec![row];
+    cluster.meta.state.lock().unwrap().set_jobs(&[row]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -201,7 +175,7 @@ async fn paused_work_rests_and_the_other_kind_goes_on() {
     cluster.meta.wall.fetch_add(901_000, Relaxed);
     let left = || {
         let state = cluster.meta.state.lock().unwrap();
-        (state.fill_ins.is_empty(), state.deletes.is_empty())
+        (state.fill_ins().is_empty(), state.deletes().is_empty())
     };
     order(&cluster, JobKind::Garbage, |row| row.state = JobState::Paused);
     Maintenance::run_once(&client).await;
@@ -245,8 +219,8 @@ async fn repair_keeps_to_the_rate_that_was_ordered() {
     puts(&client, OBJECTS).await;
     cluster.revive(12);
     cluster.meta.wall.fetch_add(10_000, Relaxed);
-    let owed = || cluster.meta.state.lock().unwrap().fill_ins.len();
-    let bytes: u64 = cluster.meta.state.lock().unwrap().fill_ins.values().map(|row| row.2.payload_bytes).sum();
+    let owed = || cluster.meta.state.lock().unwrap().fill_ins().len();
+    let bytes: u64 = cluster.meta.state.lock().unwrap().fill_ins().iter().map(|row| row.stripe.payload_bytes).sum();
     let set = JobChange { by: "mai".into(), at: HybridTime(0), reason: String::new() };
     order(&cluster, JobKind::Repair, |row| row.rate = Some(JobRate { bytes: 100_000, set: set.clone() }));
     let _maintenance = Maintenance::start(&client);
@@ -283,27 +257,31 @@ async fn half_way_buckets_are_taken_to_where_they_were_going() {
     {
         // As a crash after the first step of each saga leaves them.
         let mut state = cluster.meta.state.lock().unwrap();
-        state.open.clear();
-        state.buckets.get_mut("opening").unwrap().state = BucketState::Opening;
-        state.buckets.get_mut("closing").unwrap().state = BucketState::Closing;
+        state.lose_open_buckets();
+        state.set_bucket_state("opening", BucketState::Opening);
+        state.set_bucket_state("closing", BucketState::Closing);
     }
     assert_eq!(client.bucket_now("opening").await.unwrap(), None, "not visible yet");
     order(&cluster, JobKind::Buckets, |row| row.state = JobState::Paused);
     let _maintenance = Maintenance::start(&client);
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(cluster.meta.state.lock().unwrap().buckets["opening"].state, BucketState::Opening, "it is paused");
-    cluster.meta.state.lock().unwrap().jobs.clear();
+    assert_eq!(
+        cluster.meta.state.lock().unwrap().bucket("opening").unwrap().state,
+        BucketState::Opening,
+        "it is paused"
+    );
+    cluster.meta.state.lock().unwrap().set_jobs(&[]);
     tokio::time::sleep(Duration::from_secs(60)).await;
     {
         let state = cluster.meta.state.lock().unwrap();
-        assert_eq!(state.buckets["opening"].state, BucketState::Active);
-        assert!(!state.buckets.contains_key("closing"));
-        assert_eq!(state.open.len(), 2);
+        assert_eq!(state.bucket("opening").unwrap().state, BucketState::Active);
+        assert!(state.bucket("closing").is_none());
+        assert_eq!(state.open_buckets(), 2);
     }
     // A request for the same name need not wait for maintenance.
-    cluster.meta.state.lock().unwrap().buckets.get_mut("opening").unwrap().state = BucketState::Opening;
+    cluster.meta.state.lock().unwrap().set_bucket_state("opening", BucketState::Opening);
     assert!(matches!(client.create_bucket("opening", "me", None, None, Vec::new()).await.unwrap(), Outcome::Bucket(_)));
-    cluster.meta.state.lock().unwrap().buckets.get_mut("opening").unwrap().state = BucketState::Closing;
+    cluster.meta.state.lock().unwrap().set_bucket_state("opening", BucketState::Closing);
     assert!(matches!(
         client.create_bucket("opening", "you", None, None, Vec::new()).await.unwrap(),
         Outcome::Bucket(_)
@@ -313,15 +291,16 @@ async fn half_way_buckets_are_taken_to_where_they_were_going() {
 /// Has the slot of a stripe's fragment move to the disk of another node while its present one is being emptied.
 fn move_slot(cluster: &Cluster, stripe: &StripeRef, index: u8) -> (DiskId, DiskId) {
     let mut state = cluster.meta.state.lock().unwrap();
-    let map = state.map.as_mut().unwrap();
+    let map = &mut state.map;
     map.epoch.0 += 1;
     let pg = map.pgs.iter_mut().find(|pg| pg.pg == stripe.pg).unwrap();
     let slot = stripe.slot(index);
     let to = *cluster.disks.keys().find(|disk| !pg.disks.contains(disk)).unwrap();
     let from = std::mem::replace(&mut pg.disks[slot], to);
     (pg.generation, pg.moved) = (2, vec![MovedSlot { slot: slot as u32, since: 2, from: Some(from), settled: false }]);
-    let away = StripeRef { generation: 2, away: Some(1 << index), ..stripe.clone() };
-    state.fill_ins.insert(1_000, (GroupId(1), owner("key"), away));
+    let groups = vec![MovedGroup { pg: pg.pg, slots: pg.moved.clone(), generation: 2 }];
+    state.run_in_shards(JobCommand::LearnMoves(SlotMoves { moves: 1, groups, complete: true }).into());
+    state.run_in_shards(JobCommand::OweMoved.into());
     (from, to)
 }
 
@@ -339,7 +318,7 @@ async fn fragments_on_a_disk_that_is_being_emptied_are_read_there_and_copied() {
     for disk in [from, to] {
         assert!(cluster.disks[&disk].fragments().contains(&stripe.fragment(0)), "kept where it was, for readers");
     }
-    assert!(cluster.meta.state.lock().unwrap().fill_ins.is_empty());
+    assert!(cluster.meta.state.lock().unwrap().fill_ins().is_empty());
     assert_eq!(cluster.disks[&to].header(stripe.fragment(0)).unwrap().stripe.away, None);
 }
 

@@ -1,46 +1,34 @@
-//! Fake metadata: one state machine for all groups, which decides at once and knows only the client's requests.
+//! Metadata nodes without Raft: the real state machine of each group, on rows in memory, behind a leader whose faults a
+//! test chooses. Only the cluster map is the test's own, so that a test can hand out any map, also an older one.
 
-use super::reply_bytes;
-use bytes::Bytes;
-use plinth_protocol::map::ClusterMap;
+use super::{BUCKET, GATEWAY, START_MS, reply_bytes};
+use plinth_meta::state::rows::{self, DeferredDelete, MapHeader, OwedFragments};
+use plinth_meta::state::{Batch, CONDEMNED_MS, Family, LogPosition, Machine, MemoryStore, Store, keys};
+use plinth_protocol::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::*;
-use plinth_protocol::object::{Body, BucketRow, BucketState, ObjectBody, ObjectRow, PartRow, PartSpan};
-use plinth_protocol::stripe::{Owner, StripeRef};
+use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{
-    BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, Method, NodeId, RequestId, UploadId, WriterId,
+    Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, Method, NodeId, RequestId, Role, WriterId,
 };
 use plinth_transport::{Request, Response};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
+use tokio::time::Instant;
 
-#[derive(Default)]
-pub struct State {
-    pub map: Option<ClusterMap>,
-    pub writers: u64,
-    pub fence: u64,
-    pub buckets: BTreeMap<String, BucketRow>,
-    pub open: BTreeSet<(GroupId, BucketId)>,
-    pub attempts: BTreeMap<(GroupId, BucketId), u64>,
-    pub objects: BTreeMap<(BucketId, String), (ObjectRow, ObjectBody)>,
-    pub parts: BTreeMap<(UploadId, u16), PartRow>,
-    pub fill_ins: BTreeMap<u64, (GroupId, Owner, StripeRef)>,
-    pub deletes: BTreeMap<u64, (GroupId, HybridTime, Vec<StripeRef>)>,
-    /// Those of them whose stripe was condemned.
-    pub condemned: BTreeSet<u64>,
-    pub outcomes: HashMap<RequestId, Outcome>,
-    pub applied: Vec<(GroupId, Command)>,
-    pub jobs: Vec<JobRow>,
-    next: u64,
-}
+/// Shortest time between two steps of the safe points.
+const STEP_MS_MIN: u64 = 60_000;
+/// Longest such time: a shard takes a day without entries for a jump of the clock.
+const STEP_MS_MAX: u64 = 12 * 3_600_000;
 
 pub struct FakeMeta {
     pub state: Mutex<State>,
     pub leader: AtomicU64,
-    /// Wall time of the leader in milliseconds.
+    /// Wall time of the leader at `started`, in milliseconds. Tests raise it to let time pass.
     pub wall: AtomicU64,
+    started: Instant,
     /// This many mutations are applied, but their answers lost.
     pub lose_answers: AtomicUsize,
     /// What every call is answered with once an answer has been lost.
@@ -57,11 +45,11 @@ pub struct FakeMeta {
 
 impl FakeMeta {
     pub fn new(map: ClusterMap) -> Self {
-        let state = State { map: Some(map), ..State::default() };
         FakeMeta {
-            state: Mutex::new(state),
+            state: Mutex::new(State::new(map)),
             leader: AtomicU64::new(2),
-            wall: AtomicU64::new(1_700_000_000_000),
+            wall: AtomicU64::new(START_MS),
+            started: Instant::now(),
             lose_answers: AtomicUsize::new(0),
             after_loss: Mutex::new(None),
             has_lost: AtomicBool::new(false),
@@ -86,467 +74,230 @@ impl FakeMeta {
             return Err(Failure::new(kind, "after the loss"));
         }
         let mut state = self.state.lock().unwrap();
-        let now = HybridTime::from_millis(self.wall.load(Ordering::Relaxed));
-        let timed =
-            |reply: Reply| reply_bytes(&Reply::Timed(TimedReply { time: now, reply: reply.to_bytes(), no_room: None }));
-        match MetaRequest::decode(&request.header)? {
+        state.advance(self.wall.load(Ordering::Relaxed) + self.started.elapsed().as_millis() as u64);
+        let (group, reply) = match MetaRequest::decode(&request.header)? {
             MetaRequest::Mutate(Mutation { command: Command::Cluster(ClusterCommand::RegisterWriter(_)), .. })
                 if self.no_writers.load(Ordering::Relaxed) =>
             {
-                Err(Failure::new(FailureKind::Unavailable, "group 0 is away"))
+                return Err(Failure::new(FailureKind::Unavailable, "group 0 is away"));
             }
             MetaRequest::Query(GroupQuery { query: Query::Jobs(_), .. }) if self.no_jobs.load(Ordering::Relaxed) => {
-                Err(Failure::new(FailureKind::Unavailable, "group 0 is away"))
+                return Err(Failure::new(FailureKind::Unavailable, "group 0 is away"));
             }
-            MetaRequest::Query(query) => Ok(timed(state.query(now, query.group, query.query))),
+            MetaRequest::Query(query) => (query.group, state.query(query.group, &query.query)?),
             MetaRequest::Mutate(mutation) => {
-                let known = state.outcomes.get(&mutation.request).cloned();
-                let outcome = known.unwrap_or_else(|| state.apply(now, &mutation));
-                state.outcomes.insert(mutation.request, outcome.clone());
+                if state.requests.insert(mutation.request) {
+                    state.applied.push((mutation.group, mutation.command.clone()));
+                }
+                let outcome = state.apply(&mutation);
                 let lost =
                     self.lose_answers.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
                 if lost.is_ok() {
                     self.has_lost.store(true, Ordering::Relaxed);
                     return Err(Failure::new(FailureKind::Unknown, "the answer was lost"));
                 }
-                Ok(timed(Reply::Outcome(outcome)))
+                (mutation.group, Reply::Outcome(outcome))
             }
-        }
+        };
+        let time = state.machines[&group].time().max(HybridTime::from_millis(state.now_ms));
+        Ok(reply_bytes(&Reply::Timed(TimedReply { time, reply: reply.to_bytes(), no_room: None })))
     }
 }
 
-fn refuse(kind: RefusalKind) -> Outcome {
-    Outcome::Refused(Refusal { kind, text: format!("{kind:?}") })
+pub struct State {
+    /// The map that clients get.
+    pub map: ClusterMap,
+    /// The commands of clients, once for each request id.
+    pub applied: Vec<(GroupId, Command)>,
+    requests: HashSet<RequestId>,
+    machines: BTreeMap<GroupId, Machine<MemoryStore>>,
+    /// The index of the last entry of any group.
+    index: u64,
+    now_ms: u64,
+    /// When the safe points took their last step.
+    stepped_ms: u64,
 }
 
-fn row_key(number: u64) -> Bytes {
-    Bytes::copy_from_slice(&number.to_be_bytes())
-}
-
-fn row_number(key: &Bytes) -> u64 {
-    u64::from_be_bytes(key[..].try_into().unwrap())
-}
+/// Rows that have been lost: group, family, key and value.
+pub struct LostRows(Vec<(GroupId, Family, Vec<u8>, Vec<u8>)>);
 
 impl State {
-    fn number(&mut self) -> u64 {
-        self.next += 1;
-        self.next
+    /// Founds the cluster, and opens [`BUCKET`] in every shard.
+    fn new(mut map: ClusterMap) -> Self {
+        let groups = map.shards.iter().map(|shard| shard.group).chain([GROUP_SYSTEM]);
+        let machines = groups.map(|group| (group, Machine::open(MemoryStore::new(), group).unwrap())).collect();
+        let (applied, requests) = Default::default();
+        let mut state =
+            State { map: map.clone(), applied, requests, machines, index: 0, now_ms: START_MS, stepped_ms: START_MS };
+        map.nodes.push(NodeRecord { node: GATEWAY, roles: vec![Role::Gateway], ..map.nodes[0].clone() });
+        state.run(GROUP_SYSTEM, ClusterCommand::Found(Box::new(Founding { map, keys: vec![] })).into());
+        state.run_in_shards(ClusterCommand::RaiseRules(RULES_STRICT).into());
+        state.run_in_shards(BucketCommand::OpenBucket(BUCKET).into());
+        state.step_safe_points();
+        state
     }
 
-    /// Publishes an object made of the parts of an upload.
-    pub fn complete(&mut self, bucket: BucketId, key: &str, upload: UploadId, numbers: &[u16]) -> ObjectView {
-        let mut spans = Vec::new();
-        for number in numbers {
-            let size_bytes = self.parts[&(upload, *number)].size_bytes;
-            spans.push(PartSpan { number: *number, size_bytes, checksum: None, md5: None });
-        }
-        let size = spans.iter().map(|span| span.size_bytes).sum();
-        let mut row = object_row(size);
-        row.upload = Some(upload);
-        let body =
-            ObjectBody { headers: super::no_headers(), body: Body::Parts(spans), compression: None, envelope: None };
-        self.objects.insert((bucket, key.into()), (row.clone(), body.clone()));
-        ObjectView { row, body: Some(body) }
+    fn apply(&mut self, mutation: &Mutation) -> Outcome {
+        self.index += 1;
+        let at = LogPosition { term: 1, leader: NodeId(1), index: self.index };
+        let machine = self.machines.get_mut(&mutation.group).unwrap();
+        machine.apply(at, HybridTime::from_millis(self.now_ms), std::slice::from_ref(mutation)).unwrap().remove(0)
     }
 
-    pub fn apply(&mut self, at: HybridTime, mutation: &Mutation) -> Outcome {
-        let group = mutation.group;
-        self.applied.push((group, mutation.command.clone()));
-        if mutation.writer.is_some_and(|writer| writer.0 < self.fence) {
-            return refuse(RefusalKind::WriterFenced);
-        }
-        match mutation.command.clone() {
-            Command::Cluster(ClusterCommand::HintDisk(_) | ClusterCommand::MarkDisk(_)) => Outcome::Changed(0),
-            Command::Cluster(ClusterCommand::RegisterWriter(_)) => {
-                self.writers += 1;
-                Outcome::Writer(WriterId(self.writers))
-            }
-            Command::Object(ObjectCommand::PutObject(put)) => {
-                if let Some((_, old)) = self.objects.remove(&(put.bucket, put.key.clone())) {
-                    self.defer_delete(group, at, &old.body);
-                }
-                self.owe(group, &put);
-                let row = object_row(put.size_bytes);
-                self.objects.insert((put.bucket, put.key), (row.clone(), put.body));
-                Outcome::Object(row)
-            }
-            Command::Object(ObjectCommand::DeleteObject(delete)) => {
-                let old = self.objects.remove(&(delete.bucket, delete.key));
-                if let Some((_, old)) = &old {
-                    self.defer_delete(group, at, &old.body);
-                }
-                Outcome::Deleted(old.is_some())
-            }
-            Command::Object(ObjectCommand::PutPart(put)) => {
-                self.parts.insert((put.upload, put.number), put.part.clone());
-                Outcome::Part(put.part)
-            }
-            Command::Job(JobCommand::OweDamaged(_) | JobCommand::RecordDamage(_)) => Outcome::Changed(0),
-            Command::Job(JobCommand::FillIn(filled)) => {
-                let bodies = self.objects.values_mut().filter_map(|(_, body)| match &mut body.body {
-                    Body::Stripes(stripes) => Some(stripes.iter_mut()),
-                    _ => None,
-                });
-                let owing = self.fill_ins.values_mut().map(|row| &mut row.2);
-                for stripe in bodies.flatten().chain(owing).filter(|stripe| stripe.stripe == filled.stripe) {
-                    let left = |bits: Option<u32>| bits.map(|bits| bits & !filled.fragments).filter(|&bits| bits != 0);
-                    (stripe.missing, stripe.away) = (left(stripe.missing), left(stripe.away));
-                }
-                self.fill_ins.retain(|_, row| row.2.has_work());
-                Outcome::Done
-            }
-            // The fake has no safe point: the simulator's tests have real shards for that.
-            Command::Job(JobCommand::ParkDeletes(_) | JobCommand::ReleaseRead(_)) => Outcome::Changed(0),
-            Command::Job(JobCommand::HoldRead(_)) => Outcome::Held(RETENTION_MS),
-            Command::Job(JobCommand::FinishDeletes(finish)) => {
-                finish.rows.iter().for_each(|row| drop(self.deletes.remove(&row_number(row))));
-                self.condemned.retain(|number| self.deletes.contains_key(number));
-                Outcome::Done
-            }
-            Command::Job(JobCommand::Condemn(condemn)) => Outcome::Changed(self.condemn(group, at, condemn)),
-            Command::Job(JobCommand::Restore(restore)) => {
-                let before = self.deletes.len();
-                let is_meant = |stripes: &[StripeRef]| restore.stripes.contains(&stripes[0].stripe);
-                self.deletes.retain(|number, (_, _, stripes)| !self.condemned.contains(number) || !is_meant(stripes));
-                self.condemned.retain(|number| self.deletes.contains_key(number));
-                Outcome::Changed((before - self.deletes.len()) as u64)
-            }
-            command => self.apply_bucket(group, command),
-        }
-    }
-
-    /// Condemns what no object of this key and no part refers to, for 14 days.
-    fn condemn(&mut self, group: GroupId, at: HybridTime, condemn: Condemn) -> u64 {
-        let mut condemned = 0;
-        for Orphan { owner, stripe } in condemn.orphans {
-            let group_of_key = self.map.as_ref().unwrap().shard(owner.bucket, &owner.key).unwrap().group;
-            assert_eq!(group, group_of_key, "the census asks the shard of the key");
-            let object = self.objects.get(&(owner.bucket, owner.key)).map(|(_, body)| &body.body);
-            let parts = self.parts.values().map(|part| &part.body);
-            let mut referred = object.into_iter().chain(parts).flat_map(super::stripes);
-            let is_referred = referred.any(|known| known.stripe == stripe.stripe);
-            let is_known = self.condemned.iter().any(|number| self.deletes[number].2[0].stripe == stripe.stripe);
-            if stripe.stripe.writer().0 < self.fence && !is_referred && !is_known {
-                let number = self.number();
-                self.deletes.insert(number, (group, at.after(14 * 24 * 3_600_000), vec![stripe]));
-                self.condemned.insert(number);
-                condemned += 1;
-            }
-        }
-        condemned
-    }
-
-    fn apply_bucket(&mut self, group: GroupId, command: Command) -> Outcome {
-        if let Command::Bucket(BucketCommand::OpenBucket(id)) = command {
-            self.open.insert((group, id));
-            return Outcome::Done;
-        }
-        let number = self.number();
-        let change = |buckets: &mut BTreeMap<String, BucketRow>, id: BucketId, attempt: Option<u64>| {
-            let Some(row) = buckets.values().find(|row| row.bucket == id) else {
-                return Err(RefusalKind::NoSuchBucket);
-            };
-            match attempt.is_some_and(|attempt| attempt != row.attempt.unwrap_or(0)) {
-                true => Err(RefusalKind::StaleAttempt),
-                false => Ok(row.name.clone()),
-            }
-        };
-        let (id, attempt) = match &command {
-            Command::Bucket(BucketCommand::OpenAttempt(change))
-            | Command::Bucket(BucketCommand::CloseAttempt(change))
-            | Command::Bucket(BucketCommand::ActivateAttempt(change))
-            | Command::Bucket(BucketCommand::ReopenBucket(change))
-            | Command::Bucket(BucketCommand::RemoveAttempt(change)) => (change.bucket, Some(change.attempt)),
-            Command::Bucket(BucketCommand::BeginDeleteAttempt(id)) => (*id, None),
-            Command::Bucket(BucketCommand::CreateBucket(create)) => (create.bucket, None),
-            other => panic!("the client does not send {other:?}"),
-        };
-        if matches!(
-            command,
-            Command::Bucket(BucketCommand::OpenAttempt(_)) | Command::Bucket(BucketCommand::CloseAttempt(_))
-        ) {
-            let seen = self.attempts.entry((group, id)).or_default();
-            if attempt.unwrap() < *seen {
-                return refuse(RefusalKind::StaleAttempt);
-            }
-            *seen = attempt.unwrap();
-        } else if !matches!(command, Command::Bucket(BucketCommand::CreateBucket(_))) {
-            let name = match change(&mut self.buckets, id, attempt) {
-                Ok(name) => name,
-                Err(kind) => return refuse(kind),
-            };
-            let row = self.buckets.get_mut(&name).unwrap();
-            match command {
-                Command::Bucket(BucketCommand::ActivateAttempt(_)) => {
-                    (row.state, row.reopening) = (BucketState::Active, false)
-                }
-                Command::Bucket(BucketCommand::BeginDeleteAttempt(_))
-                    if row.state == BucketState::Active || row.attempt.is_none() =>
-                {
-                    (row.state, row.attempt) = (BucketState::Closing, Some(number));
-                }
-                Command::Bucket(BucketCommand::ReopenBucket(_)) => (row.reopening, row.attempt) = (true, Some(number)),
-                Command::Bucket(BucketCommand::RemoveAttempt(_)) if row.state == BucketState::Closing => {
-                    self.buckets.remove(&name);
-                    return Outcome::Done;
-                }
-                _ => {}
-            }
-            return Outcome::Bucket(row.clone());
-        }
-        match command {
-            Command::Bucket(BucketCommand::CreateBucket(create)) => {
-                if let Some(row) = self.buckets.get(&create.name) {
-                    let mine = row.owner == create.owner;
-                    return refuse(if mine { RefusalKind::BucketOwnedByYou } else { RefusalKind::BucketExists });
-                }
-                let row = BucketRow {
-                    bucket: create.bucket,
-                    name: create.name.clone(),
-                    created: HybridTime(0),
-                    state: BucketState::Opening,
-                    owner: create.owner,
-                    location: create.location,
-                    attempt: create.numbered.then_some(number),
-                    reopening: false,
-                    documents: Vec::new(),
-                    rules: None,
-                    unsettled: false,
-                };
-                self.buckets.insert(create.name, row.clone());
-                Outcome::Bucket(row)
-            }
-            Command::Bucket(BucketCommand::OpenAttempt(_)) => {
-                self.open.insert((group, id));
-                Outcome::Done
-            }
-            Command::Bucket(BucketCommand::CloseAttempt(_)) => {
-                let shard = |key: &str| self.map.as_ref().unwrap().shard(id, key).unwrap().group;
-                if self.objects.keys().any(|(bucket, key)| *bucket == id && shard(key) == group) {
-                    return refuse(RefusalKind::BucketNotEmpty);
-                }
-                self.open.remove(&(group, id));
-                Outcome::Done
-            }
-            other => panic!("the client does not send {other:?}"),
-        }
-    }
-
-    fn owe(&mut self, group: GroupId, put: &PutObject) {
-        let Body::Stripes(stripes) = &put.body.body else { return };
-        for (ordinal, stripe) in stripes.iter().enumerate().filter(|(_, stripe)| stripe.missing.is_some()) {
-            let mut owner = super::owner(&put.key);
-            owner.ordinal = ordinal as u32;
-            let number = self.number();
-            self.fill_ins.insert(number, (group, owner, stripe.clone()));
-        }
-    }
-
-    fn defer_delete(&mut self, group: GroupId, at: HybridTime, body: &Body) {
-        if let Body::Stripes(stripes) = body {
-            let number = self.number();
-            self.deletes.insert(number, (group, at, stripes.clone()));
-        }
-    }
-
-    pub fn query(&self, now: HybridTime, group: GroupId, query: Query) -> Reply {
-        let map = self.map.as_ref().unwrap();
+    fn query(&self, group: GroupId, query: &Query) -> Result<Reply, Failure> {
         match query {
-            Query::Map(known) if known == Some(map.epoch) => Reply::MapUnchanged,
-            Query::Map(_) | Query::MapChanges(_) => Reply::Map(map.clone()),
-            Query::Bucket(name) => match self.buckets.get(&name) {
-                Some(row) => Reply::Bucket(row.clone()),
-                None => Reply::Absent(RefusalKind::NoSuchBucket),
-            },
-            Query::Buckets(_) => {
-                Reply::Buckets(BucketsPage { buckets: self.buckets.values().cloned().collect(), more: false })
-            }
-            Query::Object(object) => match self.objects.get(&(object.bucket, object.key)) {
-                Some((row, body)) => Reply::Object(ObjectView { row: row.clone(), body: Some(body.clone()) }),
-                None => Reply::Absent(RefusalKind::NoSuchKey),
-            },
-            Query::Body(owner) => match self.objects.get(&(owner.bucket, owner.key)) {
-                Some((_, body)) => Reply::Body(body.body.clone()),
-                None => Reply::Absent(RefusalKind::NoSuchKey),
-            },
-            Query::Parts(parts) => {
-                let rows = self.parts.range((parts.upload, parts.from)..=(parts.upload, u16::MAX));
-                let page = rows.take(parts.limit as usize).map(|((_, number), row)| (*number, row.clone()));
-                Reply::Parts(PartsPage { parts: page.collect(), more: false })
-            }
-            Query::List(list) => Reply::List(self.list(group, &list)),
-            Query::FillIns(due) => {
-                let from = due.after.map_or(0, |after| row_number(&after) + 1);
-                let mut rows = self.fill_ins.range(from..).filter(|(_, row)| row.0 == group);
-                let page = rows.by_ref().take(due.limit as usize).map(|(number, (_, owner, stripe))| FillInRow {
-                    row: row_key(*number),
-                    owner: owner.clone(),
-                    stripe: stripe.clone(),
-                });
-                Reply::FillIns(FillInPage { rows: page.collect(), more: rows.next().is_some() })
-            }
-            Query::Repairs(query) => {
-                let mut page = plinth_protocol::repair::RepairsPage::EMPTY;
-                for (_, owner, stripe) in self.fill_ins.values().filter(|row| row.0 == group) {
-                    page.offer(&query, owner.clone(), stripe.clone(), 0);
-                }
-                Reply::Repairs(page)
-            }
-            Query::DueDeletes(due) => {
-                let from = due.after.map_or(0, |after| row_number(&after) + 1);
-                let before = now.before(due.age_ms.unwrap());
-                let old = |row: &(GroupId, HybridTime, Vec<StripeRef>)| row.0 == group && row.1 <= before;
-                let mut rows = self.deletes.range(from..).filter(|(_, row)| old(row));
-                let page = rows.by_ref().take(due.limit as usize).map(|(number, (_, at, stripes))| DueDelete {
-                    row: row_key(*number),
-                    at: *at,
-                    stripes: stripes.clone(),
-                    copies: None,
-                    condemned: None,
-                });
-                Reply::DueDeletes(DuePage { rows: page.collect(), more: rows.next().is_some() })
-            }
-            Query::KeptParts(_) => Reply::Absent(RefusalKind::NoSuchUpload),
-            Query::Garbage => Reply::Garbage(NO_GARBAGE),
-            Query::ShardStat => Reply::ShardStat(self.stat()),
-            Query::Jobs(_) => Reply::Jobs(JobList { jobs: self.jobs.clone() }),
-            Query::Stripes(stripes) => Reply::Stripes(self.stripes(group, &stripes)),
-            Query::DamagedStripes(_) => Reply::Stripes(StripesPage { rows: vec![], next: None }),
-            other => panic!("the client does not ask {other:?} of {group} ({GROUP_SYSTEM})"),
+            Query::Map(known) if *known == Some(self.map.epoch) => Ok(Reply::MapUnchanged),
+            Query::Map(_) | Query::MapChanges(_) => Ok(Reply::Map(self.map.clone())),
+            Query::Stripes(query) => Ok(Reply::Stripes(self.short_page(group, query))),
+            _ => self.machines[&group].query(query),
         }
     }
 
-    fn stat(&self) -> ShardStat {
-        ShardStat {
-            damaged: None,
-            damaged_lost: None,
-            objects: self.objects.len() as u64,
-            object_bytes: self.objects.values().map(|(row, _)| row.size_bytes).sum(),
-            uploads: 0,
-            deferred_deletes: self.deletes.len() as u64,
-            fill_ins: self.fill_ins.len() as u64,
-            fence: WriterId(self.fence),
-            buckets: Vec::new(),
-            discards: None,
-            expiry_held_ms: None,
-            exposed: None,
-            lost: None,
-            moves: None,
-            away: None,
-            unsettled: None,
-            leftovers: None,
-            recovered: None,
-            condemned: Some(self.condemned.len() as u64).filter(|count| *count > 0),
-        }
-    }
-
-    /// What refers to stripes, two rows a page. Parts are the first shard's, and of one key.
-    fn stripes(&self, group: GroupId, query: &StripesQuery) -> StripesPage {
-        let map = self.map.as_ref().unwrap();
-        let mut rows = Vec::new();
-        let condemned = |place: &[u8]| {
-            let number = place.try_into().map(u64::from_be_bytes).ok().filter(|number| self.condemned.contains(number));
-            number.map(|number| self.deletes[&number].1)
+    /// Cuts a page of stripes after two rows, so that a census of few objects takes many pages while clients write.
+    fn short_page(&self, group: GroupId, query: &StripesQuery) -> StripesPage {
+        let rest = |after| match self.machines[&group].query(&Query::Stripes(StripesQuery { after, ..query.clone() })) {
+            Ok(Reply::Stripes(StripesPage { rows, next: None })) => rows,
+            other => panic!("not all stripes in one page: {other:?}"),
         };
-        let mut add = |holder, place: Vec<u8>, bucket, key: &str, part: Option<(UploadId, u16)>, of: &[StripeRef]| {
-            let condemned = condemned(&place).filter(|_| holder == StripeHolder::Deleted);
-            let row = Bytes::from(place);
-            let (upload, part) = part.unzip();
-            let stripes = of.iter().filter(|stripe| stripe.stripe >= query.from);
-            let stripes = stripes.filter(|stripe| query.to.is_none_or(|to| stripe.stripe < to)).cloned().collect();
-            let row_of = StripesRow {
-                holder,
-                bucket,
-                key: key.into(),
-                upload,
-                part,
-                stripes,
-                condemned,
-                version: None,
-                damage: vec![],
+        let families = StripeHolder::ALL.iter().zip([Family::Bodies, Family::Parts, Family::Deletes]);
+        let mut places = families
+            .flat_map(|(&holder, family)| {
+                let rows = self.rows(family, &[]).into_iter().filter(|row| row.0 == group);
+                rows.map(move |(_, key, _)| StripesPlace { holder, row: key.into() })
+            })
+            .filter(|place| {
+                query.after.as_ref().is_none_or(|after| (place.holder, &place.row) > (after.holder, &after.row))
+            });
+        let next = places.nth(1).filter(|_| places.next().is_some());
+        let mut rows = rest(query.after.clone());
+        if next.is_some() {
+            rows.truncate(rows.len() - rest(next.clone()).len());
+        }
+        StripesPage { rows, next }
+    }
+
+    /// Applies a command that must succeed.
+    fn run(&mut self, group: GroupId, command: Command) {
+        let request = RequestId(self.index.into());
+        let (writer, token, issued, seen, actor) = Default::default();
+        let outcome = self.apply(&Mutation { group, request, writer, token, command, issued, seen, actor });
+        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+    }
+
+    pub fn run_in_shards(&mut self, command: Command) {
+        for shard in self.map.shards.clone() {
+            self.run(shard.group, command.clone());
+        }
+    }
+
+    /// Moves time on, and the safe points with it, as the leaders of shards do.
+    fn advance(&mut self, now_ms: u64) {
+        while now_ms >= self.stepped_ms + STEP_MS_MIN {
+            self.now_ms = now_ms.min(self.stepped_ms + STEP_MS_MAX);
+            self.step_safe_points();
+        }
+        self.now_ms = now_ms;
+    }
+
+    fn step_safe_points(&mut self) {
+        let periods = GarbagePeriods { retention_ms: RETENTION_MS, condemned_ms: CONDEMNED_MS };
+        self.run_in_shards(JobCommand::AdvanceSafePoint(periods).into());
+        self.stepped_ms = self.now_ms;
+    }
+
+    /// Has all shards refuse the writers below this one.
+    pub fn fence(&mut self, writer: u64) {
+        self.run_in_shards(ClusterCommand::RaiseFence(WriterId(writer)).into());
+    }
+
+    /// Returns the rows of all groups in a family whose keys have a prefix.
+    fn rows(&self, family: Family, prefix: &[u8]) -> Vec<(GroupId, Vec<u8>, Vec<u8>)> {
+        let mut found = Vec::new();
+        for (group, machine) in &self.machines {
+            let look = |key: &[u8], row: &[u8]| {
+                found.extend(key.starts_with(prefix).then(|| (*group, key.to_vec(), row.to_vec())));
             };
-            rows.push((StripesPlace { holder, row }, row_of));
-        };
-        for ((bucket, key), (_, body)) in &self.objects {
-            if map.shard(*bucket, key).unwrap().group == group {
-                let place = [&bucket.0.to_be_bytes()[..], key.as_bytes()].concat();
-                add(StripeHolder::Object, place, *bucket, key, None, super::stripes(&body.body));
-            }
+            machine.reader().each_row(family, look).unwrap();
         }
-        for (&(upload, number), part) in self.parts.iter().filter(|_| group == GroupId(1)) {
-            let place = [&upload.0.to_be_bytes()[..], &number.to_be_bytes()].concat();
-            let stripes = super::stripes(&part.body);
-            add(StripeHolder::Part, place, super::BUCKET, "parts", Some((upload, number)), stripes);
-        }
-        for (number, (_, _, stripes)) in self.deletes.iter().filter(|(_, row)| row.0 == group) {
-            add(StripeHolder::Deleted, number.to_be_bytes().to_vec(), super::BUCKET, "", None, stripes);
-        }
-        let is_next = |place: &StripesPlace| {
-            query.after.as_ref().is_none_or(|after| (place.holder, &place.row) > (after.holder, &after.row))
-        };
-        let mut rest = rows.into_iter().filter(|(place, _)| is_next(place));
-        let page: Vec<_> = rest.by_ref().take(2).collect();
-        let next = page.last().map(|(place, _)| place.clone()).filter(|_| rest.next().is_some());
-        StripesPage { rows: page.into_iter().map(|(_, row)| row).filter(|row| !row.stripes.is_empty()).collect(), next }
+        found
     }
 
-    fn list(&self, group: GroupId, list: &ListQuery) -> ListPage {
-        let map = self.map.as_ref().unwrap();
-        let mut page = ListPage { entries: Vec::new(), prefixes: Vec::new(), more: false };
-        for ((bucket, key), (row, _)) in &self.objects {
-            let mine = *bucket == list.bucket && map.shard(*bucket, key).unwrap().group == group;
-            let after = list.after.as_deref();
-            let shown =
-                after.is_some_and(|after| key.as_str() <= after || (list.after_prefix && key.starts_with(after)));
-            if !mine || shown || !key.starts_with(&list.prefix) {
-                continue;
-            }
-            let rest = &key[list.prefix.len()..];
-            let cut = list.delimiter.as_ref().and_then(|delimiter| rest.find(delimiter).map(|at| at + delimiter.len()));
-            let prefix = cut.map(|cut| key[..list.prefix.len() + cut].to_string());
-            if prefix.as_ref().is_some_and(|prefix| page.prefixes.last() == Some(prefix)) {
-                continue;
-            }
-            if page.entries.len() + page.prefixes.len() == list.limit as usize {
-                page.more = true;
-                break;
-            }
-            match prefix {
-                Some(prefix) => page.prefixes.push(prefix),
-                None => page.entries.push((key.clone(), row.clone())),
-            }
+    fn records<T: Wire>(&self, family: Family, prefix: &[u8]) -> Vec<T> {
+        self.rows(family, prefix).iter().map(|(_, _, row)| rows::decode(family, row).unwrap()).collect()
+    }
+
+    /// Writes or removes a row behind the back of the state machine.
+    fn write(&mut self, group: GroupId, family: Family, key: Vec<u8>, row: Option<Vec<u8>>) {
+        let mut batch = Batch::new();
+        match row {
+            Some(row) => batch.put(family, key, row),
+            None => batch.delete(family, key),
         }
-        page
+        self.machines[&group].store().write(&batch).unwrap();
+    }
+
+    fn lose(&mut self, family: Family, prefix: &[u8]) -> LostRows {
+        let found = self.rows(family, prefix).into_iter();
+        let lost = LostRows(found.map(|(group, key, row)| (group, family, key, row)).collect());
+        lost.0.iter().for_each(|(group, family, key, _)| self.write(*group, *family, key.clone(), None));
+        lost
+    }
+
+    /// Removes the rows of an object, as damage would.
+    pub fn lose_object(&mut self, key: &str) -> LostRows {
+        let mut lost = self.lose(Family::Objects, &keys::object(BUCKET, key));
+        lost.0.extend(self.lose(Family::Bodies, &keys::body(BUCKET, key, None)).0);
+        assert_eq!(lost.0.len(), 2, "{key} has a row and a body");
+        lost
+    }
+
+    pub fn lose_parts(&mut self) {
+        self.lose(Family::Parts, &[]);
+    }
+
+    pub fn bring_back(&mut self, lost: LostRows) {
+        lost.0.into_iter().for_each(|(group, family, key, row)| self.write(group, family, key, Some(row)));
+    }
+
+    /// Counts the writer ids that have been handed out.
+    pub fn writers(&self) -> u64 {
+        self.records::<MapHeader>(Family::Registry, &keys::header())[0].next_writer.0 - 1
+    }
+
+    pub fn fill_ins(&self) -> Vec<OwedFragments> {
+        self.records(Family::FillIns, &[])
+    }
+
+    pub fn deletes(&self) -> Vec<DeferredDelete> {
+        self.records(Family::Deletes, &[])
+    }
+
+    /// Counts the pairs of a shard and a bucket that is open in it, [`BUCKET`] apart.
+    pub fn open_buckets(&self) -> usize {
+        self.rows(Family::State, keys::OPEN_BUCKETS).iter().filter(|row| row.1 != keys::open_bucket(BUCKET)).count()
+    }
+
+    /// Makes all shards forget their open buckets.
+    pub fn lose_open_buckets(&mut self) {
+        self.lose(Family::State, keys::OPEN_BUCKETS);
+    }
+
+    pub fn bucket(&self, name: &str) -> Option<BucketRow> {
+        self.records(Family::Registry, &keys::bucket_name(name)).into_iter().find(|row: &BucketRow| row.name == name)
+    }
+
+    pub fn put_bucket(&mut self, row: &BucketRow) {
+        self.write(GROUP_SYSTEM, Family::Registry, keys::bucket_name(&row.name), Some(rows::encode(row)));
+    }
+
+    pub fn set_bucket_state(&mut self, name: &str, state: BucketState) {
+        self.put_bucket(&BucketRow { state, ..self.bucket(name).unwrap() });
+    }
+
+    /// Replaces the rows of all jobs.
+    pub fn set_jobs(&mut self, jobs: &[JobRow]) {
+        self.lose(Family::Registry, &[keys::registry::JOB]);
+        jobs.iter()
+            .for_each(|job| self.write(GROUP_SYSTEM, Family::Registry, keys::job(job.id), Some(rows::encode(job))));
     }
 }
-
-pub fn object_row(size_bytes: u64) -> ObjectRow {
-    ObjectRow {
-        size_bytes,
-        etag: plinth_protocol::object::Etag { md5: [0; 16], parts: None },
-        modified: HybridTime(1),
-        checksum: None,
-        upload: None,
-        request: RequestId(0),
-        acl: None,
-        home: None,
-        lock: None,
-        made: None,
-        marker: false,
-        tags: Vec::new(),
-        version: None,
-        encryption: None,
-        replicated: None,
-        link: None,
-        arrived: None,
-    }
-}
-
-const NO_GARBAGE: GarbageStat = GarbageStat {
-    safe_point: None,
-    retention_ms: Some(RETENTION_MS),
-    pending_bytes: 0,
-    holds: 0,
-    first_holds: Vec::new(),
-    parked: Vec::new(),
-};

@@ -1,5 +1,5 @@
-//! A cluster of fakes behind the in-process link: disks that are maps, and one state machine that
-//! answers for all groups with just the commands that the client sends.
+//! A cluster behind the in-process link, with faults that a test chooses: disks that are maps, and the real state
+//! machine of the metadata without Raft.
 
 #![allow(dead_code, unused_imports)] // Each test file takes what it needs.
 
@@ -12,11 +12,14 @@ pub use meta::FakeMeta;
 use bytes::Bytes;
 use plinth_client::{Client, ClientConfig};
 use plinth_protocol::map::{ClusterMap, DiskRecord, NodeRecord, PlacementGroup, ShardRecord, ShardStart, State};
-use plinth_protocol::meta::{Command, ObjectCommand, ObjectQuery, ObjectView, Outcome, PutObject, Query, Reply};
-use plinth_protocol::object::{Body, Etag};
+use plinth_protocol::meta::{
+    Command, CreateUpload, ObjectCommand, ObjectQuery, ObjectView, Outcome, PutObject, PutPart, Query, Reply,
+};
+use plinth_protocol::object::{Body, Etag, PartRow};
 use plinth_protocol::stripe::{Code, Owner, StripeRef};
 use plinth_protocol::{
-    BucketId, ClusterId, DiskId, Epoch, Failure, FailureKind, FragmentId, GroupId, Incarnation, NodeId, PgId, Role,
+    BucketId, ClusterId, DiskId, Epoch, Failure, FailureKind, FragmentId, GroupId, HybridTime, Incarnation, NodeId,
+    PgId, RequestId, Role, UploadId,
 };
 use plinth_transport::{Identity, LocalNetwork, Peer, Request, Response, Service};
 use std::collections::BTreeMap;
@@ -29,6 +32,8 @@ use tokio::time::Instant;
 pub const CLUSTER: ClusterId = ClusterId(7);
 pub const GATEWAY: NodeId = NodeId(100);
 pub const BUCKET: BucketId = BucketId(42);
+/// Wall time at the start, in milliseconds.
+const START_MS: u64 = 1_700_000_000_000;
 
 /// The shape of a fake cluster.
 pub struct Shape {
@@ -103,7 +108,7 @@ impl Cluster {
             network.attach(identity(NodeId(node), Role::Storage), Arc::new(StorageService(disk.clone())));
             disks.insert(disk_of(node), disk);
         }
-        Cluster { network, disks, meta, wall: Arc::new(AtomicU64::new(1_700_000_000_000)) }
+        Cluster { network, disks, meta, wall: Arc::new(AtomicU64::new(START_MS)) }
     }
 
     pub fn config(&self) -> ClientConfig {
@@ -112,6 +117,7 @@ impl Cluster {
         let mut config =
             ClientConfig::new(GATEWAY, peers.collect(), Arc::new(move || wall.load(Ordering::Relaxed)), [3; 32]);
         config.connect_timeout = Duration::from_secs(5);
+        config.fill_in_after = Duration::ZERO;
         config
     }
 
@@ -252,8 +258,18 @@ pub async fn write(client: &Client, key: &str, bytes: &[u8], step: usize, known:
 
 /// Publishes a body as an object.
 pub async fn publish(client: &Client, key: &str, size: usize, body: Body) -> Result<Outcome, Failure> {
+    publish_in(client, BUCKET, key, size, body).await
+}
+
+pub async fn publish_in(
+    client: &Client,
+    bucket: BucketId,
+    key: &str,
+    size: usize,
+    body: Body,
+) -> Result<Outcome, Failure> {
     let put = PutObject {
-        bucket: BUCKET,
+        bucket,
         key: key.into(),
         size_bytes: size as u64,
         etag: Etag { md5: [0; 16], parts: None },
@@ -267,7 +283,47 @@ pub async fn publish(client: &Client, key: &str, size: usize, body: Body) -> Res
         via: None,
         replica: None,
     };
-    client.mutate(client.group_of(BUCKET, key), Command::Object(ObjectCommand::PutObject(put)), None, soon()).await
+    client.mutate(client.group_of(bucket, key), Command::Object(ObjectCommand::PutObject(put)), None, soon()).await
+}
+
+/// Writes and publishes a part, and begins its upload if that is not open yet. Returns its body.
+pub async fn put_part(client: &Client, key: &str, upload: UploadId, number: u16, bytes: &[u8]) -> Body {
+    let owner = Owner { upload: Some(upload), part: Some(number), ..owner(key) };
+    let mut writer = client.write(owner, Some(bytes.len() as u64), Default::default());
+    writer.write(bytes).await.unwrap();
+    let body = writer.finish().await.unwrap().body;
+    let (bucket, key, group) = (BUCKET, key.to_owned(), client.group_of(BUCKET, key));
+    let (algorithm, kind, acl, initiator, tags, lock, envelope, replica) = Default::default();
+    let headers = no_headers();
+    let create = CreateUpload {
+        bucket,
+        key: key.clone(),
+        upload,
+        headers,
+        algorithm,
+        kind,
+        acl,
+        initiator,
+        tags,
+        lock,
+        envelope,
+        replica,
+    };
+    client.mutate(group, ObjectCommand::CreateUpload(create).into(), None, soon()).await.unwrap();
+    let part = PartRow {
+        size_bytes: bytes.len() as u64,
+        md5: [0; 16],
+        modified: HybridTime(1),
+        checksum: None,
+        body: body.clone(),
+        request: RequestId(0),
+        compression: None,
+        envelope: None,
+    };
+    let put = ObjectCommand::PutPart(PutPart { bucket, key, upload, number, part });
+    let outcome = client.mutate(group, put.into(), None, soon()).await;
+    assert!(matches!(outcome, Ok(Outcome::Part(_))), "{outcome:?}");
+    body
 }
 
 pub fn no_headers() -> plinth_protocol::object::StoredHeaders {

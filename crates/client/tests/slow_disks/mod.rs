@@ -13,7 +13,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn change_map(cluster: &Cluster, change: impl FnOnce(&mut ClusterMap)) {
     let mut state = cluster.meta.state.lock().unwrap();
-    let map = state.map.as_mut().unwrap();
+    let map = &mut state.map;
     map.epoch.0 += 1;
     change(map);
 }

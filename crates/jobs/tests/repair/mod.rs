@@ -3,32 +3,35 @@
 use crate::fakes::*;
 use plinth_client::Client;
 use plinth_jobs::Maintenance;
+use plinth_protocol::meta::Outcome;
+use plinth_protocol::object::Body;
 use plinth_protocol::stripe::{Code, StripeRef};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Writes an object, loses the fragments that these nodes have of it, and records them as owed.
-async fn owe(cluster: &Cluster, client: &Client, key: &str, nodes: &[u64]) {
-    let body = put(client, key, &noise(1, SIZE)).await.unwrap();
+/// Writes an object, loses the fragments that these nodes have of it, and publishes it without them. Returns its body.
+async fn owe(cluster: &Cluster, client: &Client, key: &str, nodes: &[u64]) -> Body {
+    let body = write(client, key, &noise(1, SIZE), SIZE, true).await.unwrap();
     let (stripe, mut missing) = (&stripes(&body)[0], 0);
     for disk in nodes.iter().map(|node| cluster.disk(*node)) {
         let fragment = disk.fragments().into_iter().find(|fragment| fragment.stripe == stripe.stripe).unwrap();
         disk.lose(fragment);
         missing |= 1 << fragment.index;
     }
-    let row = (client.group_of(BUCKET, key), owner(key), StripeRef { missing: Some(missing), ..stripe.clone() });
-    cluster.meta.state.lock().unwrap().fill_ins.insert(client.draw() as u64 >> 1, row);
+    let body = Body::Stripes(vec![StripeRef { missing: Some(missing), ..stripe.clone() }]);
+    assert!(matches!(publish(client, key, SIZE, body.clone()).await, Ok(Outcome::Object(_))));
+    body
 }
 
 fn owing(cluster: &Cluster) -> Vec<String> {
-    cluster.meta.state.lock().unwrap().fill_ins.values().map(|row| row.1.key.clone()).collect()
+    cluster.meta.state.lock().unwrap().fill_ins().into_iter().map(|row| row.owner.key).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn stripes_with_fewest_fragments_come_first_in_all_shards() {
     for level in [3, plinth_protocol::map::FEATURE_LEVEL] {
         let cluster = Cluster::new(Shape { code: Code::new(3, 3), splits: vec!["b", "c"], ..Shape::default() });
-        cluster.meta.state.lock().unwrap().map.as_mut().unwrap().feature_level = level;
+        cluster.meta.state.lock().unwrap().map.feature_level = level;
         let client = cluster.client().await;
         for (key, nodes) in [("a", &[11][..]), ("b", &[11, 12]), ("c", &[11, 12, 13])] {
             owe(&cluster, &client, key, nodes).await;
@@ -69,18 +72,20 @@ async fn work_for_a_stalled_disk_waits_and_holds_up_no_other() {
 async fn a_slow_node_does_not_stop_less_urgent_work() {
     let cluster = Cluster::new(Shape { code: Code::new(3, 3), ..Shape::default() });
     let client = cluster.client().await;
-    for number in 0..40 {
-        owe(&cluster, &client, &format!("slow{number}"), &[11, 12]).await;
+    let mut urgent = Vec::new();
+    for key in (0..40).map(|number| format!("slow{number}")) {
+        urgent.push((owe(&cluster, &client, &key, &[11, 12]).await, key));
     }
     owe(&cluster, &client, "other", &[13]).await;
-    let urgent =
-        cluster.meta.state.lock().unwrap().fill_ins.clone().into_iter().filter(|(_, row)| row.1.key != "other");
-    let urgent: Vec<_> = urgent.collect();
     cluster.disk(11).set_mood(Mood::Slow(Duration::from_secs(1)));
     let (_maintenance, begun) = (Maintenance::start(&client), Instant::now());
     while owing(&cluster).contains(&"other".to_owned()) {
         assert!(begun.elapsed() < Duration::from_secs(90));
-        cluster.meta.state.lock().unwrap().fill_ins.extend(urgent.clone());
+        // Urgent work never ends: a stripe that has been repaired is published again without its fragments.
+        let owed = owing(&cluster);
+        for (body, key) in urgent.iter().filter(|(_, key)| !owed.contains(key)) {
+            assert!(matches!(publish(&client, key, SIZE, body.clone()).await, Ok(Outcome::Object(_))));
+        }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
