@@ -22,7 +22,7 @@ const LAYERS: [(&str, u8); 25] = [
     ("remote", 2),
     ("iam", 3),
     ("client", 4),
-    ("state", 4),
+    ("state", 3),
     ("storage", 4),
     ("local", 4),
     ("meta", 5),

@@ -42,6 +42,7 @@ pub use bucket::list::BUCKET_NOT_READY;
 #[doc(hidden)]
 pub use bucket::saga;
 pub use bucket::snapshots::for_root_alone;
+pub use bucket::BucketWalk;
 pub use client::Client;
 pub use config::{
     CHUNK_BYTES_MAX, ClientConfig, Clock, META_CALLS_MAX, POOL_BYTES_MAX, READ_AHEAD_BYTES_MAX, READ_BYTES_MAX,
