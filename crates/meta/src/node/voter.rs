@@ -62,7 +62,7 @@ pub(crate) struct Condition {
 
 /// A replica that answers no reads until it has been brought back, and why.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Fenced {
+pub(crate) enum Fenced {
     /// Its database is damaged.
     Damaged(GroupId),
     /// Its database has stopped for want of space.

@@ -5,9 +5,9 @@
 
 use crate::ids::{HybridTime, NodeId};
 use crate::keys::encryption::WRAPPED_KEY_BYTES;
-use crate::meta::{OPERATOR_NAME_BYTES_MAX, OPERATOR_NODE_MIN, REASON_BYTES_MAX};
+use crate::meta::{OPERATOR_NODE_MIN, REASON_BYTES_MAX};
 use crate::object::lock::DAY_MS;
-use crate::rpc::Role;
+use crate::rpc::{OPERATOR_NAME_BYTES_MAX, Role};
 use crate::wire::WireError;
 use crate::{choice, record};
 use bytes::Bytes;

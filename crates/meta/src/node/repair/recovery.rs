@@ -23,7 +23,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 const LEAD_LOOK: Duration = Duration::from_millis(100);
 
 /// Brings back every replica that is fenced, for as long as the node lives.
-pub(in crate::node) async fn run(node: Weak<Inner>, mut fenced: UnboundedReceiver<Fenced>) {
+pub(crate) async fn run(node: Weak<Inner>, mut fenced: UnboundedReceiver<Fenced>) {
     while let Some(replica) = fenced.recv().await {
         match replica {
             Fenced::Damaged(group) => tokio::spawn(rebuild(node.clone(), group)),
