@@ -38,11 +38,11 @@ pub use crate::keys::reseal::Resealing;
 pub use crate::keys::sealing::{CustomerKey, DataKey, Kek, Protection};
 pub use backup::checking::{CheckedStripe, StripeKey};
 pub use backup::import::StoredWriter;
+pub use bucket::BucketWalk;
 pub use bucket::list::BUCKET_NOT_READY;
 #[doc(hidden)]
 pub use bucket::saga;
 pub use bucket::snapshots::for_root_alone;
-pub use bucket::BucketWalk;
 pub use client::Client;
 pub use config::{
     CHUNK_BYTES_MAX, ClientConfig, Clock, META_CALLS_MAX, POOL_BYTES_MAX, READ_AHEAD_BYTES_MAX, READ_BYTES_MAX,

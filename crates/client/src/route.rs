@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::cluster::view::ClusterView;
 use crate::counters::Timed;
 use bytes::Bytes;
-use plinth_protocol::cluster::map::Feature;
 use plinth_env::Backoff;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{
     ClientToken, Command, GroupQuery, ImportCommand, MetaRequest, Mutation, ObjectCommand, Outcome, Query, RefusalKind,

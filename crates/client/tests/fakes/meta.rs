@@ -2,8 +2,6 @@
 //! test chooses. Only the cluster map is the test's own, so that a test can hand out any map, also an older one.
 
 use super::{BUCKET, GATEWAY, START_MS, reply_bytes};
-use plinth_state::rows::{self, DeferredDelete, MapHeader, OwedFragments};
-use plinth_state::{Batch, CONDEMNED_MS, Family, LogPosition, Machine, MemoryStore, Store, keys};
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{BucketRow, BucketState};
@@ -11,6 +9,8 @@ use plinth_protocol::wire::Wire;
 use plinth_protocol::{
     Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, Method, NodeId, RequestId, Role, WriterId,
 };
+use plinth_state::rows::{self, DeferredDelete, MapHeader, OwedFragments};
+use plinth_state::{Batch, CONDEMNED_MS, Family, LogPosition, Machine, MemoryStore, Store, keys};
 use plinth_transport::{Request, Response};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;

@@ -11,7 +11,9 @@ pub use meta::FakeMeta;
 
 use bytes::Bytes;
 use plinth_client::{Client, ClientConfig};
-use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, PlacementGroup, ShardRecord, ShardStart, State};
+use plinth_protocol::cluster::map::{
+    ClusterMap, DiskRecord, NodeRecord, PlacementGroup, ShardRecord, ShardStart, State,
+};
 use plinth_protocol::meta::{
     Command, CreateUpload, ObjectCommand, ObjectQuery, ObjectView, Outcome, PutObject, PutPart, Query, Reply,
 };

@@ -2,12 +2,12 @@
 
 use super::command::Target;
 use crate::operator::client::Operator;
-use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_keys::queries;
+use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_node::admin::wording::time_text;
 use plinth_protocol::keys::destruction::Destructions;
-use plinth_protocol::meta::BucketsQuery;
 use plinth_protocol::keys::rotation::KeyTarget;
+use plinth_protocol::meta::BucketsQuery;
 use plinth_protocol::object::BucketRow;
 
 /// Returns when the key clock shows a time, at the earliest.
