@@ -43,8 +43,8 @@ const REFRESH_GAP: Duration = Duration::from_millis(200);
 /// Returns a new request's id: when in the upper 48 bits, in milliseconds since 1970, chance in the lower 80. A group
 /// keeps what it remembers by this id, so new ones stand side by side, and so do those that go. A clock that errs costs
 /// this order, nothing else.
-fn fresh_request(now_ms: u64, rng: u128) -> RequestId {
-    RequestId(u128::from(now_ms) << 80 | rng >> 48)
+fn fresh_request(now_ms: u64, random: u128) -> RequestId {
+    RequestId(u128::from(now_ms) << 80 | random >> 48)
 }
 
 impl Client {

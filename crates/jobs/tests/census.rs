@@ -439,3 +439,18 @@ fn a_census_can_run_on_any_thread() {
     #[allow(clippy::let_underscore_future)]
     let _ = |client: &Client| is_send(census::run(client, &mut |_, _| {}, CensusLimits::default()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn damage_is_recorded_although_the_row_has_changed_since_it_was_read() {
+    let cluster = Cluster::new(Shape::default());
+    let client = cluster.client().await;
+    let read = stripes(&write(&client, "key", &noise(1, 300_000), 300_000, true).await.unwrap())[0].clone();
+    // A move of a slot changes the row in the same way, and the disks of a census may begin one at any moment.
+    let now = StripeRef { missing: Some(1 << 4), ..read.clone() };
+    publish(&client, "key", 300_000, plinth_protocol::object::Body::Stripes(vec![now])).await.unwrap();
+    lose(&cluster, &read, 0);
+    client.record_damage(&owner("key"), &read).await.unwrap();
+    let page = client.damaged_stripes(client.group_of(BUCKET, "key"), None).await.unwrap();
+    let recorded = page.rows.iter().flat_map(|row| &row.damage).flat_map(|damage| &damage.bad);
+    assert_eq!(Vec::from_iter(recorded.map(|bad| bad.index)), [0]);
+}

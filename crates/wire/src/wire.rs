@@ -64,6 +64,11 @@ pub trait Wire: Sized {
     /// Reads the value from exactly these bytes.
     fn decode(input: &[u8]) -> Result<Self, WireError>;
 
+    /// Reads the value of a choice's variant, which has no field that could be left out.
+    fn decode_variant(input: &[u8]) -> Result<Self, WireError> {
+        Self::decode(input)
+    }
+
     /// Whether the value is the one that absence stands for.
     fn is_absent(&self) -> bool {
         false
@@ -296,7 +301,7 @@ macro_rules! choice {
     (@encode $inner:ident $out:ident ($ty:ty)) => { $crate::wire::Wire::encode($inner, $out) };
     (@encode $inner:ident $out:ident) => {};
     (@decode $name:ident $variant:ident $rest:ident ($ty:ty)) => {
-        Ok($name::$variant(<$ty as $crate::wire::Wire>::decode($rest)?))
+        Ok($name::$variant(<$ty as $crate::wire::Wire>::decode_variant($rest)?))
     };
     (@decode $name:ident $variant:ident $rest:ident) => {
         if $rest.is_empty() { Ok($name::$variant) } else { Err($crate::wire::WireError::Malformed("bytes after an empty variant")) }
@@ -415,6 +420,10 @@ impl<T: Wire> Wire for Option<T> {
             return Ok(None);
         }
         T::decode(input).map(Some)
+    }
+    fn decode_variant(input: &[u8]) -> Result<Self, WireError> {
+        // A record with a required field has bytes, so none mean that it is absent.
+        Self::decode(input).or_else(|error| if input.is_empty() { Ok(None) } else { Err(error) })
     }
     fn is_absent(&self) -> bool {
         self.is_none()
@@ -540,6 +549,7 @@ mod tests {
             7 => Full(Sample),
             8 => Perhaps(Option<u64>),
             9 => Again(Box<Pick>),
+            10 => After(Option<Sample>),
         }
     }
 
@@ -574,7 +584,7 @@ mod tests {
 
     #[test]
     fn an_absent_option_may_be_all_of_a_variant() {
-        for pick in [Pick::Perhaps(None), Pick::Perhaps(Some(0)), Pick::Perhaps(Some(9))] {
+        for pick in [Pick::Perhaps(None), Pick::Perhaps(Some(0)), Pick::Perhaps(Some(9)), Pick::After(None)] {
             assert_eq!(Pick::decode(&pick.to_wire()), Ok(pick));
         }
     }

@@ -22,6 +22,8 @@ use tokio::time::Instant;
 const META_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most stripes that failed reads have examined at a time. The disks report the rest of the damage themselves.
 const UNREADABLE_MAX: usize = 256;
+/// How often a stripe is examined while its row changes, before the caller is told to try later.
+const ROW_CHANGES_MAX: usize = 4;
 /// How long further failed reads of a stripe cause no new examination.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -44,10 +46,10 @@ impl Examined {
 }
 
 impl Client {
-    /// Records the damage of a stripe as its row has it. Does nothing below feature level 11.
+    /// Records the damage of a stripe, given as its row had it lately. Does nothing below feature level 11.
     pub async fn record_damage(&self, owner: &Owner, stripe: &StripeRef) -> Result<(), Failure> {
         if self.has_feature(Feature::DamageRecords) {
-            self.record_examined(owner, stripe, &self.examine(stripe).await?).await?;
+            self.record_current(owner, stripe.clone()).await?;
         }
         Ok(())
     }
@@ -59,13 +61,30 @@ impl Client {
             return Ok(());
         }
         let Some(stripe) = self.stripe_of(owner.clone(), id).await? else { return Ok(()) };
-        let examined = self.examine(&stripe).await?;
-        if !examined.bad.is_empty() && self.record_examined(owner, &stripe, &examined).await? {
-            for disk in examined.unaware {
-                self.mark_disk(disk, DiskMark::Incomplete, true).await?;
-            }
+        for disk in self.record_current(owner, stripe).await? {
+            self.mark_disk(disk, DiskMark::Incomplete, true).await?;
         }
         Ok(())
+    }
+
+    /// Examines a stripe and records the result. A shard ignores a result if the row has changed meanwhile, as it does when
+    /// the slots of a failing disk move, so the stripe is then examined again. If the record has changed, returns the disks
+    /// that don't know that they lack their fragment.
+    async fn record_current(&self, owner: &Owner, mut stripe: StripeRef) -> Result<Vec<DiskId>, Failure> {
+        for _ in 0..ROW_CHANGES_MAX {
+            let examined = self.examine(&stripe).await?;
+            if examined.bad.is_empty() {
+                return Ok(Vec::new());
+            }
+            if self.record_examined(owner, &stripe, &examined).await? {
+                return Ok(examined.unaware);
+            }
+            match self.stripe_of(owner.clone(), stripe.stripe).await? {
+                Some(now) if now != stripe => stripe = now,
+                _ => return Ok(Vec::new()),
+            }
+        }
+        Err(Failure::new(FailureKind::Unavailable, "the stripe's row keeps changing"))
     }
 
     /// Checks the record of a row of [`Client::damaged_stripes`] against the disks, and corrects it.

@@ -9,8 +9,9 @@ use plinth_protocol::wire::Wire;
 use plinth_protocol::{
     Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, Method, NodeId, RequestId, Role, WriterId,
 };
-use plinth_state::rows::{self, DeferredDelete, MapHeader, OwedFragments};
-use plinth_state::{Batch, CONDEMNED_MS, Family, LogPosition, Machine, MemoryStore, Store, keys};
+use plinth_state::store::row_keys;
+use plinth_state::store::rows::{self, DeferredDelete, MapHeader, OwedFragments};
+use plinth_state::{Batch, CONDEMNED_MS, Family, LogPosition, Machine, MemoryStore, Store};
 use plinth_transport::{Request, Response};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;
@@ -245,8 +246,8 @@ impl State {
 
     /// Removes the rows of an object, as damage would.
     pub fn lose_object(&mut self, key: &str) -> LostRows {
-        let mut lost = self.lose(Family::Objects, &keys::object(BUCKET, key));
-        lost.0.extend(self.lose(Family::Bodies, &keys::body(BUCKET, key, None)).0);
+        let mut lost = self.lose(Family::Objects, &row_keys::object(BUCKET, key));
+        lost.0.extend(self.lose(Family::Bodies, &row_keys::body(BUCKET, key, None)).0);
         assert_eq!(lost.0.len(), 2, "{key} has a row and a body");
         lost
     }
@@ -261,7 +262,7 @@ impl State {
 
     /// Counts the writer ids that have been handed out.
     pub fn writers(&self) -> u64 {
-        self.records::<MapHeader>(Family::Registry, &keys::header())[0].next_writer.0 - 1
+        self.records::<MapHeader>(Family::Registry, &row_keys::header())[0].next_writer.0 - 1
     }
 
     pub fn fill_ins(&self) -> Vec<OwedFragments> {
@@ -274,20 +275,25 @@ impl State {
 
     /// Counts the pairs of a shard and a bucket that is open in it, [`BUCKET`] apart.
     pub fn open_buckets(&self) -> usize {
-        self.rows(Family::State, keys::OPEN_BUCKETS).iter().filter(|row| row.1 != keys::open_bucket(BUCKET)).count()
+        self.rows(Family::State, row_keys::OPEN_BUCKETS)
+            .iter()
+            .filter(|row| row.1 != row_keys::open_bucket(BUCKET))
+            .count()
     }
 
     /// Makes all shards forget their open buckets.
     pub fn lose_open_buckets(&mut self) {
-        self.lose(Family::State, keys::OPEN_BUCKETS);
+        self.lose(Family::State, row_keys::OPEN_BUCKETS);
     }
 
     pub fn bucket(&self, name: &str) -> Option<BucketRow> {
-        self.records(Family::Registry, &keys::bucket_name(name)).into_iter().find(|row: &BucketRow| row.name == name)
+        self.records(Family::Registry, &row_keys::bucket_name(name))
+            .into_iter()
+            .find(|row: &BucketRow| row.name == name)
     }
 
     pub fn put_bucket(&mut self, row: &BucketRow) {
-        self.write(GROUP_SYSTEM, Family::Registry, keys::bucket_name(&row.name), Some(rows::encode(row)));
+        self.write(GROUP_SYSTEM, Family::Registry, row_keys::bucket_name(&row.name), Some(rows::encode(row)));
     }
 
     pub fn set_bucket_state(&mut self, name: &str, state: BucketState) {
@@ -296,8 +302,8 @@ impl State {
 
     /// Replaces the rows of all jobs.
     pub fn set_jobs(&mut self, jobs: &[JobRow]) {
-        self.lose(Family::Registry, &[keys::registry::JOB]);
+        self.lose(Family::Registry, &[row_keys::registry::JOB]);
         jobs.iter()
-            .for_each(|job| self.write(GROUP_SYSTEM, Family::Registry, keys::job(job.id), Some(rows::encode(job))));
+            .for_each(|job| self.write(GROUP_SYSTEM, Family::Registry, row_keys::job(job.id), Some(rows::encode(job))));
     }
 }

@@ -48,7 +48,7 @@ pub(crate) enum SnapshotFolder {
 /// Called after commands of the system group have changed voters or the map.
 pub(crate) type RegistryHook = Arc<dyn Fn(&Reader<Database>) + Send + Sync>;
 
-/// What a replica's machine shares with its readers and its key manager.
+/// What a replica's machine shares with its readers and its maintenance.
 pub(crate) struct Shard {
     pub(crate) group: GroupId,
     pub(super) env: Env,

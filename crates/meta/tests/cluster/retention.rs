@@ -26,7 +26,7 @@ fn voter_that_restarts_under_load_catches_up_from_the_log() {
         let leader = cluster.await_leader(SHARD).await;
         let away = cluster.running().into_iter().find(|node| *node != leader).unwrap();
         cluster.kill(away);
-        // 3 MB of a quarter of 64 MiB, over several looks of the key manager.
+        // 3 MB of a quarter of 64 MiB, over several rounds of log retention.
         for number in 0..1500 {
             cluster.put(&format!("k{number:04}"), 2000).await;
         }

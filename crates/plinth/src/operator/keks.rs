@@ -166,7 +166,7 @@ fn ring_line(ring: &KekRing, state: &Destructions, now_ms: u64) -> Line {
     let first = ring.versions.first().and_then(|first| Some((first.number, due(first.number)?)));
     let destruction = match (ring.shred, first, &obstacle) {
         _ if ring.has_condemned() => "under way".into(),
-        // Until the shred has ended, gateways may have the KEK on key lease.
+        // Until the shred has ended, gateways may hold a lease of the KEK.
         (Some(job), _, _) => format!("shred {job}"),
         _ if ring.is_destroyed() => "done".into(),
         (None, Some((number, _)), Some(obstacle)) => format!("version {number} is held by {obstacle}"),
