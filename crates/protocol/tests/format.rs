@@ -7,7 +7,7 @@ use crate::samples::{Form, Samples, read_hex};
 use plinth_protocol::frame::{CHECKSUM_CRC32, SEAL_BYTES, fold};
 use plinth_protocol::wire::{WireError, encode_field, encode_varint};
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::PathBuf;
 
 fn messages() -> Samples {
     let mut samples = Samples::default();
@@ -52,13 +52,17 @@ fn golden_bytes(name: &str, samples: &Samples) -> Vec<(String, Vec<u8>)> {
     read_hex(&golden::golden(name, &found_text(samples)))
 }
 
-/// The declarations of `macro_name!` in the crate's sources, their tests apart.
+/// The declarations of `macro_name!` in the sources of this crate and of `plinth_wire`, their tests apart.
 fn declared(macro_name: &str, keyword: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    let sources = Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("src");
-    let files = [sources.clone(), sources.join("command")].map(|folder| std::fs::read_dir(folder).unwrap());
-    for file in files.into_iter().flatten().map(|file| file.unwrap().path()).filter(|path| path.is_file()) {
-        let text = std::fs::read_to_string(file).unwrap();
+    let member = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
+    let mut open = vec![member.join("src"), member.join("../wire/src")];
+    while let Some(path) = open.pop() {
+        if path.is_dir() {
+            open.extend(std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+            continue;
+        }
+        let text = std::fs::read_to_string(path).unwrap();
         let shipped = text.split("#[cfg(test)]").next().unwrap();
         for body in shipped.split(&format!("\n{macro_name}! {{\n")).skip(1) {
             let line = body.lines().find_map(|line| line.trim().strip_prefix(keyword)).unwrap();

@@ -9,7 +9,7 @@
 //! reaches any service. [`LocalLink`] carries the same calls inside one process, with injectable faults, for the demo,
 //! tests and the simulator.
 //!
-//! Read [`frame`] for the bytes, `session` for TLS, `channel` for how bytes become frames, `link` and
+//! Read [`framing`] for the bytes, `session` for TLS, `channel` for how bytes become frames, `link` and
 //! `caller` for the calling side, `server` and `serving` for the serving side.
 
 #![forbid(unsafe_code)]
