@@ -3,7 +3,7 @@
 #[cfg(feature = "rocksdb")]
 mod differential;
 
-use super::system::{founding, system};
+use super::system::system;
 use super::*;
 
 const LEASE_MS: u64 = 30_000;

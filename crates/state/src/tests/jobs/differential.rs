@@ -1,6 +1,7 @@
 //! Applies random commands for jobs to both stores, which must end with the same rows.
 
 use super::*;
+use crate::tests::system::founding;
 use crate::{RocksMemory, RocksStore};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
