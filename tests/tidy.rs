@@ -281,7 +281,7 @@ fn promises_name_tests_that_exist() {
     check("Every promise names a test that exists:", broken);
 }
 
-/// The statements that the S3 contract was agreed with, by letter and last number. The page may have more.
+/// The statements that docs/s3.md must keep, by letter and last number. The page may have more.
 const S3_STATEMENTS: &str = "A2 B3 C6 D3 E3 F3 H5 K8 L6 M8 R4 S9 T2 X3 Y4";
 
 /// Returns whether a word is a letter and a number.

@@ -232,7 +232,7 @@ pub struct GatewaySection {
     pub tls_certificate: Option<PathBuf>,
     /// Private key for HTTPS, PEM.
     pub tls_private_key: Option<PathBuf>,
-    /// Body bytes in flight, all requests together, each counted with at most 12 MiB; beyond it `SlowDown`. At least
+    /// Body bytes in flight, all requests together, each counted with at most 4 MiB; beyond it `SlowDown`. At least
     /// 32 MiB.
     #[serde(deserialize_with = "quantities::bytes")]
     pub body_bytes_max: u64,

@@ -275,5 +275,5 @@ fn write(xml: &mut Writer, name: &str, value: &Value) {
 
 /// Encodes as RFC 3986 does. Some SDKs would read `+` as a space, and others would not.
 fn percent_encoded(text: &str) -> String {
-    crate::head::encode(text, crate::head::is_unreserved)
+    crate::http::head::encode(text, crate::http::head::is_unreserved)
 }

@@ -257,7 +257,7 @@ impl Verifier {
     /// Proves the signature of an S3 request at the time `now`. A request without credentials is anonymous.
     ///
     /// # Errors
-    /// The code that section 3 (SigV4) of the S3 contract names for each fault.
+    /// The code that docs/s3.md names for each fault.
     pub async fn verify(&self, head: &Head, source: IpAddr, now: Seconds) -> S3Result<Verified> {
         if self.accepts_v2 && v2::is_used(head) {
             return Box::pin(self.verify_v2(head, source, now)).await;

@@ -93,5 +93,5 @@ fn value(text: String) -> HeaderValue {
 
 /// Percent-encodes what can't stand in a quoted part of a header. Spaces stay, as they do at AWS.
 fn encoded(id: &str) -> String {
-    crate::head::encode(id, |byte| (b' '..=b'~').contains(&byte) && !b"\"%\\".contains(&byte))
+    crate::http::head::encode(id, |byte| (b' '..=b'~').contains(&byte) && !b"\"%\\".contains(&byte))
 }
