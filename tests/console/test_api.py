@@ -106,11 +106,15 @@ class TestApi:
 
     def test_the_documented_settings_are_valid(self, console):
         samples = re.findall("```toml\n(.*?)```", PAGE.read_text(), re.DOTALL)
-        assert len(samples) == 5
+        directories = [sample for sample in samples if sample.startswith("[ldap]")]
+        assert (len(samples), len(directories)) == (6, 2)
         # Keys of no section must come first.
-        console.config.write_text(console.config.read_text() + "".join(sorted(samples, key=lambda sample: sample.startswith("["))))
-        for source in ("ldap", "oidc"):
-            console.add(source, f"--{source}")
+        others = sorted((sample for sample in samples if sample not in directories), key=lambda sample: sample.startswith("["))
+        start = console.config.read_text() + "".join(others)
+        for number, directory in enumerate(directories):
+            console.config.write_text(start + directory)
+            for source in ("ldap", "oidc"):
+                console.add(f"{source}{number}", f"--{source}")
 
     def test_a_folder_that_is_not_the_users_own_is_refused_without_advice_to_remove_it(self, cluster, console):
         console.add("mai", "--role", "administrator")

@@ -26,7 +26,7 @@ NAMINGS = [
 
 
 def kinds_in_source():
-    files = [file for crate in ("plinth", "node", "console") for file in (CRATES / crate / "src").rglob("*.rs")]
+    files = [file for crate in ("plinth", "node", "console", "keys") for file in (CRATES / crate / "src").rglob("*.rs")]
     files = [file for file in files if "tests" not in file.relative_to(CRATES).with_suffix("").parts]
     text = "".join(re.split(r"(?m)^mod tests \{", file.read_text())[0] for file in files)
     return {kind for naming in NAMINGS for kind in re.findall(naming, text)}

@@ -6,8 +6,9 @@ use crate::fakes::*;
 use plinth_client::Client;
 use plinth_jobs::Maintenance;
 use plinth_jobs::census::{self, CensusLimits, CensusReport, StripeCounts};
-use plinth_protocol::meta::{Command, DeleteObject, JobKind, JobRow, JobState, ObjectCommand, Outcome};
+use plinth_protocol::meta::{Command, DeleteObject, JobCommand, JobKind, JobRow, JobState, ObjectCommand, Outcome};
 use plinth_protocol::object::{BucketRow, BucketState};
+use plinth_protocol::repair::OweDamaged;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{FailureKind, HybridTime, UploadId};
 use std::sync::atomic::Ordering::Relaxed;
@@ -453,4 +454,20 @@ async fn damage_is_recorded_although_the_row_has_changed_since_it_was_read() {
     let page = client.damaged_stripes(client.group_of(BUCKET, "key"), None).await.unwrap();
     let recorded = page.rows.iter().flat_map(|row| &row.damage).flat_map(|damage| &damage.bad);
     assert_eq!(Vec::from_iter(recorded.map(|bad| bad.index)), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_checked_record_keeps_the_damage_that_waits_for_repair() {
+    let cluster = Cluster::new(Shape::default());
+    let client = cluster.client().await;
+    let stripe = stripes(&put(&client, "key", &noise(1, 300_000)).await.unwrap())[0].clone();
+    lose(&cluster, &stripe, 0);
+    client.record_damage(&owner("key"), &stripe).await.unwrap();
+    let owe = JobCommand::OweDamaged(OweDamaged { owner: owner("key"), stripe, index: 0 });
+    client.mutate(client.group_of(BUCKET, "key"), owe.into(), None, soon()).await.unwrap();
+    let records = async || client.damaged_stripes(client.group_of(BUCKET, "key"), None).await.unwrap().rows;
+    let row = records().await.remove(0);
+    assert!(row.stripes[0].is_missing(0));
+    client.check_damage(&row, &row.stripes[0]).await.unwrap();
+    assert_eq!(records().await.len(), 1);
 }

@@ -34,7 +34,7 @@ pub struct Examined {
     pub bad: Vec<BadFragment>,
     /// The disks that don't know that they lack their fragment.
     unaware: Vec<DiskId>,
-    /// Bit i: the disk of fragment i has not answered.
+    /// Bit i: the disk of fragment i has not answered, or was not asked.
     unknown: u32,
 }
 
@@ -138,7 +138,9 @@ impl Client {
             };
             (BadFragment { index, disk: location.disk }, header.map(|header| header.is_some()))
         });
-        let (asked, mut examined) = (Vec::from_iter(asked), Examined::default());
+        // A damaged fragment that waits for repair stays in its record until it is written.
+        let mut examined = Examined { unknown: stripe.missing.unwrap_or(0), ..Examined::default() };
+        let asked = Vec::from_iter(asked);
         for (fragment, answer) in join_all(asked).await {
             match answer {
                 Ok(true) => {}
