@@ -4,7 +4,7 @@
 use crate::cluster::Cluster;
 use crate::load::{self, Operation, Plan};
 use crate::report::Report;
-use crate::table::TableOptions;
+use crate::results_table::TableOptions;
 use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;

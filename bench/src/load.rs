@@ -43,7 +43,7 @@ pub enum Operation {
     Mixed,
 }
 
-/// One measurement, as the operator ordered it.
+/// One measurement, as the operator requested it.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// What to do.

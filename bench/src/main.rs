@@ -13,7 +13,7 @@ mod load;
 mod meter;
 mod payload;
 mod report;
-mod table;
+mod results_table;
 
 use clap::{Parser, Subcommand};
 use load::{Operation, Plan};
@@ -34,7 +34,7 @@ enum Verb {
     /// Keeps clients busy with one operation and reports.
     Run(RunOptions),
     /// Starts two clusters, measures every row of the table and writes bench/RESULTS.md.
-    Table(table::TableOptions),
+    Table(results_table::TableOptions),
 }
 
 #[derive(clap::Args)]
@@ -111,7 +111,7 @@ fn main() -> ExitCode {
     let outcome = runtime.block_on(async {
         match arguments.command {
             Verb::Run(options) => run(options).await,
-            Verb::Table(options) => table::table(options).await,
+            Verb::Table(options) => results_table::table(options).await,
         }
     });
     match outcome {

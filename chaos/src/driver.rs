@@ -2,7 +2,7 @@
 //!
 //! | driver | acts by | a fault is ended by |
 //! | --- | --- | --- |
-//! | `local` | orders to the keeper, the process that runs the cluster | the keeper, the kernel, the disk's server |
+//! | `local` | requests to the keeper, the process that runs the cluster | the keeper, the kernel, the disk's server |
 //! | `ssh` | a script on the node's machine | a timer on that machine |
 //! | `admin` | nothing: scenarios give operator's commands | the cluster |
 

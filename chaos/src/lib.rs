@@ -2,7 +2,7 @@
 //!
 //! - `command` is the command line, which makes a `series` of runs. `conduct` takes one from the safety rules (`safety`) to
 //!   its `report`. `bugs` tests the scenarios themselves.
-//! - A `scenario` is a function of a `run`. It orders each `fault` from a `driver`.
+//! - A `scenario` is a function of a `run`. It requests each `fault` from a `driver`.
 //! - The driver `local` makes its clusters of [`net`] and [`disk`], which go away again by [`footprint`].
 //! - The `workload` records a history, which `plinth-history` judges. `census` counts what the disks hold.
 //!
@@ -22,10 +22,10 @@ pub mod disk;
 mod driver;
 mod error;
 mod fault;
+mod figures;
 pub mod footprint;
 mod http;
 mod kernel;
-mod measure;
 pub mod net;
 mod report;
 mod run;

@@ -6,7 +6,7 @@ mod html;
 pub(crate) use explain::explain;
 
 use crate::error::{Doing, Error, Result};
-use crate::measure::Point;
+use crate::figures::Point;
 use crate::run::options::Options;
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
@@ -77,7 +77,7 @@ impl Finding {
     }
 }
 
-/// One fault, from when it was ordered until it was healed.
+/// One fault, from when it was requested until it was healed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Span {
     pub(crate) what: String,

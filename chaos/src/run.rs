@@ -11,12 +11,12 @@ use crate::cluster::census::{self, Count};
 use crate::cluster::operator::{Operator, each, summary, text};
 use crate::cluster::{Cluster, Node, Role};
 use crate::disk::Proof;
-use crate::driver::keeper::Order;
+use crate::driver::keeper::Request;
 use crate::driver::local::Local;
 use crate::driver::{Driver, founding};
 use crate::error::{Error, Result};
 use crate::fault::Fault;
-use crate::measure::{Requests, percentile};
+use crate::figures::{Requests, percentile};
 use crate::net::Network;
 use crate::report::{Behaviour, Note, Report, Span};
 use crate::s3::Access;
@@ -252,7 +252,7 @@ impl Run {
     }
 
     /// Gives an operator's command, again and again until the cluster takes it.
-    pub(crate) fn order(&mut self, words: &[&str]) -> Result<serde_json::Value> {
+    pub(crate) fn request(&mut self, words: &[&str]) -> Result<serde_json::Value> {
         let mut refusal = Error::Tool(String::new());
         let answer = self.wait(|run| run.operator.ask(words).map_err(|error| refusal = error).ok())?;
         let answer = answer.ok_or_else(|| Error::Broken(self.in_vain(&refusal.to_string())))?;
@@ -278,7 +278,7 @@ impl Run {
         Ok(self.now())
     }
 
-    /// Waits until the cluster is healthy and owes no fragment, and returns the time.
+    /// Waits until the cluster is healthy and lacks no fragment, and returns the time.
     pub(crate) fn settle(&mut self) -> Result<f64> {
         const STEADY: &str = "the cluster is healthy and owes nothing";
         self.all_ready()?;
@@ -447,7 +447,7 @@ impl Run {
         let name = self.spare()?;
         let address = Network::open(&self.cluster.folder)?.address(name)?;
         let roles = if role == Role::Meta { "meta" } else { "storage" };
-        let token = self.order(&["cluster", "token", "create", "--roles", roles])?;
+        let token = self.request(&["cluster", "token", "create", "--roles", roles])?;
         let (folder, file) = (self.cluster.node_folder(name), self.cluster.folder.join("token"));
         std::fs::write(&file, text(&token["token"]))?;
         let (meta, health) = (text(&token["meta"]), format!("{address}:9002"));
@@ -460,7 +460,7 @@ impl Run {
         let words: Vec<&str> = options.split(' ').chain(paths.iter().map(String::as_str)).collect();
         Network::open(&self.cluster.folder)?.within(name, || Ok(self.operator.ask(&words)))??;
         founding::install(&self.cluster, name, &self.cluster.plinth)?;
-        self.keeper().order::<()>(&Order::Adopt(name.into()))?;
+        self.keeper().request::<()>(&Request::Adopt(name.into()))?;
         let (name, address, data) = (name.to_string(), Some(address.into()), Some(folder));
         let node = Node {
             name: name.clone(),
@@ -480,7 +480,7 @@ impl Run {
 
     /// Kills a node of the run's own cluster for good.
     pub(crate) fn abandon(&mut self, node: &str) -> Result<()> {
-        self.keeper().order::<()>(&Order::Abandon(node.into()))?;
+        self.keeper().request::<()>(&Request::Abandon(node.into()))?;
         self.cluster.nodes.retain(|other| other.name != node);
         self.note(format!("{node} is gone for good"));
         Ok(())
@@ -488,7 +488,7 @@ impl Run {
 
     /// Makes a key of an account, which ends after an hour. Returns its id too.
     pub(crate) fn new_key(&mut self, account: &str) -> Result<(String, Access)> {
-        let key = self.order(&["key", "create", "--account", account, "--expires-in", "1h"])?;
+        let key = self.request(&["key", "create", "--account", account, "--expires-in", "1h"])?;
         Ok((text(&key["access_key"]), Access::of(&self.cluster, &key)))
     }
 

@@ -49,7 +49,7 @@ impl Place {
         String::from_utf8_lossy(&self.shell(line).output().unwrap().stdout).contains(text)
     }
 
-    /// Starts a run, and returns once it has ordered a fault.
+    /// Starts a run, and returns once it has requested a fault.
     fn start_run(&self, line: &str) -> Child {
         let _ = fs::remove_file(self.path("out"));
         let run = self.shell(&format!("exec {line} {LENIENT} >out 2>&1")).spawn().unwrap();

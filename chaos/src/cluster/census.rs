@@ -60,7 +60,7 @@ pub(crate) fn offline(cluster: &Cluster, driver: &mut dyn Driver, with_gaps: &[P
     let meta = cluster.of_role(Role::Meta);
     let stores: Vec<PathBuf> = meta.iter().map(|node| cluster.store(node)).collect::<Result<_>>()?;
     let mut disks = Vec::new();
-    // A disk that was given up is not counted. One that is down for a moment must be.
+    // A disk that was declared lost is not counted. One that is down for a moment must be.
     let is = |disk: &Value, states: &[&str]| states.iter().any(|state| disk["state"] == *state);
     let list = || operator.insist(&["disk", "list"]);
     let all_there = || list().ok().filter(|all| !each(&all["items"]).any(|disk| is(disk, &["DOWN", "NODE DOWN"])));

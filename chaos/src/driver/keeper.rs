@@ -17,18 +17,18 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 const TICK: Duration = Duration::from_millis(200);
-const ORDER_WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_WITHIN: Duration = Duration::from_secs(10);
 /// Connections that wait for their turn.
 const WAITING_MAX: usize = 16;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Order {
+pub(crate) enum Request {
     Inject(Fault, Duration),
     Hits(u64),
     Heal(u64),
     HealAll,
     Faults,
-    /// Returns the nodes that have ended unasked since the last such order.
+    /// Returns the nodes that have ended unasked since the last such request.
     TakeExits,
     /// Starts a node that has joined.
     Adopt(String),
@@ -63,12 +63,12 @@ pub(crate) fn keep(folder: &Path, shape: Shape, stays: bool) -> Result<()> {
     loop {
         match waiting.recv_timeout(TICK) {
             Ok(None) => return supervisor.remove(),
-            Ok(Some(stream)) => match read_order(&stream) {
-                Ok(Order::Down) => {
+            Ok(Some(stream)) => match read_request(&stream) {
+                Ok(Request::Down) => {
                     reply(stream, supervisor.remove().map(|()| Value::Null));
                     return Ok(());
                 }
-                order => reply(stream, order.and_then(|order| obey(&mut supervisor, order))),
+                request => reply(stream, request.and_then(|request| obey(&mut supervisor, request))),
             },
             Err(_) => {
                 if let Err(error) = supervisor.tick() {
@@ -79,31 +79,31 @@ pub(crate) fn keep(folder: &Path, shape: Shape, stays: bool) -> Result<()> {
     }
 }
 
-fn read_order(stream: &UnixStream) -> Result<Order> {
-    stream.set_read_timeout(Some(ORDER_WITHIN))?;
+fn read_request(stream: &UnixStream) -> Result<Request> {
+    stream.set_read_timeout(Some(REQUEST_WITHIN))?;
     serde_json::from_reader(io::BufReader::new(stream)).doing("read the order")
 }
 
 fn reply(mut stream: UnixStream, answer: Result<Value>) {
-    // Who gave the order may be dead.
+    // Who sent the request may be dead.
     let _ = stream.write_all(json!(answer).to_string().as_bytes());
 }
 
-fn obey(supervisor: &mut Supervisor, order: Order) -> Result<Value> {
+fn obey(supervisor: &mut Supervisor, request: Request) -> Result<Value> {
     supervisor.tick()?;
-    let answer = match order {
-        Order::Inject(fault, lasts) => json!(supervisor.inject(fault, lasts)?),
-        Order::Hits(number) => json!(supervisor.hits_so_far(number)),
-        Order::Heal(number) => json!(supervisor.heal(number)?),
-        Order::HealAll => json!(supervisor.heal_all()?),
-        Order::Faults => json!(supervisor.faults()),
-        Order::TakeExits => json!(std::mem::take(&mut supervisor.exits)),
-        Order::Adopt(node) => {
+    let answer = match request {
+        Request::Inject(fault, lasts) => json!(supervisor.inject(fault, lasts)?),
+        Request::Hits(number) => json!(supervisor.hits_so_far(number)),
+        Request::Heal(number) => json!(supervisor.heal(number)?),
+        Request::HealAll => json!(supervisor.heal_all()?),
+        Request::Faults => json!(supervisor.faults()),
+        Request::TakeExits => json!(std::mem::take(&mut supervisor.exits)),
+        Request::Adopt(node) => {
             supervisor.adopt(node);
             Value::Null
         }
-        Order::Abandon(node) => json!(supervisor.abandon(&node)?),
-        Order::Down => Value::Null,
+        Request::Abandon(node) => json!(supervisor.abandon(&node)?),
+        Request::Down => Value::Null,
     };
     supervisor.tick().map(|()| answer)
 }

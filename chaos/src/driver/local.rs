@@ -1,8 +1,8 @@
-//! The driver `local`, as a run sees it: it starts the keeper, and gives it orders.
+//! The driver `local`, as a run sees it: it starts the keeper, and sends it requests.
 
 use super::Driver;
 use super::founding::Shape;
-use super::keeper::{Order, socket_in};
+use super::keeper::{Request, socket_in};
 use super::script::quoted;
 use crate::clock::poll;
 use crate::cluster::Cluster;
@@ -31,39 +31,39 @@ impl Local {
         Ok(Local(folder.to_path_buf()))
     }
 
-    pub(crate) fn order<T: DeserializeOwned>(&self, order: &Order) -> Result<T> {
+    pub(crate) fn request<T: DeserializeOwned>(&self, request: &Request) -> Result<T> {
         let what = format!("reach the keeper of {}", self.0.display());
         let mut stream = UnixStream::connect(socket_in(&File::open(&self.0).doing(&what)?)).doing(&what)?;
-        stream.write_all(&serde_json::to_vec(order).doing(&what)?)?;
+        stream.write_all(&serde_json::to_vec(request).doing(&what)?)?;
         stream.shutdown(std::net::Shutdown::Write)?;
         serde_json::from_reader::<_, Result<T>>(BufReader::new(stream)).doing(&what)?
     }
 
     /// Removes the cluster, whatever has become of its keeper. It leaves any other folder alone.
     pub(crate) fn down(&self) -> Result<()> {
-        self.order(&Order::Down).or_else(|_| footprint::remove(&self.0).doing("remove the cluster"))
+        self.request(&Request::Down).or_else(|_| footprint::remove(&self.0).doing("remove the cluster"))
     }
 }
 
 impl Driver for Local {
     fn inject(&mut self, fault: &Fault, lasts: Duration) -> Result<u64> {
-        self.order(&Order::Inject(fault.clone(), lasts))
+        self.request(&Request::Inject(fault.clone(), lasts))
     }
 
     fn hits(&self, number: u64) -> Option<u64> {
-        self.order(&Order::Hits(number)).ok()?
+        self.request(&Request::Hits(number)).ok()?
     }
 
     fn heal(&mut self, number: u64) -> Result<Healed> {
-        self.order(&Order::Heal(number))
+        self.request(&Request::Heal(number))
     }
 
     fn heal_all(&mut self) -> Result<()> {
-        self.order(&Order::HealAll)
+        self.request(&Request::HealAll)
     }
 
     fn faults(&mut self) -> Result<Vec<String>> {
-        self.order(&Order::Faults)
+        self.request(&Request::Faults)
     }
 }
 

@@ -1,7 +1,7 @@
 //! A report as one page without scripts: faults, throughput, errors and latency over one axis of time.
 
 use super::{Report, Verdict};
-use crate::measure::Point;
+use crate::figures::Point;
 use std::fmt::Write;
 
 const WIDTH: f64 = 1000.0;

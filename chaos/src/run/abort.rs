@@ -1,11 +1,11 @@
-//! Ends a run early: on Ctrl-C, and on a cluster that is not the run's own when it suffers more than it may.
+//! Ends a run early: on Ctrl-C, or if an existing cluster shows too many errors or too little redundancy.
 
 use crate::clock::lock;
 use crate::cluster::operator::Operator;
 use crate::error::{Doing, Error, Result};
-use crate::measure::Requests;
+use crate::figures::Requests;
 use crate::run::options::Options;
-use crate::run::safety::{below_floor, too_many_errors};
+use crate::run::safety::{below_spare_min, too_many_errors};
 use crate::workload::Recorder;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -66,7 +66,7 @@ impl Watch {
                 blind = if status.is_some() { 0 } else { blind + 1 };
                 let unknown =
                     (blind >= BLIND_LOOKS_MAX).then(|| "the cluster does not tell its redundancy".to_string());
-                if let Some(reason) = errors.or(unknown).or_else(|| below_floor(&status?, spare_min)) {
+                if let Some(reason) = errors.or(unknown).or_else(|| below_spare_min(&status?, spare_min)) {
                     let _ = found.set(reason);
                 }
             }

@@ -6,7 +6,7 @@ use crate::cluster::logs;
 use crate::cluster::operator::{Operator, text};
 use crate::cluster::{Cluster, DriverName};
 use crate::driver::founding::locate;
-use crate::driver::keeper::Order;
+use crate::driver::keeper::Request;
 use crate::driver::local::Made;
 use crate::error::{Doing, Error, Result};
 use crate::report::{self, Finding, Report, Verdict};
@@ -184,7 +184,7 @@ fn perform(run: &mut Run, scenario: &Scenario, tenant: Tenant, call: &Call) {
 
 fn warm_up(run: &mut Run) -> Result<()> {
     if run.cluster.driver == DriverName::Local {
-        run.keeper().order::<Vec<(String, String)>>(&Order::TakeExits)?;
+        run.keeper().request::<Vec<(String, String)>>(&Request::TakeExits)?;
     }
     run.start_load()?;
     let mut rate = -1.0;
@@ -328,7 +328,7 @@ fn check_nodes(run: &mut Run, folder: &Path) -> Result<()> {
         std::fs::copy(log.path(), kept.join(log.file_name()))?;
     }
     let lines = logs::read_all(&kept, run.report.began_unix_ms);
-    let exits: Vec<(String, String)> = run.keeper().order(&Order::TakeExits)?;
+    let exits: Vec<(String, String)> = run.keeper().request(&Request::TakeExits)?;
     let errors: Vec<&logs::Line> = lines.iter().filter(|line| line.level == "error").collect();
     let first = errors.iter().min_by(|one, other| one.at.total_cmp(&other.at));
     let first = first.map(|line| format!(", the first of {}: {:.80}", line.node, line.text)).unwrap_or_default();

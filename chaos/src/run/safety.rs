@@ -7,7 +7,7 @@ use crate::clock::unix_ms;
 use crate::cluster::Cluster;
 use crate::cluster::operator::{Operator, each, summary, text};
 use crate::error::{Error, Result};
-use crate::measure::Requests;
+use crate::figures::Requests;
 use crate::s3::{Access, Request, S3, code_of, elements};
 use serde_json::Value;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub(crate) fn check_allowed(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Says why a cluster is not steady: something is down, owed or full. Reasons with the codes `expected` don't count.
+/// Says why a cluster is not steady: something is down, missing or full. Reasons with the codes `expected` don't count.
 pub(crate) fn unsteady(status: &Value, expected: &[&str]) -> Option<String> {
     let all_up = ["voters", "storage", "gateways"].iter().all(|kind| status[kind] == status[format!("{kind}_up")]);
     // The keys of a run end soon on purpose (A901), and a dead disk whose data is rebuilt only waits to be retired (D208).
@@ -62,7 +62,7 @@ pub(crate) fn too_many_errors(requests: &Requests, now: f64, percent_max: u8) ->
 }
 
 /// Says why a run must be aborted for the redundancy that is left.
-pub(crate) fn below_floor(status: &Value, spare_min: u8) -> Option<String> {
+pub(crate) fn below_spare_min(status: &Value, spare_min: u8) -> Option<String> {
     let lost = status["stripes"]["lost"].as_u64().unwrap_or(0);
     let by_spare = status["stripes"]["remaining"].as_object().into_iter().flatten();
     let low = by_spare.filter(|(spare, _)| spare.parse().is_ok_and(|spare: u8| spare < spare_min));
@@ -199,11 +199,11 @@ mod tests {
     }
 
     #[test]
-    fn the_floor_counts_stripes_below_it_and_lost_ones() {
+    fn the_spare_minimum_counts_stripes_below_it_and_lost_ones() {
         let status = json!({"stripes": {"lost": 0, "remaining": {"1": 5, "2": 70}}});
-        assert_eq!(below_floor(&status, 1), None);
-        assert!(below_floor(&status, 2).unwrap().starts_with("5 stripes"));
-        assert!(below_floor(&json!({"stripes": {"lost": 1}}), 0).is_some());
+        assert_eq!(below_spare_min(&status, 1), None);
+        assert!(below_spare_min(&status, 2).unwrap().starts_with("5 stripes"));
+        assert!(below_spare_min(&json!({"stripes": {"lost": 1}}), 0).is_some());
     }
 
     #[test]

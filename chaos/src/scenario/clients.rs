@@ -243,7 +243,7 @@ fn is_closed(mut stream: &TcpStream) -> bool {
 pub(super) fn slowloris(run: &mut Run) -> Result<()> {
     let (since, until) = run.during(format!("{SLOW_CONNECTIONS} requests that never end"), besiege)?;
     run.measure_times("slow clients, until all are dropped", &[until - since], None);
-    run.measure_p99("slow clients, p99 of the others' PUT", crate::measure::Requests::stored_puts, (since, until), 2.0);
+    run.measure_p99("slow clients, p99 of the others' PUT", crate::figures::Requests::stored_puts, (since, until), 2.0);
     Ok(())
 }
 

@@ -17,13 +17,13 @@ const SLOW_FLUSH: disk::Fault = disk::Fault::SlowFlush(Duration::from_millis(150
 
 fn add_voter(run: &mut Run) -> Result<()> {
     let new = run.join(Role::Meta, None)?;
-    run.order(&["raft", "add", &new]).map(drop)
+    run.request(&["raft", "add", &new]).map(drop)
 }
 
 fn remove_voter(run: &mut Run, voter: &str) -> Result<()> {
-    run.order(&["raft", "remove", voter])?;
+    run.request(&["raft", "remove", voter])?;
     run.abandon(voter)?;
-    run.order(&["node", "remove", voter]).map(drop)
+    run.request(&["node", "remove", voter]).map(drop)
 }
 
 /// Does what `docs/operations/repair.md` says.
@@ -87,16 +87,16 @@ pub(super) fn majority_loss(run: &mut Run) -> Result<()> {
     run.see("the metadata nodes have no majority", |run| run.reports("M106"))?;
     let (config, name) = (run.cluster.node_folder(&survivor).join("plinth.toml"), run.cluster.name.clone());
     let words = ["raft", "recover", "--config", &config.to_string_lossy(), "--confirm", &name];
-    run.while_stopped(&[&survivor], |run| run.order(&words))?;
+    run.while_stopped(&[&survivor], |run| run.request(&words))?;
     let recovered = run.heal(dead)?;
     let resumed = run.writes_resume(recovered)?;
     run.measure_times("recovered from one voter, until a PUT succeeds", &[resumed], None);
     run.expect("deleted data is kept until the recovery is confirmed", |run| run.reports("M114"))?;
     for voter in &lost {
         add_voter(run)?;
-        run.order(&["node", "remove", voter])?;
+        run.request(&["node", "remove", voter])?;
     }
-    run.order(&["clock", "confirm"]).map(drop)
+    run.request(&["clock", "confirm"]).map(drop)
 }
 
 pub(super) fn short_log(shape: &mut Shape) {
@@ -160,17 +160,17 @@ pub(super) fn membership_churn(run: &mut Run) -> Result<()> {
         run.note(added.map_or_else(|error| error.to_string(), |_| format!("{new} is added during the partition")));
         run.hold(3.0)?;
         run.heal(cut)?;
-        run.order(&["raft", "add", &new])?;
+        run.request(&["raft", "add", &new])?;
         let away = vec![leaving.clone()];
         let cut = run.inject(Fault::Partition(away.clone(), run.all_but(&away), true))?;
-        run.order(&["raft", "remove", leaving])?;
+        run.request(&["raft", "remove", leaving])?;
         run.hold(3.0)?;
         // It comes back without knowing that it was removed.
         run.heal(cut)?;
         run.hold(3.0)?;
         run.writes_resume(run.now())?;
         run.abandon(leaving)?;
-        run.order(&["node", "remove", leaving])?;
+        run.request(&["node", "remove", leaving])?;
         run.settle()?;
     }
     Ok(())

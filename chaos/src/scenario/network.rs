@@ -138,13 +138,13 @@ pub(super) fn corrupt(run: &mut Run) -> Result<()> {
     impair(run, Impairment { corruption: 0.02, ..Impairment::default() }, 2)
 }
 
-/// The cluster ends both. The tool never does: that could undo an order that an operator has given meanwhile.
+/// The cluster ends both. The tool never does: that could undo a request that an operator has sent meanwhile.
 pub(super) fn cordon_and_deny(run: &mut Run) -> Result<()> {
     let (node, time) =
         (run.pick(Role::Storage), format!("{:.0}s", run.share(2).max(10.0).min(run.options.expiry as f64)));
     for (verb, code) in [("cordon", "N203"), ("deny", "N202")] {
         run.during(format!("{verb} {node} for {time}, also if the run is aborted"), |run| {
-            run.order(&["node", verb, &node, "--for", &time])?;
+            run.request(&["node", verb, &node, "--for", &time])?;
             run.see(&format!("the status has {code}"), |run| run.reports(code))?;
             run.writes_resume(run.now())?;
             let is_over = |run: &Run| run.operator.status().is_ok_and(|status| !has_code(&status, code));

@@ -5,7 +5,7 @@ use crate::cluster::Role;
 use crate::disk::{self, Grade, Survivors};
 use crate::error::{Error, Result};
 use crate::fault::Fault;
-use crate::measure::Requests;
+use crate::figures::Requests;
 use crate::run::Run;
 use rand::RngExt;
 use std::time::Duration;
@@ -133,7 +133,7 @@ pub(super) fn fsync_eio(run: &mut Run) -> Result<()> {
     reboot(run, &leader)
 }
 
-/// Takes a disk back that was given up for its errors.
+/// Takes a disk back that was declared lost for its errors.
 fn back_in_service(run: &mut Run, node: &str) -> Result<()> {
     let disk = format!("{node}/d0");
     run.expect(&format!("{disk} serves again"), |run| match run.state("disk", &disk).as_deref() {

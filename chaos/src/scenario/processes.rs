@@ -5,7 +5,7 @@ use crate::cluster::operator::Operator;
 use crate::driver::founding::install;
 use crate::error::{Doing, Error, Result};
 use crate::fault::Fault;
-use crate::measure::{Requests, percentile};
+use crate::figures::{Requests, percentile};
 use crate::run::Run;
 use crate::run::options::Kind;
 use crate::s3::{Request, S3};
@@ -15,7 +15,7 @@ use time::macros::format_description;
 const MINUTE_MS: i64 = 60_000;
 /// A node's clock, compared with the cluster's time.
 const CLOCK_OFFSET: &str = "plinth_clock_offset_seconds";
-/// For feature levels, an order that a cluster below them must refuse.
+/// For feature levels, a request that a cluster below them must refuse.
 const GATES: [(u64, &str); 1] = [(9, "node cordon NODE --for 1s")];
 /// Of requests with retries. No busy machine explains so many failures.
 const NOTICED_BELOW_PERCENT: f64 = 99.0;
@@ -132,11 +132,11 @@ pub(super) fn rolling_upgrade(run: &mut Run) -> Result<()> {
     }
     (run.cluster.plinth, run.operator) = (new, newer);
     let name = run.operator.status()?["cluster"].as_str().unwrap_or_default().to_owned();
-    run.order(&["upgrade", "finalize", "--confirm", &name])?;
+    run.request(&["upgrade", "finalize", "--confirm", &name])?;
     run.expected.clear();
     run.settle()?;
     if let Some(words) = gate {
-        run.order(&words)?;
+        run.request(&words)?;
     }
     measure_restarts(run, "rolling upgrade")
 }

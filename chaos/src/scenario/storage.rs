@@ -54,10 +54,10 @@ fn lose_disk(run: &mut Run, node: &str) -> Result<()> {
 /// Does what `docs/operations/repair.md` says.
 pub(super) fn replace_disk(run: &mut Run, node: &str) -> Result<()> {
     add_disk(run, node)?;
-    run.order(&["disk", "replace", &format!("{node}/d0")]).map(drop)
+    run.request(&["disk", "replace", &format!("{node}/d0")]).map(drop)
 }
 
-/// Gives a node a new disk if the cluster has given its own up for too much damage.
+/// Gives a node a new disk if the cluster has declared its own lost for too much damage.
 pub(super) fn exchange_if_failing(run: &mut Run, node: &str) -> Result<()> {
     if run.reports("D209") || run.state("disk", &format!("{node}/d0")).as_deref() == Some("FAILED") {
         add_disk(run, node)?;
@@ -100,19 +100,19 @@ pub(super) fn disk_replace(run: &mut Run) -> Result<()> {
 pub(super) fn repair_race(run: &mut Run) -> Result<()> {
     let mut client = write_marked(run, "marked")?;
     run.settle()?;
-    run.order(&["job", "throttle", "repair", "64KiB"])?;
+    run.request(&["job", "throttle", "repair", "64KiB"])?;
     let node = run.pick(Role::Storage);
     lose_disk(run, &node)?;
     replace_disk(run, &node)?;
-    let owes = |run: &Run| run.operator.status().is_ok_and(|status| status["owed_stripes"].as_u64() > Some(0));
-    run.see("the repair is under way", owes)?;
+    let lacks = |run: &Run| run.operator.status().is_ok_and(|status| status["owed_stripes"].as_u64() > Some(0));
+    run.see("the repair is under way", lacks)?;
     change_marked(run, &mut client, "marked")?;
     let victims = vec![run.pick_but(Role::Storage, &node), run.leader()?.0, run.pick(Role::Gateway)];
     run.suffer(Fault::Kill(victims), 2.0)?;
     run.all_ready()?;
-    run.order(&["layout", "plan", "--code", "4+2", "--repack", "--apply"])?;
-    run.see("the repair is still under way", owes)?;
-    run.order(&["job", "throttle", "repair", "none"])?;
+    run.request(&["layout", "plan", "--code", "4+2", "--repack", "--apply"])?;
+    run.see("the repair is still under way", lacks)?;
+    run.request(&["job", "throttle", "repair", "none"])?;
     change_marked(run, &mut client, "marked")?;
     job_is_done(run, "repack")
 }
@@ -150,10 +150,10 @@ pub(super) fn stale_disk_returns(run: &mut Run) -> Result<()> {
     let (mut client, disk) = (write_marked(run, "away")?, format!("{node}/d0"));
     let away = run.inject(Fault::Kill(vec![node.clone()]))?;
     change_marked(run, &mut client, "away")?;
-    run.order(&["disk", "replace", &disk])?;
+    run.request(&["disk", "replace", &disk])?;
     run.hold(DESTROYED_AFTER_SECONDS)?;
     run.heal(away)?;
-    run.order(&["disk", "return", &disk])?;
+    run.request(&["disk", "return", &disk])?;
     run.settle()?;
     read_marked(run, &mut client, "away")
 }
@@ -299,7 +299,7 @@ pub(super) fn rack_loss(run: &mut Run) -> Result<()> {
     let elsewhere = run.pick_but(Role::Storage, &first);
     let rack = vec![run.join(Role::Storage, Some(&first))?, run.join(Role::Storage, Some(&first))?, first];
     run.settle()?;
-    run.order(&["layout", "plan", "--rebalance", "--apply"])?;
+    run.request(&["layout", "plan", "--rebalance", "--apply"])?;
     job_is_done(run, "rebalance")?;
     write_marked(run, "later")?;
     run.settle()?;
@@ -321,12 +321,12 @@ pub(super) fn rebalance_storm(run: &mut Run) -> Result<()> {
         run.join(Role::Storage, None)?;
     }
     run.settle()?;
-    run.order(&["layout", "plan", "--rebalance", "--apply"])?;
+    run.request(&["layout", "plan", "--rebalance", "--apply"])?;
     change_marked(run, &mut client, "marked")?;
     run.suffer(Fault::Kill(old.split_off(old.len() - 1)), 3.0)?;
     job_is_done(run, "rebalance")?;
     for node in &old[..2] {
-        run.order(&["node", "drain", node])?;
+        run.request(&["node", "drain", node])?;
     }
     let leader = run.leader()?.0;
     run.suffer(Fault::Kill(vec![old[0].clone(), leader]), 3.0)?;
@@ -334,7 +334,7 @@ pub(super) fn rebalance_storm(run: &mut Run) -> Result<()> {
         let disk = format!("{node}/d0");
         run.expect(&format!("{disk} is empty"), |run| run.state("disk", &disk).as_deref() == Some("RETIRED"))?;
         run.abandon(node)?;
-        run.order(&["node", "remove", node])?;
+        run.request(&["node", "remove", node])?;
     }
     Ok(())
 }

@@ -3,10 +3,10 @@
 use crate::cluster::operator::Operator;
 use crate::cluster::{Node, Role};
 use crate::driver::founding::install;
-use crate::driver::keeper::Order;
+use crate::driver::keeper;
 use crate::error::{Doing, Error, Result};
 use crate::fault::Fault;
-use crate::measure::Requests;
+use crate::figures::Requests;
 use crate::net::Network;
 use crate::run::Run;
 use crate::run::safety::ACCOUNT;
@@ -54,7 +54,7 @@ fn flood(access: &Access, number: usize, ends: &AtomicBool, answers: &AtomicU64)
 }
 
 pub(super) fn noisy_tenant(run: &mut Run) -> Result<()> {
-    run.order(&["account", "create", "noisy"])?;
+    run.request(&["account", "create", "noisy"])?;
     let access = run.new_key("noisy")?.1;
     let (mut s3, large) = (S3::new(&access, 0), run.client().body(LARGE_BYTES));
     s3.insist(&Request::new("PUT", "/noisy"), run.patience())?;
@@ -112,7 +112,7 @@ pub(super) fn stolen_key(run: &mut Run) -> Result<()> {
         };
         run.during(format!("the key {id} is stolen"), |run| {
             run.see("the key works on every gateway", |_| all_answer(200))?;
-            run.order(&["key", "revoke", &id])?;
+            run.request(&["key", "revoke", &id])?;
             let revoked = run.now();
             times.push(run.expect("every gateway refuses the key", |_| all_answer(403))? - revoked);
             Ok(())
@@ -152,35 +152,35 @@ pub(super) fn stolen_certificate(run: &mut Run) -> Result<()> {
     let thief = Operator { profile, ..run.operator.clone() };
     run.may_exit.insert(impostor.name.clone());
     run.during(format!("a thief has the certificate of {victim}"), |run| {
-        for order in [
+        for request in [
             format!("key create --account {ACCOUNT}"),
             "account list".into(),
             "cluster token create --roles meta".into(),
             format!("node deny {other}"),
             "gc pause --reason theft".into(),
         ] {
-            match thief.ask(&order.split(' ').collect::<Vec<_>>()).map_err(|error| error.to_string()) {
-                Ok(_) => return Err(Error::Broken(format!("the thief was obeyed: plinth {order}"))),
+            match thief.ask(&request.split(' ').collect::<Vec<_>>()).map_err(|error| error.to_string()) {
+                Ok(_) => return Err(Error::Broken(format!("the thief was obeyed: plinth {request}"))),
                 Err(refusal) => {
                     run.see(&format!("the cluster has refused {refusal}"), |_| refusal.contains("may not"))?
                 }
             }
         }
-        run.keeper().order::<()>(&Order::Adopt(impostor.name.clone()))?;
+        run.keeper().request::<()>(&keeper::Request::Adopt(impostor.name.clone()))?;
         run.see(&format!("a second {victim} runs on another machine"), |_| impostor.readiness().is_some())?;
         run.hold(run.share(3))?;
         run.writes_resume(run.now())?;
         let keys = run.read_back()?;
         run.note(format!("{keys} keys are read beside the thief"));
         // Does what `docs/operations/security.md` says.
-        run.order(&["node", "deny", &victim])?;
+        run.request(&["node", "deny", &victim])?;
         run.expect("the thief is not ready", |_| impostor.readiness() != Some(true)).map(drop)
     })?;
     let dead = run.inject(Fault::Kill(vec![victim.clone()]))?;
     run.abandon(&victim)?;
     run.heal(dead)?;
-    run.order(&["disk", "replace", &format!("{victim}/d0")])?;
-    run.order(&["node", "remove", &victim])?;
+    run.request(&["disk", "replace", &format!("{victim}/d0")])?;
+    run.request(&["node", "remove", &victim])?;
     // The thief goes on knocking until the cluster is removed.
     run.settle().map(drop)
 }

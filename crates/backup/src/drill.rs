@@ -7,7 +7,7 @@
 
 use crate::replay::{Scratch, Version};
 use crate::repository::{BackupId, Repository};
-use crate::restore::{Count, Forecast, Order, Progress, Restore, Scope, Source, When, ask};
+use crate::restore::{Count, Forecast, Progress, Restore, RestoreRequest, Scope, Source, When, ask};
 use crate::restore_error::{RestoreError, Result};
 use aws_lc_rs::digest::{self, Context};
 use crc_fast::CrcAlgorithm;
@@ -69,8 +69,9 @@ pub async fn drill(
     progress: Arc<Progress>,
 ) -> Result<Drilled> {
     let (scope, sample_seed, began) = (Scope::Cluster { is_beside: true }, Some(target.draw() as u64), Instant::now());
-    let order = Order { when: When::Latest, backup, reads_first: false, sample_seed, ..Order::new(scope) };
-    let restore = Restore::prepare(repository, target, scratch, order, progress).await?;
+    let request =
+        RestoreRequest { when: When::Latest, backup, reads_first: false, sample_seed, ..RestoreRequest::new(scope) };
+    let restore = Restore::prepare(repository, target, scratch, request, progress).await?;
     let (metadata_time, whole) = (began.elapsed(), restore.forecast.clone());
     if whole.lost > 0 {
         return Err(RestoreError::Damaged(format!(

@@ -8,8 +8,8 @@
 
 pub mod contents;
 pub mod drill;
-mod named;
 pub mod pull;
+mod referenced;
 pub mod replay;
 pub mod repository;
 pub mod restore;

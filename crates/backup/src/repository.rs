@@ -10,6 +10,7 @@
 //! No file is ever changed. Every change of the repository is the creation of the chain's next link, which only one process
 //! can win. [`Repository::writer`] makes a backup, [`Repository::reader`] reads one. DESIGN.md has the arguments.
 
+mod blob_table;
 mod bucket;
 mod chain;
 mod copy;
@@ -24,7 +25,6 @@ mod pack;
 mod prune;
 mod reader;
 mod signed;
-mod table;
 mod target;
 mod verify;
 mod writer;

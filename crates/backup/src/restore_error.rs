@@ -13,7 +13,7 @@ pub enum RestoreError {
     /// The backup lacks something, or what was restored differs from it.
     #[error("{0}")]
     Damaged(String),
-    /// The target has failed, or the order does not fit it.
+    /// The target has failed, or the request does not fit it.
     #[error("{}", .0.text)]
     Failed(Failure),
 }

@@ -3,7 +3,7 @@
 //! The repository's own seals and hashes prove only that it holds the bytes that the source sent.
 
 use crate::contents::{BlobId, Changes, KekName, Rows, StripeName};
-use crate::named::{Named, RowReader};
+use crate::referenced::{Named, RowReader};
 use crate::repository::{Damage, Manifest, Problem, Reader, Repository, RepositoryError, Verified};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use plinth_client::StripeKey;

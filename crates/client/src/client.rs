@@ -42,8 +42,8 @@ pub struct Client {
     pub(crate) inner: Arc<Inner>,
     /// Whose work this clone does.
     pub(crate) tenant: Tenant,
-    /// The fencing number of the ticket that this clone shows to disks, if it is a repair worker's.
-    pub(crate) ticket: Option<u64>,
+    /// The fencing number of the token that this clone shows to disks, if it is a repair worker's.
+    pub(crate) token: Option<u64>,
     /// The principal that this clone's mutations are recorded for, and its address.
     pub(crate) actor: Option<(Arc<str>, IpAddr)>,
 }
@@ -121,13 +121,13 @@ impl Client {
     }
 
     pub(crate) fn own(inner: Arc<Inner>) -> Client {
-        Client { inner, tenant: Tenant::own(), ticket: None, actor: None }
+        Client { inner, tenant: Tenant::own(), token: None, actor: None }
     }
 
     /// Returns a clone that works for a tenant: what its readers and writers need of memory and of turns counts as the
     /// tenant's.
     pub fn on_behalf_of(&self, tenant: Tenant) -> Client {
-        Client { inner: self.inner.clone(), tenant, ticket: None, actor: None }
+        Client { inner: self.inner.clone(), tenant, token: None, actor: None }
     }
 
     /// Has every mutation of this clone name the ARN of the principal that has asked for it, and its address.

@@ -86,7 +86,7 @@ pub struct ClientConfig {
     /// Age, by the shard's own time, at which this client carries a deferred delete out at the earliest. The shard's
     /// safe point must have passed it, too.
     pub deferred_delete_after: Duration,
-    /// Age, by the shard's own time, at which an owed fragment is filled in.
+    /// Age, by the shard's own time, at which a missing fragment is filled in.
     pub fill_in_after: Duration,
     /// Pause between two rounds of maintenance.
     pub maintenance_every: Duration,

@@ -58,9 +58,9 @@ counters! {
     stripes_written,
     /// Stripes that were sent again to another placement group under a new id.
     stripes_resent,
-    /// Stripes answered with one fragment owed, because a disk was slow.
+    /// Stripes answered with one fragment missing, because a disk was slow.
     quorums_hedged,
-    /// Stripes answered with one fragment owed, because a disk failed.
+    /// Stripes answered with one fragment missing, because a disk failed.
     quorums_short,
     /// Fragment writes that failed.
     fragment_writes_failed,
@@ -78,7 +78,7 @@ counters! {
     meta_retries,
     /// Newer maps that were taken.
     maps_taken,
-    /// Owed fragments that were rebuilt and stored.
+    /// Missing fragments that were rebuilt and stored.
     fragments_filled_in,
     /// Of those: by a worker on a storage node.
     fragments_by_workers,
@@ -86,7 +86,7 @@ counters! {
     foreground_requests,
     /// Their durations together, in microseconds.
     foreground_us,
-    /// Bytes of owed fragments, and of those on disks that were being emptied, that were written.
+    /// Bytes of missing fragments, and of those on disks that were being emptied, that were written.
     fill_in_bytes,
     /// Time in which stripes were being filled in, in microseconds.
     fill_in_us,

@@ -80,7 +80,7 @@ impl Client {
     }
 
     /// Rebuilds a fragment and stores it where it belongs, over what its disk may keep of it as damaged. It is recorded
-    /// as owed meanwhile, so that it is counted, and repair takes it over if this fails.
+    /// as missing meanwhile, so that it is counted, and repair takes it over if this fails.
     pub(crate) async fn mend_fragment(&self, stripe: &StripeRef, index: u8) -> Result<(), Failure> {
         let view = self.view();
         let nowhere = || Failure::new(FailureKind::Unavailable, "the damaged fragment's disk takes no writes");
@@ -89,13 +89,13 @@ impl Client {
         // Only the other fragments know whose the stripe is. The rest of the header comes from the row.
         let like = self.other_header(&view, stripe, index).await?;
         let frames = self.rebuild_fragment(stripe, index).await?;
-        // Not before: what can't be rebuilt would be owed for ever, and no move of slots would end.
-        let owed = self.owe_damaged(location, like.owner.as_ref(), stripe, index).await;
+        // Not before: a fragment that can't be rebuilt would be missing for ever, and no move of slots would end.
+        let lacking = self.mark_missing(location, like.owner.as_ref(), stripe, index).await;
         let whole = StripeRef { missing: None, away: None, ..stripe.clone() };
         let header = FragmentHeader { fragment: stripe.fragment(index), stripe: whole, ..like };
         self.put_fragment(location, IoClass::Repair, header, frames).await?;
         reached(RarePath::FragmentMended);
-        if let Some((group, owner)) = owed {
+        if let Some((group, owner)) = lacking {
             self.record_filled(&view, group, &owner, stripe, index).await?;
         }
         Ok(())

@@ -40,9 +40,9 @@ const AWAY_PATIENCE: Duration = Duration::from_millis(1500);
 /// Shortest time between two refreshes of the map that requests cause.
 const REFRESH_GAP: Duration = Duration::from_millis(200);
 
-/// Returns a new request's id: when in the upper 48 bits, in milliseconds since 1970, chance in the lower 80. A group
-/// keeps what it remembers by this id, so new ones stand side by side, and so do those that go. A clock that errs costs
-/// this order, nothing else.
+/// Returns a new request's id: the time in the upper 48 bits, in milliseconds since 1970, random bits in the lower 80.
+/// A group keeps what it remembers by this id, so new ones stand side by side, and so do those that go. A clock that
+/// errs costs this order, nothing else.
 fn fresh_request(now_ms: u64, random: u128) -> RequestId {
     RequestId(u128::from(now_ms) << 80 | random >> 48)
 }

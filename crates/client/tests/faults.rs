@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_disk_delays_only_the_first_write_and_its_fragment_is_owed() {
+async fn a_slow_disk_delays_only_the_first_write_and_its_fragment_is_missing() {
     let cluster = Cluster::new(Shape { nodes: 5, ..Shape::default() });
     let client = cluster.client().await;
     cluster.disk(12).set_mood(Mood::Slow(Duration::from_secs(60)));
@@ -22,8 +22,8 @@ async fn a_slow_disk_delays_only_the_first_write_and_its_fragment_is_owed() {
     assert!(started.elapsed() < Duration::from_millis(1000), "{:?}", started.elapsed());
     let stripe = &stripes(&body)[0];
     assert_eq!(stripe.missing.unwrap().count_ones(), 1);
-    let owed = stripe.indexes().find(|&index| stripe.is_missing(index)).unwrap();
-    assert_eq!(client.map().pg(stripe.pg).unwrap().disks[stripe.slot(owed)], disk_of(12));
+    let lacking = stripe.indexes().find(|&index| stripe.is_missing(index)).unwrap();
+    assert_eq!(client.map().pg(stripe.pg).unwrap().disks[stripe.slot(lacking)], disk_of(12));
     assert_eq!(client.counters().quorums_hedged, 1);
     assert!(get(&client, "key").await.unwrap() == noise(1, SIZE));
 }

@@ -3,9 +3,9 @@
 //! They are not stored in the cluster, so that operators can sign in while it has no majority. Every user has an
 //! account here, even if LDAP or OpenID Connect checks the password, because the account holds the second factor.
 
+use crate::env::{Files, time_text};
 use crate::password::{self, Hash};
 use crate::settings::{Role, Settings};
-use crate::world::{Files, time_text};
 use data_encoding::BASE32_NOPAD;
 use plinth_iam::secret::draw;
 use serde::{Deserialize, Serialize};

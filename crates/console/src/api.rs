@@ -2,11 +2,11 @@
 //! the console's pages.
 
 use crate::console::{Caller, Console, lock};
+use crate::env::time_text;
 use crate::operations::{Operation, Parameters, Work};
 use crate::refusal::Refusal;
 use crate::sessions::{LIFE_MS, PROOF_MS_MAX, Session, Stage};
 use crate::settings::Role;
-use crate::world::time_text;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The history of the cluster's used capacity, and a linear forecast of when the cluster will be full.
 
-use crate::world::time_text;
+use crate::env::time_text;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

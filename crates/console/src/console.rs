@@ -2,6 +2,7 @@
 
 use crate::accounts::Accounts;
 use crate::capacity::{self, History};
+use crate::env::World;
 use crate::failures::Failures;
 use crate::ldap::Directory;
 use crate::objects::Objects;
@@ -9,7 +10,6 @@ use crate::oidc::Provider;
 use crate::refusal::Refusal;
 use crate::sessions::Sessions;
 use crate::settings::Settings;
-use crate::world::World;
 use plinth_remote::connection;
 use serde_json::Value;
 use std::net::IpAddr;

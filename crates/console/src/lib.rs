@@ -17,6 +17,7 @@ pub mod accounts;
 mod api;
 mod capacity;
 mod console;
+mod env;
 mod failures;
 mod ldap;
 mod objects;
@@ -35,9 +36,8 @@ mod sign_in;
 #[cfg(test)]
 mod tests;
 mod totp;
-mod world;
 
 pub use console::Console;
+pub use env::{Commands, Files, World};
 pub use openapi::description;
 pub use server::Server;
-pub use world::{Commands, Files, World};

@@ -1,9 +1,9 @@
 //! The console's object browser: lists objects and presigns links to them, under the console's S3 access key. Object
 //! data never passes through the console.
 
+use crate::env::{World, time_text};
 use crate::refusal::Refusal;
 use crate::settings::{self, origin_of};
-use crate::world::{World, time_text};
 use data_encoding::BASE64;
 use plinth_remote::{Method, Remote, Request, decode, encode};
 use plinth_sigv4::{CanonicalRequest, Signer, UNSIGNED_PAYLOAD, canonical_query};

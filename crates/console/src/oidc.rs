@@ -3,8 +3,8 @@
 //! The console stores no state while a browser is at the provider. State, nonce and verifier are derived from a secret
 //! in a cookie.
 
+use crate::env::World;
 use crate::settings::{self, Role};
-use crate::world::World;
 use bytes::Bytes;
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use form_urlencoded::Serializer;

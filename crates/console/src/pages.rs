@@ -1,21 +1,21 @@
 //! Serves the console's web pages and handles their forms. Pages reach the cluster only through the admin API.
 
 mod cluster;
+mod context;
 mod door;
 mod tenants;
-mod view;
 
 use crate::operations::Operation;
 use crate::page::{Block, Cell, Link, Page};
 use crate::refusal::Refusal;
 use crate::settings::Role;
+use context::{Content, word};
 use http::StatusCode;
 use plinth_remote::encode;
 use plinth_transport::BoxFuture;
 use serde_json::Value;
-use view::{Content, word};
 
-pub use view::View;
+pub use context::View;
 
 type Maker = for<'a> fn(&'a View) -> BoxFuture<'a, Content>;
 

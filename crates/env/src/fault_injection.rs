@@ -71,8 +71,8 @@ faults! {
     TrustWallClock,
     /// A locked version is deleted like any other.
     IgnoreObjectLock,
-    /// A write under an old version of its KEK is committed although the floor has risen.
-    IgnoreKekFloor,
+    /// A write under an old version of its KEK is committed although the minimum version has risen.
+    IgnoreMinKekVersion,
     /// The steps of a transaction before the one that is refused take effect.
     CommitPartly,
     /// A repeated request is decided anew.

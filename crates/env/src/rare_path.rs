@@ -23,7 +23,7 @@ paths! {
     WriteHedged,
     /// A fragment that a write left out is written later.
     FragmentFilledIn,
-    /// A storage node rebuilds a fragment by a ticket.
+    /// A storage node rebuilds a fragment by a repair token.
     RebuiltByWorker,
     /// A stripe is read although one of its data fragments is not there.
     StripeRebuilt,

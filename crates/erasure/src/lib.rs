@@ -14,7 +14,7 @@
 
 mod codec;
 mod matrix;
-mod plan;
+mod rebuild_plan;
 
 pub use codec::{Codec, ErasureError, MATRIX_VANDERMONDE, Shape, WIDTH_MAX};
-pub use plan::Plan;
+pub use rebuild_plan::Plan;

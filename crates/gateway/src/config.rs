@@ -54,7 +54,7 @@ pub struct GatewayConfig {
     pub log_keys: KeyLogging,
     /// How long lines of access logs wait to be delivered.
     pub access_log_every: Duration,
-    /// How long requests in flight may go on after the order to stop.
+    /// How long requests in flight may go on after the request to stop.
     pub drain: Duration,
     /// Where access keys come from.
     pub keys: Arc<dyn KeyRing>,

@@ -3,10 +3,10 @@
 
 use crate::explain::{Contradiction, explain};
 use crate::history::{History, line_of};
+use crate::history_line::{Operation, Outcome, Verb};
 use crate::listing::Listing;
 use crate::model::{Held, Meaning, Step};
 use crate::order::{Effort, Found, search};
-use crate::record::{Operation, Outcome, Verb};
 use crate::report::{Breach, Evidence, Report, Verdict, Violation, describe};
 use crate::retries::requests;
 use std::collections::BTreeMap;

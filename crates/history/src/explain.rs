@@ -1,9 +1,9 @@
 //! Explains why a key's history is not linearizable: finds the few requests that contradict each other, and the promise
 //! that they break.
 
+use crate::history_line::{Operation, Outcome, Verb};
 use crate::model::{Held, Meaning, Step};
 use crate::order::{Effort, Found, search};
-use crate::record::{Operation, Outcome, Verb};
 use crate::report::Breach;
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! Reads and writes history files. Reading is strict, so that a misspelt field is an error instead of an unchecked
 //! request.
 
+use crate::history_line::{Operation, Outcome, Verb};
 use crate::listing;
 use crate::model::Meaning;
-use crate::record::{Operation, Outcome, Verb};
 use serde::{Deserialize, Serialize};
 use std::io::BufRead;
 

@@ -16,14 +16,14 @@
 mod check;
 mod explain;
 mod history;
+mod history_line;
 mod listing;
 mod model;
 mod order;
-mod record;
 mod report;
 mod retries;
 
 pub use check::{Bounds, check};
 pub use history::{Flaw, History};
-pub use record::{Input, Operation, Outcome, Output, Source, Verb};
+pub use history_line::{Input, Operation, Outcome, Output, Source, Verb};
 pub use report::{Breach, Evidence, Report, Verdict, Violation};

@@ -4,8 +4,8 @@
 //! was absent at some moment between the pages with its two neighbours. So LIST needs no rules of its own about which
 //! keys must appear: the search for an order decides that for each key.
 
+use crate::history_line::{Operation, Outcome, Verb};
 use crate::model::{Held, Meaning, Step};
-use crate::record::{Operation, Outcome, Verb};
 use crate::report::Breach;
 use std::collections::BTreeMap;
 

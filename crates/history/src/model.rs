@@ -16,7 +16,7 @@
 //! Each row happens at one moment between the request and its answer. A LIST is a HEAD of each key that it covers
 //! (`listing`). A copy also reads its source.
 
-use crate::record::{Operation, Outcome, Verb};
+use crate::history_line::{Operation, Outcome, Verb};
 
 /// What a key holds: nothing, or the object with this ETag.
 pub type State<'h> = Option<&'h str>;

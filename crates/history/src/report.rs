@@ -1,6 +1,6 @@
 //! The result of a history check, with its violations, for people and for programs.
 
-use crate::record::{Operation, Outcome, Verb};
+use crate::history_line::{Operation, Outcome, Verb};
 use serde::Serialize;
 use std::fmt;
 

@@ -1,7 +1,7 @@
 //! Groups the recorded attempts into requests. Attempts with the same client token are one request: it takes effect at
 //! most once, and each of its responses repeats the first. An attempt without a token is a request of its own.
 
-use crate::record::{Operation, Outcome};
+use crate::history_line::{Operation, Outcome};
 use std::collections::BTreeMap;
 
 /// One request: its attempts, and the time in which it took effect.

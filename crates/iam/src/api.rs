@@ -5,6 +5,7 @@
 //! Only then does a handler run, and only a handler reveals whether an entity exists.
 
 mod access_keys;
+mod action_table;
 mod call;
 mod error;
 mod identities;
@@ -15,22 +16,21 @@ mod policies;
 mod providers;
 mod simulation;
 mod summary;
-mod table;
 mod tags;
 mod value;
 
 pub use access_keys::{KEY_LIFETIME_DAYS, KEYS_PER_IDENTITY_MAX};
+pub use action_table::{OPERATIONS, Operation};
 pub use call::{Caller, Inputs};
 pub use error::{ApiError, ApiResult};
 pub use params::{PARAMETERS_MAX, Params, TAGS_MAX};
 pub use policies::POLICY_VERSIONS_MAX;
-pub use table::{OPERATIONS, Operation};
 pub use value::Value;
 
 use crate::directory::Directory;
+use action_table::Run;
 use call::Call;
 use plinth_protocol::iam::Edit;
-use table::Run;
 
 /// The version of the API, as the parameter `Version` names it.
 pub const VERSION: &str = "2010-05-08";

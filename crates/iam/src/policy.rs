@@ -3,17 +3,17 @@
 mod action;
 mod compiled;
 mod compiler;
+mod condition_operator;
 mod context;
 mod for_all;
 mod json;
-mod operator;
 mod pattern;
 
 pub use action::Action;
 pub use compiled::Effect;
 pub use compiler::{POLICY_BYTES_MAX, PolicyError, PolicyKind};
+pub use condition_operator::{condition_operators, is_in_network, network};
 pub use context::{CONDITION_KEYS, ConditionKey, Context, MapContext, SESSION_CLAIMS, Values};
-pub use operator::{condition_operators, is_in_network, network};
 pub use pattern::EVALUATION_STEPS_MAX;
 
 pub(crate) use compiled::{Naming, Question, Reach};

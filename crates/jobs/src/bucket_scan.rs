@@ -5,7 +5,7 @@ use crate::configured::next;
 use crate::runner::Progress;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
-use plinth_protocol::bucket::lifecycle::BucketTour;
+use plinth_protocol::bucket::lifecycle::BucketScanCursor;
 use plinth_protocol::meta::{Query, Reply, ShardStat};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::{BucketId, Failure, FailureKind, GroupId};
@@ -21,7 +21,7 @@ pub(crate) const META_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) async fn bucket(
     client: &Client,
     kind: Option<DocumentKind>,
-    bucket_scan: &mut BucketTour,
+    bucket_scan: &mut BucketScanCursor,
 ) -> Result<Option<Stop>, Failure> {
     if let Some(name) = bucket_scan.bucket.as_deref().filter(|_| bucket_scan.is_inside) {
         return Ok(Some(client.bucket_now(name).await?.map_or(Stop::Gone, Stop::At)));
@@ -52,14 +52,18 @@ pub(crate) enum Stop {
 }
 
 /// Counts objects of the bucket as done.
-pub(crate) fn advance(bucket_scan: &mut BucketTour, objects: u64, progress: &Progress) {
+pub(crate) fn advance(bucket_scan: &mut BucketScanCursor, objects: u64, progress: &Progress) {
     let objects = objects.min(bucket_scan.left);
     (bucket_scan.done, bucket_scan.left) = (bucket_scan.done.saturating_add(objects), bucket_scan.left - objects);
     progress.tell(bucket_scan.done, bucket_scan.total.max(Some(bucket_scan.done)), "objects");
 }
 
 /// Goes through the bucket's objects another time.
-pub(crate) async fn repeat(client: &Client, bucket_scan: &mut BucketTour, bucket: BucketId) -> Result<(), Failure> {
+pub(crate) async fn repeat(
+    client: &Client,
+    bucket_scan: &mut BucketScanCursor,
+    bucket: BucketId,
+) -> Result<(), Failure> {
     let count = object_counts(client).await?.get(&bucket).copied().unwrap_or(0);
     bucket_scan.total = bucket_scan.total.map(|total| total.saturating_add(count));
     (bucket_scan.done, bucket_scan.left) = (bucket_scan.done.saturating_add(bucket_scan.left), count);
@@ -67,7 +71,7 @@ pub(crate) async fn repeat(client: &Client, bucket_scan: &mut BucketTour, bucket
 }
 
 /// Leaves the bucket. What no rule has selected counts as done.
-pub(crate) fn leave(bucket_scan: &mut BucketTour, progress: &Progress) {
+pub(crate) fn leave(bucket_scan: &mut BucketScanCursor, progress: &Progress) {
     advance(bucket_scan, u64::MAX, progress);
     bucket_scan.is_inside = false;
 }

@@ -26,7 +26,7 @@
 //! - **A disk that does not answer** is named in the report, and its fragments count as unknown, never as missing.
 
 mod compare;
-mod list;
+mod fragment_list;
 pub mod offline;
 mod orphans;
 mod report;
@@ -34,7 +34,7 @@ mod sample;
 mod stripe_file;
 mod worker;
 
-pub use list::{FragmentList, ListedDisk, write_list};
+pub use fragment_list::{FragmentList, ListedDisk, write_list};
 pub use plinth_protocol::meta::ANY_ORPHANS;
 pub use report::{CensusReport, FragmentCounts, LostObject, StripeCounts, Unclaimed, UncountedDisk};
 pub use stripe_file::StripeFileWriter;

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the questions and the orders may take together.
+/// How long the questions and the requests may take together.
 const TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Whether there are moves that have not ended, or an emptied disk that waits for that.

@@ -5,7 +5,7 @@
 //! meanwhile.
 
 use crate::bucket_scan::{self, Stop};
-use crate::orders::time_of;
+use crate::controls::time_of;
 use crate::runner::{Next, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};

@@ -6,7 +6,7 @@
 //! or declared lost, and executes the deletes parked for them. So neither a dead disk nor its backlog delays new
 //! deletes.
 
-use crate::orders::Orders;
+use crate::controls::Controls;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join};
 use plinth_client::Client;
@@ -52,7 +52,7 @@ enum Queues {
 struct Collector {
     client: Client,
     queues: Queues,
-    orders: Orders,
+    controls: Controls,
     /// Where each queue goes on: a row that can't be carried out must not hold back those after it.
     cursors: BTreeMap<(GroupId, Option<DiskId>), Bytes>,
     /// Whether the last round has done something and left more.
@@ -64,7 +64,7 @@ impl Collector {
         Collector {
             client: client.clone(),
             queues,
-            orders: Orders::default(),
+            controls: Controls::default(),
             cursors: BTreeMap::new(),
             is_busy: false,
         }
@@ -109,7 +109,7 @@ impl Collector {
         let mut done = 0;
         for _ in 0..PAGES_MAX {
             let is_blocked = disk.is_some_and(|disk| self.client.blocks_deletes(disk));
-            if is_blocked || !self.orders.allow(&self.client, JobKind::Garbage).await {
+            if is_blocked || !self.controls.allow(&self.client, JobKind::Garbage).await {
                 return Ok(());
             }
             let query = self.query(group, disk);

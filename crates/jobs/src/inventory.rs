@@ -9,21 +9,21 @@
 //! | `data/NAME-NUMBER.csv.gz` or `.parquet` | rows |
 //! | `hive/dt=YYYY-MM-DD-HH-MM/symlink.txt` | the addresses of these files |
 //! | `YYYY-MM-DDTHH-MMZ/manifest.json` | the schema, and the key, size and MD5 of each file |
-//! | `YYYY-MM-DDTHH-MMZ/manifest.checksum` | the MD5 of the manifest, written last |
+//! | `YYYY-MM-DDTHH-MMZ/manifest.checksum` | the MD5 of the manifest, written after it |
 
 mod columns;
-mod file;
+mod data_file;
 
 use crate::bucket_scan::{self, Stop};
 use crate::runner::{Daily, Next, Progress, Step, Worker};
 use bytes::Bytes;
 use columns::{Source, columns};
-use file::{DataFile, time_text};
+use data_file::{DataFile, time_text};
 use futures_util::future::BoxFuture;
 use md5::{Digest, Md5};
 use plinth_client::{Client, Delivery};
 use plinth_protocol::bucket::inventory::{Inventory, InventoryCursor, InventoryFormat, ReportPlace};
-use plinth_protocol::bucket::lifecycle::BucketTour;
+use plinth_protocol::bucket::lifecycle::BucketScanCursor;
 use plinth_protocol::bucket::{BucketDocument, DocumentKind, DocumentName, DocumentsQuery};
 use plinth_protocol::iam::Ownership;
 use plinth_protocol::meta::{JobKind, LIST_ENTRIES_MAX, ListPage, ListQuery};
@@ -189,7 +189,7 @@ impl Report<'_> {
         &self,
         id: &str,
         configuration: [u8; 16],
-        bucket_scan: &mut BucketTour,
+        bucket_scan: &mut BucketScanCursor,
         is_first: bool,
     ) -> Result<Option<ReportPlace>, Failure> {
         if !self.inventory.enabled {
@@ -252,7 +252,7 @@ impl Report<'_> {
     async fn write_file(
         &self,
         mut place: ReportPlace,
-        bucket_scan: &mut BucketTour,
+        bucket_scan: &mut BucketScanCursor,
         progress: &Progress,
     ) -> Result<ReportPlace, Failure> {
         let (format, columns, source) =
@@ -310,7 +310,7 @@ impl Report<'_> {
             "version": "2016-11-30",
             "creationTimestamp": place.began_ms.to_string(),
             "fileFormat": if destination.format == InventoryFormat::Csv { "CSV" } else { "Parquet" },
-            "fileSchema": file::schema(destination.format, &columns(&self.inventory)),
+            "fileSchema": data_file::schema(destination.format, &columns(&self.inventory)),
             "files": files,
         });
         let put = |name: String, content_type: &'static str, content: String| async move {

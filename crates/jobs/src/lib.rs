@@ -20,6 +20,7 @@
 mod bucket_scan;
 pub mod census;
 mod configured;
+mod controls;
 mod emptied;
 mod encrypt;
 pub mod events;
@@ -27,7 +28,6 @@ mod gc;
 mod inventory;
 mod lifecycle;
 mod maintenance;
-mod orders;
 mod repair;
 pub mod replication;
 mod runner;

@@ -10,7 +10,7 @@
 //! after its work is acknowledged. Work per round is bounded, and failed work is retried in the next round. Operators
 //! may pause each kind, and limit the rate of the first.
 
-use crate::orders::Orders;
+use crate::controls::Controls;
 use crate::repair::Repair;
 use crate::repair::damage::Damage;
 use plinth_client::Client;
@@ -79,12 +79,12 @@ struct Rounds {
     client: Client,
     /// Since when each unfinished bucket has been seen.
     halfway: HashMap<BucketId, Instant>,
-    orders: Orders,
+    controls: Controls,
 }
 
 impl Rounds {
     fn new(client: &Client) -> Self {
-        Rounds { client: client.clone(), halfway: HashMap::new(), orders: Orders::default() }
+        Rounds { client: client.clone(), halfway: HashMap::new(), controls: Controls::default() }
     }
 
     async fn run(&mut self) {
@@ -98,7 +98,7 @@ impl Rounds {
 
     /// Goes on with buckets that have stood half-way for [`HALFWAY_FOR`] as seen from here.
     async fn resume_buckets(&mut self) -> Result<(), Failure> {
-        if !self.orders.allow(&self.client, JobKind::Buckets).await {
+        if !self.controls.allow(&self.client, JobKind::Buckets).await {
             return Ok(());
         }
         let mut query = BucketsQuery {

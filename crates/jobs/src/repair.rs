@@ -1,4 +1,4 @@
-//! Repair: rebuilds the missing (`owed`) fragments of stripes, and moves fragments whose slots have gone to other
+//! Repair: rebuilds the missing fragments of stripes, and moves fragments whose slots have gone to other
 //! disks.
 //!
 //! A round handles stripes by their number of spare fragments, fewest first, with one pass over all shards for each
@@ -11,7 +11,7 @@ mod pace;
 mod parked;
 pub(crate) mod repack;
 
-use crate::orders::Orders;
+use crate::controls::Controls;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use pace::{Effort, Pace};
@@ -19,7 +19,7 @@ use parked::Parked;
 use plinth_client::{Client, Unfilled};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{DueQuery, JobKind, LIST_ENTRIES_MAX, Query, Reply};
-use plinth_protocol::repair::{Foreground, RepairsPage, RepairsQuery, TICKET_STRIPES_MAX};
+use plinth_protocol::repair::{Foreground, RepairsPage, RepairsQuery, TOKEN_STRIPES_MAX};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, HybridTime, NodeId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -76,7 +76,7 @@ struct Shared {
 /// Rounds of repair, and where the next one goes on.
 pub(crate) struct Repair {
     client: Client,
-    orders: Orders,
+    controls: Controls,
     /// Of passes that were interrupted, by what their stripes have to spare: the shards left, each with its last row.
     passes: BTreeMap<u8, VecDeque<(GroupId, Option<Bytes>)>>,
     /// When a round last went on to less urgent stripes although it had left work, or ended without any.
@@ -88,7 +88,7 @@ impl Repair {
     pub(crate) fn new(client: &Client) -> Repair {
         Repair {
             client: client.clone(),
-            orders: Orders::default(),
+            controls: Controls::default(),
             passes: BTreeMap::new(),
             turn_at: Instant::now(),
             shared: Mutex::default(),
@@ -146,16 +146,16 @@ impl Repair {
     /// Reads a page of a shard and works on it.
     async fn page(&mut self, group: GroupId, spare: u8, after: Option<Bytes>) -> Result<(RepairsPage, Tally), Failure> {
         let (repairs, relocates) = loop {
-            let repairs = self.orders.allow(&self.client, JobKind::Repair).await;
-            let relocates = self.orders.allow(&self.client, JobKind::Relocation).await;
-            match self.orders.repair_rest(Instant::now()) {
+            let repairs = self.controls.allow(&self.client, JobKind::Repair).await;
+            let relocates = self.controls.allow(&self.client, JobKind::Relocation).await;
+            match self.controls.repair_rest(Instant::now()) {
                 _ if !repairs && !relocates => return Ok((RepairsPage::EMPTY, Tally::default())),
                 Duration::ZERO => break (repairs, relocates),
                 rest => tokio::time::sleep(rest.min(PAGE_TIME)).await,
             }
         };
         let (query, mut page) = self.read_page(group, spare, after).await?;
-        // What is owed and away at once is repair.
+        // A fragment that is both missing and away counts as repair.
         page.stripes.retain(|(_, stripe)| if stripe.missing.is_some() { repairs } else { relocates });
         let map = self.client.map();
         if page.stripes.iter().any(|(_, stripe)| map.pg(stripe.pg).is_none_or(|pg| pg.generation < stripe.generation)) {
@@ -227,8 +227,8 @@ impl Repair {
 
     /// Has one node do its tasks, for [`PAGE_TIME`] at most.
     async fn direct(&self, group: GroupId, spare: u8, node: NodeId, mut tasks: VecDeque<Task<'_>>) -> Tally {
-        let mut tally = Tally { done: 0, has_left: tasks.len() > TICKET_STRIPES_MAX };
-        tasks.truncate(TICKET_STRIPES_MAX);
+        let mut tally = Tally { done: 0, has_left: tasks.len() > TOKEN_STRIPES_MAX };
+        tasks.truncate(TOKEN_STRIPES_MAX);
         let mut stripes: BTreeMap<_, Vec<_>> = BTreeMap::new();
         tasks.iter().for_each(|Task { of: (_, stripe), .. }| stripes.entry(stripe.pg).or_default().push(stripe.stripe));
         let worker = match self.client.engage(node, stripes).await {
@@ -242,13 +242,13 @@ impl Repair {
         let (until, mut rest) = (Instant::now() + PAGE_TIME, Duration::ZERO);
         while !tasks.is_empty() && Instant::now() + rest < until {
             tokio::time::sleep(rest).await;
-            rest = self.orders.repair_rest(Instant::now());
+            rest = self.controls.repair_rest(Instant::now());
             if !rest.is_zero() {
                 continue;
             }
             let (effort, begun) = (self.effort(node, spare), Instant::now());
             let wave: Vec<Task> = tasks.drain(..effort.at_a_time().min(tasks.len())).collect();
-            wave.iter().for_each(|task| self.orders.count_repaired(begun, task.of.1.payload_bytes));
+            wave.iter().for_each(|task| self.controls.count_repaired(begun, task.of.1.payload_bytes));
             let results = wave.iter().map(|task| self.client.fill_in(group, task.of, task.index, worker.as_ref()));
             for (task, result) in wave.iter().zip(join_all(results).await) {
                 tally.done += usize::from(result.is_ok());

@@ -1,19 +1,19 @@
 //! Replication: sends the object versions that wait in the shards' queues to other clusters and S3 endpoints.
 //!
 //! Every gateway polls the queues of all shards, and takes the lease of those that have entries and a target in its
-//! configuration. `turn` sends many keys at a time, and the versions of one key in sequence; `order` chooses the next
-//! entries, and `allowance` limits the traffic. `transfer` sends one version. `watch` asks the targets whether they
-//! have had a failover, and `resync` is the job that queues existing versions.
+//! configuration. `turn` sends many keys at a time, and the versions of one key in sequence; `selection` chooses the
+//! next entries, and `allowance` limits the traffic. `transfer` sends one version. `watch` asks the targets whether
+//! they have had a failover, and `resync` is the job that queues existing versions.
 
 mod allowance;
-mod order;
+mod failovers;
 mod plain;
 mod resync;
+mod selection;
 mod target;
 mod transfer;
 mod turn;
 mod upload;
-mod watch;
 
 pub use allowance::Limits;
 pub use resync::ResyncWorker;
@@ -38,7 +38,7 @@ const LOOK_WITHOUT_TARGETS_EVERY: Duration = Duration::from_secs(60);
 /// Replicates until the future is dropped. `location` is the name of this cluster's.
 pub async fn replicate(client: Client, targets: Vec<Target>, location: String) {
     let targets: Vec<Arc<Target>> = targets.into_iter().map(Arc::new).collect();
-    tokio::join!(send(&client, &targets, &location), watch::run(&client, &targets, &location));
+    tokio::join!(send(&client, &targets, &location), failovers::run(&client, &targets, &location));
 }
 
 async fn send(client: &Client, targets: &[Arc<Target>], location: &str) {

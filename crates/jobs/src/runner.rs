@@ -5,7 +5,7 @@
 //! stops. The worker is stopped in the middle of a step once the job is paused or cancelled, or once the lease has
 //! ended by this machine's clock: by then another gateway may have the job.
 
-use crate::orders::time_of;
+use crate::controls::time_of;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// How long a job waits for a gateway that does not report any more.
 const LEASE: Duration = Duration::from_secs(30);
-/// How often a worker reports. An order takes effect as fast.
+/// How often a worker reports. A request takes effect as fast.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// Pause before a step or a report is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ pub trait Worker: Send + Sync + 'static {
     /// Returns the kind of job.
     fn kind(&self) -> JobKind;
 
-    /// Returns when gateways order the job by themselves, if they do so every day.
+    /// Returns when gateways request the job by themselves, if they do so every day.
     fn daily(&self) -> Option<Daily> {
         None
     }

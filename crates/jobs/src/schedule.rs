@@ -18,20 +18,21 @@ use tokio::time::Instant;
 
 /// How long after the last census another one is due.
 const CENSUS_EVERY: Duration = Duration::from_secs(7 * 24 * 3600);
-/// How long a gateway must have run before it orders the first census of a cluster: new clusters have little to count.
+/// How long a gateway must have run before it requests the first census of a cluster: new clusters have little to
+/// count.
 const FIRST_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// How long after the last census a disk's start makes another one due.
 const AFTER_START_EVERY: Duration = Duration::from_millis(JOB_IDLE_MS_MIN);
 /// Pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
-/// The reason of the daily jobs that gateways order.
+/// The reason of the daily jobs that gateways request.
 const DAILY_REASON: &str = "the daily job";
 /// Looks for a daily job in a day, but no more than one a second.
 const DAILY_LOOKS: u64 = 144;
 /// How long a request for jobs may take.
 const META_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Orders a census whenever one is due, for as long as the gateway runs.
+/// Requests a census whenever one is due, for as long as the gateway runs.
 pub(crate) async fn run(client: &Client) {
     let started = Instant::now();
     loop {
@@ -58,11 +59,11 @@ async fn look(client: &Client, running_for: Duration) -> Result<(), Failure> {
     } else {
         return Ok(());
     };
-    order(client, JobKind::Census, reason, idle.as_millis() as u64).await
+    request(client, JobKind::Census, reason, idle.as_millis() as u64).await
 }
 
 /// Makes a job, unless one of its kind has ended within `idle_ms`.
-async fn order(client: &Client, kind: JobKind, reason: &str, idle_ms: u64) -> Result<(), Failure> {
+async fn request(client: &Client, kind: JobKind, reason: &str, idle_ms: u64) -> Result<(), Failure> {
     let map = client.map();
     let own = client.config().node;
     let create = CreateJob {
@@ -80,7 +81,7 @@ async fn order(client: &Client, kind: JobKind, reason: &str, idle_ms: u64) -> Re
     Ok(())
 }
 
-/// Orders a job after each midnight while some bucket has a document that `needs` it.
+/// Requests a job after each midnight while some bucket has a document that `needs` it.
 pub(crate) async fn run_daily(client: &Client, kind: JobKind, needs: DocumentKind, day_ms: u64) {
     let pause_ms = (day_ms / DAILY_LOOKS).max(DAILY_IDLE_MS_MIN);
     let look = || async move {
@@ -92,7 +93,7 @@ pub(crate) async fn run_daily(client: &Client, kind: JobKind, needs: DocumentKin
         if is_due_today(&list.jobs, kind, now, day_ms)
             && configured::next(client, Some(needs), None, None).await?.is_some()
         {
-            return order(client, kind, DAILY_REASON, pause_ms).await;
+            return request(client, kind, DAILY_REASON, pause_ms).await;
         }
         Ok(())
     };

@@ -60,9 +60,9 @@ impl Worker for RecoverWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let before = RecoveryState::decode(&cursor.unwrap_or_default())?;
-            let order = before.next.ok_or_else(|| Failure::new(FailureKind::Invalid, "the job names no bucket"))?;
-            let is_dry_run = order.is_dry_run;
-            let mut state = client.recover_keys(order).await?.map_err(failure)?;
+            let request = before.next.ok_or_else(|| Failure::new(FailureKind::Invalid, "the job names no bucket"))?;
+            let is_dry_run = request.is_dry_run;
+            let mut state = client.recover_keys(request).await?.map_err(failure)?;
             state.counts = state.counts.plus(before.counts);
             let keys = state.counts.keys();
             progress.tell(keys, state.next.is_none().then_some(keys), "keys");

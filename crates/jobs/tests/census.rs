@@ -8,7 +8,7 @@ use plinth_jobs::Maintenance;
 use plinth_jobs::census::{self, CensusLimits, CensusReport, StripeCounts};
 use plinth_protocol::meta::{Command, DeleteObject, JobCommand, JobKind, JobRow, JobState, ObjectCommand, Outcome};
 use plinth_protocol::object::{BucketRow, BucketState};
-use plinth_protocol::repair::OweDamaged;
+use plinth_protocol::repair::MarkMissing;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{FailureKind, HybridTime, UploadId};
 use std::sync::atomic::Ordering::Relaxed;
@@ -154,7 +154,7 @@ async fn what_is_on_silent_disks_is_unknown_and_never_missing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn owed_fragments_are_no_surprise() {
+async fn missing_fragments_are_no_surprise() {
     let cluster = Cluster::new(Shape { nodes: 5, ..Shape::default() });
     let client = cluster.client().await;
     cluster.kill(12);
@@ -463,8 +463,8 @@ async fn a_checked_record_keeps_the_damage_that_waits_for_repair() {
     let stripe = stripes(&put(&client, "key", &noise(1, 300_000)).await.unwrap())[0].clone();
     lose(&cluster, &stripe, 0);
     client.record_damage(&owner("key"), &stripe).await.unwrap();
-    let owe = JobCommand::OweDamaged(OweDamaged { owner: owner("key"), stripe, index: 0 });
-    client.mutate(client.group_of(BUCKET, "key"), owe.into(), None, soon()).await.unwrap();
+    let mark = JobCommand::MarkMissing(MarkMissing { owner: owner("key"), stripe, index: 0 });
+    client.mutate(client.group_of(BUCKET, "key"), mark.into(), None, soon()).await.unwrap();
     let records = async || client.damaged_stripes(client.group_of(BUCKET, "key"), None).await.unwrap().rows;
     let row = records().await.remove(0);
     assert!(row.stripes[0].is_missing(0));

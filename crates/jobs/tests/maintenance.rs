@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
-async fn owed_fragments_are_filled_in_and_the_rows_go() {
+async fn missing_fragments_are_filled_in_and_the_rows_go() {
     let cluster = Cluster::new(Shape { nodes: 5, ..Shape::default() });
     let client = cluster.client().await;
     cluster.kill(12);
@@ -26,17 +26,17 @@ async fn owed_fragments_are_filled_in_and_the_rows_go() {
     Maintenance::run_once(&client).await;
     assert_eq!(client.counters().fragments_filled_in, 0, "the disk is still gone");
     assert!(!cluster.meta.state.lock().unwrap().fill_ins().is_empty());
-    let owing: Vec<_> = cluster.meta.state.lock().unwrap().fill_ins().into_iter().map(|row| row.stripe).collect();
+    let degraded: Vec<_> = cluster.meta.state.lock().unwrap().fill_ins().into_iter().map(|row| row.stripe).collect();
     cluster.revive(12);
     Maintenance::run_once(&client).await;
     assert!(cluster.meta.state.lock().unwrap().fill_ins().is_empty());
-    let owed_bytes = |stripe: &StripeRef| {
-        let owed = stripe.indexes().filter(|index| stripe.is_missing(*index));
-        owed.map(|index| stripe.fragment_payload(index) as u64).sum::<u64>()
+    let missing_bytes = |stripe: &StripeRef| {
+        let lacking = stripe.indexes().filter(|index| stripe.is_missing(*index));
+        lacking.map(|index| stripe.fragment_payload(index) as u64).sum::<u64>()
     };
-    let owed: u64 = owing.iter().map(owed_bytes).sum();
-    assert!(owed > 0 && client.counters().fill_in_bytes >= owed, "{owed} bytes were owed");
-    for stripe in owing {
+    let lacking: u64 = degraded.iter().map(missing_bytes).sum();
+    assert!(lacking > 0 && client.counters().fill_in_bytes >= lacking, "{lacking} bytes were owed");
+    for stripe in degraded {
         assert_eq!(cluster.fragments_of(&stripe).len(), stripe.indexes().count());
     }
     // The filled-in fragments are as good as written ones: they carry a read alone.
@@ -148,10 +148,10 @@ async fn deletes_wait_for_their_retention_and_for_every_disk() {
     assert!(get(&client, "key2").await.unwrap() == noise(2, SIZE));
 }
 
-/// Orders something of standing work.
-fn order(cluster: &Cluster, kind: JobKind, order: impl Fn(&mut JobRow)) {
+/// Requests something of standing work.
+fn request(cluster: &Cluster, kind: JobKind, request: impl Fn(&mut JobRow)) {
     let mut row = JobRow::standing(kind.standing_id().unwrap()).unwrap();
-    order(&mut row);
+    request(&mut row);
     cluster.meta.state.lock().unwrap().set_jobs(&[row]);
 }
 
@@ -177,25 +177,25 @@ async fn paused_work_rests_and_the_other_kind_goes_on() {
         let state = cluster.meta.state.lock().unwrap();
         (state.fill_ins().is_empty(), state.deletes().is_empty())
     };
-    order(&cluster, JobKind::Garbage, |row| row.state = JobState::Paused);
+    request(&cluster, JobKind::Garbage, |row| row.state = JobState::Paused);
     Maintenance::run_once(&client).await;
     assert_eq!(left(), (true, false), "the stop of garbage collection leaves repair alone");
-    order(&cluster, JobKind::Repair, |row| row.state = JobState::Paused);
+    request(&cluster, JobKind::Repair, |row| row.state = JobState::Paused);
     cluster.kill(12);
     put(&client, "later", &noise(9, SIZE)).await.unwrap();
     cluster.revive(12);
     Maintenance::run_once(&client).await;
     assert_eq!(left(), (false, true));
-    order(&cluster, JobKind::Repair, |row| row.state = JobState::Running);
+    request(&cluster, JobKind::Repair, |row| row.state = JobState::Running);
     Maintenance::run_once(&client).await;
     assert_eq!(left(), (true, true));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_order_holds_while_the_system_group_does_not_answer() {
+async fn a_pause_holds_while_the_system_group_does_not_answer() {
     let cluster = Cluster::new(Shape { nodes: 5, ..Shape::default() });
     let client = cluster.client().await;
-    order(&cluster, JobKind::Repair, |row| row.state = JobState::Paused);
+    request(&cluster, JobKind::Repair, |row| row.state = JobState::Paused);
     let _maintenance = Maintenance::start(&client);
     tokio::time::sleep(Duration::from_secs(20)).await;
     cluster.kill(12);
@@ -203,7 +203,7 @@ async fn an_order_holds_while_the_system_group_does_not_answer() {
     cluster.revive(12);
     cluster.meta.wall.fetch_add(10_000, Relaxed);
     cluster.meta.no_jobs.store(true, Relaxed);
-    order(&cluster, JobKind::Repair, |row| row.state = JobState::Running);
+    request(&cluster, JobKind::Repair, |row| row.state = JobState::Running);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(client.counters().fragments_filled_in, 0, "nobody has told that it may go on");
     cluster.meta.no_jobs.store(false, Relaxed);
@@ -211,7 +211,7 @@ async fn an_order_holds_while_the_system_group_does_not_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn repair_keeps_to_the_rate_that_was_ordered() {
+async fn repair_keeps_to_the_rate_that_was_set() {
     let cluster = Cluster::new(Shape { nodes: 5, ..Shape::default() });
     let client = cluster.client().await;
     const OBJECTS: u64 = 12;
@@ -219,15 +219,15 @@ async fn repair_keeps_to_the_rate_that_was_ordered() {
     puts(&client, OBJECTS).await;
     cluster.revive(12);
     cluster.meta.wall.fetch_add(10_000, Relaxed);
-    let owed = || cluster.meta.state.lock().unwrap().fill_ins().len();
+    let lacking = || cluster.meta.state.lock().unwrap().fill_ins().len();
     let bytes: u64 = cluster.meta.state.lock().unwrap().fill_ins().iter().map(|row| row.stripe.payload_bytes).sum();
     let set = JobChange { by: "mai".into(), at: HybridTime(0), reason: String::new() };
-    order(&cluster, JobKind::Repair, |row| row.rate = Some(JobRate { bytes: 100_000, set: set.clone() }));
+    request(&cluster, JobKind::Repair, |row| row.rate = Some(JobRate { bytes: 100_000, set: set.clone() }));
     let _maintenance = Maintenance::start(&client);
     let begun = tokio::time::Instant::now();
-    while owed() > 0 {
+    while lacking() > 0 {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        assert!(begun.elapsed() < Duration::from_secs(600), "{} stripes still owe", owed());
+        assert!(begun.elapsed() < Duration::from_secs(600), "{} stripes still owe", lacking());
     }
     let (took, wanted) = (begun.elapsed().as_secs_f64(), bytes as f64 / 100_000.0);
     // Four stripes may be under way at a time, and rounds have pauses.
@@ -262,7 +262,7 @@ async fn half_way_buckets_are_taken_to_where_they_were_going() {
         state.set_bucket_state("closing", BucketState::Closing);
     }
     assert_eq!(client.bucket_now("opening").await.unwrap(), None, "not visible yet");
-    order(&cluster, JobKind::Buckets, |row| row.state = JobState::Paused);
+    request(&cluster, JobKind::Buckets, |row| row.state = JobState::Paused);
     let _maintenance = Maintenance::start(&client);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(
@@ -300,7 +300,7 @@ fn move_slot(cluster: &Cluster, stripe: &StripeRef, index: u8) -> (DiskId, DiskI
     (pg.generation, pg.moved) = (2, vec![MovedSlot { slot: slot as u32, since: 2, from: Some(from), settled: false }]);
     let groups = vec![MovedGroup { pg: pg.pg, slots: pg.moved.clone(), generation: 2 }];
     state.run_in_shards(JobCommand::LearnMoves(SlotMoves { moves: 1, groups, complete: true }).into());
-    state.run_in_shards(JobCommand::OweMoved.into());
+    state.run_in_shards(JobCommand::ScanMoved.into());
     (from, to)
 }
 

@@ -183,8 +183,8 @@ impl World {
         row.id
     }
 
-    fn order(&self, job: JobId, order: JobOrder) {
-        let control = ControlJob { job, order, by: "mai".into(), reason: "a test".into() };
+    fn request(&self, job: JobId, request: JobRequest) {
+        let control = ControlJob { job, request, by: "mai".into(), reason: "a test".into() };
         let outcome = self.system.run(Command::Job(JobCommand::ControlJob(control)));
         assert!(matches!(outcome, Outcome::Job(_)), "{outcome:?}");
     }
@@ -269,22 +269,22 @@ async fn a_gateway_that_is_cut_off_stops_before_another_one_begins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn orders_reach_a_worker_within_seconds() {
+async fn requests_reach_a_worker_within_seconds() {
     let world = World::new();
     let _runner = world.start(GATEWAYS[0]).await;
     let id = world.create();
     world.until(id, |row| progress(row) > 5).await;
-    world.order(id, JobOrder::Pause);
+    world.request(id, JobRequest::Pause);
     tokio::time::sleep(Duration::from_secs(7)).await;
     let count = || world.counted.lock().unwrap().len();
     let (paused_at, row) = (count(), world.job(id));
     assert_eq!(row.state, JobState::Paused);
     tokio::time::sleep(Duration::from_secs(300)).await;
     assert_eq!(count(), paused_at, "it rests");
-    world.order(id, JobOrder::Resume);
+    world.request(id, JobRequest::Resume);
     world.until(id, |now| progress(now) > progress(&row)).await;
     assert!(count() <= paused_at + 15, "it went on from its cursor");
-    world.order(id, JobOrder::Cancel);
+    world.request(id, JobRequest::Cancel);
     tokio::time::sleep(Duration::from_secs(7)).await;
     let cancelled_at = count();
     tokio::time::sleep(Duration::from_secs(300)).await;
@@ -292,7 +292,7 @@ async fn orders_reach_a_worker_within_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn gateways_order_one_census_between_them_without_an_operator() {
+async fn gateways_start_one_census_between_them_without_an_operator() {
     let world = World::new();
     let _runners = [world.start(GATEWAYS[0]).await, world.start(GATEWAYS[1]).await];
     tokio::time::sleep(Duration::from_secs(27 * 3600)).await;

@@ -14,10 +14,10 @@ use crate::record::{
     Sequence, Stream, record_bytes,
 };
 use crate::segment::{RECORDS_START, records_end};
+use crate::segment_table::{SegmentInfo, SegmentState, SegmentTable};
 use crate::superblock::{
     COPY_OFFSETS, Checkpoint, FloorSlot, Mark, NOTE_BYTES_MAX, SLOT_OFFSETS, StreamEnd, Superblock,
 };
-use crate::table::{SegmentInfo, SegmentState, SegmentTable};
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
 use plinth_memory::buffer::{AlignedBuf, BLOCK_BYTES, is_block_aligned};

@@ -6,8 +6,8 @@
 //!
 //! [`Disk`] is the I/O interface: [`UringDisk`] is a folder of O_DIRECT files behind one io_uring, and [`SimDisk`] is
 //! an in-memory disk that simulates crashes. [`Journal`] holds the logic and does no I/O. [`Recovery`] opens a disk as
-//! a journal and yields its records. [`driver`] is the event loop of a disk's thread, which storage and the Raft log
-//! share. DESIGN.md has the crash argument; the byte layouts are in [`record`], [`segment`] and [`superblock`].
+//! a journal and yields its records. [`event_loop`] is the event loop of a disk's thread, which storage and the Raft
+//! log share. DESIGN.md has the crash argument; the byte layouts are in [`record`], [`segment`] and [`superblock`].
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
@@ -15,22 +15,22 @@ mod batch;
 mod blocking;
 mod damage;
 pub mod disk;
-pub mod driver;
 mod error;
-mod fields;
+pub mod event_loop;
 mod folder;
 mod host;
 mod journal;
+mod little_endian;
 mod mount;
 mod open_segments;
 pub mod record;
 mod recovery;
 mod ring;
 pub mod segment;
+mod segment_table;
 pub mod sim;
 mod staging;
 pub mod superblock;
-mod table;
 mod tail;
 mod uring;
 mod walk;
@@ -40,8 +40,8 @@ pub use damage::{Cut, Damage, DamagedCopy};
 pub use disk::{
     Action, Area, Completion, Disk, DiskError, Done, Fill, OpId, Operation, SUPER_BYTES, SegmentIndex, Waker,
 };
-pub use driver::{Engine, Handle};
 pub use error::{JournalError, Refused};
+pub use event_loop::{Engine, Handle};
 pub use folder::is_disk;
 pub use host::{Disks, Host, UringDisks};
 pub use journal::{Event, Journal, JournalOptions, JournalStats, NewSegments, Placed, ReadToken};
@@ -51,7 +51,7 @@ pub use record::{
 };
 pub use recovery::{Recovered, Recovery, format, inspect};
 pub use ring::try_io_uring;
+pub use segment_table::{SegmentInfo, SegmentState};
 pub use sim::SimDisk;
 pub use superblock::{Checkpoint, DiskIdentity, Format, Mark, NOTE_BYTES_MAX, StreamEnd, Superblock};
-pub use table::{SegmentInfo, SegmentState};
 pub use uring::UringDisk;

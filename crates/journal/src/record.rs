@@ -30,7 +30,7 @@
 //! end record alone, that carries the mount's body; other end records have none.
 
 use crate::disk::SegmentIndex;
-use crate::fields::{crc_fits, get, put, put_crc, u32_at, u64_at};
+use crate::little_endian::{crc_fits, get, put, put_crc, u32_at, u64_at};
 use plinth_env::{InjectedFault, injected};
 use plinth_memory::buffer::{BLOCK_BYTES, round_up_to_block};
 use std::fmt;

@@ -25,7 +25,7 @@
 //! generation counts, and of one generation the free one: a release was under way.
 
 use crate::disk::SegmentIndex;
-use crate::fields::{crc_fits, get, put, put_crc, u32_at, u64_at};
+use crate::little_endian::{crc_fits, get, put, put_crc, u32_at, u64_at};
 use crate::record::{Generation, STREAM_COUNT, Sequence, Stream, floors_at, put_floors};
 use plinth_memory::buffer::BLOCK_BYTES;
 

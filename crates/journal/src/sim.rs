@@ -22,7 +22,7 @@ const EIO: i32 = 5;
 type Page = Arc<[u8; BLOCK_BYTES]>;
 type Pages = BTreeMap<(Area, u64), Page>;
 
-/// Splitmix64: deterministic chance, the same on every machine and version.
+/// Splitmix64: deterministic random numbers, the same on every machine and version.
 #[derive(Clone, Debug)]
 pub struct SeededRng(u64);
 
@@ -201,7 +201,7 @@ impl SimDisk {
         }
     }
 
-    /// Starts the disk's chance anew from a seed.
+    /// Starts the disk's random numbers anew from a seed.
     pub fn reseed(&mut self, seed: u64) {
         self.rng = SeededRng::new(seed);
     }

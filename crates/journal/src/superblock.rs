@@ -57,7 +57,7 @@
 
 use crate::disk::{Fill, SegmentIndex};
 use crate::error::JournalError;
-use crate::fields::{crc_fits, get, put, put_crc, u32_at, u64_at};
+use crate::little_endian::{crc_fits, get, put, put_crc, u32_at, u64_at};
 use crate::record::{Generation, STREAM_COUNT, Sequence, floors_at, put_floors};
 use crate::segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use bytes::Bytes;
@@ -108,7 +108,7 @@ pub struct Format {
     pub segment_count_initial: u32,
     /// How they are made.
     pub fill: Fill,
-    /// A random number of the disk's own, in every record: the caller's chance.
+    /// A random number of the disk's own, in every record: the caller draws it.
     pub stamp: u64,
 }
 

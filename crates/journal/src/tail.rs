@@ -9,7 +9,7 @@ use crate::batch::{BATCH_RECORDS_MAX, Tail};
 use crate::blocking::Blocking;
 use crate::damage::{Cut, Damage};
 use crate::disk::{Area, Disk, DiskError, SegmentIndex};
-use crate::fields::u64_at;
+use crate::little_endian::u64_at;
 use crate::record::{
     Generation, HEAD_BYTES, Head, KIND_END, KIND_MOUNT, MOUNT_BODY_BYTES, Position, STREAM_COUNT, Sequence, Stream,
     sum_fits,

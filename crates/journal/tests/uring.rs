@@ -202,8 +202,8 @@ fn a_disk_thread_answers_and_ends_with_its_last_handle() {
         let mount = journal.superblock().mount;
         Ok((Counter { journal, waiting: Default::default(), is_ending: false }, disk, mount))
     };
-    let bounds = driver::QueueBounds { requests_max: 64, bytes_max: 1 << 20 };
-    let (handle, mount, ended) = driver::spawn(&plinth_env::Threads, "disk-test", bounds, open).unwrap();
+    let bounds = event_loop::QueueBounds { requests_max: 64, bytes_max: 1 << 20 };
+    let (handle, mount, ended) = event_loop::spawn(&plinth_env::Threads, "disk-test", bounds, open).unwrap();
     assert_eq!(mount, 1);
     let (sender, answers) = std::sync::mpsc::channel();
     for index in 0..30u8 {

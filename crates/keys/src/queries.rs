@@ -57,7 +57,7 @@ async fn shreds_page(client: &Client, from: JobId) -> Result<ShredsPage, Failure
     }
 }
 
-/// Returns all shreds that were ever ordered.
+/// Returns all shreds that were ever requested.
 pub async fn shreds(client: &Client) -> Result<Vec<ShredRow>, Failure> {
     let mut shreds: Vec<ShredRow> = Vec::new();
     loop {

@@ -7,7 +7,7 @@ use plinth_meta::MetaNode;
 use plinth_protocol::iam::secrets::{NEW_SECRETS_MAX, NewSecrets, split_version};
 use plinth_protocol::iam::{DirectoryPage, DirectoryRow};
 use plinth_protocol::keys::destruction::OldKeks;
-use plinth_protocol::keys::encryption::{KekLoan, KekQuery, KekScope};
+use plinth_protocol::keys::encryption::{KekLease, KekQuery, KekScope};
 use plinth_protocol::meta::{GroupQuery, IamCommand, KeyCommand, MetaRequest, Outcome, Query, RefusalKind, Reply};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
 use std::collections::btree_map::Entry;
@@ -37,8 +37,8 @@ impl SecretKeys<'_> {
             other => conflict(other.to_string()),
         })?;
         Ok(match self.first.and_then(|key| <[u8; 32]>::try_from(key.expose()).ok()) {
-            _ if ring.floor() > 1 => Reply::Absent(RefusalKind::NoSuchKek),
-            Some(key) => Reply::Kek(KekLoan {
+            _ if ring.min_version() > 1 => Reply::Absent(RefusalKind::NoSuchKek),
+            Some(key) => Reply::Kek(KekLease {
                 version: 0,
                 key: key.into(),
                 stored: None,

@@ -6,7 +6,7 @@
 use plinth_iam::kms::{Kms, KmsError, SecretKey};
 use plinth_meta::MetaNode;
 use plinth_protocol::cluster::map::FEATURE_LEVEL;
-use plinth_protocol::keys::encryption::{AddKek, KekLoan, KekQuery, KekRing, KekScope, KekVersion, KmsKey};
+use plinth_protocol::keys::encryption::{AddKek, KekLease, KekQuery, KekRing, KekScope, KekVersion, KmsKey};
 use plinth_protocol::meta::{GroupQuery, KeyCommand, MetaRequest, Outcome, Query, RefusalKind, Reply};
 use plinth_protocol::{ClusterId, Epoch, Failure, FailureKind, GROUP_SYSTEM, HybridTime};
 use std::collections::BTreeMap;
@@ -52,7 +52,7 @@ impl KeyService {
         match self.find(meta, &query, deadline).await {
             Ok((stored, key)) => {
                 let (version, key, keep_ms) = (stored.number, (*key.expose()).into(), self.keep.as_millis() as u64);
-                Ok(Reply::Kek(KekLoan { version, key, keep_ms, stored: Some(stored) }))
+                Ok(Reply::Kek(KekLease { version, key, keep_ms, stored: Some(stored) }))
             }
             Err(KekError::Refused(kind)) => Ok(Reply::Absent(kind)),
             Err(KekError::Failed(failure)) => Err(failure),

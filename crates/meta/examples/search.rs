@@ -86,7 +86,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         apply(&mut shard, [JobCommand::LearnMoves(SlotMoves { moves, groups, complete: true }).into()])?;
         let began = Instant::now();
         while shard.reader().background()?.searches {
-            apply(&mut shard, [JobCommand::OweMoved.into()])?;
+            apply(&mut shard, [JobCommand::ScanMoved.into()])?;
         }
         let rate = objects as f64 / began.elapsed().as_secs_f64();
         let Reply::ShardStat(stat) = shard.query(&Query::ShardStat)? else { return Err("no counters".into()) };

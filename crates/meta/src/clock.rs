@@ -169,12 +169,12 @@ impl GroupClock {
         }
     }
 
-    /// Moves the time on, as the leader: by the monotonic clock, steered by the median, never below `floor` (the latest
-    /// stamp in the log).
-    pub(crate) fn advance(&mut self, now_us: u64, median: Option<Median>, floor: HybridTime) -> Option<Turn> {
-        let floor_us = floor.millis() * 1000;
-        let before = self.anchor.unwrap_or(Anchor { at_us: now_us, time_us: floor_us });
-        let mut time_us = before.at(now_us).max(floor_us);
+    /// Moves the time on, as the leader: by the monotonic clock, steered by the median, never below `last_stamp` (the
+    /// latest stamp in the log).
+    pub(crate) fn advance(&mut self, now_us: u64, median: Option<Median>, last_stamp: HybridTime) -> Option<Turn> {
+        let last_stamp_us = last_stamp.millis() * 1000;
+        let before = self.anchor.unwrap_or(Anchor { at_us: now_us, time_us: last_stamp_us });
+        let mut time_us = before.at(now_us).max(last_stamp_us);
         if let Some(median) = median {
             let median_us = median.at_us(now_us);
             let settles_until = *self.settles_until_us.get_or_insert(now_us + SETTLE_US);
@@ -188,7 +188,7 @@ impl GroupClock {
                 let step = now_us.saturating_sub(before.at_us) / SLEW_SHARE;
                 time_us = match median_us > time_us {
                     true => (time_us + step).min(median_us),
-                    false => time_us.saturating_sub(step).max(median_us).max(floor_us),
+                    false => time_us.saturating_sub(step).max(median_us).max(last_stamp_us),
                 };
             }
             let stray_us = median_us as i64 - time_us as i64;
@@ -275,12 +275,12 @@ impl NodeClock {
         self.lock().groups.get(&group).map_or(0, |time| time.clock.stray_ms())
     }
 
-    /// Moves a group's time on, as its leader, and returns it. `floor` is the latest stamp in the log, `voters` says who
-    /// votes; `seen` is what a client saw elsewhere.
+    /// Moves a group's time on, as its leader, and returns it. `last_stamp` is the latest stamp in the log, `voters`
+    /// says who votes; `seen` is what a client saw elsewhere.
     pub(crate) fn now(
         &self,
         group: GroupId,
-        floor: HybridTime,
+        last_stamp: HybridTime,
         voters: impl FnOnce() -> Vec<NodeId>,
         seen: Option<HybridTime>,
     ) -> HybridTime {
@@ -294,25 +294,30 @@ impl NodeClock {
             time.median = samples.median(now_us, &voters()).map(|median| (median, now_us));
         }
         let mut median = time.median.map(|(median, _)| median);
-        if median.is_none() && floor == HybridTime(0) {
+        if median.is_none() && last_stamp == HybridTime(0) {
             // An empty log: nothing can expire yet.
             median = Some(Median { whole: false, ..Median::whole(now_us, (self.wall)()) });
         }
-        if let Some(turn) = time.clock.advance(now_us, median, floor) {
+        if let Some(turn) = time.clock.advance(now_us, median, last_stamp) {
             report(group, turn);
         }
         if let Some(seen) = seen {
             time.clock.merge(now_us, seen, median);
         }
-        HybridTime::from_millis(time.clock.peek_ms(now_us).unwrap_or(0)).max(floor)
+        HybridTime::from_millis(time.clock.peek_ms(now_us).unwrap_or(0)).max(last_stamp)
     }
 
     /// As [`NodeClock::now`], later than every stamp before.
-    pub(crate) fn stamp(&self, group: GroupId, floor: HybridTime, voters: impl FnOnce() -> Vec<NodeId>) -> HybridTime {
-        let now = self.now(group, floor, voters, None);
+    pub(crate) fn stamp(
+        &self,
+        group: GroupId,
+        last_stamp: HybridTime,
+        voters: impl FnOnce() -> Vec<NodeId>,
+    ) -> HybridTime {
+        let now = self.now(group, last_stamp, voters, None);
         let mut shared = self.lock();
         let stamped = &mut shared.groups.entry(group).or_default().stamped;
-        let last = stamped.unwrap_or(HybridTime(0)).max(floor);
+        let last = stamped.unwrap_or(HybridTime(0)).max(last_stamp);
         let stamp = now.max(last.next());
         *stamped = Some(stamp);
         stamp
@@ -471,15 +476,15 @@ mod tests {
     #[test]
     fn after_a_cold_start_the_median_holds() {
         let mut clock = GroupClock::default();
-        let floor = HybridTime::from_millis(NOON_MS - MINUTES_20);
+        let last_stamp = HybridTime::from_millis(NOON_MS - MINUTES_20);
         let some = |now_us: u64, wall_ms: u64| Some(Median { whole: false, ..Median::whole(now_us, wall_ms) });
-        assert_eq!(clock.advance(0, None, floor), None);
-        assert_eq!(clock.advance(SECOND, None, floor), None);
-        assert_eq!(clock.peek_ms(SECOND), Some(floor.millis() + 1_000), "no median: on from the log");
-        clock.advance(2 * SECOND, some(2 * SECOND, NOON_MS), floor);
+        assert_eq!(clock.advance(0, None, last_stamp), None);
+        assert_eq!(clock.advance(SECOND, None, last_stamp), None);
+        assert_eq!(clock.peek_ms(SECOND), Some(last_stamp.millis() + 1_000), "no median: on from the log");
+        clock.advance(2 * SECOND, some(2 * SECOND, NOON_MS), last_stamp);
         assert_eq!(clock.peek_ms(2 * SECOND), Some(NOON_MS));
         // The third voter comes up, and shows that the lower of two was behind.
-        clock.advance(5 * SECOND, Some(Median::whole(5 * SECOND, NOON_MS + MINUTES_20)), floor);
+        clock.advance(5 * SECOND, Some(Median::whole(5 * SECOND, NOON_MS + MINUTES_20)), last_stamp);
         assert_eq!(clock.peek_ms(5 * SECOND), Some(NOON_MS + MINUTES_20));
         advance(&mut clock, 6 * SECOND, NOON_MS + 2 * MINUTES_20);
         let time = clock.peek_ms(6 * SECOND).unwrap();
@@ -489,11 +494,11 @@ mod tests {
     #[test]
     fn a_log_ahead_of_the_clocks_goes_on_from_where_it_is() {
         let mut clock = GroupClock::default();
-        let floor = HybridTime::from_millis(NOON_MS + MINUTES_20);
-        clock.advance(0, Some(Median::whole(0, NOON_MS)), floor);
-        let turn = clock.advance(60 * SECOND, Some(Median::whole(60 * SECOND, NOON_MS + 60_000)), floor);
+        let last_stamp = HybridTime::from_millis(NOON_MS + MINUTES_20);
+        clock.advance(0, Some(Median::whole(0, NOON_MS)), last_stamp);
+        let turn = clock.advance(60 * SECOND, Some(Median::whole(60 * SECOND, NOON_MS + 60_000)), last_stamp);
         assert_eq!(turn, Some(Turn::Strayed(600 - MINUTES_20 as i64)));
-        let time = clock.peek_ms(60 * SECOND).unwrap() - floor.millis();
+        let time = clock.peek_ms(60 * SECOND).unwrap() - last_stamp.millis();
         assert!((59_000..=60_000).contains(&time), "it does not stand still: {time} ms in a minute");
     }
 
@@ -536,8 +541,8 @@ mod tests {
             assert!(stamp > last);
             last = stamp;
         }
-        let floor = last.after(60_000).next();
-        assert!(clock.stamp(GroupId(1), floor, voters) > floor);
+        let last_stamp = last.after(60_000).next();
+        assert!(clock.stamp(GroupId(1), last_stamp, voters) > last_stamp);
         assert!(clock.peek(GroupId(2)).is_none(), "each group has its own time");
     }
 }

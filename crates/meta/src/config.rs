@@ -98,8 +98,9 @@ pub struct MetaLimits {
     pub suspect_ms: u64,
     /// Milliseconds of silence after which a node is `Down`.
     pub down_ms: u64,
-    /// Milliseconds for which a disk does not serve, after which it is given up and what it held is rebuilt on others.
-    pub give_up_ms: u64,
+    /// Milliseconds for which a disk does not serve, after which it is declared lost and what it held is rebuilt on
+    /// others.
+    pub lost_after_ms: u64,
     /// Milliseconds after which a writer that was handed out to a gateway is fenced: no commit with its stripes is
     /// taken any more, and what it has left without a row is garbage. Longer than a gateway uses an id, and longer than
     /// an upload takes.
@@ -158,7 +159,7 @@ impl Default for MetaLimits {
             ping_ms: 1_000,
             suspect_ms: 5_000,
             down_ms: 30_000,
-            give_up_ms: 60 * 60 * 1000,
+            lost_after_ms: 60 * 60 * 1000,
             writer_age_ms: 48 * 60 * 60 * 1000,
             retention_ms: plinth_protocol::meta::RETENTION_MS,
             condemned_ms: plinth_state::CONDEMNED_MS,

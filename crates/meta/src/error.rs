@@ -47,7 +47,7 @@ pub enum MetaError {
     /// Another process uses the voter's log.
     #[error("the log is locked: {0}")]
     Locked(String),
-    /// An order does not fit what the voter holds; nothing was changed.
+    /// A request does not fit what the voter holds; nothing was changed.
     #[error("{0}")]
     Refused(String),
     /// The group is not open on this node.

@@ -5,7 +5,7 @@
 //! One limit covers all groups of a node: a member that is away for long gets a snapshot, and does not fill the log.
 
 use crate::MetaLimits;
-use crate::log::view::GroupView;
+use crate::log::group_log::GroupView;
 use crate::mutex::lock;
 use plinth_protocol::GroupId;
 use std::collections::BTreeMap;

@@ -14,9 +14,9 @@ const GENERATION_MAX: u8 = 7;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guard {
     /// The node refuses a delete of an earlier generation than the one that it knows.
-    Floor,
+    MinGeneration,
     /// It asks the system group for the generation after the delete has arrived.
-    FloorIsCurrent,
+    MinGenerationIsCurrent,
     /// From before that question until the delete is done, repairs don't get at the fragment.
     HiddenMeanwhile,
     /// A copy that an earlier move has left is not deleted while the disk is the source of a later one.
@@ -45,7 +45,7 @@ enum Delete {
 pub struct State {
     generation: u8,
     /// The generation in the node's map.
-    floor: u8,
+    min_generation: u8,
     has_slot: bool,
     has_fragment: bool,
     /// The row counts on the disk, as the slot's present one or as its source.
@@ -85,10 +85,10 @@ impl OldCopies {
         match state.delete {
             Delete::Sent(generation) => Delete::Arrived(generation),
             Delete::Arrived(generation) => {
-                if self.has(Guard::FloorIsCurrent) {
-                    state.floor = state.generation;
+                if self.has(Guard::MinGenerationIsCurrent) {
+                    state.min_generation = state.generation;
                 }
-                if generation < state.floor && self.has(Guard::Floor) {
+                if generation < state.min_generation && self.has(Guard::MinGeneration) {
                     Delete::None
                 } else {
                     Delete::Queued(generation)
@@ -108,7 +108,14 @@ impl Protocol for OldCopies {
     type Action = Action;
 
     fn start(&self) -> State {
-        State { generation: 1, floor: 1, has_slot: true, has_fragment: true, is_needed: true, ..State::default() }
+        State {
+            generation: 1,
+            min_generation: 1,
+            has_slot: true,
+            has_fragment: true,
+            is_needed: true,
+            ..State::default()
+        }
     }
 
     fn actions(&self, state: &State) -> Vec<Action> {
@@ -136,7 +143,7 @@ impl Protocol for OldCopies {
             Action::Send => state.delete = Delete::Sent(state.generation),
             Action::Advance => state.delete = self.advance(state),
             Action::Restart => {
-                state.floor = state.generation;
+                state.min_generation = state.generation;
                 if let Delete::Arrived(generation) | Delete::Queued(generation) = state.delete {
                     state.delete = Delete::Sent(generation);
                 }

@@ -13,7 +13,7 @@
 //! A slot that has lost its disk is settled by itself once it is rebuilt. If it was moving then, it may return to its source.
 //!
 //! The model has one stripe of one data and one parity fragment, a fragment in each of two slots, and five disks. One
-//! fragment may go: with a disk, or because its gateway left it out. Orders to empty disks, or to take them back,
+//! fragment may go: with a disk, or because its gateway left it out. Requests to empty disks, or to take them back,
 //! come at any time. The model proves:
 //!
 //! - A fragment that a row counts on is on some disk, unless it went with a lost one.
@@ -39,13 +39,13 @@ pub enum Guard {
     MarksAtCommit,
     /// A shard that learns of moves looks through the rows that it has.
     SearchesRows,
-    /// A filled-in fragment stays owed where its slot has moved since the generation by which it was placed.
+    /// A filled-in fragment stays missing where its slot has moved since the generation by which it was placed.
     FillInNamesGeneration,
     /// The same holds where the row is of a later generation than all that the shard knows.
     UnknownCountsAsMoved,
     /// A slot does not leave a disk that serves before all of the slot has been copied to it.
     CopiedFirst,
-    /// Nor before what it owes since a loss has been rebuilt there.
+    /// Nor before the fragment that it lacks since a loss has been rebuilt there.
     RebuiltFirst,
     /// A disk from which a slot is being copied gets no other slot of the group.
     OwnDisk,
@@ -68,8 +68,8 @@ pub enum Guard {
 pub struct SlotMove {
     /// Generations in which disks that serve are emptied; those after a loss come on top.
     pub changes: u8,
-    /// Orders to empty a disk. It can always be taken back.
-    pub orders: u8,
+    /// Requests to empty a disk. It can always be taken back.
+    pub requests: u8,
     /// The rule that is left out.
     pub without: Option<Guard>,
 }
@@ -123,7 +123,7 @@ pub struct Row {
     pub stored: u32,
     /// The generation that the bits below are of.
     pub generation: u8,
-    /// Fragments that are owed.
+    /// Fragments that are missing.
     pub missing: u32,
     /// Fragments that are on the disk before.
     pub away: u32,
@@ -177,7 +177,7 @@ pub struct State {
     disks: Disks,
     /// Disks that were emptied and taken away.
     retired: u32,
-    orders: u8,
+    requests: u8,
     known: Known,
     /// The shard has yet to look through its rows.
     searches: bool,
@@ -464,7 +464,7 @@ impl Protocol for SlotMove {
             group: Group { generation: 1, disks: vec![0, 1], moved: Vec::new() },
             disks: Disks::default(),
             retired: 0,
-            orders: self.orders,
+            requests: self.requests,
             known: Known { generation: 1, moved: Vec::new() },
             searches: false,
             row: None,
@@ -481,7 +481,7 @@ impl Protocol for SlotMove {
         for disk in there {
             match has_bit(state.disks.leaving, disk) {
                 true => actions.push(Action::TakeBack(disk)),
-                false => actions.extend((state.orders > 0).then_some(Action::Empty(disk))),
+                false => actions.extend((state.requests > 0).then_some(Action::Empty(disk))),
             }
             actions.extend((!state.is_spent).then_some(Action::Fail(disk)));
         }
@@ -529,7 +529,7 @@ impl Protocol for SlotMove {
             }
             Action::Empty(disk) => {
                 state.disks.leaving |= 1 << disk;
-                state.orders -= 1;
+                state.requests -= 1;
             }
             Action::TakeBack(disk) => state.disks.leaving &= !(1 << disk),
             Action::Replace | Action::Return => state.group = self.next_group(state, action),
@@ -558,7 +558,7 @@ impl Protocol for SlotMove {
 
     fn properties(&self) -> Vec<Property<State>> {
         // What readers see does not depend on the rule that is left out, but for where they look.
-        const WHOLE: SlotMove = SlotMove { changes: 0, orders: 0, without: None };
+        const WHOLE: SlotMove = SlotMove { changes: 0, requests: 0, without: None };
         vec![
             Property::always("a fragment that a row counts on is on some disk, unless that was lost", |state| {
                 let Some(row) = state.row else { return true };

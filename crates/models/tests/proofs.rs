@@ -90,7 +90,7 @@ fn buckets_come_and_go_whole() {
 #[test]
 fn old_copies_are_not_deleted_after_their_slot_has_returned() {
     use old_copies::Guard::*;
-    let rules = [Floor, FloorIsCurrent, HiddenMeanwhile, LaterSourceKept];
+    let rules = [MinGeneration, MinGenerationIsCurrent, HiddenMeanwhile, LaterSourceKept];
     prove(|without| OldCopies { without }, &rules.map(|rule| (rule, "a disk has the fragment that a row counts on")));
 }
 
@@ -116,7 +116,7 @@ fn slots_move_without_losing_a_fragment() {
         (EndNamesMoves, read),
         (RebuiltAfterSearch, "a settled slot has its fragment, or the row says that it is owed"),
     ];
-    prove(|without| SlotMove { changes: 2, orders: 2, without }, &needed);
+    prove(|without| SlotMove { changes: 2, requests: 2, without }, &needed);
 }
 
 #[test]

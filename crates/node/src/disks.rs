@@ -27,7 +27,7 @@ use plinth_iam::secret::draw;
 use plinth_journal::Host;
 use plinth_local::files;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
-use plinth_protocol::meta::{AdminReply, AdminRequest, DiskDetails, DiskFolder, NodeReason, WipeOrder};
+use plinth_protocol::meta::{AdminReply, AdminRequest, DiskDetails, DiskFolder, NodeReason, WipeRequest};
 use plinth_protocol::storage::DiskStat;
 use plinth_protocol::{DiskId, Failure, FailureKind, Incarnation};
 use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageError, StorageNode};
@@ -104,9 +104,9 @@ pub struct Memory {
     obstacles: Mutex<BTreeMap<PathBuf, Obstacle>>,
     /// Disks of which the cluster needs nothing any more: that they are missing is no news.
     released: Mutex<BTreeSet<DiskId>>,
-    /// Disks that the cluster has given up or retired, whether or not other disks have their places yet.
-    given_up: Mutex<BTreeSet<DiskId>>,
-    /// Held while a disk is added: two orders for one folder must not format it at once.
+    /// Disks that the cluster has declared lost or retired, whether or not other disks have their places yet.
+    declared_lost: Mutex<BTreeSet<DiskId>>,
+    /// Held while a disk is added: two requests for one folder must not format it at once.
     adding: tokio::sync::Mutex<()>,
 }
 
@@ -136,14 +136,14 @@ impl Memory {
     }
 
     fn new(file: PathBuf, disks: Vec<KnownDisk>) -> Memory {
-        let (obstacles, released, given_up) = Default::default();
+        let (obstacles, released, declared_lost) = Default::default();
         Memory {
             file,
             disks: Mutex::new(disks),
             level: 0.into(),
             obstacles,
             released,
-            given_up,
+            declared_lost,
             adding: Default::default(),
         }
     }
@@ -259,10 +259,10 @@ impl Memory {
 
     /// Takes note of which missing disks the cluster still needs.
     fn note_map(&self, map: &ClusterMap) {
-        let is_given_up = |disk: &&DiskRecord| matches!(disk.state, State::Failed | State::Retired);
-        let given_up = || map.disks.iter().filter(is_given_up).map(|disk| disk.disk);
-        *lock(&self.released) = given_up().filter(|disk| map.groups_of(*disk) == 0).collect();
-        *lock(&self.given_up) = given_up().collect();
+        let is_declared_lost = |disk: &&DiskRecord| matches!(disk.state, State::Failed | State::Retired);
+        let declared_lost = || map.disks.iter().filter(is_declared_lost).map(|disk| disk.disk);
+        *lock(&self.released) = declared_lost().filter(|disk| map.groups_of(*disk) == 0).collect();
+        *lock(&self.declared_lost) = declared_lost().collect();
     }
 
     /// Returns what is known here of a disk; none where it is not this node's.
@@ -308,12 +308,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns the order that makes a folder a new disk.
+/// Returns the request that makes a folder a new disk.
 fn add_command(node: &str, path: &Path) -> String {
     format!("plinth disk add {node} {}", path.display())
 }
 
-/// Returns the order that gives a disk up, by its id.
+/// Returns the request that declares a disk lost, by its id.
 fn replace_command(disk: impl std::fmt::Display) -> String {
     format!("plinth disk replace {disk}")
 }
@@ -497,19 +497,19 @@ async fn open_late(storage: &StorageNode, memory: &Memory, node: &str, disk: Dis
 }
 
 /// What the task that reports to the system group is asked for meanwhile.
-pub enum ReportOrder {
+pub enum ReportRequest {
     /// To report all disks now; answered with all that the system group has taken so far.
     Report(oneshot::Sender<BTreeSet<DiskId>>),
     /// To wipe a disk; answered with what was done.
-    Wipe(WipeOrder, oneshot::Sender<Result<String, Failure>>),
+    Wipe(WipeRequest, oneshot::Sender<Result<String, Failure>>),
 }
 
-/// Makes the way on which reports are ordered.
-pub fn report_orders() -> (mpsc::Sender<ReportOrder>, mpsc::Receiver<ReportOrder>) {
+/// Makes the way on which reports are requested.
+pub fn report_requests() -> (mpsc::Sender<ReportRequest>, mpsc::Receiver<ReportRequest>) {
     mpsc::channel(WAITING_MAX)
 }
 
-/// Orders that a storage node carries out for itself.
+/// Requests that a storage node carries out for itself.
 pub struct OwnControl {
     /// The node's disks.
     pub storage: StorageNode,
@@ -520,7 +520,7 @@ pub struct OwnControl {
     /// Its identity.
     pub identity: Identity,
     /// The way to its reports.
-    pub reports: mpsc::Sender<ReportOrder>,
+    pub reports: mpsc::Sender<ReportRequest>,
 }
 
 impl ProcessControl for OwnControl {
@@ -539,10 +539,10 @@ impl ProcessControl for OwnControl {
                     let place = blocking(move || drive::find(&file, &disk.to_string(), &details));
                     return Ok(AdminReply::Place(place.await));
                 }
-                AdminRequest::WipeDisk(order) => {
+                AdminRequest::WipeDisk(request) => {
                     let (reply, wiped) = oneshot::channel();
                     let busy = |_| Failure::new(FailureKind::Busy, "the node waits for the cluster; try again");
-                    reports.try_send(ReportOrder::Wipe(order, reply)).map_err(busy)?;
+                    reports.try_send(ReportRequest::Wipe(request, reply)).map_err(busy)?;
                     let stopped = |_| Failure::new(FailureKind::Unavailable, "the node is stopping");
                     return wiped.await.map_err(stopped)?.map(AdminReply::Done);
                 }
@@ -555,7 +555,7 @@ impl ProcessControl for OwnControl {
             };
             let path = PathBuf::from(folder.path);
             if at(&storage, &path).is_some() {
-                // The disk there may have been given up a moment ago.
+                // The disk there may have been declared lost a moment ago.
                 report_now(&reports).await;
             }
             let disk = add(&storage, &memory, &config, &identity, &path, folder.create).await?;
@@ -573,9 +573,9 @@ impl ProcessControl for OwnControl {
 }
 
 /// Has all disks reported by the newest map; returns those that the system group has taken, if it answers.
-async fn report_now(reports: &mpsc::Sender<ReportOrder>) -> Option<BTreeSet<DiskId>> {
-    let (order, reported) = oneshot::channel();
-    reports.try_send(ReportOrder::Report(order)).ok()?;
+async fn report_now(reports: &mpsc::Sender<ReportRequest>) -> Option<BTreeSet<DiskId>> {
+    let (request, reported) = oneshot::channel();
+    reports.try_send(ReportRequest::Report(request)).ok()?;
     tokio::time::timeout(REPORT_TIME_MAX, reported).await.ok()?.ok()
 }
 
@@ -586,9 +586,10 @@ async fn close_predecessor(storage: &StorageNode, memory: &Memory, path: &Path) 
     let folder = path.to_path_buf();
     let is_blank =
         blocking(move || !files::exists(&folder) || files::list(&folder).is_ok_and(|all| files::is_blank(&all)));
-    let (is_blank, is_given_up) = (is_blank.await, old.fenced.is_some() || lock(&memory.given_up).contains(&old.disk));
+    let (is_blank, is_declared_lost) =
+        (is_blank.await, old.fenced.is_some() || lock(&memory.declared_lost).contains(&old.disk));
     let (path, disk) = (path.display(), old.disk);
-    let text = match (is_blank, is_given_up) {
+    let text = match (is_blank, is_declared_lost) {
         (true, true) => {
             storage.close_disk(disk).await;
             return Ok(());
@@ -714,9 +715,9 @@ mod tests {
 
     #[tokio::test]
     async fn work_that_the_end_of_the_process_cancels_is_no_panic() {
-        let given_up = tokio::spawn(std::future::pending::<()>());
-        given_up.abort();
-        let mut waiting = std::pin::pin!(never_done::<()>(given_up.await.unwrap_err()));
+        let aborted = tokio::spawn(std::future::pending::<()>());
+        aborted.abort();
+        let mut waiting = std::pin::pin!(never_done::<()>(aborted.await.unwrap_err()));
         let polled = std::future::poll_fn(|task| std::task::Poll::Ready(waiting.as_mut().poll(task))).await;
         assert!(polled.is_pending(), "the end of the process is waited for");
     }
@@ -740,7 +741,7 @@ mod tests {
         assert!(files::list(&first).unwrap().is_empty(), "nothing was written where a disk was");
         assert_eq!(memory.missing(&storage).len(), 1);
 
-        // Only an order that names the folder makes it a new disk.
+        // Only a request that names the folder makes it a new disk.
         add(&storage, &memory, &config, &identity, &first, true).await.unwrap();
         assert_eq!(storage.disks().len(), 2);
         assert_eq!(memory.missing(&storage), []);

@@ -14,7 +14,7 @@ use crate::cluster::founding;
 use crate::cluster::voters::Voters;
 use crate::config::inheritance::Inheritance;
 use crate::config::{Config, RoleName, parse_meta_peer};
-use crate::disks::{self, Memory, OwnControl, ReportOrder, Reporter};
+use crate::disks::{self, Memory, OwnControl, ReportRequest, Reporter};
 use crate::iam::issuers::PinnedIssuers;
 use crate::iam::keyring::ClusterKeys;
 use crate::metrics::measure::Measures;
@@ -42,7 +42,7 @@ use tokio::time::Instant;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// Pause before a registration that failed is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// Age of an owed fragment in a demo at which it is filled in: one wants to see it happen.
+/// Age of a missing fragment in a demo at which it is filled in: one wants to see it happen.
 const EMBEDDED_FILL_IN_AFTER: Duration = Duration::from_millis(200);
 /// Pause between two rounds of maintenance in a demo.
 const EMBEDDED_MAINTENANCE_EVERY: Duration = Duration::from_millis(500);
@@ -207,12 +207,12 @@ impl Node {
             node.start_storage().await?;
             node.listen(&credentials).await?;
             node.start_meta(&secrets).await?;
-            let (reports, orders) = disks::report_orders();
+            let (reports, requests) = disks::report_requests();
             if let Some(control) = control.or_else(|| node.own_control(reports)) {
                 let _ = node.service.parts.control.set(control);
             }
             node.watch().await?;
-            node.start_background(secrets, orders);
+            node.start_background(secrets, requests);
             Ok(node)
         })
     }
@@ -258,8 +258,8 @@ impl Node {
         Ok(())
     }
 
-    /// A node outside a demo takes orders for itself: opening another disk.
-    fn own_control(&self, reports: mpsc::Sender<ReportOrder>) -> Option<Arc<dyn ProcessControl>> {
+    /// A node outside a demo takes requests for itself: opening another disk.
+    fn own_control(&self, reports: mpsc::Sender<ReportRequest>) -> Option<Arc<dyn ProcessControl>> {
         let storage = self.service.parts.storage.get()?.clone();
         let (config, identity, memory) = (self.config.clone(), self.identity.clone(), self.disks.clone());
         Some(Arc::new(OwnControl { storage, memory, config, identity, reports }))
@@ -275,7 +275,7 @@ impl Node {
     }
 
     /// Starts what needs the cluster, which may not be there yet: registration, reports, admission.
-    fn start_background(&mut self, secrets: Secrets, orders: mpsc::Receiver<ReportOrder>) {
+    fn start_background(&mut self, secrets: Secrets, requests: mpsc::Receiver<ReportRequest>) {
         let config = client_config(self.identity.node, &self.voters.bootstrap(&self.config.cluster.meta), None);
         let (link, service, stop) = (self.link.clone(), self.service.clone(), self.stop.subscribe());
         let (measures, memory, voters) = (self.measures.clone(), self.disks.clone(), self.voters.clone());
@@ -312,7 +312,7 @@ impl Node {
                     let watching =
                         disks::Watch { client: client.clone(), storage: storage.clone(), node }.run(stop.clone());
                     let reporter = Reporter { client, storage, memory, node, name };
-                    tokio::join!(remembering, watching, reporter.run(orders, stop));
+                    tokio::join!(remembering, watching, reporter.run(requests, stop));
                 }
                 None => drop(remembering.await),
             }

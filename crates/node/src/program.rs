@@ -117,7 +117,7 @@ impl Launch {
         let version = version.and_then(|answer| Version::deserialize(answer).map_err(|error| error.to_string()));
         let obstacle = match &version {
             Err(why) => Some(why.clone()),
-            // It does not know the question, and is never started by order.
+            // It does not know the question, and is never started on request.
             Ok(staged) if staged.feature_level < Feature::ManagedUpgrades.level() => None,
             Ok(_) => {
                 let words = ["config", "check", "--offline", "--config"].map(OsStr::new);

@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub enum Ending {
     /// By a signal: the process ends.
     Signal,
-    /// By an operator's order: the process goes on with the program that is installed.
+    /// By an operator's request: the process goes on with the program that is installed.
     Restart,
 }
 
@@ -31,7 +31,7 @@ async fn feed_watchdog() {
     }
 }
 
-/// Runs a node until SIGTERM, Ctrl-C or an order to restart.
+/// Runs a node until SIGTERM, Ctrl-C or a request to restart.
 pub async fn run(config: Config, env: Env, launch: Launch) -> Result<Ending, Error> {
     let listen = |kind| signal(kind).map_err(|error| Error::new(ErrorCode::Start, error.to_string()));
     let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);

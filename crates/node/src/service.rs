@@ -78,7 +78,7 @@ pub struct Parts {
     pub registry: OnceLock<WeakRegistry>,
     /// How its process was started, if it has one of its own.
     pub launch: OnceLock<crate::program::Launch>,
-    /// Tells the process of an order to restart.
+    /// Tells the process of a request to restart.
     pub restart: tokio::sync::Notify,
     disk_reports: DiskReports,
     repair: RepairService,
@@ -121,7 +121,7 @@ impl Service for NodeService {
         match method {
             Method::Storage => StorageRequest::decode(header).map_or(0, of_disk),
             Method::Repair => match RepairRequest::decode(header) {
-                Ok(RepairRequest::Ticketed(asked)) => of_disk(asked.request),
+                Ok(RepairRequest::WithToken(asked)) => of_disk(asked.request),
                 _ => 0,
             },
             _ => 0,
@@ -202,9 +202,9 @@ impl Parts {
 
     async fn operate(&self, request: AdminRequest, deadline: Instant) -> Result<Response, Failure> {
         let reply = match request {
-            AdminRequest::CertifyOperator(order) => {
+            AdminRequest::CertifyOperator(request) => {
                 let admission = started(&self.admission, "admission")?;
-                AdminReply::Certificate(admission.certify_operator(&order, deadline).await?)
+                AdminReply::Certificate(admission.certify_operator(&request, deadline).await?)
             }
             AdminRequest::Inspect(question) => return Box::pin(self.inspect(question)).await,
             AdminRequest::NoteCommand(command) => {

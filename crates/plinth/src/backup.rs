@@ -2,12 +2,12 @@
 //! repositories.
 
 mod abandon;
+pub mod agent;
 mod copies;
 mod create;
-pub mod domain;
 mod drill;
 mod init;
-mod look;
+mod inspection;
 mod removal;
 mod restore;
 pub mod settings;
@@ -16,8 +16,8 @@ mod work;
 use crate::grants;
 use crate::operator::{OutputFormat, Report};
 use crate::profile::Choice;
+use agent::{Agent, AgentArgs};
 use clap::{Args, Subcommand};
-use domain::{Domain, DomainArgs};
 use plinth_backup::repository::BackupId;
 use plinth_node::admin::error::{Error, ErrorCode};
 
@@ -25,7 +25,7 @@ use plinth_node::admin::error::{Error, ErrorCode};
 #[derive(Debug, Args)]
 pub struct BackupArgs {
     #[command(flatten)]
-    domain: DomainArgs,
+    agent: AgentArgs,
     #[command(subcommand)]
     command: BackupCommand,
 }
@@ -66,7 +66,7 @@ enum BackupCommand {
     /// Damaged packs are put in quarantine: later backups and copies store their blobs again.
     ///
     /// Example: plinth backup verify --repository vault
-    Verify(look::VerifyArgs),
+    Verify(inspection::VerifyArgs),
     /// Restores a bucket, some of its keys, an account or the cluster, to any time that a backup covers.
     ///
     /// The backup is checked before the target is touched. After a failure the same command resumes. Exit 9: something was
@@ -103,7 +103,7 @@ pub struct Global {
 
 /// Carries out a command.
 pub async fn run(args: BackupArgs, global: Global, environment: &[(String, String)]) -> Result<Report, Error> {
-    let domain = || Domain::load(&args.domain, environment);
+    let agent = || Agent::load(&args.agent, environment);
     let profile = || match global.choice.demo {
         true => Err(Error::new(ErrorCode::FixedInDemo, "a demo's storage nodes can't be reached from outside")),
         false => global.choice.file(),
@@ -112,17 +112,17 @@ pub async fn run(args: BackupArgs, global: Global, environment: &[(String, Strin
         BackupCommand::Grant(grant) => grants::grant(&profile()?, grant).await,
         BackupCommand::Revoke(revoke) => grants::revoke(&profile()?, revoke).await,
         BackupCommand::Abandon(abandon) => abandon::run(&profile()?, abandon).await,
-        BackupCommand::Create(create) => create::create(&domain()?, create).await,
-        BackupCommand::Schedule(schedule) => create::schedule(&domain()?, schedule, global.output).await,
-        BackupCommand::Init(init) => init::run(&args.domain, init, environment).await,
-        BackupCommand::List => look::list(&domain()?).await,
-        BackupCommand::Show { id } => look::show(&domain()?, *id).await,
-        BackupCommand::Verify(verify) => look::verify(&args.domain, verify, environment).await,
-        BackupCommand::Restore(restore) => Box::pin(restore::run(&domain()?, restore)).await,
-        BackupCommand::Drill(drill) => Box::pin(drill::run(&domain()?, drill)).await,
-        BackupCommand::Copy(copy) => copies::copy(&domain()?, copy).await,
-        BackupCommand::Copies(copies) => copies::catalogue(&domain()?, copies).await,
-        BackupCommand::Prune(prune) => removal::prune(&domain()?, prune).await,
-        BackupCommand::Forget(forget) => removal::forget(&domain()?, forget).await,
+        BackupCommand::Create(create) => create::create(&agent()?, create).await,
+        BackupCommand::Schedule(schedule) => create::schedule(&agent()?, schedule, global.output).await,
+        BackupCommand::Init(init) => init::run(&args.agent, init, environment).await,
+        BackupCommand::List => inspection::list(&agent()?).await,
+        BackupCommand::Show { id } => inspection::show(&agent()?, *id).await,
+        BackupCommand::Verify(verify) => inspection::verify(&args.agent, verify, environment).await,
+        BackupCommand::Restore(restore) => Box::pin(restore::run(&agent()?, restore)).await,
+        BackupCommand::Drill(drill) => Box::pin(drill::run(&agent()?, drill)).await,
+        BackupCommand::Copy(copy) => copies::copy(&agent()?, copy).await,
+        BackupCommand::Copies(copies) => copies::catalogue(&agent()?, copies).await,
+        BackupCommand::Prune(prune) => removal::prune(&agent()?, prune).await,
+        BackupCommand::Forget(forget) => removal::forget(&agent()?, forget).await,
     }
 }

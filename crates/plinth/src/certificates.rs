@@ -71,8 +71,8 @@ pub async fn issue(
     let key = NodeKey::generate().map_err(failed)?;
     let (key_file, chain_file) = (format!("{role}.key"), format!("{role}.crt"));
     let role = Some(role).filter(|role| role.is_granted());
-    let order = CertifyOperator { name: name.to_string(), csr: key.request_pem().map_err(failed)?, days, role };
-    let chain = crate::operator::certificates::certify_operator(operator, order).await?;
+    let request = CertifyOperator { name: name.to_string(), csr: key.request_pem().map_err(failed)?, days, role };
+    let chain = crate::operator::certificates::certify_operator(operator, request).await?;
     let certificate = NodeCertificate::load(&chain, &key.key_pem()).map_err(failed)?;
     files::make_folder(folder).map_err(|error| file_error(folder, error))?;
     let write = |file: &str, content: &[u8], secret: bool| {

@@ -286,7 +286,7 @@ fn operate(command: Command, choice: &Choice, output: OutputFormat, change: Opti
     }
 }
 
-/// Runs a node. After an order to restart, the process becomes the program that is installed, and keeps its id.
+/// Runs a node. After a request to restart, the process becomes the program that is installed, and keeps its id.
 fn serve(file: &Path) -> Result<(), Error> {
     let (config, launch) = (load(file)?, Launch::own(file).map_err(|error| file_error(file, error))?);
     process::keep_files_private();

@@ -34,7 +34,7 @@ fn ask(program: &str, words: &[&str]) -> Result<(i32, String), Error> {
 }
 
 /// As [`ask`], for a program that must succeed.
-fn order(program: &str, words: &[&str]) -> Result<String, Error> {
+fn run_program(program: &str, words: &[&str]) -> Result<String, Error> {
     match ask(program, words)? {
         (0, text) => Ok(text),
         (_, text) => Err(Error::new(ErrorCode::NotLaidOut, format!("{program} {}: {text}", words.join(" ")))),
@@ -88,8 +88,8 @@ pub fn run(args: &PrepareArgs) -> Result<Report, Error> {
             }
         }
     }
-    order("chown", &["--no-dereference", "--", &format!("{owner}:"), path])?;
-    order("chmod", &["700", path])?;
+    run_program("chown", &["--no-dereference", "--", &format!("{owner}:"), path])?;
+    run_program("chmod", &["700", path])?;
     let text = format!("{path} is ready. If its node runs already: plinth disk add NODE {path}");
     Ok(Report::done("DiskPrepared", value, text))
 }
@@ -184,11 +184,11 @@ impl Drive {
     /// Formats the drive, enters it into the table of file systems, and mounts it. Returns its UUID.
     fn format(&self, folder: &str, fstab: &Path) -> Result<String, Error> {
         // The folders on the way must be open to the node's user.
-        order("install", &["--directory", "--mode=755", folder])?;
+        run_program("install", &["--directory", "--mode=755", folder])?;
         // Without -f: it refuses a signature that has appeared since the check.
-        order("mkfs.xfs", &["-q", "-L", "plinth", &self.device])?;
-        let uuid = order("blkid", &["--probe", "--match-tag", "UUID", "--output", "value", &self.device])?;
-        order("mount", &["--types", "xfs", "--options", MOUNT_OPTIONS, &self.device, folder])?;
+        run_program("mkfs.xfs", &["-q", "-L", "plinth", &self.device])?;
+        let uuid = run_program("blkid", &["--probe", "--match-tag", "UUID", "--output", "value", &self.device])?;
+        run_program("mount", &["--types", "xfs", "--options", MOUNT_OPTIONS, &self.device, folder])?;
         // A node must not start before its drives are mounted, and must start without one that is dead.
         let node = folder.strip_prefix("/srv/plinth/").and_then(|rest| Some(rest.split_once('/')?.0));
         let before = node.map(|node| format!(",x-systemd.before=plinth@{node}.service")).unwrap_or_default();

@@ -69,7 +69,7 @@ impl JobKind {
         (self as u8) < 16
     }
 
-    /// Returns whether gateways order one each day.
+    /// Returns whether gateways request one each day.
     pub fn is_daily(self) -> bool {
         matches!(self, JobKind::Lifecycle | JobKind::Inventory)
     }

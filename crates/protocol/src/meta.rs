@@ -16,7 +16,7 @@ use crate::iam::{Actor, DirectoryPage};
 use crate::ids::*;
 pub use crate::jobs::*;
 use crate::object::{BucketRow, ObjectBody, ObjectRow, PartRow, UploadRow};
-use crate::repair::{JobTicket, RepairsPage, RepairsQuery};
+use crate::repair::{RepairToken, RepairsPage, RepairsQuery};
 use crate::rpc::Failure;
 use crate::storage::DiskStat;
 use crate::stripe::{Owner, StripeRef};
@@ -116,7 +116,7 @@ choice! {
         /// How many of the items that a command names it has changed.
         111 => Changed(u64),
         /// The fencing number of a new repair token.
-        130 => Ticket(u64),
+        130 => Token(u64),
         150 => Plan(Box<PlanAnswer>),
         /// A read is held for so many milliseconds.
         160 => Held(u64),
@@ -309,7 +309,7 @@ choice! {
         /// A disk's last start and change of state, which are not in the map.
         120 => Disk(DiskId),
         /// The last repair token of a worker.
-        130 => Ticket(NodeId),
+        130 => Token(NodeId),
         /// Of an object shard: stripes with fragments to be written, by their remaining redundancy.
         131 => Repairs(RepairsQuery),
         /// The stripes with damage records, after a row key; answered as `Stripes`.
@@ -487,7 +487,7 @@ choice! {
         98 => Certificates(CertificateList),
         99 => Jobs(JobList),
         120 => Disk(DiskHistory),
-        130 => Ticket(JobTicket),
+        130 => Token(RepairToken),
         131 => Repairs(RepairsPage),
         140 => MapChanges(Box<MapPage>),
         150 => Plans(PlanList),
@@ -503,7 +503,7 @@ choice! {
         270 => Queues(crate::events::QueuesPage),
         271 => Events(crate::events::EventsPage),
         300 => KekRing(crate::keys::encryption::KekRing),
-        301 => Kek(crate::keys::encryption::KekLoan),
+        301 => Kek(crate::keys::encryption::KekLease),
         312 => KekRings(crate::keys::rotation::RingsPage),
         313 => Destructions(crate::keys::destruction::Destructions),
         314 => Shreds(crate::keys::destruction::ShredsPage),
@@ -762,7 +762,7 @@ choice! {
         8 => Report(Epoch),
         /// Plans placement as requested, and commits any change; the leader of the system group answers
         /// `LayoutOutcome`. Supersedes `RebuildPlacement`, which equals this with all defaults.
-        16 => ApplyLayout(LayoutOrder),
+        16 => ApplyLayout(LayoutRequest),
         /// Opens one more disk folder on a running storage node, and creates the folder only on request. Supersedes
         /// `AddDisk`, which creates none.
         17 => AddDiskFolder(DiskFolder),
@@ -770,7 +770,7 @@ choice! {
         /// system group answers.
         18 => ReplaceDisk(String),
         /// Drains disks, so that they can be removed. The leader of the system group answers.
-        19 => Drain(DrainOrder),
+        19 => Drain(DrainRequest),
         /// Takes back a disk that was declared lost or is being drained, by its name. The leader of the system group
         /// answers.
         20 => ReturnDisk(String),
@@ -778,19 +778,19 @@ choice! {
         21 => RemoveNode(String),
         /// Moves data from disks with more than their share of the placement groups to disks with less. The leader of
         /// the system group answers.
-        22 => Rebalance(RebalanceOrder),
+        22 => Rebalance(RebalanceRequest),
         /// Certifies an operator.
         32 => CertifyOperator(CertifyOperator),
         /// Asks for a disk's details. The disk's own node answers, or a demo's process.
         40 => DescribeDisk(DiskId),
         /// Destroys the contents of a disk that the cluster no longer needs. The disk's own node answers.
-        41 => WipeDisk(WipeOrder),
+        41 => WipeDisk(WipeRequest),
         /// Makes a layout plan and keeps it. The leader of the system group answers this and the next one with `Plan`.
-        150 => MakePlan(PlanOrder),
+        150 => MakePlan(PlanRequest),
         /// Applies a layout plan.
         151 => ApplyPlan(PlanApproval),
         /// Retires a disk whose data is no longer needed. The leader of the system group answers.
-        170 => RetireDisk(RetireOrder),
+        170 => RetireDisk(RetireRequest),
         /// Which device a disk is. The disk's own node answers.
         171 => LocateDisk(DiskId),
         172 => ReplaceUnneeded(crate::repair::damage::ReplaceUnneeded),
@@ -799,7 +799,7 @@ choice! {
         /// Demo only: the findings of the scrubs of all nodes of the process.
         181 => ScrubOfDemo,
         /// Demo only: damages stored bytes.
-        182 => Corrupt(crate::repair::scrub::CorruptOrder),
+        182 => Corrupt(crate::repair::scrub::CorruptRequest),
         /// Makes a metadata node test the KMS provider that wraps new KEK versions.
         312 => ProbeKms,
         /// Gives a KEK a new version, under the provider that is configured now. The leader of the system group answers.
@@ -865,7 +865,7 @@ record! {
 
 record! {
     /// A disk whose content is to be destroyed.
-    pub struct WipeOrder {
+    pub struct WipeRequest {
         1 => disk: DiskId,
         /// Only report what would be destroyed.
         2 => dry_run: bool,
@@ -884,7 +884,7 @@ record! {
 
 record! {
     /// Disks that are to be emptied.
-    pub struct DrainOrder {
+    pub struct DrainRequest {
         /// Names of disks, or of nodes for all disks that they have.
         1 => names: Vec<String>,
         /// Only report what would be done.
@@ -894,7 +894,7 @@ record! {
 
 record! {
     /// A request to move data to disks with less than their share.
-    pub struct RebalanceOrder {
+    pub struct RebalanceRequest {
         /// Only report what would be done.
         1 => dry_run: bool,
     }
@@ -903,7 +903,7 @@ record! {
 record! {
     /// An operator's request to lay out the placement groups. By default the code stays, unless failure domains were
     /// added.
-    pub struct LayoutOrder {
+    pub struct LayoutRequest {
         /// This code instead of the one that the cluster would choose.
         1 => code: Option<crate::stripe::Code>,
         /// Leave out disks that are down or on nodes that are down; otherwise they keep their place.

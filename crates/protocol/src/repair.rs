@@ -1,4 +1,4 @@
-//! The messages of repair: the query for the most endangered stripes, the repair tokens (`ticket` in the code) of
+//! The messages of repair: the query for the most endangered stripes, the repair tokens of
 //! storage nodes, and the calls by which these nodes rebuild fragments.
 //!
 //! A gateway asks the node that has a fragment's disk to rebuild the fragment. That node, the *worker*, reads from
@@ -16,13 +16,13 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// How long a repair token is valid, in milliseconds of the system group's time.
-pub const TICKET_MS: u64 = 15_000;
+pub const TOKEN_MS: u64 = 15_000;
 /// Most stripes that one repair token names.
-pub const TICKET_STRIPES_MAX: usize = 256;
+pub const TOKEN_STRIPES_MAX: usize = 256;
 
 numbered! {
     /// The action that a repair token allows on the disks of other nodes.
-    pub enum TicketAction {
+    pub enum TokenAction {
         /// Reading frames.
         Read = 1,
     }
@@ -30,21 +30,21 @@ numbered! {
 
 record! {
     /// The scope of a repair token: its gateway, worker, action and stripes.
-    pub struct TicketScope {
+    pub struct TokenScope {
         /// The gateway that directs the worker. No other gateway gets a token for the worker while this one is valid.
         1 => gateway: NodeId,
         2 => worker: NodeId,
-        3 => action: TicketAction,
-        /// At most [`TICKET_STRIPES_MAX`] in all. The worker must have a disk in each of the placement groups.
+        3 => action: TokenAction,
+        /// At most [`TOKEN_STRIPES_MAX`] in all. The worker must have a disk in each of the placement groups.
         4 => stripes: BTreeMap<PgId, Vec<StripeId>>,
     }
 }
 
-impl TicketScope {
+impl TokenScope {
     /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         let count: usize = self.stripes.values().map(|stripes| stripes.len().max(1)).sum();
-        if count <= TICKET_STRIPES_MAX { Ok(()) } else { Err(WireError::OutOfRange("stripes")) }
+        if count <= TOKEN_STRIPES_MAX { Ok(()) } else { Err(WireError::OutOfRange("stripes")) }
     }
 
     /// Returns whether the token names a stripe.
@@ -56,12 +56,12 @@ impl TicketScope {
 record! {
     /// A worker's repair token, as the system group stores it. Workers present only its number, so they can't change
     /// the rest.
-    pub struct JobTicket {
+    pub struct RepairToken {
         /// The fencing number: a worker's next token has a higher one, and ends this one.
         1 => fence: u64,
         /// When it expires, in the time of the system group.
         2 => until: HybridTime,
-        3 => scope: TicketScope,
+        3 => scope: TokenScope,
     }
 }
 
@@ -71,7 +71,7 @@ choice! {
         /// From a gateway to a worker; answered with [`Rebuilt`].
         1 => Rebuild(RebuildFragment),
         /// From a worker to another node; answered as the request inside.
-        2 => Ticketed(TicketedRequest),
+        2 => WithToken(RequestWithToken),
     }
 }
 
@@ -94,7 +94,7 @@ record! {
 
 record! {
     /// A worker's request to a disk of another node.
-    pub struct TicketedRequest {
+    pub struct RequestWithToken {
         /// The fencing number of the worker's repair token.
         1 => fence: u64,
         2 => request: StorageRequest,
@@ -122,7 +122,7 @@ record! {
 
 record! {
     /// A fragment that is damaged or absent although its row lists it as stored.
-    pub struct OweDamaged {
+    pub struct MarkMissing {
         1 => owner: Owner,
         /// The stripe as it was read. Nothing is recorded if the row has it in another generation by now.
         2 => stripe: StripeRef,

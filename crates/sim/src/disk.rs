@@ -1,12 +1,12 @@
 //! Simulated disks, with latency and faults. Their contents survive a crash of their machine.
 
-use crate::trace::Trace;
+use crate::run_log::Trace;
 use plinth_journal::sim::{SeededRng, SimFaults};
 use plinth_journal::{
     Action, Area, Completion, Disk, Disks, JournalError, Operation, Recovery, SegmentIndex, SimDisk, Waker,
 };
 use plinth_meta::{Files, SimFiles};
-use plinth_storage::{Answer, Engine, EngineOptions, Opened, Place, Ticket};
+use plinth_storage::{Answer, Engine, EngineOptions, Opened, Place, Responder};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -244,10 +244,10 @@ fn describe(action: &Action) -> String {
 /// An engine that was started on a copy of a disk, to see what that holds.
 pub type Recovered = Opened<Unasked, SimDisk>;
 
-/// The ticket of an engine that nobody asks anything.
+/// The responder of an engine that nobody asks anything.
 pub struct Unasked;
 
-impl Ticket for Unasked {
+impl Responder for Unasked {
     fn is_cancelled(&self) -> bool {
         true
     }

@@ -5,7 +5,7 @@ use crate::replica::Replica;
 use crate::{Shape, World};
 use plinth_journal::sim::SeededRng;
 use plinth_protocol::NodeId;
-use plinth_protocol::meta::{AdminRequest, DrainOrder, PlanOrder, RebalanceOrder};
+use plinth_protocol::meta::{AdminRequest, DrainRequest, PlanRequest, RebalanceRequest};
 use plinth_protocol::stripe::Code;
 use plinth_transport::Fault as Passing;
 use std::fmt;
@@ -209,17 +209,17 @@ impl World {
             Fault::SickDisk(node, ailment) => self.machines[&node].disks.set_ailment(Some(ailment)),
             Fault::LostDisk(node) => self.crash(node),
             Fault::Repack(code) => {
-                self.order(AdminRequest::MakePlan(PlanOrder {
+                self.request(AdminRequest::MakePlan(PlanRequest {
                     code: Some(code),
                     repack: true,
-                    ..PlanOrder::default()
+                    ..PlanRequest::default()
                 }));
             }
             Fault::BitRot(node) => self.rot(node),
-            Fault::Rebalance(_) => self.order(AdminRequest::Rebalance(RebalanceOrder { dry_run: false })),
+            Fault::Rebalance(_) => self.request(AdminRequest::Rebalance(RebalanceRequest { dry_run: false })),
             Fault::Drain(node) => {
                 let names = vec![self.name(node)];
-                self.order(AdminRequest::Drain(DrainOrder { names, dry_run: false }));
+                self.request(AdminRequest::Drain(DrainRequest { names, dry_run: false }));
             }
         }
     }
@@ -248,7 +248,7 @@ impl World {
         }
     }
 
-    /// Damages a node's fragments of the stripes that owe nothing: these bear one more fault beside it.
+    /// Damages a node's fragments of the stripes that lack none: these bear one more fault beside it.
     fn rot(&mut self, node: NodeId) {
         let Ok(disk) = self.disk_after_power_cut(node) else { return };
         let foremost = self.foremost();

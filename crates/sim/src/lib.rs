@@ -10,8 +10,10 @@
 //!
 //! Development only: nothing that ships depends on it.
 
+mod bandwidth;
 mod census;
 mod cluster;
+mod computer;
 mod coverage;
 mod disk;
 mod executor;
@@ -19,27 +21,25 @@ mod fault;
 mod follow;
 mod invariant;
 mod kms;
-mod line;
-mod machine;
 mod mailbox;
 mod node;
-mod plan;
 mod recorder;
 mod replica;
 mod rows;
+mod run_log;
+mod run_plan;
 mod subject;
-mod trace;
 mod workload;
 mod world;
 
+pub use bandwidth::Line;
 pub use cluster::{Cluster, Shape};
 pub use coverage::Coverage;
 pub use disk::{Ailment, SimDisks, Speed};
 pub use executor::Inline;
 pub use fault::{Event, Fault, FaultKind};
 pub use kms::MemoryKms;
-pub use line::Line;
-pub use plan::{Plan, RUN, Run};
-pub use trace::Trace;
+pub use run_log::Trace;
+pub use run_plan::{Plan, RUN, Run};
 pub use workload::Workload;
 pub use world::{Weather, World};

@@ -43,7 +43,7 @@ pub(crate) struct Place {
 /// A running node.
 pub(crate) struct Node {
     pub(crate) service: NodeService,
-    /// Learns the cluster's map: a disk takes no orders before its node knows it.
+    /// Learns the cluster's map: a disk takes no requests before its node knows it.
     learning: Option<JoinHandle<()>>,
 }
 

@@ -1,7 +1,7 @@
 //! A client in a simulated run, which sends requests and records them with their responses for the history check.
 
 use crate::invariant::v06_write_quorum::Durability;
-use crate::trace::Trace;
+use crate::run_log::Trace;
 use data_encoding::HEXLOWER;
 use md5::{Digest, Md5};
 use plinth_client::{Client, DataKey};

@@ -6,7 +6,7 @@ use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, StripeId, WriterId};
 use plinth_state::store::row_keys;
-use plinth_state::store::rows::{AppliedRow, DeferredDelete, OwedFragments, ShardRow};
+use plinth_state::store::rows::{AppliedRow, DeferredDelete, MissingFragments, ShardRow};
 use plinth_state::store::{DumpedRow, dump};
 use plinth_state::{Cursor, Family, KeyRange, MemoryStore, Store, View};
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,7 +63,8 @@ impl Replica {
         rows::records(&self.rows, Family::Registry, &range).into_iter().map(|(_, group)| group).collect()
     }
 
-    /// Returns whether the rows say what stripes owe since so many moves of slots; other groups than shards have none.
+    /// Returns whether the rows name the fragments that stripes lack since so many moves of slots; other groups than
+    /// shards have none.
     pub(crate) fn has_learned(&self, moves: u64) -> bool {
         let row: Option<ShardRow> = self.row(Family::State, row_keys::SHARD);
         self.group == GROUP_SYSTEM
@@ -80,8 +81,8 @@ impl Replica {
         self.family(Family::Deletes).into_iter().collect()
     }
 
-    /// Returns the stripes that owe fragments.
-    pub(crate) fn owed(&self) -> Vec<OwedFragments> {
+    /// Returns the stripes that lack fragments.
+    pub(crate) fn degraded(&self) -> Vec<MissingFragments> {
         self.family(Family::FillIns).into_iter().map(|(_, row)| row).collect()
     }
 }

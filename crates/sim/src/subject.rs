@@ -13,8 +13,8 @@ pub(crate) fn subject(method: Method, header: &[u8]) -> String {
     let told = match method {
         Method::Storage => StorageRequest::decode(header).map(|request| of_storage(&request.action)),
         Method::Repair => RepairRequest::decode(header).map(|request| match request {
-            RepairRequest::Rebuild(order) => format!("Rebuild {}", order.header.fragment),
-            RepairRequest::Ticketed(asked) => of_storage(&asked.request.action),
+            RepairRequest::Rebuild(request) => format!("Rebuild {}", request.header.fragment),
+            RepairRequest::WithToken(asked) => of_storage(&asked.request.action),
         }),
         Method::Meta => MetaRequest::decode(header).map(|request| of_meta(&request)),
         Method::Admin => AdminRequest::decode(header).map(|request| variant(&request)),

@@ -5,12 +5,12 @@
 //! everything in it; the machine's disks and files keep what was durable, and any part of the rest.
 
 use crate::cluster::{CLIENT_NODE, Shape, found};
+use crate::computer::{FOLDER, Machine};
 use crate::disk::{Recovered, Speed};
-use crate::machine::{FOLDER, Machine};
 use crate::mailbox::Mailbox;
 use crate::node::{Node, Place, client_config, disk_folder, identity};
+use crate::run_log::Trace;
 use crate::subject::subject;
-use crate::trace::Trace;
 use plinth_client::{Client, ClientConfig};
 use plinth_jobs::{Maintenance, RepackWorker, Runner};
 use plinth_journal::JournalError;
@@ -40,12 +40,12 @@ const START_AGAIN_AFTER: Duration = Duration::from_secs(1);
 const START_MS: u64 = 1_800_000_000_000;
 /// Longest time that one run may take; none comes near it.
 const RUN_MAX: Duration = Duration::from_secs(24 * 3600);
-/// The operator who gives orders.
+/// The operator who sends requests.
 const OPERATOR_NODE: NodeId = NodeId(101);
-/// How long a leader may take to carry out an order.
-const ORDER_TIME_MAX: Duration = Duration::from_secs(20);
+/// How long a leader may take to carry out a request.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
 /// Pause before the next metadata node is asked.
-const ORDER_PAUSE: Duration = Duration::from_millis(200);
+const REQUEST_PAUSE: Duration = Duration::from_millis(200);
 /// The host that does the background work, as gateways do.
 const JOBS_HOST: &str = "jobs";
 /// How often most clients ask for the cluster map: so seldom that they work with old ones.
@@ -72,7 +72,7 @@ fn limits() -> MetaLimits {
         snapshot_chunk_bytes: 4 << 10,
         suspect_ms: 1_500,
         down_ms: 4_000,
-        give_up_ms: 60_000,
+        lost_after_ms: 60_000,
         writer_age_ms: 25_000,
         retention_ms: RETENTION.as_millis() as u64,
         ..MetaLimits::default()
@@ -88,11 +88,11 @@ async fn connect(config: ClientConfig, link: Arc<dyn Link>) -> Client {
     }
 }
 
-/// Gives an order to one node, and applies the plan that comes of it.
+/// Sends a request to one node, and applies the plan that comes of it.
 async fn carry_out(link: &dyn Link, peer: &Peer, request: &AdminRequest) -> Result<(), plinth_protocol::Failure> {
     let ask = |request: &AdminRequest| {
         let header = request.to_bytes();
-        link.call(peer, Call { method: Method::Admin, header, payload: Vec::new(), deadline: ORDER_TIME_MAX })
+        link.call(peer, Call { method: Method::Admin, header, payload: Vec::new(), deadline: REQUEST_TIME_MAX })
     };
     if let AdminReply::Plan(answer) = AdminReply::decode(&ask(request).await?.header)?
         && answer.changed
@@ -118,7 +118,7 @@ struct Sky {
     rng: SeededRng,
     /// Nodes whose messages wait, each until when.
     held: BTreeMap<NodeId, u64>,
-    lines: crate::line::Lines,
+    lines: crate::bandwidth::Lines,
     /// What nodes were told to delete since somebody last asked.
     deletes: Vec<(NodeId, FragmentId)>,
 }
@@ -448,9 +448,9 @@ impl World {
         }));
     }
 
-    /// Has an operator order something of the cluster, again and again until a leader has done it. A plan that is
-    /// ordered is applied, too.
-    pub fn order(&mut self, request: AdminRequest) {
+    /// Has an operator request something of the cluster, again and again until a leader has done it. A plan that is
+    /// requested is applied, too.
+    pub fn request(&mut self, request: AdminRequest) {
         let (map, network, trace) = (self.map.clone(), self.network.clone(), self.trace.clone());
         let operator = self.operator();
         self.clients.push(Box::pin(async move {
@@ -461,7 +461,7 @@ impl World {
                     Ok(_) => break,
                     Err(failure) => trace.note(format_args!("order not carried out: {failure}")),
                 }
-                tokio::time::sleep(ORDER_PAUSE).await;
+                tokio::time::sleep(REQUEST_PAUSE).await;
             }
             Ok(())
         }));

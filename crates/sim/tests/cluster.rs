@@ -12,7 +12,7 @@ use plinth_transport::Fault;
 use std::time::Duration;
 use tokio::time::Instant;
 
-async fn owed(client: &Client) -> usize {
+async fn lacking(client: &Client) -> usize {
     let query = Query::FillIns(DueQuery { before: HybridTime(u64::MAX), after: None, limit: 1000, age_ms: None });
     match client.query(GroupId(1), query, deadline()).await.unwrap() {
         Reply::FillIns(page) => page.rows.len(),
@@ -59,11 +59,11 @@ async fn a_stripe_written_without_a_node_is_filled_in_when_it_returns() {
     let node = cluster.nodes_with(Role::Storage)[2];
     cluster.stop_node(node).await;
     put(&client, bucket, "short", &content(1, 3 << 20)).await;
-    assert!(owed(&client).await > 0, "one of five fragments is owed");
+    assert!(lacking(&client).await > 0, "one of five fragments is owed");
     assert!(get(&client, bucket, "short").await.unwrap() == content(1, 3 << 20));
     cluster.start_node(node).await;
     let until = deadline();
-    while owed(&client).await > 0 {
+    while lacking(&client).await > 0 {
         Maintenance::run_once(&client).await;
         assert!(Instant::now() < until, "owed fragments are filled in");
     }

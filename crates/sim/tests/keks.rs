@@ -5,7 +5,7 @@ use crate::objects::{PATIENCE, content, deadline};
 use plinth_client::{Client, DataKey, KEK_DESTROYED, Kek, Protection, Storing};
 use plinth_keys::queries;
 use plinth_protocol::bucket::{BucketChange, Versioning};
-use plinth_protocol::keys::destruction::{LiftVeto, OrderShred, ShredRow, ShredState, Veto};
+use plinth_protocol::keys::destruction::{LiftVeto, ShredRow, ShredState, StartShred, Veto};
 use plinth_protocol::keys::encryption::{KekRing, KekScope, KmsChoice};
 use plinth_protocol::keys::rotation::{KeyTarget, RekeyCursor};
 use plinth_protocol::meta::*;
@@ -203,7 +203,7 @@ impl Test {
         assert!(matches!(self.commit(bucket, "a", ObjectCommand::ChangeObject(change)).await, Outcome::Object(_)));
     }
 
-    async fn order(&self, command: impl Into<Command>) -> JobId {
+    async fn request(&self, command: impl Into<Command>) -> JobId {
         match self.operator.mutate(GROUP_SYSTEM, command.into(), None, deadline()).await.unwrap() {
             Outcome::Job(job) => job.id,
             Outcome::Done => JobId(0),
@@ -213,23 +213,31 @@ impl Test {
 
     async fn rekey(&self, target: KeyTarget) -> JobId {
         let (by, reason, cursor) = (String::new(), String::new(), Some(RekeyCursor::new(target, 0).to_bytes()));
-        self.order(JobCommand::CreateJob(CreateJob { kind: JobKind::Rekey, by, reason, idle_ms: None, cursor })).await
+        self.request(JobCommand::CreateJob(CreateJob { kind: JobKind::Rekey, by, reason, idle_ms: None, cursor })).await
     }
 
     async fn shred(&self, buckets: Vec<BucketId>) -> JobId {
         let (account, by, reason) = ("root".into(), "mai".into(), "a test".into());
-        self.order(KeyCommand::OrderShred(OrderShred { account, bucket: None, buckets, is_erasure: true, by, reason }))
-            .await
+        self.request(KeyCommand::StartShred(StartShred {
+            account,
+            bucket: None,
+            buckets,
+            is_erasure: true,
+            by,
+            reason,
+        }))
+        .await
     }
 
     async fn veto(&self) {
         let placed = JobChange { by: "backup".into(), at: HybridTime(0), reason: String::new() };
         let (name, digest) = ("v".into(), plinth_iam::secret::sha256(&SECRET));
-        self.order(KeyCommand::PlaceVeto(Veto { name, target: KeyTarget::All, digest, placed, until_ms: None })).await;
+        self.request(KeyCommand::PlaceVeto(Veto { name, target: KeyTarget::All, digest, placed, until_ms: None }))
+            .await;
     }
 
     async fn lift(&self) {
-        self.order(KeyCommand::LiftVeto(LiftVeto { name: "v".into(), secret: SECRET.into() })).await;
+        self.request(KeyCommand::LiftVeto(LiftVeto { name: "v".into(), secret: SECRET.into() })).await;
     }
 
     async fn ended(&self, id: JobId) -> JobRow {

@@ -12,5 +12,5 @@ mod objects;
 mod pull;
 mod s3;
 mod swarm;
-mod tickets;
+mod tokens;
 mod world;

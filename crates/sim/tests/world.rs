@@ -3,7 +3,7 @@
 use crate::objects::{bucket, commit, content, deadline, get, put};
 use plinth_client::Client;
 use plinth_protocol::meta::{
-    AdminRequest, DrainOrder, JobKind, JobState, JobsQuery, PlanOrder, Query, RebalanceOrder, Reply, ShardStat,
+    AdminRequest, DrainRequest, JobKind, JobState, JobsQuery, PlanRequest, Query, RebalanceRequest, Reply, ShardStat,
     StripeHolder, StripesQuery,
 };
 use plinth_protocol::object::Body;
@@ -47,8 +47,8 @@ pub async fn shard_stat(client: &Client) -> ShardStat {
     }
 }
 
-/// Waits until slots have moved, and the shard counts the wanted number of stripes that owe fragments.
-async fn await_owed(client: &Client, wanted: u64) {
+/// Waits until slots have moved, and the shard counts the wanted number of stripes that lack fragments.
+async fn await_degraded(client: &Client, wanted: u64) {
     loop {
         let (stat, moves) = (shard_stat(client).await, client.map().slot_moves());
         if moves > 0 && stat.moves == Some(moves) && stat.fill_ins == wanted {
@@ -78,13 +78,13 @@ fn what_a_lost_disk_held_is_rebuilt_on_others() {
     let held = held.get();
     assert!(held > 0);
     world.crash(lost);
-    // Nothing is rebuilt until what is owed has been counted.
+    // Nothing is rebuilt until the missing fragments have been counted.
     let gateway = world.nodes_with(Role::Gateway)[0];
     world.crash(gateway);
-    world.client(async move |client| await_owed(&client, held).await);
+    world.client(async move |client| await_degraded(&client, held).await);
     assert!(world.run(Duration::from_secs(120)), "each of its {held} fragments is owed");
     world.restart(gateway);
-    world.client(async |client| await_owed(&client, 0).await);
+    world.client(async |client| await_degraded(&client, 0).await);
     assert!(world.run(Duration::from_secs(60)), "all is rebuilt");
     // Each group has five of the five disks left: two more may go.
     storages[1..3].iter().for_each(|node| world.crash(*node));
@@ -130,7 +130,7 @@ fn a_repack_passes_a_lost_object_over_and_names_it() {
     });
     assert!(world.run(Duration::from_secs(60)), "the client is done");
     let code = Code::new(4, 2);
-    world.order(AdminRequest::MakePlan(PlanOrder { code: Some(code), repack: true, ..PlanOrder::default() }));
+    world.request(AdminRequest::MakePlan(PlanRequest { code: Some(code), repack: true, ..PlanRequest::default() }));
     world.client(async move |client| {
         let result = await_job(&client, JobKind::Repack, JobState::Failed).await.unwrap();
         assert!(result.contains("a lost one"), "{result}");
@@ -154,7 +154,7 @@ fn a_repack_outlasts_crashes_and_gains_the_space_of_the_new_code() {
     });
     assert!(world.run(Duration::from_secs(60)), "the client is done");
     let code = Code::new(4, 2);
-    world.order(AdminRequest::MakePlan(PlanOrder { code: Some(code), repack: true, ..PlanOrder::default() }));
+    world.request(AdminRequest::MakePlan(PlanRequest { code: Some(code), repack: true, ..PlanRequest::default() }));
     world.client(async |client| drop(await_job(&client, JobKind::Repack, JobState::Running).await));
     assert!(world.run(Duration::from_secs(60)), "the job begins");
     let storages = world.nodes_with(Role::Storage);
@@ -201,15 +201,15 @@ fn data_moves_back_to_a_disk_that_has_given_it_away() {
     });
     assert!(world.run(Duration::from_secs(60)), "the client is done");
     let name = name.borrow().clone();
-    let rebalance = || AdminRequest::Rebalance(RebalanceOrder { dry_run: false });
-    // An order is repeated until it is carried out: the next one waits for the end of the moves before.
+    let rebalance = || AdminRequest::Rebalance(RebalanceRequest { dry_run: false });
+    // A request is repeated until it is carried out: the next one waits for the end of the moves before.
     for request in [
-        AdminRequest::Drain(DrainOrder { names: vec![name.clone()], dry_run: false }),
+        AdminRequest::Drain(DrainRequest { names: vec![name.clone()], dry_run: false }),
         AdminRequest::ReturnDisk(name),
         rebalance(),
         rebalance(),
     ] {
-        world.order(request.clone());
+        world.request(request.clone());
         assert!(world.run(Duration::from_secs(300)), "{request:?} is carried out");
     }
     // Three disks are left to most groups, and the one that everything has come back to is among them.

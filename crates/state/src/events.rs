@@ -143,18 +143,18 @@ impl<V: View> Apply<'_, V> {
         Ok(row.record)
     }
 
-    pub(crate) fn change_queue(&mut self, request: RequestId, order: &ChangeQueue) -> Result<Outcome, StateError> {
-        if let QueueChange::Test(bucket) = &order.change {
-            decided!(self.check_room(&order.queue));
+    pub(crate) fn change_queue(&mut self, request: RequestId, command: &ChangeQueue) -> Result<Outcome, StateError> {
+        if let QueueChange::Test(bucket) = &command.change {
+            decided!(self.check_room(&command.queue));
             let event = Event { request, ..bare_event(EventKind::Test, self.now, bucket) };
-            return Ok(Outcome::Queue(Box::new(self.enqueue(order.queue.clone(), event)?)));
+            return Ok(Outcome::Queue(Box::new(self.enqueue(command.queue.clone(), event)?)));
         }
-        let key = name_key(QUEUE, &order.queue);
+        let key = name_key(QUEUE, &command.queue);
         let Some(mut row) = self.read_kept::<QueueRow>(Family::Outbox, &key)? else {
-            return Ok(refuse(RefusalKind::NoSuchQueue, format!("there are no events for {}", order.queue.target)));
+            return Ok(refuse(RefusalKind::NoSuchQueue, format!("there are no events for {}", command.queue.target)));
         };
         let queue = &mut row.record;
-        match &order.change {
+        match &command.change {
             QueueChange::Lease(take) if queue.is_free(take.node, self.now) => {
                 let until = self.now.after(QUEUE_LEASE_MS);
                 queue.lease = Some(QueueLease { node: take.node, fence: self.index, until });

@@ -22,7 +22,7 @@ use crate::store::rows::{Kept, NodeRow};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     ANY_ORPHANS, ControlJob, CreateJob, FINISHED_JOBS_MAX, JOB_ID_FIRST, JobChange, JobEnd, JobKind, JobLease, JobList,
-    JobOrder, JobRate, JobRow, JobState, JobsQuery, LeaseJob, Outcome, RefusalKind, ReportJob, ReportRekey,
+    JobRate, JobRequest, JobRow, JobState, JobsQuery, LeaseJob, Outcome, RefusalKind, ReportJob, ReportRekey,
 };
 use plinth_protocol::{JobId, NodeId};
 
@@ -186,22 +186,22 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::Invalid, text));
         }
         let change = JobChange { by: control.by.clone(), at: self.now, reason: control.reason.clone() };
-        let state = match control.order {
-            JobOrder::Pause => JobState::Paused,
-            JobOrder::Resume if job.state != JobState::Paused => job.state,
-            JobOrder::Resume if job.kind.is_standing() || job.lease.is_some() => JobState::Running,
-            JobOrder::Resume => JobState::Queued,
-            JobOrder::Cancel if job.kind.is_standing() => {
+        let state = match control.request {
+            JobRequest::Pause => JobState::Paused,
+            JobRequest::Resume if job.state != JobState::Paused => job.state,
+            JobRequest::Resume if job.kind.is_standing() || job.lease.is_some() => JobState::Running,
+            JobRequest::Resume => JobState::Queued,
+            JobRequest::Cancel if job.kind.is_standing() => {
                 let text = format!("{} is standing work: it can be paused, not cancelled", job.kind);
                 return Ok(refuse(RefusalKind::Invalid, text));
             }
-            JobOrder::Cancel => JobState::Cancelled,
-            JobOrder::Throttle(_) if !matches!(job.kind, JobKind::Repair | JobKind::Repack) => {
+            JobRequest::Cancel => JobState::Cancelled,
+            JobRequest::Throttle(_) if !matches!(job.kind, JobKind::Repair | JobKind::Repack) => {
                 let text =
                     format!("{} has no rate of its own; repair has one, which holds for relocation, too", job.kind);
                 return Ok(refuse(RefusalKind::Invalid, text));
             }
-            JobOrder::Throttle(rate) => {
+            JobRequest::Throttle(rate) => {
                 job.rate = rate.map(|bytes| JobRate { bytes, set: change.clone() });
                 job.state
             }

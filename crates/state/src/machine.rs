@@ -325,7 +325,7 @@ impl<S: Store> Reader<S> {
         Ok(shard.and_then(|shard| shard.settled))
     }
 
-    /// Removes from `rebuilt` the slots in which a stripe of this shard owes a fragment, or may owe one.
+    /// Removes from `rebuilt` the slots in which a stripe of this shard lacks a fragment, or may lack one.
     pub fn keep_rebuilt(&self, rebuilt: &mut crate::repair::rebuilt::Rebuilt) -> Result<(), StateError> {
         rebuilt.check_shard(&self.store.view())
     }

@@ -36,7 +36,7 @@ pub enum Family {
     Parts = 4,
     /// Stripes to be destroyed, oldest first.
     Deletes = 5,
-    /// Stripes that owe fragments.
+    /// Stripes that lack fragments.
     FillIns = 6,
     /// Events, and the queues in which they wait.
     Outbox = 7,

@@ -32,7 +32,7 @@ pub use admission::FRAGMENT_BYTES_MAX;
 pub use dead::DeadRecord;
 pub use engine::{
     Answer, Command, DiskCheck, DiskPart, DiskProblem, Engine, EngineOptions, Opened, PROBLEMS_TOLD_MAX,
-    RecoveryReport, Request, ScannedDisk, Ticket, check_disk, scan_disk,
+    RecoveryReport, Request, Responder, ScannedDisk, check_disk, scan_disk,
 };
 pub use error::StorageError;
 pub use index::{IndexEntry, Place, SEGMENT_BYTES_MAX};

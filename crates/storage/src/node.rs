@@ -3,14 +3,14 @@
 //! A request costs one message to its disk's thread and one reply. A request names a disk and its incarnation; a
 //! mismatch is refused before the request reaches a thread.
 
-use crate::engine::{Answer, Command, Engine, EngineOptions, Opened, RecoveryReport, Request, Ticket};
+use crate::engine::{Answer, Command, Engine, EngineOptions, Opened, RecoveryReport, Request, Responder};
 use crate::error::StorageError;
 use crate::index::SEGMENT_BYTES_MAX;
 use crate::stats::{DiskStats, DiskStatsSnapshot};
 use bytes::Bytes;
 use plinth_env::Ended;
 use plinth_env::{InjectedFault, injected};
-use plinth_journal::driver::{QueueBounds, SendRefused, spawn};
+use plinth_journal::event_loop::{QueueBounds, SendRefused, spawn};
 use plinth_journal::{DiskIdentity, Format, Handle, Host, JournalError, Recovery};
 use plinth_memory::budget::{Budget, Permit};
 use plinth_memory::buffer::into_aligned;
@@ -68,7 +68,7 @@ impl StorageConfig {
     }
 }
 
-/// What a fresh disk shall be. Ids and stamp are the caller's chance.
+/// What a fresh disk shall be. Ids and stamp are drawn by the caller.
 #[derive(Clone, Debug)]
 pub struct FormatConfig {
     /// The disk's folder: empty, or absent.
@@ -118,7 +118,7 @@ struct Caller {
     permit: Permit,
 }
 
-impl Ticket for Caller {
+impl Responder for Caller {
     fn is_cancelled(&self) -> bool {
         self.sender.is_closed()
     }
@@ -292,7 +292,7 @@ impl StorageNode {
             payload: into_aligned(payload),
             arrived: Instant::now().into_std(),
             deadline: deadline.into_std(),
-            ticket: Caller { sender, permit },
+            responder: Caller { sender, permit },
         };
         match port.handle.send(Command::Serve(request), bytes) {
             Ok(()) => {}

@@ -7,13 +7,13 @@
 //! Nothing here touches a file: everything goes in and out as PEM text. Text that holds a private
 //! key is wiped when it is dropped.
 
-use crate::call::Identity;
 use crate::certificate::{
     CLOCK_SKEW_MAX, CertificateFacts, Fingerprint, operator_common_name, parse_certificates, refuse, refuse_x509,
     subject, verify_signed_by,
 };
 use crate::error::TransportError;
 use crate::name::NodeName;
+use crate::rpc::Identity;
 use plinth_wire::{ClusterId, Incarnation, NodeId, Role};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,

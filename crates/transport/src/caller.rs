@@ -3,13 +3,13 @@
 //! Callers put requests into a queue that is bounded in bytes and wait in a slot each. One task, the
 //! driver, moves the queue into the socket and answers into the slots; no other task is needed.
 
-use crate::call::{Allowed, Call, Identity, Reply};
 use crate::certificate::CertificateFacts;
 use crate::channel::{Channel, OUTPUT_BYTES_MAX};
 use crate::counters::Counters;
 use crate::error::TransportError;
 use crate::framing::{Frame, FrameError, FrameHead, FrameKind, OutFrame};
 use crate::heartbeat::{Heartbeat, PING_INTERVAL};
+use crate::rpc::{Allowed, Call, Identity, Reply};
 use crate::slots::{CallId, Outcome, Slots};
 use bytes::Bytes;
 use plinth_wire::wire::Wire;

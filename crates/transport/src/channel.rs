@@ -7,7 +7,7 @@
 
 use crate::error::TransportError;
 use crate::framing::{Bounds, Decoder, Frame, OutFrame, PREFIX_BYTES};
-use crate::session::{Output, Progress, RECORD_PLAINTEXT_MAX, Session};
+use crate::tls_session::{Output, Progress, RECORD_PLAINTEXT_MAX, Session};
 use bytes::{Buf, Bytes};
 use plinth_memory::pool::BufferPool;
 use rustls::pki_types::CertificateDer;

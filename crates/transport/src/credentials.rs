@@ -6,11 +6,11 @@
 //! only ask to join the cluster.
 
 use crate::authority::{NODE_VALIDITY_MAX, NodeCertificate};
-use crate::call::Identity;
 use crate::certificate::{CertificateFacts, Fingerprint, parse_certificates};
 use crate::cryptography::{SCHEMES, provider};
 use crate::error::TransportError;
 use crate::name::NodeName;
+use crate::rpc::Identity;
 use plinth_wire::{ClusterId, Incarnation, NodeId, Role};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;

@@ -16,7 +16,6 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod authority;
-mod call;
 mod caller;
 pub mod certificate;
 mod channel;
@@ -31,14 +30,14 @@ mod link;
 mod local;
 mod name;
 mod plain_http;
+mod rpc;
 mod server;
 mod serving;
-mod session;
 mod slots;
+mod tls_session;
 pub mod trace;
 
 pub use authority::{Authority, NodeCertificate, NodeKey};
-pub use call::{Allowed, BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Request, Response, Service};
 pub use certificate::{CertificateFacts, Fingerprint};
 pub use counters::{DURATION_BOUNDS_US, MethodSnapshot, PeerSnapshot, Snapshot};
 pub use credentials::Credentials;
@@ -50,4 +49,5 @@ pub use link::{TlsLink, call_joining};
 pub use local::{Fault, Judge, LocalLink, LocalNetwork, Passage};
 pub use name::NodeName;
 pub use plain_http::refuse_plain_http;
+pub use rpc::{Allowed, BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Request, Response, Service};
 pub use server::{BYTES_IN_FLIGHT_MAX, Server, ServerConfig, UNAUTHENTICATED_MAX};

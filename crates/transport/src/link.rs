@@ -8,7 +8,6 @@
 //! ([`Link::learn_address`]) from the configuration and from the peer itself. The answering node must prove its
 //! identity, so a wrong address costs only one attempt.
 
-use crate::call::{Allowed, BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Service, check_bounds};
 use crate::caller::{Connection, Driver, REQUEST_BYTES, Standing, WaitingBytes, decode_goodbye};
 use crate::certificate::Fingerprint;
 use crate::channel::Channel;
@@ -17,7 +16,8 @@ use crate::credentials::{Credentials, joining_config, lifetime, name_of, peer_fa
 use crate::error::TransportError;
 use crate::framing::{Bounds, FrameKind, HELLO_VERSION, Hello, Lane, OutFrame};
 use crate::local::serve_in_process;
-use crate::session::Session;
+use crate::rpc::{Allowed, BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Service, check_bounds};
+use crate::tls_session::Session;
 use plinth_env::Backoff;
 use plinth_memory::pool::BufferPool;
 use plinth_wire::wire::Wire;
@@ -278,7 +278,7 @@ impl TlsLink {
 
 impl Link for TlsLink {
     fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<Reply, Failure>> {
-        crate::call::spanned(peer, call.method, self.deliver(peer, call))
+        crate::rpc::spanned(peer, call.method, self.deliver(peer, call))
     }
 
     fn learn_address(&self, node: NodeId, address: &str) {

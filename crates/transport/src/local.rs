@@ -5,7 +5,7 @@
 //! between a call that certainly did not begin and one that may have. Faults are set per ordered pair of nodes, or
 //! decided call by call by a callback with its own seeded rng.
 
-use crate::call::{
+use crate::rpc::{
     BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Request, Service, check_bounds, join_aligned,
 };
 use bytes::Bytes;
@@ -207,7 +207,7 @@ impl LocalLink {
 
 impl Link for LocalLink {
     fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<Reply, Failure>> {
-        crate::call::spanned(peer, call.method, self.deliver(peer, call))
+        crate::rpc::spanned(peer, call.method, self.deliver(peer, call))
     }
 }
 

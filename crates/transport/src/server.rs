@@ -5,7 +5,6 @@
 //! as [`plinth_wire::Role::Joining`], with small limits and for a short time. All other callers are rejected before
 //! any request is read.
 
-use crate::call::{Allowed, Identity, Service};
 use crate::certificate::CertificateFacts;
 use crate::channel::Channel;
 use crate::counters::{Counters, Snapshot};
@@ -13,8 +12,9 @@ use crate::credentials::{Credentials, lifetime, peer_facts, peer_name};
 use crate::error::TransportError;
 use crate::framing::{Bounds, FrameKind, HELLO_VERSION, Hello, Lane, OutFrame};
 use crate::gate::{HandshakeGate, Pass};
+use crate::rpc::{Allowed, Identity, Service};
 use crate::serving::{Serving, Shared, Terms};
-use crate::session::Session;
+use crate::tls_session::Session;
 use plinth_memory::budget::Budget;
 use plinth_memory::pool::BufferPool;
 use plinth_wire::wire::Wire;

@@ -4,13 +4,13 @@
 //! Every other future gets a task, which the driver aborts when the caller cancels or the connection ends. While too
 //! many bytes are in flight the driver does not read, so that the caller's own queue fills and its calls wait there.
 
-use crate::call::{Allowed, Identity, Request, Response, Service, check_bounds};
 use crate::certificate::CertificateFacts;
 use crate::channel::Channel;
 use crate::counters::{Counters, PeerCounters};
 use crate::error::TransportError;
 use crate::framing::{Frame, FrameError, FrameHead, FrameKind, Lane, OutFrame};
 use crate::heartbeat::Heartbeat;
+use crate::rpc::{Allowed, Identity, Request, Response, Service, check_bounds};
 use plinth_memory::budget::Budget;
 use plinth_wire::{Failure, FailureKind, Method};
 use std::collections::{HashMap, VecDeque};

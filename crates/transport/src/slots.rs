@@ -3,7 +3,7 @@
 //! A slot is reused as soon as its call ends. The slot's generation, the upper half of the request id, identifies a
 //! late reply to an earlier call.
 
-use crate::call::Reply;
+use crate::rpc::Reply;
 use plinth_wire::Failure;
 use std::task::Waker;
 

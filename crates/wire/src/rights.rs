@@ -10,7 +10,7 @@ impl StorageAction {
     ///
     /// Gateways manage fragments: they write, read and delete them according to the metadata, and list them for a
     /// census. A storage node reaches its own disks without a call, and has no access to another node's. Repair does
-    /// not widen these rights: a worker reads under a `JobTicket`.
+    /// not widen these rights: a worker reads under a `RepairToken`.
     pub const fn callers(&self) -> &'static [Role] {
         match self {
             StorageAction::Read(_) => &[Role::Gateway, Role::Backup],

@@ -82,9 +82,9 @@ impl Method {
         match self {
             Method::Raft => &[Role::Meta],
             Method::Meta => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin, Role::Backup, Role::Restore],
-            // What a role may order is a table of its own: `StorageAction::callers`.
+            // What a role may request is a table of its own: `StorageAction::callers`.
             Method::Storage => &[Role::Gateway, Role::Backup, Role::Restore],
-            // The role admits a storage node to nothing: its ticket does.
+            // The role admits a storage node to nothing: its repair token does.
             Method::Repair => &[Role::Gateway, Role::Storage],
             Method::Admin => &[Role::Admin],
             Method::Join => &[Role::Joining],

@@ -3,7 +3,7 @@
 
 use super::outcome::{Progress, PullError};
 use crate::contents::{BlobId, Contents, KekName, StripeName};
-use crate::named::{Named, RowReader, WrappedDek};
+use crate::referenced::{Named, RowReader, WrappedDek};
 use crate::repository::{KekOwner, Manifest, RepositoryError, Writer};
 use plinth_client::{CheckedStripe, Client, DataKey, StripeKey};
 use plinth_iam::kms::SecretKey;
@@ -50,7 +50,7 @@ struct Read {
     stripe: Result<Option<CheckedStripe>, Failure>,
 }
 
-/// Returns whether waiting would not help a read that has failed so: every disk has answered, or was given up.
+/// Returns whether waiting would not help a read that has failed so: every disk has answered, or was declared lost.
 fn is_lost(map: &ClusterMap, stripe: &StripeRef, failure: &Failure) -> bool {
     let is_settled = |disk| {
         map.disk(disk).is_none_or(|disk| match disk.state {
@@ -66,7 +66,7 @@ fn is_lost(map: &ClusterMap, stripe: &StripeRef, failure: &Failure) -> bool {
 /// Returns the payload of a stripe; nothing if it is lost.
 async fn read(client: Client, stripe: StripeRef, key: Option<StripeKey>) -> Result<Option<CheckedStripe>, Failure> {
     let (deadline, mut was_lost) = (Instant::now() + RETRY_TIME_MAX, false);
-    // The reference may be old: what was owed or away then may be in its place by now.
+    // The reference may be old: a fragment that was missing or away then may be in its place by now.
     let healed = StripeRef { missing: None, away: None, ..stripe.clone() };
     loop {
         let failure = match client.read_stripe_checked(&stripe, key.as_ref()).await {

@@ -1,13 +1,13 @@
 //! An open repository (`Repository`): reads and extends its chain, keeps a local note of the newest link seen, and
 //! manages its packs and their object locks.
 
+use super::blob_table::Table;
 use super::chain::{self, BackupId, CHAIN, Chain, Link, State, Step, Successor, Summary};
 use super::error::{Damage, Problem, RepositoryError, Result, judged};
 use super::keys::{Keys, PublicKey, from_hex};
 use super::manifest::{self, MANIFESTS, Manifest};
 use super::pack::{self, PACKS, Pack, PackId};
 use super::signed;
-use super::table::Table;
 use super::target::{Listing, REQUESTS_MAX, Stored, Target, first_sound, gather};
 use bytes::Bytes;
 use plinth_env::WallClock;

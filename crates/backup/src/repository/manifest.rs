@@ -1,11 +1,11 @@
 //! The manifest of a backup. `manifests/NUMBER-RANDOM` is a signed file with a `ManifestFile`; the number is that of the link
 //! for which it was written.
 
+use super::blob_table::Selection;
 use super::chain::{BackupId, Summary};
 use super::error::{Damage, Result};
 use super::keys::{Keys, PublicKey, from_hex};
 use super::signed::{self, NO_RECORD, SEAL_FAILS};
-use super::table::Selection;
 use super::target::{Listing, Stored, Target, first_sound};
 use crate::contents::Contents;
 use bytes::Bytes;

@@ -4,12 +4,12 @@
 //! ones at the copies, and condemns the unused packs. Only condemned packs are removed, so a kill or a race at any step
 //! loses nothing.
 
+use super::blob_table::{Selection, Table};
 use super::chain::{self, BackupId, Chain, State, Step, Summary};
 use super::error::{RepositoryError, Result};
 use super::handle::{Repository, TRIES_MAX, contended};
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
 use super::pack::{self, PACKS, Pack, PackId};
-use super::table::{Selection, Table};
 use super::target::{DRAFTS, REQUESTS_MAX, Removal, Stored, gather};
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_remote::date_text;

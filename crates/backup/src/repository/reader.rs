@@ -1,12 +1,12 @@
 //! Reads the blobs of a backup. A large blob is read by its range. Where small blobs are requested close together, a
 //! whole window of their pack is read, and the next window is read ahead.
 
+use super::blob_table::Table;
 use super::chain::BackupId;
 use super::error::{RepositoryError, Result};
 use super::handle::{Repository, TRIES_MAX, contended, held};
 use super::manifest::Manifest;
 use super::pack::{BlobKey, PACKS, Pack, PackId, blob_text, key_of};
-use super::table::Table;
 use crate::contents::{BlobId, KekName};
 use bytes::Bytes;
 use plinth_iam::kms::SecretKey;

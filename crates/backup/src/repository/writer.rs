@@ -1,5 +1,6 @@
 //! Writes a backup: collects blobs into packs, uploads several packs at once, and publishes them with a commit.
 
+use super::blob_table::Table;
 use super::chain::{BackupId, Chain, State, Step, Summary};
 use super::error::{RepositoryError, Result, judged};
 use super::handle::{Repository, TRIES_MAX, contended, held};
@@ -7,7 +8,6 @@ use super::keks::{KekOwner, prefix_of};
 use super::keys::SEAL_BYTES;
 use super::manifest::{self, Manifest};
 use super::pack::{self, BLOB_BYTES_MAX, BlobKey, OpenPack, SLOTS_MAX, blob_text, is_content, key_of};
-use super::table::Table;
 use super::target::Stored;
 use crate::contents::{BlobId, Contents, KekName, StripeName};
 use bytes::Bytes;

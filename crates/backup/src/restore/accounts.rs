@@ -3,10 +3,10 @@
 //! The keys that sign sessions stay the target's own, so no session of the source works in another cluster.
 
 use super::check::LOST_NAMES_MAX;
-use super::order::Scope;
 use super::prepared::{AccountPlan, Restore};
+use super::request::Scope;
 use super::source::as_loss;
-use super::target::{ask, unexpected};
+use super::target_cluster::{ask, unexpected};
 use crate::restore_error::{RestoreError, Result, damaged, failed};
 use plinth_iam::secret::WrappingKey;
 use plinth_protocol::iam::secrets::split_version;
@@ -59,7 +59,7 @@ impl Restore {
         while let Some(after) = next {
             next = handle_page(&mut living, ask(&self.target, GROUP_SYSTEM, Query::Directory(after)).await?)?;
         }
-        let (scope, mut accesses) = (self.order.scope.clone(), Vec::new());
+        let (scope, mut accesses) = (self.request.scope.clone(), Vec::new());
         for ((name, ..), entity) in &old {
             match (entity, &scope) {
                 (Entity::Bucket(access), _) => accesses.push(access.clone()),
@@ -81,7 +81,7 @@ impl Restore {
 
     async fn plan_account(&mut self, name: &str, row: &AccountRow, old: &Entities, living: &Entities) -> Result<()> {
         let mut plan = AccountPlan { name: name.into(), row: row.clone(), entities: Vec::new(), newer: Vec::new() };
-        let is_alone = matches!(self.order.scope, Scope::Account(_));
+        let is_alone = matches!(self.request.scope, Scope::Account(_));
         match living.get(&(name.into(), EntityKind::Account, String::new())) {
             Some(Entity::Account(AccountRow { state: AccountState::Closed, .. })) if is_alone => {
                 let text = format!("the account {name} was deleted, and its name is not used again");
@@ -120,7 +120,7 @@ impl Restore {
             }
             plan.entities.push(entity);
         }
-        if is_alone && !self.order.keeps_new && self.order.confirm.as_deref() == Some(name) {
+        if is_alone && !self.request.keeps_new && self.request.confirm.as_deref() == Some(name) {
             let had: BTreeSet<_> = of_account(old, name).map(|(key, _)| (key.kind, key.name)).collect();
             let has = of_account(living, name).map(|(key, _)| (key.kind, key.name));
             plan.newer = has.filter(|key| !had.contains(key)).map(Edit::Remove).collect();

@@ -1,10 +1,10 @@
 //! Restores buckets and their configuration. Settings that protect or describe objects are written before the objects,
 //! and rules that act on objects are written last.
 
-use super::order::Scope;
 use super::plan::bucket_ids;
 use super::prepared::{BucketPlan, Restore};
-use super::target::{accepted, unexpected};
+use super::request::Scope;
+use super::target_cluster::{accepted, unexpected};
 use crate::restore_error::{Result, failed};
 use plinth_client::for_root_alone;
 use plinth_protocol::FailureKind;
@@ -24,13 +24,13 @@ fn is_passive(kind: DocumentKind) -> bool {
 impl Restore {
     /// Returns whether the bucket gets the policy and all rules of the backup.
     fn configures(&self, plan: &BucketPlan) -> bool {
-        let is_whole = !matches!(self.order.scope, Scope::Bucket { keys: Some(_), .. });
+        let is_whole = !matches!(self.request.scope, Scope::Bucket { keys: Some(_), .. });
         !plan.is_copy() && (is_whole || !plan.is_over)
     }
 
     /// Returns whether the bucket is its source for those outside: the targets of events, and other locations.
     fn takes_place(&self, plan: &BucketPlan) -> bool {
-        !plan.is_copy() && self.order.scope != (Scope::Cluster { is_beside: true })
+        !plan.is_copy() && self.request.scope != (Scope::Cluster { is_beside: true })
     }
 
     /// Returns the bucket that takes the objects.
@@ -95,7 +95,7 @@ impl Restore {
 
     /// Gives a bucket the rest of its configuration. Versioning and object lock of a living one stay as they are.
     pub(super) async fn finish_bucket(&self, plan: &BucketPlan) -> Result<()> {
-        if !self.configures(plan) || self.order.sample_seed.is_some() {
+        if !self.configures(plan) || self.request.sample_seed.is_some() {
             return Ok(());
         }
         let bucket = self.target.bucket_now(&plan.name).await?.ok_or_else(unexpected)?;

@@ -5,8 +5,8 @@
 //! its stripes are read and verified too. The check cannot rule out that the repository is damaged, or fails,
 //! afterwards.
 
-use super::order::Count;
 use super::prepared::Restore;
+use super::request::Count;
 use super::source::{Sample, Selection, Source, as_loss};
 use crate::contents::BlobId;
 use crate::replay::Version;
@@ -89,7 +89,7 @@ impl Restore {
             plan.lost.get_or_init(|| Arc::new(lost));
             objects.push(tally.objects.get());
         }
-        if let Some(seed) = self.order.sample_seed {
+        if let Some(seed) = self.request.sample_seed {
             let of = objects.iter().sum::<u64>().max(1);
             let (wanted, mut first) = (SAMPLE_MIN.max(of.div_ceil(SAMPLE_ONE_IN)).min(of), seed % of);
             for (plan, count) in self.buckets.iter_mut().zip(objects) {
@@ -101,7 +101,7 @@ impl Restore {
     }
 
     async fn check_bucket(&self, selection: &Selection) -> Result<Arc<Tally>> {
-        let (tally, reads) = (Arc::<Tally>::default(), self.order.reads_first && !self.order.only_lost);
+        let (tally, reads) = (Arc::<Tally>::default(), self.request.reads_first && !self.request.only_lost);
         let check = |batch: Vec<Version>| {
             let (source, tally, progress) = (self.source.clone(), tally.clone(), self.progress.clone());
             async move {

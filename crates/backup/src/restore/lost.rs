@@ -5,10 +5,10 @@
 //! now. That is harmless if its disks are only offline, since the row has the same bytes either way.
 
 use super::check::LOST_NAMES_MAX;
-use super::order::Progress;
 use super::prepared::{BucketPlan, Restore};
+use super::request::Progress;
 use super::source::{Source, as_loss};
-use super::target::{ask, commit, decided, unexpected, with_tries};
+use super::target_cluster::{ask, commit, decided, unexpected, with_tries};
 use crate::replay::Version;
 use crate::restore_error::{RestoreError, Result, failed};
 use futures_util::{StreamExt, TryStreamExt, stream};

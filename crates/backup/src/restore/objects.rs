@@ -3,11 +3,11 @@
 //!
 //! A version's time determines its position in its key's history, so batches may be committed in any order.
 
-use super::order::{Count, Progress};
 use super::plan::derived_id;
 use super::prepared::{BucketPlan, Restore};
+use super::request::{Count, Progress};
 use super::source::Source;
-use super::target::{TRIES_MAX, ask, commit, decided, unexpected, with_tries};
+use super::target_cluster::{TRIES_MAX, ask, commit, decided, unexpected, with_tries};
 use crate::replay::Version;
 use crate::restore_error::{Result, failed};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -72,7 +72,7 @@ impl Restore {
             lost,
         });
         self.source.each_batch(&plan.selection, |batch| copier.clone().copy(batch)).await?;
-        match over.filter(|_| !self.order.keeps_new) {
+        match over.filter(|_| !self.request.keeps_new) {
             Some(before) => copier.remove_newer(plan, before).await,
             None => Ok(()),
         }

@@ -2,10 +2,10 @@
 
 use super::deletion::{before_deletion, before_namesake};
 use super::left_out::deleted_before;
-use super::order::{Forecast, Order, Progress, Scope, When};
 use super::prepared::{BucketPlan, Restore};
+use super::request::{Forecast, Progress, RestoreRequest, Scope, When};
 use super::source::{Selection, Source};
-use super::target::{ask, unexpected};
+use super::target_cluster::{ask, unexpected};
 use crate::replay::{Keys, Replayed, Scratch, choose};
 use crate::repository::{Manifest, Repository};
 use crate::restore_error::{RestoreError, Result, failed};
@@ -53,7 +53,7 @@ fn subject(scope: &Scope) -> String {
 }
 
 /// Returns the id of a restore. It tells how the time was named, since `now` means another one after the next backup.
-fn order_id(backup: &Manifest, scope: &Scope, when: When) -> u128 {
+fn request_id(backup: &Manifest, scope: &Scope, when: When) -> u128 {
     let time = match when {
         When::Unsaid | When::At(_) => "",
         When::Latest => " to now",
@@ -68,8 +68,12 @@ fn order_id(backup: &Manifest, scope: &Scope, when: When) -> u128 {
     derived_id(&[&cluster, subject.as_bytes(), prefix.as_bytes(), &[is_exact.into()], name, owner])
 }
 
-async fn time_of(repository: &Repository, backups: &[Manifest], order: &Order) -> Result<Option<HybridTime>> {
-    let (name, keys) = match (order.when, &order.scope) {
+async fn time_of(
+    repository: &Repository,
+    backups: &[Manifest],
+    request: &RestoreRequest,
+) -> Result<Option<HybridTime>> {
+    let (name, keys) = match (request.when, &request.scope) {
         (When::At(at), _) => return Ok(Some(at)),
         (When::Unsaid | When::BeforeDeletes, Scope::Bucket { name, keys, .. }) => {
             (name, keys.clone().unwrap_or_default())
@@ -105,22 +109,22 @@ fn needed_keys(scope: &Scope, bucket: &BucketRow) -> Option<Keys> {
     }
 }
 
-/// Replays the time that an order means.
+/// Replays the time that a request means.
 async fn replay(
     repository: &Repository,
     backups: &[Manifest],
     scratch: &Scratch,
-    order: &Order,
+    request: &RestoreRequest,
 ) -> Result<(Manifest, HybridTime, Source)> {
-    let mut at = if order.when == When::Unsaid { None } else { time_of(repository, backups, order).await? };
+    let mut at = if request.when == When::Unsaid { None } else { time_of(repository, backups, request).await? };
     loop {
         let (backup, time) = choose(backups, at)?;
         let reader = repository.reader(backup).await?;
-        let rows = Replayed::load(&reader, backup, time, scratch, &|row| needed_keys(&order.scope, row)).await?;
-        if at.is_some() || order.when != When::Unsaid || !is_gone(&rows, &order.scope)? {
-            return Ok((backup.clone(), time, Source::new(rows, reader, order.bytes_per_s)));
+        let rows = Replayed::load(&reader, backup, time, scratch, &|row| needed_keys(&request.scope, row)).await?;
+        if at.is_some() || request.when != When::Unsaid || !is_gone(&rows, &request.scope)? {
+            return Ok((backup.clone(), time, Source::new(rows, reader, request.bytes_per_s)));
         }
-        at = time_of(repository, backups, order).await?;
+        at = time_of(repository, backups, request).await?;
     }
 }
 
@@ -128,28 +132,28 @@ pub(super) async fn plan(
     repository: &Repository,
     target: &Client,
     scratch: &Scratch,
-    mut order: Order,
+    mut request: RestoreRequest,
     progress: Arc<Progress>,
 ) -> Result<Restore> {
     if !target.map().has(Feature::Backups) {
         return Err(failed(FailureKind::Conflict, "the target keeps to an older version: see plinth upgrade status"));
     }
-    let backups = match order.backup {
+    let backups = match request.backup {
         Some(id) => vec![repository.backup(id).await?],
         None => repository.backups().await?,
     };
     let newest = choose(&backups, None)?.0;
-    let id = order_id(newest, &order.scope, order.when);
-    let ids = [When::Unsaid, When::Latest, When::BeforeDeletes].map(|when| order_id(newest, &order.scope, when));
+    let id = request_id(newest, &request.scope, request.when);
+    let ids = [When::Unsaid, When::Latest, When::BeforeDeletes].map(|when| request_id(newest, &request.scope, when));
     let Reply::Restores(known) = ask(target, GROUP_SYSTEM, Query::Restores).await? else { return Err(unexpected()) };
-    let (succession, asked) = (known.iter().find(|row| row.succeeds.is_some()).cloned(), order.when);
-    let unfinished = known.into_iter().find(|row| ids.contains(&row.id) && row.ended.is_none() && !order.only_lost);
-    match (&unfinished, order.when) {
-        (Some(row), When::Unsaid) => order.when = When::At(row.at),
-        (Some(row), When::Latest | When::BeforeDeletes) if row.id == id => order.when = When::At(row.at),
+    let (succession, asked) = (known.iter().find(|row| row.succeeds.is_some()).cloned(), request.when);
+    let unfinished = known.into_iter().find(|row| ids.contains(&row.id) && row.ended.is_none() && !request.only_lost);
+    match (&unfinished, request.when) {
+        (Some(row), When::Unsaid) => request.when = When::At(row.at),
+        (Some(row), When::Latest | When::BeforeDeletes) if row.id == id => request.when = When::At(row.at),
         _ => {}
     }
-    let (backup, at, source) = replay(repository, &backups, scratch, &order).await?;
+    let (backup, at, source) = replay(repository, &backups, scratch, &request).await?;
     let superseded = unfinished.as_ref().filter(|row| row.at != at).map(|row| row.id);
     let resumed = unfinished.filter(|row| row.at == at);
     let forecast = Forecast { resumes: resumed.is_some(), ..Forecast::default() };
@@ -157,14 +161,14 @@ pub(super) async fn plan(
         id,
         source: backup.contents.cluster,
         source_name: backup.contents.cluster_name.clone(),
-        subject: match &order.scope {
-            Scope::Bucket { new_name: Some(name), .. } => format!("{} as {name}", subject(&order.scope)),
+        subject: match &request.scope {
+            Scope::Bucket { new_name: Some(name), .. } => format!("{} as {name}", subject(&request.scope)),
             scope => subject(scope),
         },
         at,
         began: HybridTime(0),
         ended: None,
-        succeeds: (order.scope == Scope::Cluster { is_beside: false })
+        succeeds: (request.scope == Scope::Cluster { is_beside: false })
             .then_some(backup.contents.epoch.unwrap_or(Epoch(0))),
     });
     let (repository, target, source) = (repository.clone(), target.clone(), Arc::new(source));
@@ -176,15 +180,15 @@ pub(super) async fn plan(
         source,
         buckets,
         accounts,
-        order,
+        request,
         record,
         superseded,
         repository,
         target,
         progress,
     };
-    let only_lost = restore.order.only_lost;
-    if matches!(restore.order.scope, Scope::Cluster { .. }) && !restore.forecast.resumes && !only_lost {
+    let only_lost = restore.request.only_lost;
+    if matches!(restore.request.scope, Scope::Cluster { .. }) && !restore.forecast.resumes && !only_lost {
         restore.check_empty(succession).await?;
     }
     let accesses = if only_lost { Vec::new() } else { restore.plan_accounts().await? };
@@ -201,8 +205,8 @@ impl Restore {
 
     /// Notes what an operator who has named no time may have meant instead.
     async fn note_other_times(&mut self, backups: &[Manifest]) -> Result<()> {
-        let (Scope::Bucket { .. }, [plan]) = (&self.order.scope, &self.buckets[..]) else { return Ok(()) };
-        if matches!(self.order.when, When::At(_)) || self.order.only_lost {
+        let (Scope::Bucket { .. }, [plan]) = (&self.request.scope, &self.buckets[..]) else { return Ok(()) };
+        if matches!(self.request.when, When::At(_)) || self.request.only_lost {
             return Ok(());
         }
         if let Some(time) = before_namesake(&self.repository, backups, &plan.source).await? {
@@ -220,10 +224,10 @@ impl Restore {
 
     /// Notes the deletions before a time that was found as `before-deletes`: a write in their midst makes it too late.
     async fn note_left_out(&mut self, backups: &[Manifest], asked: When) -> Result<()> {
-        let (Scope::Bucket { name, .. }, [plan]) = (&self.order.scope, &self.buckets[..]) else { return Ok(()) };
+        let (Scope::Bucket { name, .. }, [plan]) = (&self.request.scope, &self.buckets[..]) else { return Ok(()) };
         let (repository, keys) = (&self.repository, &plan.selection.keys);
         let is_found = match asked {
-            _ if self.order.only_lost => false,
+            _ if self.request.only_lost => false,
             When::At(_) | When::Latest => false,
             When::BeforeDeletes => true,
             // Its first try may have named the time.
@@ -265,7 +269,7 @@ impl Restore {
     }
 
     async fn plan_buckets(&mut self, mut accesses: Vec<BucketAccess>) -> Result<()> {
-        let (scope, mut rows) = (self.order.scope.clone(), self.source.rows.buckets()?);
+        let (scope, mut rows) = (self.request.scope.clone(), self.source.rows.buckets()?);
         let (mut keys, mut new_name, mut new_owner) = (None, None, None);
         match &scope {
             Scope::Cluster { .. } => {}
@@ -298,7 +302,7 @@ impl Restore {
                 has_snapshots: false,
                 lost: OnceLock::new(),
             };
-            if self.order.only_lost {
+            if self.request.only_lost {
                 plan.living = self.target.bucket_now(&plan.name).await?.as_deref().cloned();
                 self.buckets.extend(plan.living.is_some().then_some(plan));
                 continue;
@@ -311,7 +315,7 @@ impl Restore {
             }
             self.buckets.push(plan);
         }
-        if self.order.only_lost && self.buckets.is_empty() {
+        if self.request.only_lost && self.buckets.is_empty() {
             let text = format!("{} has none of these buckets, so there is nothing to repair", self.target.map().name);
             return Err(failed(FailureKind::NotFound, text));
         }
@@ -336,7 +340,7 @@ impl Restore {
     async fn look_at_target(&mut self, plan: &mut BucketPlan) -> Result<()> {
         let conflict = |text: String| Err(failed(FailureKind::Conflict, text));
         let (name, owner) = (&plan.name, &plan.owner);
-        if matches!(self.order.scope, Scope::Bucket { .. }) {
+        if matches!(self.request.scope, Scope::Bucket { .. }) {
             let directory = self.target.directory_now().await?;
             if directory.account(owner).is_none_or(|account| account.row.state == AccountState::Closed) {
                 return conflict(format!(
@@ -357,7 +361,7 @@ impl Restore {
         }
         plan.is_over = !(self.forecast.resumes && has_made(&self.record, &living));
         if plan.is_over {
-            self.forecast.over = Some(match &self.order.scope {
+            self.forecast.over = Some(match &self.request.scope {
                 Scope::Account(account) => account.clone(),
                 // Clients have made it between two tries, and there may be several.
                 Scope::Cluster { .. } => self.target.map().name.clone(),

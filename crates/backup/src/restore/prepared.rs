@@ -1,6 +1,6 @@
 //! A prepared restore: the plan for each account and bucket, fixed before anything is written.
 
-use super::order::{Forecast, Order, Progress};
+use super::request::{Forecast, Progress, RestoreRequest};
 use super::source::{Selection, Source};
 use crate::repository::{Manifest, Repository};
 use plinth_client::Client;
@@ -22,7 +22,7 @@ pub struct Restore {
     pub(crate) source: Arc<Source>,
     pub(crate) buckets: Vec<BucketPlan>,
     pub(super) accounts: Vec<AccountPlan>,
-    pub(super) order: Order,
+    pub(super) request: RestoreRequest,
     pub(super) record: RestoreRow,
     /// An unfinished restore of the same things to another time.
     pub(super) superseded: Option<u128>,

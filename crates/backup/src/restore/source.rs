@@ -1,6 +1,6 @@
 //! The source of a restore: the rows, stripes and keys of a backup at one point in time, shared by the restore's tasks.
 
-use super::order::Progress;
+use super::request::Progress;
 use crate::contents::{BlobId, KekName};
 use crate::replay::{Keys, Replayed, Version};
 use crate::repository::{Reader, RepositoryError};

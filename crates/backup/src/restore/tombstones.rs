@@ -2,7 +2,7 @@
 //! bring those versions back.
 
 use super::prepared::{BucketPlan, Restore};
-use super::target::{accepted, commit};
+use super::target_cluster::{accepted, commit};
 use crate::restore_error::Result;
 use plinth_protocol::meta::{IMPORTS_MAX, ImportCommand, ImportTombstones, Tombstone};
 use plinth_protocol::{BucketId, GroupId};
@@ -16,7 +16,7 @@ type Waiting = BTreeMap<(GroupId, BucketId), Vec<Tombstone>>;
 impl Restore {
     /// Gives each bucket, which has this id in the target, the tombstones of its source. A copy has no other location.
     pub(super) async fn copy_tombstones(&self, opened: Vec<(&BucketPlan, BucketId)>) -> Result<()> {
-        let originals = opened.into_iter().filter(|(plan, _)| !plan.is_copy() && self.order.sample_seed.is_none());
+        let originals = opened.into_iter().filter(|(plan, _)| !plan.is_copy() && self.request.sample_seed.is_none());
         let buckets: BTreeMap<_, _> =
             originals.map(|(plan, id)| (plan.source.bucket, (&plan.selection.keys, id))).collect();
         let (mut tombstones, mut waiting, mut count) = (self.source.rows.tombstones(self.at), Waiting::new(), 0);

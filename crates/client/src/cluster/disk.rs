@@ -7,7 +7,7 @@ use crate::cluster::view::Location;
 use crate::counters::Timed;
 use bytes::Bytes;
 use plinth_protocol::frame::verify_frames;
-use plinth_protocol::repair::{RepairRequest, TicketedRequest};
+use plinth_protocol::repair::{RepairRequest, RequestWithToken};
 use plinth_protocol::storage::{
     DAMAGED_FRAGMENTS_MAX, DamagedPage, DeleteFragments, IoClass, ListDamaged, ReadFrames, StorageAction, StorageReply,
     StorageRequest,
@@ -163,9 +163,9 @@ impl Client {
     ) -> Result<(StorageReply, Reply), Failure> {
         let is_put = matches!(action, StorageAction::Put(_));
         let request = StorageRequest { disk: location.disk, incarnation: location.incarnation, class, action };
-        let (method, header) = match self.ticket {
+        let (method, header) = match self.token {
             None => (Method::Storage, request.to_bytes()),
-            Some(fence) => (Method::Repair, RepairRequest::Ticketed(TicketedRequest { fence, request }).to_bytes()),
+            Some(fence) => (Method::Repair, RepairRequest::WithToken(RequestWithToken { fence, request }).to_bytes()),
         };
         let payload: Vec<Bytes> = payload.into_iter().collect();
         let mut waited = Duration::ZERO;
@@ -235,7 +235,7 @@ impl Client {
             // The disk answered; the error concerns one fragment or the request.
             FailureKind::NotFound | FailureKind::Corrupt | FailureKind::Invalid => {}
             // A worker may not probe a disk, so a strike would never end.
-            _ if self.ticket.is_some() => self.refresh_map_soon(),
+            _ if self.token.is_some() => self.refresh_map_soon(),
             // Overloaded or gone, fenced, or known to us under a stale incarnation.
             _ => {
                 self.strike(location);

@@ -24,8 +24,8 @@ pub(crate) struct Location {
     pub(crate) up: bool,
     /// Whether reads are worth a try: group 0 has neither disk nor node as not serving.
     pub(crate) readable: bool,
-    /// Whether group 0 has given the disk up, and all that it held.
-    pub(crate) given_up: bool,
+    /// Whether group 0 has declared the disk lost, with all that it held.
+    pub(crate) declared_lost: bool,
     /// Whether group 0 has it as slow or suspect: it is read last.
     pub(crate) ejected: bool,
     /// Whether it refuses all writes because of its damage.
@@ -68,7 +68,7 @@ impl ClusterView {
                 peer: peer.clone(),
                 up: node_state == State::Up && disk.state == State::Up,
                 readable: !silent(node_state) && !silent(disk.state),
-                given_up: matches!(disk.state, State::Failed | State::Retired),
+                declared_lost: matches!(disk.state, State::Failed | State::Retired),
                 ejected: disk.ejection().is_some(),
                 failing: disk.is_failing(),
                 marked: !disk.marks.is_empty(),

@@ -30,7 +30,7 @@ impl Client {
     /// Returns whether deletes wait for a disk: it is down, or has failed one and not answered since.
     pub fn blocks_deletes(&self, disk: DiskId) -> bool {
         let is_silent = |location: &Location| !location.readable || self.silent_disks().contains(&disk);
-        self.view().location(disk).is_some_and(|location| !location.given_up && is_silent(location))
+        self.view().location(disk).is_some_and(|location| !location.declared_lost && is_silent(location))
     }
 
     /// Asks the disks that have failed a delete whether they are back. Nothing else waits for such a disk.
@@ -54,8 +54,8 @@ impl Client {
         let mut awaited: Vec<(Bytes, BTreeSet<DiskId>)> = Vec::new();
         for row in &rows {
             let (mut doomed, is_all) = doomed(&view, row);
-            // Disks that were given up are gone for good, and their fragments with them.
-            doomed.retain(|(location, _)| !location.given_up);
+            // Disks that were declared lost are gone for good, and their fragments with them.
+            doomed.retain(|(location, _)| !location.declared_lost);
             if let Some(owner) = &row.condemned
                 && self.is_of_another(owner, &doomed, &mut silent).await
             {

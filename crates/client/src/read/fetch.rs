@@ -214,7 +214,7 @@ impl Client {
         Ok(have)
     }
 
-    /// Orders fragments for rebuilding: those that are durable and on sound disks first; owed ones never.
+    /// Orders fragments for rebuilding: those that are durable and on sound disks first; missing ones never.
     fn in_order_of_trust(
         &self,
         view: &ClusterView,

@@ -185,8 +185,8 @@ impl Client {
 
     /// Sets or removes the mark `Damaged` or `Incomplete` of a disk.
     pub async fn mark_disk(&self, disk: DiskId, mark: DiskMark, is_set: bool) -> Result<(), Failure> {
-        let order = ClusterCommand::MarkDisk(MarkDisk { disk, mark, is_set, node: None, reason: String::new() });
-        match self.mutate(GROUP_SYSTEM, order.into(), None, Instant::now() + META_TIMEOUT).await? {
+        let command = ClusterCommand::MarkDisk(MarkDisk { disk, mark, is_set, node: None, reason: String::new() });
+        match self.mutate(GROUP_SYSTEM, command.into(), None, Instant::now() + META_TIMEOUT).await? {
             Outcome::Changed(_) => Ok(()),
             _ => Err(unexpected("MarkDisk")),
         }

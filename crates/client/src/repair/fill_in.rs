@@ -1,4 +1,4 @@
-//! Writes one fragment to the disk where it belongs: a missing (`owed`) fragment, or one that is still on the former
+//! Writes one fragment to the disk where it belongs: a missing fragment, or one that is still on the former
 //! disk of a slot that has moved.
 //!
 //! A gateway asks the storage node of the destination disk to do the work, so that the data does not pass through
@@ -13,7 +13,7 @@ use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::frame::fragment_bytes;
 use plinth_protocol::meta::{Command, FilledIn, JobCommand, Outcome, RefusalKind};
 use plinth_protocol::repair::{
-    Foreground, OweDamaged, RebuildFragment, Rebuilt, RepairRequest, TicketAction, TicketScope,
+    Foreground, MarkMissing, RebuildFragment, Rebuilt, RepairRequest, TokenAction, TokenScope,
 };
 use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
@@ -28,17 +28,17 @@ use tokio::time::Instant;
 
 /// How long one request to a shard may take.
 const META_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a worker may take to answer a ping, and the system group to issue its ticket.
-const TICKET_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a worker may take to answer a ping, and the system group to issue its repair token.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a worker may take for one fragment.
 const REBUILD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A storage node that has a ticket to rebuild fragments for this gateway.
+/// A storage node that has a repair token to rebuild fragments for this gateway.
 #[derive(Debug)]
 pub struct Worker {
     node: NodeId,
     fence: u64,
-    /// Set once it has failed at something that the gateway could do: it is not asked again under this ticket.
+    /// Set once it has failed at something that the gateway could do: it is not asked again under this token.
     is_bypassed: AtomicBool,
 }
 
@@ -52,24 +52,24 @@ pub enum Unfilled {
 }
 
 impl Client {
-    /// Gets a storage node a ticket for these stripes.
+    /// Gets a storage node a repair token for these stripes.
     ///
     /// Fails with `Conflict` if another gateway directs the node. After any other failure the caller may do the work itself.
     pub async fn engage(&self, node: NodeId, stripes: BTreeMap<PgId, Vec<StripeId>>) -> Result<Worker, Failure> {
         let unable = |text: &str| Failure::new(FailureKind::Unavailable, format!("{node} {text}"));
         let peer = self.view().peer(node).ok_or_else(|| unable("is not on the map"))?;
         // An older node would close the connection, with the requests of clients on it.
-        let ping = Call { method: Method::Ping, header: Bytes::new(), payload: Vec::new(), deadline: TICKET_TIMEOUT };
+        let ping = Call { method: Method::Ping, header: Bytes::new(), payload: Vec::new(), deadline: TOKEN_TIMEOUT };
         let answer = self.inner.link.call(&peer, ping).await.map_err(|failure| unable(&failure.text))?;
         if !self.has_feature(Feature::RepairTokens)
             || u32::decode(&answer.header).unwrap_or(0) < Feature::RepairTokens.level()
         {
             return Err(unable("or the metadata nodes run an older version"));
         }
-        let scope = TicketScope { gateway: self.config().node, worker: node, action: TicketAction::Read, stripes };
-        let issue = Command::Job(JobCommand::IssueTicket(scope));
-        match self.mutate(GROUP_SYSTEM, issue, None, Instant::now() + TICKET_TIMEOUT).await? {
-            Outcome::Ticket(fence) => Ok(Worker { node, fence, is_bypassed: AtomicBool::new(false) }),
+        let scope = TokenScope { gateway: self.config().node, worker: node, action: TokenAction::Read, stripes };
+        let issue = Command::Job(JobCommand::IssueToken(scope));
+        match self.mutate(GROUP_SYSTEM, issue, None, Instant::now() + TOKEN_TIMEOUT).await? {
+            Outcome::Token(fence) => Ok(Worker { node, fence, is_bypassed: AtomicBool::new(false) }),
             Outcome::Refused(refusal) if refusal.kind == RefusalKind::JobConflict => {
                 Err(Failure::new(FailureKind::Conflict, refusal.text))
             }
@@ -108,7 +108,7 @@ impl Client {
                 let worker =
                     worker.filter(|worker| worker.node == location.peer.node && !worker.is_bypassed.load(Relaxed));
                 if let Some(worker) = worker {
-                    match self.order_rebuild(&view, location, worker, stripe, header.clone()).await {
+                    match self.request_rebuild(&view, location, worker, stripe, header.clone()).await {
                         Ok(told) => load = Some(told),
                         Err(failure) => tracing::info!(%fragment, worker = %worker.node, %failure, "a worker failed"),
                     }
@@ -127,7 +127,7 @@ impl Client {
         })
     }
 
-    async fn order_rebuild(
+    async fn request_rebuild(
         &self,
         view: &ClusterView,
         location: &Location,
@@ -135,7 +135,7 @@ impl Client {
         stripe: &StripeRef,
         header: FragmentHeader,
     ) -> Result<Foreground, Failure> {
-        let order = RepairRequest::Rebuild(RebuildFragment {
+        let request = RepairRequest::Rebuild(RebuildFragment {
             fence: worker.fence,
             disk: location.disk,
             incarnation: location.incarnation,
@@ -144,7 +144,7 @@ impl Client {
             header,
         });
         let call =
-            Call { method: Method::Repair, header: order.to_bytes(), payload: Vec::new(), deadline: REBUILD_TIMEOUT };
+            Call { method: Method::Repair, header: request.to_bytes(), payload: Vec::new(), deadline: REBUILD_TIMEOUT };
         let rebuilt = Rebuilt::decode(&self.inner.link.call(&location.peer, call).await?.header)?;
         for index in stripe.indexes().filter(|index| rebuilt.damaged >> index & 1 == 1) {
             self.note_damage(stripe, index, &Failure::new(FailureKind::Corrupt, "as a worker says"));
@@ -186,9 +186,9 @@ impl Client {
         self.mutate(group, Command::Job(JobCommand::FillIn(done)), None, Instant::now() + META_TIMEOUT).await.map(drop)
     }
 
-    /// Records a fragment as owed if its own disk confirms that it is damaged or absent. Returns the shard and the owner
-    /// if it was recorded.
-    pub(crate) async fn owe_damaged(
+    /// Records a fragment as missing if its own disk confirms that it is damaged or absent. Returns the shard and the
+    /// owner if it was recorded.
+    pub(crate) async fn mark_missing(
         &self,
         location: &Location,
         owner: Option<&Owner>,
@@ -201,24 +201,24 @@ impl Client {
             return None;
         }
         let group = self.group_of(owner.bucket, &owner.key);
-        let owe = JobCommand::OweDamaged(OweDamaged { owner: owner.clone(), stripe: stripe.clone(), index });
-        let outcome = self.mutate(group, Command::Job(owe), None, Instant::now() + META_TIMEOUT).await;
+        let mark = JobCommand::MarkMissing(MarkMissing { owner: owner.clone(), stripe: stripe.clone(), index });
+        let outcome = self.mutate(group, Command::Job(mark), None, Instant::now() + META_TIMEOUT).await;
         (outcome == Ok(Outcome::Changed(1))).then(|| (group, owner.clone()))
     }
 
-    /// A worker's part: reads from other disks by its ticket. Returns the frames of the fragment, and as bits the other
+    /// A worker's part: reads from other disks by its token. Returns the frames of the fragment, and as bits the other
     /// fragments that it found damaged.
-    pub fn frames_for<'a>(&'a self, order: &'a RebuildFragment) -> BoxFuture<'a, Result<(Bytes, u32), Failure>> {
+    pub fn frames_for<'a>(&'a self, request: &'a RebuildFragment) -> BoxFuture<'a, Result<(Bytes, u32), Failure>> {
         Box::pin(async move {
-            let (stripe, fragment) = (&order.stripe, order.header.fragment);
+            let (stripe, fragment) = (&request.stripe, request.header.fragment);
             check_stripe(stripe)?;
             if !stripe.indexes().any(|index| stripe.fragment(index) == fragment) {
                 return Err(Failure::new(FailureKind::Invalid, format!("{fragment} is not of {}", stripe.stripe)));
             }
-            if self.map().pg(stripe.pg).is_none_or(|pg| pg.generation < order.generation) {
+            if self.map().pg(stripe.pg).is_none_or(|pg| pg.generation < request.generation) {
                 self.refresh_map().await?;
             }
-            let worker = Client { ticket: Some(order.fence), ..self.clone() };
+            let worker = Client { token: Some(request.fence), ..self.clone() };
             let frames = worker.fragment_for(&self.view(), stripe, fragment.index).await;
             let mut noted = self.inner.damaged.lock().unwrap_or_else(PoisonError::into_inner);
             let damaged = stripe.indexes().filter(|index| noted.remove(&stripe.fragment(*index)).is_some());

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 /// How often a stripe is sent, each time to another placement group.
 const STRIPE_TRIES_MAX: usize = 4;
-/// Shortest time before a stripe is answered without its slowest fragment: an owed fragment is work
+/// Shortest time before a stripe is answered without its slowest fragment: a missing fragment is work
 /// for later and one loss less that the stripe survives until then.
 const WRITE_HEDGE_MIN: Duration = Duration::from_millis(250);
 /// Longest such time.
@@ -152,14 +152,14 @@ impl Client {
             })
             .collect();
         let durable = self.await_quorum(puts, quorum, &locations, spared, shunned).await?;
-        let owed = (0..closed.fragments.len()).filter(|position| durable >> position & 1 == 0);
-        let missing = owed.fold(0u32, |bits, position| bits | 1 << closed.fragments[position].0);
+        let lacking = (0..closed.fragments.len()).filter(|position| durable >> position & 1 == 0);
+        let missing = lacking.fold(0u32, |bits, position| bits | 1 << closed.fragments[position].0);
         reference.missing = (missing != 0).then_some(missing);
         Ok(reference)
     }
 
     /// Returns the positions, as bits, whose disks get no fragment: known not to answer, and no more of them than the
-    /// quorum can do without. They are owed their fragments; nobody waits for them.
+    /// quorum can do without. Their fragments stay missing; nobody waits for these disks.
     fn spared(&self, locations: &[Arc<Location>], most: usize) -> u32 {
         let now_ms = self.inner.uptime.ms();
         let bad = |location: &Location| !location.readable || !location.health.takes_stripes(now_ms);

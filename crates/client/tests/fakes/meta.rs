@@ -10,7 +10,7 @@ use plinth_protocol::{
     Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, Method, NodeId, RequestId, Role, WriterId,
 };
 use plinth_state::store::row_keys;
-use plinth_state::store::rows::{self, DeferredDelete, MapHeader, OwedFragments};
+use plinth_state::store::rows::{self, DeferredDelete, MapHeader, MissingFragments};
 use plinth_state::{Batch, CONDEMNED_MS, Family, LogPosition, Machine, MemoryStore, Store};
 use plinth_transport::{Request, Response};
 use std::collections::{BTreeMap, HashSet};
@@ -265,7 +265,7 @@ impl State {
         self.records::<MapHeader>(Family::Registry, &row_keys::header())[0].next_writer.0 - 1
     }
 
-    pub fn fill_ins(&self) -> Vec<OwedFragments> {
+    pub fn fill_ins(&self) -> Vec<MissingFragments> {
         self.records(Family::FillIns, &[])
     }
 

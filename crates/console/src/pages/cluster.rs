@@ -1,6 +1,6 @@
 //! The console's pages about the cluster itself: overview, map, jobs, capacity, plans and alerts.
 
-use super::view::{Content, View, items, word};
+use super::context::{Content, View, items, word};
 use crate::page::{Block, Cell, Field, Link, State, Zone, plain};
 use plinth_remote::encode;
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! The console's forms for signing in, and for confirming a destructive operation.
 
-use super::view::View;
+use super::context::View;
 use crate::operations::Operation;
 use crate::page::{Block, Cell, Field, Form};
 

@@ -1,6 +1,6 @@
 //! The console's pages about tenants' data: buckets, objects, accounts and access keys.
 
-use super::view::{Content, View, items, word};
+use super::context::{Content, View, items, word};
 use crate::page::{Block, Cell, Field, Form, plain};
 use crate::settings::Role;
 use plinth_remote::encode;

@@ -2,5 +2,5 @@
 
 pub(crate) mod access_log;
 pub(crate) mod cors;
-pub(crate) mod name;
+pub(crate) mod reserved_names;
 pub(crate) mod website;

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use super::answer::{decided, unexpected};
 use super::object::tagging;
-use crate::bucket::name;
+use crate::bucket::reserved_names;
 use crate::call::Call;
 use crate::error::{Code, S3Error, S3Result};
 use crate::http::dates::Seconds;
@@ -50,7 +50,7 @@ pub(super) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let owner = call.access.account().ok_or(Code::AccessDenied)?;
     let is_own = call.head.header("x-amz-bucket-namespace")?.as_deref() == Some("account-regional");
     let (id, region) = (account_id(owner), location.as_deref().unwrap_or(&call.inner.config.region));
-    name::check_new(&name, is_own.then_some((&id, region)))?;
+    reserved_names::check_new(&name, is_own.then_some((&id, region)))?;
     let settings = bucket_access::of_new_bucket(call, owner, location.as_deref())?;
     let changes = first_changes(call, location.as_deref(), &tags)?;
     let outcome = call.store.create_bucket(&grant, owner, location, settings, changes).await?;

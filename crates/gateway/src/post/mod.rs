@@ -7,7 +7,7 @@
 mod answer;
 mod fields;
 mod form_data;
-mod policy;
+mod form_policy;
 mod upload;
 
 pub(crate) use form_data::File;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::answer::answer;
 use super::fields::{Fields, Meaning, meaning};
 use super::form_data::{FieldReader, File};
-use super::policy::Policy;
+use super::form_policy::Policy;
 use crate::auth::signature::{PolicyClaim, PolicySigner, check_v2_expiry};
 use crate::error::{Code, S3Error, S3Result};
 use crate::http::dates::Seconds;

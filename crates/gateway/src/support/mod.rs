@@ -232,6 +232,6 @@ fn check_element(element: &Element, document: &Document, path: &mut String) -> S
 }
 
 #[cfg(test)]
-mod matrix;
+mod manual_page;
 #[cfg(test)]
 mod tests;

@@ -2,8 +2,8 @@
 //! index.
 
 use super::action::{Action, ActionSet};
+use super::condition_operator::{self, Comparison, Operator};
 use super::context::{ConditionKey, Context};
-use super::operator::{self, Comparison, Operator};
 use super::pattern::{self, Budget};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -194,7 +194,9 @@ impl Compiled {
                 let fixing = self.conditions_of(statement).iter().filter(|condition| self.fixes_callers(condition));
                 let narrowest = fixing.min_by_key(|condition| condition.operator.comparison == Comparison::Address);
                 let Some(condition) = narrowest else { return true };
-                networks.extend(condition.values.clone().filter_map(|index| operator::network(self.text(index)?)));
+                networks.extend(
+                    condition.values.clone().filter_map(|index| condition_operator::network(self.text(index)?)),
+                );
             }
         }
         let (mut v4, mut v6) = (0u64, 0u128);
@@ -214,7 +216,7 @@ impl Compiled {
     fn fixes_callers(&self, condition: &Condition) -> bool {
         let Operator { comparison, negated, if_absent, .. } = condition.operator;
         let is_fixed = |value: &str| match self.key(condition) {
-            ConditionKey::SourceIp if comparison == Comparison::Address => operator::network(value)
+            ConditionKey::SourceIp if comparison == Comparison::Address => condition_operator::network(value)
                 .is_some_and(|(address, prefix)| prefix >= if address.is_ipv4() { 8 } else { 32 }),
             ConditionKey::PrincipalAccount | ConditionKey::PrincipalArn | ConditionKey::UserId => {
                 comparison.has_variables() && !value.eq_ignore_ascii_case("anonymous")

@@ -2,9 +2,9 @@
 
 use super::action::{Action, ActionSet};
 use super::compiled::{Compiled, Condition, Effect, Extent, Selection, Statement};
+use super::condition_operator::Operator;
 use super::context::{ConditionKey, SESSION_CLAIMS};
 use super::json::{Json, quoted};
-use super::operator::Operator;
 use super::pattern::{self, Budget};
 use crate::arn::{self, Arn};
 use std::collections::{BTreeMap, BTreeSet};

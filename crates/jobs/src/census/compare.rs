@@ -14,8 +14,8 @@ use std::collections::{HashMap, HashSet};
 pub(super) enum Place {
     /// It is on this disk.
     On(DiskId),
-    /// It is owed, and will be written to this disk.
-    Owed(DiskId),
+    /// It is missing, and will be written to this disk.
+    Lacking(DiskId),
     /// The map does not know its placement group.
     Unknown,
 }
@@ -26,8 +26,8 @@ pub(super) fn place_of(map: &ClusterMap, stripe: &StripeRef, index: u8) -> Place
     let Some(&disk) = pg.disks.get(stripe.slot(index)) else { return Place::Unknown };
     // Where the slot has moved since, the row may not say yet what that means for the fragment.
     match place_fragment(&pg.moved, stripe, index) {
-        _ if stripe.is_missing(index) => Place::Owed(disk),
-        FragmentPlace::Lost => Place::Owed(disk),
+        _ if stripe.is_missing(index) => Place::Lacking(disk),
+        FragmentPlace::Lost => Place::Lacking(disk),
         FragmentPlace::Present => Place::On(disk),
         FragmentPlace::Earlier(earlier) => Place::On(earlier),
     }
@@ -51,8 +51,8 @@ pub(super) enum Seen {
     Absent,
     /// The disk has not answered.
     Unknown,
-    /// The disk has been given up, and everything on it.
-    GivenUp,
+    /// The disk has been declared lost, and everything on it.
+    DeclaredLost,
 }
 
 /// How it stands with a stripe.
@@ -60,7 +60,7 @@ pub(super) enum Seen {
 pub(super) enum Verdict {
     Whole,
     /// It lacks what its row says that it lacks.
-    Owing,
+    Degraded,
     /// It may lack more: disks have not answered.
     Unknown,
     /// It lacks fragments that its row says are there.
@@ -86,7 +86,7 @@ impl Judged {
             _ if (self.there | self.unknown).count_ones() < self.needed => Verdict::Lost,
             Judged { missing: 1.., .. } => Verdict::Short,
             Judged { unknown: 1.., .. } => Verdict::Unknown,
-            Judged { owed: 1.., .. } => Verdict::Owing,
+            Judged { owed: 1.., .. } => Verdict::Degraded,
             _ => Verdict::Whole,
         }
     }
@@ -102,14 +102,14 @@ pub(super) fn judge(map: &ClusterMap, stripe: &StripeRef, seen: impl Fn(DiskId, 
     let mut judged = Judged { needed: u32::from(stripe.data_count()), ..Judged::default() };
     for index in stripe.indexes() {
         let bits = match place_of(map, stripe, index) {
-            Place::Owed(_) => &mut judged.owed,
+            Place::Lacking(_) => &mut judged.owed,
             Place::Unknown => &mut judged.unknown,
             Place::On(_) if injected(InjectedFault::CensusFromRows) => &mut judged.there,
             Place::On(disk) => match seen(disk, stripe.fragment(index)) {
                 Seen::There => &mut judged.there,
                 Seen::Absent => &mut judged.missing,
                 Seen::Unknown => &mut judged.unknown,
-                Seen::GivenUp => &mut judged.owed,
+                Seen::DeclaredLost => &mut judged.owed,
             },
         };
         *bits |= 1 << index;
@@ -163,7 +163,7 @@ pub(super) struct Leftover {
 struct Disks {
     ids: Vec<DiskId>,
     numbers: HashMap<DiskId, u16>,
-    given_up: HashSet<DiskId>,
+    declared_lost: HashSet<DiskId>,
 }
 
 /// One part of a census: all fragments on disks whose stripes are in one range of ids.
@@ -189,9 +189,9 @@ impl Part {
         // Disks beyond the last number have no list: a second look asks them.
         let ids: Vec<DiskId> = ids.iter().map(|disk| disk.disk).take(usize::from(u16::MAX)).collect();
         let numbers = ids.iter().copied().zip(0..).collect();
-        let given_up = lost.iter().map(|disk| disk.disk).collect();
+        let declared_lost = lost.iter().map(|disk| disk.disk).collect();
         let silent = vec![false; ids.len()];
-        let disks = Disks { ids, numbers, given_up };
+        let disks = Disks { ids, numbers, declared_lost };
         Part { from, to: Some(from), disks, silent, held: Vec::new(), claimed: 0 }
     }
 
@@ -239,7 +239,7 @@ impl Part {
     /// Returns what the lists say of a fragment. A disk that is new since the part began has none of them.
     pub(super) fn seen(&self, disk: DiskId, fragment: FragmentId) -> Seen {
         let Some(&number) = self.disks.numbers.get(&disk) else {
-            return if self.disks.given_up.contains(&disk) { Seen::GivenUp } else { Seen::Absent };
+            return if self.disks.declared_lost.contains(&disk) { Seen::DeclaredLost } else { Seen::Absent };
         };
         let key = (fragment.stripe, fragment.index, number);
         match self.held.binary_search_by_key(&key, Held::key) {
@@ -256,7 +256,7 @@ impl Part {
         let unknown = stripe.indexes().filter(|index| judged.unknown >> index & 1 == 1);
         unknown.map(|index| place_of(map, stripe, index)).any(|place| match place {
             Place::On(disk) => !is_silent(&disk),
-            Place::Owed(_) => false,
+            Place::Lacking(_) => false,
             Place::Unknown => true,
         })
     }

@@ -4,7 +4,7 @@
 //! second look. A fragment counts only if `fsck` has read and verified all of it.
 
 use super::compare::{Leftover, Mark, Part, Place, Seen, Verdict, judge, place_of};
-use super::list::FragmentList;
+use super::fragment_list::FragmentList;
 use super::report::{CensusReport, FragmentCounts, StripeCounts};
 use super::stripe_file::StripeFile;
 use plinth_protocol::cluster::map::ClusterMap;
@@ -40,7 +40,7 @@ pub struct OfflineReport {
     pub orphaned: u64,
     /// Disks in service whose list was not given.
     pub disks_not_counted: Vec<String>,
-    /// Disks whose list was given, and does not count: they are given up or retired.
+    /// Disks whose list was given, and does not count: they are declared lost or retired.
     pub disks_given_up: Vec<String>,
     /// What is `lost`, `missing`, `owed`, `doubled`, `misplaced` or `orphaned`: up to [`NAMED_MAX`] of each.
     pub named: BTreeMap<&'static str, Vec<Finding>>,
@@ -150,7 +150,7 @@ impl Census {
 
     fn count_row(&mut self, row: &StripesRow, part: &mut Part) -> Result<(), String> {
         for stripe in &row.stripes {
-            // A stripe that is lost owes more fragments than a new one may.
+            // A stripe that is lost lacks more fragments than a new one may.
             let geometry = StripeRef { missing: None, away: None, ..stripe.clone() };
             geometry.check().map_err(|error| format!("stripe {} is impossible: {error}", stripe.stripe))?;
             if stripe.stripe < part.from || part.to.is_some_and(|end| stripe.stripe >= end) {
@@ -167,7 +167,7 @@ impl Census {
             }
             for (kind, bits) in [("missing", judged.missing), ("owed", judged.owed)] {
                 for index in stripe.indexes().filter(|index| bits >> index & 1 == 1) {
-                    if let Place::On(disk) | Place::Owed(disk) = place_of(&self.map, stripe, index) {
+                    if let Place::On(disk) | Place::Lacking(disk) = place_of(&self.map, stripe, index) {
                         self.name(kind, &stripe.fragment(index), Some(disk), Some(row));
                     }
                 }

@@ -13,7 +13,7 @@
 //! without a row is not asked for more.
 
 use super::report::CensusReport;
-use crate::orders::Orders;
+use crate::controls::Controls;
 use futures_util::future::join_all;
 use plinth_client::Client;
 use plinth_protocol::meta::{CONDEMNED_AT_A_TIME_MAX, JobKind, Orphan};
@@ -145,7 +145,7 @@ impl Orphans {
             found.not_condemned = Some(too_many("all stripes", percent_max));
             return;
         }
-        let mut orders = Orders::default();
+        let mut controls = Controls::default();
         let mut described = self.describe(client).await;
         for orphan in damaged.into_values() {
             described.entry(client.group_of(orphan.owner.bucket, &orphan.owner.key)).or_default().push(orphan);
@@ -158,7 +158,7 @@ impl Orphans {
                 continue;
             }
             for some in orphans.chunks(CONDEMNED_AT_A_TIME_MAX) {
-                if !orders.allow(client, JobKind::Garbage).await {
+                if !controls.allow(client, JobKind::Garbage).await {
                     found.not_condemned = Some("garbage collection is paused, or its orders are not known".into());
                     return;
                 }

@@ -45,7 +45,7 @@ pub struct CensusReport {
 pub struct StripeCounts {
     /// All fragments are where they belong.
     pub whole: u64,
-    /// They lack fragments that the metadata knows as owed; nothing else.
+    /// They lack fragments that the metadata knows as missing; nothing else.
     pub owing: u64,
     /// They have fragments on disks that have not answered, and lack none that the others should have.
     pub unknown: u64,
@@ -60,7 +60,7 @@ pub struct StripeCounts {
 pub struct FragmentCounts {
     /// Where they belong.
     pub there: u64,
-    /// Known to be owed: background work writes them.
+    /// Known to be missing: background work writes them.
     pub owed: u64,
     /// On disks that have not answered.
     pub unknown: u64,
@@ -142,7 +142,7 @@ impl CensusReport {
         let stripes = &mut self.stripes;
         *match judged.verdict() {
             Verdict::Whole => &mut stripes.whole,
-            Verdict::Owing => &mut stripes.owing,
+            Verdict::Degraded => &mut stripes.owing,
             Verdict::Unknown => &mut stripes.unknown,
             Verdict::Short => &mut stripes.short,
             Verdict::Lost => &mut stripes.lost,

@@ -108,7 +108,7 @@ fn unreadable(error: &io::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::census::list::golden;
+    use crate::census::fragment_list::golden;
     use plinth_protocol::meta::StripesPage;
 
     fn read(bytes: &[u8]) -> Result<Vec<Reply>, String> {

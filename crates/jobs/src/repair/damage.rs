@@ -4,7 +4,7 @@
 //! Recording goes on while repair is paused, because `plinth status` counts from the records. Fragments of a failing disk
 //! are not written in place: its slots move, and repair rebuilds them on other disks.
 
-use crate::orders::Orders;
+use crate::controls::Controls;
 use futures_util::StreamExt;
 use plinth_client::Client;
 use plinth_protocol::cluster::map::{DiskMark, Feature};
@@ -24,7 +24,7 @@ const RECORDS_AT_A_TIME: usize = 4;
 /// Rounds of this work, and where the next one goes on.
 pub(crate) struct Damage {
     client: Client,
-    orders: Orders,
+    controls: Controls,
     /// Of each disk that keeps more damaged fragments than one time takes.
     fragments: HashMap<DiskId, FragmentId>,
     /// When disks were last asked for them.
@@ -36,7 +36,7 @@ pub(crate) struct Damage {
 impl Damage {
     pub(crate) fn new(client: &Client) -> Damage {
         let (fragments, records) = (HashMap::new(), HashMap::new());
-        Damage { client: client.clone(), orders: Orders::default(), fragments, asked: None, records }
+        Damage { client: client.clone(), controls: Controls::default(), fragments, asked: None, records }
     }
 
     /// Does rounds for ever.
@@ -48,7 +48,7 @@ impl Damage {
     }
 
     pub(crate) async fn round(&mut self) {
-        let may_mend = self.orders.allow(&self.client, JobKind::Repair).await;
+        let may_mend = self.controls.allow(&self.client, JobKind::Repair).await;
         let map = self.client.map();
         for disk in map.disks.iter().filter(|disk| disk.marks.contains(&DiskMark::Damaged)) {
             if let Err(failure) = self.record_disk(disk.disk, disk.is_failing(), may_mend).await {

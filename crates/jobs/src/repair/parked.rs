@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Longest wait in rounds. By default it outlasts a ticket, so a gateway that can't reach a disk leaves it to the others.
+/// Longest wait in rounds. By default it outlasts a token, so a gateway that can't reach a disk leaves it to the
+/// others.
 const WAIT_ROUNDS_MAX: u32 = 6;
 /// Most placement groups that a query names, so that it fits into a message. Work in others is passed over by the gateway.
 const PARKED_GROUPS_MAX: usize = 50_000;

@@ -4,7 +4,7 @@
 //! fails does not block others, and the next pass retries it. The job ends after a pass that finds nothing. A rewritten
 //! row is not found again, so a step may be repeated, and two workers at once only waste work.
 
-use crate::orders::time_of;
+use crate::controls::time_of;
 use crate::runner::{Next, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::StreamExt;

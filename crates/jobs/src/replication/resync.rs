@@ -85,8 +85,9 @@ async fn page(client: &Client, row: &BucketRow, revision: u64, cursor: &mut Resy
     }
     if let Some(last) = page.entries.last() {
         let versions = page.entries.iter().map(|entry| (entry.key.clone(), entry.row.version_id())).collect();
-        let (group, order) = (client.group_of(bucket, &last.key), QueueCopies { bucket, revision, versions });
-        match client.mutate(group, JobCommand::QueueCopies(order).into(), None, Instant::now() + META_TIMEOUT).await? {
+        let (group, command) = (client.group_of(bucket, &last.key), QueueCopies { bucket, revision, versions });
+        match client.mutate(group, JobCommand::QueueCopies(command).into(), None, Instant::now() + META_TIMEOUT).await?
+        {
             Outcome::Changed(queued) => cursor.queued += queued,
             _ => return Err(Failure::new(FailureKind::Unavailable, "a shard does not take the versions yet")),
         }

@@ -1,7 +1,7 @@
-//! One gateway's turn at one replication queue, while it holds the lease: it reads entries, sends those that `order`
-//! allows, and reports the results to the shard.
+//! One gateway's turn at one replication queue, while it holds the lease: it reads entries, sends those that
+//! `selection` allows, and reports the results to the shard.
 
-use super::order::{Chain, Order, Rounds};
+use super::selection::{Chain, Rounds, Selection};
 use super::target::{META_TIMEOUT, Target};
 use super::transfer::{Miss, Route, short};
 use bytes::Bytes;
@@ -83,9 +83,9 @@ pub(super) async fn take(client: Client, target: Arc<Target>, location: String, 
     let ended = match route.target.probe(&route.queue.name.destination.bucket).await {
         Ok(peer) => {
             route.peer = peer;
-            let (route, order, rounds) = (Arc::new(route), Order::default(), Rounds::new(Instant::now()));
+            let (route, selection, rounds) = (Arc::new(route), Selection::default(), Rounds::new(Instant::now()));
             let (tasks, chains) = Default::default();
-            Turn { route, fence, queue: leased, order, rounds, tasks, chains, chained: 0 }.run().await
+            Turn { route, fence, queue: leased, selection, rounds, tasks, chains, chained: 0 }.run().await
         }
         Err(error) => {
             tracing::warn!(event = "replication_waits", name = route.target.name, error, "a target takes nothing");
@@ -103,7 +103,7 @@ struct Turn {
     fence: u64,
     /// Its row after the last report. Only the holder of the lease defers versions.
     queue: CopyQueue,
-    order: Order,
+    selection: Selection,
     rounds: Rounds,
     tasks: JoinSet<Ended>,
     /// Those of this pass that have no task yet.
@@ -149,7 +149,7 @@ impl Turn {
             }
             if is_at_end || self.chains.is_empty() && pass.elapsed() > PASS_TIME_MAX {
                 pass = Instant::now();
-                self.order.begin_pass();
+                self.selection.begin_pass();
             }
             if is_at_end || !self.has_room() {
                 tokio::time::sleep(if worked.elapsed() > IDLE_MAX { IDLE_TICK } else { TICK }).await;
@@ -186,11 +186,11 @@ impl Turn {
     async fn start_deferred(&mut self) -> Result<(), Failure> {
         if !self.has_deferred() {
             self.rounds.handle_empty(Instant::now());
-        } else if self.rounds.wants_page(Instant::now(), &self.order) {
+        } else if self.rounds.wants_page(Instant::now(), &self.selection) {
             let page = self.page(Lane::Deferred, self.rounds.after.clone()).await?;
             self.rounds.handle_page(Instant::now(), page.entries, page.last, self.length_max());
         }
-        while let Some(chain) = self.rounds.poll_chain(&mut self.order) {
+        while let Some(chain) = self.rounds.poll_chain(&mut self.selection) {
             self.start(chain);
         }
         Ok(())
@@ -200,12 +200,12 @@ impl Turn {
     async fn start_next(&mut self) -> Result<bool, Failure> {
         let mut is_at_end = self.chains.is_empty() && self.has_room();
         for (at, lane) in [Lane::New, Lane::Old].into_iter().enumerate() {
-            if is_at_end && !self.order.is_full() {
-                let page = self.page(lane, self.order.after[at].clone()).await?;
+            if is_at_end && !self.selection.is_full() {
+                let page = self.page(lane, self.selection.after[at].clone()).await?;
                 if page.last.is_some() {
-                    (self.order.after[at], is_at_end) = (page.last, false);
+                    (self.selection.after[at], is_at_end) = (page.last, false);
                     let length_max = self.length_max();
-                    self.chains.extend(self.order.take(lane, page.entries, length_max));
+                    self.chains.extend(self.selection.take(lane, page.entries, length_max));
                 }
             }
         }
@@ -230,7 +230,7 @@ impl Turn {
         }
         for one in ended {
             self.chained -= one.length;
-            self.order.end(&one.key);
+            self.selection.end(&one.key);
             if one.lane == Lane::Deferred {
                 self.rounds.handle_end(Instant::now(), &one.key, one.has_sent, one.is_whole);
             }

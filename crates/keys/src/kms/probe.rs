@@ -148,7 +148,7 @@ async fn try_again(keys: &KeyService, client: &Client, scope: KekScope) -> Optio
 
 /// Returns why a version that rows may still need does not open.
 async fn why_closed(keys: &KeyService, ring: &KekRing) -> Option<String> {
-    for version in ring.versions.iter().filter(|version| !ring.is_deleted && version.number >= ring.floor()) {
+    for version in ring.versions.iter().filter(|version| !ring.is_deleted && version.number >= ring.min_version()) {
         if let Err(error) = keys.unwrap_kek(version).await {
             let of = match ring.scope {
                 KekScope::Secrets => "the secrets of access keys".into(),

@@ -111,7 +111,7 @@ impl Transit {
         self.exchange(method, &path, body).await.map_err(|error| unavailable(format!("{}: {error}", self.engine)))
     }
 
-    async fn order(&self, what: &str, method: Method, path: String, body: &'static str) -> Result<(), KmsError> {
+    async fn send_command(&self, what: &str, method: Method, path: String, body: &'static str) -> Result<(), KmsError> {
         let (status, _) = self.ask(method, path, body.into()).await?;
         if status.is_success() { Ok(()) } else { Err(unexpected(what, status)) }
     }
@@ -133,7 +133,7 @@ impl Transit {
 impl Kms for Transit {
     fn create<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), KmsError>> {
         let key = r#"{"type":"aes256-gcm96","exportable":false,"allow_plaintext_backup":false}"#;
-        Box::pin(self.order("the creation of a key", Method::POST, format!("keys/{name}"), key))
+        Box::pin(self.send_command("the creation of a key", Method::POST, format!("keys/{name}"), key))
     }
 
     fn wrap<'a>(&'a self, name: &'a str, key: &'a SecretKey) -> BoxFuture<'a, Result<Bytes, KmsError>> {
@@ -176,8 +176,8 @@ impl Kms for Transit {
                 return Ok(());
             }
             let (what, allow) = ("the deletion of a key", r#"{"deletion_allowed":true}"#);
-            self.order(what, Method::POST, format!("keys/{name}/config"), allow).await?;
-            self.order(what, Method::DELETE, format!("keys/{name}"), "").await
+            self.send_command(what, Method::POST, format!("keys/{name}/config"), allow).await?;
+            self.send_command(what, Method::DELETE, format!("keys/{name}"), "").await
         })
     }
 }

@@ -5,7 +5,7 @@ use super::steps::{Steps, tell};
 use crate::queries::{self, deadline};
 use crate::service::KekError;
 use plinth_protocol::keys::destruction::{Destructions, OldKeks};
-use plinth_protocol::keys::encryption::{KekFloor, KekRing, KekScope};
+use plinth_protocol::keys::encryption::{KekRing, KekScope, MinKekVersion};
 use plinth_protocol::keys::rotation::{EnvelopesQuery, KeyTarget, RingsQuery};
 use plinth_protocol::meta::{CreateJob, JobCommand, JobKind, KeyCommand, LIST_ENTRIES_MAX};
 use plinth_protocol::object::lock::DAY_MS;
@@ -13,7 +13,7 @@ use plinth_protocol::{BucketId, Failure, GROUP_SYSTEM};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The age at which a bucket's KEK is rotated without an order, in milliseconds.
+/// The age at which a bucket's KEK is rotated without a request, in milliseconds.
 pub const KEK_AGE_MS_MAX: u64 = 365 * DAY_MS;
 /// Pause between two rounds.
 const ROUND_EVERY: Duration = Duration::from_secs(10 * 60);
@@ -70,7 +70,7 @@ async fn destroy_due(steps: &Steps, ring: &KekRing, state: &Destructions) -> Res
 
 /// Returns whether any row has an envelope below a version. If none has, none will.
 async fn is_needed(steps: &Steps, bucket: BucketId, below: u32) -> Result<bool, Failure> {
-    steps.tell_shards(bucket, KeyCommand::RaiseKekFloor(KekFloor { bucket, version: below })).await?;
+    steps.tell_shards(bucket, KeyCommand::RaiseMinKekVersion(MinKekVersion { bucket, version: below })).await?;
     for shard in steps.client.shards_of(bucket) {
         let mut after = None;
         loop {

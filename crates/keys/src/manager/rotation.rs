@@ -1,4 +1,4 @@
-//! The rotation of KEKs, one bucket at a time. Its steps: create a new version, make it the minimum version (floor) in
+//! The rotation of KEKs, one bucket at a time. Its steps: create a new version, make it the minimum version in
 //! every shard, rewrap all DEKs, verify in a second pass that none is left, and retire the old versions.
 
 use super::retired::KEK_AGE_MS_MAX;
@@ -8,7 +8,7 @@ use crate::service::KekError;
 use plinth_client::Kek;
 use plinth_iam::kms::KmsError;
 use plinth_protocol::keys::destruction::OldKeks;
-use plinth_protocol::keys::encryption::{Envelope, KekFloor, KekRing, KekScope};
+use plinth_protocol::keys::encryption::{Envelope, KekRing, KekScope, MinKekVersion};
 use plinth_protocol::keys::rotation::{
     EnvelopesQuery, KeyTarget, RekeyCursor, RekeyTurn, Rewrap, Rewrapped, RingsQuery, RowPlace,
 };
@@ -166,10 +166,10 @@ impl Rotation<'_> {
                 self.steps.keys.add_version(&self.steps.meta, ring, deadline()).await?;
                 return Ok(Some(turn));
             }
-            // A floor that no version reaches would refuse every write.
+            // A minimum that no version reaches would refuse every write.
             self.unwrap_version(ring, version).await?;
             self.steps.await_voters().await?;
-            self.steps.tell_shards(bucket, KeyCommand::RaiseKekFloor(KekFloor { bucket, version })).await?;
+            self.steps.tell_shards(bucket, KeyCommand::RaiseMinKekVersion(MinKekVersion { bucket, version })).await?;
             return Ok(Some(RekeyTurn { shard: shards.first().copied(), ..turn }));
         };
         let query = EnvelopesQuery { bucket, below: version, after: turn.after.clone() };
@@ -208,7 +208,8 @@ impl Rotation<'_> {
         Ok(())
     }
 
-    /// A row that has changed meanwhile is left out: its envelope has passed the floor, or has moved to a body.
+    /// A row that has changed meanwhile is left out: its envelope has passed the minimum version, or has moved to a
+    /// body.
     async fn rewrap(
         &mut self,
         ring: &KekRing,

@@ -13,6 +13,7 @@
 //! the order does not matter.
 
 use super::LogId;
+use super::group_log::{Groups, Place};
 use super::live_records::{LiveRecords, Run};
 use super::record::{
     ENTRIES_HEAD_BYTES, ENTRY_HEAD_BYTES, LogEntry, PurgeRecord, RecordKind, StateRecord, TruncateRecord, VoteRecord,
@@ -20,7 +21,6 @@ use super::record::{
 };
 use super::replay::Replay;
 use super::scrub::{LogScrub, LogScrubStat, SCRUB_READ, in_use};
-use super::view::{Groups, Place};
 use crate::MetaError;
 use crate::config::share;
 use crate::mutex::lock;

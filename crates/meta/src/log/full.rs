@@ -3,8 +3,8 @@
 
 use super::LogId;
 use super::engine::{Change, LogLimits, Opened, RaftLog};
+use super::group_log::Groups;
 use super::record::{EntryKind, LogEntry, VoteWords};
-use super::view::Groups;
 use crate::mutex::lock;
 use plinth_journal::{Disk, DiskIdentity, Format, SimDisk, segment::SEGMENT_BYTES_MIN};
 use plinth_protocol::{ClusterId, DiskId, GroupId, Incarnation, NodeId};

@@ -5,13 +5,13 @@
 
 use super::LogId;
 use super::engine::{Change, LogLimits, Opened, RaftLog, ReadResult, journal_error};
+use super::group_log::{GroupView, Groups, Place};
 use super::record::{LogEntry, VoteWords, decode_entries};
 use super::scrub::LogScrubStat;
-use super::view::{GroupView, Groups, Place};
 use crate::MetaError;
 use crate::mutex::lock;
 use plinth_env::Ended;
-use plinth_journal::driver::{self, Engine, QueueBounds, SendRefused};
+use plinth_journal::event_loop::{self, Engine, QueueBounds, SendRefused};
 use plinth_journal::{
     Completion, Disk, DiskIdentity, Format, Handle, Host, JournalOptions, JournalStats, Operation, SegmentState,
 };
@@ -169,7 +169,7 @@ impl NodeLog {
         let (shared, shared_floor) = (groups.clone(), floor.clone());
         let bounds = QueueBounds { requests_max: REQUESTS_MAX, bytes_max: REQUEST_BYTES_MAX };
         let executor = config.host.executor.clone();
-        let opened = driver::spawn(executor.as_ref(), "raft-log", bounds, move || {
+        let opened = event_loop::spawn(executor.as_ref(), "raft-log", bounds, move || {
             open_engine(&config, shared, shared_floor).map_err(Opening::Meta)
         });
         let (handle, (log_id, boot), ended) = opened.map_err(|opening| match opening {

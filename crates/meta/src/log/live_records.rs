@@ -5,8 +5,8 @@
 //! released, and which records must be rewritten first.
 
 use super::LogId;
+use super::group_log::{GroupView, Place};
 use super::record::{LogEntry, StateRecord, VoteWords};
-use super::view::{GroupView, Place};
 use plinth_journal::SegmentIndex;
 use plinth_protocol::GroupId;
 use std::collections::VecDeque;

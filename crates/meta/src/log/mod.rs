@@ -1,17 +1,17 @@
 //! The Raft log of a node: one journal for all groups, one sync per batch over all of them.
 //!
-//! Votes and entries are one ordered durable stream. [`view`] is the current state of a group's log (in RAM, readable
-//! as soon as an append returns); [`record`] encodes each change; [`replay`] reads the records back; [`engine`] writes
-//! and acknowledges changes, and releases segments; [`handle`] is the thread that owns the journal, and the interface
-//! for the rest of the crate.
+//! Votes and entries are one ordered durable stream. [`group_log`] is the current state of a group's log (in RAM,
+//! readable as soon as an append returns); [`record`] encodes each change; [`replay`] reads the records back;
+//! [`engine`] writes and acknowledges changes, and releases segments; [`handle`] is the thread that owns the journal,
+//! and the interface for the rest of the crate.
 
 pub(crate) mod engine;
+pub(crate) mod group_log;
 pub(crate) mod handle;
 pub(crate) mod live_records;
 pub(crate) mod record;
 pub(crate) mod replay;
 pub(crate) mod scrub;
-pub(crate) mod view;
 
 #[cfg(test)]
 mod format;

@@ -7,8 +7,8 @@
 
 use super::LogId;
 use super::engine::{Change, LogLimits, Opened, RaftLog};
+use super::group_log::Groups;
 use super::record::{EntryKind, LogEntry, VoteWords};
-use super::view::Groups;
 use crate::MetaError;
 use crate::mutex::lock;
 use plinth_journal::sim::{SeededRng, SimFaults, Survival};

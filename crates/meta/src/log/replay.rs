@@ -5,10 +5,10 @@
 //! never writes either.
 
 use super::LogId;
+use super::group_log::{Groups, HybridTime0, Place, Slot};
 use super::record::{
     EntryKind, LogEntry, PurgeRecord, RecordKind, StateRecord, TruncateRecord, VoteRecord, VoteWords, decode_entries,
 };
-use super::view::{Groups, HybridTime0, Place, Slot};
 use crate::mutex::lock;
 use plinth_journal::Recovered;
 use plinth_protocol::GroupId;

@@ -6,7 +6,7 @@ use crate::voter_registry::remedy;
 use bytes::Bytes;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, ShardRecord, ShardStart, State};
 use plinth_protocol::meta::{
-    AdminReply, AdminRequest, ClusterCommand, Command, LayoutOrder, LayoutOutcome, Outcome, SetVoters,
+    AdminReply, AdminRequest, ClusterCommand, Command, LayoutOutcome, LayoutRequest, Outcome, SetVoters,
 };
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId, Method, NodeId, Role};
@@ -30,27 +30,29 @@ pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<
         AdminRequest::AddVoter(node) => add_voter(inner, node).await.map(AdminReply::Done),
         AdminRequest::RemoveVoter(node) => remove_voter(inner, node).await.map(AdminReply::Done),
         AdminRequest::RebuildPlacement => rebuild_placement(inner).await.map(AdminReply::Done),
-        AdminRequest::ApplyLayout(order) => apply_layout(inner, &order).await.map(AdminReply::Layout),
-        AdminRequest::MakePlan(order) => super::cluster::plans::make(inner, order).await.map(AdminReply::Plan),
+        AdminRequest::ApplyLayout(request) => apply_layout(inner, &request).await.map(AdminReply::Layout),
+        AdminRequest::MakePlan(request) => super::cluster::plans::make(inner, request).await.map(AdminReply::Plan),
         AdminRequest::ApplyPlan(approval) => super::cluster::plans::apply(inner, approval).await.map(AdminReply::Plan),
-        AdminRequest::ReplaceUnneeded(order) => {
-            super::cluster::lost_disks::replace_unneeded(inner, &order).await.map(AdminReply::Done)
+        AdminRequest::ReplaceUnneeded(request) => {
+            super::cluster::lost_disks::replace_unneeded(inner, &request).await.map(AdminReply::Done)
         }
         AdminRequest::ReplaceDisk(name) => {
             super::cluster::lost_disks::replace(inner, &name).await.map(AdminReply::Done)
         }
-        AdminRequest::Drain(order) => super::cluster::leaving_disks::drain(inner, &order).await.map(AdminReply::Done),
+        AdminRequest::Drain(request) => {
+            super::cluster::leaving_disks::drain(inner, &request).await.map(AdminReply::Done)
+        }
         AdminRequest::ReturnDisk(name) => {
             super::cluster::leaving_disks::take_back(inner, &name).await.map(AdminReply::Done)
         }
-        AdminRequest::Rebalance(order) => {
-            super::cluster::rebalancing::rebalance(inner, &order).await.map(AdminReply::Done)
+        AdminRequest::Rebalance(request) => {
+            super::cluster::rebalancing::rebalance(inner, &request).await.map(AdminReply::Done)
         }
         AdminRequest::RemoveNode(name) => {
             super::cluster::leaving_disks::remove_node(inner, &name).await.map(AdminReply::Done)
         }
-        AdminRequest::RetireDisk(order) => {
-            super::cluster::leaving_disks::retire(inner, &order).await.map(AdminReply::Done)
+        AdminRequest::RetireDisk(request) => {
+            super::cluster::leaving_disks::retire(inner, &request).await.map(AdminReply::Done)
         }
         AdminRequest::FinalizeUpgrade => super::maintenance::finalize_upgrade(inner).await.map(AdminReply::Done),
         AdminRequest::AddDisk(_)
@@ -291,7 +293,7 @@ fn voters_of(map: &ClusterMap, group: GroupId) -> Vec<NodeId> {
 }
 
 /// Writes a group's voters into the map as it stands now: since the change began it may have had another leader, and
-/// another order.
+/// another request.
 async fn set_voters(inner: &Arc<Inner>, group: GroupId, edit: impl FnOnce(&mut Vec<NodeId>)) -> Result<(), Failure> {
     let map = inner.cluster_map().await?;
     let mut voters = voters_of(&map, group);
@@ -381,10 +383,10 @@ async fn wait_for_other_leader(
     }
 }
 
-/// Decides an order for the placement groups and commits what it changes.
-async fn apply_layout(inner: &Arc<Inner>, order: &LayoutOrder) -> Result<LayoutOutcome, Failure> {
+/// Decides a request for the placement groups and commits what it changes.
+async fn apply_layout(inner: &Arc<Inner>, request: &LayoutRequest) -> Result<LayoutOutcome, Failure> {
     let map = inner.cluster_map().await?;
-    let (change, outcome) = layout::arrange(&map, order).map_err(|error| {
+    let (change, outcome) = layout::arrange(&map, request).map_err(|error| {
         let kind = if matches!(error, LayoutError::Code(_)) { FailureKind::Invalid } else { FailureKind::Conflict };
         Failure::new(kind, format!("layout apply: {error}. Nothing was changed"))
     })?;
@@ -395,9 +397,9 @@ async fn apply_layout(inner: &Arc<Inner>, order: &LayoutOrder) -> Result<LayoutO
     }
 }
 
-/// Answers the older form of the order, in words.
+/// Answers the older form of the request, in words.
 async fn rebuild_placement(inner: &Arc<Inner>) -> Result<String, Failure> {
-    let order = LayoutOrder { code: None, skip_down: false, less_redundancy: false, dry_run: false };
-    let done = apply_layout(inner, &order).await?;
+    let request = LayoutRequest { code: None, skip_down: false, less_redundancy: false, dry_run: false };
+    let done = apply_layout(inner, &request).await?;
     Ok(format!("{} placement groups added, {} closed, code {} for new stripes", done.added, done.closed, done.code))
 }

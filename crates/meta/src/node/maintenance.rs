@@ -126,7 +126,7 @@ async fn tell_moves(inner: &Arc<Inner>, group: GroupId) -> Result<(), Failure> {
 }
 
 /// What the leader of an object shard does: has it decide by the rules that this version knows, fence old writers, take
-/// apart what heavy commands have put off, and record what stripes owe since slots have moved.
+/// apart what heavy commands have put off, and record the fragments that stripes lack since slots have moved.
 pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
     let (mut seen, mut fences) = (SeenMoves::default(), Fences::default());
     let mut safe_point = super::gc::safe_point::Steps::default();
@@ -158,7 +158,7 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
                 }
                 Background { rules, .. } if rules < RULES_STRICT => raise.clone(),
                 Background { discards: 1.., .. } => Command::Job(JobCommand::TakeApart),
-                Background { searches: true, .. } => Command::Job(JobCommand::OweMoved),
+                Background { searches: true, .. } => Command::Job(JobCommand::ScanMoved),
                 _ => break,
             };
             if let Err(failure) = inner.command(group, command, COMMAND_MAX).await {

@@ -173,12 +173,12 @@ impl Proposer {
 
     /// Returns a time after every entry of the log.
     fn stamp(&self) -> HybridTime {
-        self.clock.stamp(self.group.group, self.floor(), || self.group.status().voters)
+        self.clock.stamp(self.group.group, self.last_stamp(), || self.group.status().voters)
     }
 
     /// Returns the group's time, as its leader; later than `seen`, as far as the bound allows.
     pub(crate) fn now(&self, seen: Option<HybridTime>) -> HybridTime {
-        self.clock.now(self.group.group, self.floor(), || self.group.status().voters, seen)
+        self.clock.now(self.group.group, self.last_stamp(), || self.group.status().voters, seen)
     }
 
     /// Returns how far the voters' clocks are from the group's time, where that is beyond the bound and this node leads.
@@ -187,7 +187,7 @@ impl Proposer {
     }
 
     /// The latest stamp in the log or in the rows.
-    fn floor(&self) -> HybridTime {
+    fn last_stamp(&self) -> HybridTime {
         self.group.log().time().max(self.group.shard().time())
     }
 
@@ -197,9 +197,9 @@ impl Proposer {
         if !self.group.is_leader() {
             return;
         }
-        let (floor, now) = (self.floor(), self.now(None));
+        let (last_stamp, now) = (self.last_stamp(), self.now(None));
         let idle = self.in_flight.load(Ordering::Acquire) == 0;
-        if idle && floor != HybridTime(0) && now.millis().saturating_sub(floor.millis()) >= STAMP_GAP_MS_MAX {
+        if idle && last_stamp != HybridTime(0) && now.millis().saturating_sub(last_stamp.millis()) >= STAMP_GAP_MS_MAX {
             self.propose(Vec::new()).await;
         }
     }

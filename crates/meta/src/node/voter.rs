@@ -42,7 +42,7 @@ pub(crate) struct Inner {
     pub(super) scrubbed: Mutex<Scrubbed>,
     pub(super) quotas: Arc<Mutex<plinth_state::bucket::quota_plan::QuotaPlanner>>,
     pub(super) requests: AtomicU64,
-    /// Held while voters change: of two orders at once each would write the map that it read first.
+    /// Held while voters change: of two requests at once each would write the map that it read first.
     pub(super) voters: tokio::sync::Mutex<()>,
     /// Whether the node is stopping.
     pub(super) leaving: AtomicBool,

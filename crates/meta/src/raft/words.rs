@@ -14,7 +14,7 @@ use plinth_protocol::{Failure, FailureKind, NodeId, record};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Tokio, with chance that the voter's seed decides: election time-outs are drawn from it. Whatever starts openraft's
+/// Tokio, with random numbers from the voter's seed, for election time-outs. Whatever starts openraft's
 /// tasks runs inside `Runtime::scope`.
 pub(crate) type Runtime = DeterministicRng<openraft::TokioRuntime>;
 

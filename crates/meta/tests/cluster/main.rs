@@ -250,7 +250,7 @@ fn rolled_back_voter_is_refused() {
         });
         refused.await.expect("an old boot counter is refused");
         cluster.put("after", 10).await;
-        // Both sides can tell: the leader whom it refuses, the voter that it is refused, and neither order pretends.
+        // Both sides can tell: the leader whom it refuses, the voter that it is refused, and neither request pretends.
         let leader = cluster.await_leader(GROUP_SYSTEM).await;
         let told = until(|| async {
             let sights = cluster.node(leader).report().voters;

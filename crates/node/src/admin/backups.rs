@@ -1,4 +1,4 @@
-//! The state of the backup agents (`Domain`) as the cluster records it, for `plinth status`, `plinth gc status` and the
+//! The state of the backup agents as the cluster records it, for `plinth status`, `plinth gc status` and the
 //! metrics.
 
 use crate::admin::wording::{bytes_text, time_text};
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// A grant over all groups that have answered.
 #[derive(Debug, Clone)]
-pub struct Domain {
+pub struct Agent {
     /// As the system group has it.
     row: GrantRow,
     /// The earliest copy watermark; none where it follows no group.
@@ -25,8 +25,8 @@ pub struct Domain {
     now: HybridTime,
 }
 
-/// Asks all groups at once. There are no domains if the system group does not answer.
-pub async fn ask(client: &Client, deadline: Instant) -> Vec<Domain> {
+/// Asks all groups at once. There are no agents if the system group does not answer.
+pub async fn ask(client: &Client, deadline: Instant) -> Vec<Agent> {
     if !client.map().has(Feature::Backups) {
         return Vec::new();
     }
@@ -38,7 +38,7 @@ pub async fn ask(client: &Client, deadline: Instant) -> Vec<Domain> {
 }
 
 /// Joins the answers of groups, of which the system group's is the first.
-fn join(groups: &[Grants], now: HybridTime) -> Vec<Domain> {
+fn join(groups: &[Grants], now: HybridTime) -> Vec<Agent> {
     let of = |row: &GrantRow| {
         let (mut watermarks, mut saved, mut dropped, mut archive_bytes) = (Vec::new(), Vec::new(), None, 0u64);
         for group in groups {
@@ -53,18 +53,18 @@ fn join(groups: &[Grants], now: HybridTime) -> Vec<Domain> {
             archive_bytes = archive_bytes.saturating_add(waiting.unwrap_or(0));
         }
         let saved = saved.into_iter().min().flatten().or(row.backups.succeeded).unwrap_or(row.granted);
-        Domain { row: row.clone(), watermark: watermarks.into_iter().min(), saved, dropped, archive_bytes, now }
+        Agent { row: row.clone(), watermark: watermarks.into_iter().min(), saved, dropped, archive_bytes, now }
     };
-    let mut domains: Vec<Domain> = groups.iter().take(1).flat_map(|system| &system.rows).map(of).collect();
-    domains.sort_by(|a, b| a.name().cmp(b.name()));
-    domains
+    let mut agents: Vec<Agent> = groups.iter().take(1).flat_map(|system| &system.rows).map(of).collect();
+    agents.sort_by(|a, b| a.name().cmp(b.name()));
+    agents
 }
 
 fn date(time: HybridTime) -> String {
     time_text(time.millis())
 }
 
-impl Domain {
+impl Agent {
     fn name(&self) -> &str {
         &self.row.grant.name
     }
@@ -145,16 +145,16 @@ impl Domain {
     }
 }
 
-/// Writes domains as scripts read them.
-pub(crate) fn serialize<S: serde::Serializer>(domains: &[Domain], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(domains.iter().map(Domain::value))
+/// Writes agents as scripts read them.
+pub(crate) fn serialize<S: serde::Serializer>(agents: &[Agent], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(agents.iter().map(Agent::value))
 }
 
 /// Exports the backup agents.
-pub fn families(domains: &[Domain]) -> [MetricFamily; 4] {
-    let each = |name, help, of: fn(&Domain) -> u64| {
-        let value = |domain: &Domain| (vec![("domain", domain.name().to_owned())], of(domain) as f64);
-        gauge(name, help, domains.iter().filter(|domain| domain.is_backup()).map(value).collect())
+pub fn families(agents: &[Agent]) -> [MetricFamily; 4] {
+    let each = |name, help, of: fn(&Agent) -> u64| {
+        let value = |agent: &Agent| (vec![("domain", agent.name().to_owned())], of(agent) as f64);
+        gauge(name, help, agents.iter().filter(|agent| agent.is_backup()).map(value).collect())
     };
     fn seconds(attempts: &Attempts) -> u64 {
         attempts.succeeded.map_or(0, |time| time.millis() / 1000)
@@ -183,7 +183,7 @@ mod tests {
         HybridTime::from_millis(seconds * 1000)
     }
 
-    /// A group that a domain, granted at second 0, has followed from second 90 to `copied`.
+    /// A group that an agent, granted at second 0, has followed from second 90 to `copied`.
     fn group(copied: u64, change: impl FnOnce(&mut GrantRow)) -> Grants {
         let limits = GrantLimits { lag_ms: 60_000, drill_ms: 600_000, ..GrantLimits::default() };
         let following =
@@ -211,8 +211,8 @@ mod tests {
         assert_eq!((codes(&groups, 160), codes(&groups, 161)), (vec![], vec!["B801"]));
         assert_eq!(codes(&groups, 601), ["B801", "B804"]);
         assert_eq!(codes(&[group(90, |_| ())], 91), ["B801"], "a first backup that has only begun");
-        let domain = &join(&groups, at(160))[0];
-        assert!(domain.holds_back(60_000).is_none() && domain.holds_back(59_000).is_some());
+        let agent = &join(&groups, at(160))[0];
+        assert!(agent.holds_back(60_000).is_none() && agent.holds_back(59_000).is_some());
     }
 
     #[test]

@@ -28,7 +28,7 @@ const YEARS_MAX: f64 = 1e99;
 pub struct Circumstances {
     /// Failures of one disk in a year, on average.
     pub failures_per_year: f64,
-    /// Time until a lost disk is given up; by default what the cluster waits for a silent one.
+    /// Time until a dead disk is declared lost; by default what the cluster waits for a silent one.
     pub notice: Option<Duration>,
     /// Time until there is a new disk for a lost one.
     pub new_disk: Duration,
@@ -59,11 +59,11 @@ pub struct DurabilityView {
     pub repair_rate_bytes: u64,
     /// How that is known: `given`, `measured`, `limit` or `assumed`.
     pub repair_rate_source: &'static str,
-    /// Whether repair rests by order: then nothing is rebuilt at all.
+    /// Whether repair rests on request: then nothing is rebuilt at all.
     pub repair_paused: bool,
     /// Failures of one disk in a year, on average.
     pub failures_per_year: f64,
-    /// Time until a lost disk is given up.
+    /// Time until a dead disk is declared lost.
     pub notice_seconds: u64,
     /// Time until there is a new disk for a lost one, where the other disks can't take over what the fullest one holds.
     pub new_disk_seconds: Option<u64>,
@@ -80,7 +80,7 @@ pub struct LossView {
     pub disk: String,
     /// What it holds.
     pub bytes: u64,
-    /// Time until other disks have all of that, once the disk is given up.
+    /// Time until other disks have all of that, once the disk is declared lost.
     pub rebuild_seconds: u64,
     /// The code.
     pub code: String,
@@ -103,7 +103,7 @@ pub fn foresee(
 ) -> Result<DurabilityView, DiskLossError> {
     let (fullest, losses) = losses(map).filter(|_| !map.pgs.is_empty()).ok_or(DiskLossError::Empty)?;
     let speed = Speed::find(map, answers, repair, given.repair_rate);
-    let notice = given.notice.unwrap_or(Duration::from_millis(MetaLimits::default().give_up_ms));
+    let notice = given.notice.unwrap_or(Duration::from_millis(MetaLimits::default().lost_after_ms));
     let new_disk = needs_new_disk(map, fullest.disk).then_some(given.new_disk);
     let mut items = Vec::new();
     for Loss { disk, bytes } in losses {

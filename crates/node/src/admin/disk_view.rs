@@ -11,23 +11,23 @@ use serde::Serialize;
 
 const DAY_SECONDS: u64 = 24 * 3600;
 
-/// Fragments that stripes owe to a disk.
+/// The fragments that a disk should hold, and lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OwedCount {
+pub struct MissingCount {
     /// Those that were found.
     pub fragments: u64,
-    /// Whether all stripes that owe any were looked at: where there are many, only the first ones are.
+    /// Whether all stripes that lack any were looked at: where there are many, only the first ones are.
     pub complete: bool,
 }
 
 /// Returns how many fragments a stripe still has to write to a disk.
-pub fn owed_to(map: &ClusterMap, disk: DiskId, stripe: &StripeRef) -> u64 {
+pub fn missing_on(map: &ClusterMap, disk: DiskId, stripe: &StripeRef) -> u64 {
     let Some(pg) = map.pg(stripe.pg) else { return 0 };
-    let is_owed = |index: &u8| {
+    let is_lacking = |index: &u8| {
         let belongs = pg.disks.get(stripe.slot(*index)) == Some(&disk);
         belongs && (stripe.is_missing(*index) || stripe.is_away(*index))
     };
-    stripe.indexes().filter(is_owed).count() as u64
+    stripe.indexes().filter(is_lacking).count() as u64
 }
 
 /// What is known of a disk beside the map and the nodes' reports; each part where it could be asked for.
@@ -39,8 +39,8 @@ pub struct DiskFacts {
     pub history: Option<DiskHistory>,
     /// When and why it came into the state that is shown.
     pub cause: Option<Cause>,
-    /// What stripes owe it.
-    pub owed: Option<OwedCount>,
+    /// The fragments that it lacks.
+    pub lacking: Option<MissingCount>,
 }
 
 /// A disk as `disk show` shows it. What nobody could be asked for is absent.
@@ -124,8 +124,8 @@ pub fn disk(collected: &Collected<'_>, disk: &DiskRecord, facts: &DiskFacts) -> 
         boot: boot.or_else(|| history.and_then(|history| history.boot.as_ref()).map(|boot| boot.boot)),
         used_bytes: stat.map(|stat| stat.used_bytes).or(listed.used_bytes),
         fragments: stat.map(|stat| stat.fragments),
-        owed_fragments: facts.owed.map(|owed| owed.fragments),
-        owed_complete: facts.owed.is_some_and(|owed| owed.complete),
+        owed_fragments: facts.lacking.map(|lacking| lacking.fragments),
+        owed_complete: facts.lacking.is_some_and(|lacking| lacking.complete),
         groups: member_of(false),
         closed_groups: member_of(true),
         moves_in: moved(&|pg, moved| !moved.settled && pg.disks.get(moved.slot as usize) == Some(&disk.disk)),
@@ -174,7 +174,7 @@ impl DiskShow {
         let cause = self.cause.iter().filter(|_| self.cause != self.reason);
         let reason: String = self.reason.iter().chain(cause).map(|reason| format!(": {reason}")).collect();
         let place = self.path.as_ref().map_or(String::new(), |path| format!(" at {path}"));
-        let owed = if self.owed_complete { "" } else { "at least " };
+        let lacking = if self.owed_complete { "" } else { "at least " };
         let unverified = match self.oldest_unverified_seconds {
             Some(seconds) if seconds >= 2 * DAY_SECONDS => format!("{} days", seconds / DAY_SECONDS),
             Some(seconds) => format!("{} hours", seconds / 3600),
@@ -196,7 +196,7 @@ impl DiskShow {
             (
                 "FRAGMENTS",
                 match self.owed_fragments {
-                    Some(fragments) => format!("{} held, {owed}{fragments} owed to it", count(self.fragments)),
+                    Some(fragments) => format!("{} held, {lacking}{fragments} owed to it", count(self.fragments)),
                     None => format!("{} held, ? owed to it", count(self.fragments)),
                 },
             ),
@@ -322,7 +322,7 @@ mod tests {
                 since: Some(HybridTime::from_millis(86_400_000)),
                 restarted: None,
             }),
-            owed: Some(OwedCount { fragments: 6, complete: false }),
+            lacking: Some(MissingCount { fragments: 6, complete: false }),
         };
         let shown = show(record(), vec![group([4, 5])], &facts);
         assert_eq!((shown.boot, shown.reason.as_deref(), shown.moves_in, shown.moves_out), (Some(12), None, 1, 0));
@@ -379,10 +379,10 @@ mod tests {
             pack_offset: None,
             away: None,
         };
-        let owed = |stripe: &StripeRef| [4, 5].map(|disk| owed_to(&map, DiskId(disk), stripe));
-        assert_eq!(owed(&stripe(Some(0b10))), [0, 1]);
-        assert_eq!(owed(&stripe(Some(0b01))), [1, 0]);
-        assert_eq!(owed(&stripe(None)), [0, 0]);
-        assert_eq!(owed(&StripeRef { away: Some(0b10), ..stripe(None) }), [0, 1]);
+        let lacking = |stripe: &StripeRef| [4, 5].map(|disk| missing_on(&map, DiskId(disk), stripe));
+        assert_eq!(lacking(&stripe(Some(0b10))), [0, 1]);
+        assert_eq!(lacking(&stripe(Some(0b01))), [1, 0]);
+        assert_eq!(lacking(&stripe(None)), [0, 0]);
+        assert_eq!(lacking(&StripeRef { away: Some(0b10), ..stripe(None) }), [0, 1]);
     }
 }

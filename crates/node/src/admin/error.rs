@@ -142,7 +142,7 @@ error_codes! {
     NodeRuns: E2014, Conflict;
     /// A cluster's answer to `plinth join` is not vouched for by the token.
     Untrusted: E2014, Denied;
-    /// A demo takes no orders for its disks.
+    /// A demo takes no requests for its disks.
     DemoDisks: E2015, Unsupported;
     /// The node's list of its disks can't be read.
     DiskList: E2016, Failed;
@@ -160,7 +160,7 @@ error_codes! {
     NotChecked: E2021, Usage;
     /// A file for an offline census is damaged, of another cluster, or not signed with the key.
     CensusFile: E2040, Usage;
-    /// A cluster can't go on from this metadata node, or not as ordered.
+    /// A cluster can't go on from this metadata node, or not as requested.
     NotRecovered: E2025, Conflict;
     /// The program is older than the cluster's feature level.
     TooOld: E2026, Usage;

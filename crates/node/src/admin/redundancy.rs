@@ -49,15 +49,15 @@ impl Redundancy {
     /// Returns the figures if the shards' counters tell them all.
     pub fn of_counters(map: &ClusterMap, gone: &BTreeSet<DiskId>, shards: &[ShardStat]) -> Option<Redundancy> {
         let total = |of: fn(&ShardStat) -> u64| shards.iter().map(of).fold(0, u64::saturating_add);
-        let (owed, exposed, moves) =
+        let (degraded, exposed, moves) =
             (total(|shard| shard.fill_ins), total(|shard| shard.exposed.unwrap_or(0)), map.slot_moves());
         let is_told = gone.iter().all(|disk| map.groups_of(*disk) == 0)
             && shards.iter().all(|shard| shard.moves.unwrap_or(0) >= moves && shard.lost.unwrap_or(0) == 0)
             && shards.iter().all(|shard| shard.damaged.is_none())
             // Two counters tell two degrees apart.
-            && (owed == 0 || map.pgs.iter().all(|pg| pg.code.m == 2));
+            && (degraded == 0 || map.pgs.iter().all(|pg| pg.code.m == 2));
         let mut counts = Redundancy { complete: shards.len() >= map.shards.len(), ..Redundancy::default() };
-        counts.add(2, 1, owed.saturating_sub(exposed));
+        counts.add(2, 1, degraded.saturating_sub(exposed));
         counts.add(2, 2, exposed);
         is_told.then_some(counts)
     }

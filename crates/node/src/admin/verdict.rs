@@ -55,7 +55,7 @@ pub struct Collected<'a> {
     /// Events that wait for their targets, where they were asked for.
     pub backlogs: &'a [crate::admin::events::Backlog],
     /// Grants for backups and restores, where they were asked for.
-    pub backups: &'a [crate::admin::backups::Domain],
+    pub backups: &'a [crate::admin::backups::Agent],
     /// Restores that have not ended, likewise.
     pub restores: &'a [plinth_protocol::meta::RestoreRow],
     /// Versions that wait to be replicated, likewise.
@@ -173,7 +173,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     {
         found.warn(code, text, collected.command(&next));
     }
-    let backups = collected.backups.iter().flat_map(crate::admin::backups::Domain::warnings);
+    let backups = collected.backups.iter().flat_map(crate::admin::backups::Agent::warnings);
     for (code, text, next) in backups.chain(collected.restores.iter().map(crate::admin::restores::warning)) {
         found.warn(code, text, next);
     }
@@ -641,10 +641,10 @@ struct Storage {
     writable: usize,
     best: usize,
     open: usize,
-    owed: u64,
+    degraded: u64,
     /// Stripes that may not survive another loss.
     exposed: u64,
-    /// Object shards that still look for what their stripes owe since slots have moved.
+    /// Object shards that still look for the fragments that their stripes lack since slots have moved.
     searching: usize,
     /// The fewest disks that any placement group has beyond what reads need and [`Storage::reserve`]; codes that bear no
     /// loss apart.
@@ -661,14 +661,14 @@ impl Storage {
         let disks: HashMap<_, _> = map.disks.iter().map(|disk| (disk.disk, disk)).collect();
         let shards = collected.shards.unwrap_or_default();
         let total = |of: fn(&ShardStat) -> u64| shards.iter().map(of).fold(0, u64::saturating_add);
-        let owed = total(|shard| shard.fill_ins);
+        let degraded = total(|shard| shard.fill_ins);
         let moves = map.slot_moves();
         let mut storage = Storage {
             unreadable: 0,
             writable: 0,
             best: 0,
             open: 0,
-            owed,
+            degraded,
             // The counters don't tell how much a damaged stripe has to spare.
             exposed: total(|shard| shard.exposed.max(shard.damaged).unwrap_or(0)),
             searching: shards.iter().filter(|shard| shard.moves.unwrap_or(0) < moves).count(),
@@ -713,7 +713,7 @@ impl Storage {
         let m = usize::from(code.m);
         match () {
             () if self.exposed > 0 || self.searching > 0 => m,
-            () if self.owed > 0 => m.saturating_sub(1).max(1).min(m),
+            () if self.degraded > 0 => m.saturating_sub(1).max(1).min(m),
             () => 0,
         }
     }
@@ -776,8 +776,8 @@ impl Storage {
             );
             found.warn("R304", text, collected.command("status"));
         }
-        if self.owed > 0 {
-            // Disks that were given up have no part in it any more.
+        if self.degraded > 0 {
+            // Disks that were declared lost have no part in it any more.
             let members: BTreeSet<_> = map.pgs.iter().flat_map(|pg| pg.disks.iter().copied()).collect();
             let mut placed = map.disks.iter().filter(|disk| members.contains(&disk.disk));
             let whole = placed.all(|disk| collected.disk_serves(disk));
@@ -794,15 +794,19 @@ impl Storage {
                 0 => String::new(),
                 count => format!(". {count} damaged fragments may not be counted yet: stop no storage node"),
             };
-            found.warn("R301", format!("{} stripes owe fragments; {how}{more}", self.owed), next);
+            found.warn("R301", format!("{} stripes owe fragments; {how}{more}", self.degraded), next);
         }
     }
 
     fn stop(&self, collected: &Collected<'_>, node: &NodeRecord, answer: &mut StopAnswer) {
         let code = collected.map.code;
         if let Some(left) = self.ends_reads.get(&node.node) {
-            let owed = if self.owed > 0 { format!(" and {} stripes owe a fragment", self.owed) } else { String::new() };
-            let text = format!("{left} disks of a placement group would be left{owed}");
+            let degraded = if self.degraded > 0 {
+                format!(" and {} stripes owe a fragment", self.degraded)
+            } else {
+                String::new()
+            };
+            let text = format!("{left} disks of a placement group would be left{degraded}");
             answer.stops.push(("reads", text));
         }
         answer.stops.extend(collected.uncounted_damage(&BTreeSet::from([node.node])));
@@ -872,7 +876,7 @@ fn full_reason(map: &ClusterMap, disk: &DiskRecord) -> Option<(bool, String)> {
     }
 }
 
-/// Whether object shards still owe, or look for, what was lost with disks that were given up.
+/// Whether object shards still lack, or look for, fragments of disks that were declared lost.
 fn is_healing(collected: &Collected<'_>) -> bool {
     let moves = collected.map.slot_moves();
     let shards = collected.shards.unwrap_or_default();

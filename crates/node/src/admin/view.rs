@@ -60,11 +60,11 @@ pub struct StatusView {
     pub disks: usize,
     /// The code of new stripes.
     pub code: String,
-    /// Stripes that owe fragments; nothing where the shards were not asked, and so for the other counts.
+    /// Stripes that lack fragments; nothing where the shards were not asked, and so for the other counts.
     pub owed_stripes: Option<u64>,
     /// How long their repair still takes at the pace of the last minutes, if it has made progress.
     pub repair_seconds: Option<u64>,
-    /// Stripes by the fragments that they lack: owed ones, and those on disks that don't serve.
+    /// Stripes by the fragments that they lack: missing ones, and those on disks that don't serve.
     pub stripes: Option<Redundancy>,
     /// Stripes that lack fragments and would not survive another loss.
     pub exposed_stripes: Option<u64>,
@@ -92,7 +92,7 @@ pub struct StatusView {
     pub scrub: Option<crate::admin::scrub::ScrubView>,
     /// The grants for backups and restores.
     #[serde(serialize_with = "crate::admin::backups::serialize")]
-    pub backups: Vec<crate::admin::backups::Domain>,
+    pub backups: Vec<crate::admin::backups::Agent>,
     /// The KMS providers with which the metadata nodes that answer wrap new KEKs.
     pub kms: BTreeSet<String>,
     /// Whether one of them keeps its keys in files.
@@ -136,7 +136,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         disks: disks.len(),
         code: map.code.to_string(),
         owed_stripes: total(|shard| shard.fill_ins),
-        repair_seconds: total(|shard| shard.fill_ins).and_then(|owed| repair_seconds(collected, owed)),
+        repair_seconds: total(|shard| shard.fill_ins).and_then(|degraded| repair_seconds(collected, degraded)),
         stripes: collected.stripes.cloned(),
         exposed_stripes: collected.shards.map(|_| collected.endangered().0),
         lost_stripes: collected.shards.map(|_| collected.endangered().1),
@@ -201,22 +201,22 @@ fn known(count: Option<u64>) -> String {
     count.map_or_else(|| "?".into(), |count| count.to_string())
 }
 
-fn repair_seconds(collected: &Collected<'_>, owed: u64) -> Option<u64> {
+fn repair_seconds(collected: &Collected<'_>, degraded: u64) -> Option<u64> {
     let pace = collected.map.voters.iter().find_map(|voter| collected.answers.get(voter)?.as_ref().ok()?.pace)?;
-    Some(owed.saturating_mul(pace.within_ms).checked_div(pace.stripes)?.div_ceil(1000))
+    Some(degraded.saturating_mul(pace.within_ms).checked_div(pace.stripes)?.div_ceil(1000))
 }
 
 impl StatusView {
     fn redundancy_text(&self) -> String {
         let stripes = self.stripes.as_ref().map_or_else(|| "? stripes".into(), Redundancy::text);
-        let Some(owed @ 1..) = self.owed_stripes else { return format!("REDUNDANCY {stripes}\n") };
+        let Some(degraded @ 1..) = self.owed_stripes else { return format!("REDUNDANCY {stripes}\n") };
         let eta = match self.repair_seconds {
             None => "not known".into(),
             Some(seconds @ ..120) => format!("{seconds} s"),
             Some(seconds @ ..7_200) => format!("{} min", seconds.div_ceil(60)),
             Some(seconds) => format!("{:.1} h", seconds as f64 / 3_600.0),
         };
-        format!("REDUNDANCY {stripes}\nREPAIR     {owed} stripes owe fragments   ETA {eta}\n")
+        format!("REDUNDANCY {stripes}\nREPAIR     {degraded} stripes owe fragments   ETA {eta}\n")
     }
 
     /// Returns the screen.
@@ -267,7 +267,7 @@ impl StatusView {
         text.extend(self.layout_notes.iter().map(|note| format!("LAYOUT     {note}\n")));
         text.extend(self.waiting.iter().map(|wait| format!("WAITING    {wait}\n")));
         text.extend(self.scrub.iter().map(crate::admin::scrub::ScrubView::line));
-        text.extend(self.backups.iter().map(crate::admin::backups::Domain::line));
+        text.extend(self.backups.iter().map(crate::admin::backups::Agent::line));
         if !self.kms.is_empty() {
             let note =
                 if self.kms_for_trials { "   for trials: its keys are on the metadata nodes' disks" } else { "" };

@@ -52,7 +52,7 @@ impl Waits<'_> {
         let mut waits = Vec::from_iter(self.resumption(JobKind::Relocation));
         if rounds > 0 {
             waits.extend(self.resumption(JobKind::Garbage).into_iter().chain(self.confirmation()));
-            let backups = self.collected.backups.iter().filter_map(crate::admin::backups::Domain::next_backup);
+            let backups = self.collected.backups.iter().filter_map(crate::admin::backups::Agent::next_backup);
             waits.extend(backups.map(|backup| format!("{backup}, once in each of {rounds} rounds")));
         }
         waits
@@ -140,8 +140,8 @@ impl Waits<'_> {
 
     /// Returns what keeps deleted fragments beyond the retention period.
     fn deletion(&self) -> Vec<String> {
-        let holding = self.collected.backups.iter().filter(|domain| domain.holds_back(self.retention_ms).is_some());
-        let backups = holding.filter_map(crate::admin::backups::Domain::next_backup);
+        let holding = self.collected.backups.iter().filter(|agent| agent.holds_back(self.retention_ms).is_some());
+        let backups = holding.filter_map(crate::admin::backups::Agent::next_backup);
         backups.chain(self.confirmation()).chain(self.silent_disks()).collect()
     }
 

@@ -238,18 +238,18 @@ impl Admission {
     }
 
     /// Certifies an operator, or the holder of a grant, under a name.
-    pub async fn certify_operator(&self, order: &CertifyOperator, deadline: Instant) -> Result<String, Failure> {
-        key_of(&order.csr)?;
-        let lifetime = Duration::from_secs(order.days.saturating_mul(24 * 3600)).min(NODE_VALIDITY_MAX);
-        let (node, role) = match order.role {
-            None => (operator_id(&order.name), Role::Admin),
-            Some(role) if role.is_granted() => (grant_id(&order.name), role),
+    pub async fn certify_operator(&self, request: &CertifyOperator, deadline: Instant) -> Result<String, Failure> {
+        key_of(&request.csr)?;
+        let lifetime = Duration::from_secs(request.days.saturating_mul(24 * 3600)).min(NODE_VALIDITY_MAX);
+        let (node, role) = match request.role {
+            None => (operator_id(&request.name), Role::Admin),
+            Some(role) if role.is_granted() => (grant_id(&request.name), role),
             Some(role) => return Err(Failure::new(FailureKind::Invalid, format!("the role {role} is not granted"))),
         };
         let identity =
             Identity { cluster: self.authority.cluster(), node, roles: vec![role], incarnation: Incarnation(1) };
-        let certificate = self.certify(&identity, Some(&order.name), &order.csr, lifetime, deadline).await?;
-        tracing::info!(event = "operator_certified", operator = order.name, %role, "operator certified");
+        let certificate = self.certify(&identity, Some(&request.name), &request.csr, lifetime, deadline).await?;
+        tracing::info!(event = "operator_certified", operator = request.name, %role, "operator certified");
         Ok(certificate)
     }
 

@@ -26,7 +26,7 @@ pub const DENIED: &str = "denied by an operator";
 const FILE: &str = "denied";
 /// How often the file is compared with the map.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long an order for a disk waits for the map of a node that starts: what such a node needs where the metadata
+/// How long a request for a disk waits for the map of a node that starts: what such a node needs where the metadata
 /// answers, and less than a caller takes for silence.
 const MAP_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -109,7 +109,7 @@ impl PeerCheck {
         }
     }
 
-    /// Judges who orders something of a disk: by the map of this moment, not by the one that was known when the
+    /// Judges who requests something of a disk: by the map of this moment, not by the one that was known when the
     /// connection began. Before the node knows any it waits for one: where all nodes start at once, callers know the
     /// cluster before its disks do. Fails with `Unavailable` where none comes until `MAP_WAIT_MAX` or the deadline.
     pub async fn check_data(
@@ -260,7 +260,7 @@ mod tests {
         assert_eq!(allowed(&denied, Some(&certificate())), Err(DENIED.into()));
         assert!(allowed(&other, Some(&revoked)).is_err_and(|why| why.contains("revoked")));
         assert_eq!(allowed(&other, Some(&certificate())), Ok(()));
-        // Of those that were denied meanwhile it knows nothing: so nobody orders anything of its disks yet.
+        // Of those that were denied meanwhile it knows nothing: so nobody requests anything of its disks yet.
         let came = Instant::now();
         let refused = check.check_data(&other, Some(&certificate()), came + 2 * MAP_WAIT_MAX).await.unwrap_err();
         assert_eq!((refused.kind, came.elapsed()), (FailureKind::Unavailable, MAP_WAIT_MAX));

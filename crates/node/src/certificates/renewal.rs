@@ -70,7 +70,7 @@ pub struct Renewal {
     recorded: Option<u128>,
     retry: Option<Instant>,
     reminded: Option<Instant>,
-    /// What the file held when it was last looked at: only another content is somebody's order.
+    /// What the file held when it was last looked at: only another content is somebody's request.
     seen: String,
     /// A certificate in use that could not be written to its file yet.
     unwritten: Option<String>,

@@ -2,12 +2,12 @@
 //! disk.
 
 use super::{
-    Memory, Obstacle, REPORT_TIME_MAX, ReportOrder, Starts, add_command, blocking, folder, replace_command, wipe,
+    Memory, Obstacle, REPORT_TIME_MAX, ReportRequest, Starts, add_command, blocking, folder, replace_command, wipe,
 };
 use plinth_client::Client;
 use plinth_iam::secret::draw;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, State};
-use plinth_protocol::meta::{ClusterCommand, Command, Outcome, Refusal, RefusalKind, SetDiskState, WipeOrder};
+use plinth_protocol::meta::{ClusterCommand, Command, Outcome, Refusal, RefusalKind, SetDiskState, WipeRequest};
 use plinth_protocol::storage::DiskStat;
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, NodeId};
 use plinth_storage::{DiskMetrics, StorageNode};
@@ -37,26 +37,26 @@ pub struct Reporter {
 
 impl Reporter {
     /// Registers disks and reports how full they are, until the node stops.
-    pub async fn run(self, mut orders: mpsc::Receiver<ReportOrder>, mut stop: watch::Receiver<bool>) {
-        let mut order: Option<oneshot::Sender<BTreeSet<DiskId>>> = None;
+    pub async fn run(self, mut requests: mpsc::Receiver<ReportRequest>, mut stop: watch::Receiver<bool>) {
+        let mut request: Option<oneshot::Sender<BTreeSet<DiskId>>> = None;
         let (mut reported, mut starts) = (BTreeSet::new(), Starts::new(u64::from_le_bytes(draw())));
         loop {
             match self.report(&mut reported, &mut starts).await {
                 // An operator that no longer waits is not told.
-                Ok(()) => drop(order.take().map(|order| order.send(reported.clone()))),
+                Ok(()) => drop(request.take().map(|request| request.send(reported.clone()))),
                 Err(failure) => tracing::warn!(%failure, "disk report failed"),
             }
             let next = tokio::select! {
                 () = tokio::time::sleep(REPORT_EVERY) => None,
-                Some(next) = orders.recv() => Some(next),
+                Some(next) = requests.recv() => Some(next),
                 _ = stop.wait_for(|stop| *stop) => return,
             };
-            order = match next {
+            request = match next {
                 None => None,
-                Some(ReportOrder::Report(order)) => Some(order),
-                Some(ReportOrder::Wipe(order, reply)) => {
+                Some(ReportRequest::Report(request)) => Some(request),
+                Some(ReportRequest::Wipe(request, reply)) => {
                     // An operator that no longer waits is not told.
-                    let _ = reply.send(self.wipe(&order).await);
+                    let _ = reply.send(self.wipe(&request).await);
                     None
                 }
             };
@@ -106,27 +106,27 @@ impl Reporter {
     }
 
     /// Destroys what is on a disk, where the newest map needs nothing of it.
-    async fn wipe(&self, order: &WipeOrder) -> Result<String, Failure> {
+    async fn wipe(&self, request: &WipeRequest) -> Result<String, Failure> {
         let failed = |text: String| Failure::new(FailureKind::Internal, text);
         let deadline = Instant::now() + REPORT_TIME_MAX;
         let map = self.client.current_map(deadline).await?;
-        let known = map.disk(order.disk).filter(|disk| disk.node == self.node);
-        let (Some(disk), Some(details)) = (known, self.memory.describe(&self.storage, order.disk)) else {
-            return Err(Failure::new(FailureKind::NotFound, format!("{} has no disk {}", self.name, order.disk)));
+        let known = map.disk(request.disk).filter(|disk| disk.node == self.node);
+        let (Some(disk), Some(details)) = (known, self.memory.describe(&self.storage, request.disk)) else {
+            return Err(Failure::new(FailureKind::NotFound, format!("{} has no disk {}", self.name, request.disk)));
         };
         wipe::check(&map, disk)?;
         let path = PathBuf::from(&details.path);
-        let what = format!("{} ({}) at {} on {}", disk.name, order.disk, details.path, self.name);
-        if order.dry_run {
+        let what = format!("{} ({}) at {} on {}", disk.name, request.disk, details.path, self.name);
+        if request.dry_run {
             return Ok(format!("{what} can be wiped: the cluster needs nothing of it. Nothing was changed"));
         }
-        let was_open = self.storage.close_disk(order.disk).await;
+        let was_open = self.storage.close_disk(request.disk).await;
         if !was_open {
             // Somebody may have mounted another one there.
             let (host, folder) = (self.storage.host().clone(), path.clone());
             let found = blocking(move || folder::disk_in(&host, &folder)).await;
             let found = found.map_err(|error| failed(format!("{what}: {error}. Nothing was changed")))?;
-            if let Some(other) = found.filter(|found| *found != order.disk) {
+            if let Some(other) = found.filter(|found| *found != request.disk) {
                 let text = format!("{} holds disk {other} by now. Nothing was changed", details.path);
                 return Err(Failure::new(FailureKind::Conflict, text));
             }
@@ -136,7 +136,7 @@ impl Reporter {
             let text = format!("{what} is not there: it was wiped before, or is not mounted. Nothing was changed");
             return Err(Failure::new(FailureKind::NotFound, text));
         }
-        tracing::warn!(event = "disk_wiped", disk = %order.disk, path = details.path, "disk wiped by order");
+        tracing::warn!(event = "disk_wiped", disk = %request.disk, path = details.path, "disk wiped by order");
         Ok(format!("{what} is wiped; to use the folder again: {}", add_command(&self.name, Path::new(&details.path))))
     }
 

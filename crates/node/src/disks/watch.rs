@@ -136,8 +136,8 @@ impl Watch {
     }
 
     async fn mark(&self, disk: &DiskRecord, mark: DiskMark, reason: &str) -> Result<(), Failure> {
-        let order = MarkDisk { disk: disk.disk, mark, is_set: true, node: Some(self.node), reason: reason.into() };
-        let command = ClusterCommand::MarkDisk(order).into();
+        let mark = MarkDisk { disk: disk.disk, mark, is_set: true, node: Some(self.node), reason: reason.into() };
+        let command = ClusterCommand::MarkDisk(mark).into();
         match self.client.mutate(GROUP_SYSTEM, command, None, Instant::now() + ANSWER_TIME_MAX).await? {
             Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Conflict, refusal.text)),
             _ => Ok(()),

@@ -24,8 +24,8 @@ pub fn check(map: &ClusterMap, disk: &DiskRecord) -> Result<(), Failure> {
         return refuse(format!("{name} is a disk of the cluster: plinth disk {remedy} {name} first"));
     }
     // What a lost disk held may be read from it again, should others be lost before the repair has ended.
-    let is_owed = |moved: &MovedSlot| moved.from.is_none() && !moved.settled;
-    let groups = map.pgs.iter().filter(|pg| pg.moved.iter().any(is_owed)).count();
+    let is_lacking = |moved: &MovedSlot| moved.from.is_none() && !moved.settled;
+    let groups = map.pgs.iter().filter(|pg| pg.moved.iter().any(is_lacking)).count();
     if disk.state == State::Failed && groups > 0 {
         return refuse(format!(
             "fragments of {groups} placement groups are still being rebuilt, and {name} may have some of them: wait until \

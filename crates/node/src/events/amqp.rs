@@ -20,8 +20,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufStream};
 const FRAME_BYTES_MAX: u32 = 128 << 10;
 /// Bytes of a body in one frame: what the smallest frame that a broker may demand holds.
 const BODY_FRAME_BYTES: usize = 4096 - 8;
-/// The heartbeat interval in seconds. A connection ends with its turn, before the client owes one; the broker's own
-/// heartbeats show it which blocked clients have gone.
+/// The heartbeat interval in seconds. A connection ends with its turn, before the client must send one; the broker's
+/// own heartbeats show it which blocked clients have gone.
 const HEARTBEAT_SECONDS: u16 = 30;
 /// How long a blocked connection waits for a heartbeat.
 const SILENCE_MAX: Duration = Duration::from_secs(2 * HEARTBEAT_SECONDS as u64);

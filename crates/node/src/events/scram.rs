@@ -25,7 +25,7 @@ pub(super) struct Scram {
     first: String,
 }
 
-/// The key and the text of the signature that the server owes.
+/// The key and the text of the signature that the server must send.
 pub(super) struct Expected(hmac::Key, String);
 
 impl Scram {

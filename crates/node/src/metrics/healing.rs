@@ -16,10 +16,10 @@ const PACE_WINDOW: Duration = Duration::from_secs(300);
 const DISK_STATES: [&str; 9] =
     ["UP", "SLOW", "SUSPECT", "CORDONED", "DRAINING", "DOWN", "NODE DOWN", "FAILED", "RETIRED"];
 
-/// Follows the shards' count of stripes that owe fragments, whoever repairs them.
+/// Follows the shards' count of stripes that lack fragments, whoever repairs them.
 #[derive(Default, Clone)]
 pub struct Pace {
-    owed: u64,
+    degraded: u64,
     /// By how much the count has fallen, all together.
     fallen: u64,
     /// That sum at each look of the present repair.
@@ -28,13 +28,13 @@ pub struct Pace {
 
 impl Pace {
     /// Takes the count of all shards.
-    pub fn note(&mut self, now: Instant, owed: u64) {
+    pub fn note(&mut self, now: Instant, degraded: u64) {
         self.looks.retain(|(at, _)| now.duration_since(*at) <= PACE_WINDOW);
         if !self.looks.is_empty() {
-            self.fallen = self.fallen.saturating_add(self.owed.saturating_sub(owed));
+            self.fallen = self.fallen.saturating_add(self.degraded.saturating_sub(degraded));
         }
-        self.owed = owed;
-        match owed {
+        self.degraded = degraded;
+        match degraded {
             0 => self.looks.clear(),
             _ => self.looks.push_back((now, self.fallen)),
         }
@@ -63,7 +63,7 @@ pub fn families(collected: &Collected<'_>, status: &StatusView, pace: &Pace) -> 
     let exposed = collected.shards.into_iter().flatten().filter_map(|shard| shard.exposed).fold(0, u64::saturating_add);
     let queues = [
         ("exposed", status.owed_stripes.map(|_| exposed)),
-        ("degraded", status.owed_stripes.map(|owed| owed.saturating_sub(exposed))),
+        ("degraded", status.owed_stripes.map(|degraded| degraded.saturating_sub(exposed))),
         ("moving", status.away_stripes),
     ];
     let queues = queues.into_iter().filter_map(|(priority, count)| Some(line("priority", priority, count?)));
@@ -105,8 +105,8 @@ mod tests {
     #[test]
     fn the_pace_is_that_of_the_last_minutes_of_this_repair() {
         let (mut pace, start) = (Pace::default(), Instant::now());
-        let mut note = |seconds, owed| {
-            pace.note(start + Duration::from_secs(seconds), owed);
+        let mut note = |seconds, degraded| {
+            pace.note(start + Duration::from_secs(seconds), degraded);
             pace.get().map(|pace| (pace.stripes, pace.within_ms / 1000))
         };
         assert_eq!((note(0, 0), note(100, 900)), (None, None));

@@ -98,7 +98,7 @@ pub struct Overview {
     garbage: crate::admin::gc::Garbage,
     quotas: crate::admin::quotas::Counted,
     backlogs: Vec<crate::admin::events::Backlog>,
-    backups: Vec<crate::admin::backups::Domain>,
+    backups: Vec<crate::admin::backups::Agent>,
     restores: Vec<plinth_protocol::meta::RestoreRow>,
     replication: Vec<crate::admin::replication::Backlog>,
     jobs: Vec<JobRow>,

@@ -69,13 +69,13 @@ fn own_disk(map: &ClusterMap, caller: NodeId, disk: DiskId) -> Result<Option<&Di
     }
 }
 
-/// A node reports that a disk is missing or has failed. Only operators take back a disk that was given up.
+/// A node reports that a disk is missing or has failed. Only operators take back a disk that was declared lost.
 fn check_state(map: &ClusterMap, caller: NodeId, set: &SetDiskState) -> Result<(), String> {
     let known = own_disk(map, caller, set.disk)?.map(|known| known.state);
-    let is_given_up = matches!(known, Some(State::Failed | State::Retired));
+    let is_declared_lost = matches!(known, Some(State::Failed | State::Retired));
     match set.state {
         None => Ok(()),
-        Some(State::Down | State::Failed) if !is_given_up || set.state == known => Ok(()),
+        Some(State::Down | State::Failed) if !is_declared_lost || set.state == known => Ok(()),
         Some(state) => Err(format!("a node may not make disk {} {state:?}", set.disk)),
     }
 }

@@ -1,10 +1,10 @@
 //! A storage node's part in repair: it rebuilds fragments for its own disks, and serves the reads of other repairing
-//! nodes if their repair tokens (tickets) allow them.
+//! nodes if their repair tokens allow them.
 
 use plinth_client::Client;
 use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::repair::{
-    Foreground, JobTicket, RebuildFragment, Rebuilt, RepairRequest, TicketAction, TicketedRequest,
+    Foreground, RebuildFragment, Rebuilt, RepairRequest, RepairToken, RequestWithToken, TokenAction,
 };
 use plinth_protocol::storage::{IoClass, StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
@@ -16,21 +16,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Fragments that a node rebuilds at a time, whatever gateways order. Each takes 4 MiB, and 1 MiB for each source.
+/// Fragments that a node rebuilds at a time, whatever gateways request. Each takes 4 MiB, and 1 MiB for each source.
 const REBUILDS_MAX: usize = 4;
 
-/// The last ticket that is known of a worker; locked while the system group is asked for it.
-type KnownTicket = Arc<tokio::sync::Mutex<Option<JobTicket>>>;
+/// The last repair token that is known of a worker; locked while the system group is asked for it.
+type KnownToken = Arc<tokio::sync::Mutex<Option<RepairToken>>>;
 
 /// Answers [`RepairRequest`]s.
 pub(super) struct RepairService {
     rebuilds: Semaphore,
-    tickets: Mutex<BTreeMap<NodeId, KnownTicket>>,
+    tokens: Mutex<BTreeMap<NodeId, KnownToken>>,
 }
 
 impl Default for RepairService {
     fn default() -> Self {
-        RepairService { rebuilds: Semaphore::new(REBUILDS_MAX), tickets: Mutex::default() }
+        RepairService { rebuilds: Semaphore::new(REBUILDS_MAX), tokens: Mutex::default() }
     }
 }
 
@@ -42,13 +42,13 @@ impl RepairService {
         call: Request,
     ) -> Result<Response, Failure> {
         match RepairRequest::decode(&call.header)? {
-            RepairRequest::Rebuild(order) if call.caller.roles.contains(&Role::Gateway) => {
-                let rebuilt = self.rebuild(client, storage, order, call.deadline).await?;
+            RepairRequest::Rebuild(request) if call.caller.roles.contains(&Role::Gateway) => {
+                let rebuilt = self.rebuild(client, storage, request, call.deadline).await?;
                 Ok(Response { header: rebuilt.to_bytes(), payload: Vec::new() })
             }
             RepairRequest::Rebuild(_) => Err(Failure::new(FailureKind::Denied, "only gateways order repair")),
-            RepairRequest::Ticketed(asked) => {
-                self.check_ticket(client, call.caller.node, &asked, call.deadline).await?;
+            RepairRequest::WithToken(asked) => {
+                self.check_token(client, call.caller.node, &asked, call.deadline).await?;
                 let (reply, payload) = storage.handle(asked.request, call.payload, call.deadline).await?;
                 Ok(Response { header: reply.to_bytes(), payload })
             }
@@ -59,32 +59,32 @@ impl RepairService {
         &self,
         client: &Client,
         storage: &StorageNode,
-        order: RebuildFragment,
+        request: RebuildFragment,
         deadline: Instant,
     ) -> Result<Rebuilt, Failure> {
         let busy = |_| Failure::new(FailureKind::Busy, "the node rebuilds as many fragments as it may");
         let _turn = self.rebuilds.try_acquire().map_err(busy)?;
-        let (frames, damaged) = client.frames_for(&order).await?;
-        let RebuildFragment { disk, incarnation, header, .. } = order;
+        let (frames, damaged) = client.frames_for(&request).await?;
+        let RebuildFragment { disk, incarnation, header, .. } = request;
         let put = StorageRequest { disk, incarnation, class: IoClass::Repair, action: StorageAction::Put(header) };
         storage.handle(put, frames, deadline).await?;
         Ok(Rebuilt { damaged, foreground: foreground(storage) })
     }
 
-    /// Fails with `Denied` unless the system group has given the worker a ticket for this request.
-    async fn check_ticket(
+    /// Fails with `Denied` unless the system group has given the worker a token for this request.
+    async fn check_token(
         &self,
         client: &Client,
         worker: NodeId,
-        asked: &TicketedRequest,
+        asked: &RequestWithToken,
         deadline: Instant,
     ) -> Result<(), Failure> {
-        let known = self.tickets.lock().unwrap_or_else(PoisonError::into_inner).entry(worker).or_default().clone();
+        let known = self.tokens.lock().unwrap_or_else(PoisonError::into_inner).entry(worker).or_default().clone();
         let mut known = known.lock().await;
         let now = || client.group_time(GROUP_SYSTEM).unwrap_or(HybridTime(u64::MAX));
-        if known.as_ref().is_none_or(|ticket| ticket.fence < asked.fence || ticket.until <= now()) {
-            *known = match client.query(GROUP_SYSTEM, Query::Ticket(worker), deadline).await? {
-                Reply::Ticket(ticket) => Some(ticket),
+        if known.as_ref().is_none_or(|token| token.fence < asked.fence || token.until <= now()) {
+            *known = match client.query(GROUP_SYSTEM, Query::Token(worker), deadline).await? {
+                Reply::Token(token) => Some(token),
                 _ => None,
             };
         }
@@ -93,14 +93,14 @@ impl RepairService {
     }
 }
 
-/// Says why a worker's last ticket does not allow a request.
-fn judge(ticket: Option<&JobTicket>, asked: &TicketedRequest, now: HybridTime) -> Result<(), &'static str> {
-    let ticket = ticket.filter(|ticket| ticket.fence >= asked.fence).ok_or("was never issued")?;
-    match (ticket.scope.action, asked.request.class, &asked.request.action) {
-        _ if ticket.fence > asked.fence => Err("has been replaced by a later one"),
-        _ if ticket.until <= now => Err("has expired"),
-        (TicketAction::Read, IoClass::Repair, StorageAction::Read(read)) => {
-            ticket.scope.names(read.fragment.stripe).then_some(()).ok_or("does not name this stripe")
+/// Says why a worker's last repair token does not allow a request.
+fn judge(token: Option<&RepairToken>, asked: &RequestWithToken, now: HybridTime) -> Result<(), &'static str> {
+    let token = token.filter(|token| token.fence >= asked.fence).ok_or("was never issued")?;
+    match (token.scope.action, asked.request.class, &asked.request.action) {
+        _ if token.fence > asked.fence => Err("has been replaced by a later one"),
+        _ if token.until <= now => Err("has expired"),
+        (TokenAction::Read, IoClass::Repair, StorageAction::Read(read)) => {
+            token.scope.names(read.fragment.stripe).then_some(()).ok_or("does not name this stripe")
         }
         _ => Err("allows reads for repair only"),
     }

@@ -41,7 +41,7 @@ fn credentials(authority: &Authority, node: u64, roles: &[Role]) -> Arc<Credenti
     Arc::new(Credentials::new(&certificate, authority.certificate_pem(), identity.incarnation).unwrap())
 }
 
-/// Every action, each with whether a gateway may order it.
+/// Every action, each with whether a gateway may request it.
 fn actions() -> Vec<(StorageAction, bool)> {
     let fragment = FragmentId { stripe: StripeId::new(WriterId(1), 1, 1), index: 0 };
     let stripe = StripeRef {

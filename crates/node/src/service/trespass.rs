@@ -5,7 +5,7 @@
 
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord};
 use plinth_protocol::meta::{ClusterCommand, Command, GroupQuery, MetaRequest, Mutation, Query};
-use plinth_protocol::repair::{RepairRequest, TicketedRequest};
+use plinth_protocol::repair::{RepairRequest, RequestWithToken};
 use plinth_protocol::storage::{IoClass, ListFragments, StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, FailureKind, GROUP_SYSTEM, Incarnation, Method, NodeId, RequestId, Role};
@@ -57,7 +57,7 @@ fn trespasses(map: &ClusterMap) -> Vec<Trespass> {
             Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None };
         MetaRequest::Mutate(mutation).to_bytes()
     };
-    let order = |action| {
+    let request = |action| {
         let (disk, incarnation) = (disk.disk, disk.incarnation);
         StorageRequest { disk, incarnation, class: IoClass::Read, action }
     };
@@ -88,21 +88,21 @@ fn trespasses(map: &ClusterMap) -> Vec<Trespass> {
             denial: "may not call Storage",
             role: Role::Storage,
             method: Method::Storage,
-            header: order(StorageAction::Disk).to_bytes(),
+            header: request(StorageAction::Disk).to_bytes(),
         },
         Trespass {
             what: "a metadata node lists a disk",
             denial: "may not call Storage",
             role: Role::Meta,
             method: Method::Storage,
-            header: order(StorageAction::List(ListFragments { after: None, limit: 1 })).to_bytes(),
+            header: request(StorageAction::List(ListFragments { after: None, limit: 1 })).to_bytes(),
         },
         Trespass {
             what: "a storage node makes up a ticket",
             denial: "was never issued",
             role: Role::Storage,
             method: Method::Repair,
-            header: RepairRequest::Ticketed(TicketedRequest { fence: 1, request: order(StorageAction::Disk) })
+            header: RepairRequest::WithToken(RequestWithToken { fence: 1, request: request(StorageAction::Disk) })
                 .to_bytes(),
         },
     ]

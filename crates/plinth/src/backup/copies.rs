@@ -2,8 +2,8 @@
 //!
 //! That list is not stored. Each repository is asked, so the list cannot claim a copy that is gone.
 
-use super::domain::{Domain, repository_error};
-use super::look::{chosen, merged, summary_value};
+use super::agent::{Agent, repository_error};
+use super::inspection::{chosen, merged, summary_value};
 use super::settings::{RepositorySection, invalid};
 use crate::operator::Report;
 use crate::operator::report::table;
@@ -38,12 +38,12 @@ pub struct CopiesArgs {
     within: Duration,
 }
 
-pub(super) async fn copy(domain: &Domain, args: &CopyArgs) -> Result<Report, Error> {
-    let section = domain.settings.repository(Some(&args.to))?;
-    if *section == domain.section {
+pub(super) async fn copy(agent: &Agent, args: &CopyArgs) -> Result<Report, Error> {
+    let section = agent.settings.repository(Some(&args.to))?;
+    if *section == agent.section {
         return Err(invalid(format!("{} is where the backups come from; name another with --repository", args.to)));
     }
-    let (from, to) = (domain.repository().await?, domain.open(section).await?);
+    let (from, to) = (agent.repository().await?, agent.open(section).await?);
     let state = from.state().await.map_err(repository_error)?;
     let backups = if args.all { &state.backups } else { std::slice::from_ref(chosen(&state, args.id)?) };
     for backup in backups {
@@ -57,7 +57,7 @@ pub(super) async fn copy(domain: &Domain, args: &CopyArgs) -> Result<Report, Err
         items.push(json!({"id": copied.manifest.id.to_string(), "root": root, "moved_bytes": bytes}));
         rows.push(vec![copied.manifest.id.to_string(), bytes_text(bytes), root]);
     }
-    let value = json!({"from": domain.section.name, "to": args.to, "items": items});
+    let value = json!({"from": agent.section.name, "to": args.to, "items": items});
     Ok(Report::done("BackupCopy", value, table(&["BACKUP", "MOVED", "ROOT"], &rows)))
 }
 
@@ -72,16 +72,16 @@ fn lacks(holders: &[&RepositorySection]) -> Vec<&'static str> {
     rules.into_iter().filter(|(holds, _)| !holds).map(|(_, lack)| lack).collect()
 }
 
-async fn backups_of(domain: &Domain, section: &RepositorySection) -> Result<Vec<Summary>, Error> {
-    domain.open(section).await?.complete_backups().await.map_err(repository_error)
+async fn backups_of(agent: &Agent, section: &RepositorySection) -> Result<Vec<Summary>, Error> {
+    agent.open(section).await?.complete_backups().await.map_err(repository_error)
 }
 
-pub(super) async fn catalogue(domain: &Domain, args: &CopiesArgs) -> Result<Report, Error> {
+pub(super) async fn catalogue(agent: &Agent, args: &CopiesArgs) -> Result<Report, Error> {
     let mut found: BTreeMap<_, (Summary, Vec<&RepositorySection>)> = BTreeMap::new();
     let (mut rows, mut repositories, mut errors) = (Vec::new(), Vec::new(), String::new());
-    for section in &domain.settings.repositories {
+    for section in &agent.settings.repositories {
         let RepositorySection { name, medium, place, offsite, lock_days, .. } = section;
-        let backups = backups_of(domain, section).await;
+        let backups = backups_of(agent, section).await;
         let (count, error) = (backups.as_ref().ok().map(Vec::len), backups.as_ref().err().map(ToString::to_string));
         for backup in backups.into_iter().flatten() {
             found.entry((backup.id, backup.root)).or_insert((backup, Vec::new())).1.push(section);

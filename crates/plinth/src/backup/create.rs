@@ -1,6 +1,6 @@
 //! `plinth backup create` and `schedule`: make one backup of the source cluster, or make backups periodically.
 
-use super::domain::{Domain, repository_error};
+use super::agent::{Agent, repository_error};
 use super::settings::invalid;
 use crate::operator::durability::command::bytes_a_second;
 use crate::operator::{OutputFormat, Report};
@@ -74,14 +74,14 @@ fn pull_error(error: PullError) -> Error {
     }
 }
 
-async fn connect(domain: &Domain) -> Result<Client, Error> {
+async fn connect(agent: &Agent) -> Result<Client, Error> {
     let absent = || invalid("the settings name no source: set it to the profile that plinth backup grant has written");
-    crate::grants::connect(domain.settings.source.as_ref().ok_or_else(absent)?, Role::Backup).await
+    crate::grants::connect(agent.settings.source.as_ref().ok_or_else(absent)?, Role::Backup).await
 }
 
 /// Refuses a repository that stands where the source's data may not go, and tells the source.
-async fn check_place(domain: &Domain, client: &Client) -> Result<(), Error> {
-    let judged = domain.section.check_place(Some(&client.location().await?));
+async fn check_place(agent: &Agent, client: &Client) -> Result<(), Error> {
+    let judged = agent.section.check_place(Some(&client.location().await?));
     if judged.is_err() {
         // The error below says more than this one could.
         let _ = client.report_backup(Some("its repository is outside the allowed places")).await;
@@ -90,8 +90,8 @@ async fn check_place(domain: &Domain, client: &Client) -> Result<(), Error> {
 }
 
 /// Opens the repository, or tells the source that there will be no backup.
-async fn open(domain: &Domain, client: &Client) -> Result<Repository, Error> {
-    let opened = domain.repository().await;
+async fn open(agent: &Agent, client: &Client) -> Result<Repository, Error> {
+    let opened = agent.repository().await;
     if let Err(error) = &opened {
         // The error below says more than this one could.
         let _ = client.report_backup(Some(&format!("its repository does not open ({})", error.code.text()))).await;
@@ -102,8 +102,8 @@ async fn open(domain: &Domain, client: &Client) -> Result<Repository, Error> {
 /// Waits until no other process of this domain pulls: each would confirm what the other still needs. The lock ends with the file.
 // A lock needs the open file.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
-async fn alone(domain: &Domain) -> Result<std::fs::File, Error> {
-    let (folder, path) = (&domain.settings.state, domain.settings.state.join("pull.lock"));
+async fn alone(agent: &Agent) -> Result<std::fs::File, Error> {
+    let (folder, path) = (&agent.settings.state, agent.settings.state.join("pull.lock"));
     let file = std::fs::create_dir_all(folder).and_then(|()| std::fs::File::create(&path));
     let (file, mut is_told) = (file.map_err(|error| file_error(&path, error))?, false);
     loop {
@@ -119,12 +119,12 @@ async fn alone(domain: &Domain) -> Result<std::fs::File, Error> {
 }
 
 /// Makes one backup.
-pub async fn create(domain: &Domain, args: &CreateArgs) -> Result<Report, Error> {
-    let _alone = alone(domain).await?;
-    let client = connect(domain).await?;
-    check_place(domain, &client).await?;
+pub async fn create(agent: &Agent, args: &CreateArgs) -> Result<Report, Error> {
+    let _alone = alone(agent).await?;
+    let client = connect(agent).await?;
+    check_place(agent, &client).await?;
     let options = PullOptions { is_full: args.full, is_anew: args.anew, bytes_per_s: args.rate };
-    back_up(&client, &open(domain, &client).await?, options).await
+    back_up(&client, &open(agent, &client).await?, options).await
 }
 
 fn progress_text(done: &Progress) -> String {
@@ -197,22 +197,22 @@ fn print(outcome: &Result<Report, Error>, output: OutputFormat) {
 }
 
 /// Backs up until SIGTERM or Ctrl-C, or until a failure that no later try can mend.
-pub async fn schedule(domain: &Domain, args: &ScheduleArgs, output: OutputFormat) -> Result<Report, Error> {
+pub async fn schedule(agent: &Agent, args: &ScheduleArgs, output: OutputFormat) -> Result<Report, Error> {
     tokio::select! {
-        error = keep_backing_up(domain, args, output) => Err(error),
-        () = super::drill::keep_drilling(domain, args.drill_every, args.every, |outcome| print(outcome, output)), if !args.no_drills => {
+        error = keep_backing_up(agent, args, output) => Err(error),
+        () = super::drill::keep_drilling(agent, args.drill_every, args.every, |outcome| print(outcome, output)), if !args.no_drills => {
             Ok(Report::printed(Exit::Done))
         }
         signal = crate::demo::wait_for_signal() => signal.map(|()| Report::printed(Exit::Done)),
     }
 }
 
-async fn keep_backing_up(domain: &Domain, args: &ScheduleArgs, output: OutputFormat) -> Error {
+async fn keep_backing_up(agent: &Agent, args: &ScheduleArgs, output: OutputFormat) -> Error {
     let (mut turns, mut repository) = (tokio::time::interval(args.every), None);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         turns.tick().await;
-        let outcome = take_turn(domain, args, &mut repository).await;
+        let outcome = take_turn(agent, args, &mut repository).await;
         match outcome {
             Err(error) if is_final(&error) => return error,
             Err(_) => turns.reset_after(args.every.min(RETRY_PAUSE_MAX)),
@@ -227,13 +227,13 @@ fn is_final(error: &Error) -> bool {
 }
 
 /// It connects anew each time, and so uses a certificate that was renewed. The repository stays open: it remembers its packs.
-async fn take_turn(domain: &Domain, args: &ScheduleArgs, repository: &mut Option<Repository>) -> Result<Report, Error> {
-    let _alone = alone(domain).await?;
-    let client = connect(domain).await?;
-    check_place(domain, &client).await?;
+async fn take_turn(agent: &Agent, args: &ScheduleArgs, repository: &mut Option<Repository>) -> Result<Report, Error> {
+    let _alone = alone(agent).await?;
+    let client = connect(agent).await?;
+    check_place(agent, &client).await?;
     let repository = match repository {
         Some(open) => open,
-        None => repository.insert(open(domain, &client).await?),
+        None => repository.insert(open(agent, &client).await?),
     };
     // If this fails, so does the pull, which tells the source.
     let backups = repository.state().await.map(|state| state.backups).unwrap_or_default();

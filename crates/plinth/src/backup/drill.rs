@@ -1,7 +1,7 @@
 //! `plinth backup drill`: tests a backup by restoring it into a scratch cluster in this process, and reports the
 //! outcome to the source cluster.
 
-use super::domain::Domain;
+use super::agent::Agent;
 use super::restore::{exact_text, watched};
 use super::settings::invalid;
 use super::work::WorkFolder;
@@ -79,14 +79,14 @@ async fn connect(cluster: &Demo) -> Result<Client, Error> {
     cluster.client(domain, role).await
 }
 
-async fn source(domain: &Domain) -> Result<Client, Error> {
-    let profile = domain.settings.source.as_ref().ok_or_else(|| invalid("the settings name no source"))?;
+async fn source(agent: &Agent) -> Result<Client, Error> {
+    let profile = agent.settings.source.as_ref().ok_or_else(|| invalid("the settings name no source"))?;
     crate::grants::connect(profile, Role::Backup).await
 }
 
-async fn drill_in_scratch(domain: &Domain, args: &DrillArgs) -> Result<Drilled, Error> {
-    let repository = domain.repository().await?;
-    let work = WorkFolder::make(args.work.as_ref().unwrap_or(&domain.settings.state))?;
+async fn drill_in_scratch(agent: &Agent, args: &DrillArgs) -> Result<Drilled, Error> {
+    let repository = agent.repository().await?;
+    let work = WorkFolder::make(args.work.as_ref().unwrap_or(&agent.settings.state))?;
     let cluster = Demo::start(&found(&work.0.join("cluster"))?, ScrubSection::default().every_seconds).await?;
     let drilled = async {
         let (target, scratch, progress) = (connect(&cluster).await?, work.scratch(), Arc::<Progress>::default());
@@ -99,20 +99,20 @@ async fn drill_in_scratch(domain: &Domain, args: &DrillArgs) -> Result<Drilled, 
 }
 
 /// Makes a drill, and tells the source how it has ended. A drill that fails is a report with exit 8.
-pub async fn run(domain: &Domain, args: &DrillArgs) -> Result<Report, Error> {
+pub async fn run(agent: &Agent, args: &DrillArgs) -> Result<Report, Error> {
     let began_ms = wall_clock_ms();
-    let (mut report, failure) = match drill_in_scratch(domain, args).await {
+    let (mut report, failure) = match drill_in_scratch(agent, args).await {
         Ok(drilled) => (passed(&drilled, began_ms), None),
         Err(error) if error.code == ErrorCode::Interrupted => return Err(error),
         Err(error) => {
             let value = json!({"passed": false, "code": error.code.text(), "failure": error.text});
             let report = Report::done("Drill", value, format!("Drill FAILED: {error}\n"));
             // The whole text may name an object, and would be in the source's logs.
-            let told = format!("{} in the repository {}", error.code.text(), domain.section.name);
+            let told = format!("{} in the repository {}", error.code.text(), agent.section.name);
             (Report { exit: Exit::Problem, ..report }, Some(told))
         }
     };
-    let tell = async { Ok::<_, Error>(source(domain).await?.report_drill(failure.as_deref()).await?) };
+    let tell = async { Ok::<_, Error>(source(agent).await?.report_drill(failure.as_deref()).await?) };
     let told = tell.await;
     report.value["reported"] = json!(told.is_ok());
     report.text.extend(told.err().map(|error| format!("note: the source was not told: {error}\n")));
@@ -120,8 +120,8 @@ pub async fn run(domain: &Domain, args: &DrillArgs) -> Result<Report, Error> {
 }
 
 /// Returns whether so much time has gone by since the source has heard of a drill that passed, and there is a backup.
-async fn is_due(domain: &Domain, every: Duration) -> Result<bool, Error> {
-    let client = source(domain).await?;
+async fn is_due(agent: &Agent, every: Duration) -> Result<bool, Error> {
+    let client = source(agent).await?;
     let grants = client.grants(GROUP_SYSTEM, crate::operator::client::deadline()).await?;
     let own =
         grants.rows.iter().find(|row| row.grant.domain == client.config().node && row.backups.succeeded.is_some());
@@ -131,15 +131,15 @@ async fn is_due(domain: &Domain, every: Duration) -> Result<bool, Error> {
 
 /// Makes a drill whenever one is due, until Ctrl-C. The source remembers the last one, so a restart changes nothing. A
 /// source that lies can't put them off for longer than `every`.
-pub async fn keep_drilling(domain: &Domain, every: Duration, pause: Duration, print: impl Fn(&Result<Report, Error>)) {
+pub async fn keep_drilling(agent: &Agent, every: Duration, pause: Duration, print: impl Fn(&Result<Report, Error>)) {
     let mut last = Instant::now();
     loop {
         tokio::time::sleep(pause.min(every)).await;
         // The backups say what is wrong with the source.
-        if last.elapsed() < every && !is_due(domain, every).await.unwrap_or(false) {
+        if last.elapsed() < every && !is_due(agent, every).await.unwrap_or(false) {
             continue;
         }
-        let outcome = Box::pin(run(domain, &DrillArgs::default())).await;
+        let outcome = Box::pin(run(agent, &DrillArgs::default())).await;
         if outcome.as_ref().is_err_and(|error| error.code == ErrorCode::Interrupted) {
             return;
         }

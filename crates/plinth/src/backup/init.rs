@@ -1,6 +1,6 @@
 //! `plinth backup init`: sets up a backup agent's key, its settings file and a repository.
 
-use super::domain::{Domain, DomainArgs, read_key};
+use super::agent::{Agent, AgentArgs, read_key};
 use super::settings::{RepositorySection, S3Section, Settings, invalid};
 use crate::operator::Report;
 use clap::Args;
@@ -130,11 +130,7 @@ fn write_key(file: &Path, key: &SecretKey) -> Result<(), Error> {
     files::write_secret_once(file, &line).map_err(|error| file_error(file, error))
 }
 
-pub(super) async fn run(
-    named: &DomainArgs,
-    args: &InitArgs,
-    environment: &[(String, String)],
-) -> Result<Report, Error> {
+pub(super) async fn run(named: &AgentArgs, args: &InitArgs, environment: &[(String, String)]) -> Result<Report, Error> {
     let (file, section) = (named.file(environment), args.section(named.repository.as_deref())?);
     let added = toml_text(&BTreeMap::from([("repository", [&section])]))?;
     let text = format!("{}\n{added}", args.text_before(&file)?);
@@ -143,9 +139,9 @@ pub(super) async fn run(
     // Settings that have lost their key get no new one: their backups need the old one.
     let is_key_new = !files::exists(&file) && !files::exists(&key_file);
     let key = if is_key_new { SecretKey::draw() } else { read_key(&key_file)? };
-    let mut domain = Domain { settings, section: section.clone(), key, skip_damaged: named.skip_damaged };
-    let (target, options) = (section.target()?, domain.options(&section));
-    let is_new = match Repository::open_with(target.clone(), &domain.key, options.clone()).await {
+    let mut agent = Agent { settings, section: section.clone(), key, skip_damaged: named.skip_damaged };
+    let (target, options) = (section.target()?, agent.options(&section));
+    let is_new = match Repository::open_with(target.clone(), &agent.key, options.clone()).await {
         Ok(_) => false,
         // Who brings a key and no source looks for backups, and has mistyped their place.
         Err(RepositoryError::NotFound(_)) if args.key_file.is_some() && args.source.is_none() => {
@@ -153,23 +149,23 @@ pub(super) async fn run(
             return Err(Error::new(ErrorCode::NoBackup, text));
         }
         Err(RepositoryError::NotFound(_)) => true,
-        Err(error) => return Err(domain.opening_error(&section, error)),
+        Err(error) => return Err(agent.opening_error(&section, error)),
     };
     if let Some(folder) = file.parent() {
         files::make_folder(folder).map_err(|error| file_error(folder, error))?;
     }
     if is_key_new {
         // The key comes first: there must be no repository whose key nobody has.
-        write_key(&key_file, &domain.key)?;
-        domain.key = read_key(&key_file)?;
+        write_key(&key_file, &agent.key)?;
+        agent.key = read_key(&key_file)?;
     }
     if is_new {
-        let made = Repository::create_with(target, &domain.key, options).await;
-        made.map_err(|error| domain.opening_error(&section, error))?;
+        let made = Repository::create_with(target, &agent.key, options).await;
+        made.map_err(|error| agent.opening_error(&section, error))?;
     }
     files::write_secret(&file, text.as_bytes()).map_err(|error| file_error(&file, error))?;
-    let (public_key, location) = (PublicKey::of(&domain.key).to_string(), section.location());
-    let recipient = plinth_sigv4::hex(&recipient_of(&domain.key));
+    let (public_key, location) = (PublicKey::of(&agent.key).to_string(), section.location());
+    let recipient = plinth_sigv4::hex(&recipient_of(&agent.key));
     let text = format!(
         "repository  {} at {location} ({})\nsettings    {}\nbackup key  {}\npublic key  {public_key}\nrecipient   {recipient}\n\n\
          Keep a copy of the backup key somewhere else, such as on paper in a safe. Without it no backup can be read.",

@@ -1,7 +1,7 @@
 //! `plinth backup prune` and `forget`: the two commands that destroy something in a repository.
 
-use super::domain::{Domain, repository_error};
-use super::look::{merged, summary_value};
+use super::agent::{Agent, repository_error};
+use super::inspection::{merged, summary_value};
 use crate::operator::Report;
 use crate::operator::report::table;
 use clap::{ArgGroup, Args, Subcommand};
@@ -75,8 +75,8 @@ fn check_confirmation(confirm: Option<&str>, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-pub(super) async fn prune(domain: &Domain, args: &PruneArgs) -> Result<Report, Error> {
-    check_confirmation(args.confirm.as_deref(), &domain.section.name)?;
+pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Error> {
+    check_confirmation(args.confirm.as_deref(), &agent.section.name)?;
     let keep = Keep {
         last: args.keep_last.unwrap_or(0),
         within: args.keep_within.unwrap_or_default(),
@@ -85,7 +85,7 @@ pub(super) async fn prune(domain: &Domain, args: &PruneArgs) -> Result<Report, E
         monthly: args.keep_monthly.unwrap_or(0),
         unfinished: args.keep_unfinished,
     };
-    let pruned = domain.repository().await?.prune(&keep, args.dry_run).await.map_err(repository_error)?;
+    let pruned = agent.repository().await?.prune(&keep, args.dry_run).await.map_err(repository_error)?;
     let (mut rows, mut items) = (Vec::new(), Vec::new());
     for (backup, reason) in &pruned.backups {
         let fate = reason.map_or("DROPPED".into(), |reason| format!("kept: {reason}"));
@@ -98,7 +98,7 @@ pub(super) async fn prune(domain: &Domain, args: &PruneArgs) -> Result<Report, E
         (false, 0) => format!("Removed {freed}."),
         (false, _) => format!("Removed {freed}. Object lock keeps {locked} for a later prune."),
     };
-    let value = json!({"repository": domain.section.name, "dry_run": args.dry_run, "items": items,
+    let value = json!({"repository": agent.section.name, "dry_run": args.dry_run, "items": items,
         "repacked_packs": pruned.repacked, "freed_bytes": pruned.freed_bytes, "locked_bytes": pruned.locked_bytes});
     Ok(Report::done("BackupPrune", value, format!("{}{end}", table(&["BACKUP", "CREATED", "FATE"], &rows))))
 }
@@ -134,14 +134,14 @@ fn outcome_text(outcome: &Result<Forgotten, Error>) -> String {
     }
 }
 
-pub(super) async fn forget(domain: &Domain, command: &ForgetCommand) -> Result<Report, Error> {
+pub(super) async fn forget(agent: &Agent, command: &ForgetCommand) -> Result<Report, Error> {
     let (ForgetCommand::Bucket(args) | ForgetCommand::Account(args)) = command;
     check_confirmation(args.confirm.as_deref(), &args.name)?;
     let mut owners = BTreeMap::new();
     let mut opened: Vec<Result<Repository, Error>> = Vec::new();
-    for section in &domain.settings.repositories {
+    for section in &agent.settings.repositories {
         let open = async {
-            let repository = domain.open(section).await?;
+            let repository = agent.open(section).await?;
             owners.extend(repository.kek_owners().await.map_err(repository_error)?);
             Ok(repository)
         };
@@ -167,7 +167,7 @@ pub(super) async fn forget(domain: &Domain, command: &ForgetCommand) -> Result<R
     }
     let scopes: Vec<KekScope> = buckets.into_keys().map(KekScope::Bucket).collect();
     let (mut items, mut exit) = (Vec::new(), Exit::Done);
-    for (section, repository) in domain.settings.repositories.iter().zip(opened) {
+    for (section, repository) in agent.settings.repositories.iter().zip(opened) {
         let outcome = async { repository?.forget(&scopes).await.map_err(repository_error) }.await;
         let done = outcome.as_ref().ok();
         if done.is_none_or(|done| done.locked > 0) {

@@ -1,14 +1,14 @@
 //! `plinth backup restore`: restores from a backup into a running cluster, or shows the plan for that, and reports its
 //! progress.
 
-use super::domain::{Domain, repository_error};
+use super::agent::{Agent, repository_error};
 use super::work::WorkFolder;
 use crate::operator::Report;
 use crate::operator::durability::command::bytes_a_second;
 use clap::{Args, Subcommand};
 use plinth_backup::replay::Keys;
 use plinth_backup::repository::BackupId;
-use plinth_backup::restore::{Forecast, Order, Progress, Restore, RestoreError, Scope, When};
+use plinth_backup::restore::{Forecast, Progress, Restore, RestoreError, RestoreRequest, Scope, When};
 use plinth_local::quantities::moment;
 use plinth_node::admin::error::{Error, ErrorCode, Exit};
 use plinth_node::admin::wording::{bytes_text, count_text, time_text};
@@ -142,7 +142,7 @@ pub(super) fn exact_text(time: HybridTime) -> String {
 }
 
 impl RestoreArgs {
-    fn order(&self) -> Order {
+    fn request(&self) -> RestoreRequest {
         let of_bucket = |name: &String, keys, naming: &Naming| Scope::Bucket {
             name: name.clone(),
             keys,
@@ -157,7 +157,7 @@ impl RestoreArgs {
             What::Account { name } => Scope::Account(name.clone()),
             What::Cluster { beside } => Scope::Cluster { is_beside: *beside },
         };
-        Order {
+        RestoreRequest {
             when: self.at.unwrap_or_default(),
             backup: self.backup,
             confirm: self.confirm.clone(),
@@ -166,7 +166,7 @@ impl RestoreArgs {
             reads_first: !self.no_read_first,
             accepted_loss: self.accept_data_loss,
             bytes_per_s: self.rate,
-            ..Order::new(scope)
+            ..RestoreRequest::new(scope)
         }
     }
 }
@@ -195,18 +195,18 @@ pub(super) async fn watched<T>(
 }
 
 /// Restores, or says what that would do.
-pub async fn run(domain: &Domain, args: &RestoreArgs) -> Result<Report, Error> {
+pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     let advice =
         "name the cluster to write to: --to DIR/profile.toml, from plinth backup grant NAME --restore --dir DIR";
     let profile = args.to.as_ref().ok_or_else(|| Error::new(ErrorCode::CommandLine, advice))?;
-    let rule = LocationSection { allowed_places: domain.settings.allowed_places.clone(), ..LocationSection::default() };
+    let rule = LocationSection { allowed_places: agent.settings.allowed_places.clone(), ..LocationSection::default() };
     let refuse = |why| Error::new(ErrorCode::Denied, format!("the target is refused: {why}; see --place"));
     rule.judge(args.place.as_deref()).map_err(refuse)?;
     let (began, began_ms, progress) = (Instant::now(), wall_clock_ms(), Arc::<Progress>::default());
-    let (repository, target) = (domain.repository().await?, crate::grants::connect(profile, Role::Restore).await?);
-    let work = WorkFolder::make(args.work.as_ref().unwrap_or(&domain.settings.state))?;
+    let (repository, target) = (agent.repository().await?, crate::grants::connect(profile, Role::Restore).await?);
+    let work = WorkFolder::make(args.work.as_ref().unwrap_or(&agent.settings.state))?;
     let scratch = work.scratch();
-    let prepare = Restore::prepare(&repository, &target, &*scratch, args.order(), progress.clone());
+    let prepare = Restore::prepare(&repository, &target, &*scratch, args.request(), progress.clone());
     let restore = watched(prepare, || format!("checking the backup: {} versions", progress.checked.get())).await?;
     if let Some(source) = &restore.backup.contents.location {
         let cluster = format!("the cluster {}", target.map().name);

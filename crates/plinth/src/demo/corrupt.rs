@@ -10,7 +10,7 @@ use plinth_local::files;
 use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::config::{Config, RoleName};
 use plinth_protocol::frame::BLOCK_BYTES;
-use plinth_protocol::repair::scrub::{CorruptOrder, ScrubPart};
+use plinth_protocol::repair::scrub::{CorruptRequest, ScrubPart};
 use plinth_protocol::stripe::FragmentHeader;
 use plinth_protocol::wire::Wire;
 use plinth_storage::checkpoint::KIND_CHECKPOINT_PART;
@@ -27,17 +27,17 @@ type Target = (PathBuf, u64);
 #[repr(align(4096))]
 struct Block([u8; BLOCK_BYTES]);
 
-/// Carries out an order; returns in how many places.
-pub async fn damage(config: &Config, order: &CorruptOrder) -> Result<usize, Error> {
+/// Carries out a request; returns in how many places.
+pub async fn damage(config: &Config, request: &CorruptRequest) -> Result<usize, Error> {
     use ScrubPart::{Database, Fragment, Index, Log, Superblock};
-    let (part, count, meta) = (order.part, usize::from(order.count), config.node.data.join("meta"));
+    let (part, count, meta) = (request.part, usize::from(request.count), config.node.data.join("meta"));
     let invalid = |text: String| Err(Error::new(ErrorCode::Invalid, text));
     let folder = match (part, config.storage.disks.first(), config.has_role(RoleName::Meta)) {
         _ if count != 1 && part != Fragment => return invalid("--count is for fragments".to_owned()),
         (Fragment | Index | Superblock, Some(disk), _) => disk.clone(),
         (Log | Superblock, _, true) => plinth_meta::fsck::log_folder(&meta),
         (Database, _, true) => meta.join("groups").join("1"),
-        _ => return invalid(format!("{} stores no {}: see --part", order.name, part.name())),
+        _ => return invalid(format!("{} stores no {}: see --part", request.name, part.name())),
     };
     let damaging = tokio::task::spawn_blocking(move || {
         let mut targets = match part {
@@ -106,7 +106,7 @@ fn change_byte((path, offset): &Target, is_direct: bool) -> io::Result<()> {
     let (mut block, inside) = (Block([0; BLOCK_BYTES]), offset % length as u64);
     let bytes = &mut block.0[..length];
     file.read_exact_at(bytes, offset - inside)?;
-    // Not a flipped bit: a second order would undo the first.
+    // Not a flipped bit: a second request would undo the first.
     bytes[inside as usize] = bytes[inside as usize].wrapping_add(1);
     file.write_all_at(bytes, offset - inside)?;
     file.sync_data()

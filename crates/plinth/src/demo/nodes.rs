@@ -8,7 +8,7 @@ use plinth_node::config::{Config, MetaSection, RoleName};
 use plinth_node::node::{Network, Node};
 use plinth_node::service::ProcessControl;
 use plinth_protocol::meta::{AdminReply, AdminRequest};
-use plinth_protocol::repair::scrub::{CorruptOrder, ScrubPart};
+use plinth_protocol::repair::scrub::{CorruptRequest, ScrubPart};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{Failure, FailureKind, NodeId, Role};
 use plinth_transport::{BoxFuture, Identity, LocalNetwork};
@@ -197,18 +197,18 @@ impl Demo {
     }
 
     /// Damages what a node stores, whether it runs or not.
-    async fn corrupt(&self, order: &CorruptOrder) -> Result<String, Error> {
-        let name = order.name.strip_suffix("/d0").unwrap_or(&order.name);
+    async fn corrupt(&self, request: &CorruptRequest) -> Result<String, Error> {
+        let name = request.name.strip_suffix("/d0").unwrap_or(&request.name);
         let config = self.configs.get(name).ok_or_else(|| no_node(name))?;
-        let mut count = super::corrupt::damage(config, order).await?;
+        let mut count = super::corrupt::damage(config, request).await?;
         let mut restarted = String::new();
-        if count == 0 && matches!(order.part, ScrubPart::Index | ScrubPart::Database) {
+        if count == 0 && matches!(request.part, ScrubPart::Index | ScrubPart::Database) {
             self.stop_node(name).await?;
             self.start_node(name).await?;
             restarted = format!(" ({name} was restarted to write one)");
-            count = super::corrupt::damage(config, order).await?;
+            count = super::corrupt::damage(config, request).await?;
         }
-        let (part, seconds) = (order.part.name(), config.scrub.every_seconds);
+        let (part, seconds) = (request.part.name(), config.scrub.every_seconds);
         if count == 0 {
             return Err(Error::new(ErrorCode::NotFound, format!("{name} has no {part} yet: upload something first")));
         }
@@ -284,7 +284,7 @@ impl ProcessControl for Demo {
                         demo.stop_node(&name).await.map(|()| format!("node {name} is stopped"))
                     }
                     AdminRequest::StartNode(name) => demo.start_node(&name).await.map(|()| format!("node {name} runs")),
-                    AdminRequest::Corrupt(order) => demo.corrupt(&order).await,
+                    AdminRequest::Corrupt(request) => demo.corrupt(&request).await,
                     _ => Err(Error::new(ErrorCode::DemoDisks, "a demo's disks are fixed")),
                 }
             });

@@ -124,7 +124,7 @@ impl<'a> SelfTest<'a> {
         self.put("selftest/without-s3", object).await?;
         self.get("selftest/without-s3", object).await?;
         // The stopped node has said so: stripes go to groups without it, unless one was on its way.
-        match owed(client).await? {
+        match degraded(client).await? {
             0 => Ok("stopped s3: old object read, new object written to the others".into()),
             _ => {
                 let width = self.plan.code.width();
@@ -134,12 +134,12 @@ impl<'a> SelfTest<'a> {
     }
 
     async fn fill_in(&self, client: &Client) -> Result<String, Error> {
-        let before = owed(client).await?;
+        let before = degraded(client).await?;
         self.demo.start_node("s3").await?;
         loop {
             client.refresh_map().await?;
             let is_up = client.map().nodes.iter().any(|node| node.name == "s3" && node.state == State::Up);
-            let left = owed(client).await?;
+            let left = degraded(client).await?;
             if left == 0 && is_up {
                 let stripes = if before == 1 { "stripe" } else { "stripes" };
                 return Ok(format!("started s3: it serves again, {before} {stripes} filled in, 0 at risk"));
@@ -183,8 +183,8 @@ impl Demo {
     }
 }
 
-/// Counts the stripes that owe fragments.
-async fn owed(client: &Client) -> Result<usize, Error> {
+/// Counts the stripes that lack fragments.
+async fn degraded(client: &Client) -> Result<usize, Error> {
     let mut count = 0;
     let groups: Vec<GroupId> = client.map().shards.iter().map(|shard| shard.group).collect();
     for group in groups {

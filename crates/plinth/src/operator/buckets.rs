@@ -33,7 +33,7 @@ pub async fn snapshot(operator: &Operator, command: &SnapshotCommand) -> Result<
     }
 }
 
-/// Makes a clone, and orders the job that fills it.
+/// Makes a clone, and requests the job that fills it.
 pub async fn clone(operator: &Operator, args: &CloneArgs) -> Result<Report, Error> {
     check_level(operator).await?;
     // Otherwise the bucket would be left without its job.
@@ -45,10 +45,10 @@ pub async fn clone(operator: &Operator, args: &CloneArgs) -> Result<Report, Erro
     }
     let (clone, _) = derive(operator, &args.snapshot, OriginKind::Clone, &args.name).await?;
     let note = format!("\n{}", only_root(&args.name));
-    order(operator, JobKind::Clone, clone.to_bytes(), &args.reason, args.wait, &note).await
+    request(operator, JobKind::Clone, clone.to_bytes(), &args.reason, args.wait, &note).await
 }
 
-/// Orders the recovery of a bucket to a time.
+/// Requests the recovery of a bucket to a time.
 pub async fn recover(operator: &Operator, args: &RecoverArgs) -> Result<Report, Error> {
     check_level(operator).await?;
     if args.prefix.len() > KEY_BYTES_MAX {
@@ -66,7 +66,7 @@ pub async fn recover(operator: &Operator, args: &RecoverArgs) -> Result<Report, 
     };
     let first = RecoverKeys { moment, prefix: args.prefix.clone(), after: None, began: None, is_dry_run: args.dry_run };
     let state = operator.client.recover_keys(first).await?.map_err(|refusal| refused(&refusal))?;
-    order(operator, JobKind::Recover, state.to_bytes(), &args.reason, args.wait || args.dry_run, "").await
+    request(operator, JobKind::Recover, state.to_bytes(), &args.reason, args.wait || args.dry_run, "").await
 }
 
 fn only_root(name: &str) -> String {
@@ -151,7 +151,7 @@ async fn delete(operator: &Operator, name: &str) -> Result<Report, Error> {
     Ok(Report::done("Snapshot", json!({"name": name, "deleted": true}), text))
 }
 
-async fn order(
+async fn request(
     operator: &Operator,
     kind: JobKind,
     cursor: Bytes,

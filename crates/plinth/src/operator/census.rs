@@ -43,8 +43,8 @@ pub(crate) async fn run(operator: &Operator, command: &CensusCommand) -> Result<
     }
 }
 
-/// Orders a census. One that the cluster has ordered because of damage is no conflict: it is the answer for a caller who
-/// does not wait, and is waited for otherwise.
+/// Requests a census. One that the cluster has requested because of damage is no conflict: it is the answer for a
+/// caller who does not wait, and is waited for otherwise.
 async fn begin(operator: &Operator, create: CreateJob, waits: bool) -> Result<JobRow, Error> {
     let is_own = |row: &JobRow| row.kind == JobKind::Census && row.created.reason == CENSUS_REASON;
     let mut waited_for = None;

@@ -37,8 +37,8 @@ pub(crate) async fn run(operator: &Operator, command: &CertCommand) -> Result<Re
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Has a metadata node certify an operator under a name; returns the certificate chain, PEM.
-pub async fn certify_operator(operator: &Operator, order: CertifyOperator) -> Result<String, Error> {
-    let (map, request, deadline) = (operator.map().await?, AdminRequest::CertifyOperator(order), deadline());
+pub async fn certify_operator(operator: &Operator, request: CertifyOperator) -> Result<String, Error> {
+    let (map, request, deadline) = (operator.map().await?, AdminRequest::CertifyOperator(request), deadline());
     loop {
         match ask_each_meta(operator, &map, &request).await {
             // A node that has just started certifies a moment after it is ready.
@@ -160,11 +160,11 @@ pub(crate) async fn node_deny(
     if operator.demo {
         return Err(Error::new(ErrorCode::FixedInDemo, "a demo's nodes reach each other without certificates"));
     }
-    let order = match lasts {
+    let request = match lasts {
         Some(lasts) => super::nodes::restriction(&map, node.node, None, lasts)?,
         None => ClusterChange::DenyNode(DenyNode { node: node.node, denied }),
     };
-    operator.change(Change::Cluster(order)).await?;
+    operator.change(Change::Cluster(request)).await?;
     let time = lasts.map(|lasts| format!(" for {} s", lasts.as_secs())).unwrap_or_default();
     let text = match denied {
         true => format!(

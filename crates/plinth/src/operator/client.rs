@@ -35,7 +35,7 @@ pub struct Operator {
     pub ca_fingerprint: [u8; 32],
     /// Serial number of the operator's own certificate.
     pub serial: u128,
-    /// Who gives the orders, if that is not the certificate's holder: a user of the console.
+    /// Who sends the requests, if that is not the certificate's holder: a user of the console.
     pub acts_for: Option<String>,
     /// The wall clock in milliseconds since 1970.
     pub now_ms: u64,

@@ -7,13 +7,13 @@ use crate::operator::leader::unexpected_answer;
 use crate::operator::look::{Look, mark};
 use crate::operator::report::{Report, table};
 use crate::operator::{nodes, stripes};
-use plinth_node::admin::disk_view::{self, DiskFacts, OwedCount};
+use plinth_node::admin::disk_view::{self, DiskFacts, MissingCount};
 use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_node::admin::view;
 use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, Feature, NodeRecord, State};
 use plinth_protocol::meta::{
-    AdminReply, AdminRequest, Cause, DiskDetails, DiskFolder, DrainOrder, DueQuery, LIST_ENTRIES_MAX, Member, Query,
-    Reply, RetireOrder, WipeOrder,
+    AdminReply, AdminRequest, Cause, DiskDetails, DiskFolder, DrainRequest, DueQuery, LIST_ENTRIES_MAX, Member, Query,
+    Reply, RetireRequest, WipeRequest,
 };
 use plinth_protocol::repair::damage::ReplaceUnneeded;
 use plinth_protocol::{DiskId, GROUP_SYSTEM, HybridTime, Role};
@@ -63,8 +63,8 @@ async fn replace(operator: &Operator, name: &str) -> Result<Report, Error> {
 
 /// Has disks emptied, or all disks of nodes.
 pub async fn drain(operator: &Operator, args: &DrainArgs) -> Result<Report, Error> {
-    let order = DrainOrder { names: args.names.clone(), dry_run: args.dry_run };
-    match operator.ask_leader(AdminRequest::Drain(order)).await? {
+    let request = DrainRequest { names: args.names.clone(), dry_run: args.dry_run };
+    match operator.ask_leader(AdminRequest::Drain(request)).await? {
         AdminReply::Done(text) => {
             let value = json!({"names": args.names, "dry_run": args.dry_run, "message": text});
             Ok(Report::done("DiskChange", value, text))
@@ -108,7 +108,8 @@ async fn retire(operator: &Operator, name: &str, confirm: Option<&str>) -> Resul
     nodes::require_upgraded(&look.map)?;
     let disk = find_disk(&look.map, name)?;
     stripes::guard(operator, &look, disk).await?;
-    change(operator, name, AdminRequest::RetireDisk(RetireOrder { disk: disk.disk, dry_run: confirm.is_none() })).await
+    change(operator, name, AdminRequest::RetireDisk(RetireRequest { disk: disk.disk, dry_run: confirm.is_none() }))
+        .await
 }
 
 async fn locate(operator: &Operator, name: &str) -> Result<Report, Error> {
@@ -151,8 +152,8 @@ async fn wipe(operator: &Operator, name: &str, confirm: Option<&str>) -> Result<
         return Err(Error::new(ErrorCode::FixedInDemo, "a demo's disks are fixed"));
     }
     stripes::guard(operator, &look, disk).await?;
-    let order = WipeOrder { disk: disk.disk, dry_run: confirm.is_none() };
-    match operator.ask(node, &AdminRequest::WipeDisk(order), COMMAND_TIME_MAX).await? {
+    let request = WipeRequest { disk: disk.disk, dry_run: confirm.is_none() };
+    match operator.ask(node, &AdminRequest::WipeDisk(request), COMMAND_TIME_MAX).await? {
         AdminReply::Done(mut text) => {
             if confirm.is_none() {
                 text.push_str(&format!("; to destroy what is on it: plinth disk wipe {name} --confirm {name}"));
@@ -169,24 +170,24 @@ fn find_disk<'a>(map: &'a ClusterMap, name: &str) -> Result<&'a DiskRecord, Erro
     found.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("no disk is named {name}; see plinth disk list")))
 }
 
-/// Most pages of owed stripes that are read of a shard to count what is owed to one disk.
-const OWED_PAGES_MAX: usize = 20;
+/// Most pages of degraded stripes that are read of a shard to count the fragments that one disk lacks.
+const DEGRADED_PAGES_MAX: usize = 20;
 
 async fn show(operator: &Operator, name: &str) -> Result<Report, Error> {
     let look = operator.look().await?;
     let disk = find_disk(&look.map, name)?;
     let mut facts = DiskFacts { details: details(operator, &look, disk).await, ..DiskFacts::default() };
     if look.confirmed {
-        let (history, owed) = tokio::join!(
+        let (history, lacking) = tokio::join!(
             operator.client.query(GROUP_SYSTEM, Query::Disk(disk.disk), deadline()),
-            count_owed(operator, &look.map, disk.disk)
+            count_missing(operator, &look.map, disk.disk)
         );
         facts.history = match history {
             Ok(Reply::Disk(history)) => Some(history),
             // Metadata nodes of an older version keep none.
             _ => None,
         };
-        facts.owed = owed;
+        facts.lacking = lacking;
         facts.cause = cause(operator, &look, disk).await;
     }
     let collected = look.collected(None);
@@ -213,8 +214,8 @@ pub(crate) async fn details(operator: &Operator, look: &Look, disk: &DiskRecord)
 }
 
 /// Counts the fragments that stripes still have to write to a disk; none where a shard does not answer.
-async fn count_owed(operator: &Operator, map: &ClusterMap, disk: DiskId) -> Option<OwedCount> {
-    let mut owed = OwedCount { fragments: 0, complete: true };
+async fn count_missing(operator: &Operator, map: &ClusterMap, disk: DiskId) -> Option<MissingCount> {
+    let mut lacking = MissingCount { fragments: 0, complete: true };
     for shard in &map.shards {
         let mut after = None;
         for page_number in 1.. {
@@ -223,18 +224,18 @@ async fn count_owed(operator: &Operator, map: &ClusterMap, disk: DiskId) -> Opti
             else {
                 return None;
             };
-            owed.fragments += page.rows.iter().map(|row| disk_view::owed_to(map, disk, &row.stripe)).sum::<u64>();
+            lacking.fragments += page.rows.iter().map(|row| disk_view::missing_on(map, disk, &row.stripe)).sum::<u64>();
             after = page.rows.last().map(|row| row.row.clone());
             if !page.more || after.is_none() {
                 break;
             }
-            if page_number >= OWED_PAGES_MAX {
-                owed.complete = false;
+            if page_number >= DEGRADED_PAGES_MAX {
+                lacking.complete = false;
                 break;
             }
         }
     }
-    Some(owed)
+    Some(lacking)
 }
 
 async fn add(operator: &Operator, name: &str, path: &str, create: bool) -> Result<Report, Error> {

@@ -11,11 +11,11 @@ use plinth_node::admin::gc::Garbage;
 use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::bucket::inventory::InventoryCursor;
-use plinth_protocol::bucket::lifecycle::{BucketTour, LifecycleCursor};
+use plinth_protocol::bucket::lifecycle::{BucketScanCursor, LifecycleCursor};
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::keys::reseal::EncryptCursor;
 use plinth_protocol::meta::{
-    BucketsQuery, Command as Change, ControlJob, CreateJob, JobChange, JobCommand as JobChanges, JobKind, JobOrder,
+    BucketsQuery, Command as Change, ControlJob, CreateJob, JobChange, JobCommand as JobChanges, JobKind, JobRequest,
     JobRow, JobState, JobsQuery, Outcome, Query, Reply, ShardStat,
 };
 use plinth_protocol::object::{BucketState, KEY_BYTES_MAX};
@@ -36,12 +36,12 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 const STATUS_TIME_MAX: Duration = Duration::from_millis(1_700);
 /// Characters of a progress bar.
 const BAR_WIDTH: usize = 30;
-/// Longest name of a user that an order carries, in characters.
+/// Longest name of a user that a request carries, in characters.
 const USER_CHARACTERS_MAX: usize = 64;
 
 /// Carries out a job command.
 pub(crate) async fn run(operator: &Operator, command: &JobCommand) -> Result<Report, Error> {
-    let (job, order, reason) = match command {
+    let (job, request, reason) = match command {
         JobCommand::List => return list(operator).await,
         JobCommand::Start { job, bucket, prefix, new_keys, reason } => {
             let (prefix, is_for_all) = (prefix.clone().unwrap_or_default(), *new_keys);
@@ -53,15 +53,15 @@ pub(crate) async fn run(operator: &Operator, command: &JobCommand) -> Result<Rep
             let output = if std::io::stdout().is_terminal() { operator.output } else { OutputFormat::Json };
             return watch_as(operator, *job, output).await;
         }
-        JobCommand::Pause { job, reason } => (job, JobOrder::Pause, reason),
-        JobCommand::Resume { job, reason } => (job, JobOrder::Resume, reason),
-        JobCommand::Cancel { job, reason } => (job, JobOrder::Cancel, reason),
-        JobCommand::Throttle { job, rate, reason } => (job, JobOrder::Throttle(rate.0), reason),
+        JobCommand::Pause { job, reason } => (job, JobRequest::Pause, reason),
+        JobCommand::Resume { job, reason } => (job, JobRequest::Resume, reason),
+        JobCommand::Cancel { job, reason } => (job, JobRequest::Cancel, reason),
+        JobCommand::Throttle { job, rate, reason } => (job, JobRequest::Throttle(rate.0), reason),
     };
-    steer(operator, *job, order, reason).await
+    steer(operator, *job, request, reason).await
 }
 
-/// Orders a job that goes through buckets.
+/// Requests a job that goes through buckets.
 async fn start(
     operator: &Operator,
     job: StartedJob,
@@ -82,7 +82,7 @@ async fn start(
             return Err(Error::new(ErrorCode::NotFound, format!("there is no bucket {name}; see plinth bucket list")));
         }
     }
-    let bucket_scan = BucketTour { only, ..BucketTour::default() };
+    let bucket_scan = BucketScanCursor { only, ..BucketScanCursor::default() };
     let (kind, cursor) = match job {
         StartedJob::Lifecycle => (JobKind::Lifecycle, LifecycleCursor { bucket_scan, ..Default::default() }.to_bytes()),
         StartedJob::Encrypt => (JobKind::Encrypt, EncryptCursor { bucket_scan, ..options }.to_bytes()),
@@ -104,8 +104,8 @@ pub(crate) async fn run_gc(operator: &Operator, command: &GcCommand) -> Result<R
     let job = JobName::Kind(JobKind::Garbage);
     match command {
         GcCommand::Status => gc_status(operator).await,
-        GcCommand::Pause { reason } => steer(operator, job, JobOrder::Pause, reason).await,
-        GcCommand::Resume { reason } => steer(operator, job, JobOrder::Resume, reason).await,
+        GcCommand::Pause { reason } => steer(operator, job, JobRequest::Pause, reason).await,
+        GcCommand::Resume { reason } => steer(operator, job, JobRequest::Resume, reason).await,
         GcCommand::Condemned { command: None | Some(CondemnedCommand::List) } => {
             condemned::list(operator, &look(operator).await?.map).await
         }
@@ -131,7 +131,7 @@ async fn gc_status(operator: &Operator) -> Result<Report, Error> {
 struct Left {
     count: u64,
     unit: &'static str,
-    /// Of stripes that owe fragments: those that bear no further loss, and those that have lost too many.
+    /// Of stripes that lack fragments: those that bear no further loss, and those that have lost too many.
     exposed: u64,
     lost: u64,
     /// Whether all shards have told, and have counted what was lost with the last disk.
@@ -467,8 +467,8 @@ fn bar(share: Option<f64>) -> String {
     format!("[{}{}] {:3.0} %", "#".repeat(full), "-".repeat(BAR_WIDTH - full), (share * 100.0).floor())
 }
 
-/// Returns who gives an order: the name in the operator's certificate, as the cluster has recorded it. A certificate of
-/// `plinth init` has none: then it is the user who runs this program.
+/// Returns who sends a request: the name in the operator's certificate, as the cluster has recorded it. A certificate
+/// of `plinth init` has none: then it is the user who runs this program.
 pub(crate) async fn who(operator: &Operator) -> Result<String, Error> {
     if let Some(name) = &operator.acts_for {
         return Ok(name.clone());
@@ -483,29 +483,34 @@ pub(crate) async fn who(operator: &Operator) -> Result<String, Error> {
     Ok(plinth_protocol::text::one_line(&name).chars().take(USER_CHARACTERS_MAX).collect())
 }
 
-pub(crate) async fn steer(operator: &Operator, name: JobName, order: JobOrder, reason: &str) -> Result<Report, Error> {
+pub(crate) async fn steer(
+    operator: &Operator,
+    name: JobName,
+    request: JobRequest,
+    reason: &str,
+) -> Result<Report, Error> {
     look(operator).await?;
     let job = find(rows(operator, true, deadline()).await?, name)?.id;
     let by = who(operator).await?;
-    let control = ControlJob { job, order: order.clone(), by, reason: reason.to_string() };
+    let control = ControlJob { job, request: request.clone(), by, reason: reason.to_string() };
     let row = match operator.change(Change::Job(JobChanges::ControlJob(control))).await? {
         Outcome::Job(row) => *row,
         other => return Err(unexpected(&Reply::Outcome(other))),
     };
     let kind = row.kind;
-    let text = match order {
-        JobOrder::Pause if kind == JobKind::Upgrade => {
+    let text = match request {
+        JobRequest::Pause if kind == JobKind::Upgrade => {
             "the upgrade is paused after its present step; to go on: plinth upgrade start".into()
         }
-        JobOrder::Resume if kind == JobKind::Upgrade => "the pause is lifted; to go on: plinth upgrade start".into(),
-        JobOrder::Pause => format!("{kind} is paused within seconds; to go on: plinth job resume {kind}"),
-        JobOrder::Resume => format!("{kind} goes on"),
-        JobOrder::Cancel => format!("{kind} {} is cancelled", row.id),
-        JobOrder::Throttle(None) => format!("{kind} has no limit"),
-        JobOrder::Throttle(Some(rate)) if kind.is_standing() => {
+        JobRequest::Resume if kind == JobKind::Upgrade => "the pause is lifted; to go on: plinth upgrade start".into(),
+        JobRequest::Pause => format!("{kind} is paused within seconds; to go on: plinth job resume {kind}"),
+        JobRequest::Resume => format!("{kind} goes on"),
+        JobRequest::Cancel => format!("{kind} {} is cancelled", row.id),
+        JobRequest::Throttle(None) => format!("{kind} has no limit"),
+        JobRequest::Throttle(Some(rate)) if kind.is_standing() => {
             format!("{kind} moves at most {} a second at each gateway", bytes_text(rate))
         }
-        JobOrder::Throttle(Some(rate)) => format!("{kind} moves at most {} a second", bytes_text(rate)),
+        JobRequest::Throttle(Some(rate)) => format!("{kind} moves at most {} a second", bytes_text(rate)),
     };
     Ok(Report::done("JobChange", Shown { row, left: None, node: None, waits: Vec::new() }.value(), text))
 }

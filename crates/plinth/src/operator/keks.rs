@@ -178,17 +178,18 @@ fn ring_line(ring: &KekRing, state: &Destructions, now_ms: u64) -> Line {
         KekScope::Bucket(id) if ring.is_deleted => (format!("{} (deleted)", ring.bucket), Some(id.to_string())),
         KekScope::Bucket(id) => (ring.bucket.clone(), Some(id.to_string())),
     };
-    let (last, floor) = (ring.versions.last(), Some(ring.floor()).filter(|_| !ring.is_deleted && !ring.is_destroyed()));
+    let (last, min_version) =
+        (ring.versions.last(), Some(ring.min_version()).filter(|_| !ring.is_deleted && !ring.is_destroyed()));
     let cells = [
         Some(name),
         Some(ring.account.clone()).filter(|account| !account.is_empty()),
         last.map(|last| last.number.to_string()),
         last.map(|last| format!("{} d", now_ms.saturating_sub(last.created.millis()) / DAY_MS)),
         last.map(|last| last.kms_key.provider.clone()),
-        floor.map(|floor| floor.to_string()),
+        min_version.map(|min_version| min_version.to_string()),
         Some(destruction),
     ];
-    let value = json!({"bucket": ring.bucket, "id": id, "account": ring.account, "floor": floor,
+    let value = json!({"bucket": ring.bucket, "id": id, "account": ring.account, "floor": min_version,
         "deleted": ring.is_deleted, "destroyed": ring.is_destroyed(), "shared_key": ring.is_shared(),
         "shred": ring.shred.map(|job| job.to_string()), "held_by": obstacle,
         "versions": ring.versions.iter().map(version).collect::<Vec<_>>()});

@@ -18,7 +18,7 @@ use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, Forecast, JobKind, LayoutOutcome, LayoutPlan, NodeForecast, PlanAnswer, PlanApproval,
-    PlanList, PlanName, PlanOrder, Query, Reply,
+    PlanList, PlanName, PlanRequest, Query, Reply,
 };
 use plinth_state::cluster::exposure;
 use plinth_state::cluster::plans::find;
@@ -72,10 +72,10 @@ async fn look(operator: &Operator) -> Result<Look, Error> {
     Ok(look)
 }
 
-/// Returns a warning if the loss of one machine or failure domain would lose data once an order is carried out.
-fn warning(look: &Look, order: &PlanOrder) -> Option<String> {
-    let after = plinth_meta::map_after_plan(&look.map, order)?;
-    exposure::judge(&after, order.repack || exposure::is_repacked(&after, &look.jobs)).map(|exposure| exposure.line())
+/// Returns a warning if the loss of one machine or failure domain would lose data once a request is carried out.
+fn warning(look: &Look, request: &PlanRequest) -> Option<String> {
+    let after = plinth_meta::map_after_plan(&look.map, request)?;
+    exposure::judge(&after, request.repack || exposure::is_repacked(&after, &look.jobs)).map(|exposure| exposure.line())
 }
 
 fn warning_text(warning: &Option<String>) -> String {
@@ -107,8 +107,8 @@ async fn plan(operator: &Operator, args: &LayoutArgs) -> Result<Report, Error> {
     let (look, by) = (look(operator).await?, who(operator).await?);
     let LayoutArgs { code, skip_down, less_redundancy, drain, replace, rebalance, repack, reason, apply: _ } =
         args.clone();
-    let order = PlanOrder { code, skip_down, less_redundancy, drain, replace, rebalance, repack, by, reason };
-    let PlanAnswer { plan, changed } = ask(operator, AdminRequest::MakePlan(order)).await?;
+    let request = PlanRequest { code, skip_down, less_redundancy, drain, replace, rebalance, repack, by, reason };
+    let PlanAnswer { plan, changed } = ask(operator, AdminRequest::MakePlan(request)).await?;
     if changed && args.apply {
         return apply(operator, plan.name, &args.reason).await;
     }
@@ -116,7 +116,7 @@ async fn plan(operator: &Operator, args: &LayoutArgs) -> Result<Report, Error> {
         return describe(operator, &look, &plan, plan.version).await;
     }
     let groups = plan.forecast.and_then(|forecast| forecast.groups);
-    let warning = warning(&look, &plan.order);
+    let warning = warning(&look, &plan.request);
     let text = groups.as_ref().map(groups_text).unwrap_or_default() + &warning_text(&warning);
     let value = json!({"plan": null, "groups": groups.as_ref().map(groups_value), "warning": warning});
     Ok(Report::done("LayoutPlan", value, text + "nothing to do: no plan was made"))
@@ -131,7 +131,7 @@ async fn apply(operator: &Operator, name: PlanName, reason: &str) -> Result<Repo
         true => format!("{name} is applied: the layout is at version {version}. To follow the work: plinth job list"),
         false => format!("{name} was applied before: nothing was changed"),
     };
-    let warning = changed.then(|| warning(&look, &plan.order)).flatten();
+    let warning = changed.then(|| warning(&look, &plan.request)).flatten();
     let value = json!({"plan": name.to_string(), "changed": changed, "version": version, "warning": warning});
     Ok(Report::done("LayoutChange", value, warning_text(&warning) + &text))
 }
@@ -153,16 +153,16 @@ async fn history(operator: &Operator) -> Result<Report, Error> {
     look(operator).await?;
     let PlanList { plans, version } = plans(operator, None).await?;
     let cells = |plan: &LayoutPlan| {
-        let (at, by) = plan.applied.as_ref().map_or((plan.created, &plan.order.by), |change| (change.at, &change.by));
+        let (at, by) = plan.applied.as_ref().map_or((plan.created, &plan.request.by), |change| (change.at, &change.by));
         let reason = plan.applied.as_ref().map(|change| &change.reason).filter(|reason| !reason.is_empty());
         vec![
             plan.name.to_string(),
             plan.version.to_string(),
             state(operator, plan, version).into(),
-            order_text(&plan.order),
+            request_text(&plan.request),
             time_text(at.millis()),
             by.clone(),
-            reason.unwrap_or(&plan.order.reason).clone(),
+            reason.unwrap_or(&plan.request.reason).clone(),
         ]
     };
     let rows: Vec<Vec<String>> = plans.iter().map(cells).collect();
@@ -180,16 +180,16 @@ fn state(operator: &Operator, plan: &LayoutPlan, version: u64) -> &'static str {
     }
 }
 
-/// Returns an order as its options.
-fn order_text(order: &PlanOrder) -> String {
-    let mut words = Vec::from_iter(order.code.map(|code| format!("--code {code}")));
-    words.extend(order.drain.iter().map(|name| format!("--drain {name}")));
-    words.extend(order.replace.iter().map(|name| format!("--replace {name}")));
+/// Returns a request as its options.
+fn request_text(request: &PlanRequest) -> String {
+    let mut words = Vec::from_iter(request.code.map(|code| format!("--code {code}")));
+    words.extend(request.drain.iter().map(|name| format!("--drain {name}")));
+    words.extend(request.replace.iter().map(|name| format!("--replace {name}")));
     let flags = [
-        (order.skip_down, "--skip-down"),
-        (order.less_redundancy, "--less-redundancy"),
-        (order.rebalance, "--rebalance"),
-        (order.repack, "--repack"),
+        (request.skip_down, "--skip-down"),
+        (request.less_redundancy, "--less-redundancy"),
+        (request.rebalance, "--rebalance"),
+        (request.repack, "--repack"),
     ];
     words.extend(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| (*flag).to_owned()));
     if words.is_empty() { "use all disks".into() } else { words.join(" ") }
@@ -198,8 +198,8 @@ fn order_text(order: &PlanOrder) -> String {
 fn plan_value(plan: &LayoutPlan, state: &str) -> Value {
     let applied = plan.applied.as_ref();
     json!({"plan": plan.name.to_string(), "state": state, "base_version": plan.version,
-        "order": order_text(&plan.order), "expires": time_text(plan.expires.millis()),
-        "created": {"by": plan.order.by, "at": time_text(plan.created.millis()), "reason": plan.order.reason},
+        "order": request_text(&plan.request), "expires": time_text(plan.expires.millis()),
+        "created": {"by": plan.request.by, "at": time_text(plan.created.millis()), "reason": plan.request.reason},
         "applied": applied.map(|it| json!({"by": it.by, "at": time_text(it.at.millis()), "reason": it.reason}))})
 }
 
@@ -220,7 +220,7 @@ async fn describe(operator: &Operator, look: &Look, plan: &LayoutPlan, version: 
     let repacking = repacked_bytes.div_ceil(repack_rate);
     let extra = moved_bytes.saturating_add(repacked_bytes.min(repack_rate * RETENTION.as_secs()));
     let (name, state, expires) = (plan.name, state(operator, plan, version), time_text(plan.expires.millis()));
-    let mut text = format!("PLAN {name} for {}: {}\n", look.map.name, order_text(&plan.order));
+    let mut text = format!("PLAN {name} for {}: {}\n", look.map.name, request_text(&plan.request));
     text += &format!("version {} -> {}, valid until {expires}\n", plan.version, plan.version.saturating_add(1));
     text += &groups.as_ref().map(groups_text).unwrap_or_default();
     let cells = |node: &NodeForecast| [node.name.clone()].into_iter().chain(node_bytes(node).map(bytes_text)).collect();
@@ -231,7 +231,7 @@ async fn describe(operator: &Operator, look: &Look, plan: &LayoutPlan, version: 
     }
     let waits = if moved_slots > 0 { waits(operator, look, rounds).await } else { Vec::new() };
     text.extend(waits.iter().map(|reason| format!("beyond that time, it waits for {reason}\n")));
-    if plan.order.repack {
+    if plan.request.repack {
         text += &format!(
             "writes about {} with code {code} in about {}\n",
             bytes_text(repacked_bytes),
@@ -242,7 +242,7 @@ async fn describe(operator: &Operator, look: &Look, plan: &LayoutPlan, version: 
     }
     text += &format!("peak: {} of extra space, the fullest disk at {peak_percent} %\n", bytes_text(extra));
     text += &format!("lowest redundancy meanwhile: {losses_borne} more disks may be lost\n");
-    let warning = (state == "planned").then(|| warning(look, &plan.order)).flatten();
+    let warning = (state == "planned").then(|| warning(look, &plan.request)).flatten();
     text += &warning_text(&warning);
     text += &match state {
         "planned" => format!("Nothing has been changed. To apply it: plinth layout apply {name}"),

@@ -39,7 +39,7 @@ pub struct Look {
     /// Events that wait for their targets, where they were asked for.
     pub backlogs: Vec<Backlog>,
     /// Grants for backups and restores, where they were asked for.
-    pub backups: Vec<backups::Domain>,
+    pub backups: Vec<backups::Agent>,
     /// Restores that have not ended, likewise.
     pub restores: Vec<RestoreRow>,
     /// Versions that wait to be replicated, likewise.
@@ -169,7 +169,7 @@ impl Operator {
     }
 
     /// Asks all groups for the grants for backups and restores.
-    pub async fn backups(&self, look: &Look) -> Vec<backups::Domain> {
+    pub async fn backups(&self, look: &Look) -> Vec<backups::Agent> {
         if !look.confirmed {
             return Vec::new();
         }

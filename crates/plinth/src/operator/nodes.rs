@@ -24,7 +24,7 @@ pub(crate) async fn note(operator: &Operator, look: &Look, member: Member) -> St
     StateNote::default()
 }
 
-/// Fails while some metadata nodes don't know the orders of this version.
+/// Fails while some metadata nodes don't know the requests of this version.
 pub(crate) fn require_upgraded(map: &ClusterMap) -> Result<(), Error> {
     match map.has(Feature::StateNotes) {
         true => Ok(()),
@@ -70,7 +70,7 @@ pub(crate) async fn show(operator: &Operator, name: &str) -> Result<Report, Erro
     Ok(Report::done("Node", value, text))
 }
 
-/// Returns the order to cordon a node for a time; without a reason, to deny it.
+/// Returns the request to cordon a node for a time; without a reason, to deny it.
 pub(crate) fn restriction(
     map: &ClusterMap,
     node: NodeId,
@@ -108,11 +108,11 @@ pub(crate) async fn cordon(
     }
     let by = who(operator).await?;
     let reason = why.map(|why| if why.is_empty() { format!("by {by}") } else { format!("by {by}: {why}") });
-    let order = match lasts {
+    let command = match lasts {
         Some(lasts) => restriction(&map, node.node, reason, lasts)?,
         None => ClusterCommand::Cordon(Cordon { node: node.node, reason }),
     };
-    operator.change(order.into()).await?;
+    operator.change(command.into()).await?;
     let time = lasts.map(|lasts| format!(" for {} s", lasts.as_secs())).unwrap_or_default();
     let text = match why {
         Some(_) => {

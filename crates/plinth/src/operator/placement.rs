@@ -20,7 +20,7 @@ struct Placed {
     title: String,
     value: Value,
     code: Code,
-    /// The disk of each fragment; none while it is owed.
+    /// The disk of each fragment; none while it is missing.
     holders: Vec<Option<DiskId>>,
 }
 

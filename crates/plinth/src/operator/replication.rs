@@ -177,8 +177,8 @@ async fn retry(operator: &Operator, row: &BucketRow, give_up: bool) -> Result<Re
         let before = operator.client.group_time(group).unwrap_or_else(|| operator.client.now()).after(1);
         versions += queue.failed.versions;
         while queue.failed.since.is_some_and(|since| since < before) {
-            let order = if give_up { CopyChange::GiveUp(before) } else { CopyChange::Retry(before) };
-            let changed = operator.client.change_copies(group, &queue.name, order, deadline()).await?;
+            let command = if give_up { CopyChange::GiveUp(before) } else { CopyChange::Retry(before) };
+            let changed = operator.client.change_copies(group, &queue.name, command, deadline()).await?;
             queue = changed.map_err(|refusal| refused(&refusal))?;
         }
     }

@@ -140,7 +140,7 @@ fn wide(items: &[Value]) -> Option<String> {
     (!header.is_empty()).then(|| table(&header.iter().map(String::as_str).collect::<Vec<_>>(), &rows))
 }
 
-/// Replaces control and bidirectional characters: names that clients and nodes choose are no orders for a terminal.
+/// Replaces control and bidirectional characters: names that clients and nodes choose must not control a terminal.
 pub fn harmless(text: &str) -> String {
     text.chars().map(|one| if is_deceptive(one) && one != '\n' { char::REPLACEMENT_CHARACTER } else { one }).collect()
 }

@@ -7,7 +7,7 @@ use crate::operator::report::Report;
 use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_node::admin::scrub::ScrubView;
 use plinth_protocol::meta::{AdminReply, AdminRequest};
-use plinth_protocol::repair::scrub::{CorruptOrder, ScrubPart};
+use plinth_protocol::repair::scrub::{CorruptRequest, ScrubPart};
 use std::time::Duration;
 
 /// How long a node may take that has answered a moment ago.
@@ -27,7 +27,7 @@ pub async fn view(operator: &Operator, look: &Look) -> Option<ScrubView> {
     ScrubView::of(&reports.collect::<Vec<_>>())
 }
 
-/// Has a demo damage what one of its nodes stores. No other process takes the order.
+/// Has a demo damage what one of its nodes stores. No other process takes the request.
 pub async fn corrupt(operator: &Operator, name: &str, part: ScrubPart, count: u16) -> Result<Report, Error> {
     if !operator.demo {
         return Err(Error::new(ErrorCode::Invalid, "only a demo damages its data: plinth --demo disk corrupt"));
@@ -35,7 +35,7 @@ pub async fn corrupt(operator: &Operator, name: &str, part: ScrubPart, count: u1
     let look = operator.look().await?;
     // Not the named one: it may be restarted.
     let (node, _) = look.voters_reports().find(|(node, _)| node.name != name).ok_or_else(|| look.no_majority())?;
-    let request = AdminRequest::Corrupt(CorruptOrder { name: name.to_owned(), part, count });
+    let request = AdminRequest::Corrupt(CorruptRequest { name: name.to_owned(), part, count });
     match operator.ask(node, &request, COMMAND_TIME_MAX).await? {
         AdminReply::Done(text) => {
             Ok(Report::done("DiskChange", serde_json::json!({"disk": name, "message": text}), text))

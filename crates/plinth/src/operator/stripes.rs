@@ -159,7 +159,7 @@ pub(crate) async fn stop_check(operator: &Operator, named: &[String]) -> Result<
     let mut answer = verdict::stop_together(&collected, &nodes);
     let disks = look.map.disks.iter().filter(|disk| nodes.contains(&disk.node) && collected.disk_serves(disk));
     let disks: BTreeSet<DiskId> = disks.map(|disk| disk.disk).collect();
-    // Slots and counters assume the worst of stripes that owe fragments. Their rows know.
+    // Slots and counters assume the worst of stripes that lack fragments. Their rows know.
     let is_silent = shards.len() < look.map.shards.len();
     if !disks.is_empty() && (is_silent || answer.stops.iter().any(|(what, _)| *what == "reads")) {
         let survey = without(operator, &look, disks, 0).await;

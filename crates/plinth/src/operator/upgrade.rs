@@ -22,8 +22,8 @@ use plinth_node::program::{Programs, Version};
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::cluster::map::{Feature, NodeRecord};
 use plinth_protocol::meta::{
-    AdminReply, AdminRequest, CreateJob, JobCommand, JobEnd, JobKind, JobOrder, JobProgress, JobRow, JobState, Outcome,
-    Reply, ReportJob,
+    AdminReply, AdminRequest, CreateJob, JobCommand, JobEnd, JobKind, JobProgress, JobRequest, JobRow, JobState,
+    Outcome, Reply, ReportJob,
 };
 use plinth_protocol::{JobId, Role};
 use serde_json::{Value, json};
@@ -50,7 +50,7 @@ pub async fn run(operator: &Operator, command: &UpgradeCommand) -> Result<Report
         UpgradeCommand::Start(args) => start(operator, args).await,
         UpgradeCommand::Status => show(operator).await,
         UpgradeCommand::Pause { reason } => {
-            jobs::steer(operator, JobName::Kind(JobKind::Upgrade), JobOrder::Pause, reason).await
+            jobs::steer(operator, JobName::Kind(JobKind::Upgrade), JobRequest::Pause, reason).await
         }
         UpgradeCommand::Finalize { confirm } => finalize(operator, confirm.as_deref()).await,
     }
@@ -252,7 +252,7 @@ async fn start(operator: &Operator, args: &StartArgs) -> Result<Report, Error> {
     if is_paused {
         // First the lease: another run may be in its last step, and must find the pause at its end.
         driver.report(LEASE_MS, None).await?;
-        jobs::steer(operator, JobName::Id(id), JobOrder::Resume, &args.reason).await?;
+        jobs::steer(operator, JobName::Id(id), JobRequest::Resume, &args.reason).await?;
     }
     let ended = tokio::select! {
         ended = driver.drive() => ended,

@@ -1,6 +1,6 @@
 //! Inventory configurations (S3 User Guide, "Cataloging and analyzing your data with S3 Inventory").
 
-use crate::bucket::lifecycle::BucketTour;
+use crate::bucket::lifecycle::BucketScanCursor;
 use crate::ids::HybridTime;
 use crate::{numbered, record};
 
@@ -88,7 +88,7 @@ record! {
     /// The cursor of an inventory job.
     #[derive(Default)]
     pub struct InventoryCursor {
-        1 => bucket_scan: BucketTour,
+        1 => bucket_scan: BucketScanCursor,
         /// The last configuration of the bucket that is done.
         2 => after: Option<String>,
         3 => report: Option<ReportPlace>,

@@ -112,7 +112,7 @@ impl Lifecycle {
 record! {
     /// The cursor of a job's bucket scan, which visits buckets in name order.
     #[derive(Default)]
-    pub struct BucketTour {
+    pub struct BucketScanCursor {
         /// Limits the scan to one bucket, at an operator's request.
         1 => only: Option<String>,
         /// The bucket that is being worked on, or the last one.
@@ -130,7 +130,7 @@ record! {
     /// The cursor of a lifecycle job.
     #[derive(Default)]
     pub struct LifecycleCursor {
-        1 => bucket_scan: BucketTour,
+        1 => bucket_scan: BucketScanCursor,
         2 => place: LifecyclePlace,
         /// Versions and delete markers that have expired, and uploads that have been aborted.
         3 => expired: u64,

@@ -9,8 +9,8 @@ pub const FEATURE_LEVEL: u32 = 11;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
-        /// A feature that a cluster has from a certain level on.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        /// A feature that a cluster has from a certain level on. Features of higher levels compare as greater.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Feature {
             $($($(#[$doc])* $name,)*)*
         }
@@ -27,6 +27,10 @@ macro_rules! features {
 }
 
 features! {
+    1 => {
+        /// All that the first release has.
+        Base,
+    }
     // Since 0.1.0 of December 2026 (bc286d7).
     2 => {
         /// Numbered changes of buckets.
@@ -144,5 +148,7 @@ features! {
         HsmGcm,
         /// Named senders of replicas.
         NamedSenders,
+        /// A change of a bucket's configuration names the revision that it replaces.
+        BucketRevisions,
     }
 }

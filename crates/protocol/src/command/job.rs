@@ -9,7 +9,7 @@ use crate::jobs::{
     JOB_CURSOR_BYTES_MAX, JOB_LEASE_MS_MAX, JOB_RATE_BYTES_MIN, JOB_RESULT_BYTES_MAX, JOB_TEXT_BYTES_MAX, JobKind,
     JobProgress,
 };
-use crate::repair::{OweDamaged, TicketScope};
+use crate::repair::{MarkMissing, TokenScope};
 use crate::stripe::{Owner, StripeRef};
 use crate::wire::WireError;
 use crate::{choice, record};
@@ -31,7 +31,7 @@ choice! {
         20 => LearnMoves(SlotMoves),
         /// Records the fragments that stripes miss because slots have moved, for a bounded number of rows. The leader
         /// sends it.
-        21 => OweMoved,
+        21 => ScanMoved,
         /// Schedules the deletion of stripes for which no row was found. The shard checks again that no row refers to
         /// them; answered with how many it has condemned.
         22 => Condemn(Condemn),
@@ -51,9 +51,9 @@ choice! {
         /// An operator's command for a job or for standing work.
         113 => ControlJob(ControlJob),
         /// Issues a repair token to a storage node, which replaces the node's previous one.
-        130 => IssueTicket(TicketScope),
+        130 => IssueToken(TokenScope),
         /// Records a damaged or absent fragment as missing; answered with 1 if it was recorded, else 0.
-        131 => OweDamaged(OweDamaged),
+        131 => MarkMissing(MarkMissing),
         /// Replaces the damage record of a stripe; answered with whether that has changed, as 1 or 0.
         132 => RecordDamage(crate::repair::damage::RecordDamage),
         /// Advances a shard's safe point, and removes expired rows; answered with how many part rows were removed. The
@@ -217,7 +217,7 @@ record! {
     pub struct ControlJob {
         /// For standing work [`JobKind::standing_id`].
         1 => job: JobId,
-        2 => order: JobOrder,
+        2 => request: JobRequest,
         /// Who gives it, and why.
         3 => by: String,
         4 => reason: String,
@@ -226,7 +226,7 @@ record! {
 
 choice! {
     /// The actions by which an operator controls a job.
-    pub enum JobOrder {
+    pub enum JobRequest {
         1 => Pause,
         2 => Resume,
         /// Ends it for good; standing work can't be cancelled.
@@ -285,8 +285,8 @@ impl ControlJob {
     pub fn check(&self) -> Result<(), WireError> {
         check_length(self.by.len(), JOB_TEXT_BYTES_MAX, "by")?;
         check_length(self.reason.len(), JOB_TEXT_BYTES_MAX, "reason")?;
-        match self.order {
-            JobOrder::Throttle(Some(rate)) if rate < JOB_RATE_BYTES_MIN => Err(WireError::OutOfRange("rate")),
+        match self.request {
+            JobRequest::Throttle(Some(rate)) if rate < JOB_RATE_BYTES_MIN => Err(WireError::OutOfRange("rate")),
             _ => Ok(()),
         }
     }

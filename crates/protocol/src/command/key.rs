@@ -4,8 +4,8 @@
 use super::{Command, ImportCommand, JobCommand, JobEnd, ObjectChange, ObjectCommand, Step};
 use crate::ids::{BucketId, JobId, NodeId};
 use crate::jobs::JobProgress;
-use crate::keys::destruction::{CancelShred, KeyTick, LiftVeto, OldKeks, OrderShred, SetGate, StepShred, Veto};
-use crate::keys::encryption::{AddKek, Envelope, KekFloor};
+use crate::keys::destruction::{CancelShred, KeyTick, LiftVeto, OldKeks, SetGate, StartShred, StepShred, Veto};
+use crate::keys::encryption::{AddKek, Envelope, MinKekVersion};
 use crate::keys::rotation::Rewrap;
 use crate::{choice, record};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ choice! {
     pub enum KeyCommand {
         310 => AddKek(AddKek),
         /// From this commit on, a shard refuses envelopes of older versions as `KekTooOld`.
-        311 => RaiseKekFloor(KekFloor),
+        311 => RaiseMinKekVersion(MinKekVersion),
         312 => Rewrap(Rewrap),
         313 => ReportRekey(ReportRekey),
         314 => TickKeys(KeyTick),
@@ -27,7 +27,7 @@ choice! {
         317 => ForgetKeks(OldKeks),
         318 => PlaceVeto(Veto),
         319 => LiftVeto(LiftVeto),
-        320 => OrderShred(OrderShred),
+        320 => StartShred(StartShred),
         321 => CancelShred(CancelShred),
         322 => StepShred(StepShred),
         323 => SetGate(SetGate),

@@ -21,7 +21,7 @@ record! {
     /// An operator's request for a layout plan. With nothing set, it plans placement groups over all disks, for new
     /// objects.
     #[derive(Default)]
-    pub struct PlanOrder {
+    pub struct PlanRequest {
         /// This code instead of the one that the cluster would choose.
         1 => code: Option<Code>,
         /// Leave disks that are down out of new placement groups.
@@ -104,7 +104,7 @@ record! {
         2 => version: u64,
         /// A hash of that layout and of the plan's steps.
         3 => basis: u64,
-        4 => order: PlanOrder,
+        4 => request: PlanRequest,
         /// Absent in lists.
         5 => forecast: Option<Forecast>,
         6 => created: HybridTime,
@@ -232,7 +232,7 @@ pub(super) fn check_that(holds: bool, field: &'static str) -> Result<(), WireErr
     if holds { Ok(()) } else { Err(WireError::OutOfRange(field)) }
 }
 
-impl PlanOrder {
+impl PlanRequest {
     /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         let names: usize = self.drain.iter().chain(&self.replace).map(|name| name.len() + 1).sum();

@@ -41,7 +41,7 @@ record! {
     /// An operator's command to keep new stripes off a node's disks, or to allow them again.
     pub struct Cordon {
         1 => node: NodeId,
-        /// Who orders it and why; absent to end it.
+        /// Who requests it and why; absent to end it.
         2 => reason: Option<String>,
     }
 }
@@ -53,7 +53,7 @@ record! {
     /// An operator's command to cordon or deny a node for a limited time. A [`Cordon`] or a `DenyNode` replaces it.
     pub struct Restrict {
         1 => node: NodeId,
-        /// Who orders a cordon and why; absent for a denial.
+        /// Who requests a cordon and why; absent for a denial.
         2 => cordon: Option<String>,
         /// From 1 to [`RESTRICTION_MS_MAX`].
         3 => lasts_ms: u64,
@@ -98,7 +98,7 @@ record! {
 
 record! {
     /// A disk that is to leave the cluster for good.
-    pub struct RetireOrder {
+    pub struct RetireRequest {
         1 => disk: DiskId,
         /// Only check whether the disk may leave.
         2 => dry_run: bool,

@@ -234,8 +234,8 @@ record! {
 }
 
 record! {
-    /// Orders a shred. The outcome is its job, whose id it shares.
-    pub struct OrderShred {
+    /// Requests a shred. The outcome is its job, whose id it shares.
+    pub struct StartShred {
         1 => account: String,
         /// The name of the only bucket; absent if the whole account is shredded.
         2 => bucket: Option<String>,
@@ -309,7 +309,7 @@ record! {
     pub struct ShredRow {
         1 => job: JobId,
         2 => account: String,
-        /// It was ordered for the account, not for one bucket.
+        /// It was requested for the account, not for one bucket.
         3 => is_account: bool,
         4 => buckets: Vec<ShredBucket>,
         5 => is_erasure: bool,
@@ -396,7 +396,7 @@ impl Veto {
     }
 }
 
-impl OrderShred {
+impl StartShred {
     /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         check_texts([&self.account, &self.by, &self.reason].into_iter().chain(&self.bucket))?;

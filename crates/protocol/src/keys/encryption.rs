@@ -96,7 +96,7 @@ impl KekRing {
     }
 
     /// Returns the lowest version that rows may still need.
-    pub fn floor(&self) -> u32 {
+    pub fn min_version(&self) -> u32 {
         self.retired.iter().map(|retired| retired.below).chain(self.condemned).fold(1, u32::max)
     }
 }
@@ -130,7 +130,7 @@ record! {
 
 record! {
     /// A key lease: a KEK that the requester may keep for a limited time.
-    pub struct KekLoan {
+    pub struct KekLease {
         1 => version: u32,
         2 => key: Hidden<[u8; KEY_BYTES]>,
         /// How long the requester may keep the KEK, in milliseconds from its request.
@@ -142,7 +142,7 @@ record! {
 
 record! {
     /// The lowest version of a bucket's KEK that a shard still accepts. It never falls.
-    pub struct KekFloor {
+    pub struct MinKekVersion {
         1 => bucket: BucketId,
         2 => version: u32,
     }

@@ -1,7 +1,7 @@
 //! Re-encryption of objects under new data keys (DEKs): the command that changes a row, and the cursor of the job that
 //! sends it.
 
-use crate::bucket::lifecycle::BucketTour;
+use crate::bucket::lifecycle::BucketScanCursor;
 use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
 use crate::object::{Checksum, Content};
 use crate::{choice, record};
@@ -41,7 +41,7 @@ record! {
     /// The cursor of a job that encrypts.
     #[derive(Default)]
     pub struct EncryptCursor {
-        1 => bucket_scan: BucketTour,
+        1 => bucket_scan: BucketScanCursor,
         /// Only keys that begin with this.
         2 => prefix: String,
         /// Objects that are already encrypted get new DEKs too.

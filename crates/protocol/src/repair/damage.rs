@@ -11,7 +11,7 @@ use crate::stripe::{Owner, StripeRef};
 
 pub use crate::storage::Verification;
 
-/// The reason of a census that the cluster orders because a disk is marked [`DiskMark::Incomplete`].
+/// The reason of a census that the cluster requests because a disk is marked [`DiskMark::Incomplete`].
 pub const CENSUS_REASON: &str = "a disk has lost fragments that it can't name";
 
 record! {

@@ -52,7 +52,7 @@ record! {
 
 record! {
     /// A request to damage stored data in a demo.
-    pub struct CorruptOrder {
+    pub struct CorruptRequest {
         /// A disk, or a metadata node.
         1 => name: String,
         2 => part: ScrubPart,

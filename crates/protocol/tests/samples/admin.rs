@@ -1,4 +1,4 @@
-//! Failures, the operator's requests, and admission of new nodes.
+//! Samples for the golden files: failures, the operator's requests, and admission of new nodes.
 
 use super::Samples;
 use super::registry::{DISK, map, node};
@@ -14,8 +14,8 @@ fn scrub_report() -> ScrubReport {
     ScrubReport { verified_bytes: 1 << 30, oldest_unverified_seconds: 86_400, damage }
 }
 
-fn corrupt_order() -> CorruptOrder {
-    CorruptOrder { name: "s1/d0".into(), part: ScrubPart::Fragment, count: 5 }
+fn corrupt_request() -> CorruptRequest {
+    CorruptRequest { name: "s1/d0".into(), part: ScrubPart::Fragment, count: 5 }
 }
 
 fn failure() -> Failure {
@@ -82,12 +82,12 @@ fn disk_folder() -> DiskFolder {
     DiskFolder { path: "/srv/disk-7".into(), create: true }
 }
 
-fn drain_order() -> DrainOrder {
-    DrainOrder { names: vec!["node-7".into(), "node-8/d1".into()], dry_run: true }
+fn drain_request() -> DrainRequest {
+    DrainRequest { names: vec!["node-7".into(), "node-8/d1".into()], dry_run: true }
 }
 
-fn layout_order() -> LayoutOrder {
-    LayoutOrder { code: Some(Code::new(2, 2)), skip_down: true, less_redundancy: true, dry_run: true }
+fn layout_request() -> LayoutRequest {
+    LayoutRequest { code: Some(Code::new(2, 2)), skip_down: true, less_redundancy: true, dry_run: true }
 }
 
 pub fn layout_outcome() -> LayoutOutcome {
@@ -173,20 +173,20 @@ pub fn samples(samples: &mut Samples) {
         AdminRequest::AddDisk("data/d1".into()),
         AdminRequest::StopNode("storage-1".into()),
         AdminRequest::StartNode("storage-1".into()),
-        AdminRequest::ApplyLayout(layout_order()),
+        AdminRequest::ApplyLayout(layout_request()),
         AdminRequest::AddDiskFolder(disk_folder()),
         AdminRequest::ReplaceDisk("node-7/d0".into()),
-        AdminRequest::Drain(drain_order()),
+        AdminRequest::Drain(drain_request()),
         AdminRequest::ReturnDisk("node-7/d0".into()),
         AdminRequest::RemoveNode("node-7".into()),
-        AdminRequest::Rebalance(RebalanceOrder { dry_run: true }),
+        AdminRequest::Rebalance(RebalanceRequest { dry_run: true }),
         AdminRequest::Report(Epoch(42)),
         AdminRequest::CertifyOperator(certify_operator()),
         AdminRequest::DescribeDisk(DISK),
-        AdminRequest::WipeDisk(WipeOrder { disk: DISK, dry_run: true }),
+        AdminRequest::WipeDisk(WipeRequest { disk: DISK, dry_run: true }),
         AdminRequest::Scrub,
         AdminRequest::ScrubOfDemo,
-        AdminRequest::Corrupt(corrupt_order()),
+        AdminRequest::Corrupt(corrupt_request()),
     ]);
     let condition = Some("no room for growth".into());
     samples.record([group(), lone_group(), RaftGroupStatus { condition, ..group() }]);
@@ -206,7 +206,7 @@ pub fn samples(samples: &mut Samples) {
     samples.numbered(ScrubPart::ALL);
     samples.record([scrub_report().damage.remove(0)]);
     samples.record([scrub_report(), ScrubReport { damage: vec![], ..scrub_report() }]);
-    samples.record([corrupt_order()]);
+    samples.record([corrupt_request()]);
     samples.record([reason()]);
     samples.record([repaired()]);
     let with_kms = NodeReport { kms: Some("vault".into()), ..lone_report() };
@@ -216,11 +216,11 @@ pub fn samples(samples: &mut Samples) {
         NodeReport { pace: Some(super::states::PACE), ..lone_report() },
         with_kms,
     ]);
-    samples.record([layout_order(), LayoutOrder { code: None, ..layout_order() }]);
+    samples.record([layout_request(), LayoutRequest { code: None, ..layout_request() }]);
     samples.record([layout_outcome()]);
-    samples.record([drain_order(), DrainOrder { names: vec![], dry_run: false }]);
-    samples.record([RebalanceOrder { dry_run: true }, RebalanceOrder { dry_run: false }]);
-    samples.record([WipeOrder { disk: DISK, dry_run: true }, WipeOrder { disk: DISK, dry_run: false }]);
+    samples.record([drain_request(), DrainRequest { names: vec![], dry_run: false }]);
+    samples.record([RebalanceRequest { dry_run: true }, RebalanceRequest { dry_run: false }]);
+    samples.record([WipeRequest { disk: DISK, dry_run: true }, WipeRequest { disk: DISK, dry_run: false }]);
     samples.record([disk_folder(), DiskFolder { create: false, ..disk_folder() }]);
     samples.record([certify_operator()]);
     let csr = Some("-----BEGIN CERTIFICATE REQUEST-----".to_string());

@@ -1,4 +1,4 @@
-//! Grants, and the archive for backups.
+//! Samples for the golden files: grants, and the archive for backups.
 
 use super::Samples;
 use super::object::TIME;
@@ -88,8 +88,8 @@ fn grants(samples: &mut Samples) {
     samples.record([mark]);
     samples.record([confirm.clone()]);
     samples.record([report.clone()]);
-    let order = CertifyOperator { name: "vault".into(), csr: "csr".into(), days: 90, role: Some(Role::Backup) };
-    samples.grown("granted", order);
+    let request = CertifyOperator { name: "vault".into(), csr: "csr".into(), days: 90, role: Some(Role::Backup) };
+    samples.grown("granted", request);
     let commands = [
         ArchiveCommand::Grant(grant),
         ArchiveCommand::RevokeGrant(DOMAIN),

@@ -1,4 +1,4 @@
-//! Mutations of the namespace and the registry.
+//! Samples for the golden files: mutations of the namespace and the registry.
 
 use super::Samples;
 use super::fragment::{fragment, owner, stripe};
@@ -209,7 +209,7 @@ fn shard_commands() -> Vec<Command> {
         Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT)),
         Command::Job(JobCommand::TakeApart),
         Command::Job(JobCommand::LearnMoves(slot_moves())),
-        Command::Job(JobCommand::OweMoved),
+        Command::Job(JobCommand::ScanMoved),
         Command::Job(JobCommand::Condemn(condemn())),
         Command::Job(JobCommand::SettleMoves(300)),
         Command::Job(JobCommand::Restore(restore())),

@@ -1,4 +1,4 @@
-//! Damage records, and the marks of damaged disks.
+//! Samples for the golden files: damage records, and the marks of damaged disks.
 
 use super::Samples;
 use super::queries::{shard_stat, stripes_place, stripes_row};

@@ -1,4 +1,4 @@
-//! The rotation and the destruction of KEKs.
+//! Samples for the golden files: the rotation and the destruction of KEKs.
 
 use super::Samples;
 use super::object::TIME;
@@ -113,7 +113,7 @@ fn shreds(samples: &mut Samples) {
     let JobChange { by, reason, .. } = change();
     let cancel = CancelShred { job: JOB, by: by.clone(), reason: reason.clone() };
     let (account, bucket) = (String::from("sales"), Some("logs".into()));
-    let order = OrderShred { account: account.clone(), bucket, buckets: vec![BUCKET], is_erasure: true, by, reason };
+    let request = StartShred { account: account.clone(), bucket, buckets: vec![BUCKET], is_erasure: true, by, reason };
     let of = ShredBucket { bucket: BUCKET, name: "logs".into(), objects: 1, bytes: 2, keys: vec![kms_key()] };
     let row = ShredRow {
         job: JOB,
@@ -141,7 +141,7 @@ fn shreds(samples: &mut Samples) {
     let signed = SignedDocument { text: "{}".into(), signature: Bytes::from_static(b"sig") };
     samples.numbered(Gate::ALL);
     samples.numbered(ShredState::ALL);
-    samples.record([order.clone()]);
+    samples.record([request.clone()]);
     samples.record([cancel.clone()]);
     samples.record([of]);
     samples.record([row.clone()]);
@@ -155,7 +155,7 @@ fn shreds(samples: &mut Samples) {
     samples.record([signed.clone()]);
     samples.choice([ShredStep::Freeze, ShredStep::Refuse("locked".into()), ShredStep::Destroy(vec![(1, 2)])]);
     samples.choice([ShredStep::Destroyed(300), ShredStep::Finish, ShredStep::Thawed]);
-    samples.families([KeyCommand::OrderShred(order), KeyCommand::CancelShred(cancel)].map(Command::Key));
+    samples.families([KeyCommand::StartShred(request), KeyCommand::CancelShred(cancel)].map(Command::Key));
     samples.families([KeyCommand::StepShred(step), KeyCommand::SetGate(gate)].map(Command::Key));
     samples.choice([Query::Shreds(JOB), Query::Survey(query)]);
     samples.choice([Reply::Shreds(shreds), Reply::Survey(page)]);

@@ -1,11 +1,11 @@
-//! Feature level 7: encryption and compression.
+//! Samples for the golden files: feature level 7: encryption and compression.
 
 use super::Samples;
 use super::fragment::stripe;
 use super::object::*;
 use bytes::Bytes;
 use plinth_protocol::VersionId;
-use plinth_protocol::bucket::lifecycle::BucketTour;
+use plinth_protocol::bucket::lifecycle::BucketScanCursor;
 use plinth_protocol::keys::encryption::*;
 use plinth_protocol::keys::reseal::*;
 use plinth_protocol::meta::*;
@@ -88,18 +88,19 @@ fn rows(samples: &mut Samples) {
 
 fn keks(samples: &mut Samples) {
     let ring = KekRing { versions: vec![kek_version()], ..KekRing::new(SCOPE, "sales".into(), "orders".into()) };
-    let (add, floor) = (AddKek { scope: SCOPE, version: kek_version() }, KekFloor { bucket: BUCKET, version: 2 });
+    let (add, min_version) =
+        (AddKek { scope: SCOPE, version: kek_version() }, MinKekVersion { bucket: BUCKET, version: 2 });
     let query = KekQuery { scope: SCOPE, version: Some(2) };
-    let key_lease = KekLoan { version: 2, key: [9; KEY_BYTES].into(), keep_ms: 300_000, stored: Some(kek_version()) };
+    let key_lease = KekLease { version: 2, key: [9; KEY_BYTES].into(), keep_ms: 300_000, stored: Some(kek_version()) };
     samples.choice([SCOPE, KekScope::Secrets]);
     samples.record([kek_version().kms_key]);
     samples.record([kek_version()]);
     samples.record([ring.clone()]);
     samples.record([add.clone()]);
-    samples.record([floor.clone()]);
+    samples.record([min_version.clone()]);
     samples.record([query.clone()]);
     samples.record([key_lease.clone()]);
-    samples.families([KeyCommand::AddKek(add), KeyCommand::RaiseKekFloor(floor)].map(Command::Key));
+    samples.families([KeyCommand::AddKek(add), KeyCommand::RaiseMinKekVersion(min_version)].map(Command::Key));
     samples.family::<KeyCommand>();
     samples.choice([Query::KekRing(SCOPE), Query::Kek(query)]);
     samples.choice([Reply::KekRing(ring), Reply::Kek(key_lease)]);
@@ -125,7 +126,7 @@ fn job(samples: &mut Samples) {
         tries: 1,
         is_dense: true,
     };
-    let (bucket_scan, prefix) = (BucketTour::default(), "2026/".into());
+    let (bucket_scan, prefix) = (BucketScanCursor::default(), "2026/".into());
     samples.record([content]);
     samples.record([reseal.clone()]);
     samples.choice([reseal.target.clone(), ResealTarget::Part((UPLOAD, 3))]);

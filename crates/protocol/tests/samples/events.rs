@@ -1,4 +1,4 @@
-//! Events and their queues.
+//! Samples for the golden files: events and their queues.
 
 use super::Samples;
 use super::object::TIME;

@@ -1,4 +1,4 @@
-//! Frames, fragments and stripes.
+//! Samples for the golden files: frames, fragments and stripes.
 
 use super::Samples;
 use plinth_protocol::frame::{BLOCK_BYTES, SEAL_BYTES, TRAILER_BYTES, frame_bytes, verify_frame, write_trailer};

@@ -1,4 +1,4 @@
-//! The safe point, holds and parked deletes.
+//! Samples for the golden files: the safe point, holds and parked deletes.
 
 use super::Samples;
 use super::object::TIME;

@@ -1,4 +1,4 @@
-//! The IAM directory.
+//! Samples for the golden files: the IAM directory.
 
 use super::Samples;
 use bytes::Bytes;

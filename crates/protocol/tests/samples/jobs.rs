@@ -1,4 +1,4 @@
-//! Jobs, and the commands for them.
+//! Samples for the golden files: jobs, and the commands for them.
 
 use super::Samples;
 use super::object::TIME;
@@ -57,8 +57,8 @@ fn report() -> ReportJob {
     }
 }
 
-fn control(order: JobOrder) -> ControlJob {
-    ControlJob { job: JobId(JOB_ID_FIRST), order, by: "mai".into(), reason: "maintenance window".into() }
+fn control(request: JobRequest) -> ControlJob {
+    ControlJob { job: JobId(JOB_ID_FIRST), request, by: "mai".into(), reason: "maintenance window".into() }
 }
 
 pub fn commands() -> Vec<Command> {
@@ -66,9 +66,9 @@ pub fn commands() -> Vec<Command> {
         Command::Job(JobCommand::CreateJob(create())),
         Command::Job(JobCommand::LeaseJob(take())),
         Command::Job(JobCommand::ReportJob(report())),
-        Command::Job(JobCommand::ControlJob(control(JobOrder::Pause))),
-        Command::Job(JobCommand::IssueTicket(super::repair::scope())),
-        Command::Job(JobCommand::OweDamaged(super::repair::damaged())),
+        Command::Job(JobCommand::ControlJob(control(JobRequest::Pause))),
+        Command::Job(JobCommand::IssueToken(super::repair::scope())),
+        Command::Job(JobCommand::MarkMissing(super::repair::damaged())),
     ]
 }
 
@@ -91,12 +91,12 @@ pub fn samples(samples: &mut Samples) {
     samples.record([take()]);
     samples.record([report(), ReportJob { progress: None, cursor: None, end: None, ..report() }]);
     samples.choice([JobEnd::Done("nothing is missing".into()), JobEnd::Failed("a disk is away".into())]);
-    samples.record([control(JobOrder::Cancel)]);
+    samples.record([control(JobRequest::Cancel)]);
     samples.choice([
-        JobOrder::Pause,
-        JobOrder::Resume,
-        JobOrder::Cancel,
-        JobOrder::Throttle(Some(50 << 20)),
-        JobOrder::Throttle(None),
+        JobRequest::Pause,
+        JobRequest::Resume,
+        JobRequest::Cancel,
+        JobRequest::Throttle(Some(50 << 20)),
+        JobRequest::Throttle(None),
     ]);
 }

@@ -1,4 +1,4 @@
-//! Layout plans and repacking.
+//! Samples for the golden files: layout plans and repacking.
 
 use super::Samples;
 use super::object::TIME;
@@ -12,8 +12,8 @@ use plinth_protocol::{BucketId, Epoch, StripeId};
 const CODE: Code = Code::new(4, 2);
 const NAME: PlanName = PlanName { id: 42, hash: 0x9b1f_03c2_a7d4_5e68 };
 
-fn order() -> PlanOrder {
-    PlanOrder {
+fn request() -> PlanRequest {
+    PlanRequest {
         code: Some(CODE),
         skip_down: true,
         less_redundancy: true,
@@ -43,17 +43,17 @@ fn plans(samples: &mut Samples) {
         name: NAME,
         version: 41,
         basis: 7,
-        order: order(),
+        request: request(),
         forecast: Some(forecast.clone()),
         created: TIME,
         expires: TIME,
         applied,
     };
-    let listed = LayoutPlan { order: PlanOrder::default(), forecast: None, applied: None, ..plan.clone() };
+    let listed = LayoutPlan { request: PlanRequest::default(), forecast: None, applied: None, ..plan.clone() };
     let list = PlanList { plans: vec![listed.clone()], version: 41 };
     let answer = PlanAnswer { plan: listed.clone(), changed: true };
     samples.record([NAME]);
-    samples.record([order()]);
+    samples.record([request()]);
     samples.record([node]);
     samples.record([forecast]);
     samples.record([plan]);
@@ -87,7 +87,7 @@ pub fn samples(samples: &mut Samples) {
         obstacle: Some("k: lost".into()),
         ..RepackCursor::new(CODE)
     }]);
-    samples.choice([AdminRequest::MakePlan(order()), AdminRequest::ApplyPlan(approval)]);
+    samples.choice([AdminRequest::MakePlan(request()), AdminRequest::ApplyPlan(approval)]);
     samples.families([
         Command::Cluster(ClusterCommand::CommitPlan(Box::new(commit))),
         Command::Job(JobCommand::Repack(repack)),

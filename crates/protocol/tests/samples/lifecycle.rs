@@ -1,4 +1,4 @@
-//! Lifecycle rules, inventories and access logs, and the cursors of their jobs.
+//! Samples for the golden files: lifecycle rules, inventories and access logs, and the cursors of their jobs.
 
 use super::Samples;
 use super::object::TIME;
@@ -14,8 +14,15 @@ pub fn samples(samples: &mut Samples) {
     samples.numbered(LogKeys::ALL);
 }
 
-fn bucket_scan() -> BucketTour {
-    BucketTour { only: Some("b".into()), bucket: Some("b".into()), is_inside: true, done: 1, total: Some(3), left: 2 }
+fn bucket_scan() -> BucketScanCursor {
+    BucketScanCursor {
+        only: Some("b".into()),
+        bucket: Some("b".into()),
+        is_inside: true,
+        done: 1,
+        total: Some(3),
+        left: 2,
+    }
 }
 
 fn rules(samples: &mut Samples) {

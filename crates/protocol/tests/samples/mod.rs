@@ -34,6 +34,32 @@ use std::fmt::Debug;
 /// Bytes in one line of a golden file.
 const LINE_BYTES: usize = 32;
 
+/// Types and variants that the golden files know by an earlier name: the present name, and that one.
+const GOLDEN_NAMES: [(&str, &str); 22] = [
+    ("BucketScanCursor", "BucketTour"),
+    ("CorruptRequest", "CorruptOrder"),
+    ("DrainRequest", "DrainOrder"),
+    ("IssueToken", "IssueTicket"),
+    ("JobRequest", "JobOrder"),
+    ("KekLease", "KekLoan"),
+    ("LayoutRequest", "LayoutOrder"),
+    ("MarkMissing", "OweDamaged"),
+    ("MinKekVersion", "KekFloor"),
+    ("PlanRequest", "PlanOrder"),
+    ("RaiseMinKekVersion", "RaiseKekFloor"),
+    ("RebalanceRequest", "RebalanceOrder"),
+    ("RepairToken", "JobTicket"),
+    ("RequestWithToken", "TicketedRequest"),
+    ("RetireRequest", "RetireOrder"),
+    ("ScanMoved", "OweMoved"),
+    ("StartShred", "OrderShred"),
+    ("TokenAction", "TicketAction"),
+    ("TokenScope", "TicketScope"),
+    ("WipeRequest", "WipeOrder"),
+    ("WithToken", "Ticketed"),
+    ("Token", "Ticket"),
+];
+
 /// How a kind of value shows what it holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
@@ -192,8 +218,19 @@ impl Samples {
     fn push<T: Wire + PartialEq + 'static>(&mut self, form: Form, name: String, value: T) {
         let bytes = value.to_wire();
         let reads_back = Box::new(move |bytes: &[u8]| T::decode(bytes).map(|read| read == value));
+        let name = golden_name(&name);
         self.list.push(Sample { kind: kind::<T>(), form, name, bytes, reads_back });
     }
+}
+
+/// Returns a sample's name as the golden files have it.
+fn golden_name(name: &str) -> String {
+    let piece = |piece: &str| {
+        let word = piece.trim_end_matches(|letter: char| !letter.is_alphanumeric());
+        let renamed = GOLDEN_NAMES.iter().find(|(present, _)| *present == word);
+        renamed.map_or(word, |(_, earlier)| earlier).to_owned() + &piece[word.len()..]
+    };
+    name.split_inclusive(|letter: char| !letter.is_alphanumeric()).map(piece).collect()
 }
 
 /// Returns a type's name without its path.

@@ -1,4 +1,4 @@
-//! Changes of the map, and slots that are rebuilt.
+//! Samples for the golden files: changes of the map, and slots that are rebuilt.
 
 use super::Samples;
 use super::registry::map;

@@ -1,4 +1,4 @@
-//! Rows of objects, uploads, parts and buckets.
+//! Samples for the golden files: rows of objects, uploads, parts and buckets.
 
 use super::Samples;
 use super::fragment::{bare_stripe, stripe};

@@ -1,4 +1,4 @@
-//! Queries, their replies, and the outcomes of mutations.
+//! Samples for the golden files: queries, their replies, and the outcomes of mutations.
 
 use super::Samples;
 use super::commands::{mutation, recovery};
@@ -107,7 +107,7 @@ fn queries() -> Vec<Query> {
         Query::Certificates,
         Query::Jobs(JobsQuery { finished: true, level: None }),
         Query::Disk(DISK),
-        Query::Ticket(plinth_protocol::NodeId(4)),
+        Query::Token(plinth_protocol::NodeId(4)),
         Query::Repairs(super::repair::query()),
     ]
 }
@@ -130,7 +130,7 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::Replayed(Box::new(Outcome::Object(bare_object_row()))),
         Outcome::Job(Box::new(job())),
         Outcome::Changed(300),
-        Outcome::Ticket(300),
+        Outcome::Token(300),
     ]
 }
 
@@ -250,7 +250,7 @@ fn replies() -> Vec<Reply> {
         Reply::Certificates(certificates()),
         Reply::Jobs(JobList { jobs: vec![job()] }),
         Reply::Disk(disk_history()),
-        Reply::Ticket(super::repair::ticket()),
+        Reply::Token(super::repair::token()),
         Reply::Repairs(super::repair::page()),
     ]
 }

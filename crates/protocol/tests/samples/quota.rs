@@ -1,4 +1,4 @@
-//! Quotas.
+//! Samples for the golden files: quotas.
 
 use super::Samples;
 use super::object::TIME;

@@ -1,4 +1,4 @@
-//! The cluster map, and the system group's rows.
+//! Samples for the golden files: the cluster map, and the system group's rows.
 
 use super::Samples;
 use super::object::{BUCKET, TIME, key};

@@ -8,17 +8,17 @@ use plinth_protocol::repair::*;
 use plinth_protocol::storage::{ReadFrames, StorageAction};
 use plinth_protocol::{DiskId, Incarnation, NodeId, PgId};
 
-pub fn scope() -> TicketScope {
+pub fn scope() -> TokenScope {
     let stripes = [(PgId(3), vec![stripe().stripe])].into();
-    TicketScope { gateway: NodeId(9), worker: NodeId(4), action: TicketAction::Read, stripes }
+    TokenScope { gateway: NodeId(9), worker: NodeId(4), action: TokenAction::Read, stripes }
 }
 
-pub fn ticket() -> JobTicket {
-    JobTicket { fence: 300, until: TIME, scope: scope() }
+pub fn token() -> RepairToken {
+    RepairToken { fence: 300, until: TIME, scope: scope() }
 }
 
-pub fn damaged() -> OweDamaged {
-    OweDamaged { owner: owner(), stripe: stripe(), index: 0 }
+pub fn damaged() -> MarkMissing {
+    MarkMissing { owner: owner(), stripe: stripe(), index: 0 }
 }
 
 pub fn query() -> RepairsQuery {
@@ -33,14 +33,14 @@ pub fn samples(samples: &mut Samples) {
     let (disk, incarnation) = (DiskId(7), Incarnation(2));
     let rebuild = RebuildFragment { fence: 300, disk, incarnation, generation: 5, stripe: stripe(), header: header() };
     let read = StorageAction::Read(ReadFrames { fragment: stripe().fragment(0), first: 0, count: 1 });
-    let ticketed = TicketedRequest { fence: 300, request: super::storage::request(read) };
+    let ticketed = RequestWithToken { fence: 300, request: super::storage::request(read) };
     let foreground = Foreground { requests: 300, sum_us: 90_000 };
-    samples.numbered(TicketAction::ALL);
+    samples.numbered(TokenAction::ALL);
     samples.record([scope()]);
-    samples.record([ticket()]);
+    samples.record([token()]);
     samples.record([rebuild.clone()]);
     samples.record([ticketed.clone()]);
-    samples.choice([RepairRequest::Rebuild(rebuild), RepairRequest::Ticketed(ticketed)]);
+    samples.choice([RepairRequest::Rebuild(rebuild), RepairRequest::WithToken(ticketed)]);
     samples.record([foreground.clone()]);
     samples.record([Rebuilt { damaged: 4, foreground }]);
     samples.record([damaged()]);

@@ -1,4 +1,4 @@
-//! Replication.
+//! Samples for the golden files: replication.
 
 use super::Samples;
 use super::object::TIME;

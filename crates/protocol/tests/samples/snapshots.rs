@@ -1,4 +1,4 @@
-//! Snapshots, clones, and the recovery of a bucket to a time.
+//! Samples for the golden files: snapshots, clones, and the recovery of a bucket to a time.
 
 use super::Samples;
 use super::object::TIME;

@@ -18,7 +18,7 @@ pub fn samples(samples: &mut Samples) {
     let (changed, cordoned) = (Some(cause.clone()), Some(cause.clone()));
     let note = StateNote { changed, cordon: cordoned, ejection: Some(ejection.clone()), ..StateNote::default() };
     let restrict = Restrict { node, cordon: Some("mai: new fans".into()), lasts_ms: 120_000 };
-    let retire = RetireOrder { disk, dry_run: true };
+    let retire = RetireRequest { disk, dry_run: true };
     let [mount_point, device, model, serial] = ["/disks/0", "/dev/sdb1", "ST16", "ZR5"].map(|text| Some(text.into()));
     let place = DiskPlace { path: "/disks/0/plinth".into(), mount_point, device, model, serial };
     samples.numbered(&DiskMark::ALL[..3]);

@@ -1,4 +1,4 @@
-//! Requests to a disk and its replies.
+//! Samples for the golden files: requests to a disk and its replies.
 
 use super::Samples;
 use super::fragment::{fragment, header};

@@ -1,4 +1,4 @@
-//! Feature level 6: configurations of buckets, versions, locks, appends and transactions.
+//! Samples for the golden files: feature level 6: configurations of buckets, versions, locks, appends and transactions.
 
 use super::Samples;
 use super::fragment::{owner, stripe};

@@ -5,16 +5,16 @@ use plinth_models::slot_move::{Disks, Group, Known, Moved, Row, SlotMove};
 use plinth_protocol::cluster::map::{DiskRecord, MovedSlot, PlacementGroup, State};
 use plinth_protocol::meta::{ClusterCommand, Command, FilledIn, JobCommand, ObjectCommand, Outcome, SlotMoves};
 use plinth_protocol::object::Body;
-use plinth_protocol::repair::OweDamaged;
+use plinth_protocol::repair::MarkMissing;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{DiskId, GROUP_SYSTEM, GroupId, PgId, StripeId};
 use plinth_state::store::row_keys;
-use plinth_state::store::rows::{OwedFragments, ShardRow};
+use plinth_state::store::rows::{MissingFragments, ShardRow};
 use plinth_state::{Family, KeyRange, MemoryStore};
 use std::collections::BTreeMap;
 
 /// The code's rules, all of them.
-const MODEL: SlotMove = SlotMove { changes: u8::MAX, orders: 0, without: None };
+const MODEL: SlotMove = SlotMove { changes: u8::MAX, requests: 0, without: None };
 
 /// What the map and the rows of all shards have shown.
 #[derive(Default)]
@@ -263,8 +263,8 @@ impl Shard {
                     self.commit(&repack.body, Place::of(&repack.owner), &mut step, broken)
                 }
                 Command::Job(JobCommand::LearnMoves(moves)) => self.learn(moves, &mut moved),
-                Command::Job(JobCommand::OweMoved) => self.search(&mut step),
-                Command::Job(JobCommand::OweDamaged(damaged)) => self.owe_damaged(damaged, &mut step),
+                Command::Job(JobCommand::ScanMoved) => self.search(&mut step),
+                Command::Job(JobCommand::MarkMissing(damaged)) => self.mark_missing(damaged, &mut step),
                 Command::Job(JobCommand::FillIn(filled)) => self.fill_in(filled, &mut step),
                 Command::Job(JobCommand::SettleMoves(moves)) => {
                     if *moves != self.moves.unwrap_or(0) {
@@ -343,20 +343,20 @@ impl Shard {
         let fragments = by_slot(stripe, |index| filled.fragments >> index & 1 == 1);
         let (known, placed) = (self.known(stripe.pg), generation(filled.generation.unwrap_or(1)));
         let allowed = step.allowed.entry(filled.stripe).or_insert_with(|| vec![row_of(stripe)]);
-        // What owes nothing any more is left alone.
-        let owing = allowed.iter_mut().filter(|row| row.missing | row.away != 0);
-        owing.for_each(|row| *row = MODEL.fill_in(&known, *row, parity(stripe), fragments, placed));
+        // A stripe that is whole again is left alone.
+        let degraded = allowed.iter_mut().filter(|row| row.missing | row.away != 0);
+        degraded.for_each(|row| *row = MODEL.fill_in(&known, *row, parity(stripe), fragments, placed));
         step.places.push(Place::of(&filled.owner));
     }
 
-    /// A damaged fragment may become owed, as far as the code bears it.
-    fn owe_damaged(&self, damaged: &OweDamaged, step: &mut Step) {
+    /// A damaged fragment may become missing, as far as the code bears it.
+    fn mark_missing(&self, damaged: &MarkMissing, step: &mut Step) {
         let Some(stripe) = self.stripes.get(&damaged.stripe.stripe) else { return };
         let bit = by_slot(stripe, |index| index == damaged.index);
         let allowed = step.allowed.entry(stripe.stripe).or_insert_with(|| vec![row_of(stripe)]);
         let in_place = allowed.iter().filter(|row| row.away & bit == 0 && row.missing.count_ones() < parity(stripe));
-        let owing: Vec<Row> = in_place.map(|row| Row { missing: row.missing | bit, ..*row }).collect();
-        allowed.extend(owing);
+        let degraded: Vec<Row> = in_place.map(|row| Row { missing: row.missing | bit, ..*row }).collect();
+        allowed.extend(degraded);
         step.places.push(Place::of(&damaged.owner));
     }
 }
@@ -369,6 +369,6 @@ fn parity(stripe: &StripeRef) -> u32 {
 /// Whether stripes still lack fragments since slots have moved, by the rows and not by the shard's counters.
 fn has_unsettled(rows: &MemoryStore, live: &[StripeRef]) -> bool {
     let searched = rows::row::<ShardRow>(rows, Family::State, row_keys::SHARD).and_then(|shard| shard.searched);
-    let owed = rows::records::<OwedFragments>(rows, Family::FillIns, &KeyRange::default());
-    live.iter().any(|stripe| row_of(stripe).away != 0) || owed.iter().any(|(_, row)| Some(row.at) <= searched)
+    let lacking = rows::records::<MissingFragments>(rows, Family::FillIns, &KeyRange::default());
+    live.iter().any(|stripe| row_of(stripe).away != 0) || lacking.iter().any(|(_, row)| Some(row.at) <= searched)
 }

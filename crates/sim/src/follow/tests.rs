@@ -148,7 +148,7 @@ fn rows_lack_fragments_as_their_model_says() {
     shard.agree(put(Body::Stripes(vec![stripe()])));
     shard.agree(moves());
     for _ in 0..SEARCHES {
-        shard.agree(Command::Job(JobCommand::OweMoved));
+        shard.agree(Command::Job(JobCommand::ScanMoved));
     }
     assert!(stripes(&shard)[0].away.is_some());
     let settle = || Command::Job(JobCommand::SettleMoves(1));
@@ -169,7 +169,7 @@ fn moves_that_are_settled_too_early_are_noticed() {
     shard.agree(put(Body::Stripes(vec![stripe()])));
     shard.agree(moves());
     for _ in 0..SEARCHES {
-        shard.agree(Command::Job(JobCommand::OweMoved));
+        shard.agree(Command::Job(JobCommand::ScanMoved));
     }
     let settle = shard.mutation(100, Command::Job(JobCommand::SettleMoves(1)));
     shard.index += 1;
@@ -184,7 +184,7 @@ fn a_row_that_changes_without_a_reason_is_noticed() {
     // The follower does not hear of the moves.
     let learn = shard.mutation(100, moves());
     shard.apply(&[learn]);
-    let search = shard.mutation(101, Command::Job(JobCommand::OweMoved));
+    let search = shard.mutation(101, Command::Job(JobCommand::ScanMoved));
     let outcomes = shard.apply(std::slice::from_ref(&search));
     let broken = shard.follow(&[search], &outcomes);
     assert!(broken.iter().any(|text| text.contains("its model allows")), "{broken:?}");

@@ -118,9 +118,9 @@ pub(crate) fn unfinished(world: &World, gone: &[NodeId]) -> Option<String> {
         return Some(format!("the repack is {}: {:?}", job.state, job.result));
     }
     for (group, replica) in &foremost {
-        let owed = replica.owed();
-        if !owed.is_empty() {
-            return Some(format!("{group} owes {owed:?}"));
+        let degraded = replica.degraded();
+        if !degraded.is_empty() {
+            return Some(format!("{group} owes {degraded:?}"));
         }
         if !replica.has_learned(moves) {
             return Some(format!("{group} has not gone through its rows for {moves} moves"));

@@ -1,7 +1,7 @@
 //! Invariant V6: data is durable at the moment when its write is acknowledged, and after repair every fragment is.
 
 use super::evidence::Evidence;
-use crate::machine::{FOLDER, Machine};
+use crate::computer::{FOLDER, Machine};
 use crate::node::disk_folder;
 use crate::replica::Replica;
 use plinth_protocol::cluster::map::{ClusterMap, PlacementGroup};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 const LOOK_EVERY: u64 = 32;
 
 /// Fragments that a write may leave out.
-const OWED_MAX: u32 = 1;
+const MISSING_MAX: u32 = 1;
 
 /// Looks at the disks when a write has been told that its bytes are durable. Clones share what they found.
 #[derive(Clone)]
@@ -43,7 +43,7 @@ impl Durability {
     pub(crate) fn check(&self, body: &Body) {
         let Body::Stripes(stripes) = body else { return };
         let mut state = self.state.borrow_mut();
-        let few = stripes.iter().filter(|stripe| stripe.missing.unwrap_or(0).count_ones() > OWED_MAX);
+        let few = stripes.iter().filter(|stripe| stripe.missing.unwrap_or(0).count_ones() > MISSING_MAX);
         state.broken.extend(few.map(|stripe| format!("{} was told to be durable without its quorum", stripe.stripe)));
         state.asked += 1;
         if state.asked.is_multiple_of(LOOK_EVERY) {
@@ -107,8 +107,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
     let foremost = world.foremost();
     let groups = foremost.get(&GROUP_SYSTEM).map_or_else(Vec::new, Replica::placement_groups);
     for replica in foremost.values() {
-        if !replica.owed().is_empty() {
-            broken.push(format!("{} still owes fragments of {} stripes", replica.group, replica.owed().len()));
+        if !replica.degraded().is_empty() {
+            broken.push(format!("{} still owes fragments of {} stripes", replica.group, replica.degraded().len()));
         }
         for stripe in replica.live_stripes() {
             for index in stripe.indexes().filter(|index| !stripe.is_missing(*index)) {

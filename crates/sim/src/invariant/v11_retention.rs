@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// How much earlier a group's time may end the retention: it is steered by 1 %, and looked at now and then.
 const TOLERANCE: Duration = Duration::from_secs(1);
-/// The retention counts from when a leader orders a change: so much later, at most, the change takes effect.
+/// The retention counts from when a leader requests a change: so much later, at most, the change takes effect.
 const COMMIT_MAX: Duration = Duration::from_secs(10);
 
 /// Since when each deferred delete has been there.

@@ -3,7 +3,7 @@
 use super::evidence::Evidence;
 use crate::disk::Ailment;
 use crate::fault::Fault;
-use crate::trace::Trace;
+use crate::run_log::Trace;
 use std::cell::RefCell;
 use std::fmt;
 use tracing::field::{Field, Visit};

@@ -20,7 +20,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
             ("bytes", shard.object_bytes, bytes),
             ("uploads", shard.uploads, uploads),
             ("deferred deletes", shard.deferred_deletes, replica.deletes().len() as u64),
-            ("stripes that owe fragments", shard.fill_ins, replica.owed().len() as u64),
+            ("stripes that owe fragments", shard.fill_ins, replica.degraded().len() as u64),
         ];
         let wrong = counted.iter().filter(|(_, says, is)| says != is);
         broken.extend(wrong.map(|(what, says, is)| format!("{group} counts {says} {what} and has {is}")));

@@ -67,7 +67,7 @@ fn grown(storages: u64) -> World {
 /// Returns a cluster in which a rebalance has copied everything. The old copies are not deleted yet.
 fn rebalanced(storages: u64) -> (World, Arc<ClusterMap>) {
     let mut world = grown(storages);
-    world.order(AdminRequest::Rebalance(RebalanceOrder { dry_run: false }));
+    world.request(AdminRequest::Rebalance(RebalanceRequest { dry_run: false }));
     let map = await_map(&mut world, "fragments are copied", ClusterMap::has_copies_to_delete);
     (world, map)
 }
@@ -75,7 +75,7 @@ fn rebalanced(storages: u64) -> (World, Arc<ClusterMap>) {
 fn lose(world: &mut World, map: &ClusterMap, disk: DiskId) {
     let disk = map.disk(disk).unwrap();
     world.crash(disk.node);
-    world.order(AdminRequest::ReplaceDisk(disk.name.clone()));
+    world.request(AdminRequest::ReplaceDisk(disk.name.clone()));
 }
 
 fn await_end_without(world: &mut World, disk: DiskId) {
@@ -121,7 +121,7 @@ fn slots_return_to_their_sources_if_their_next_disk_is_lost_before_they_are_copi
     let mut world = grown(6);
     let (gateway, map) = (world.nodes_with(Role::Gateway)[0], world.map.clone());
     world.crash(gateway);
-    world.order(AdminRequest::Rebalance(RebalanceOrder { dry_run: false }));
+    world.request(AdminRequest::Rebalance(RebalanceRequest { dry_run: false }));
     assert!(world.run(STEP_MAX), "the order is carried out");
     let new = map.disks.iter().find(|disk| disk.node == NEW).unwrap().disk;
     lose(&mut world, &map, new);

@@ -13,7 +13,7 @@ use plinth_protocol::stripe::{Sealing, StripeRef};
 const BYTES: usize = 850_000;
 
 impl Test {
-    /// Stores bytes in stripes that owe no fragment.
+    /// Stores bytes in stripes that lack no fragment.
     async fn whole(&self, owner: Owner, storing: impl Fn() -> Storing) -> Content {
         loop {
             let mut writer = self.gateway.write(owner.clone(), Some(BYTES as u64), storing());

@@ -5,7 +5,7 @@ use crate::s3::client::{Answer, Server, request};
 use crate::s3::cluster::Asked;
 use bytes::Bytes;
 use plinth_jobs::{LifecycleWorker, Next, Progress, Worker};
-use plinth_protocol::bucket::lifecycle::{BucketTour, LifecycleCursor};
+use plinth_protocol::bucket::lifecycle::{BucketScanCursor, LifecycleCursor};
 use plinth_protocol::meta::{Command, JobCommand};
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::wire::Wire;
@@ -39,8 +39,8 @@ pub async fn enable_versions(server: &Server) {
 }
 
 /// The way through the test's bucket alone: other tests share the cluster.
-pub fn own_bucket_scan(server: &Server) -> BucketTour {
-    BucketTour { only: Some(server.own("bucket")), ..BucketTour::default() }
+pub fn own_bucket_scan(server: &Server) -> BucketScanCursor {
+    BucketScanCursor { only: Some(server.own("bucket")), ..BucketScanCursor::default() }
 }
 
 /// Does a job to its end and returns its result. With `twice`, each step is done again from the same cursor, as after a crash.

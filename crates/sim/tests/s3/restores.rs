@@ -16,7 +16,7 @@ use plinth_backup::drill::drill;
 use plinth_backup::pull::{PullOptions, pull};
 use plinth_backup::replay::Keys;
 use plinth_backup::repository::{Manifest, Memory, Repository, RepositoryError};
-use plinth_backup::restore::{Order, Progress, Restore, RestoreError, Scope, When};
+use plinth_backup::restore::{Progress, Restore, RestoreError, RestoreRequest, Scope, When};
 use plinth_client::Client;
 use plinth_iam::kms::SecretKey;
 use plinth_protocol::bucket::quotas::Quota;
@@ -80,14 +80,14 @@ impl Backed {
         pull(&self.puller, &self.repository, PullOptions::default()).await.unwrap().manifest
     }
 
-    async fn restore_by(&self, client: &Client, order: Order) -> Result<Arc<Progress>, RestoreError> {
+    async fn restore_by(&self, client: &Client, request: RestoreRequest) -> Result<Arc<Progress>, RestoreError> {
         let progress = Arc::<Progress>::default();
-        let restore = Restore::prepare(&self.repository, client, &scratch, order, progress.clone()).await?;
+        let restore = Restore::prepare(&self.repository, client, &scratch, request, progress.clone()).await?;
         restore.run().await.map(|()| progress)
     }
 
-    async fn restore(&self, target: &Server, order: Order) -> Result<Arc<Progress>, RestoreError> {
-        let done = self.restore_by(&target.wire.granted(Role::Restore, |link| link).await, order).await;
+    async fn restore(&self, target: &Server, request: RestoreRequest) -> Result<Arc<Progress>, RestoreError> {
+        let done = self.restore_by(&target.wire.granted(Role::Restore, |link| link).await, request).await;
         // A gateway remembers buckets and identities for some seconds.
         target.client.directory_now().await.unwrap();
         for row in target.buckets().await {
@@ -96,13 +96,13 @@ impl Backed {
         done
     }
 
-    fn bucket(&self, name: &str, new_name: Option<&str>, keys: Option<Keys>) -> Order {
+    fn bucket(&self, name: &str, new_name: Option<&str>, keys: Option<Keys>) -> RestoreRequest {
         let (name, new_name) = (self.s3.own(name), new_name.map(|name| self.s3.own(name)));
-        Order::new(Scope::Bucket { name, keys, new_name, new_owner: None })
+        RestoreRequest::new(Scope::Bucket { name, keys, new_name, new_owner: None })
     }
 
-    fn over(&self, name: &str) -> Order {
-        Order { confirm: Some(self.s3.own(name)), ..self.bucket(name, None, None) }
+    fn over(&self, name: &str) -> RestoreRequest {
+        RestoreRequest { confirm: Some(self.s3.own(name)), ..self.bucket(name, None, None) }
     }
 
     /// Returns a time after all that has been done, and before all that follows.
@@ -113,8 +113,8 @@ impl Backed {
     }
 }
 
-fn whole() -> Order {
-    Order::new(Scope::Cluster { is_beside: false })
+fn whole() -> RestoreRequest {
+    RestoreRequest::new(Scope::Cluster { is_beside: false })
 }
 
 fn with_customer_key(ask: Request) -> Request {
@@ -385,12 +385,13 @@ async fn any_moment_comes_back_beside_the_living_bucket_and_over_it() {
     for (number, (at, states)) in moments.iter().enumerate() {
         for (bucket, (objects, current)) in ["plain", "kept"].into_iter().zip(states) {
             let (copy, when) = (format!("{bucket}{number}"), When::At(*at));
-            old.restore(s3, Order { when, ..old.bucket(bucket, Some(&copy), None) }).await.unwrap();
+            old.restore(s3, RestoreRequest { when, ..old.bucket(bucket, Some(&copy), None) }).await.unwrap();
             assert_same(&s3.objects(&copy).await, objects);
 
-            let (over, before) = (Order { when, ..old.bucket(bucket, None, None) }, s3.all_versions(bucket).await.1);
+            let (over, before) =
+                (RestoreRequest { when, ..old.bucket(bucket, None, None) }, s3.all_versions(bucket).await.1);
             assert!(old.restore(s3, over.clone()).await.unwrap_err().to_string().contains("--confirm"));
-            let over = Order { confirm: Some(s3.own(bucket)), ..over };
+            let over = RestoreRequest { confirm: Some(s3.own(bucket)), ..over };
             old.restore(s3, over.clone()).await.unwrap();
             assert_eq!(&s3.current(bucket).await, current);
             let after = s3.all_versions(bucket).await.1;
@@ -399,7 +400,10 @@ async fn any_moment_comes_back_beside_the_living_bucket_and_over_it() {
             assert_eq!((again.written.get(), again.removed.get(), again.bytes.get()), (0, 0, 0));
         }
     }
-    let early = Order { when: When::At(first.contents.earliest.before(5_000)), ..old.bucket("plain", Some("x"), None) };
+    let early = RestoreRequest {
+        when: When::At(first.contents.earliest.before(5_000)),
+        ..old.bucket("plain", Some("x"), None)
+    };
     assert!(old.restore(s3, early).await.unwrap_err().to_string().contains("the repository can restore"));
 }
 
@@ -427,7 +431,7 @@ async fn what_was_deleted_comes_back_without_a_time_being_named() {
     let of_another =
         |method| Request { access_key: crate::s3::client::OTHER_KEY.into(), ..request(method, "/history") };
     s3.done(of_another("PUT")).await;
-    let confirmed = Order { confirm: Some(s3.own("history")), ..old.bucket("history", None, None) };
+    let confirmed = RestoreRequest { confirm: Some(s3.own("history")), ..old.bucket("history", None, None) };
     assert!(old.restore(s3, confirmed).await.unwrap_err().to_string().contains("belongs to"));
     s3.done(of_another("DELETE")).await;
     old.restore(s3, old.bucket("history", None, None)).await.unwrap();
@@ -448,9 +452,9 @@ async fn an_account_gets_its_identities_back_and_loses_those_of_an_intruder() {
     s3.store("/bucket/note", 10).await;
     s3.set("/bucket?lifecycle", EXPIRY).await;
 
-    let order = Order::new(Scope::Account(s3.own("account-1")));
-    assert!(old.restore(s3, order.clone()).await.unwrap_err().to_string().contains("--confirm"));
-    old.restore(s3, Order { confirm: Some(s3.own("account-1")), ..order }).await.unwrap();
+    let account = RestoreRequest::new(Scope::Account(s3.own("account-1")));
+    assert!(old.restore(s3, account.clone()).await.unwrap_err().to_string().contains("--confirm"));
+    old.restore(s3, RestoreRequest { confirm: Some(s3.own("account-1")), ..account }).await.unwrap();
     assert_same(&s3.all_of("bucket").await, &wanted);
     s3.send_as(&owner, request("GET", "/bucket/k")).await.expect_status(200);
     s3.send_as(&intruder, request("GET", "/bucket/k")).await.expect_status(403);
@@ -471,7 +475,9 @@ async fn a_clone_comes_back_with_data_of_its_own_and_no_snapshot_changes() {
         while kind == OriginKind::Clone && !s3.client.fill_clone(bucket).await.unwrap().unwrap().is_ready {}
     }
     let (shown, cloned) = (s3.current("then").await, s3.objects("clone").await);
-    old.restore(s3, Order { confirm: Some(s3.own("history")), ..old.bucket("history", None, None) }).await.unwrap();
+    old.restore(s3, RestoreRequest { confirm: Some(s3.own("history")), ..old.bucket("history", None, None) })
+        .await
+        .unwrap();
     assert!(s3.done(request("GET", "/history/lost")).await.body == content(9000));
     assert_eq!(s3.current("then").await, shown);
 
@@ -574,8 +580,8 @@ async fn a_damaged_backup_leaves_the_target_untouched_and_fails_a_drill() {
     let failed = drill(&old.repository, &target, &scratch, None, Arc::default()).await.unwrap_err();
     assert!(matches!(failed, RestoreError::Repository(RepositoryError::Damaged(_))), "{failed}");
 
-    assert!(old.restore(&new, Order { accepted_loss: 2, ..whole() }).await.is_err());
-    old.restore(&new, Order { accepted_loss: 1, ..whole() }).await.unwrap();
+    assert!(old.restore(&new, RestoreRequest { accepted_loss: 2, ..whole() }).await.is_err());
+    old.restore(&new, RestoreRequest { accepted_loss: 1, ..whole() }).await.unwrap();
     assert_eq!(new.current("bucket").await.into_keys().collect::<Vec<_>>(), ["small"]);
 }
 

@@ -6,7 +6,7 @@ use crate::s3::lifecycle::run_job;
 use crate::s3::versions::{id, upload, versioning};
 use plinth_jobs::{CloneWorker, EncryptWorker, RecoverWorker};
 use plinth_protocol::BucketId;
-use plinth_protocol::bucket::lifecycle::BucketTour;
+use plinth_protocol::bucket::lifecycle::BucketScanCursor;
 use plinth_protocol::bucket::snapshots::{Moment, OriginKind, RecoverKeys};
 use plinth_protocol::keys::reseal::EncryptCursor;
 use plinth_protocol::meta::RefusalKind;
@@ -139,7 +139,7 @@ async fn a_clone_begins_as_its_snapshot_and_goes_its_own_way() {
     let first = first_objects(&server, "snap").await;
     assert_eq!(first_objects(&server, "clone").await, first);
     for (bucket, result) in [("clone", "0 objects"), ("bucket", "9 objects")] {
-        let bucket_scan = BucketTour { only: Some(server.own(bucket)), ..BucketTour::default() };
+        let bucket_scan = BucketScanCursor { only: Some(server.own(bucket)), ..BucketScanCursor::default() };
         let cursor = EncryptCursor { bucket_scan, is_for_all: true, ..EncryptCursor::default() };
         assert!(run_job(&server, &EncryptWorker, cursor.to_bytes(), false).await.starts_with(result));
     }

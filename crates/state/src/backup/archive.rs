@@ -60,7 +60,7 @@ const REGISTRY_LEFT_OUT: &[u8] = &[
     registry::JOIN_TOKEN,
     registry::CERTIFICATE,
     registry::JOB,
-    registry::TICKET,
+    registry::REPAIR_TOKEN,
     registry::DISK_HISTORY,
     registry::MAP_REVISION,
     registry::MAP_STAMP,

@@ -40,7 +40,7 @@ impl<V: View> Apply<'_, V> {
                     quota: None,
                     markers: None,
                     has_rules: false,
-                    kek_floor: keys.floor,
+                    min_kek_version: keys.min_version,
                     gate: keys.gate,
                     snapshot_at: None,
                     ahead: None,

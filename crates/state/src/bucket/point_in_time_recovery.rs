@@ -20,30 +20,31 @@ use plinth_protocol::replication::SOURCE_AHEAD_MS_MAX;
 use plinth_protocol::{BucketId, RequestId, VersionId};
 
 impl<V: View> Apply<'_, V> {
-    pub(crate) fn recover_keys(&mut self, request: RequestId, order: &RecoverKeys) -> Result<Outcome, StateError> {
-        let (bucket, mut next, mut counts) = (order.moment.bucket, order.clone(), RecoveryCounts::default());
+    pub(crate) fn recover_keys(&mut self, request: RequestId, command: &RecoverKeys) -> Result<Outcome, StateError> {
+        let (bucket, mut next, mut counts) = (command.moment.bucket, command.clone(), RecoveryCounts::default());
         decided!(self.bucket(bucket));
         if self.rules(bucket)?.versioning != Some(Versioning::Enabled) {
             return Ok(refuse(RefusalKind::WrongBucketState, "a recovery needs a bucket with versioning enabled"));
         }
         decided!(self.check_writer(bucket, None));
-        let Some(began) = order.began else {
+        let Some(began) = command.began else {
             next.began = Some(self.now.max(self.after_snapshots(bucket)?));
-            if Some(order.moment.at) >= next.began {
+            if Some(command.moment.at) >= next.began {
                 return Ok(refuse(RefusalKind::Invalid, "the time is in the future"));
             }
             // A snapshot knows its own. No replica was further ahead than it may be.
-            let furthest = order.moment.at.after(SOURCE_AHEAD_MS_MAX + 1);
-            let reach = self.moment(bucket, order.moment.at)?.reach.map(|reach| reach.min(furthest));
-            next.moment.reach = order.moment.reach.or(reach);
+            let furthest = command.moment.at.after(SOURCE_AHEAD_MS_MAX + 1);
+            let reach = self.moment(bucket, command.moment.at)?.reach.map(|reach| reach.min(furthest));
+            next.moment.reach = command.moment.reach.or(reach);
             return Ok(Outcome::Recovered(Box::new(RecoveryState { next: Some(next), counts })));
         };
         // The walk sees the rows before this entry. It only names the keys: those that are new in it stay anyway.
-        let from = order.after.as_ref().map(|key| row_keys::after(bucket, key));
-        let (mut walk, mut is_held_up) = (point_in_time::walk(self.view, order.moment, &order.prefix, from)?, false);
+        let from = command.after.as_ref().map(|key| row_keys::after(bucket, key));
+        let (mut walk, mut is_held_up) =
+            (point_in_time::walk(self.view, command.moment, &command.prefix, from)?, false);
         for _ in 0..KEYS_AT_A_TIME {
             let Some((key, _)) = walk.next()? else { break };
-            let then = point_in_time::latest_at(self, order.moment, &key, usize::MAX)?.filter(|row| !row.marker);
+            let then = point_in_time::latest_at(self, command.moment, &key, usize::MAX)?.filter(|row| !row.marker);
             let latest = version_lookup::find(self, bucket, &key, None)?.map(|latest| latest.row);
             let is_newer = latest.as_ref().is_some_and(|row| row.shown_from() >= began);
             let current = latest.filter(|row| !row.marker);
@@ -56,10 +57,10 @@ impl<V: View> Apply<'_, V> {
                 }
                 _ if is_newer => &mut counts.newer,
                 _ => {
-                    if !order.is_dry_run
+                    if !command.is_dry_run
                         && let Err(refusal) = self.rewind(request, bucket, &key, then.as_ref(), current)?
                     {
-                        if next.after == order.after {
+                        if next.after == command.after {
                             return Ok(Outcome::Refused(refusal));
                         }
                         // The keys before it are decided. The next commit begins with this one.

@@ -113,8 +113,8 @@ impl<V: View> Apply<'_, V> {
         match (derived.origin.kind, of_parent.filter(|parent| parent.origin.kind == OriginKind::Snapshot)) {
             (OriginKind::Snapshot, None) if self.rules(parent)?.versioning.is_some() => {
                 let now = self.now;
-                let floor = &mut decided!(self.bucket(parent)).record.snapshot_at;
-                let at = *floor.insert(now.max(floor.unwrap_or(now)).after(LEAD_MS));
+                let earliest = &mut decided!(self.bucket(parent)).record.snapshot_at;
+                let at = *earliest.insert(now.max(earliest.unwrap_or(now)).after(LEAD_MS));
                 let moment = self.moment(parent, at)?;
                 self.put(Family::State, row_keys::snapshot(parent, moment.at), &moment);
                 (derived.moment, derived.is_ready) = (Some(moment), true);
@@ -161,7 +161,7 @@ impl<V: View> Apply<'_, V> {
         for _ in 0..KEYS_AT_A_TIME {
             let Some((key, row)) = walk.next()? else { break };
             if let Some(row) = row {
-                // An operator has ordered it, and half a clone would be of no use.
+                // An operator has requested it, and half a clone would be of no use.
                 let _ = self.charge(bucket, Change::of_object(None, Some(row.size_bytes)).unchecked())?;
                 self.count_object(bucket, 1, row.size_bytes, count_up)?;
                 self.put(Family::Objects, row_keys::object(bucket, &key), &point_in_time::linked(moment.bucket, &row));
@@ -220,10 +220,10 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn arrival(&mut self, bucket: BucketId, row: &ObjectRow) -> Result<Option<ObjectRow>, StateError> {
         // The sender of a replica chooses its time. It must not rewrite the past for a recovery or a lifecycle rule.
         let is_replica = row.replicated.as_ref().is_some_and(|all| all.origin.is_some());
-        let floor = self.after_snapshots(bucket)?.max(if is_replica { self.now } else { HybridTime(0) });
-        let mut arrived = Some(floor).filter(|floor| row.modified < *floor);
+        let earliest = self.after_snapshots(bucket)?.max(if is_replica { self.now } else { HybridTime(0) });
+        let mut arrived = Some(earliest).filter(|earliest| row.modified < *earliest);
         // What is written behind such a replica has a time in the future too.
-        let present = floor.max(self.now);
+        let present = earliest.max(self.now);
         if row.modified > present.after(LEAD_MS) {
             arrived = Some(present);
             if let Ok(usage) = self.bucket(bucket)? {

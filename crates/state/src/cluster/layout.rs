@@ -12,7 +12,7 @@
 
 use super::placement::{Candidate, PlacementError, Spread, count_domains, plan_over};
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, PlacementGroup, State};
-use plinth_protocol::meta::{ChangePlacement, LayoutOrder, LayoutOutcome};
+use plinth_protocol::meta::{ChangePlacement, LayoutOutcome, LayoutRequest};
 use plinth_protocol::stripe::{Code, MATRIX_VANDERMONDE, WIDTH_MAX};
 use plinth_protocol::{DiskId, NodeId, Role};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ const IMBALANCE_PARTS: u64 = 10;
 /// Memberships by which they may be off in any case.
 const IMBALANCE_MIN: u64 = 2;
 
-/// Why an order is refused; each says what would allow it.
+/// Why a request is refused; each says what would allow it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LayoutError {
     /// The code asked for is none.
@@ -67,24 +67,27 @@ fn without(left_out: &[String]) -> String {
     }
 }
 
-/// Decides an order against a map: the change to commit, where there is one, and what to tell.
-pub fn arrange(map: &ClusterMap, order: &LayoutOrder) -> Result<(Option<ChangePlacement>, LayoutOutcome), LayoutError> {
-    let seats = seats(map, order.skip_down);
+/// Decides a request against a map: the change to commit, where there is one, and what to tell.
+pub fn arrange(
+    map: &ClusterMap,
+    request: &LayoutRequest,
+) -> Result<(Option<ChangePlacement>, LayoutOutcome), LayoutError> {
+    let seats = seats(map, request.skip_down);
     let candidates = || seats.taken.iter().map(|(disk, node)| candidate(disk, node)).collect::<Vec<_>>();
-    let code = match order.code {
+    let code = match request.code {
         Some(code) => checked(code)?,
         None => default_code(map, &candidates()),
     };
-    if code.m < map.code.m && !order.less_redundancy {
+    if code.m < map.code.m && !request.less_redundancy {
         return Err(LayoutError::LessRedundancy { from: map.code, to: code });
     }
-    let may_share = |spread: &Spread| spread.domains == 1 || order.code.is_some() || has_few_domains(map, code);
+    let may_share = |spread: &Spread| spread.domains == 1 || request.code.is_some() || has_few_domains(map, code);
     let spread = Spread::of(&candidates(), code).filter(|spread| spread.is_allowed(code));
     let Some(spread) = spread.filter(|spread| spread.per_domain == 1 || may_share(spread)) else {
         let error = PlacementError::Domains { code, domains: count_domains(&candidates()) };
-        return Err(refusal(map, order, &seats, error));
+        return Err(refusal(map, request, &seats, error));
     };
-    let change = plan_over(map, candidates(), code).map_err(|error| refusal(map, order, &seats, error))?;
+    let change = plan_over(map, candidates(), code).map_err(|error| refusal(map, request, &seats, error))?;
     let open: Vec<&PlacementGroup> = map.pgs.iter().filter(|pg| !pg.closed).collect();
     let changed = !is_settled(&open, &change, code) || is_crowded(&open, &candidates(), spread);
     let names = |disks: &[(&DiskRecord, &NodeRecord)]| disks.iter().map(|(disk, _)| disk.name.clone()).collect();
@@ -102,9 +105,9 @@ pub fn arrange(map: &ClusterMap, order: &LayoutOrder) -> Result<(Option<ChangePl
             .map(|seat| seat.0.name.clone())
             .collect(),
         left_out: names(&seats.left_out),
-        dry_run: order.dry_run,
+        dry_run: request.dry_run,
     };
-    Ok(((changed && !order.dry_run).then_some(change), outcome))
+    Ok(((changed && !request.dry_run).then_some(change), outcome))
 }
 
 /// The disks of a map, each with its node: those that are planned over, and the others.
@@ -117,11 +120,11 @@ fn seats(map: &ClusterMap, skip_down: bool) -> Seats<'_> {
     let mut seats = Seats { taken: Vec::new(), left_out: Vec::new() };
     for disk in &map.disks {
         let Some(node) = map.node(disk.node) else { continue };
-        // What an operator or a failure has given up takes nothing new; what is silent is expected back.
-        let given_up = |state| matches!(state, State::Failed | State::Draining | State::Retired);
-        let is_left_out = given_up(disk.state)
+        // Disks that are lost or leaving take no new data; a silent one is expected back.
+        let declared_lost = |state| matches!(state, State::Failed | State::Draining | State::Retired);
+        let is_left_out = declared_lost(disk.state)
             || disk.leaving
-            || given_up(node.state)
+            || declared_lost(node.state)
             || !node.roles.contains(&Role::Storage)
             || (skip_down && !serves(disk, node));
         match (is_left_out, disk.state == State::Retired || node.state == State::Retired) {
@@ -180,12 +183,12 @@ fn default_code(map: &ClusterMap, candidates: &[Candidate]) -> Code {
     if follows && table.m >= map.code.m && table.width() >= map.code.width() { table } else { map.code }
 }
 
-fn refusal(map: &ClusterMap, order: &LayoutOrder, seats: &Seats<'_>, error: PlacementError) -> LayoutError {
+fn refusal(map: &ClusterMap, request: &LayoutRequest, seats: &Seats<'_>, error: PlacementError) -> LayoutError {
     match error {
         PlacementError::Groups(groups) => LayoutError::Groups(groups),
         PlacementError::Domains { code, domains } => {
             let other = Code::for_domains(domains);
-            let skip = if order.skip_down { " --skip-down" } else { "" };
+            let skip = if request.skip_down { " --skip-down" } else { "" };
             let less = if other.m < map.code.m { " --less-redundancy" } else { "" };
             let remedy = format!("plinth layout plan{skip} --code {other}{less}");
             let left_out = seats.left_out.iter().map(|(disk, _)| disk.name.clone()).collect();
@@ -215,18 +218,18 @@ mod tests {
     use super::*;
     use crate::cluster::sample_map::{disk, founded, node};
 
-    fn by_default() -> LayoutOrder {
-        LayoutOrder { code: None, skip_down: false, less_redundancy: false, dry_run: false }
+    fn by_default() -> LayoutRequest {
+        LayoutRequest { code: None, skip_down: false, less_redundancy: false, dry_run: false }
     }
 
-    fn told(map: &ClusterMap, order: &LayoutOrder) -> (bool, String, Vec<String>, Vec<String>) {
-        let (change, outcome) = arrange(map, order).unwrap();
-        assert_eq!(change.is_some(), outcome.changed && !order.dry_run);
+    fn told(map: &ClusterMap, request: &LayoutRequest) -> (bool, String, Vec<String>, Vec<String>) {
+        let (change, outcome) = arrange(map, request).unwrap();
+        assert_eq!(change.is_some(), outcome.changed && !request.dry_run);
         (outcome.changed, outcome.code.to_string(), outcome.kept_down, outcome.left_out)
     }
 
-    fn apply(map: &mut ClusterMap, order: &LayoutOrder) {
-        let change = arrange(map, order).unwrap().0.expect("a change");
+    fn apply(map: &mut ClusterMap, request: &LayoutRequest) {
+        let change = arrange(map, request).unwrap().0.expect("a change");
         map.pgs.iter_mut().filter(|pg| change.close.contains(&pg.pg)).for_each(|pg| pg.closed = true);
         map.pgs.extend(change.add);
         map.code = change.code.unwrap_or(map.code);
@@ -263,24 +266,24 @@ mod tests {
     }
 
     #[test]
-    fn fewer_domains_are_used_only_when_the_order_names_the_code() {
+    fn fewer_domains_are_used_only_when_the_request_names_the_code() {
         let mut map = founded(5, 1, Code::new(3, 2));
         map.nodes[4].state = State::Down;
-        let skip = LayoutOrder { skip_down: true, ..by_default() };
+        let skip = LayoutRequest { skip_down: true, ..by_default() };
         let error = arrange(&map, &skip).unwrap_err();
         let text = error.to_string();
         assert!(text.contains("needs 5 failure domains and there are 4 without s5/d0"), "{text}");
         assert!(text.ends_with("plinth layout plan --skip-down --code 2+2"), "{text}");
-        let named = LayoutOrder { code: Some(Code::new(2, 2)), ..skip.clone() };
+        let named = LayoutRequest { code: Some(Code::new(2, 2)), ..skip.clone() };
         assert_eq!(told(&map, &named), (true, "2+2".into(), vec![], vec!["s5/d0".into()]));
         // Two gone: what is left bears one loss less, which takes one more word.
         map.nodes[3].state = State::Down;
         map.nodes[2].state = State::Down;
         let text = arrange(&map, &skip).unwrap_err().to_string();
         assert!(text.ends_with("plinth layout plan --skip-down --code 1+1 --less-redundancy"), "{text}");
-        let less = LayoutOrder { code: Some(Code::new(1, 1)), ..skip };
+        let less = LayoutRequest { code: Some(Code::new(1, 1)), ..skip };
         assert!(matches!(arrange(&map, &less), Err(LayoutError::LessRedundancy { .. })));
-        assert!(told(&map, &LayoutOrder { less_redundancy: true, ..less }).0);
+        assert!(told(&map, &LayoutRequest { less_redundancy: true, ..less }).0);
     }
 
     #[test]
@@ -318,7 +321,7 @@ mod tests {
         let mut map = founded(3, 1, Code::new(1, 2));
         map.nodes.push(node(4));
         map.disks.push(disk(4, 0));
-        let (change, outcome) = arrange(&map, &LayoutOrder { dry_run: true, ..by_default() }).unwrap();
+        let (change, outcome) = arrange(&map, &LayoutRequest { dry_run: true, ..by_default() }).unwrap();
         assert!(change.is_none() && outcome.changed && outcome.added > 0 && outcome.dry_run);
     }
 
@@ -326,8 +329,8 @@ mod tests {
     fn a_code_that_does_not_exist_is_refused() {
         let map = founded(6, 1, Code::new(3, 2));
         for code in [Code { matrix: 9, k: 3, m: 2 }, Code::new(0, 2), Code::new(200, 100)] {
-            let order = LayoutOrder { code: Some(code), ..by_default() };
-            assert_eq!(arrange(&map, &order).unwrap_err(), LayoutError::Code(code));
+            let request = LayoutRequest { code: Some(code), ..by_default() };
+            assert_eq!(arrange(&map, &request).unwrap_err(), LayoutError::Code(code));
         }
     }
 }

@@ -226,7 +226,7 @@ impl Planner {
         due.sort_unstable();
         let most = due[0].0;
         // A domain may wait for another's sake, but never for more than half a slot.
-        let window = due.into_iter().take(WINDOW).take_while(|(owed, _, _)| owed - most <= SLOT / 2);
+        let window = due.into_iter().take(WINDOW).take_while(|(lacking, _, _)| lacking - most <= SLOT / 2);
         window
             .map(|(_, chance, domain)| {
                 let disk = self.most_due(domain, group);

@@ -11,8 +11,8 @@ use aws_lc_rs::digest;
 use bytes::Bytes;
 use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_protocol::meta::{
-    CommitPlan, ControlJob, CreateJob, DecideState, JobChange, JobKind, JobOrder, JobRow, LayoutPlan, Member, Outcome,
-    PLAN_VALID_MS, PLANS_KEPT_MAX, PlanAnswer, PlanList, PlanName, RefusalKind, RepackCursor, SetLeaving,
+    CommitPlan, ControlJob, CreateJob, DecideState, JobChange, JobKind, JobRequest, JobRow, LayoutPlan, Member,
+    Outcome, PLAN_VALID_MS, PLANS_KEPT_MAX, PlanAnswer, PlanList, PlanName, RefusalKind, RepackCursor, SetLeaving,
 };
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
@@ -138,7 +138,7 @@ impl<V: View> Apply<'_, V> {
             for job in jobs.iter().filter(|job| job.kind == JobKind::Repack && !job.state.is_finished()) {
                 self.control_job(&ControlJob {
                     job: job.id,
-                    order: JobOrder::Cancel,
+                    request: JobRequest::Cancel,
                     by: by.clone(),
                     reason: reason.clone(),
                 })?;

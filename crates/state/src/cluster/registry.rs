@@ -186,7 +186,7 @@ impl<V: View> Apply<'_, V> {
         if known.state == State::Retired {
             return Ok(refuse(RefusalKind::NoSuchNode, format!("{id} is retired for good")));
         }
-        // Draining is an operator's order and outlives a restart.
+        // Draining is an operator's request and outlives a restart.
         let state = if known.state == State::Draining { State::Draining } else { State::Up };
         let incarnation = Incarnation(known.incarnation.0.saturating_add(1));
         let node = NodeRecord { incarnation, state, public_key: None, ..register.node.clone() };
@@ -243,7 +243,7 @@ impl<V: View> Apply<'_, V> {
         let used_bytes = disk.used_bytes.or(known.used_bytes);
         let quarantined = disk.quarantined.or(known.quarantined);
         let write_stop_bytes = disk.write_stop_bytes.or(known.write_stop_bytes);
-        // An operator's order outlives restarts; another disk under this id is not meant by it.
+        // An operator's request outlives restarts; another disk under this id is not meant by it.
         let leaving = known.leaving && disk.incarnation == known.incarnation;
         row.record = DiskRecord { state, used_bytes, quarantined, write_stop_bytes, leaving, ..disk.clone() };
         // Marks are not for the node to set.

@@ -21,7 +21,7 @@ const GROUPS_MAX: usize = 1_000;
 /// What a share of slots is counted in, so that whole numbers tell disks of different sizes apart.
 const SHARE: u128 = 1 << 64;
 
-/// Whether a disk is lost: given up by an order, by a time-out, or after a failed write.
+/// Whether a disk is lost: declared so by a request, by a time-out, or after a failed write.
 pub fn is_lost(disk: &DiskRecord) -> bool {
     matches!(disk.state, State::Failed | State::Retired)
 }
@@ -370,10 +370,10 @@ mod tests {
         (map.disks[0].state, map.disks[1].leaving) = (State::Failed, true);
         apply(&mut map);
         let has_slot = |pg: &&PlacementGroup| pg.disks.contains(&DiskId(2));
-        let is_owed = |pg: &PlacementGroup| {
+        let is_lacking = |pg: &PlacementGroup| {
             pg.moved.iter().any(|moved| !moved.settled && pg.disks[moved.slot as usize] == DiskId(2))
         };
-        assert!(map.pgs.iter().filter(has_slot).count() > 0 && map.pgs.iter().filter(has_slot).all(is_owed));
+        assert!(map.pgs.iter().filter(has_slot).count() > 0 && map.pgs.iter().filter(has_slot).all(is_lacking));
         map.pgs.iter_mut().for_each(|pg| settle(&mut pg.moved));
         apply(&mut map);
         assert_eq!(map.pgs.iter().filter(has_slot).count(), 0);

@@ -156,50 +156,50 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Sets or removes a mark of damage. A failing disk is emptied, and is still read until that has ended.
-    pub(crate) fn mark_disk(&mut self, order: &MarkDisk) -> Result<Outcome, StateError> {
+    pub(crate) fn mark_disk(&mut self, command: &MarkDisk) -> Result<Outcome, StateError> {
         let header = decided!(self.header());
-        let row = self.read_kept::<DiskRecord>(Family::Registry, &row_keys::disk(order.disk))?;
-        let Some(mut disk) = row.filter(|row| order.node.is_none_or(|node| node == row.record.node)) else {
-            return Ok(refuse(RefusalKind::NoSuchDisk, format!("disk {} is not registered there", order.disk)));
+        let row = self.read_kept::<DiskRecord>(Family::Registry, &row_keys::disk(command.disk))?;
+        let Some(mut disk) = row.filter(|row| command.node.is_none_or(|node| node == row.record.node)) else {
+            return Ok(refuse(RefusalKind::NoSuchDisk, format!("disk {} is not registered there", command.disk)));
         };
-        if disk.record.marks.contains(&order.mark) == order.is_set {
+        if disk.record.marks.contains(&command.mark) == command.is_set {
             return Ok(Outcome::Changed(0));
         }
-        disk.record.marks.retain(|mark| *mark != order.mark);
-        disk.record.marks.extend(order.is_set.then_some(order.mark));
+        disk.record.marks.retain(|mark| *mark != command.mark);
+        disk.record.marks.extend(command.is_set.then_some(command.mark));
         disk.record.marks.sort();
-        if order.mark == DiskMark::Failing && order.is_set && !super::replacement::is_lost(&disk.record) {
+        if command.mark == DiskMark::Failing && command.is_set && !super::replacement::is_lost(&disk.record) {
             disk.record.leaving = true;
-            self.note_change(Member::Disk(order.disk), &order.reason)?;
+            self.note_change(Member::Disk(command.disk), &command.reason)?;
         }
-        self.rewrite(row_keys::disk(order.disk), &disk);
+        self.rewrite(row_keys::disk(command.disk), &disk);
         self.bump_epoch(header);
         Ok(Outcome::Changed(1))
     }
 
     /// Cordons a node, or ends that. Answers whether anything has changed.
-    pub(crate) fn cordon(&mut self, order: &Cordon) -> Result<Outcome, StateError> {
+    pub(crate) fn cordon(&mut self, command: &Cordon) -> Result<Outcome, StateError> {
         let header = decided!(self.header());
-        if self.node_record(order.node)?.is_none() {
-            return Ok(refuse(RefusalKind::NoSuchNode, format!("{} is not registered", order.node)));
+        if self.node_record(command.node)?.is_none() {
+            return Ok(refuse(RefusalKind::NoSuchNode, format!("{} is not registered", command.node)));
         }
-        let mut note = self.state_note(Member::Node(order.node))?;
+        let mut note = self.state_note(Member::Node(command.node))?;
         if note.record.cordon_ends.take().is_some() {
-            self.rewrite(row_keys::state_note(Member::Node(order.node)), &note);
+            self.rewrite(row_keys::state_note(Member::Node(command.node)), &note);
         }
-        if note.record.cordon.is_some() == order.reason.is_some() {
+        if note.record.cordon.is_some() == command.reason.is_some() {
             return Ok(Outcome::Changed(0));
         }
-        note.record.cordon = order.reason.clone().map(|reason| Cause { at: self.now, reason });
-        self.rewrite(row_keys::state_note(Member::Node(order.node)), &note);
+        note.record.cordon = command.reason.clone().map(|reason| Cause { at: self.now, reason });
+        self.rewrite(row_keys::state_note(Member::Node(command.node)), &note);
         for own in
-            self.registered::<DiskRecord>(row_keys::registry::DISK)?.iter().filter(|disk| disk.node == order.node)
+            self.registered::<DiskRecord>(row_keys::registry::DISK)?.iter().filter(|disk| disk.node == command.node)
         {
             let Some(mut disk) = self.read_kept::<DiskRecord>(Family::Registry, &row_keys::disk(own.disk))? else {
                 continue;
             };
             disk.record.marks.retain(|mark| *mark != DiskMark::Cordoned);
-            disk.record.marks.extend(order.reason.as_ref().map(|_| DiskMark::Cordoned));
+            disk.record.marks.extend(command.reason.as_ref().map(|_| DiskMark::Cordoned));
             disk.record.marks.sort();
             self.rewrite(row_keys::disk(own.disk), &disk);
         }
@@ -207,7 +207,7 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Changed(1))
     }
 
-    /// Has a denial last until another order, or says that there is none.
+    /// Has a denial last until another request, or says that there is none.
     pub(crate) fn forget_end_of_denial(&mut self, node: NodeId) -> Result<(), StateError> {
         let mut note = self.state_note(Member::Node(node))?;
         if note.record.denial_ends.take().is_some() {
@@ -216,11 +216,11 @@ impl<V: View> Apply<'_, V> {
         Ok(())
     }
 
-    /// Cordons or denies a node for a time. An order that is in force is never cut short: its node may be stolen.
-    pub(crate) fn restrict(&mut self, order: &Restrict) -> Result<Outcome, StateError> {
-        let (header, node) = (decided!(self.header()), order.node);
+    /// Cordons or denies a node for a time. A request that is in force is never cut short: its node may be stolen.
+    pub(crate) fn restrict(&mut self, command: &Restrict) -> Result<Outcome, StateError> {
+        let (header, node) = (decided!(self.header()), command.node);
         let before = self.state_note(Member::Node(node))?.record;
-        let (is_in_force, ends, undo) = match order.cordon {
+        let (is_in_force, ends, undo) = match command.cordon {
             Some(_) => (before.cordon.is_some(), before.cordon_ends, "uncordon"),
             None => (header.record.denied.contains(&node), before.denial_ends, "undeny"),
         };
@@ -230,7 +230,7 @@ impl<V: View> Apply<'_, V> {
                 format!("such an order without an end is in force: {undo} it first"),
             ));
         }
-        let outcome = match &order.cordon {
+        let outcome = match &command.cordon {
             Some(reason) => self.cordon(&Cordon { node, reason: Some(reason.clone()) })?,
             None => self.deny_node(&DenyNode { node, denied: true })?,
         };
@@ -238,8 +238,8 @@ impl<V: View> Apply<'_, V> {
             return Ok(outcome);
         }
         let mut note = self.state_note(Member::Node(node))?;
-        let end = if order.cordon.is_some() { &mut note.record.cordon_ends } else { &mut note.record.denial_ends };
-        *end = ends.max(Some(self.now.after(order.lasts_ms)));
+        let end = if command.cordon.is_some() { &mut note.record.cordon_ends } else { &mut note.record.denial_ends };
+        *end = ends.max(Some(self.now.after(command.lasts_ms)));
         self.rewrite(row_keys::state_note(Member::Node(node)), &note);
         Ok(Outcome::Done)
     }

@@ -143,7 +143,7 @@ fn hand_out<V: View>(
     Ok(Taken::Line)
 }
 
-/// Tells whether deletes wait that were ordered when something was last left behind, or before.
+/// Tells whether deletes wait that were requested when something was last left behind, or before.
 pub(crate) fn has_leftovers<V: View>(view: &V, left_at: Option<HybridTime>) -> Result<Option<bool>, StateError> {
     let Some(left_at) = left_at else { return Ok(None) };
     let mut cursor = view.cursor(Family::Deletes, &KeyRange::default())?;

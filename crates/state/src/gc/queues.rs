@@ -7,7 +7,7 @@ use crate::StateError;
 use crate::machine::apply::{Apply, count_down, count_up};
 use crate::object::stripe_holder::{Holder, owner};
 use crate::store::row_keys;
-use crate::store::rows::{self, DeferredDelete, Kept, OwedFragments};
+use crate::store::rows::{self, DeferredDelete, Kept, MissingFragments};
 use crate::store::{Family, View};
 use plinth_protocol::DiskId;
 use plinth_protocol::cluster::map::{FragmentPlace, place_fragment};
@@ -31,30 +31,30 @@ const STRIPES_VARIANT: u64 = 2;
 
 impl<V: View> Apply<'_, V> {
     /// Writes a fill-in row for each stripe of a new body that lacks fragments where they belong.
-    pub(crate) fn owe_fragments(&mut self, holder: Holder<'_>, body: &Body) {
+    pub(crate) fn queue_missing(&mut self, holder: Holder<'_>, body: &Body) {
         let Body::Stripes(stripes) = body else { return };
         let mut offset = 0u64;
         for (ordinal, stripe) in stripes.iter().enumerate() {
             if stripe.has_work() {
                 let owner = owner(holder, ordinal as u32, offset);
-                let row = OwedFragments { at: self.now, owner, stripe: stripe.clone() };
+                let row = MissingFragments { at: self.now, owner, stripe: stripe.clone() };
                 self.put(Family::FillIns, row_keys::fill_in(stripe.stripe, &holder.row()), &row);
-                self.count_owing();
+                self.count_degraded();
                 self.count_lacks(None, Some(stripe));
             }
             offset = offset.saturating_add(stripe.object_bytes());
         }
     }
 
-    /// Queues the stripes of a body that loses its row, and forgets what they owe.
+    /// Queues the stripes of a body that loses its row, and forgets their missing fragments.
     pub(crate) fn free(&mut self, holder: Holder<'_>, body: &Body) -> Result<(), StateError> {
-        let doomed = self.forget_owed(holder, body)?;
+        let doomed = self.forget_missing(holder, body)?;
         self.doom(holder, doomed.into_iter());
         Ok(())
     }
 
-    /// Forgets what a body owes that loses its row, and returns the stripes that go with it.
-    pub(crate) fn forget_owed(&mut self, holder: Holder<'_>, body: &Body) -> Result<Vec<StripeRef>, StateError> {
+    /// Forgets the missing fragments of a body that loses its row, and returns the stripes that go with it.
+    pub(crate) fn forget_missing(&mut self, holder: Holder<'_>, body: &Body) -> Result<Vec<StripeRef>, StateError> {
         let Body::Stripes(stripes) = body else { return Ok(Vec::new()) };
         self.forget_lost(stripes)?;
         self.forget_damage(stripes)?;
@@ -63,11 +63,11 @@ impl<V: View> Apply<'_, V> {
             self.note_left();
         }
         for stripe in stripes.iter().filter(|stripe| stripe.has_work()) {
-            let owed = row_keys::fill_in(stripe.stripe, &holder.row());
-            if let Some(row) = self.read::<OwedFragments>(Family::FillIns, &owed)? {
-                self.count_owing_done(row.at);
+            let lacking = row_keys::fill_in(stripe.stripe, &holder.row());
+            if let Some(row) = self.read::<MissingFragments>(Family::FillIns, &lacking)? {
+                self.count_repaired(row.at);
             }
-            self.batch.delete(Family::FillIns, owed);
+            self.batch.delete(Family::FillIns, lacking);
             self.count_lacks(Some(stripe), None);
         }
         // A pack has other tenants: it goes by repack, never with one of them.
@@ -124,8 +124,9 @@ impl<V: View> Apply<'_, V> {
         Ok(())
     }
 
-    /// Clears the bits of fragments that were owed or away wherever the stripe is referred to now; a stripe that nothing
-    /// refers to any more loses its fill-in row only. Fragments whose slots have moved since they were placed keep them.
+    /// Clears the bits of fragments that were missing or away wherever the stripe is referred to now; a stripe that
+    /// nothing refers to any more loses its fill-in row only. Fragments whose slots have moved since they were placed
+    /// keep them.
     pub(crate) fn fill_in(&mut self, filled: &FilledIn) -> Result<Outcome, StateError> {
         let holder = Holder::named(&filled.owner);
         let (family, tag) = match holder.part {
@@ -133,11 +134,11 @@ impl<V: View> Apply<'_, V> {
             Some(_) => (Family::Parts, PART_BODY_TAG),
         };
         let place = holder.row();
-        let owed = row_keys::fill_in(filled.stripe, &place);
-        let Some(mut owing) = self.read_kept::<OwedFragments>(Family::FillIns, &owed)? else {
+        let lacking = row_keys::fill_in(filled.stripe, &place);
+        let Some(mut degraded) = self.read_kept::<MissingFragments>(Family::FillIns, &lacking)? else {
             return Ok(Outcome::Done);
         };
-        let before = owing.record.stripe.clone();
+        let before = degraded.record.stripe.clone();
         let after = self.after_placing(&before, filled.fragments, filled.generation.unwrap_or(FIRST_GENERATION))?;
         let mut is_held = false;
         if let Some(row) = self.get(family, &place)? {
@@ -159,12 +160,12 @@ impl<V: View> Apply<'_, V> {
         }
         if is_held && after.has_work() {
             self.count_lacks(Some(&before), Some(&after));
-            owing.record.stripe = after;
-            self.batch.put(Family::FillIns, owed, owing.encode());
+            degraded.record.stripe = after;
+            self.batch.put(Family::FillIns, lacking, degraded.encode());
         } else {
             self.count_lacks(Some(&before), None);
-            self.count_owing_done(owing.record.at);
-            self.batch.delete(Family::FillIns, owed);
+            self.count_repaired(degraded.record.at);
+            self.batch.delete(Family::FillIns, lacking);
         }
         Ok(Outcome::Done)
     }

@@ -1,9 +1,9 @@
 //! An object shard's part in key rotation and crypto-shredding. It finds and replaces envelopes (wrapped data keys),
-//! counts a bucket's contents for a shred, and enforces the bucket's minimum KEK version (`floor`) and its frozen or
+//! counts a bucket's contents for a shred, and enforces the bucket's minimum KEK version and its frozen or
 //! shredded state (`gate`).
 //!
-//! Floor and gate have a row of their own, which stays when the bucket is closed, and may be written before it is
-//! opened. The row of an open bucket has a copy of both, so that commits need no extra read.
+//! Minimum version and gate have a row of their own, which stays when the bucket is closed, and may be written before
+//! it is opened. The row of an open bucket has a copy of both, so that commits need no extra read.
 
 use crate::StateError;
 use crate::bucket::{point_in_time, snapshots};
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use plinth_protocol::BucketId;
 use plinth_protocol::bucket::snapshots::{Derivation, OriginKind};
 use plinth_protocol::keys::destruction::{Gate, SetGate, Survey, SurveyPage, SurveyQuery};
-use plinth_protocol::keys::encryption::{Envelope, KekFloor};
+use plinth_protocol::keys::encryption::{Envelope, MinKekVersion};
 use plinth_protocol::keys::rotation::{
     ENVELOPES_MAX, EnvelopesPage, EnvelopesQuery, Rewrap, Rewrapped, RowKind, RowPlace,
 };
@@ -150,7 +150,7 @@ fn changed_bucket(command: &Command) -> Option<(BucketId, bool)> {
 }
 
 impl<V: View> Apply<'_, V> {
-    /// Returns the floor and the gate of a bucket.
+    /// Returns the minimum version and the gate of a bucket.
     pub(crate) fn bucket_keys(&self, bucket: BucketId) -> Result<BucketKeysRow, StateError> {
         Ok(self.read(Family::State, &row_keys::bucket_keys(bucket))?.unwrap_or_default())
     }
@@ -158,14 +158,17 @@ impl<V: View> Apply<'_, V> {
     fn set_bucket_keys(&mut self, bucket: BucketId, row: &BucketKeysRow) -> Result<Outcome, StateError> {
         self.put(Family::State, row_keys::bucket_keys(bucket), row);
         if let Ok(open) = self.bucket(bucket)? {
-            (open.record.kek_floor, open.record.gate) = (row.floor, row.gate);
+            (open.record.min_kek_version, open.record.gate) = (row.min_version, row.gate);
         }
         Ok(Outcome::Done)
     }
 
-    pub(crate) fn raise_kek_floor(&mut self, floor: &KekFloor) -> Result<Outcome, StateError> {
-        let known = self.bucket_keys(floor.bucket)?;
-        self.set_bucket_keys(floor.bucket, &BucketKeysRow { floor: known.floor.max(Some(floor.version)), ..known })
+    pub(crate) fn raise_min_kek_version(&mut self, minimum: &MinKekVersion) -> Result<Outcome, StateError> {
+        let known = self.bucket_keys(minimum.bucket)?;
+        self.set_bucket_keys(
+            minimum.bucket,
+            &BucketKeysRow { min_version: known.min_version.max(Some(minimum.version)), ..known },
+        )
     }
 
     pub(crate) fn set_gate(&mut self, set: &SetGate) -> Result<Outcome, StateError> {
@@ -191,7 +194,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     pub(crate) fn rewrap(&mut self, rewrap: &Rewrap) -> Result<Outcome, StateError> {
-        if self.bucket_keys(rewrap.bucket)?.floor > Some(rewrap.version) {
+        if self.bucket_keys(rewrap.bucket)?.min_version > Some(rewrap.version) {
             return Ok(refuse(RefusalKind::KekTooOld, "a later rotation has raised the floor"));
         }
         let mut changed = 0;

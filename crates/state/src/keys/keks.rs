@@ -1,5 +1,5 @@
 //! Key-encryption keys (KEKs): stores their versions in the system group, and enforces a bucket's minimum version
-//! (`floor`) in the shards.
+//! in the shards.
 
 use crate::StateError;
 use crate::machine::apply::{Apply, Decided, refusal, refuse};
@@ -56,20 +56,21 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Done)
     }
 
-    /// Refuses a command with an envelope below its bucket's floor. The rotation may have passed its row already, and the
-    /// old version is destroyed afterwards.
-    pub(crate) fn check_kek_floor(&mut self, command: &Command) -> Decided<()> {
+    /// Refuses a command with an envelope below its bucket's minimum version. The rotation may have passed its row
+    /// already, and the old version is destroyed afterwards.
+    pub(crate) fn check_min_kek_version(&mut self, command: &Command) -> Decided<()> {
         let mut lowest = None;
         command.each_envelope(|bucket, envelope| {
             lowest = Some((bucket, lowest.map_or(envelope.kek, |(_, kek)| envelope.kek.min(kek))));
         });
         let Some((bucket, kek)) = lowest else { return Ok(Ok(())) };
         // The command itself refuses a bucket that is not open.
-        let floor = self.bucket(bucket)?.ok().and_then(|row| row.record.kek_floor).unwrap_or(0);
-        Ok(match kek < floor && !injected(InjectedFault::IgnoreKekFloor) {
-            true => {
-                Err(refusal(RefusalKind::KekTooOld, format!("version {kek} of the KEK is below the floor {floor}")))
-            }
+        let min_version = self.bucket(bucket)?.ok().and_then(|row| row.record.min_kek_version).unwrap_or(0);
+        Ok(match kek < min_version && !injected(InjectedFault::IgnoreMinKekVersion) {
+            true => Err(refusal(
+                RefusalKind::KekTooOld,
+                format!("version {kek} of the KEK is below the floor {min_version}"),
+            )),
             false => Ok(()),
         })
     }

@@ -2,7 +2,7 @@
 //!
 //! | from              | by                                   | to         |
 //! |-------------------|--------------------------------------|------------|
-//! | –                 | `OrderShred`                         | waiting    |
+//! | –                 | `StartShred`                         | waiting    |
 //! | waiting           | `Freeze`, when due and not vetoed    | checking   |
 //! | checking          | `Refuse`                             | refused    |
 //! | checking          | `Destroy` under a veto               | waiting    |
@@ -20,8 +20,8 @@ use crate::store::{Cursor, Family, KeyRange, View};
 use crate::store::{row_keys, rows};
 use plinth_protocol::JobId;
 use plinth_protocol::keys::destruction::{
-    CancelShred, DESTRUCTION_WAIT_MS, ERASURE_WAIT_MS, KEY_LEASE_MS_MAX, OrderShred, SHRED_KEYS_MAX, SHREDS_MAX,
-    ShredBucket, ShredRow, ShredState, ShredStep, ShredsPage, StepShred,
+    CancelShred, DESTRUCTION_WAIT_MS, ERASURE_WAIT_MS, KEY_LEASE_MS_MAX, SHRED_KEYS_MAX, SHREDS_MAX, ShredBucket,
+    ShredRow, ShredState, ShredStep, ShredsPage, StartShred, StepShred,
 };
 use plinth_protocol::keys::encryption::{ALL_VERSIONS, KekRing, KekScope};
 use plinth_protocol::meta::{
@@ -56,11 +56,11 @@ impl<V: View> Apply<'_, V> {
         shred.buckets.iter().filter_map(|bucket| ring(bucket).transpose()).collect()
     }
 
-    pub(crate) fn order_shred(&mut self, order: &OrderShred) -> Result<Outcome, StateError> {
+    pub(crate) fn start_shred(&mut self, command: &StartShred) -> Result<Outcome, StateError> {
         let (mut rings, mut buckets) = (Vec::new(), Vec::new());
-        for &bucket in &order.buckets {
+        for &bucket in &command.buckets {
             let ring = decided!(self.ring(KekScope::Bucket(bucket)));
-            if ring.account != order.account || order.bucket.as_ref().is_some_and(|name| *name != ring.bucket) {
+            if ring.account != command.account || command.bucket.as_ref().is_some_and(|name| *name != ring.bucket) {
                 return Ok(refuse(RefusalKind::Invalid, format!("bucket {bucket} is not the one that is named")));
             }
             if let Some(why) = ring.why_not_to_shred() {
@@ -76,7 +76,7 @@ impl<V: View> Apply<'_, V> {
             let text = format!("at most {SHREDS_MAX} shreds may be pending, each of at most {SHRED_KEYS_MAX} keys");
             return Ok(refuse(RefusalKind::LimitExceeded, text));
         }
-        let (by, reason) = (order.by.clone(), order.reason.clone());
+        let (by, reason) = (command.by.clone(), command.reason.clone());
         let job = match self.create_job(&CreateJob { kind: JobKind::Shred, by, reason, idle_ms: None, cursor: None })? {
             Outcome::Job(job) => job,
             refused => return Ok(refused),
@@ -86,14 +86,14 @@ impl<V: View> Apply<'_, V> {
         }
         self.put_shred(ShredRow {
             job: job.id,
-            account: order.account.clone(),
-            is_account: order.bucket.is_none(),
+            account: command.account.clone(),
+            is_account: command.bucket.is_none(),
             buckets,
-            is_erasure: order.is_erasure,
+            is_erasure: command.is_erasure,
             ordered: job.created,
             state: ShredState::Waiting,
             step: 0,
-            due_ms: self.due_after(if order.is_erasure { ERASURE_WAIT_MS } else { DESTRUCTION_WAIT_MS })?,
+            due_ms: self.due_after(if command.is_erasure { ERASURE_WAIT_MS } else { DESTRUCTION_WAIT_MS })?,
             is_frozen: false,
             destroyed: None,
             ended: None,
@@ -151,7 +151,7 @@ impl<V: View> Apply<'_, V> {
         (shred.state, shred.ended) = (state, Some(JobChange { by: "the cluster".into(), at: self.now, reason }));
     }
 
-    /// Passes the point of no return, unless a first version has come under a shared key since the order.
+    /// Passes the point of no return, unless a first version has come under a shared key since the request.
     fn condemn_buckets(&mut self, shred: &mut ShredRow, counts: &[(u64, u64)]) -> Result<(), StateError> {
         let rings = self.rings_of(shred)?;
         if let Some(why) = rings.iter().find_map(KekRing::why_shared) {

@@ -356,7 +356,7 @@ const EMPTY_SHARD: ShardRow = ShardRow {
     exposed: None,
     lost: None,
     away: None,
-    owing: None,
+    degraded: None,
     searched: None,
     unsettled: None,
     settled: None,

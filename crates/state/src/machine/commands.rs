@@ -1,5 +1,5 @@
 //! The table of all metadata commands. Each row names the groups that decide the command, the roles that may send it,
-//! the feature level that it needs, and its handler.
+//! the feature that it needs, and its handler.
 //!
 //! A command without a row does not compile. A new command is a variant in `plinth_protocol`, a row here, and the
 //! function that the row names.
@@ -9,7 +9,7 @@ use crate::StateError;
 use crate::store::View;
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, BucketRules, DocumentKind};
-use plinth_protocol::cluster::map::{DiskMark, State};
+use plinth_protocol::cluster::map::{DiskMark, Feature, State};
 use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::PartRow;
@@ -46,8 +46,8 @@ pub struct Rule {
     pub group: Served,
     /// The roles that may send it.
     pub callers: &'static [Role],
-    /// The feature level from which on it may stand in a log: voters below it can't read it, or would apply it otherwise
-    /// ([`Feature`](plinth_protocol::cluster::map::Feature)).
+    /// The feature level from which on it may stand in a log: voters below it can't read it, or would apply it
+    /// otherwise.
     pub level: u32,
 }
 
@@ -64,14 +64,15 @@ const NOBODY: &[Role] = &[];
 
 macro_rules! commands {
     ($apply:ident, $request:ident: $($family:ident($commands:ident) {
-        $($command:ident $(($record:pat))? => $group:ident, $callers:expr, $level:expr, $handle:expr;)*
+        $($command:ident $(($record:pat))? => $group:ident, $callers:expr, $feature:expr, $handle:expr;)*
     })*) => {
         /// Returns what holds for a command.
         #[allow(unused_variables)]
         pub fn rule(command: &Command) -> Rule {
+            use Feature::*;
             match command {
                 $($(Command::$family($commands::$command $(($record))?) =>
-                    Rule { group: Served::$group, callers: $callers, level: $level },)*)*
+                    Rule { group: Served::$group, callers: $callers, level: $feature.level() },)*)*
             }
         }
 
@@ -90,160 +91,160 @@ macro_rules! commands {
 
 commands! { apply, request:
     Object(ObjectCommand) {
-        PutObject(put) => Shards, GATEWAYS, put_level(put), apply.put_object(request, put);
-        DeleteObject(delete) => Shards, GATEWAYS, if let Some(replica) = &delete.replica { replica_level(replica) } else if delete.version.is_some() || delete.bypass { 6 } else { 1 }, apply.delete_object(request, delete);
-        CreateUpload(create) => Shards, GATEWAYS, upload_level(create), apply.create_upload(request, create);
-        PutPart(put) => Shards, GATEWAYS, part_level(&put.part, 1), apply.put_part(request, put);
-        CompleteUpload(complete) => Shards, GATEWAYS, 1, apply.complete_upload(request, complete);
-        AbortUpload(abort) => Shards, GATEWAYS, 1, apply.abort_upload(abort);
-        SetObjectAcl(set) => Shards, GATEWAYS, if set.version_id.is_some() { 6 } else { 5 }, apply.set_object_acl(set);
-        ChangeObject(change) => Shards, GATEWAYS, match &change.change { ObjectChange::Replica(state) => replica_level(&state.replica), ObjectChange::Envelope(_) => 7, _ => 6 }, apply.change_object(change);
-        AppendObject(append) => Shards, GATEWAYS, append.head.iter().fold(part_level(&append.part, 6), |level, head| part_level(head, level)), apply.append_object(request, append);
-        Transact(transaction) => Shards, GATEWAYS, transaction_level(transaction), apply.transact(request, transaction);
+        PutObject(put) => Shards, GATEWAYS, put_feature(put), apply.put_object(request, put);
+        DeleteObject(delete) => Shards, GATEWAYS, if let Some(replica) = &delete.replica { replica_feature(replica) } else if delete.version.is_some() || delete.bypass { Versions } else { Base }, apply.delete_object(request, delete);
+        CreateUpload(create) => Shards, GATEWAYS, upload_feature(create), apply.create_upload(request, create);
+        PutPart(put) => Shards, GATEWAYS, part_feature(&put.part, Base), apply.put_part(request, put);
+        CompleteUpload(complete) => Shards, GATEWAYS, Base, apply.complete_upload(request, complete);
+        AbortUpload(abort) => Shards, GATEWAYS, Base, apply.abort_upload(abort);
+        SetObjectAcl(set) => Shards, GATEWAYS, if set.version_id.is_some() { Versions } else { Iam }, apply.set_object_acl(set);
+        ChangeObject(change) => Shards, GATEWAYS, match &change.change { ObjectChange::Replica(state) => replica_feature(&state.replica), ObjectChange::Envelope(_) => Encryption, _ => Versions }, apply.change_object(change);
+        AppendObject(append) => Shards, GATEWAYS, append.head.iter().fold(part_feature(&append.part, Versions), |feature, head| part_feature(head, feature)), apply.append_object(request, append);
+        Transact(transaction) => Shards, GATEWAYS, transaction_feature(transaction), apply.transact(request, transaction);
     }
     Bucket(BucketCommand) {
-        OpenBucket(bucket) => Shards, GATEWAYS, 1, apply.open_bucket(*bucket, 0);
-        CloseBucket(bucket) => Shards, GATEWAYS, 1, apply.close_bucket(*bucket, 0);
-        OpenAttempt(change) => Shards, GATEWAYS, 2, apply.open_bucket(change.bucket, change.attempt);
-        CloseAttempt(change) => Shards, GATEWAYS_AND_OPERATORS, 2, apply.close_bucket(change.bucket, change.attempt);
-        CreateBucket(create) => System, if is_derived(create) { OPERATORS } else { GATEWAYS }, bucket_level(create), apply.create_bucket(create);
-        ActivateBucket(bucket) => System, GATEWAYS, 1, apply.activate_bucket(*bucket);
-        BeginDeleteBucket(bucket) => System, GATEWAYS, 1, apply.begin_delete_bucket(*bucket);
-        KeepBucket(bucket) => System, GATEWAYS, 1, apply.keep_bucket(*bucket);
-        RemoveBucket(bucket) => System, GATEWAYS, 1, apply.remove_bucket(*bucket);
-        ActivateAttempt(change) => System, GATEWAYS_AND_OPERATORS, 2, apply.activate_attempt(change);
-        BeginDeleteAttempt(bucket) => System, GATEWAYS_AND_OPERATORS, 2, apply.begin_delete_attempt(*bucket);
-        ReopenBucket(change) => System, GATEWAYS, 2, apply.reopen_bucket(change);
-        ConfigureBucket(configure) => System, configurers(&configure.change), configure_level(configure), apply.configure_bucket(configure);
-        RemoveAttempt(change) => System, GATEWAYS_AND_OPERATORS, 2, apply.remove_attempt(change);
-        LearnRules(learn) => Shards, carriers(&learn.rules), rules_level(&learn.rules), apply.learn_rules(learn.bucket, &learn.rules);
-        SettleRules(settle) => System, GATEWAYS_AND_OPERATORS, 6, apply.settle_rules(settle);
-        OpenWithRules(open) => Shards, carriers(&open.rules), rules_level(&open.rules), apply.open_with_rules(open);
-        AttachBucket(bucket) => Shards, OPERATORS, 8, apply.attach_bucket(*bucket);
-        ReleaseSnapshot(bucket) => Shards, OPERATORS, 8, apply.release_snapshot(*bucket);
+        OpenBucket(bucket) => Shards, GATEWAYS, Base, apply.open_bucket(*bucket, 0);
+        CloseBucket(bucket) => Shards, GATEWAYS, Base, apply.close_bucket(*bucket, 0);
+        OpenAttempt(change) => Shards, GATEWAYS, NumberedBucketChanges, apply.open_bucket(change.bucket, change.attempt);
+        CloseAttempt(change) => Shards, GATEWAYS_AND_OPERATORS, NumberedBucketChanges, apply.close_bucket(change.bucket, change.attempt);
+        CreateBucket(create) => System, if is_derived(create) { OPERATORS } else { GATEWAYS }, bucket_feature(create), apply.create_bucket(create);
+        ActivateBucket(bucket) => System, GATEWAYS, Base, apply.activate_bucket(*bucket);
+        BeginDeleteBucket(bucket) => System, GATEWAYS, Base, apply.begin_delete_bucket(*bucket);
+        KeepBucket(bucket) => System, GATEWAYS, Base, apply.keep_bucket(*bucket);
+        RemoveBucket(bucket) => System, GATEWAYS, Base, apply.remove_bucket(*bucket);
+        ActivateAttempt(change) => System, GATEWAYS_AND_OPERATORS, NumberedBucketChanges, apply.activate_attempt(change);
+        BeginDeleteAttempt(bucket) => System, GATEWAYS_AND_OPERATORS, NumberedBucketChanges, apply.begin_delete_attempt(*bucket);
+        ReopenBucket(change) => System, GATEWAYS, NumberedBucketChanges, apply.reopen_bucket(change);
+        ConfigureBucket(configure) => System, configurers(&configure.change), configure_feature(configure), apply.configure_bucket(configure);
+        RemoveAttempt(change) => System, GATEWAYS_AND_OPERATORS, NumberedBucketChanges, apply.remove_attempt(change);
+        LearnRules(learn) => Shards, carriers(&learn.rules), rules_feature(&learn.rules), apply.learn_rules(learn.bucket, &learn.rules);
+        SettleRules(settle) => System, GATEWAYS_AND_OPERATORS, Versions, apply.settle_rules(settle);
+        OpenWithRules(open) => Shards, carriers(&open.rules), rules_feature(&open.rules), apply.open_with_rules(open);
+        AttachBucket(bucket) => Shards, OPERATORS, Snapshots, apply.attach_bucket(*bucket);
+        ReleaseSnapshot(bucket) => Shards, OPERATORS, Snapshots, apply.release_snapshot(*bucket);
     }
     Cluster(ClusterCommand) {
-        RaiseFence(writer) => Shards, NOBODY, 1, Ok(apply.raise_fence(*writer));
-        RaiseRules(rules) => Shards, NOBODY, 2, Ok(apply.raise_rules(*rules));
-        ConfirmTime => All, OPERATORS, 2, Ok(apply.confirm_time());
-        Recover(recovery) => All, NOBODY, 3, apply.recover(recovery);
-        RegisterWriter(node) => System, GATEWAYS, 1, apply.register_writer(*node);
-        Found(founding) => System, NOBODY, 1, apply.found(founding);
-        RegisterNode(register) => System, METADATA, 1, apply.register_node(register);
+        RaiseFence(writer) => Shards, NOBODY, Base, Ok(apply.raise_fence(*writer));
+        RaiseRules(rules) => Shards, NOBODY, StrictRules, Ok(apply.raise_rules(*rules));
+        ConfirmTime => All, OPERATORS, StrictRules, Ok(apply.confirm_time());
+        Recover(recovery) => All, NOBODY, SurvivorRecovery, apply.recover(recovery);
+        RegisterWriter(node) => System, GATEWAYS, Base, apply.register_writer(*node);
+        Found(founding) => System, NOBODY, Base, apply.found(founding);
+        RegisterNode(register) => System, METADATA, Base, apply.register_node(register);
         // Voters of level 1 pass over the field, and their epochs would move differently.
-        RegisterDisk(disk) => System, STORAGE, if disk.write_stop_bytes.is_some() { 2 } else { 1 }, apply.register_disk(disk);
+        RegisterDisk(disk) => System, STORAGE, if disk.write_stop_bytes.is_some() { WriteStop } else { Base }, apply.register_disk(disk);
         // A node says of itself that it stops.
-        SetNodeState(set) => System, NODES, 1, apply.set_node_state(set);
-        SetDiskState(set) => System, STORAGE, 1, apply.set_disk_state(set);
-        ChangePlacement(change) => System, NOBODY, if moves_slots(change) { 3 } else { 1 }, apply.change_placement(change);
-        DecideState(decide) => System, NOBODY, 4, apply.decide_state(decide);
-        HintDisk(hint) => System, GATEWAYS, 4, apply.hint_disk(hint);
-        MarkDisk(mark) => System, markers(mark), 11, apply.mark_disk(mark);
-        EndEjection(disk) => System, NOBODY, 4, apply.end_ejection(*disk);
-        Cordon(order) => System, OPERATORS, 4, apply.cordon(order);
-        Restrict(order) => System, OPERATORS, 9, apply.restrict(order);
-        EndRestrictions(node) => System, NOBODY, 9, apply.end_restrictions(*node);
-        SetVoters(set) => System, NOBODY, 1, apply.set_voters(set);
-        CreatePlan(plan) => System, NOBODY, 4, apply.create_plan(plan);
-        CommitPlan(commit) => System, NOBODY, 4, apply.commit_plan(commit);
-        RecordVoter(voter) => System, NOBODY, 1, apply.record_voter(voter);
-        AnnounceAddress(announced) => System, NODES, 2, apply.announce_address(announced);
-        CreateJoinToken(token) => System, OPERATORS, 1, apply.create_join_token(token);
-        ConsumeJoinToken(consume) => System, METADATA, 1, apply.consume_join_token(consume);
-        AdmitNode(admit) => System, METADATA, 2, apply.admit_node(admit);
-        RevokeJoinToken(hash) => System, OPERATORS, 2, apply.revoke_join_token(hash);
-        RecordCertificate(certificate) => System, METADATA, if certificate.roles.iter().any(|role| role.is_granted()) { 8 } else { 2 }, apply.record_certificate(certificate);
-        RevokeCertificate(serial) => System, OPERATORS, 2, apply.revoke_certificate(*serial);
-        DenyNode(deny) => System, OPERATORS, 2, apply.deny_node(deny);
+        SetNodeState(set) => System, NODES, Base, apply.set_node_state(set);
+        SetDiskState(set) => System, STORAGE, Base, apply.set_disk_state(set);
+        ChangePlacement(change) => System, NOBODY, if moves_slots(change) { SlotMoves } else { Base }, apply.change_placement(change);
+        DecideState(decide) => System, NOBODY, StateNotes, apply.decide_state(decide);
+        HintDisk(hint) => System, GATEWAYS, SlowDisks, apply.hint_disk(hint);
+        MarkDisk(mark) => System, markers(mark), DamageRecords, apply.mark_disk(mark);
+        EndEjection(disk) => System, NOBODY, SlowDisks, apply.end_ejection(*disk);
+        Cordon(command) => System, OPERATORS, StateNotes, apply.cordon(command);
+        Restrict(command) => System, OPERATORS, TimedRestrictions, apply.restrict(command);
+        EndRestrictions(node) => System, NOBODY, TimedRestrictions, apply.end_restrictions(*node);
+        SetVoters(set) => System, NOBODY, Base, apply.set_voters(set);
+        CreatePlan(plan) => System, NOBODY, LayoutPlans, apply.create_plan(plan);
+        CommitPlan(commit) => System, NOBODY, LayoutPlans, apply.commit_plan(commit);
+        RecordVoter(voter) => System, NOBODY, Base, apply.record_voter(voter);
+        AnnounceAddress(announced) => System, NODES, AnnouncedAddresses, apply.announce_address(announced);
+        CreateJoinToken(token) => System, OPERATORS, Base, apply.create_join_token(token);
+        ConsumeJoinToken(consume) => System, METADATA, Base, apply.consume_join_token(consume);
+        AdmitNode(admit) => System, METADATA, RecordedCertificates, apply.admit_node(admit);
+        RevokeJoinToken(hash) => System, OPERATORS, RecordedCertificates, apply.revoke_join_token(hash);
+        RecordCertificate(certificate) => System, METADATA, if certificate.roles.iter().any(|role| role.is_granted()) { Backups } else { RecordedCertificates }, apply.record_certificate(certificate);
+        RevokeCertificate(serial) => System, OPERATORS, RecordedCertificates, apply.revoke_certificate(*serial);
+        DenyNode(deny) => System, OPERATORS, RecordedCertificates, apply.deny_node(deny);
         // Who sends it has made sure that every voter can read it.
-        RaiseFeatureLevel(level) => System, NOBODY, 1, apply.raise_feature_level(*level);
-        SetLeaving(set) => System, NOBODY, 3, apply.set_leaving(set);
-        SettleRebuilt(groups) => System, NOBODY, 4, apply.settle_rebuilt(groups);
+        RaiseFeatureLevel(level) => System, NOBODY, Base, apply.raise_feature_level(*level);
+        SetLeaving(set) => System, NOBODY, SlotMoves, apply.set_leaving(set);
+        SettleRebuilt(groups) => System, NOBODY, EarlySettling, apply.settle_rebuilt(groups);
         // Whoever copies the last fragment sees that it was the last. The leader checks it (`meta/node/cluster/settling.rs`).
-        EndMoves(moves) => System, GATEWAYS, 3, apply.end_moves(*moves);
-        RecordDisk(boot) => System, STORAGE, 3, apply.record_disk(boot);
+        EndMoves(moves) => System, GATEWAYS, SlotMoves, apply.end_moves(*moves);
+        RecordDisk(boot) => System, STORAGE, DiskHistory, apply.record_disk(boot);
     }
     Iam(IamCommand) {
-        CreateAccessKey(key) => System, OPERATORS, 1, apply.create_access_key(key);
-        RevokeAccessKey(id) => System, OPERATORS, 1, apply.revoke_access_key(id);
-        ChangeDirectory(change) => System, if change.needs_operator() { &[Role::Admin, Role::Restore] } else { GATEWAYS_AND_OPERATORS }, 5, apply.change_directory(change);
-        ReportKeys(report) => System, GATEWAYS, 5, apply.report_keys(report);
-        ClearLockout(clear) => System, OPERATORS, 5, apply.clear_lockout(clear);
-        RewrapSecrets(changes) => System, NOBODY, 7, apply.rewrap_secrets(changes);
+        CreateAccessKey(key) => System, OPERATORS, Base, apply.create_access_key(key);
+        RevokeAccessKey(id) => System, OPERATORS, Base, apply.revoke_access_key(id);
+        ChangeDirectory(change) => System, if change.needs_operator() { &[Role::Admin, Role::Restore] } else { GATEWAYS_AND_OPERATORS }, Iam, apply.change_directory(change);
+        ReportKeys(report) => System, GATEWAYS, Iam, apply.report_keys(report);
+        ClearLockout(clear) => System, OPERATORS, Iam, apply.clear_lockout(clear);
+        RewrapSecrets(changes) => System, NOBODY, Encryption, apply.rewrap_secrets(changes);
     }
     Archive(ArchiveCommand) {
-        Grant(grant) => All, OPERATORS, 8, apply.grant(grant);
-        RevokeGrant(domain) => All, OPERATORS, 8, apply.revoke_grant(*domain);
-        BindGrant(bind) => System, BACKUPS, 8, apply.bind_grant(bind);
-        FollowArchive(domain) => All, BACKUPS, 8, apply.follow_archive(*domain);
-        MarkArchive(domain) => All, BACKUPS, 8, apply.mark_archive(*domain);
-        ConfirmCopy(confirm) => All, BACKUPS, 8, apply.confirm_copy(confirm);
-        ReportBackup(report) => System, &[Role::Backup, Role::Restore], 8, apply.report_backup(report);
-        TrimArchive => All, NOBODY, 8, apply.trim_archive();
+        Grant(grant) => All, OPERATORS, Backups, apply.grant(grant);
+        RevokeGrant(domain) => All, OPERATORS, Backups, apply.revoke_grant(*domain);
+        BindGrant(bind) => System, BACKUPS, Backups, apply.bind_grant(bind);
+        FollowArchive(domain) => All, BACKUPS, Backups, apply.follow_archive(*domain);
+        MarkArchive(domain) => All, BACKUPS, Backups, apply.mark_archive(*domain);
+        ConfirmCopy(confirm) => All, BACKUPS, Backups, apply.confirm_copy(confirm);
+        ReportBackup(report) => System, &[Role::Backup, Role::Restore], Backups, apply.report_backup(report);
+        TrimArchive => All, NOBODY, Backups, apply.trim_archive();
     }
     Import(ImportCommand) {
-        Import(import) => Shards, &[Role::Restore], 8, apply.import(import);
-        ImportPart(import) => Shards, &[Role::Restore], 8, apply.import_part(request, import);
-        ReplaceLost(repack) => Shards, &[Role::Restore], 8, apply.replace_lost(repack);
-        ImportTombstones(import) => Shards, &[Role::Restore], 8, apply.import_tombstones(import);
-        BeginRestore(row) => System, &[Role::Restore], 8, apply.begin_restore(row);
-        EndRestore(id) => System, &[Role::Admin, Role::Restore], 8, apply.end_restore(*id);
+        Import(import) => Shards, &[Role::Restore], Backups, apply.import(import);
+        ImportPart(import) => Shards, &[Role::Restore], Backups, apply.import_part(request, import);
+        ReplaceLost(repack) => Shards, &[Role::Restore], Backups, apply.replace_lost(repack);
+        ImportTombstones(import) => Shards, &[Role::Restore], Backups, apply.import_tombstones(import);
+        BeginRestore(row) => System, &[Role::Restore], Backups, apply.begin_restore(row);
+        EndRestore(id) => System, &[Role::Admin, Role::Restore], Backups, apply.end_restore(*id);
     }
     Job(JobCommand) {
-        FillIn(filled) => Shards, GATEWAYS, 1, apply.fill_in(filled);
-        IssueTicket(scope) => System, GATEWAYS, 4, apply.issue_ticket(scope);
-        OweDamaged(damaged) => Shards, GATEWAYS, 4, apply.owe_damaged(damaged);
-        RecordDamage(found) => Shards, GATEWAYS, 11, apply.record_damage(found);
-        FinishDeletes(finish) => Shards, GATEWAYS, 1, apply.finish_deletes(finish);
-        ParkDeletes(park) => Shards, GATEWAYS, 4, apply.park_deletes(park);
-        AdvanceSafePoint(periods) => Shards, NOBODY, 4, apply.advance_safe_point(periods);
-        HoldRead(hold) => Shards, GATEWAYS, 4, apply.hold_read(hold);
-        ReleaseRead(hold) => Shards, GATEWAYS, 4, apply.release_read(hold);
-        Expire(expire) => Shards, GATEWAYS, 6, apply.expire(request, expire);
-        FillClone(bucket) => Shards, GATEWAYS, 8, apply.fill_clone(*bucket);
-        RecoverKeys(recover) => Shards, if recover.began.is_some() { GATEWAYS } else { OPERATORS }, 8, apply.recover_keys(request, recover);
-        TakeApart => Shards, NOBODY, 2, apply.take_apart();
-        Repack(repack) => Shards, GATEWAYS, 4, apply.repack(repack);
-        LearnMoves(moves) => Shards, NOBODY, 3, apply.learn_moves(moves);
-        LearnQuotas(learn) => Shards, NOBODY, 5, apply.learn_quotas(learn);
-        OweMoved => Shards, NOBODY, 3, apply.owe_moved();
-        SettleMoves(moves) => Shards, GATEWAYS, 3, Ok(apply.settle_moves(*moves));
-        Condemn(condemn) => Shards, GATEWAYS, 3, apply.condemn(condemn);
+        FillIn(filled) => Shards, GATEWAYS, Base, apply.fill_in(filled);
+        IssueToken(scope) => System, GATEWAYS, RepairTokens, apply.issue_token(scope);
+        MarkMissing(damaged) => Shards, GATEWAYS, RepairQueue, apply.mark_missing(damaged);
+        RecordDamage(found) => Shards, GATEWAYS, DamageRecords, apply.record_damage(found);
+        FinishDeletes(finish) => Shards, GATEWAYS, Base, apply.finish_deletes(finish);
+        ParkDeletes(park) => Shards, GATEWAYS, ParkedDeletes, apply.park_deletes(park);
+        AdvanceSafePoint(periods) => Shards, NOBODY, SafePoint, apply.advance_safe_point(periods);
+        HoldRead(hold) => Shards, GATEWAYS, SafePoint, apply.hold_read(hold);
+        ReleaseRead(hold) => Shards, GATEWAYS, SafePoint, apply.release_read(hold);
+        Expire(expire) => Shards, GATEWAYS, DailyJobs, apply.expire(request, expire);
+        FillClone(bucket) => Shards, GATEWAYS, Snapshots, apply.fill_clone(*bucket);
+        RecoverKeys(recover) => Shards, if recover.began.is_some() { GATEWAYS } else { OPERATORS }, Snapshots, apply.recover_keys(request, recover);
+        TakeApart => Shards, NOBODY, StrictRules, apply.take_apart();
+        Repack(repack) => Shards, GATEWAYS, LayoutPlans, apply.repack(repack);
+        LearnMoves(moves) => Shards, NOBODY, SlotMoves, apply.learn_moves(moves);
+        LearnQuotas(learn) => Shards, NOBODY, Quotas, apply.learn_quotas(learn);
+        ScanMoved => Shards, NOBODY, SlotMoves, apply.scan_moved();
+        SettleMoves(moves) => Shards, GATEWAYS, SlotMoves, Ok(apply.settle_moves(*moves));
+        Condemn(condemn) => Shards, GATEWAYS, Jobs, apply.condemn(condemn);
         // A census takes back what it finds needed after all. Keeping garbage harms nobody.
-        Restore(restore) => Shards, GATEWAYS_AND_OPERATORS, 3, apply.restore(restore);
-        ChangeQueue(order) => Shards, queue_callers(&order.change), 6, apply.change_queue(request, order);
-        ChangeCopies(order) => Shards, if matches!(order.change, CopyChange::Retry(_) | CopyChange::GiveUp(_)) { OPERATORS } else { GATEWAYS }, 8, apply.change_copies(order);
-        QueueCopies(order) => Shards, GATEWAYS, 8, apply.queue_copies(order);
-        CreateJob(create) => System, creators(create), job_level(create.kind), apply.create_job(create);
-        LeaseJob(take) => System, GATEWAYS, 3, apply.lease_job(take);
-        ReportJob(report) => System, GATEWAYS, 3, apply.report_job(report);
-        ReportUpgrade(report) => System, OPERATORS, 10, apply.report_upgrade(report);
-        ControlJob(control) => System, OPERATORS, 3, apply.control_job(control);
-        Reseal(reseal) => Shards, GATEWAYS, 7, apply.reseal(reseal);
+        Restore(restore) => Shards, GATEWAYS_AND_OPERATORS, Jobs, apply.restore(restore);
+        ChangeQueue(command) => Shards, queue_callers(&command.change), Events, apply.change_queue(request, command);
+        ChangeCopies(command) => Shards, if matches!(command.change, CopyChange::Retry(_) | CopyChange::GiveUp(_)) { OPERATORS } else { GATEWAYS }, Replication, apply.change_copies(command);
+        QueueCopies(command) => Shards, GATEWAYS, Replication, apply.queue_copies(command);
+        CreateJob(create) => System, creators(create), job_feature(create.kind), apply.create_job(create);
+        LeaseJob(take) => System, GATEWAYS, Jobs, apply.lease_job(take);
+        ReportJob(report) => System, GATEWAYS, Jobs, apply.report_job(report);
+        ReportUpgrade(report) => System, OPERATORS, ManagedUpgrades, apply.report_upgrade(report);
+        ControlJob(control) => System, OPERATORS, Jobs, apply.control_job(control);
+        Reseal(reseal) => Shards, GATEWAYS, Encryption, apply.reseal(reseal);
     }
     Key(KeyCommand) {
-        AddKek(add) => System, NOBODY, 7, apply.add_kek(add);
-        RaiseKekFloor(floor) => Shards, METADATA, 7, apply.raise_kek_floor(floor);
-        Rewrap(rewrap) => Shards, METADATA, 7, apply.rewrap(rewrap);
-        ReportRekey(report) => System, NOBODY, 7, apply.report_rekey(report);
-        TickKeys(tick) => System, NOBODY, 7, apply.tick_keys(tick);
+        AddKek(add) => System, NOBODY, Encryption, apply.add_kek(add);
+        RaiseMinKekVersion(minimum) => Shards, METADATA, Encryption, apply.raise_min_kek_version(minimum);
+        Rewrap(rewrap) => Shards, METADATA, Encryption, apply.rewrap(rewrap);
+        ReportRekey(report) => System, NOBODY, Encryption, apply.report_rekey(report);
+        TickKeys(tick) => System, NOBODY, Encryption, apply.tick_keys(tick);
         // The operator who has wrapped the secrets anew knows that the old versions are not needed.
-        RetireKeks(old) => System, NOBODY, 7, apply.retire_keks(old);
-        CondemnKeks(old) => System, NOBODY, 7, apply.condemn_keks(old);
-        ForgetKeks(old) => System, NOBODY, 7, apply.forget_keks(old);
-        PlaceVeto(veto) => System, OPERATORS_AND_BACKUPS, 7, apply.place_veto(veto);
-        LiftVeto(lift) => System, OPERATORS_AND_BACKUPS, 7, apply.lift_veto(lift);
-        OrderShred(order) => System, OPERATORS, 7, apply.order_shred(order);
-        CancelShred(cancel) => System, OPERATORS, 7, apply.cancel_shred(cancel);
-        StepShred(step) => System, NOBODY, 7, apply.step_shred(step);
-        SetGate(set) => Shards, METADATA, 7, apply.set_gate(set);
+        RetireKeks(old) => System, NOBODY, Encryption, apply.retire_keks(old);
+        CondemnKeks(old) => System, NOBODY, Encryption, apply.condemn_keks(old);
+        ForgetKeks(old) => System, NOBODY, Encryption, apply.forget_keks(old);
+        PlaceVeto(veto) => System, OPERATORS_AND_BACKUPS, Encryption, apply.place_veto(veto);
+        LiftVeto(lift) => System, OPERATORS_AND_BACKUPS, Encryption, apply.lift_veto(lift);
+        StartShred(command) => System, OPERATORS, Encryption, apply.start_shred(command);
+        CancelShred(cancel) => System, OPERATORS, Encryption, apply.cancel_shred(cancel);
+        StepShred(step) => System, NOBODY, Encryption, apply.step_shred(step);
+        SetGate(set) => Shards, METADATA, Encryption, apply.set_gate(set);
     }
 }
 
 /// Returns who may change a mark of damage. A failing disk is emptied, so only its own node may call it that.
-fn markers(order: &MarkDisk) -> &'static [Role] {
-    match (order.node, order.mark) {
-        (Some(_), _) if order.is_set => STORAGE,
+fn markers(command: &MarkDisk) -> &'static [Role] {
+    match (command.node, command.mark) {
+        (Some(_), _) if command.is_set => STORAGE,
         (None, DiskMark::Damaged | DiskMark::Incomplete) => GATEWAYS,
         _ => NOBODY,
     }
@@ -293,89 +294,99 @@ fn carriers(rules: &BucketRules) -> &'static [Role] {
     if rules.origin.is_some() || is_replicated(rules) { GATEWAYS_AND_OPERATORS } else { GATEWAYS }
 }
 
-fn rules_level(rules: &BucketRules) -> u32 {
+fn rules_feature(rules: &BucketRules) -> Feature {
     match &rules.replication {
-        _ if rules.senders.is_some() => 11,
-        Some(replication) if replication.is_checked => 11,
-        _ if rules.origin.is_some() || is_replicated(rules) => 8,
-        _ => 6,
+        _ if rules.senders.is_some() => Feature::NamedSenders,
+        Some(replication) if replication.is_checked => Feature::NamedSenders,
+        _ if rules.origin.is_some() => Feature::Snapshots,
+        _ if is_replicated(rules) => Feature::Replication,
+        _ => Feature::Versions,
     }
 }
 
-fn replica_level(replica: &Replica) -> u32 {
-    if replica.announces { 11 } else { 8 }
+fn replica_feature(replica: &Replica) -> Feature {
+    if replica.announces { Feature::NamedSenders } else { Feature::Replication }
 }
 
-fn bucket_level(create: &CreateBucket) -> u32 {
+fn bucket_feature(create: &CreateBucket) -> Feature {
     match (&create.access, create.numbered) {
-        _ if !create.changes.is_empty() => create.changes.iter().map(change_level).fold(6, u32::max),
-        (Some(_), _) => 5,
-        (None, true) => 2,
-        (None, false) => 1,
+        _ if !create.changes.is_empty() => {
+            create.changes.iter().map(change_feature).fold(Feature::Versions, Feature::max)
+        }
+        (Some(_), _) => Feature::Iam,
+        (None, true) => Feature::NumberedBucketChanges,
+        (None, false) => Feature::Base,
     }
 }
 
-fn configure_level(configure: &ConfigureBucket) -> u32 {
-    if configure.revision.is_some() { 11 } else { change_level(&configure.change) }
+fn configure_feature(configure: &ConfigureBucket) -> Feature {
+    if configure.revision.is_some() { Feature::BucketRevisions } else { change_feature(&configure.change) }
 }
 
-fn change_level(change: &BucketChange) -> u32 {
+fn change_feature(change: &BucketChange) -> Feature {
     match change {
-        BucketChange::Origin(_) => 8,
+        BucketChange::Origin(_) => Feature::Snapshots,
         BucketChange::PutDocument(BucketDocument { name, .. }) | BucketChange::DeleteDocument(name)
             if name.kind == DocumentKind::Encryption =>
         {
-            7
+            Feature::Encryption
         }
-        BucketChange::Replication(ReplicationChange::Accept(_)) => 11,
-        BucketChange::Replication(ReplicationChange::Configure(replication)) if replication.is_checked => 11,
-        BucketChange::Replication(_) => 8,
-        _ => 6,
+        BucketChange::Replication(ReplicationChange::Accept(_)) => Feature::NamedSenders,
+        BucketChange::Replication(ReplicationChange::Configure(replication)) if replication.is_checked => {
+            Feature::NamedSenders
+        }
+        BucketChange::Replication(_) => Feature::Replication,
+        _ => Feature::Versions,
     }
 }
 
-fn job_level(kind: JobKind) -> u32 {
+fn job_feature(kind: JobKind) -> Feature {
     match kind {
-        JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => 7,
-        JobKind::Resync | JobKind::Clone | JobKind::Recover => 8,
-        JobKind::Upgrade => 10,
-        _ if kind.is_daily() => 6,
-        _ => 3,
+        JobKind::Encrypt | JobKind::Rekey | JobKind::Shred => Feature::Encryption,
+        JobKind::Resync => Feature::Replication,
+        JobKind::Clone | JobKind::Recover => Feature::Snapshots,
+        JobKind::Upgrade => Feature::ManagedUpgrades,
+        _ if kind.is_daily() => Feature::DailyJobs,
+        _ => Feature::Jobs,
     }
 }
 
-/// Returns the level of a command with this part, which is `plain` unless it is sealed or compressed.
-fn part_level(part: &PartRow, plain: u32) -> u32 {
-    if part.envelope.is_none() && part.compression.is_none() && part.body.is_sealed_with(None) { plain } else { 7 }
+/// Returns the feature that a command with this part needs, which is `plain` unless it is sealed or compressed.
+fn part_feature(part: &PartRow, plain: Feature) -> Feature {
+    if part.envelope.is_none() && part.compression.is_none() && part.body.is_sealed_with(None) {
+        plain
+    } else {
+        Feature::Encryption
+    }
 }
 
-fn transaction_level(transaction: &Transaction) -> u32 {
+fn transaction_feature(transaction: &Transaction) -> Feature {
     let is_coded =
         |step: &Step| matches!(step, Step::Copy(copy) if copy.envelope.is_some() || copy.compression.is_some());
-    if transaction.steps.iter().any(is_coded) { 7 } else { 6 }
+    if transaction.steps.iter().any(is_coded) { Feature::Encryption } else { Feature::Versions }
 }
 
-fn put_level(put: &PutObject) -> u32 {
+fn put_feature(put: &PutObject) -> Feature {
     if let Some(replica) = &put.replica {
-        return replica_level(replica);
+        return replica_feature(replica);
     }
     match put.acl {
-        _ if put.body.envelope.is_some() || put.body.compression.is_some() => 7,
-        _ if put.version.is_some() || !put.tags.is_empty() || put.lock.is_some() => 6,
-        Some(_) => 5,
-        None => 1,
+        _ if put.body.envelope.is_some() || put.body.compression.is_some() => Feature::Encryption,
+        _ if put.version.is_some() || !put.tags.is_empty() || put.lock.is_some() => Feature::Versions,
+        Some(_) => Feature::Iam,
+        None => Feature::Base,
     }
 }
 
-fn upload_level(create: &CreateUpload) -> u32 {
+fn upload_feature(create: &CreateUpload) -> Feature {
     if let Some(replica) = &create.replica {
-        return replica_level(replica);
+        return replica_feature(replica);
     }
     match (&create.acl, &create.initiator) {
-        _ if create.envelope.is_some() => 7,
-        _ if !create.tags.is_empty() || create.lock.is_some() => 6,
-        (None, None) => 1,
-        _ => 5,
+        _ if create.envelope.is_some() => Feature::Encryption,
+        _ if !create.tags.is_empty() || create.lock.is_some() => Feature::Versions,
+        (None, None) => Feature::Base,
+        _ => Feature::Iam,
     }
 }
 
@@ -384,7 +395,7 @@ fn moves_slots(change: &ChangePlacement) -> bool {
 }
 
 /// Returns whether a command adds rows on behalf of a client: what is refused where voters have little room. Deletes,
-/// background work and what operators order to help pass.
+/// background work and what operators request to help pass.
 pub fn grows(command: &Command) -> bool {
     match command {
         Command::Object(ObjectCommand::Transact(transaction)) => {
@@ -422,7 +433,7 @@ pub(crate) const fn speaks_of(command: &Command) -> Option<NodeId> {
         Command::Job(JobCommand::HoldRead(hold) | JobCommand::ReleaseRead(hold)) => return Some(hold.node),
         Command::Cluster(command) => command,
         Command::Archive(command) => return command.sender(),
-        Command::Job(JobCommand::IssueTicket(scope)) => return Some(scope.gateway),
+        Command::Job(JobCommand::IssueToken(scope)) => return Some(scope.gateway),
         Command::Job(JobCommand::ChangeCopies(ChangeCopies { change: CopyChange::Lease(node), .. })) => {
             return Some(*node);
         }

@@ -56,7 +56,7 @@ impl<V: View> Apply<'_, V> {
         }
         decided!(self.check_gate(&mutation.command));
         decided!(self.check_standing(&mutation.command));
-        decided!(self.check_kek_floor(&mutation.command));
+        decided!(self.check_min_kek_version(&mutation.command));
         let outcome = self.execute(mutation.request, &mutation.command)?;
         self.write_raised(mutation.request, mutation.actor.as_ref(), &outcome)?;
         Ok(outcome)

@@ -10,7 +10,7 @@ use crate::repair::tokens;
 use crate::store::row_keys;
 use crate::store::row_keys::registry;
 use crate::store::rows::{
-    self, BucketName, BucketsByAccount, MapHeader, NodeRow, OpenBucketRow, OwedFragments, ShardRow,
+    self, BucketName, BucketsByAccount, MapHeader, MissingFragments, NodeRow, OpenBucketRow, ShardRow,
 };
 use crate::store::{Cursor, Family, KeyRange, View};
 use crate::{StateError, census, iam, jobs};
@@ -92,7 +92,7 @@ fn of_system(query: &Query) -> bool {
         | Query::Plans(_)
         | Query::JoinToken(_)
         | Query::JoinTokens
-        | Query::Ticket(_)
+        | Query::Token(_)
         | Query::Certificates
         | Query::Jobs(_)
         | Query::Disk(_) => true,
@@ -176,7 +176,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Archive(query) => crate::backup::archive::page(view, query).map(Reply::Archive),
         Query::FillIns(query) => fill_ins(view, query, |_| true),
         Query::Repairs(query) => tokens::page(view, query).map(Reply::Repairs),
-        Query::Ticket(worker) => one(view, &row_keys::ticket(*worker), RefusalKind::NoSuchJob, Reply::Ticket),
+        Query::Token(worker) => one(view, &row_keys::token(*worker), RefusalKind::NoSuchJob, Reply::Token),
         Query::Exposed(query) => exposed(view, query),
         Query::Stripes(query) => census::stripes(view, query).map(Reply::Stripes),
         Query::DamagedStripes(after) => crate::repair::damage::page(view, after.as_ref()).map(Reply::Stripes),
@@ -337,7 +337,7 @@ fn exposed<V: View>(view: &V, query: &DueQuery) -> Answered {
 fn fill_ins<V: View>(view: &V, query: &DueQuery, is_wanted: fn(&StripeRef) -> bool) -> Answered {
     let mut page = FillInPage { rows: Vec::new(), more: false };
     page.more = each_row(view, Family::FillIns, &after(&query.after), query.limit, |place, row| {
-        let row: OwedFragments = rows::decode(Family::FillIns, row)?;
+        let row: MissingFragments = rows::decode(Family::FillIns, row)?;
         if row.at >= query.before || !is_wanted(&row.stripe) {
             return Ok(Taken::Nothing);
         }

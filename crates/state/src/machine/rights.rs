@@ -33,7 +33,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Stripes(_) | Query::FillIns(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Buckets(_) | Query::Jobs(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::ShardStat => &[Role::Gateway, Role::Meta, Role::Admin, Role::Backup],
-        Query::Ticket(_) => &[Role::Storage],
+        Query::Token(_) => &[Role::Storage],
         Query::Bucket(_) | Query::Derivation(_) | Query::Documents(_) => &[Role::Gateway, Role::Admin],
         Query::State(_) => &[Role::Admin],
         Query::AccessKeys | Query::Voters | Query::JoinTokens | Query::Certificates => &[Role::Admin],
@@ -107,7 +107,7 @@ mod tests {
     use plinth_protocol::cluster::map::{DiskRecord, State};
     use plinth_protocol::meta::{
         AccessKeyRow, ClusterCommand, Command, Condemn, ControlJob, CreateJob, GroupQuery, IamCommand, JOB_ID_FIRST,
-        JOB_IDLE_MS_MIN, JobCommand, JobKind, JobOrder, JoinTokenRow, LeaseJob, Mutation, NodeAddress, Restore,
+        JOB_IDLE_MS_MIN, JobCommand, JobKind, JobRequest, JoinTokenRow, LeaseJob, Mutation, NodeAddress, Restore,
         SetNodeState,
     };
     use plinth_protocol::{DiskId, GROUP_SYSTEM, HybridTime, Incarnation, JobId, RequestId, WriterId};
@@ -293,7 +293,7 @@ mod tests {
         };
         assert!(!is_denied(&take(5), Role::Gateway));
         assert!(is_denied(&take(6), Role::Gateway), "for another node");
-        let pause = ControlJob { job: JobId(1), order: JobOrder::Pause, by: "mai".into(), reason: "a test".into() };
+        let pause = ControlJob { job: JobId(1), request: JobRequest::Pause, by: "mai".into(), reason: "a test".into() };
         let pause = mutation(Command::Job(JobCommand::ControlJob(pause)));
         assert!(!is_denied(&pause, Role::Admin));
         for role in [Role::Gateway, Role::Meta, Role::Storage, Role::Joining] {

@@ -48,18 +48,18 @@ pub const ENTRY_ROWS_MAX: usize = 15_000;
 /// Returns about how many rows applying a command reads and writes, beyond what it displaces: that is bounded in apply,
 /// where it is known.
 pub fn row_operations(command: &Command) -> usize {
-    let owed = |body: &Body| match body {
+    let lacking = |body: &Body| match body {
         Body::Stripes(stripes) => stripes.iter().filter(|stripe| stripe.missing.is_some()).count(),
         _ => 0,
     };
     const EACH: usize = 10;
     const UNLISTED_PARTS_USUAL: usize = 1_000;
     match command {
-        Command::Object(ObjectCommand::PutObject(put)) => EACH + owed(&put.body.body),
-        Command::Object(ObjectCommand::PutPart(put)) => EACH + 2 * owed(&put.part.body),
-        Command::Import(ImportCommand::ImportPart(import)) => EACH + 2 * owed(&import.part.body),
+        Command::Object(ObjectCommand::PutObject(put)) => EACH + lacking(&put.body.body),
+        Command::Object(ObjectCommand::PutPart(put)) => EACH + 2 * lacking(&put.part.body),
+        Command::Import(ImportCommand::ImportPart(import)) => EACH + 2 * lacking(&import.part.body),
         Command::Import(ImportCommand::Import(import)) => {
-            let rows = |body: &Body| if let Body::Parts(spans) = body { spans.len() } else { owed(body) };
+            let rows = |body: &Body| if let Body::Parts(spans) = body { spans.len() } else { lacking(body) };
             import.versions.iter().map(|it| 2 * EACH + it.body.as_ref().map_or(0, |body| rows(&body.body))).sum()
         }
         Command::Import(ImportCommand::ImportTombstones(import)) => EACH + 3 * import.tombstones.len(),
@@ -72,7 +72,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Object(ObjectCommand::AppendObject(append)) => {
             2 * EACH
                 + usize::from(append.number)
-                + append.head.iter().chain([&append.part]).map(|part| owed(&part.body)).sum::<usize>()
+                + append.head.iter().chain([&append.part]).map(|part| lacking(&part.body)).sum::<usize>()
         }
         Command::Object(ObjectCommand::Transact(transaction)) => match &transaction.steps[..] {
             [Step::Rename(_) | Step::Delete(_)] => 2 * EACH,
@@ -92,11 +92,11 @@ pub fn row_operations(command: &Command) -> usize {
             CopyChange::Report(report) => EACH + EACH * report.results.len(),
             _ => EACH + EACH * COPIES_MAX,
         },
-        Command::Job(JobCommand::QueueCopies(order)) => EACH + 4 * EACH * order.versions.len(),
+        Command::Job(JobCommand::QueueCopies(asked)) => EACH + 4 * EACH * asked.versions.len(),
         Command::Job(JobCommand::Condemn(condemn)) => EACH + 5 * condemn.orphans.len(),
-        Command::Job(JobCommand::IssueTicket(scope)) => EACH + WIDTH_MAX * scope.stripes.len(),
+        Command::Job(JobCommand::IssueToken(scope)) => EACH + WIDTH_MAX * scope.stripes.len(),
         Command::Job(JobCommand::Restore(restore)) => EACH + 3 * restore.stripes.len(),
-        Command::Job(JobCommand::TakeApart | JobCommand::OweMoved | JobCommand::SettleMoves(_)) => {
+        Command::Job(JobCommand::TakeApart | JobCommand::ScanMoved | JobCommand::SettleMoves(_)) => {
             EACH + TAKE_APART_ROWS_MAX
         }
         Command::Cluster(ClusterCommand::SettleRebuilt(groups)) => EACH + 6 * groups.len(),
@@ -107,7 +107,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Iam(IamCommand::ReportKeys(report)) => EACH + EACH * report.uses.len(),
         Command::Job(JobCommand::LearnQuotas(learn)) => EACH + 4 * (learn.counted.len() + learn.released.len()),
         Command::Key(KeyCommand::Rewrap(rewrap)) => EACH + 2 * rewrap.rows.len(),
-        Command::Key(KeyCommand::OrderShred(_) | KeyCommand::CancelShred(_) | KeyCommand::StepShred(_)) => {
+        Command::Key(KeyCommand::StartShred(_) | KeyCommand::CancelShred(_) | KeyCommand::StepShred(_)) => {
             EACH + 6 * SHRED_BUCKETS_MAX
         }
         _ => EACH,
@@ -157,22 +157,22 @@ fn check_command(command: &Command) -> Checked {
             check_that(row.operator.as_ref().is_none_or(|name| name.len() <= OPERATOR_NAME_BYTES_MAX), "operator")
         }
         Command::Cluster(ClusterCommand::DecideState(set)) => check_reason(&set.reason),
-        Command::Cluster(ClusterCommand::Cordon(order)) => order.reason.as_deref().map_or(Ok(()), check_reason),
-        Command::Cluster(ClusterCommand::Restrict(order)) => {
-            check_that((1..=RESTRICTION_MS_MAX).contains(&order.lasts_ms), "lasts_ms")?;
-            order.cordon.as_deref().map_or(Ok(()), check_reason)
+        Command::Cluster(ClusterCommand::Cordon(asked)) => asked.reason.as_deref().map_or(Ok(()), check_reason),
+        Command::Cluster(ClusterCommand::Restrict(asked)) => {
+            check_that((1..=RESTRICTION_MS_MAX).contains(&asked.lasts_ms), "lasts_ms")?;
+            asked.cordon.as_deref().map_or(Ok(()), check_reason)
         }
         Command::Cluster(ClusterCommand::EndRestrictions(_)) => Ok(()),
         Command::Cluster(ClusterCommand::HintDisk(_) | ClusterCommand::EndEjection(_)) => Ok(()),
-        Command::Cluster(ClusterCommand::MarkDisk(order)) => {
-            check_that(order.mark >= plinth_protocol::cluster::map::DiskMark::Damaged, "mark")
-                .and(check_reason(&order.reason))
+        Command::Cluster(ClusterCommand::MarkDisk(asked)) => {
+            check_that(asked.mark >= plinth_protocol::cluster::map::DiskMark::Damaged, "mark")
+                .and(check_reason(&asked.reason))
         }
         Command::Cluster(ClusterCommand::RegisterDisk(disk)) => check_disk(disk),
         Command::Cluster(ClusterCommand::SetDiskState(set)) => check_report(set),
         Command::Cluster(ClusterCommand::SetLeaving(set)) => check_that(set.disks.len() <= LEAVING_DISKS_MAX, "disks"),
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => check_placement(change),
-        Command::Cluster(ClusterCommand::CreatePlan(plan)) => plan.order.check(),
+        Command::Cluster(ClusterCommand::CreatePlan(plan)) => plan.request.check(),
         Command::Cluster(ClusterCommand::CommitPlan(commit)) => {
             commit.check().and(commit.steps.placement.iter().try_for_each(check_placement))
         }
@@ -203,9 +203,9 @@ fn check_keks(command: &KeyCommand) -> Checked {
         KeyCommand::Rewrap(rewrap) => check_that(rewrap.rows.len() <= ENVELOPES_MAX, "rows"),
         KeyCommand::ReportRekey(report) => check_that(report.cursor.len() <= JOB_CURSOR_BYTES_MAX, "cursor"),
         KeyCommand::PlaceVeto(veto) => veto.check(),
-        KeyCommand::OrderShred(order) => order.check(),
+        KeyCommand::StartShred(asked) => asked.check(),
         KeyCommand::CancelShred(cancel) => cancel.check(),
-        KeyCommand::RaiseKekFloor(_)
+        KeyCommand::RaiseMinKekVersion(_)
         | KeyCommand::TickKeys(_)
         | KeyCommand::RetireKeks(_)
         | KeyCommand::CondemnKeks(_)
@@ -388,11 +388,11 @@ fn check_acl(acl: Option<&Acl>) -> Checked {
 fn check_job(command: &JobCommand) -> Checked {
     match command {
         JobCommand::FillIn(filled) => check_filled(filled),
-        JobCommand::ChangeQueue(order) => order.check(),
-        JobCommand::ChangeCopies(order) => order.check(),
-        JobCommand::QueueCopies(order) => {
-            check_that(order.versions.len() <= COPIES_MAX, "versions")?;
-            order.versions.iter().try_for_each(|(key, _)| check_key(key))
+        JobCommand::ChangeQueue(asked) => asked.check(),
+        JobCommand::ChangeCopies(asked) => asked.check(),
+        JobCommand::QueueCopies(asked) => {
+            check_that(asked.versions.len() <= COPIES_MAX, "versions")?;
+            asked.versions.iter().try_for_each(|(key, _)| check_key(key))
         }
         JobCommand::FinishDeletes(finish) => check_deletes(&finish.rows),
         JobCommand::ParkDeletes(park) => check_deletes(&park.rows),
@@ -420,8 +420,8 @@ fn check_job(command: &JobCommand) -> Checked {
             .chain(Some(&recover.prefix).filter(|it| !it.is_empty()))
             .try_for_each(|key| check_key(key)),
         JobCommand::CreateJob(create) => create.check(),
-        JobCommand::IssueTicket(scope) => scope.check(),
-        JobCommand::OweDamaged(damaged) => check_owner(&damaged.owner).and(damaged.stripe.check()),
+        JobCommand::IssueToken(scope) => scope.check(),
+        JobCommand::MarkMissing(damaged) => check_owner(&damaged.owner).and(damaged.stripe.check()),
         JobCommand::RecordDamage(found) => {
             check_owner(&found.owner).and(found.stripe.check())?;
             let is_stored = |index| found.stripe.indexes().any(|stored| stored == index);
@@ -436,7 +436,7 @@ fn check_job(command: &JobCommand) -> Checked {
         JobCommand::LeaseJob(take) => take.check(),
         JobCommand::ReportJob(report) | JobCommand::ReportUpgrade(report) => report.check(),
         JobCommand::ControlJob(control) => control.check(),
-        JobCommand::TakeApart | JobCommand::OweMoved | JobCommand::SettleMoves(_) => Ok(()),
+        JobCommand::TakeApart | JobCommand::ScanMoved | JobCommand::SettleMoves(_) => Ok(()),
     }
 }
 

@@ -123,7 +123,7 @@ impl<V: View> Apply<'_, V> {
             return self.refuse_body(holder, &put.body.body, refusal);
         }
         self.publish(bucket, key, succession, &row, body)?;
-        self.owe_fragments(holder, &body.body);
+        self.queue_missing(holder, &body.body);
         Ok(Outcome::Object(row))
     }
 

@@ -159,7 +159,7 @@ impl<V: View> Apply<'_, V> {
         let mut row = PartRow { modified: self.now, request, ..put.part.clone() };
         row.body = moved.unwrap_or(row.body);
         self.put(Family::Parts, key, &row);
-        self.owe_fragments(holder, &row.body);
+        self.queue_missing(holder, &row.body);
         Ok(Outcome::Part(row))
     }
 

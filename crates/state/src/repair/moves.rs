@@ -3,12 +3,12 @@
 //!
 //! When the system group declares a disk lost or drains it, the disk's slots go to other, empty disks, and their
 //! placement groups get a new generation. In each stripe of an earlier generation, the fragment of a moved slot is
-//! *missing* (`owed`) if its disk was lost. It is *away* if its disk is being drained, and can still be read there.
+//! *missing* if its disk was lost. It is *away* if its disk is being drained, and can still be read there.
 //!
 //! A shard learns of moves by `LearnMoves`. From then on it marks such fragments whenever a stripe's row is written, so
-//! that a gateway with an old map does no harm. `OweMoved` scans the older rows, a bounded number at a time. Background
-//! work then writes the marked fragments to their new disks, as after a hedged write, and the shard's counters show how
-//! much is left.
+//! that a gateway with an old map does no harm. `ScanMoved` scans the older rows, a bounded number at a time.
+//! Background work then writes the marked fragments to their new disks, as after a hedged write, and the shard's
+//! counters show how much is left.
 //!
 //! A stripe that would miss more fragments than its code tolerates is lost. Its row stays unchanged, and is counted.
 
@@ -18,20 +18,20 @@ use crate::machine::apply::{Apply, Decided, count_down, count_up, refusal, refus
 use crate::object::stripe_holder::{Holder, owner};
 use crate::object::version_lookup;
 use crate::store::row_keys;
-use crate::store::rows::{self, Kept, MoveSearch, MovedSlots, OwedFragments};
+use crate::store::rows::{self, Kept, MissingFragments, MoveSearch, MovedSlots};
 use crate::store::{Family, KeyRange, View};
 use bytes::Bytes;
 use plinth_protocol::cluster::map::{FragmentPlace, MovedSlot, fragments_moved, place_fragment};
 use plinth_protocol::meta::{Outcome, RefusalKind, SlotMoves};
 use plinth_protocol::object::{Body, ObjectBody, PartRow};
-use plinth_protocol::repair::OweDamaged;
+use plinth_protocol::repair::MarkMissing;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{HybridTime, PgId, StripeId};
 use std::collections::BTreeMap;
 
-/// Rows that one `OweMoved` looks at; few in unit tests, so that a search takes several.
+/// Rows that one `ScanMoved` looks at; few in unit tests, so that a search takes several.
 const SEARCH_ROWS_MAX: usize = if cfg!(test) { 3 } else { 2_000 };
-/// Bytes of rows that one `OweMoved` reads, but for the last row.
+/// Bytes of rows that one `ScanMoved` reads, but for the last row.
 const SEARCH_BYTES_MAX: usize = 2 << 20;
 
 /// What the moves mean for a stripe.
@@ -73,10 +73,10 @@ fn judge(stripe: &StripeRef, slots: &[MovedSlot]) -> Since {
     }
 }
 
-/// Whether a stripe owes as many fragments as its code bears: with one more it is lost.
+/// Whether a stripe lacks as many fragments as its code bears: with one more it is lost.
 pub(crate) fn is_exposed(stripe: &StripeRef) -> bool {
-    let owed = stripe.missing.unwrap_or(0).count_ones();
-    owed > 0 && owed >= u32::from(stripe.code.m)
+    let lacking = stripe.missing.unwrap_or(0).count_ones();
+    lacking > 0 && lacking >= u32::from(stripe.code.m)
 }
 
 /// Whether a stripe has fragments on disks that are being emptied.
@@ -114,7 +114,7 @@ impl<V: View> Apply<'_, V> {
         if moves.complete {
             self.shard.record.moves = Some(moves.moves);
             self.shard.record.searches = true;
-            // Deletes that were ordered before know nothing of the moves.
+            // Deletes that were requested before know nothing of the moves.
             self.note_left();
             let search = MoveSearch { parts: false, after: None, lost: 0 };
             self.put(Family::State, row_keys::MOVE_SEARCH.to_vec(), &search);
@@ -141,7 +141,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Confirms that nothing is left to write since these moves. The earlier disks of slots may be taken away then: what is
-    /// committed late by a map from before the moves is owed from now on, or refused.
+    /// committed late by a map from before the moves is degraded from now on, or refused.
     pub(crate) fn settle_moves(&mut self, moves: u64) -> Outcome {
         let shard = &mut self.shard.record;
         let is_over = shard.moves.unwrap_or(0) == moves
@@ -156,9 +156,9 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Counts one row more that says what a stripe lacks.
-    pub(crate) fn count_owing(&mut self) {
+    pub(crate) fn count_degraded(&mut self) {
         let shard = &mut self.shard.record;
-        count_up(shard.owing.get_or_insert(0), 1);
+        count_up(shard.degraded.get_or_insert(0), 1);
         // The entry that has ended the search can write more such rows, of the same time.
         if shard.searched == Some(self.now) {
             count_up(shard.unsettled.get_or_insert(0), 1);
@@ -166,9 +166,9 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Counts one such row less, which was written at `at`.
-    pub(crate) fn count_owing_done(&mut self, at: HybridTime) {
+    pub(crate) fn count_repaired(&mut self, at: HybridTime) {
         let shard = &mut self.shard.record;
-        count_down(shard.owing.get_or_insert(0), 1);
+        count_down(shard.degraded.get_or_insert(0), 1);
         if shard.searched.is_some_and(|searched| at <= searched) {
             count_down(shard.unsettled.get_or_insert(0), 1);
         }
@@ -232,7 +232,7 @@ impl<V: View> Apply<'_, V> {
         Ok(Ok(changed.map(Body::Stripes)))
     }
 
-    /// Counts a stripe among those that owe fragments, that bear no further loss, and that have fragments away, as its
+    /// Counts a stripe among those that lack fragments, that bear no further loss, and that have fragments away, as its
     /// reference changes.
     pub(crate) fn count_lacks(&mut self, before: Option<&StripeRef>, after: Option<&StripeRef>) {
         let count =
@@ -249,8 +249,8 @@ impl<V: View> Apply<'_, V> {
         }
     }
 
-    /// Looks through some of the rows that were there when slots moved, and records what they owe.
-    pub(crate) fn owe_moved(&mut self) -> Result<Outcome, StateError> {
+    /// Looks through some of the rows that were there when slots moved, and records their missing fragments.
+    pub(crate) fn scan_moved(&mut self) -> Result<Outcome, StateError> {
         let Some(mut search) = self.read::<MoveSearch>(Family::State, row_keys::MOVE_SEARCH)? else {
             return Ok(Outcome::Done);
         };
@@ -267,7 +267,7 @@ impl<V: View> Apply<'_, V> {
             (true, true) => {
                 self.batch.delete(Family::State, row_keys::MOVE_SEARCH.to_vec());
                 let shard = &mut self.shard.record;
-                (shard.searches, shard.searched, shard.unsettled) = (false, Some(self.now), shard.owing);
+                (shard.searches, shard.searched, shard.unsettled) = (false, Some(self.now), shard.degraded);
                 self.shard.record.lost = Some(search.lost).filter(|lost| *lost > 0);
             }
         }
@@ -289,7 +289,7 @@ impl<V: View> Apply<'_, V> {
                 let parsed = row_keys::parse(&place).map_err(rows::unreadable(Family::Objects))?;
                 let body: ObjectBody = rows::decode(Family::Bodies, &row)?;
                 let holder = Holder::of_body(&parsed).map_err(rows::unreadable(Family::Bodies))?;
-                search.lost += self.owe_in(holder, &body.body, &row)?;
+                search.lost += self.queue_missing_in(holder, &body.body, &row)?;
             }
             search.after = Some(Bytes::from(place));
         }
@@ -312,14 +312,14 @@ impl<V: View> Apply<'_, V> {
             let upload = row_keys::parse_upload(id).map_err(rows::unreadable(Family::Parts))?;
             let part: PartRow = rows::decode(Family::Parts, &row)?;
             let holder = Holder::of_part(parsed.bucket, &parsed.key, upload, number);
-            search.lost += self.owe_in(holder, &part.body, &row)?;
+            search.lost += self.queue_missing_in(holder, &part.body, &row)?;
             search.after = Some(Bytes::from(place));
         }
         Ok(is_done)
     }
 
-    /// Records what the stripes of one row owe; returns how many of them are lost.
-    fn owe_in(&mut self, holder: Holder<'_>, body: &Body, row: &[u8]) -> Result<u64, StateError> {
+    /// Records the missing fragments of one row; returns how many of its stripes are lost.
+    fn queue_missing_in(&mut self, holder: Holder<'_>, body: &Body, row: &[u8]) -> Result<u64, StateError> {
         let Body::Stripes(stripes) = body else { return Ok(0) };
         let (mut changes, mut lost, mut offset) = (Vec::new(), 0, 0u64);
         for (ordinal, stripe) in stripes.iter().enumerate() {
@@ -333,15 +333,15 @@ impl<V: View> Apply<'_, V> {
             offset = offset.saturating_add(stripe.object_bytes());
         }
         if !changes.is_empty() {
-            self.owe_changes(holder, row, changes)?;
+            self.record_changes(holder, row, changes)?;
         }
         Ok(lost)
     }
 
-    /// Records a damaged fragment as owed. Does nothing if its slot has moved since it was looked for, or if the stripe
-    /// would owe more than its code bears: readers then still try all that may be there.
-    pub(crate) fn owe_damaged(&mut self, damaged: &OweDamaged) -> Result<Outcome, StateError> {
-        let OweDamaged { owner, stripe: seen, index } = damaged;
+    /// Records a damaged fragment as missing. Does nothing if its slot has moved since it was looked for, or if the
+    /// stripe would lack more than its code bears: readers then still try all that may be there.
+    pub(crate) fn mark_missing(&mut self, damaged: &MarkMissing) -> Result<Outcome, StateError> {
+        let MarkMissing { owner, stripe: seen, index } = damaged;
         let holder = version_lookup::holder_of(self, owner)?;
         let family = if holder.part.is_some() { Family::Parts } else { Family::Bodies };
         let Some(row) = self.get(family, &holder.row())? else { return Ok(Outcome::Changed(0)) };
@@ -365,12 +365,12 @@ impl<V: View> Apply<'_, V> {
             return Ok(Outcome::Changed(0));
         }
         let offset = stripes[..ordinal].iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
-        self.owe_changes(holder, &row, vec![Change { ordinal: ordinal as u32, offset, before, after }])?;
+        self.record_changes(holder, &row, vec![Change { ordinal: ordinal as u32, offset, before, after }])?;
         Ok(Outcome::Changed(1))
     }
 
-    /// Writes the changed stripes into their row, and what they owe beside it.
-    fn owe_changes(&mut self, holder: Holder<'_>, row: &[u8], changes: Vec<Change>) -> Result<(), StateError> {
+    /// Writes the changed stripes into their row, and their missing fragments beside it.
+    fn record_changes(&mut self, holder: Holder<'_>, row: &[u8], changes: Vec<Change>) -> Result<(), StateError> {
         let (family, tag) = match holder.part {
             None => (Family::Bodies, OBJECT_BODY_TAG),
             Some(_) => (Family::Parts, PART_BODY_TAG),
@@ -389,23 +389,23 @@ impl<V: View> Apply<'_, V> {
             self.batch.put(family, place.clone(), row);
         }
         for change in changes {
-            self.owe_change(holder, &place, change)?;
+            self.record_change(holder, &place, change)?;
         }
         Ok(())
     }
 
-    fn owe_change(&mut self, holder: Holder<'_>, place: &[u8], change: Change) -> Result<(), StateError> {
+    fn record_change(&mut self, holder: Holder<'_>, place: &[u8], change: Change) -> Result<(), StateError> {
         let Change { ordinal, offset, before, after } = change;
         self.count_lacks(Some(&before), Some(&after));
-        let owed = row_keys::fill_in(after.stripe, place);
-        if let Some(mut row) = self.read_kept::<OwedFragments>(Family::FillIns, &owed)? {
+        let lacking = row_keys::fill_in(after.stripe, place);
+        if let Some(mut row) = self.read_kept::<MissingFragments>(Family::FillIns, &lacking)? {
             row.record.stripe = after;
-            self.batch.put(Family::FillIns, owed, row.encode());
+            self.batch.put(Family::FillIns, lacking, row.encode());
             return Ok(());
         }
-        let row = OwedFragments { at: self.now, owner: owner(holder, ordinal, offset), stripe: after };
-        self.put(Family::FillIns, owed, &row);
-        self.count_owing();
+        let row = MissingFragments { at: self.now, owner: owner(holder, ordinal, offset), stripe: after };
+        self.put(Family::FillIns, lacking, &row);
+        self.count_degraded();
         Ok(())
     }
 }

@@ -7,7 +7,7 @@
 use crate::StateError;
 use crate::machine::apply::{Apply, decided};
 use crate::store::row_keys;
-use crate::store::rows::{self, OwedFragments, ShardRow};
+use crate::store::rows::{self, MissingFragments, ShardRow};
 use crate::store::{Cursor, Family, KeyRange, View};
 use plinth_protocol::PgId;
 use plinth_protocol::cluster::map::{ClusterMap, FragmentPlace, MovedSlot, PlacementGroup, place_fragment};
@@ -23,7 +23,7 @@ fn is_being_rebuilt(moved: &MovedSlot) -> bool {
     moved.from.is_none() && !moved.settled
 }
 
-/// The slots of a map that are being rebuilt, less those in which a shard has found something owed.
+/// The slots of a map that are being rebuilt, less those in which a shard has found a missing fragment.
 pub struct Rebuilt {
     moves: u64,
     /// Each placement group with these slots as bits.
@@ -46,7 +46,7 @@ impl Rebuilt {
         self.groups.is_empty()
     }
 
-    /// Reads what a shard owes until no slot is left. While much is owed, that is after a few rows for each slot.
+    /// Reads degraded stripes until no slot is left. While there are many, that is after a few rows for each slot.
     pub(crate) fn check_shard<V: View>(&mut self, view: &V) -> Result<(), StateError> {
         let shard: Option<ShardRow> = crate::machine::paging::read(view, Family::State, row_keys::SHARD)?;
         if !shard.is_some_and(|shard| !shard.searches && shard.moves == Some(self.moves)) {
@@ -54,7 +54,7 @@ impl Rebuilt {
         }
         let mut cursor = view.cursor(Family::FillIns, &KeyRange::default())?;
         while let Some((_, row)) = cursor.item().filter(|_| !self.is_empty()) {
-            self.check_stripe(&rows::decode::<OwedFragments>(Family::FillIns, row)?.stripe);
+            self.check_stripe(&rows::decode::<MissingFragments>(Family::FillIns, row)?.stripe);
             cursor.step()?;
         }
         Ok(())

@@ -73,7 +73,7 @@ impl<V: View> Apply<'_, V> {
             return self.discard_rewritten(holder, &repack.body);
         };
         self.free(holder, body_of(&mut row.record))?;
-        self.owe_fragments(holder, &new);
+        self.queue_missing(holder, &new);
         *body_of(&mut row.record) = new;
         self.batch.put(family, holder.row(), row.encode());
         Ok(Outcome::Changed(1))

@@ -1,16 +1,16 @@
-//! The metadata side of repair. The system group issues repair tokens (`ticket`) to storage nodes, and each shard lists
+//! The metadata side of repair. The system group issues repair tokens to storage nodes, and each shard lists
 //! the stripes with the least redundancy left.
 
 use crate::StateError;
 use crate::machine::apply::{Apply, refuse};
 use crate::store::row_keys;
-use crate::store::rows::{self, OwedFragments};
+use crate::store::rows::{self, MissingFragments};
 use crate::store::{Cursor, Family, KeyRange, View};
 use bytes::Bytes;
 use plinth_protocol::cluster::map::{DiskRecord, PlacementGroup};
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, Outcome, RefusalKind};
 use plinth_protocol::repair::damage::bits_of;
-use plinth_protocol::repair::{JobTicket, RepairsPage, RepairsQuery, TICKET_MS, TicketScope};
+use plinth_protocol::repair::{RepairToken, RepairsPage, RepairsQuery, TOKEN_MS, TokenScope};
 use plinth_protocol::{NodeId, PgId};
 
 /// Rows that one page looks at; few in unit tests, so that it takes several.
@@ -19,11 +19,11 @@ const PAGE_SCAN_ROWS_MAX: usize = if cfg!(test) { 4 } else { 50_000 };
 const PAGE_BYTES_MAX: usize = 512 << 10;
 
 impl<V: View> Apply<'_, V> {
-    /// Gives a worker its next ticket. A worker has one at a time, so its share of repair does not grow with the number of
-    /// gateways.
-    pub(crate) fn issue_ticket(&mut self, scope: &TicketScope) -> Result<Outcome, StateError> {
-        let key = row_keys::ticket(scope.worker);
-        let last: Option<JobTicket> = self.read(Family::Registry, &key)?;
+    /// Gives a worker its next token. A worker has one at a time, so its share of repair does not grow with the number
+    /// of gateways.
+    pub(crate) fn issue_token(&mut self, scope: &TokenScope) -> Result<Outcome, StateError> {
+        let key = row_keys::token(scope.worker);
+        let last: Option<RepairToken> = self.read(Family::Registry, &key)?;
         if let Some(held) = last.as_ref().filter(|last| last.until > self.now && last.scope.gateway != scope.gateway) {
             return Ok(refuse(RefusalKind::JobConflict, format!("{} works for {}", scope.worker, held.scope.gateway)));
         }
@@ -38,8 +38,8 @@ impl<V: View> Apply<'_, V> {
         let Some(fence) = last.map_or(0, |last| last.fence).checked_add(1) else {
             return Ok(refuse(RefusalKind::Invalid, format!("{} has had too many tickets", scope.worker)));
         };
-        self.put(Family::Registry, key, &JobTicket { fence, until: self.now.after(TICKET_MS), scope: scope.clone() });
-        Ok(Outcome::Ticket(fence))
+        self.put(Family::Registry, key, &RepairToken { fence, until: self.now.after(TOKEN_MS), scope: scope.clone() });
+        Ok(Outcome::Token(fence))
     }
 
     fn has_disk_in(&self, node: NodeId, pg: PgId) -> Result<bool, StateError> {
@@ -60,9 +60,9 @@ pub(crate) fn page<V: View>(view: &V, query: &RepairsQuery) -> Result<RepairsPag
     let (mut page, mut seen, mut bytes) = (RepairsPage::EMPTY, 0, 0);
     let records = super::damage::Records::of(view)?;
     while let Some((place, row)) = cursor.item() {
-        let owed: OwedFragments = rows::decode(Family::FillIns, row)?;
-        let bad = records.get(view, owed.stripe.stripe)?.map_or(0, |damage| bits_of(&damage.bad));
-        if owed.at < query.before && page.offer(query, owed.owner, owed.stripe, bad) {
+        let lacking: MissingFragments = rows::decode(Family::FillIns, row)?;
+        let bad = records.get(view, lacking.stripe.stripe)?.map_or(0, |damage| bits_of(&damage.bad));
+        if lacking.at < query.before && page.offer(query, lacking.owner, lacking.stripe, bad) {
             bytes += row.len();
         }
         seen += 1;

@@ -232,18 +232,18 @@ impl<V: View> Apply<'_, V> {
         self.put(family, place, &version.row);
     }
 
-    pub(crate) fn queue_copies(&mut self, order: &QueueCopies) -> Result<Outcome, StateError> {
-        let bucket = order.bucket;
+    pub(crate) fn queue_copies(&mut self, command: &QueueCopies) -> Result<Outcome, StateError> {
+        let bucket = command.bucket;
         decided!(self.bucket(bucket));
         let rules = self.rules(bucket)?;
-        if rules.revision < order.revision {
+        if rules.revision < command.revision {
             return Ok(refuse(RefusalKind::StaleEpoch, "the shard does not know the bucket's configuration yet"));
         }
         let Some((replication, due)) = rules.replication.as_deref().zip(rules.resync) else {
             return Ok(Outcome::Changed(0));
         };
         let mut queued = 0;
-        for (key, id) in order.versions.iter().take(COPIES_MAX) {
+        for (key, id) in command.versions.iter().take(COPIES_MAX) {
             let Some(mut version) = version_lookup::find(self, bucket, key, Some(*id))? else { continue };
             let before = queued;
             for rule in replication.rules_for(key, &version.row) {
@@ -260,16 +260,16 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Changed(queued))
     }
 
-    pub(crate) fn change_copies(&mut self, order: &ChangeCopies) -> Result<Outcome, StateError> {
-        let name = &order.queue;
+    pub(crate) fn change_copies(&mut self, command: &ChangeCopies) -> Result<Outcome, StateError> {
+        let name = &command.queue;
         let Some(mut queue) = self.copy_queue(name)? else {
             return Ok(refuse(RefusalKind::NoSuchQueue, format!("nothing is replicated to {}", name.destination)));
         };
         let is_abandoned = is_abandoned(&*self.rules(name.bucket)?, name);
-        if is_abandoned != (order.change == CopyChange::Clear) {
+        if is_abandoned != (command.change == CopyChange::Clear) {
             return Ok(refuse(RefusalKind::JobConflict, "the bucket's destinations have changed"));
         }
-        match &order.change {
+        match &command.change {
             CopyChange::Lease(node) if queue.is_free(*node, self.now) => {
                 queue.lease =
                     Some(QueueLease { node: *node, fence: self.index, until: self.now.after(QUEUE_LEASE_MS) });

@@ -4,13 +4,13 @@ use super::Family;
 use super::row_keys::{self, registry};
 use super::rows::{
     self, AppliedRow, BucketName, BucketsByAccount, ClosedBucketRow, DeferredDelete, DiscardedBucket, DiscardedUpload,
-    Expiring, MapHeader, MoveSearch, MovedSlots, NodeRow, OpenBucketRow, OwedFragments, Remembered, ShardRow,
+    Expiring, MapHeader, MissingFragments, MoveSearch, MovedSlots, NodeRow, OpenBucketRow, Remembered, ShardRow,
     WriterRow,
 };
 use plinth_protocol::cluster::map::{DiskRecord, PlacementGroup, ShardRecord};
 use plinth_protocol::meta::{AccessKeyRow, CertificateRow, DiskHistory, JobRow, JoinTokenRow, VoterRecord};
 use plinth_protocol::object::{BucketRow, ObjectBody, ObjectRow, PartRow, UploadRow};
-use plinth_protocol::repair::JobTicket;
+use plinth_protocol::repair::RepairToken;
 use plinth_protocol::wire::{Wire, WireError};
 
 /// Checks a row. The membership is its writer's own, and not looked at.
@@ -22,7 +22,7 @@ pub fn check_row(family: Family, key: &[u8], row: &[u8]) -> Result<(), WireError
         Family::Uploads => of_key().and_then(|()| read::<UploadRow>(row)),
         Family::Parts => of_key().and_then(|()| read::<PartRow>(row)),
         Family::Deletes => read::<DeferredDelete>(row),
-        Family::FillIns => read::<OwedFragments>(row),
+        Family::FillIns => read::<MissingFragments>(row),
         Family::Tokens => read::<Remembered>(row),
         Family::TokenExpiry => {
             row_keys::parse_expiry(key)?;
@@ -122,7 +122,7 @@ fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         registry::JOIN_TOKEN => read::<JoinTokenRow>(row),
         registry::CERTIFICATE => read::<CertificateRow>(row),
         registry::BUCKETS_BY_ACCOUNT => read::<BucketsByAccount>(row),
-        registry::TICKET => read::<JobTicket>(row),
+        registry::REPAIR_TOKEN => read::<RepairToken>(row),
         registry::STATE_NOTE => read::<plinth_protocol::meta::StateNote>(row),
         registry::JOB => read::<JobRow>(row),
         registry::PLAN => read::<plinth_protocol::meta::LayoutPlan>(row),

@@ -21,9 +21,9 @@
 //! | fill-ins     | stripe id 16, big-endian, then the key of the row that refers to the stripe       |
 //! | tokens       | kind 1 (1 request, 2 client token, 3 finished upload), id 16                      |
 //! | token-expiry | kind 1, expiry as hybrid time 8, id 16                                            |
-//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes; 46 and a stripe id 16: damage record; 60 and an account's name: its quota; 70 and a bucket id 8: its rules; 100 likewise: its floor and gate |
+//! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes; 46 and a stripe id 16: damage record; 60 and an account's name: its quota; 70 and a bucket id 8: its rules; 100 likewise: its minimum version and gate |
 //! | state        | snapshots: 234, the bucket id 8 of a source and a hybrid time 8: a snapshot; 235 and a bucket id 8: what a snapshot or clone is made from; 236 and the key of a body: the links to it within its bucket |
-//! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 ticket of a node 8; 40 disk's history 16; 150 layout plan 8; 200 bucket id 8, kind 1 and id of a document; 210 versions of the KEK of a bucket id 8, or without one of the secrets; 211 key clock and vetoes; 212 shred 8; 213 an account's name: count of its deleted KEKs |
+//! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 repair token of a node 8; 40 disk's history 16; 150 layout plan 8; 200 bucket id 8, kind 1 and id of a document; 210 versions of the KEK of a bucket id 8, or without one of the secrets; 211 key clock and vetoes; 212 shred 8; 213 an account's name: count of its deleted KEKs |
 //! | state, outbox | 220 and 221: grants and the archive; see `backup/grants.rs` and `backup/archive.rs` |
 //! | registry     | 234, a bucket id 8 and that of a snapshot or clone of it 8: its name |
 //! | registry     | changes of the map: 140 its revision; 141 and the key of a node, disk or placement group; 142, revision 8 and such a key |
@@ -350,10 +350,10 @@ pub fn bucket_rules(bucket: BucketId) -> Vec<u8> {
     tagged(BUCKET_RULES, &bucket.0.to_be_bytes())
 }
 
-/// What the keys of buckets' floors and gates begin with in the state family.
+/// What the keys of buckets' minimum versions and gates begin with in the state family.
 pub const BUCKET_KEYS: u8 = 100;
 
-/// Returns the key of a bucket's floor and gate in the state family.
+/// Returns the key of a bucket's minimum version and gate in the state family.
 pub fn bucket_keys(bucket: BucketId) -> Vec<u8> {
     tagged(BUCKET_KEYS, &bucket.0.to_be_bytes())
 }
@@ -493,8 +493,8 @@ pub mod registry {
     pub const STATE_NOTE: u8 = 170;
     /// Jobs by id.
     pub const JOB: u8 = 30;
-    /// The last ticket of each repair worker, by node id.
-    pub const TICKET: u8 = 31;
+    /// The last repair token of each repair worker, by node id.
+    pub const REPAIR_TOKEN: u8 = 31;
     /// Layout plans by number.
     pub const PLAN: u8 = 150;
     /// What is known of disks beside the map, by id.
@@ -605,9 +605,9 @@ pub fn parse_writer(bytes: &[u8]) -> Result<WriterId, WireError> {
 pub fn plan(id: u64) -> Vec<u8> {
     tagged(registry::PLAN, &id.to_be_bytes())
 }
-/// Returns the key of a worker's ticket in the registry.
-pub fn ticket(worker: NodeId) -> Vec<u8> {
-    tagged(registry::TICKET, &worker.0.to_be_bytes())
+/// Returns the key of a worker's repair token in the registry.
+pub fn token(worker: NodeId) -> Vec<u8> {
+    tagged(registry::REPAIR_TOKEN, &worker.0.to_be_bytes())
 }
 /// Returns the key of a job in the registry.
 pub fn job(id: JobId) -> Vec<u8> {

@@ -13,7 +13,7 @@
 //! | uploads      | `object::UploadRow`                                            |
 //! | parts        | `object::PartRow`                                              |
 //! | deletes      | [`DeferredDelete`]                                             |
-//! | fill-ins     | [`OwedFragments`]                                              |
+//! | fill-ins     | [`MissingFragments`]                                              |
 //! | tokens       | [`Remembered`]                                                 |
 //! | token-expiry | [`Expiring`] of a request with an issue time, else zero bytes   |
 //! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`], 60 [`AccountQuotaRow`], 70 `bucket::BucketRules`, 100 [`BucketKeysRow`] |
@@ -89,7 +89,7 @@ record! {
         2 => periods: GarbagePeriods,
         /// Rows of [`HoldRow`].
         3 => holds: u64,
-        /// Bytes of the deleted objects in deferred deletes that were ordered after `counted_after`.
+        /// Bytes of the deleted objects in deferred deletes that were requested after `counted_after`.
         4 => pending_bytes: u64,
         5 => counted_after: HybridTime,
     }
@@ -134,7 +134,7 @@ record! {
 
 record! {
     /// A stripe of which some fragments are not durable yet, or still on disks that are being emptied.
-    pub struct OwedFragments {
+    pub struct MissingFragments {
         1 => at: HybridTime,
         2 => owner: Owner,
         3 => stripe: StripeRef,
@@ -217,14 +217,14 @@ record! {
         22 -> moves: Option<u64>,
         /// Whether rows from before the last of them wait to be looked through.
         23 -> searches: bool,
-        /// Stripes that owe as many fragments as their code bears.
+        /// Stripes that lack as many fragments as their code bears.
         24 -> exposed: Option<u64>,
         /// Stripes that have lost more.
         25 -> lost: Option<u64>,
         /// Stripes with fragments on disks that are being emptied.
         26 -> away: Option<u64>,
-        /// Rows of [`OwedFragments`].
-        27 -> owing: Option<u64>,
+        /// Rows of [`MissingFragments`].
+        27 -> degraded: Option<u64>,
         /// When the last search ended, and how many of the rows that there were then are left.
         28 -> searched: Option<HybridTime>,
         29 -> unsettled: Option<u64>,
@@ -232,7 +232,8 @@ record! {
         30 => recovered: Option<Recovery>,
         /// The system group's: what a recovery adds to log indexes where they must never come twice; none = 0.
         31 => indexes_skipped: Option<u64>,
-        /// The moves of slots after which nothing is left to write; what comes late from before them is owed.
+        /// The moves of slots after which nothing is left to write; a stripe that comes late from before them is
+        /// degraded.
         32 -> settled: Option<u64>,
         /// When something was last left on a disk that its slot has left: a copy, or a stripe to be deleted.
         33 -> left_at: Option<HybridTime>,
@@ -302,7 +303,7 @@ record! {
         /// Whether the shard has a row with its rules.
         71 => has_rules: bool,
         /// The lowest version of its KEK that a new envelope may have.
-        100 => kek_floor: Option<u32>,
+        100 => min_kek_version: Option<u32>,
         /// Present while a shred checks it, and afterwards.
         101 => gate: Option<plinth_protocol::keys::destruction::Gate>,
         /// The time of the last snapshot that was taken of it. New versions get later ones.
@@ -323,10 +324,10 @@ record! {
 }
 
 record! {
-    /// The floor and the gate of a bucket, which hold whether it is open or not.
+    /// The minimum version and the gate of a bucket, which hold whether it is open or not.
     #[derive(Default, Copy)]
     pub struct BucketKeysRow {
-        1 => floor: Option<u32>,
+        1 => min_version: Option<u32>,
         2 => gate: Option<plinth_protocol::keys::destruction::Gate>,
         /// The step of a shred that has set the gate.
         3 => step: u64,

@@ -115,7 +115,7 @@ fn pages_read_under_changes_and_the_archive_give_the_rows_of_every_later_time() 
 }
 
 #[test]
-fn archive_and_safe_point_wait_for_the_slowest_domain() {
+fn archive_and_safe_point_wait_for_the_slowest_backup_agent() {
     let mut shard = ruled();
     tend(&mut shard, 0);
     let [first, _] = [VAULT, OTHER].map(|domain| follow(&mut shard, domain, GrantLimits::default()));

@@ -1,4 +1,4 @@
-//! Buckets in a shard: open, closed, empty or not.
+//! Tests of buckets in a shard: open, closed, empty or not.
 
 use super::*;
 

@@ -144,7 +144,7 @@ fn stripes_whose_slots_have_moved_keep_their_rows() {
     learn(&mut shard, 2, &[(1, 2), (2, 3)]);
     search(&mut shard);
     assert_eq!((shard.stat().fill_ins, condemn(&mut shard, all())), (2, 0), "while they are rebuilt");
-    for row in shard.owed() {
+    for row in shard.lacking() {
         let (owner, stripe, fragments) = (row.owner, row.stripe.stripe, u32::MAX);
         let filled = FilledIn { owner, stripe, fragments, generation: Some(3) };
         shard.run(Command::Job(JobCommand::FillIn(filled)));

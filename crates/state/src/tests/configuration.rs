@@ -1,4 +1,4 @@
-//! The configuration of buckets in the system group.
+//! Tests of the configuration of buckets in the system group.
 
 use super::system::system;
 use super::*;

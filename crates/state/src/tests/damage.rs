@@ -1,10 +1,10 @@
-//! Damage records of stripes, and the marks of damaged disks.
+//! Tests of damage records of stripes, and the marks of damaged disks.
 
 use super::system::map;
 use super::*;
 use plinth_protocol::cluster::map::{DiskMark, State};
 use plinth_protocol::repair::damage::{BadFragment, MarkDisk, RecordDamage, bits_of};
-use plinth_protocol::repair::{OweDamaged, RepairsQuery};
+use plinth_protocol::repair::{MarkMissing, RepairsQuery};
 use plinth_protocol::stripe::Owner;
 
 const BYTES: u64 = 60_000;
@@ -76,7 +76,7 @@ fn repair_takes_damaged_stripes_first_and_clears_what_it_writes() {
     let (mut shard, seen) = (shard(), stripe(1, BYTES));
     put(&mut shard, "k", &seen);
     record(&mut shard, "k", &seen, &[0, 3], 0);
-    shard.run(Command::Job(JobCommand::OweDamaged(OweDamaged { owner: owner("k"), stripe: seen.clone(), index: 0 })));
+    shard.run(Command::Job(JobCommand::MarkMissing(MarkMissing { owner: owner("k"), stripe: seen.clone(), index: 0 })));
     assert!(!record(&mut shard, "k", &seen, &[0, 3, 4], 0), "the row has changed since the disks were asked");
     let exposed = RepairsQuery { before: HybridTime(u64::MAX), after: None, spare: 0, parked: [].into() };
     assert!(matches!(shard.query(Query::Repairs(exposed)), Reply::Repairs(page) if page.stripes.len() == 1));

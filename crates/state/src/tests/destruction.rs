@@ -4,7 +4,7 @@ use super::system::system;
 use super::*;
 use plinth_protocol::iam::{AccountRow, DirectoryChange, Edit, Entity};
 use plinth_protocol::keys::destruction::*;
-use plinth_protocol::keys::encryption::{ALL_VERSIONS, AddKek, KekFloor, KekRing, KekScope, KekVersion, KmsKey};
+use plinth_protocol::keys::encryption::{ALL_VERSIONS, AddKek, KekRing, KekScope, KekVersion, KmsKey, MinKekVersion};
 use plinth_protocol::keys::rotation::{KeyTarget, Rewrap, RingsQuery};
 use plinth_protocol::object::lock::DAY_MS;
 
@@ -77,9 +77,9 @@ fn lift(system: &mut System, secret: [u8; 32]) -> Result<(), RefusalKind> {
     run(system, KeyCommand::LiftVeto(LiftVeto { name: "v".into(), secret: secret.into() }))
 }
 
-fn order(is_erasure: bool) -> OrderShred {
+fn request(is_erasure: bool) -> StartShred {
     let (account, bucket) = ("me".into(), Some(format!("b{}", BUCKET.0)));
-    OrderShred { account, bucket, buckets: vec![BUCKET], is_erasure, by: "mai".into(), reason: "why".into() }
+    StartShred { account, bucket, buckets: vec![BUCKET], is_erasure, by: "mai".into(), reason: "why".into() }
 }
 
 fn shred(system: &System) -> ShredRow {
@@ -121,7 +121,7 @@ fn retired_version_waits_seven_days_whatever_any_clock_does() {
     assert_eq!(run(&mut system, KeyCommand::CondemnKeks(OldKeks { below: 3, ..OLD })), Err(RefusalKind::NotDue));
     run(&mut system, KeyCommand::CondemnKeks(OLD)).and(run(&mut system, KeyCommand::ForgetKeks(OLD))).unwrap();
     let ring = ring(&system).unwrap();
-    assert_eq!((ring.versions.len(), ring.versions[0].number, ring.retired.len(), ring.floor()), (1, 2, 0, 2));
+    assert_eq!((ring.versions.len(), ring.versions[0].number, ring.retired.len(), ring.min_version()), (1, 2, 0, 2));
 }
 
 #[test]
@@ -191,21 +191,21 @@ fn keks_of_deleted_buckets_wait_and_count_against_their_account() {
 #[test]
 fn bucket_that_was_ever_under_a_shared_key_is_not_shredded() {
     let mut system = rotated(false);
-    assert_eq!(run(&mut system, KeyCommand::OrderShred(order(false))), Err(RefusalKind::NotShreddable));
+    assert_eq!(run(&mut system, KeyCommand::StartShred(request(false))), Err(RefusalKind::NotShreddable));
     run(&mut system, KeyCommand::RetireKeks(OLD)).unwrap();
     wait(&mut system, 8 * 24);
     run(&mut system, KeyCommand::CondemnKeks(OLD)).and(run(&mut system, KeyCommand::ForgetKeks(OLD))).unwrap();
-    assert_eq!(run(&mut system, KeyCommand::OrderShred(order(false))), Err(RefusalKind::NotShreddable));
+    assert_eq!(run(&mut system, KeyCommand::StartShred(request(false))), Err(RefusalKind::NotShreddable));
 }
 
 #[test]
 fn shred_takes_its_steps_in_their_order_and_none_early() {
     for (is_erasure, days) in [(false, 7), (true, 3)] {
         let mut system = rotated(true);
-        let foreign = OrderShred { account: "you".into(), ..order(false) };
-        assert_eq!(run(&mut system, KeyCommand::OrderShred(foreign)), Err(RefusalKind::Invalid));
-        run(&mut system, KeyCommand::OrderShred(order(is_erasure))).unwrap();
-        assert_eq!(run(&mut system, KeyCommand::OrderShred(order(true))), Err(RefusalKind::NotShreddable));
+        let foreign = StartShred { account: "you".into(), ..request(false) };
+        assert_eq!(run(&mut system, KeyCommand::StartShred(foreign)), Err(RefusalKind::Invalid));
+        run(&mut system, KeyCommand::StartShred(request(is_erasure))).unwrap();
+        assert_eq!(run(&mut system, KeyCommand::StartShred(request(true))), Err(RefusalKind::NotShreddable));
         wait(&mut system, days * 24 - 1);
         for early in [ShredStep::Freeze, ShredStep::Destroy(vec![(0, 0)]), ShredStep::Finish] {
             assert_eq!(step(&mut system, early), Err(RefusalKind::NotDue));
@@ -241,7 +241,7 @@ fn shred_names_the_backup_domains_that_could_borrow_its_keys() {
     tick(&mut system, 2 * MINUTE_MS, 0);
     create(&mut system, BUCKET).and(add(&mut system, BUCKET, 1, true)).unwrap();
     run(&mut system, ArchiveCommand::RevokeGrant(domain(2))).unwrap();
-    run(&mut system, KeyCommand::OrderShred(order(true))).unwrap();
+    run(&mut system, KeyCommand::StartShred(request(true))).unwrap();
     wait(&mut system, 3 * 24 + 1);
     step(&mut system, ShredStep::Freeze).and(step(&mut system, ShredStep::Destroy(vec![(0, 0)]))).unwrap();
     assert_eq!(shred(&system).backups, ["d2", "d3"]);
@@ -250,7 +250,7 @@ fn shred_names_the_backup_domains_that_could_borrow_its_keys() {
 #[test]
 fn veto_or_cancellation_during_the_check_stops_a_shred() {
     let mut system = rotated(true);
-    run(&mut system, KeyCommand::OrderShred(order(true))).unwrap();
+    run(&mut system, KeyCommand::StartShred(request(true))).unwrap();
     wait(&mut system, 4 * 24);
     step(&mut system, ShredStep::Freeze).unwrap();
     let late = StepShred { job: JOB, seen: shred(&system).step, step: ShredStep::Destroy(vec![(0, 0)]) };
@@ -274,13 +274,13 @@ fn gateway_has_no_part_in_rotations_and_destructions() {
         JobCommand::CreateJob(CreateJob { kind, by: String::new(), reason: String::new(), idle_ms, cursor: None })
     };
     let refused: [Command; 9] = [
-        KeyCommand::RaiseKekFloor(KekFloor { bucket: BUCKET, version: 2 }).into(),
+        KeyCommand::RaiseMinKekVersion(MinKekVersion { bucket: BUCKET, version: 2 }).into(),
         KeyCommand::Rewrap(Rewrap { bucket: BUCKET, version: 2, rows: vec![] }).into(),
         KeyCommand::SetGate(SetGate { bucket: BUCKET, gate: None, step: 1 }).into(),
         KeyCommand::TickKeys(KeyTick { elapsed_ms: 1, speed: 1 }).into(),
         KeyCommand::RetireKeks(OLD).into(),
         KeyCommand::CondemnKeks(OLD).into(),
-        KeyCommand::OrderShred(order(true)).into(),
+        KeyCommand::StartShred(request(true)).into(),
         create(JobKind::Rekey, Some(DAY_MS)).into(),
         create(JobKind::Shred, Some(DAY_MS)).into(),
     ];

@@ -1,4 +1,4 @@
-//! One stream of commands through both stores: outcomes and rows must be equal, also after a
+//! Tests of one stream of commands through both stores: outcomes and rows must be equal, also after a
 //! crash and replay, and when the same log is applied twice.
 
 use super::*;
@@ -145,7 +145,7 @@ fn any_command() -> impl Strategy<Value = Command> {
         1 => (any_bucket(), 0u64..4).prop_map(|(bucket, attempt)| Command::Bucket(BucketCommand::CloseAttempt(BucketAttempt { bucket, attempt }))),
         1 => Just(Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT))),
         1 => Just(Command::Job(JobCommand::TakeApart)),
-        1 => Just(Command::Job(JobCommand::OweMoved)),
+        1 => Just(Command::Job(JobCommand::ScanMoved)),
         1 => (1u64..9, 0u32..5, 1u32..4, any::<bool>()).prop_map(|(moves, slot, since, complete)| {
             let from = (since % 2 == 0).then_some(DiskId(77));
             let slots = vec![MovedSlot { slot, since, from, settled: false }];
@@ -179,7 +179,7 @@ fn rows_of<S: Store>(replica: &Replica<S>) -> Vec<(Family, Vec<u8>, Vec<u8>)> {
 
 /// Finishes work that commands leave behind: what fill-in and deletion jobs would send.
 fn jobs<S: Store>(replica: &Replica<S>) -> Vec<Command> {
-    let filled = replica.owed().into_iter().take(2).map(|row| {
+    let filled = replica.lacking().into_iter().take(2).map(|row| {
         let generation = Some(row.stripe.generation);
         let (owner, stripe) = (row.owner, row.stripe.stripe);
         Command::Job(JobCommand::FillIn(FilledIn { owner, stripe, fragments: 0b101, generation }))

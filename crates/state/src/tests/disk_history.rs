@@ -1,4 +1,4 @@
-//! Starts of disks: old images, copies and other nodes' disks are refused. Times of their states.
+//! Tests of starts of disks: old images, copies and other nodes' disks are refused. Times of their states.
 
 use super::system::{disk, moved, system};
 use super::*;

@@ -6,7 +6,7 @@ use super::*;
 use plinth_env::InjectedFault;
 use plinth_protocol::bucket::{BucketRules, Versioning};
 use plinth_protocol::keys::destruction::{Gate, SetGate, Survey, SurveyQuery};
-use plinth_protocol::keys::encryption::{Envelope, KekFloor};
+use plinth_protocol::keys::encryption::{Envelope, MinKekVersion};
 use plinth_protocol::keys::rotation::{EnvelopesPage, EnvelopesQuery, Rewrap, Rewrapped, RowKind, RowPlace};
 use plinth_protocol::object::lock::{LegalHold, LockRule, ObjectLock, Retention, RetentionMode};
 
@@ -30,7 +30,10 @@ fn write(shard: &mut Shard, put: PutObject) -> Outcome {
 }
 
 fn raise(shard: &mut Shard, version: u32) {
-    assert_eq!(shard.run(KeyCommand::RaiseKekFloor(KekFloor { bucket: BUCKET, version }).into()), Outcome::Done);
+    assert_eq!(
+        shard.run(KeyCommand::RaiseMinKekVersion(MinKekVersion { bucket: BUCKET, version }).into()),
+        Outcome::Done
+    );
 }
 
 fn page(shard: &Shard, below: u32, after: Option<RowPlace>) -> EnvelopesPage {
@@ -82,11 +85,11 @@ fn rotate_past_a_late_write() -> Result<(), String> {
 #[test]
 fn no_write_under_an_old_version_commits_after_the_rotation_has_passed() {
     assert_eq!(rotate_past_a_late_write(), Ok(()));
-    plinth_tests::catches(InjectedFault::IgnoreKekFloor, "late commit", rotate_past_a_late_write);
+    plinth_tests::catches(InjectedFault::IgnoreMinKekVersion, "late commit", rotate_past_a_late_write);
 }
 
 #[test]
-fn floor_holds_before_a_bucket_is_opened_and_after_it_is_opened_again_and_never_falls() {
+fn the_minimum_version_holds_before_a_bucket_is_opened_and_after_it_is_opened_again_and_never_falls() {
     let mut shard = Replica::new(MemoryStore::new(), SHARD);
     raise(&mut shard, 3);
     for _ in 0..2 {

@@ -241,8 +241,8 @@ fn events_can_be_replayed_for_a_day_and_a_backlog_is_never_trimmed() {
     }
     row(change(&mut shard, QueueChange::Replay(HybridTime(0))));
     assert_eq!(told(&shard), ["Put a1", "Put a2"]);
-    for order in [QueueChange::Drop, QueueChange::Trim] {
-        row(change(&mut shard, order));
+    for command in [QueueChange::Drop, QueueChange::Trim] {
+        row(change(&mut shard, command));
     }
     assert_eq!(shard.rows(Family::Outbox), 0);
 }
@@ -266,8 +266,8 @@ fn only_operators_drop_and_replay_and_a_gateway_leases_for_itself_alone() {
         let mutation = shard.mutation(JobCommand::ChangeQueue(ChangeQueue { queue: name("a"), change }).into());
         crate::machine::rights::check_caller(&MetaRequest::Mutate(mutation), NodeId(5), &[role]).is_ok()
     };
-    for order in [QueueChange::Drop, QueueChange::Replay(HybridTime(0))] {
-        assert!(allows(order.clone(), Role::Admin) && !allows(order, Role::Gateway));
+    for command in [QueueChange::Drop, QueueChange::Replay(HybridTime(0))] {
+        assert!(allows(command.clone(), Role::Admin) && !allows(command, Role::Gateway));
     }
     let take = |node| QueueChange::Lease(LeaseQueue { node: NodeId(node), backlog_bytes_max: 1 });
     assert!(allows(take(5), Role::Gateway) && !allows(take(6), Role::Gateway) && !allows(take(5), Role::Storage));

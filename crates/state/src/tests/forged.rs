@@ -1,5 +1,5 @@
-//! Forged mutations: sizes near 2^64, impossible stripes, reports beyond any disk. None stops a replica, each is
-//! an outcome or a failure `Invalid`.
+//! Tests of forged mutations: sizes near 2^64, impossible stripes, reports beyond any disk. None stops a replica, each
+//! is an outcome or a failure `Invalid`.
 
 #[path = "../../../../tests/format/mutate.rs"]
 mod mutate;

@@ -153,7 +153,7 @@ fn shard_rows_are_those_of_the_golden_file() {
     let condemned = DeferredDelete { upload: Some(UploadId(6)), part: Some(2), ..deferred.clone() };
     let left = LeftCopies { disk: DiskId(7), fragments: 2 };
     let left_copies = DeferredDelete { copies: Some(left), ..deferred.clone() };
-    let owed = OwedFragments { at: object.modified, owner: full_owner(), stripe: full_stripe() };
+    let lacking = MissingFragments { at: object.modified, owner: full_owner(), stripe: full_stripe() };
     let outcome = Outcome::Object(object.clone());
     let remembered = Remembered { expires: object.modified, outcome, parameters: Some(8) };
     let shard = ShardRow {
@@ -178,7 +178,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         exposed: None,
         lost: None,
         away: None,
-        owing: None,
+        degraded: None,
         searched: None,
         unsettled: None,
         settled: None,
@@ -201,7 +201,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         quota: None,
         has_rules: false,
         markers: None,
-        kek_floor: None,
+        min_kek_version: None,
         gate: None,
         snapshot_at: None,
         ahead: None,
@@ -211,7 +211,7 @@ fn shard_rows_are_those_of_the_golden_file() {
     let moved =
         ShardRow { moves: Some(22), searches: true, exposed: Some(24), lost: Some(25), away: Some(3), ..shard.clone() };
     let settled = ShardRow {
-        owing: Some(27),
+        degraded: Some(27),
         searched: Some(HybridTime(28)),
         unsettled: Some(29),
         settled: Some(22),
@@ -246,7 +246,7 @@ fn shard_rows_are_those_of_the_golden_file() {
             ("deferred-delete-of-condemned", rows::encode(&condemned)),
             ("condemned-stripe", rows::encode(&CondemnedStripe { at: object.modified })),
             ("shard-with-condemned", rows::encode(&ShardRow { condemned: Some(28), ..shard.clone() })),
-            ("owed-fragments", rows::encode(&owed)),
+            ("owed-fragments", rows::encode(&lacking)),
             ("remembered", rows::encode(&remembered)),
             ("applied", rows::encode(&AppliedRow { position: position(300), time: object.modified })),
             ("shard", rows::encode(&shard)),
@@ -371,7 +371,7 @@ fn job_commands() -> [JobCommand; 4] {
         JobCommand::ReportJob(ReportJob { job, fence: 2, lease_ms: 7, progress, cursor, end }),
         JobCommand::ControlJob(ControlJob {
             job,
-            order: JobOrder::Throttle(Some(1 << 20)),
+            request: JobRequest::Throttle(Some(1 << 20)),
             by: by(),
             reason: reason(),
         }),
@@ -562,7 +562,7 @@ fn object_commands_are_those_of_the_golden_file() {
             line("raise-fence", &Command::Cluster(ClusterCommand::RaiseFence(WriterId(5)))),
             line("raise-rules", &Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT))),
             line("take-apart", &Command::Job(JobCommand::TakeApart)),
-            line("owe-moved", &Command::Job(JobCommand::OweMoved)),
+            line("owe-moved", &Command::Job(JobCommand::ScanMoved)),
             line("condemn", &Command::Job(JobCommand::Condemn(condemn))),
             line("restore", &Command::Job(JobCommand::Restore(Restore { stripes: vec![stripe(1, 9).stripe] }))),
             line("learn-moves", &Command::Job(JobCommand::LearnMoves(moves))),
@@ -694,7 +694,7 @@ proptest! {
             let _ = rows::decode::<UploadRow>(Family::Uploads, row);
             let _ = rows::decode::<PartRow>(Family::Parts, row);
             let _ = rows::decode::<DeferredDelete>(Family::Deletes, row);
-            let _ = rows::decode::<OwedFragments>(Family::FillIns, row);
+            let _ = rows::decode::<MissingFragments>(Family::FillIns, row);
             let _ = rows::decode::<Remembered>(Family::Tokens, row);
             let _ = Kept::<ShardRow>::decode(Family::State, row);
             let _ = Kept::<MapHeader>::decode(Family::Registry, row);
@@ -706,12 +706,12 @@ proptest! {
     /// One changed byte in a real row: read as something or refused, never a panic.
     #[test]
     fn damaged_rows_never_panic(at in 0usize..400, bit in 0u8..8) {
-        let owed = OwedFragments { at: HybridTime(5), owner: full_owner(), stripe: full_stripe() };
+        let lacking = MissingFragments { at: HybridTime(5), owner: full_owner(), stripe: full_stripe() };
         let body = ObjectBody { headers: headers(), body: Body::Stripes(vec![full_stripe(), stripe(2, 7)]), compression: None, envelope: None };
-        for mut row in [rows::encode(&owed), rows::encode(&body), rows::encode(&full_object())] {
+        for mut row in [rows::encode(&lacking), rows::encode(&body), rows::encode(&full_object())] {
             let at = at % row.len();
             row[at] ^= 1 << bit;
-            let _ = Kept::<OwedFragments>::decode(Family::FillIns, &row).map(|kept| kept.encode());
+            let _ = Kept::<MissingFragments>::decode(Family::FillIns, &row).map(|kept| kept.encode());
             let _ = rows::decode::<ObjectBody>(Family::Bodies, &row);
             let _ = rows::decode::<ObjectRow>(Family::Objects, &row);
         }
@@ -802,7 +802,7 @@ fn rows_of_versions_keep_their_bytes() {
         quota: None,
         markers: Some(3),
         has_rules: true,
-        kek_floor: None,
+        min_kek_version: None,
         gate: None,
         snapshot_at: None,
         ahead: None,

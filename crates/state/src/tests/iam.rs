@@ -1,4 +1,4 @@
-//! The IAM directory: its compare-and-set, its budgets, keys of older versions, and the copies that follow it.
+//! Tests of the IAM directory: its compare-and-set, its budgets, keys of older versions, and the copies that follow it.
 
 use super::system::{founding, system};
 use super::*;

@@ -89,7 +89,7 @@ fn over_a_bucket_with_versions_nothing_is_destroyed() {
 }
 
 #[test]
-fn without_versions_an_object_is_replaced_only_by_order() {
+fn without_versions_an_object_is_replaced_only_on_request() {
     let mut shard = ruled_by(BucketRules::default());
     shard.run(ObjectCommand::PutObject(put_version("k", 100)).into());
     let mut locked = unnamed(version(4));

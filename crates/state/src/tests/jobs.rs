@@ -25,8 +25,8 @@ fn report(job: JobId, fence: u64, done: u64, end: Option<JobEnd>) -> Command {
     Command::Job(JobCommand::ReportJob(ReportJob { job, fence, lease_ms: LEASE_MS, progress, cursor, end }))
 }
 
-fn order(job: JobId, order: JobOrder, reason: &str) -> Command {
-    Command::Job(JobCommand::ControlJob(ControlJob { job, order, by: "kim".into(), reason: reason.into() }))
+fn request(job: JobId, request: JobRequest, reason: &str) -> Command {
+    Command::Job(JobCommand::ControlJob(ControlJob { job, request, by: "kim".into(), reason: reason.into() }))
 }
 
 #[track_caller]
@@ -71,7 +71,7 @@ fn one_worker_at_a_time_has_a_job_and_the_next_goes_on_from_its_cursor() {
     let done = job(system.run(report(FIRST, 2, 50, Some(end))));
     assert_eq!((done.state, done.result.as_deref(), done.cursor), (JobState::Done, Some("all there"), None));
     assert_refused(system.run(take(FIRST, 1)), RefusalKind::JobConflict);
-    assert_refused(system.run(order(FIRST, JobOrder::Resume, "")), RefusalKind::JobConflict);
+    assert_refused(system.run(request(FIRST, JobRequest::Resume, "")), RefusalKind::JobConflict);
     assert_eq!(job(system.run(create("the next one"))).id, JobId(JOB_ID_FIRST + 1));
 }
 
@@ -88,42 +88,42 @@ fn a_node_takes_over_from_its_earlier_run_at_once() {
 fn operators_pause_resume_throttle_and_cancel_and_it_is_known_who_and_why() {
     let mut system = system();
     system.run(create(""));
-    assert_eq!(job(system.run(order(FIRST, JobOrder::Pause, "too early"))).state, JobState::Paused);
+    assert_eq!(job(system.run(request(FIRST, JobRequest::Pause, "too early"))).state, JobState::Paused);
     assert_refused(system.run(take(FIRST, 1)), RefusalKind::JobConflict);
-    assert_eq!(job(system.run(order(FIRST, JobOrder::Resume, ""))).state, JobState::Queued, "nobody had it yet");
+    assert_eq!(job(system.run(request(FIRST, JobRequest::Resume, ""))).state, JobState::Queued, "nobody had it yet");
     system.run(take(FIRST, 1));
-    let paused = job(system.run(order(FIRST, JobOrder::Pause, "busy hour")));
+    let paused = job(system.run(request(FIRST, JobRequest::Pause, "busy hour")));
     assert_eq!((paused.changed.by.as_str(), paused.changed.reason.as_str()), ("kim", "busy hour"));
     // What the worker has done until it hears of that is not lost, and it lets go.
     let told = job(system.run(report(FIRST, 1, 7, None)));
     assert_eq!((told.state, told.progress.unwrap().done), (JobState::Paused, 7));
-    let again = job(system.run(order(FIRST, JobOrder::Pause, "another reason")));
+    let again = job(system.run(request(FIRST, JobRequest::Pause, "another reason")));
     assert_eq!(again.changed.reason, "busy hour", "a job is paused once");
-    assert_refused(system.run(order(FIRST, JobOrder::Throttle(Some(1 << 20)), "")), RefusalKind::Invalid);
-    assert_eq!(job(system.run(order(FIRST, JobOrder::Resume, ""))).state, JobState::Running);
+    assert_refused(system.run(request(FIRST, JobRequest::Throttle(Some(1 << 20)), "")), RefusalKind::Invalid);
+    assert_eq!(job(system.run(request(FIRST, JobRequest::Resume, ""))).state, JobState::Running);
     assert_eq!(job(system.run(take(FIRST, 2))).lease.unwrap().fence, 2, "whoever comes first goes on");
-    assert_eq!(job(system.run(order(FIRST, JobOrder::Cancel, "not needed"))).state, JobState::Cancelled);
+    assert_eq!(job(system.run(request(FIRST, JobRequest::Cancel, "not needed"))).state, JobState::Cancelled);
     assert_refused(system.run(report(FIRST, 2, 8, None)), RefusalKind::JobConflict);
-    assert_refused(system.run(order(JobId(7_000), JobOrder::Pause, "")), RefusalKind::NoSuchJob);
+    assert_refused(system.run(request(JobId(7_000), JobRequest::Pause, "")), RefusalKind::NoSuchJob);
 }
 
 #[test]
-fn standing_work_always_exists_and_rests_only_by_order() {
+fn standing_work_always_exists_and_rests_only_on_request() {
     let mut system = system();
     let repair = JobKind::Repair.standing_id().unwrap();
     let garbage = JobKind::Garbage.standing_id().unwrap();
     let states =
         |system: &Replica<MemoryStore>| jobs(system, false)[..3].iter().map(|row| row.state).collect::<Vec<_>>();
     assert_eq!(states(&system), [JobState::Running; 3]);
-    job(system.run(order(garbage, JobOrder::Pause, "a wrong delete")));
+    job(system.run(request(garbage, JobRequest::Pause, "a wrong delete")));
     assert_eq!(states(&system), [JobState::Running, JobState::Paused, JobState::Running]);
-    let throttled = job(system.run(order(repair, JobOrder::Throttle(Some(1 << 20)), "slowly")));
+    let throttled = job(system.run(request(repair, JobRequest::Throttle(Some(1 << 20)), "slowly")));
     let rate = throttled.rate.unwrap();
     assert_eq!((rate.bytes, rate.set.reason.as_str(), throttled.changed.reason.as_str()), (1 << 20, "slowly", ""));
-    assert_eq!(job(system.run(order(repair, JobOrder::Throttle(None), ""))).rate, None);
-    assert_eq!(job(system.run(order(garbage, JobOrder::Resume, ""))).state, JobState::Running);
-    assert_refused(system.run(order(repair, JobOrder::Cancel, "")), RefusalKind::Invalid);
-    assert_refused(system.run(order(garbage, JobOrder::Throttle(Some(1 << 20)), "")), RefusalKind::Invalid);
+    assert_eq!(job(system.run(request(repair, JobRequest::Throttle(None), ""))).rate, None);
+    assert_eq!(job(system.run(request(garbage, JobRequest::Resume, ""))).state, JobState::Running);
+    assert_refused(system.run(request(repair, JobRequest::Cancel, "")), RefusalKind::Invalid);
+    assert_refused(system.run(request(garbage, JobRequest::Throttle(Some(1 << 20)), "")), RefusalKind::Invalid);
     assert_refused(system.run(take(repair, 1)), RefusalKind::Invalid);
     let (by, reason) = (String::new(), String::new());
     let standing = CreateJob { kind: JobKind::Repair, by, reason, idle_ms: None, cursor: None };
@@ -139,7 +139,7 @@ fn the_oldest_finished_jobs_go_and_the_longest_list_fits_into_one_message() {
         let id = job(system.run(create(&text))).id;
         assert_eq!(id, JobId(JOB_ID_FIRST + round), "ids are not used again");
         system.run(take(id, 1));
-        system.run(order(id, JobOrder::Throttle(Some(1 << 20)), &text));
+        system.run(request(id, JobRequest::Throttle(Some(1 << 20)), &text));
         let end = report(id, 1, round, Some(JobEnd::Failed(result.clone())));
         let mutation = system.mutation(end.clone());
         assert_eq!(crate::check(GROUP_SYSTEM, &mutation), Ok(()));
@@ -163,8 +163,8 @@ fn the_leader_refuses_what_is_too_long_or_too_slow() {
     let (job, node) = (FIRST, NodeId(1));
     for command in [
         create(&long),
-        order(FIRST, JobOrder::Pause, &long),
-        order(FIRST, JobOrder::Throttle(Some(JOB_RATE_BYTES_MIN - 1)), ""),
+        request(FIRST, JobRequest::Pause, &long),
+        request(FIRST, JobRequest::Throttle(Some(JOB_RATE_BYTES_MIN - 1)), ""),
         Command::Job(JobCommand::LeaseJob(LeaseJob { job, node, lease_ms: JOB_LEASE_MS_MAX + 1 })),
         Command::Job(JobCommand::ReportJob(ReportJob {
             job,
@@ -191,14 +191,14 @@ fn gateways_make_a_job_only_where_none_has_ended_for_long() {
     };
     let first = job(system.run(weekly())).id;
     assert_refused(system.run(weekly()), RefusalKind::JobConflict);
-    job(system.run(order(first, JobOrder::Cancel, "")));
+    job(system.run(request(first, JobRequest::Cancel, "")));
     for _ in 0..6 {
         system.now_ms += JOB_IDLE_MS_MIN;
         assert_refused(system.run(weekly()), RefusalKind::JobConflict);
     }
     system.now_ms += JOB_IDLE_MS_MIN;
     let second = job(system.run(weekly())).id;
-    job(system.run(order(second, JobOrder::Cancel, "")));
+    job(system.run(request(second, JobRequest::Cancel, "")));
     // An operator does not wait, and says where the worker begins.
     let (by, reason, cursor) = ("mai".into(), "now".into(), Some(Bytes::from_static(b"here")));
     let now = CreateJob { kind: JobKind::Census, by, reason, idle_ms: None, cursor: cursor.clone() };
@@ -245,7 +245,7 @@ fn one_program_at_a_time_drives_an_upgrade_and_no_gateway() {
     assert_eq!(job(system.run(step(7, None))).state, JobState::Running);
     assert_refused(system.run(report(FIRST, 7, 1, None)), RefusalKind::JobConflict);
     assert_refused(system.run(step(8, None)), RefusalKind::JobConflict);
-    job(system.run(order(FIRST, JobOrder::Pause, "")));
+    job(system.run(request(FIRST, JobRequest::Pause, "")));
     system.now_ms += LEASE_MS + 1;
     assert_eq!(job(system.run(step(8, None))).state, JobState::Paused, "only an order resumes it");
     assert_refused(system.run(step(7, None)), RefusalKind::JobConflict);
@@ -261,7 +261,7 @@ fn the_latest_repack_outlasts_later_jobs() {
     let later = (0..FINISHED_JOBS_MAX + 5).map(|_| create(""));
     for command in std::iter::once(Command::Job(JobCommand::CreateJob(repack))).chain(later) {
         let id = job(system.run(command)).id;
-        job(system.run(order(id, JobOrder::Cancel, "")));
+        job(system.run(request(id, JobRequest::Cancel, "")));
     }
     assert!(jobs(&system, true).iter().any(|row| (row.id, row.kind) == (FIRST, JobKind::Repack)));
 }

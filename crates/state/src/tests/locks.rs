@@ -1,4 +1,4 @@
-//! Object lock: every kind of protection against every way to lose a version.
+//! Tests of object lock: every kind of protection against every way to lose a version.
 
 use super::uploads::{UPLOAD, complete, create, listed, part};
 use super::versions::{

@@ -1,4 +1,4 @@
-//! Compare-and-set of single placement groups, and slots that are settled by themselves.
+//! Tests of compare-and-set of single placement groups, and slots that are settled by themselves.
 
 use super::moves::{learn_from, search};
 use super::system::{disk, founding, map, node};
@@ -70,7 +70,7 @@ fn a_plan_is_refused_only_if_its_own_groups_or_their_disks_have_changed() {
 }
 
 #[test]
-fn a_slot_is_settled_when_nothing_is_owed_in_it_and_only_in_that_generation() {
+fn a_slot_is_settled_when_nothing_is_missing_in_it_and_only_in_that_generation() {
     let (mut system, mut shard, written) = (system(FEATURE_LEVEL), shard(), stripe(1, 60_000));
     shard.run(ObjectCommand::PutObject(put_stripes("k", vec![written.clone()])).into());
     system.run(plan(&system, 3, 0, 6));
@@ -88,7 +88,7 @@ fn a_slot_is_settled_when_nothing_is_owed_in_it_and_only_in_that_generation() {
     assert_eq!(rebuilt(&shard), []);
     let fragments = 1 << written.indexes().find(|index| written.slot(*index) == 1).unwrap();
     let filled =
-        FilledIn { owner: shard.owed().remove(0).owner, stripe: written.stripe, fragments, generation: Some(3) };
+        FilledIn { owner: shard.lacking().remove(0).owner, stripe: written.stripe, fragments, generation: Some(3) };
     shard.run(JobCommand::FillIn(filled).into());
     let settle: Command = ClusterCommand::SettleRebuilt(rebuilt(&shard)).into();
     assert_eq!(system.run(settle.clone()), Outcome::Changed(1));

@@ -151,7 +151,7 @@ impl<S: Store> Replica<S> {
         }
     }
 
-    pub fn owed(&self) -> Vec<FillInRow> {
+    pub fn lacking(&self) -> Vec<FillInRow> {
         let (mut rows, mut after) = (Vec::new(), None);
         loop {
             let query = DueQuery { before: HybridTime(u64::MAX), after, limit: 1000, age_ms: None };
@@ -181,8 +181,8 @@ impl<S: Store> Replica<S> {
         assert_eq!(stat.buckets.iter().map(|(_, usage)| usage.bytes).sum::<u64>(), stat.object_bytes);
         assert_eq!(stat.uploads, self.rows(Family::Uploads) as u64);
         assert_eq!(stat.deferred_deletes, self.rows(Family::Deletes) as u64);
-        let owed = self.owed();
-        let count = |is: fn(&StripeRef) -> bool| owed.iter().filter(|row| is(&row.stripe)).count() as u64;
+        let lacking = self.lacking();
+        let count = |is: fn(&StripeRef) -> bool| lacking.iter().filter(|row| is(&row.stripe)).count() as u64;
         assert_eq!(stat.fill_ins, count(|stripe| stripe.missing.is_some()));
         assert_eq!(stat.exposed.unwrap_or(0), count(crate::repair::moves::is_exposed));
         assert_eq!(stat.away.unwrap_or(0), count(crate::repair::moves::has_away));

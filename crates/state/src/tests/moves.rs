@@ -6,7 +6,7 @@ use plinth_protocol::cluster::map::{FragmentPlace, MovedSlot, place_fragment};
 /// Large enough to stand in stripes.
 const BYTES: u64 = 60_000;
 
-/// Tells a shard of slots that have moved, each with the generation since when, because their disks were given up.
+/// Tells a shard of slots that have moved, each with the generation since when, because their disks were declared lost.
 pub fn learn(shard: &mut Replica<MemoryStore>, moves: u64, slots: &[(u32, u32)]) {
     learn_from(
         shard,
@@ -26,7 +26,7 @@ pub fn search(shard: &mut Replica<MemoryStore>) -> usize {
     let mut commands = 0;
     while shard.machine.reader().background().unwrap().searches {
         assert!(commands < 100, "a search ends");
-        assert_eq!(shard.run(Command::Job(JobCommand::OweMoved)), Outcome::Done);
+        assert_eq!(shard.run(Command::Job(JobCommand::ScanMoved)), Outcome::Done);
         commands += 1;
     }
     shard.assert_counters();
@@ -50,7 +50,7 @@ fn in_slot(stripe: &StripeRef, slot: usize) -> u32 {
 }
 
 fn fill_in(shard: &mut Replica<MemoryStore>, generation: Option<u32>) {
-    for row in shard.owed() {
+    for row in shard.lacking() {
         let (owner, stripe, fragments) = (row.owner, row.stripe.stripe, u32::MAX);
         shard.run(Command::Job(JobCommand::FillIn(FilledIn { owner, stripe, fragments, generation })));
     }
@@ -58,7 +58,7 @@ fn fill_in(shard: &mut Replica<MemoryStore>, generation: Option<u32>) {
 }
 
 #[test]
-fn stripes_owe_the_fragments_of_a_slot_that_has_moved() {
+fn stripes_lack_the_fragments_of_a_slot_that_has_moved() {
     let mut shard = shard();
     for number in 0..10 {
         put(&mut shard, &format!("k{number}"), vec![stripe(number, BYTES)]);
@@ -68,21 +68,21 @@ fn stripes_owe_the_fragments_of_a_slot_that_has_moved() {
     learn(&mut shard, 1, &[(2, 2)]);
     assert_eq!(shard.stat().moves, None, "not known yet");
     assert!(search(&mut shard) > 3, "a bounded number of rows at a time");
-    assert_eq!((shard.stat().moves, shard.stat().fill_ins, shard.owed().len()), (Some(1), 10, 10));
+    assert_eq!((shard.stat().moves, shard.stat().fill_ins, shard.lacking().len()), (Some(1), 10, 10));
     for number in 0..10 {
-        let owing = stripe_of(&shard, &format!("k{number}"));
-        assert_eq!((owing.generation, owing.missing), (2, Some(in_slot(&owing, 2))));
+        let degraded = stripe_of(&shard, &format!("k{number}"));
+        assert_eq!((degraded.generation, degraded.missing), (2, Some(in_slot(&degraded, 2))));
     }
     assert_eq!(stripe_of(&shard, "elsewhere").missing, None);
     fill_in(&mut shard, Some(2));
-    assert_eq!((shard.owed().len(), stripe_of(&shard, "k1").missing), (0, None));
+    assert_eq!((shard.lacking().len(), stripe_of(&shard, "k1").missing), (0, None));
     // Learning it again changes nothing.
     learn(&mut shard, 1, &[(2, 2)]);
     assert_eq!(search(&mut shard), 0);
 }
 
 #[test]
-fn parts_of_uploads_and_of_finished_objects_owe_theirs() {
+fn parts_of_uploads_and_of_finished_objects_lack_theirs() {
     let mut shard = shard();
     let upload = UploadId(1);
     let create = CreateUpload {
@@ -116,13 +116,15 @@ fn parts_of_uploads_and_of_finished_objects_owe_theirs() {
     }
     learn(&mut shard, 1, &[(0, 2)]);
     search(&mut shard);
-    let owed = shard.owed();
-    assert_eq!(owed.len(), 5);
+    let lacking = shard.lacking();
+    assert_eq!(lacking.len(), 5);
     assert!(
-        owed.iter().all(|row| row.owner.upload == Some(upload) && row.stripe.missing == Some(in_slot(&row.stripe, 0)))
+        lacking
+            .iter()
+            .all(|row| row.owner.upload == Some(upload) && row.stripe.missing == Some(in_slot(&row.stripe, 0)))
     );
     fill_in(&mut shard, Some(2));
-    assert_eq!(shard.owed(), []);
+    assert_eq!(shard.lacking(), []);
 }
 
 #[test]
@@ -132,14 +134,14 @@ fn a_gateway_with_an_old_map_commits_what_it_lacks() {
     search(&mut shard);
     put(&mut shard, "old", vec![stripe(1, BYTES)]);
     put(&mut shard, "new", vec![StripeRef { generation: 2, ..stripe(2, BYTES) }]);
-    let owing = stripe_of(&shard, "old");
-    assert_eq!((owing.generation, owing.missing), (2, Some(in_slot(&owing, 1))));
-    assert_eq!((stripe_of(&shard, "new").missing, shard.owed().len()), (None, 1));
+    let degraded = stripe_of(&shard, "old");
+    assert_eq!((degraded.generation, degraded.missing), (2, Some(in_slot(&degraded, 1))));
+    assert_eq!((stripe_of(&shard, "new").missing, shard.lacking().len()), (None, 1));
     shard.assert_counters();
 }
 
 #[test]
-fn what_was_filled_in_before_a_further_move_stays_owed() {
+fn what_was_filled_in_before_a_further_move_stays_missing() {
     let mut shard = shard();
     put(&mut shard, "k", vec![stripe(1, BYTES)]);
     learn(&mut shard, 1, &[(1, 2)]);
@@ -147,11 +149,11 @@ fn what_was_filled_in_before_a_further_move_stays_owed() {
     learn(&mut shard, 2, &[(1, 3)]);
     for generation in [None, Some(1), Some(2)] {
         fill_in(&mut shard, generation);
-        assert_eq!(shard.owed().len(), 1, "{generation:?}: that disk is lost, too");
+        assert_eq!(shard.lacking().len(), 1, "{generation:?}: that disk is lost, too");
     }
     search(&mut shard);
     fill_in(&mut shard, Some(3));
-    assert_eq!(shard.owed(), []);
+    assert_eq!(shard.lacking(), []);
 }
 
 #[test]
@@ -182,7 +184,7 @@ fn leaving(slot: u32, since: u32) -> MovedSlot {
 }
 
 #[test]
-fn fragments_on_a_disk_that_is_being_emptied_are_away_and_not_owed() {
+fn fragments_on_a_disk_that_is_being_emptied_are_away_and_not_missing() {
     let mut shard = shard();
     put(&mut shard, "k", vec![stripe(1, BYTES)]);
     learn_from(&mut shard, 1, vec![leaving(0, 2)]);
@@ -194,7 +196,7 @@ fn fragments_on_a_disk_that_is_being_emptied_are_away_and_not_owed() {
     put(&mut shard, "late", vec![stripe(2, BYTES)]);
     assert_eq!(shard.stat().away, Some(2));
     fill_in(&mut shard, Some(2));
-    assert_eq!((shard.owed(), shard.stat().away, stripe_of(&shard, "k").away), (vec![], None, None));
+    assert_eq!((shard.lacking(), shard.stat().away, stripe_of(&shard, "k").away), (vec![], None, None));
     shard.run(Command::Object(ObjectCommand::DeleteObject(delete("k"))));
     shard.assert_counters();
 }
@@ -213,7 +215,7 @@ fn half_copied() -> Replica<MemoryStore> {
 
 /// Writes what one object lacks, by the second generation of its placement group.
 fn fill_in_of(shard: &mut Replica<MemoryStore>, key: &str) {
-    let row = shard.owed().into_iter().find(|row| row.owner.key == key).unwrap();
+    let row = shard.lacking().into_iter().find(|row| row.owner.key == key).unwrap();
     let filled = FilledIn { owner: row.owner, stripe: row.stripe.stripe, fragments: u32::MAX, generation: Some(2) };
     shard.run(Command::Job(JobCommand::FillIn(filled)));
 }
@@ -223,13 +225,13 @@ fn settle(shard: &mut Replica<MemoryStore>, moves: u64) -> Outcome {
 }
 
 #[test]
-fn what_was_not_copied_in_time_is_owed_when_the_emptied_disk_is_lost() {
+fn what_was_not_copied_in_time_is_missing_when_the_emptied_disk_is_lost() {
     let mut shard = half_copied();
     learn(&mut shard, 2, &[(0, 2)]);
     search(&mut shard);
     assert!(!stripe_of(&shard, "copied").has_work());
-    let owing = stripe_of(&shard, "not copied");
-    assert_eq!((owing.missing, owing.away), (Some(in_slot(&owing, 0)), None));
+    let degraded = stripe_of(&shard, "not copied");
+    assert_eq!((degraded.missing, degraded.away), (Some(in_slot(&degraded, 0)), None));
     assert_eq!((shard.stat().fill_ins, shard.stat().away), (1, None));
 }
 
@@ -244,7 +246,7 @@ fn the_loss_of_the_next_disk_takes_only_what_was_copied_to_it() {
 }
 
 #[test]
-fn what_was_filled_in_by_an_older_map_than_the_stripe_s_stays_owed() {
+fn what_was_filled_in_by_an_older_map_than_the_stripe_s_stays_missing() {
     let mut shard = shard();
     let written = StripeRef { generation: 2, ..stripe(1, BYTES) };
     let missing = Some(in_slot(&written, 1));
@@ -257,11 +259,11 @@ fn what_was_filled_in_by_an_older_map_than_the_stripe_s_stays_owed() {
     fill_in(&mut shard, Some(1));
     assert_eq!(stripe_of(&shard, "k").missing, missing);
     fill_in(&mut shard, Some(2));
-    assert_eq!((shard.owed(), stripe_of(&shard, "k").missing), (vec![], None));
+    assert_eq!((shard.lacking(), stripe_of(&shard, "k").missing), (vec![], None));
 }
 
 #[test]
-fn what_comes_late_is_owed_or_refused_once_moves_are_settled() {
+fn what_comes_late_is_missing_or_refused_once_moves_are_settled() {
     let mut shard = half_copied();
     assert_refused(settle(&mut shard, 1), RefusalKind::StaleEpoch);
     fill_in(&mut shard, Some(2));
@@ -278,16 +280,16 @@ fn what_comes_late_is_owed_or_refused_once_moves_are_settled() {
 }
 
 #[test]
-fn what_is_owed_since_the_entry_that_ended_a_search_does_not_stand_for_older_rows() {
+fn what_is_missing_since_the_entry_that_ended_a_search_does_not_stand_for_older_rows() {
     let mut shard = shard();
     put(&mut shard, "old", vec![stripe(1, BYTES)]);
     learn(&mut shard, 1, &[(1, 2)]);
     // Objects were looked through; parts are next, and last.
-    shard.run(Command::Job(JobCommand::OweMoved));
+    shard.run(Command::Job(JobCommand::ScanMoved));
     let hedged = StripeRef { generation: 2, ..stripe(2, BYTES) };
     let hedged = StripeRef { missing: Some(in_slot(&hedged, 0)), ..hedged };
     let put = Command::Object(ObjectCommand::PutObject(put_stripes("new", vec![hedged])));
-    let entry = [Command::Job(JobCommand::OweMoved), put].map(|command| shard.mutation(command));
+    let entry = [Command::Job(JobCommand::ScanMoved), put].map(|command| shard.mutation(command));
     shard.apply(entry.into());
     assert!(!shard.machine.reader().background().unwrap().searches);
     fill_in_of(&mut shard, "new");
@@ -332,7 +334,7 @@ fn what_is_committed_late_is_not_looked_for_on_the_emptied_disk() {
     }
     assert_eq!((shard.stat().away, shard.stat().fill_ins), (None, 2), "owed, and written to the next disk");
     fill_in(&mut shard, Some(2));
-    assert_eq!(shard.owed(), []);
+    assert_eq!(shard.lacking(), []);
 }
 
 /// Forgets all deferred deletes, as if their fragments were gone; returns them.

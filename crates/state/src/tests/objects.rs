@@ -1,4 +1,4 @@
-//! PutObject, DeleteObject, conditions, fences, fill-ins, deferred deletes.
+//! Tests of the commands for objects: PutObject, DeleteObject, conditions, fences, fill-ins, deferred deletes.
 
 use super::*;
 use crate::StateError;
@@ -150,15 +150,15 @@ fn fenced_writers_are_refused() {
 }
 
 #[test]
-fn owed_fragments_are_cleared_bit_by_bit() {
+fn missing_fragments_are_cleared_bit_by_bit() {
     let mut shard = shard();
     let incomplete = StripeRef { missing: Some(0b1_0010), ..stripe(2, 7) };
     shard.run(Command::Object(ObjectCommand::PutObject(put_stripes("k", vec![stripe(1, 5), incomplete.clone()]))));
-    let owed = shard.owed();
-    assert_eq!((owed.len(), owed[0].owner.ordinal, owed[0].owner.offset), (1, 1, 5));
+    let lacking = shard.lacking();
+    assert_eq!((lacking.len(), lacking[0].owner.ordinal, lacking[0].owner.offset), (1, 1, 5));
     let fill = |fragments| {
         Command::Job(JobCommand::FillIn(FilledIn {
-            owner: owed[0].owner.clone(),
+            owner: lacking[0].owner.clone(),
             stripe: incomplete.stripe,
             fragments,
             generation: None,
@@ -169,9 +169,9 @@ fn owed_fragments_are_cleared_bit_by_bit() {
         Body::Stripes(stripes) => stripes[1].missing,
         other => panic!("{other:?}"),
     };
-    assert_eq!((missing(&shard), shard.owed()[0].stripe.missing), (Some(0b1_0000), Some(0b1_0000)));
+    assert_eq!((missing(&shard), shard.lacking()[0].stripe.missing), (Some(0b1_0000), Some(0b1_0000)));
     shard.run(fill(0b1_0000));
-    assert_eq!((missing(&shard), shard.owed().len()), (None, 0));
+    assert_eq!((missing(&shard), shard.lacking().len()), (None, 0));
     shard.run(fill(0b1_0000));
     shard.assert_counters();
 }
@@ -181,19 +181,19 @@ fn fill_in_of_a_stripe_that_is_gone_changes_nothing() {
     let mut shard = shard();
     let incomplete = StripeRef { missing: Some(1), ..stripe(2, 7) };
     shard.run(Command::Object(ObjectCommand::PutObject(put_stripes("k", vec![incomplete.clone()]))));
-    let owner = shard.owed()[0].owner.clone();
+    let owner = shard.lacking()[0].owner.clone();
     shard.run(Command::Object(ObjectCommand::PutObject(put_stripes(
         "k",
         vec![StripeRef { missing: Some(1), ..stripe(3, 7) }],
     ))));
-    assert_eq!(shard.owed().len(), 1, "what the overwritten stripe owed is forgotten with it");
+    assert_eq!(shard.lacking().len(), 1, "what the overwritten stripe owed is forgotten with it");
     shard.run(Command::Job(JobCommand::FillIn(FilledIn {
         owner,
         stripe: incomplete.stripe,
         fragments: 1,
         generation: None,
     })));
-    assert_eq!(shard.owed()[0].stripe.missing, Some(1));
+    assert_eq!(shard.lacking()[0].stripe.missing, Some(1));
     shard.assert_counters();
 }
 

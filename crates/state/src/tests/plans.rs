@@ -1,4 +1,4 @@
-//! Layout plans: applied once, whole, and only as they were made.
+//! Tests of layout plans: applied once, whole, and only as they were made.
 
 use super::system::system;
 use super::*;
@@ -17,9 +17,17 @@ fn answer(outcome: Outcome) -> PlanAnswer {
 }
 
 fn create(system: &mut Replica<MemoryStore>) -> LayoutPlan {
-    let (name, order, never) = (PlanName { id: 0, hash: 0 }, PlanOrder::default(), HybridTime(0));
-    let plan =
-        LayoutPlan { name, version: 0, basis: 7, order, forecast: None, created: never, expires: never, applied: None };
+    let (name, request, never) = (PlanName { id: 0, hash: 0 }, PlanRequest::default(), HybridTime(0));
+    let plan = LayoutPlan {
+        name,
+        version: 0,
+        basis: 7,
+        request,
+        forecast: None,
+        created: never,
+        expires: never,
+        applied: None,
+    };
     answer(system.run(ClusterCommand::CreatePlan(Box::new(plan)).into())).plan
 }
 
@@ -62,6 +70,6 @@ fn forged_corrupt_and_expired_plans_change_nothing() {
     system.now_ms += PLAN_VALID_MS;
     assert_refused(commit(&mut system, name, 1, 1), RefusalKind::PreconditionFailed);
     assert_eq!(map(&system), before);
-    let changed = LayoutPlan { order: PlanOrder { less_redundancy: true, ..PlanOrder::default() }, ..plan };
+    let changed = LayoutPlan { request: PlanRequest { less_redundancy: true, ..PlanRequest::default() }, ..plan };
     assert_eq!(plans::find(&[changed], name).unwrap_err().kind, FailureKind::Corrupt);
 }

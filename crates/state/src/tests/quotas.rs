@@ -218,7 +218,7 @@ fn rows_of_quotas_keep_their_bytes() {
         quota: Some(own),
         has_rules: false,
         markers: None,
-        kek_floor: None,
+        min_kek_version: None,
         gate: None,
         snapshot_at: None,
         ahead: None,

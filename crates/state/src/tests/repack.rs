@@ -28,8 +28,8 @@ fn repack(part: Option<u16>, old: &[u64], new: StripeRef) -> Command {
 
 fn with_object() -> Replica<MemoryStore> {
     let mut shard = shard();
-    let owing = StripeRef { missing: Some(1), ..stripe(2, 3_000) };
-    object_row(shard.run(ObjectCommand::PutObject(put_stripes("k", vec![stripe(1, 6_000), owing])).into()));
+    let degraded = StripeRef { missing: Some(1), ..stripe(2, 3_000) };
+    object_row(shard.run(ObjectCommand::PutObject(put_stripes("k", vec![stripe(1, 6_000), degraded])).into()));
     shard
 }
 
@@ -40,7 +40,7 @@ fn only_the_stripes_of_a_row_change() {
     wanted.body.as_mut().unwrap().body = Body::Stripes(vec![wider(9, 9_000)]);
     assert_eq!(shard.run(repack(None, &[1, 2], wider(9, 9_000))), Outcome::Changed(1));
     assert_refused(shard.run(repack(None, &[1, 2], wider(9, 9_000))), RefusalKind::AlreadyExists);
-    assert_eq!((shard.object("k"), shard.doomed(), shard.owed()), (Some(wanted), ids(&[1, 2]), vec![]));
+    assert_eq!((shard.object("k"), shard.doomed(), shard.lacking()), (Some(wanted), ids(&[1, 2]), vec![]));
     shard.assert_counters();
 }
 
@@ -61,8 +61,8 @@ fn a_repack_loses_to_an_overwrite_and_to_a_delete() {
 fn weaker_shorter_and_fenced_stripes_are_not_taken() {
     let mut shard = with_object();
     let before = shard.object("k");
-    let owing = StripeRef { missing: Some(1), ..wider(7, 9_000) };
-    for new in [owing, StripeRef { code: Code::new(4, 1), ..wider(8, 9_000) }, wider(9, 8_999)] {
+    let degraded = StripeRef { missing: Some(1), ..wider(7, 9_000) };
+    for new in [degraded, StripeRef { code: Code::new(4, 1), ..wider(8, 9_000) }, wider(9, 8_999)] {
         assert_eq!(shard.run(repack(None, &[1, 2], new)), Outcome::Changed(0));
     }
     shard.run(ClusterCommand::RaiseFence(WriterId(6)).into());

@@ -1,4 +1,4 @@
-//! The safe point, holds, kept parts and parked deletes.
+//! Tests of the safe point, holds, kept parts and parked deletes.
 
 use super::discards::{complete, ruled, take_apart, upload};
 use super::*;

@@ -142,7 +142,7 @@ struct Modelled {
 /// A shard, and what it should have.
 struct Model {
     shard: Shard,
-    chance: StdRng,
+    rng: StdRng,
     is_suspended: bool,
     /// Oldest first.
     keys: BTreeMap<&'static str, Vec<Modelled>>,
@@ -163,7 +163,7 @@ impl Model {
     }
 
     fn key(&mut self) -> &'static str {
-        KEYS[self.chance.random_range(0..KEYS.len())]
+        KEYS[self.rng.random_range(0..KEYS.len())]
     }
 
     fn is_used(&self, key: &str, version: Modelled) -> bool {
@@ -239,7 +239,7 @@ impl Model {
     }
 
     fn recover(&mut self, (at, drawn): (HybridTime, u64)) {
-        let prefix = ["", "a/", "a"][self.chance.random_range(0..3)];
+        let prefix = ["", "a/", "a"][self.rng.random_range(0..3)];
         let dry = begin(&mut self.shard, at, prefix, true);
         let foreseen = finish(&mut self.shard, dry);
         let state = begin(&mut self.shard, at, prefix, false);
@@ -265,10 +265,10 @@ impl Model {
 
     fn step(&mut self) {
         let key = self.key();
-        let snapshot = self.snapshots.keys().copied().choose(&mut self.chance);
-        let clone = self.clones.keys().copied().choose(&mut self.chance);
-        let version = self.keys[key].iter().copied().choose(&mut self.chance);
-        match (self.chance.random_range(0..20), snapshot, clone, version) {
+        let snapshot = self.snapshots.keys().copied().choose(&mut self.rng);
+        let clone = self.clones.keys().copied().choose(&mut self.rng);
+        let version = self.keys[key].iter().copied().choose(&mut self.rng);
+        match (self.rng.random_range(0..20), snapshot, clone, version) {
             (0 | 1, ..) => self.write(true),
             (2 | 3, ..) => {
                 let Outcome::Removed(marker) = self.shard.run(delete_in(BUCKET, key)) else { panic!("a marker") };
@@ -299,7 +299,7 @@ impl Model {
                 self.times.push((HybridTime::from_millis(self.shard.now_ms - 1), self.drawn));
             }
             (16, ..) if !self.is_suspended => {
-                let time = self.times.iter().copied().choose(&mut self.chance);
+                let time = self.times.iter().copied().choose(&mut self.rng);
                 time.into_iter().for_each(|time| self.recover(time));
             }
             _ => self.write(false),
@@ -340,7 +340,7 @@ fn snapshots_clones_and_recoveries_do_what_a_model_does() {
     plinth_tests::seed::each(8, |seed| {
         let mut model = Model {
             shard: ruled_by(with_versioning(Versioning::Suspended)),
-            chance: StdRng::seed_from_u64(seed),
+            rng: StdRng::seed_from_u64(seed),
             is_suspended: true,
             keys: KEYS.map(|key| (key, Vec::new())).into(),
             snapshots: BTreeMap::new(),

@@ -110,15 +110,15 @@ fn a_cordon_and_a_denial_each_end_at_their_own_time() {
 }
 
 #[test]
-fn an_order_without_an_end_replaces_one_for_a_time_and_is_not_cut_short() {
+fn a_request_without_an_end_replaces_one_for_a_time_and_is_not_cut_short() {
     let (mut system, node) = (system(9, 6), NodeId(2));
     let for_ever = [
         (Some("fans"), ClusterCommand::Cordon(Cordon { node, reason: Some("fans".into()) })),
         (None, ClusterCommand::DenyNode(DenyNode { node, denied: true })),
     ];
-    for (cordon, order) in for_ever {
+    for (cordon, command) in for_ever {
         assert_eq!(system.run(restrict(cordon, 10_000)), Outcome::Done);
-        system.run(order.into());
+        system.run(command.into());
         assert_refused(system.run(restrict(cordon, 10_000)), RefusalKind::Invalid);
     }
     assert_eq!(restrictions_after(&mut system, 60), (true, true));

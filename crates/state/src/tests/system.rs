@@ -1,4 +1,4 @@
-//! The system group: registry, placement, voters, buckets, keys, tokens.
+//! Tests of the system group: registry, placement, voters, buckets, keys, tokens.
 
 use super::*;
 use crate::cluster::placement;

@@ -229,12 +229,12 @@ fn parts_are_paged_by_number() {
 #[test]
 fn fill_in_finds_its_stripe_in_a_finished_part() {
     let (mut shard, _) = with_parts();
-    let mut owing = part(5, 9, 60);
-    owing.part.body = Body::Stripes(vec![StripeRef { missing: Some(4), ..stripe(60, 9) }]);
-    shard.run(Command::Object(ObjectCommand::PutPart(owing.clone())));
-    let owner = shard.owed()[0].owner.clone();
+    let mut degraded = part(5, 9, 60);
+    degraded.part.body = Body::Stripes(vec![StripeRef { missing: Some(4), ..stripe(60, 9) }]);
+    shard.run(Command::Object(ObjectCommand::PutPart(degraded.clone())));
+    let owner = shard.lacking()[0].owner.clone();
     assert_eq!((owner.upload, owner.part), (Some(UPLOAD), Some(5)));
-    object_row(shard.run(Command::Object(ObjectCommand::CompleteUpload(complete(listed(&[&owing]))))));
+    object_row(shard.run(Command::Object(ObjectCommand::CompleteUpload(complete(listed(&[&degraded]))))));
     shard.run(Command::Job(JobCommand::FillIn(FilledIn {
         owner,
         stripe: stripe(60, 1).stripe,
@@ -244,7 +244,7 @@ fn fill_in_finds_its_stripe_in_a_finished_part() {
     let query = PartsQuery { bucket: BUCKET, key: "k".into(), upload: UPLOAD, from: 5, limit: 1 };
     let Reply::Parts(page) = shard.query(Query::Parts(query)) else { panic!() };
     assert_eq!(page.parts[0].1.body, Body::Stripes(vec![stripe(60, 9)]));
-    assert!(shard.owed().is_empty());
+    assert!(shard.lacking().is_empty());
     shard.assert_counters();
 }
 

@@ -1,4 +1,4 @@
-//! The system group: admission by token, certificates, the deny list.
+//! Tests of the system group: admission by token, certificates, the deny list.
 
 use super::system::{map, moved, node, system};
 use super::*;

@@ -84,7 +84,7 @@ pub fn all_versions(shard: &Shard, limit: u32) -> Vec<VersionEntry> {
     }
 }
 
-/// Orders the expiry of a version as a listing has shown it.
+/// Requests the expiry of a version as a listing has shown it.
 pub fn expire(entry: &VersionEntry, successor: Option<&VersionEntry>) -> Command {
     let (row, successor) = (&entry.row, successor.map(|newer| newer.row.modified));
     let expiry = Expiry {
@@ -107,7 +107,7 @@ struct Modelled {
 /// A shard, and what it should have: for each key the versions, newest first.
 struct Model {
     shard: Shard,
-    chance: StdRng,
+    rng: StdRng,
     rules: BucketRules,
     keys: BTreeMap<&'static str, Vec<Modelled>>,
     destroyed: BTreeSet<u64>,
@@ -123,10 +123,10 @@ fn owner_of(key: &str, version: Option<VersionId>, part: Option<(UploadId, u16)>
 impl Model {
     fn new(seed: u64, atomic: bool) -> Self {
         let rules = BucketRules { atomic, ..BucketRules::default() };
-        let (shard, chance) = (ruled_by(rules.clone()), StdRng::seed_from_u64(seed));
+        let (shard, rng) = (ruled_by(rules.clone()), StdRng::seed_from_u64(seed));
         Model {
             shard,
-            chance,
+            rng,
             rules,
             keys: KEYS.map(|key| (key, Vec::new())).into(),
             destroyed: BTreeSet::new(),
@@ -135,7 +135,7 @@ impl Model {
     }
 
     fn key(&mut self) -> &'static str {
-        KEYS[self.chance.random_range(..KEYS.len())]
+        KEYS[self.rng.random_range(..KEYS.len())]
     }
 
     fn draw(&mut self) -> u64 {
@@ -145,7 +145,7 @@ impl Model {
 
     /// Applies a command that a leader would propose, often at the time of the one before.
     fn run(&mut self, command: impl Into<Command>) -> Outcome {
-        self.shard.now_ms += self.chance.random_range(0..2);
+        self.shard.now_ms += self.rng.random_range(0..2);
         let mutation = self.shard.mutation(command.into());
         check(SHARD, &mutation).unwrap();
         self.shard.apply_one(mutation)
@@ -173,7 +173,7 @@ impl Model {
     fn upload(&mut self, key: &str) -> (CompleteUpload, Vec<(u64, Owner)>) {
         let upload = UploadId(self.draw().into());
         self.run(ObjectCommand::CreateUpload(create(key, upload)));
-        let numbers: Vec<u64> = (0..[1, 3][self.chance.random_range(..2usize)]).map(|_| self.draw()).collect();
+        let numbers: Vec<u64> = (0..[1, 3][self.rng.random_range(..2usize)]).map(|_| self.draw()).collect();
         let of = |(at, number): (u16, &u64)| PutPart { key: key.into(), upload, ..part(at, 5 << 20, *number) };
         let parts: Vec<PutPart> = (1..).zip(&numbers).map(of).collect();
         for put in &parts {
@@ -186,7 +186,7 @@ impl Model {
 
     fn step(&mut self) {
         let key = self.key();
-        match self.chance.random_range(0..10) {
+        match self.rng.random_range(0..10) {
             0..3 => {
                 let number = self.draw();
                 object_row(self.run(ObjectCommand::PutObject(put_version(key, number))));
@@ -203,15 +203,15 @@ impl Model {
                 self.delete(key);
             }
             5 | 6 if self.rules.atomic => self.transact(),
-            6..10 if self.rules.versioning.is_none() && self.chance.random_bool(0.6) => self.append(key),
+            6..10 if self.rules.versioning.is_none() && self.rng.random_bool(0.6) => self.append(key),
             5..8 if !self.keys[key].is_empty() => {
-                let id = self.keys[key][self.chance.random_range(..self.keys[key].len())].id;
+                let id = self.keys[key][self.rng.random_range(..self.keys[key].len())].id;
                 self.run(ObjectCommand::DeleteObject(delete_version(key, id)));
                 self.destroy(key, id);
             }
             _ if !self.rules.atomic => {
                 self.rules =
-                    with_versioning([Versioning::Enabled, Versioning::Suspended][self.chance.random_range(..2usize)]);
+                    with_versioning([Versioning::Enabled, Versioning::Suspended][self.rng.random_range(..2usize)]);
                 assert_eq!(rule(&mut self.shard, self.rules.clone()), Outcome::Done);
             }
             _ => {}
@@ -306,7 +306,7 @@ impl Model {
         let expected = self.keys.iter().flat_map(|(key, versions)| {
             versions.iter().enumerate().map(|(at, it)| (key.to_string(), it.id, it.stripes.is_empty(), at == 0))
         });
-        let listed = all_versions(&self.shard, self.chance.random_range(1..6));
+        let listed = all_versions(&self.shard, self.rng.random_range(1..6));
         let listed = listed.into_iter().map(|it| (it.key, it.row.version_id(), it.row.marker, it.latest));
         assert_eq!(listed.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
         for (key, versions) in &self.keys {
@@ -388,7 +388,7 @@ fn a_census_and_a_search_meet_every_version_while_rows_move() {
             let query = Query::Stripes(StripesQuery { after, from: StripeId(0), to: None });
             let Reply::Stripes(page) = model.shard.query(query) else { panic!("a page of stripes") };
             seen.extend(page.rows.iter().flat_map(|row| &row.stripes).map(|stripe| stripe.stripe));
-            model.run(JobCommand::OweMoved);
+            model.run(JobCommand::ScanMoved);
             model.step();
             after = page.next.filter(|next| next.holder != StripeHolder::Deleted);
             if after.is_none() {
@@ -402,8 +402,8 @@ fn a_census_and_a_search_meet_every_version_while_rows_move() {
             model.run(JobCommand::TakeApart);
         }
         search(&mut model.shard);
-        assert_eq!(model.shard.owed().len(), model.live().count(), "each owes the fragment of the lost slot");
-        for FillInRow { owner, stripe, .. } in model.shard.owed() {
+        assert_eq!(model.shard.lacking().len(), model.live().count(), "each owes the fragment of the lost slot");
+        for FillInRow { owner, stripe, .. } in model.shard.lacking() {
             model.run(JobCommand::FillIn(FilledIn {
                 owner,
                 stripe: stripe.stripe,

@@ -5,7 +5,7 @@
 //! entries that it touches (DESIGN.md has the argument).
 
 use super::progress::{Effect, Step, Writing};
-use super::request::Ticket;
+use super::request::Responder;
 use super::{Engine, Phase};
 use crate::checkpoint::{
     KIND_CHECKPOINT_PART, KIND_CHECKPOINT_ROOT, PART_ROWS_MAX, PART_SEGMENTS_MAX, PartRows, RootBody, SegmentLife,
@@ -24,7 +24,7 @@ const LOG_TO_INDEX_RATIO: u64 = 16;
 /// Parts that are appended and not durable yet, at most: bounds memory.
 const PARTS_IN_FLIGHT_MAX: usize = 4;
 
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     /// Asks for a checkpoint; it begins with the next turn.
     pub fn request_checkpoint(&mut self) {
         self.checkpointing.is_asked = true;

@@ -6,7 +6,7 @@
 
 use super::progress::{Compaction, Effect};
 use super::read::{READ_TRIES_MAX, body_of, check_frames, header_of};
-use super::request::Ticket;
+use super::request::Responder;
 use super::{Engine, Phase};
 use crate::index::{IndexEntry, Place};
 use crate::space::Candidate;
@@ -29,7 +29,7 @@ const PRESSED_INTERVAL_PART: u32 = 40;
 /// Puts see pressure when no more than so many segments are left for them.
 const PRESSURE_SEGMENTS: u64 = 2;
 
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     /// Returns whether few segments are left for puts.
     pub(super) fn is_pressed(&self) -> bool {
         self.journal.free_bytes() <= PRESSURE_SEGMENTS * self.segment_bytes

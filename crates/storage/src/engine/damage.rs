@@ -3,7 +3,7 @@
 use super::Engine;
 use super::progress::{Admitted, DamageList, ReadWork, Waiter};
 use super::read::{header_of, waiter_of};
-use super::request::Ticket;
+use super::request::Responder;
 use crate::index::IndexEntry;
 use bytes::Bytes;
 use plinth_journal::{DiskError, Refused};
@@ -11,7 +11,7 @@ use plinth_wire::storage::{DAMAGED_FRAGMENTS_MAX, DamagedFragment, DamagedPage, 
 use plinth_wire::{Failure, FailureKind};
 use std::time::Instant;
 
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     pub(super) fn begin_damaged(&mut self, now: Instant, admitted: Admitted<T>) {
         let StorageAction::Damaged(list) = &admitted.request.action else { unreachable!("only these lists come here") };
         if list.limit == 0 || list.limit > DAMAGED_FRAGMENTS_MAX {

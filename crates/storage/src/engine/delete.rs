@@ -2,7 +2,7 @@
 //! tombstones are durable.
 
 use super::progress::{Deleter, Effect, Pending, Waiter};
-use super::request::{Request, Ticket};
+use super::request::{Request, Responder};
 use super::{Engine, fenced_failure};
 use crate::tombstone::{KIND_TOMBSTONE, TOMBSTONE_FRAGMENTS_MAX, TombstoneBody};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use plinth_wire::{Failure, FailureKind, FragmentId};
 use std::collections::VecDeque;
 use std::time::Instant;
 
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     pub(super) fn begin_delete(&mut self, now: Instant, request: Request<T>) {
         if let Some(reason) = &self.fenced {
             let failure = fenced_failure(reason);
@@ -38,7 +38,7 @@ impl<T: Ticket> Engine<T> {
                 must_wait = true;
             }
         }
-        let waiter = Waiter { class: request.class, arrived: request.arrived, ticket: request.ticket };
+        let waiter = Waiter { class: request.class, arrived: request.arrived, responder: request.responder };
         let deleter = Deleter { waiter, found };
         match must_wait {
             true => self.deletes.batch_waiters.push(deleter),

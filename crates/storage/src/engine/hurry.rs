@@ -3,7 +3,7 @@
 //! It is the ordinary scrub without its pauses. One record is in flight, and waiting requests still go first.
 
 use super::Engine;
-use super::request::Ticket;
+use super::request::Responder;
 use plinth_wire::storage::Verification;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const BURST_FRAGMENTS: u64 = 4;
 const BURST_TIME: Duration = Duration::from_secs(3600);
 
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     /// Has so many bytes verified at full speed; returns how far that is.
     pub(super) fn verify(&mut self, now: Instant, bytes: u64) -> Verification {
         if bytes > 0 {

@@ -22,7 +22,7 @@ mod scrub_index;
 
 pub use fsck::{DiskCheck, DiskPart, DiskProblem, PROBLEMS_TOLD_MAX, ScannedDisk, check_disk, scan_disk};
 pub use recovery::{Opened, RecoveryReport};
-pub use request::{Answer, Command, Request, Ticket};
+pub use request::{Answer, Command, Request, Responder};
 
 use crate::dead::DeadRecords;
 use crate::index::{Index, IndexEntry};
@@ -136,7 +136,7 @@ pub struct Engine<T> {
     stats: Arc<DiskStats>,
 }
 
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     /// Returns the counters, shared with whoever exports them.
     pub fn stats(&self) -> Arc<DiskStats> {
         self.stats.clone()
@@ -242,19 +242,19 @@ impl<T: Ticket> Engine<T> {
     }
 
     fn refuse(&self, request: Request<T>, failure: Failure) {
-        request.ticket.answer(Err(failure));
+        request.responder.answer(Err(failure));
     }
 
     fn answer(&self, now: Instant, request: Request<T>, answer: Answer) {
-        let Request { class, arrived, ticket, .. } = request;
-        self.finish(now, Waiter { class, arrived, ticket }, answer);
+        let Request { class, arrived, responder, .. } = request;
+        self.finish(now, Waiter { class, arrived, responder }, answer);
     }
 
     /// Answers and counts the time that it took.
     fn finish(&self, now: Instant, waiter: Waiter<T>, answer: Answer) {
         let operations = &self.stats.operations[waiter.class as usize - 1];
         operations.record_duration(now.saturating_duration_since(waiter.arrived));
-        waiter.ticket.answer(answer);
+        waiter.responder.answer(answer);
     }
 
     /// Begins what the queues, the journal and the bounds allow.
@@ -282,7 +282,7 @@ impl<T: Ticket> Engine<T> {
 
     fn begin(&mut self, now: Instant, bytes: u64, admitted: Admitted<T>) {
         let request = &admitted.request;
-        if request.ticket.is_cancelled() && !matches!(request.action, StorageAction::Delete(_)) {
+        if request.responder.is_cancelled() && !matches!(request.action, StorageAction::Delete(_)) {
             add(&self.stats.cancelled, 1);
             return;
         }
@@ -316,9 +316,10 @@ impl<T: Ticket> Engine<T> {
         if self.expiry_at.is_none_or(|at| now < at) {
             return;
         }
-        let gone = |admitted: &Admitted<T>| now >= admitted.request.deadline || admitted.request.ticket.is_cancelled();
+        let gone =
+            |admitted: &Admitted<T>| now >= admitted.request.deadline || admitted.request.responder.is_cancelled();
         for admitted in self.queues.drain_where(gone) {
-            if admitted.request.ticket.is_cancelled() {
+            if admitted.request.responder.is_cancelled() {
                 add(&self.stats.cancelled, 1);
             } else {
                 self.expire(admitted);
@@ -441,7 +442,7 @@ impl<T: Ticket> Engine<T> {
     }
 }
 
-impl<T: Ticket + Send + 'static> plinth_journal::Engine for Engine<T> {
+impl<T: Responder + Send + 'static> plinth_journal::Engine for Engine<T> {
     type Request = Command<T>;
 
     fn handle_request(&mut self, now: Instant, command: Command<T>) {
@@ -479,7 +480,7 @@ impl<T: Ticket + Send + 'static> plinth_journal::Engine for Engine<T> {
 }
 
 /// The face of the engine to a loop that drives it: the disk's thread, a test, the simulator.
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     /// Takes the end of a disk operation.
     pub fn handle_completion(&mut self, now: Instant, completion: Completion) {
         self.journal.handle_completion(now, completion);

@@ -45,7 +45,7 @@ pub(super) struct Appended<T> {
 pub(super) struct Waiter<T> {
     pub(super) class: IoClass,
     pub(super) arrived: Instant,
-    pub(super) ticket: T,
+    pub(super) responder: T,
 }
 
 /// Appends of a fragment that are not durable yet.

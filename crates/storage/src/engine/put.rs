@@ -2,7 +2,7 @@
 //! durable.
 
 use super::progress::{Admitted, Effect, Waiter};
-use super::request::{Answer, Ticket};
+use super::request::{Answer, Responder};
 use super::{Engine, fenced_failure};
 use crate::admission::check_put;
 use crate::index::{IndexEntry, Place};
@@ -19,7 +19,7 @@ use std::time::Instant;
 /// What a caller is told to wait, in milliseconds, while compaction makes room.
 const ROOM_RETRY_MS: u64 = 500;
 
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     pub(super) fn begin_put(&mut self, now: Instant, bytes: u64, mut admitted: Admitted<T>) {
         if let Some(reason) = &self.fenced {
             let failure = fenced_failure(reason);
@@ -66,7 +66,7 @@ impl<T: Ticket> Engine<T> {
                 return None;
             }
             let request = admitted.request;
-            waiters.push(Waiter { class: request.class, arrived: request.arrived, ticket: request.ticket });
+            waiters.push(Waiter { class: request.class, arrived: request.arrived, responder: request.responder });
             return None;
         }
         match self.index.get(fragment) {
@@ -98,7 +98,7 @@ impl<T: Ticket> Engine<T> {
                 self.space.add(place.segment, place.record_bytes());
                 self.pending.entry(fragment).or_default().put = Some(placed.sequence);
                 let request = admitted.request;
-                let waiter = Waiter { class: request.class, arrived: request.arrived, ticket: request.ticket };
+                let waiter = Waiter { class: request.class, arrived: request.arrived, responder: request.responder };
                 let mut waiters = vec![waiter];
                 if injected(InjectedFault::AckFragmentBeforeDurable) {
                     waiters.drain(..).for_each(|waiter| self.finish(now, waiter, stored()));

@@ -4,7 +4,7 @@
 use super::Engine;
 use super::progress::{Admitted, ReadWork, Waiter};
 use super::put::{other_bytes, stored};
-use super::request::{Request, Ticket};
+use super::request::{Request, Responder};
 use crate::admission::frame_range;
 use crate::index::{IndexEntry, Place};
 use crate::queue::limit;
@@ -23,7 +23,7 @@ use std::time::Instant;
 /// How often a range is read before its bytes count as damaged: one misdirected read is not rot.
 pub(super) const READ_TRIES_MAX: u8 = 2;
 
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     pub(super) fn begin_read(&mut self, now: Instant, bytes: u64, admitted: Admitted<T>) {
         let StorageAction::Read(read) = &admitted.request.action else { unreachable!("only reads come here") };
         let (fragment, first, count) = (read.fragment, read.first, read.count);
@@ -75,7 +75,7 @@ impl<T: Ticket> Engine<T> {
         mut admitted: Admitted<T>,
         make: impl FnOnce(Request<T>) -> ReadWork<T>,
     ) {
-        if !std::mem::replace(&mut admitted.reserved, true) && !admitted.request.ticket.reserve(length as u64) {
+        if !std::mem::replace(&mut admitted.reserved, true) && !admitted.request.responder.reserve(length as u64) {
             add(&self.stats.refused_busy, 1);
             let busy = Failure::new(FailureKind::Busy, "too many bytes are in flight in this process");
             let retry_after_ms = Some(limit(admitted.request.class).retry_after_ms);
@@ -258,7 +258,7 @@ impl<T: Ticket> Engine<T> {
 }
 
 pub(super) fn waiter_of<T>(request: Request<T>) -> Waiter<T> {
-    Waiter { class: request.class, arrived: request.arrived, ticket: request.ticket }
+    Waiter { class: request.class, arrived: request.arrived, responder: request.responder }
 }
 
 fn corrupt(fragment: FragmentId, why: &str) -> Failure {

@@ -4,7 +4,7 @@
 //! counted and reported. The fragments around it stay available.
 
 use super::progress::{Checkpointing, Deletes};
-use super::request::Ticket;
+use super::request::Responder;
 use super::round::{Burst, Scrub, start_byte};
 use super::{Engine, EngineOptions, Phase};
 use crate::admission::{FRAGMENT_BYTES_MAX, HEADER_BYTES_MAX};
@@ -78,7 +78,7 @@ pub(super) struct Rebuild {
     pub(super) report: RecoveryReport,
 }
 
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     /// Brings a disk back: loads its checkpoint, replays the log after it, mounts it.
     ///
     /// Fails where the journal cannot be mounted; damage of single records is reported instead.
@@ -357,7 +357,7 @@ impl Rebuild {
         (report.foreign.len() + report.damage.len() + known) as u64
     }
 
-    fn into_engine<T: Ticket>(
+    fn into_engine<T: Responder>(
         mut self,
         now: Instant,
         journal: Journal,

@@ -1,4 +1,4 @@
-//! Requests to a disk's engine, and the reply handle (`Ticket`) through which each is answered.
+//! Requests to a disk's engine, and the reply handle (`Responder`) through which each is answered.
 
 use bytes::Bytes;
 use plinth_wire::Failure;
@@ -9,7 +9,7 @@ use std::time::Instant;
 pub type Answer = Result<(StorageReply, Bytes), Failure>;
 
 /// The way back to whoever asked.
-pub trait Ticket {
+pub trait Responder {
     /// Whether nobody waits for the answer any more.
     fn is_cancelled(&self) -> bool;
 
@@ -33,7 +33,7 @@ pub struct Request<T> {
     /// When it need not begin any more.
     pub deadline: Instant,
     /// Who asked.
-    pub ticket: T,
+    pub responder: T,
 }
 
 /// What the disk's thread is asked. Requests are moved once, into a queue: boxing them would cost more.

@@ -9,7 +9,7 @@
 
 use super::progress::ReadWork;
 use super::read::{READ_TRIES_MAX, check_frames, header_of};
-use super::request::Ticket;
+use super::request::Responder;
 use super::round::spot_of;
 use super::{Engine, Phase};
 use crate::index::IndexEntry;
@@ -28,7 +28,7 @@ const ERROR_PAUSE: Duration = Duration::from_secs(60);
 /// Index entries that one turn of a search looks at.
 const SEARCH_ENTRIES_PER_TURN: usize = 16_384;
 
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     /// When the scrub goes on; never where the disk is stopping or fenced, or while a fragment is being read.
     pub(super) fn scrub_at(&self) -> Option<Instant> {
         let goes_on = self.phase == Phase::Serving && self.fenced.is_none() && !self.scrub.is_reading;

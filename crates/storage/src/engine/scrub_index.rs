@@ -3,7 +3,7 @@
 
 use super::progress::ReadWork;
 use super::read::READ_TRIES_MAX;
-use super::request::Ticket;
+use super::request::Responder;
 use super::round::INDEX_ROUNDS;
 use super::{Engine, Phase};
 use crate::index::Place;
@@ -13,7 +13,7 @@ use plinth_journal::Stream;
 use plinth_journal::record::verify_record;
 use std::time::Instant;
 
-impl<T: Ticket> Engine<T> {
+impl<T: Responder> Engine<T> {
     /// When the next round begins; never where the disk is stopping or fenced.
     pub(super) fn index_scrub_at(&self) -> Option<Instant> {
         (self.phase == Phase::Serving && self.fenced.is_none()).then_some(self.scrub.index_due)

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use plinth_journal::{Completion, Disk};
 use plinth_journal::{DiskIdentity, Format, JournalOptions, Recovery, SimDisk};
 use plinth_memory::buffer::AlignedBuf;
-use plinth_storage::{Answer, Engine, EngineOptions, Opened, RecoveryReport, Request, Ticket};
+use plinth_storage::{Answer, Engine, EngineOptions, Opened, RecoveryReport, Request, Responder};
 use plinth_wire::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, fragment_bytes, write_trailer};
 use plinth_wire::storage::{DeleteFragments, IoClass, ListFragments, ReadFrames, StorageAction, StorageReply};
 use plinth_wire::stripe::{Code, FragmentHeader, StripeRef};
@@ -35,7 +35,7 @@ pub struct Slip {
     cancelled: Rc<Cell<bool>>,
 }
 
-impl Ticket for Slip {
+impl Responder for Slip {
     fn is_cancelled(&self) -> bool {
         self.cancelled.get()
     }
@@ -115,8 +115,8 @@ impl Sim {
     ) -> u64 {
         let number = self.next;
         self.next += 1;
-        let ticket = Slip { number, mailbox: self.mailbox.clone(), cancelled };
-        let request = Request { class, action, payload, arrived: self.now, deadline, ticket };
+        let responder = Slip { number, mailbox: self.mailbox.clone(), cancelled };
+        let request = Request { class, action, payload, arrived: self.now, deadline, responder };
         self.engine.handle_request(self.now, request);
         number
     }

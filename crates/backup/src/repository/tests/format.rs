@@ -4,10 +4,10 @@
 #[allow(dead_code)]
 mod golden;
 
+use super::blob_table::Table;
 use super::chain::{Link, Step};
 use super::keys::Keys;
 use super::pack::{OpenPack, Pack, key_of};
-use super::table::Table;
 use super::*;
 use plinth_iam::secret::sha256;
 use plinth_sigv4::hex;

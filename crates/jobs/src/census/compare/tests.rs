@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const CODE: Code = Code::new(3, 2);
 const DISKS: u8 = 7;
-/// The disk that has been given up.
-const GIVEN_UP: u8 = 6;
+/// The disk that has been declared lost.
+const DECLARED_LOST: u8 = 6;
 /// The placement group with a slot that has moved, the slot, and the generation since when.
 const MOVED: (u32, u32, u32) = (1, 1, 2);
 
@@ -34,7 +34,7 @@ fn map() -> ClusterMap {
         disk: disk(number),
         node: NodeId(number.into()),
         incarnation: Incarnation(1),
-        state: if number == GIVEN_UP { State::Failed } else { State::Up },
+        state: if number == DECLARED_LOST { State::Failed } else { State::Up },
         name: format!("d{number}"),
         size_bytes: 1 << 40,
         used_bytes: None,
@@ -48,7 +48,7 @@ fn map() -> ClusterMap {
         epoch: Epoch(1),
         nodes: vec![],
         disks: (0..DISKS).map(record).collect(),
-        pgs: vec![group(0, [0, 1, 2, 3, 4]), group(1, [5, 4, 3, 2, 1]), group(2, [2, 3, 4, 5, GIVEN_UP])],
+        pgs: vec![group(0, [0, 1, 2, 3, 4]), group(1, [5, 4, 3, 2, 1]), group(2, [2, 3, 4, 5, DECLARED_LOST])],
         shards: vec![],
         code: CODE,
         fragment_bytes_max: 1 << 20,
@@ -87,7 +87,7 @@ fn any_sample() -> impl Strategy<Value = Sample> {
     ];
     let missing = prop_oneof![3 => Just(0), 1 => 0u32..32];
     let absent = prop_oneof![3 => Just(0), 1 => 0u32..32];
-    let stray = proptest::option::weighted(0.1, (0u8..7, 0..GIVEN_UP));
+    let stray = proptest::option::weighted(0.1, (0u8..7, 0..DECLARED_LOST));
     (0u32..4, 1u32..4, any::<bool>(), missing, holder, absent, stray).prop_map(
         |(pg, generation, is_short, missing, holder, absent, stray)| Sample {
             pg,
@@ -195,11 +195,11 @@ fn naively(cluster: &Cluster) -> Found {
         for index in stripe.indexes() {
             let slot = stripe.slot(index);
             let disk = cluster.map.pgs.get(stripe.pg.0 as usize).map(|pg| pg.disks[slot]);
-            let is_owed = stripe.missing.unwrap_or(0) >> index & 1 == 1
+            let is_lacking = stripe.missing.unwrap_or(0) >> index & 1 == 1
                 || (stripe.pg.0, slot as u32) == (MOVED.0, MOVED.1) && stripe.generation < MOVED.2;
             let bits = match disk {
                 None => &mut judged.unknown,
-                Some(disk) if is_owed || disk == self::disk(GIVEN_UP) => {
+                Some(disk) if is_lacking || disk == self::disk(DECLARED_LOST) => {
                     let _ = disk;
                     &mut judged.owed
                 }
@@ -211,7 +211,7 @@ fn naively(cluster: &Cluster) -> Found {
         }
         report.count(&judged);
     }
-    let listed = cluster.disks.iter().filter(|(id, _)| !cluster.silent.contains(id) && **id != disk(GIVEN_UP));
+    let listed = cluster.disks.iter().filter(|(id, _)| !cluster.silent.contains(id) && **id != disk(DECLARED_LOST));
     for (disk, fragment) in listed.flat_map(|(disk, fragments)| fragments.iter().map(|fragment| (*disk, *fragment))) {
         let Some((stripe, holder)) = cluster.rows.iter().find(|(stripe, _)| stripe.stripe == fragment.stripe) else {
             leftovers.insert((disk, fragment), Mark::Unclaimed);
@@ -234,7 +234,7 @@ proptest! {
     #[test]
     fn any_number_of_parts_finds_what_a_naive_comparison_finds(
         samples in proptest::collection::vec(any_sample(), 0..60),
-        silent in proptest::collection::btree_set(0..GIVEN_UP, 0..3),
+        silent in proptest::collection::btree_set(0..DECLARED_LOST, 0..3),
         fragments_max in 1usize..40,
     ) {
         let cluster = Cluster::new(&samples, silent);
@@ -244,7 +244,7 @@ proptest! {
         prop_assert_eq!(&found, &wanted);
         let (found, parts) = in_parts(&cluster, fragments_max);
         prop_assert_eq!(&found, &wanted);
-        let listed = |disk: &DiskId| *disk != self::disk(GIVEN_UP) && !cluster.silent.contains(disk);
+        let listed = |disk: &DiskId| *disk != self::disk(DECLARED_LOST) && !cluster.silent.contains(disk);
         let fragments: usize = cluster.disks.iter().filter(|(disk, _)| listed(disk)).map(|(_, held)| held.len()).sum();
         // A part takes one page of each disk more than it has room for.
         prop_assert!(parts * (fragments_max + usize::from(DISKS) * 8) >= fragments, "{parts} parts for {fragments}");
@@ -255,7 +255,7 @@ proptest! {
 fn the_worst_that_is_known_decides_about_a_stripe() {
     let judged = |there, owed, missing, unknown| Judged { there, owed, missing, unknown, needed: 3 }.verdict();
     assert_eq!(judged(0b11111, 0, 0, 0), Verdict::Whole);
-    assert_eq!(judged(0b01111, 0b10000, 0, 0), Verdict::Owing);
+    assert_eq!(judged(0b01111, 0b10000, 0, 0), Verdict::Degraded);
     assert_eq!(judged(0b00001, 0b10000, 0, 0b01110), Verdict::Unknown, "silent disks may have all that it takes");
     assert_eq!(judged(0b00111, 0b10000, 0b01000, 0), Verdict::Short);
     assert_eq!(judged(0b00011, 0b10000, 0b01000, 0b00100), Verdict::Short);

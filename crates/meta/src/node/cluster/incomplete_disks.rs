@@ -23,7 +23,7 @@ fn rest_ms(last: &JobRow) -> u64 {
     }
 }
 
-/// Orders a census if one is needed and none is unfinished.
+/// Requests a census if one is needed and none is unfinished.
 pub(crate) async fn tend(inner: &Arc<Inner>, map: &ClusterMap) -> Result<(), Failure> {
     let is_incomplete = |disk: &DiskRecord| disk.marks.contains(&DiskMark::Incomplete) && serves(map, disk);
     if !map.disks.iter().any(is_incomplete) {

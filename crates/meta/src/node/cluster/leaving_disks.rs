@@ -4,7 +4,7 @@ use super::lost_disks::{COMMAND_MAX, move_slots, serves};
 use super::states::decide;
 use crate::node::voter::Inner;
 use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, Feature, State};
-use plinth_protocol::meta::{ClusterCommand, Command, DrainOrder, Member, Outcome, RetireOrder, SetLeaving};
+use plinth_protocol::meta::{ClusterCommand, Command, DrainRequest, Member, Outcome, RetireRequest, SetLeaving};
 use plinth_protocol::repair::damage::MarkDisk;
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, Role};
 use plinth_state::cluster::replacement;
@@ -15,7 +15,7 @@ fn refuse<T>(kind: FailureKind, text: impl std::fmt::Display) -> Result<T, Failu
     Err(Failure::new(kind, format!("{text}. Nothing was changed")))
 }
 
-/// Returns the disks that an order names, each once: by their own names, or by that of their node.
+/// Returns the disks that a request names, each once: by their own names, or by that of their node.
 pub(crate) fn named<'a>(map: &'a ClusterMap, names: &[String]) -> Result<Vec<&'a DiskRecord>, Failure> {
     let mut found: Vec<&DiskRecord> = Vec::new();
     for name in names {
@@ -81,12 +81,12 @@ fn obstacle(map: &ClusterMap, after: &ClusterMap, disks: &[&DiskRecord]) -> Opti
 }
 
 /// Has disks emptied. Refused where the others can't take what they hold.
-pub(crate) async fn drain(inner: &Arc<Inner>, order: &DrainOrder) -> Result<String, Failure> {
+pub(crate) async fn drain(inner: &Arc<Inner>, request: &DrainRequest) -> Result<String, Failure> {
     let map = inner.cluster_map().await?;
     if !map.has(Feature::SlotMoves) {
         return refuse(FailureKind::Conflict, "some metadata nodes run an older version: upgrade them first");
     }
-    let disks = named(&map, &order.names)?;
+    let disks = named(&map, &request.names)?;
     if disks.iter().all(|disk| disk.state == State::Retired) {
         return Ok(format!("{} emptied and retired already: nothing was changed", names_of(&disks)));
     }
@@ -102,7 +102,7 @@ pub(crate) async fn drain(inner: &Arc<Inner>, order: &DrainOrder) -> Result<Stri
     // As last reported, which may be a while ago.
     let amount = if bytes >> 20 == 0 { String::new() } else { format!("about {} MiB in ", bytes >> 20) };
     let what = format!("{amount}{moves} placement groups go to other disks");
-    if order.dry_run {
+    if request.dry_run {
         return Ok(format!("{names} can be emptied: {what}. Nothing was changed"));
     }
     let leave = Command::Cluster(ClusterCommand::SetLeaving(SetLeaving { disks: ids, leaving: true }));
@@ -116,7 +116,7 @@ pub(crate) async fn drain(inner: &Arc<Inner>, order: &DrainOrder) -> Result<Stri
     ))
 }
 
-/// Takes a disk back that was given up or is being emptied.
+/// Takes a disk back that was declared lost or is being emptied.
 pub(crate) async fn take_back(inner: &Arc<Inner>, name: &str) -> Result<String, Failure> {
     let map = inner.cluster_map().await?;
     let names = [name.to_owned()];
@@ -163,10 +163,10 @@ pub(crate) async fn take_back(inner: &Arc<Inner>, name: &str) -> Result<String, 
 }
 
 /// Lets go of a disk for good. Refused while anything may still be read from it.
-pub(crate) async fn retire(inner: &Arc<Inner>, order: &RetireOrder) -> Result<String, Failure> {
+pub(crate) async fn retire(inner: &Arc<Inner>, request: &RetireRequest) -> Result<String, Failure> {
     let map = inner.cluster_map().await?;
-    let Some(disk) = map.disk(order.disk) else {
-        return refuse(FailureKind::NotFound, format!("there is no disk {}", order.disk));
+    let Some(disk) = map.disk(request.disk) else {
+        return refuse(FailureKind::NotFound, format!("there is no disk {}", request.disk));
     };
     let (name, groups) = (&disk.name, map.groups_of(disk.disk));
     if disk.state == State::Retired {
@@ -185,7 +185,7 @@ pub(crate) async fn retire(inner: &Arc<Inner>, order: &RetireOrder) -> Result<St
         let text = format!("fragments are still being rebuilt, and {name} may have some: plinth job watch repair");
         return refuse(FailureKind::Conflict, text);
     }
-    if order.dry_run {
+    if request.dry_run {
         return Ok(format!(
             "{name} can be retired for good: plinth disk retire {name} --confirm {name}. Nothing was changed"
         ));

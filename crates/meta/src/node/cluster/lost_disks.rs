@@ -20,8 +20,8 @@ use tokio::time::Instant;
 pub(crate) const COMMAND_MAX: Duration = Duration::from_secs(5);
 /// Changes of placement that one order waits for; the leader's next rounds make the others.
 const CHANGES_MAX: usize = 100;
-/// Share of all failure domains, as one part in so many, up to which disks are given up by themselves. More at once is a
-/// switch or a power supply, and comes back.
+/// Share of all failure domains, as one part in so many, up to which disks are declared lost by themselves. More at
+/// once is a switch or a power supply, and comes back.
 const DOMAINS_PARTS: usize = 20;
 
 /// Whether group 0 has a disk as serving, and its node.
@@ -31,8 +31,8 @@ pub fn serves(map: &ClusterMap, disk: &DiskRecord) -> bool {
 }
 
 /// Returns how many placement groups of a disk that does not serve have too few others to rebuild it from. Such a disk may
-/// hold what nothing else does: it is never given up. Disks that have taken a place count only once they hold what belongs
-/// there. While a slot moves, its stripes are spread over the disk before and the next one, and need both.
+/// hold what nothing else does: it is never declared lost. Disks that have taken a place count only once they hold what
+/// belongs there. While a slot moves, its stripes are spread over the disk before and the next one, and need both.
 pub fn groups_that_need(map: &ClusterMap, disk: DiskId) -> usize {
     let is_sound = |disk: &&DiskRecord| serves(map, disk) && !disk.is_failing();
     let serving: BTreeSet<DiskId> = map.disks.iter().filter(is_sound).map(|disk| disk.disk).collect();
@@ -45,7 +45,7 @@ pub fn groups_that_need(map: &ClusterMap, disk: DiskId) -> usize {
     map.pgs.iter().filter(has_to_do).filter(is_short).count()
 }
 
-/// Returns the disks that are down if they are in so many failure domains that none is given up without an order.
+/// Returns the disks that are down if they are in so many failure domains that none is declared lost without a request.
 pub fn mass_failure(map: &ClusterMap) -> Vec<&DiskRecord> {
     let away = || map.disks.iter().filter(|disk| !replacement::is_lost(disk) && !serves(map, disk));
     let rack = |disk: &DiskRecord| map.node(disk.node).map(|node| &node.domain);
@@ -62,27 +62,27 @@ pub fn mass_failure(map: &ClusterMap) -> Vec<&DiskRecord> {
 pub(crate) struct LostDisks(BTreeMap<DiskId, Instant>);
 
 impl LostDisks {
-    /// Takes note of a map; returns the disks that are to be given up now.
-    fn handle_map(&mut self, map: &ClusterMap, give_up: Duration, now: Instant) -> Vec<DiskId> {
+    /// Takes note of a map; returns the disks that are to be declared lost now.
+    fn handle_map(&mut self, map: &ClusterMap, lost_after: Duration, now: Instant) -> Vec<DiskId> {
         let away = map.disks.iter().filter(|disk| !replacement::is_lost(disk) && !serves(map, disk));
         let away: Vec<&DiskRecord> = away.collect();
         self.0 = away.iter().map(|disk| (disk.disk, self.0.get(&disk.disk).copied().unwrap_or(now))).collect();
         if !mass_failure(map).is_empty() {
             return Vec::new();
         }
-        let due = self.0.iter().filter(|(_, since)| now.duration_since(**since) >= give_up).map(|(disk, _)| *disk);
+        let due = self.0.iter().filter(|(_, since)| now.duration_since(**since) >= lost_after).map(|(disk, _)| *disk);
         due.filter(|disk| groups_that_need(map, *disk) == 0).collect()
     }
 }
 
-/// Gives up what has been away for too long, and has other disks take the places of lost ones.
+/// Declares disks lost that have been away for too long, and has other disks take the places of lost ones.
 pub(crate) async fn tend(inner: &Arc<Inner>, map: &ClusterMap, lost: &mut LostDisks) {
     if !map.has(Feature::SlotMoves) {
         return;
     }
-    let give_up = Duration::from_millis(inner.config.limits.give_up_ms);
-    for disk in lost.handle_map(map, give_up, Instant::now()) {
-        let reason = format!("it was given up after {} s out of service", give_up.as_secs());
+    let lost_after = Duration::from_millis(inner.config.limits.lost_after_ms);
+    for disk in lost.handle_map(map, lost_after, Instant::now()) {
+        let reason = format!("it was given up after {} s out of service", lost_after.as_secs());
         let name = map.disk(disk).map_or("", |disk| &disk.name);
         tracing::error!(event = "disk_given_up", %disk, name, "disk given up: what it held is rebuilt on others");
         if let Err(failure) = decide(inner, Member::Disk(disk), State::Failed, &reason).await {
@@ -115,8 +115,8 @@ pub(crate) async fn move_slots(inner: &Arc<Inner>, unneeded: Option<DiskId>) -> 
     Ok(moved)
 }
 
-/// Carries out an operator's order to give a disk up. Refuses it for a disk that serves, and where too few disks would be
-/// left to rebuild from.
+/// Carries out an operator's request to declare a disk lost. Refuses it for a disk that serves, and where too few disks
+/// would be left to rebuild from.
 pub(crate) async fn replace(inner: &Arc<Inner>, name: &str) -> Result<String, Failure> {
     let map = inner.cluster_map().await?;
     let Some(disk) = map.disks.iter().find(|disk| disk.name == name || disk.disk.to_string() == name) else {
@@ -137,31 +137,31 @@ pub(crate) async fn replace(inner: &Arc<Inner>, name: &str) -> Result<String, Fa
         );
         return refuse(FailureKind::Conflict, text);
     }
-    give_up(inner, disk, None).await
+    declare_lost(inner, disk, None).await
 }
 
-/// Gives up a disk that is down or failing, whatever its placement groups have left: the operator's program has read the
-/// rows, and no stripe needs the disk.
-pub(crate) async fn replace_unneeded(inner: &Arc<Inner>, order: &ReplaceUnneeded) -> Result<String, Failure> {
+/// Declares a disk as lost that is down or failing, whatever its placement groups have left: the operator's program has
+/// read the rows, and no stripe needs the disk.
+pub(crate) async fn replace_unneeded(inner: &Arc<Inner>, request: &ReplaceUnneeded) -> Result<String, Failure> {
     let map = inner.cluster_map().await?;
-    let Some(disk) = map.disk(order.disk) else {
-        return refuse(FailureKind::NotFound, format!("there is no disk {}", order.disk));
+    let Some(disk) = map.disk(request.disk) else {
+        return refuse(FailureKind::NotFound, format!("there is no disk {}", request.disk));
     };
     if serves(&map, disk) && !disk.is_failing() {
         return refuse(FailureKind::Conflict, format!("{} serves again", disk.name));
     }
-    let was_counted_on = |other: &&DiskRecord| other.disk != order.disk && !order.without.contains(&other.disk);
+    let was_counted_on = |other: &&DiskRecord| other.disk != request.disk && !request.without.contains(&other.disk);
     if let Some(other) = map.disks.iter().filter(was_counted_on).find(|other| !serves(&map, other)) {
         return refuse(FailureKind::Conflict, format!("{} has stopped serving meanwhile: try again", other.name));
     }
-    give_up(inner, disk, Some(disk.disk)).await
+    declare_lost(inner, disk, Some(disk.disk)).await
 }
 
 fn refuse<T>(kind: FailureKind, text: String) -> Result<T, Failure> {
     Err(Failure::new(kind, format!("{text}. Nothing was changed")))
 }
 
-async fn give_up(inner: &Arc<Inner>, disk: &DiskRecord, unneeded: Option<DiskId>) -> Result<String, Failure> {
+async fn declare_lost(inner: &Arc<Inner>, disk: &DiskRecord, unneeded: Option<DiskId>) -> Result<String, Failure> {
     decide(inner, Member::Disk(disk.disk), State::Failed, "it was given up by order").await?;
     let moved = move_slots(inner, unneeded).await?;
     let (map, name) = (inner.cluster_map().await?, &disk.name);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_given_up_after_its_time_and_a_mass_of_them_never() {
+    fn a_disk_is_declared_lost_after_its_time_and_a_mass_of_them_never() {
         let (mut map, mut lost, limit) = (map(6), LostDisks::default(), Duration::from_secs(60));
         let start = Instant::now();
         let mut look = |map: &ClusterMap, seconds| lost.handle_map(map, limit, start + Duration::from_secs(seconds));
@@ -250,8 +250,8 @@ mod tests {
         assert_eq!(look(&map, 200), [DiskId(2)], "one that was given up counts no more");
     }
 
-    /// Returns the disks that are given up after their time.
-    fn given_up(map: &ClusterMap) -> Vec<DiskId> {
+    /// Returns the disks that are declared lost after their time.
+    fn declared_lost(map: &ClusterMap) -> Vec<DiskId> {
         let (mut lost, now, limit) = (LostDisks::default(), Instant::now(), Duration::from_secs(60));
         lost.handle_map(map, limit, now);
         lost.handle_map(map, limit, now + limit)
@@ -267,7 +267,7 @@ mod tests {
             let mut map = map.clone();
             others.iter().for_each(|other| map.disks[*other].state = State::Failed);
             map.disks[disk].state = State::Down;
-            given_up(&map)
+            declared_lost(&map)
         };
         for disk in [0, 5] {
             assert_eq!(without(disk, &[1]), [map.disks[disk].disk], "three others hold all stripes");
@@ -276,14 +276,14 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_others_can_not_be_read_without_is_never_given_up() {
+    fn a_disk_that_others_can_not_be_read_without_is_never_declared_lost() {
         let mut map = map(6);
         map.pgs = plinth_state::cluster::placement::plan(&map, map.code).unwrap().add;
         map.disks[0].state = State::Down;
         map.disks[1].state = State::Failed;
-        assert_eq!(given_up(&map), [DiskId(1)]);
+        assert_eq!(declared_lost(&map), [DiskId(1)]);
         map.disks[2].state = State::Failed;
-        assert_eq!(given_up(&map), [], "some groups have two disks left of the three that they need");
+        assert_eq!(declared_lost(&map), [], "some groups have two disks left of the three that they need");
         // A disk that has taken a lost one's place holds nothing yet.
         map.disks[2].state = State::Up;
         let mut after = map.clone();
@@ -295,8 +295,8 @@ mod tests {
         }
         assert!(after.slot_moves() > 0);
         after.disks[2].state = State::Failed;
-        assert_eq!(given_up(&after), [], "only two disks hold what the first one held, too");
+        assert_eq!(declared_lost(&after), [], "only two disks hold what the first one held, too");
         after.pgs.iter_mut().for_each(|pg| replacement::settle(&mut pg.moved));
-        assert_eq!(given_up(&after), [DiskId(1)], "by now it is rebuilt");
+        assert_eq!(declared_lost(&after), [DiskId(1)], "by now it is rebuilt");
     }
 }

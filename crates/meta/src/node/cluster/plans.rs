@@ -17,7 +17,7 @@ use crate::node::voter::Inner;
 use draft::Draft;
 use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::{
-    ChangePlacement, ClusterCommand, CommitPlan, LayoutPlan, Outcome, PlanAnswer, PlanApproval, PlanName, PlanOrder,
+    ChangePlacement, ClusterCommand, CommitPlan, LayoutPlan, Outcome, PlanAnswer, PlanApproval, PlanName, PlanRequest,
     PlanSteps, Query, RefusalKind, Reply,
 };
 use plinth_protocol::{Epoch, Failure, FailureKind, GROUP_SYSTEM, HybridTime};
@@ -33,26 +33,26 @@ fn unexpected() -> Failure {
     Failure::new(FailureKind::Internal, "unexpected answer: Plan")
 }
 
-/// Works an order out on the present map. That takes a while in a large cluster.
-async fn work_out(inner: &Arc<Inner>, order: &PlanOrder) -> Result<(Epoch, Result<Draft, Failure>), Failure> {
-    let (map, order) = (inner.cluster_map().await?, order.clone());
-    Ok(inner.wires.env.blocking(move || Ok((map.epoch, draft::draft(&map, &order)))).await?)
+/// Works a request out on the present map. That takes a while in a large cluster.
+async fn work_out(inner: &Arc<Inner>, request: &PlanRequest) -> Result<(Epoch, Result<Draft, Failure>), Failure> {
+    let (map, request) = (inner.cluster_map().await?, request.clone());
+    Ok(inner.wires.env.blocking(move || Ok((map.epoch, draft::draft(&map, &request)))).await?)
 }
 
-/// Returns the map as it will be once an order is carried out; none if the order would be refused.
-pub fn map_after_plan(map: &ClusterMap, order: &PlanOrder) -> Option<ClusterMap> {
-    draft::draft(map, order).ok().map(|draft| draft.after)
+/// Returns the map as it will be once a request is carried out; none if the request would be refused.
+pub fn map_after_plan(map: &ClusterMap, request: &PlanRequest) -> Option<ClusterMap> {
+    draft::draft(map, request).ok().map(|draft| draft.after)
 }
 
 /// Makes a plan, and keeps it if it has anything to do.
-pub(crate) async fn make(inner: &Arc<Inner>, order: PlanOrder) -> Result<Box<PlanAnswer>, Failure> {
-    order.check()?;
-    let Draft { steps, basis, forecast, .. } = work_out(inner, &order).await?.1?;
+pub(crate) async fn make(inner: &Arc<Inner>, request: PlanRequest) -> Result<Box<PlanAnswer>, Failure> {
+    request.check()?;
+    let Draft { steps, basis, forecast, .. } = work_out(inner, &request).await?.1?;
     let plan = LayoutPlan {
         name: PlanName { id: 0, hash: 0 },
         version: 0,
         basis,
-        order,
+        request,
         forecast: Some(forecast),
         created: HybridTime(0),
         expires: HybridTime(0),
@@ -95,9 +95,9 @@ pub(crate) async fn apply(inner: &Arc<Inner>, approval: PlanApproval) -> Result<
             Reply::Plans(list) => Ok((find(&list.plans, name)?.clone(), list.version)),
             _ => Err(unexpected()),
         };
-    let order = read().await?.0.order;
+    let request = read().await?.0.request;
     for _ in 0..APPLY_TRIES_MAX {
-        let (checked_on, draft) = work_out(inner, &order).await?;
+        let (checked_on, draft) = work_out(inner, &request).await?;
         // After the map: if somebody else has just applied this plan, it must not seem stale.
         let (plan, version) = read().await?;
         if plan.applied.is_some() {

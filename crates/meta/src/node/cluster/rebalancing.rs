@@ -6,7 +6,7 @@ use crate::node::voter::Inner;
 use plinth_protocol::cluster::map::{ClusterMap, Feature, MovedSlot, PlacementGroup, State};
 use plinth_protocol::meta::{
     ChangePlacement, ClusterCommand, Command, JobCommand, JobEnd, JobKind, JobProgress, JobState, JobsQuery, LeaseJob,
-    Outcome, Query, RebalanceOrder, Reply, ReportJob,
+    Outcome, Query, RebalanceRequest, Reply, ReportJob,
 };
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM};
 use plinth_state::cluster::rebalance::{Rebalance, plan, slot_bytes};
@@ -66,7 +66,7 @@ fn bytes_to_move(map: &ClusterMap, groups: &[PlacementGroup]) -> u64 {
 }
 
 /// Moves data towards the shares of the disks, one slot of each placement group.
-pub(crate) async fn rebalance(inner: &Arc<Inner>, order: &RebalanceOrder) -> Result<String, Failure> {
+pub(crate) async fn rebalance(inner: &Arc<Inner>, request: &RebalanceRequest) -> Result<String, Failure> {
     let map = inner.cluster_map().await?;
     if let Some(why) = obstacle(&map) {
         return refuse(why);
@@ -81,7 +81,7 @@ pub(crate) async fn rebalance(inner: &Arc<Inner>, order: &RebalanceOrder) -> Res
         0 => String::new(),
         _ => format!(". {later} more slots have to move after that: repeat the order then"),
     };
-    if order.dry_run {
+    if request.dry_run {
         return Ok(format!(
             "would move {count} slots of placement groups with about {mib} MiB{rest}. Nothing was changed"
         ));

@@ -48,7 +48,7 @@ pub(crate) async fn end_ejections(inner: &Inner, map: &ClusterMap) {
     }
 }
 
-/// Proposes to end the cordons and denials that are due. Apply checks that again: an order may come in between.
+/// Proposes to end the cordons and denials that are due. Apply checks that again: a request may come in between.
 pub(crate) async fn end_restrictions(inner: &Inner, map: &ClusterMap) {
     let Ok(system) = inner.group(GROUP_SYSTEM) else { return };
     for node in map.nodes.iter().map(|node| node.node) {

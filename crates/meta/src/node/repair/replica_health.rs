@@ -43,7 +43,7 @@ impl Inner {
     }
 
     /// Has a replica brought back.
-    fn order_recovery(&self, replica: Fenced) {
+    fn request_recovery(&self, replica: Fenced) {
         // Where nobody listens any more, the node is ending.
         let _ = self.fenced.send(replica);
     }
@@ -92,7 +92,7 @@ pub(crate) fn fence(inner: &Inner, open: &OpenGroup, why: String) -> Failure {
         tracing::error!(%group, why, "database is damaged: the replica is fenced and rebuilt from a peer");
         let text = format!("its database is damaged and is being rebuilt from a peer: {why}");
         inner.set_condition(group, Condition { text, is_fenced: true, is_closed: false });
-        inner.order_recovery(Fenced::Damaged(group));
+        inner.request_recovery(Fenced::Damaged(group));
     }
     fenced()
 }
@@ -110,7 +110,7 @@ pub(crate) fn handle_stop(inner: &Inner, group: GroupId, reason: &str) {
             tracing::error!(%group, reason, "database has no space: the replica is opened again once there is room");
             let text = format!("its database found no space; it resumes by itself: {reason}");
             inner.set_condition(group, Condition { text, is_fenced: true, is_closed: true });
-            inner.order_recovery(Fenced::NoSpace(group));
+            inner.request_recovery(Fenced::NoSpace(group));
         }
     } else if let Some(why) = open.raft.shard().damage() {
         fence(inner, &open, why);

@@ -43,7 +43,7 @@ impl SeededRng {
 
 enum Event {
     Fails(DiskId),
-    IsGivenUp(DiskId),
+    IsDeclaredLost(DiskId),
     AreRebuilt(Vec<RebuiltSlot>),
 }
 
@@ -134,7 +134,7 @@ impl Simulation {
             self.pass_time(now);
             match event {
                 Event::Fails(disk) => self.handle_failure(disk),
-                Event::IsGivenUp(disk) => self.give_up(disk),
+                Event::IsDeclaredLost(disk) => self.declare_lost(disk),
                 Event::AreRebuilt(slots) => slots.iter().for_each(|slot| self.handle_rebuilt(slot)),
             }
         }
@@ -201,11 +201,11 @@ impl Simulation {
             }
         }
         self.seen.loss_events += u64::from(self.seen.losses > before);
-        self.after(self.assumptions.notice.as_secs(), Event::IsGivenUp(disk));
+        self.after(self.assumptions.notice.as_secs(), Event::IsDeclaredLost(disk));
     }
 
     /// Has other disks take over, as the leader of the system group does, and puts a new one into the node.
-    fn give_up(&mut self, disk: DiskId) {
+    fn declare_lost(&mut self, disk: DiskId) {
         self.set_state(disk, State::Failed);
         let mut slots = Vec::new();
         while let Some(change) = replacement::plan(&self.map) {

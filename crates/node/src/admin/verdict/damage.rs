@@ -18,7 +18,7 @@ impl Collected<'_> {
         self.stripes.is_some_and(|stripes| stripes.complete && stripes.lost == 0)
     }
 
-    /// Returns the command that gives up a disk of a group that can't be read, once no stripe is lost with it. A disk
+    /// Returns the command that declares a disk lost whose group can't be read, once no stripe is lost with it. A disk
     /// whose node is down is more likely to come back.
     pub(super) fn replace_unneeded(&self) -> Option<String> {
         if !self.is_no_stripe_lost() {

@@ -13,9 +13,12 @@ pub fn stop_together(collected: &Collected<'_>, nodes: &BTreeSet<NodeId>) -> Sto
     let (before, storage) = (Storage::count(collected), Storage::count(&after));
     let is_concerned = map.disks.iter().any(|disk| nodes.contains(&disk.node) && collected.disk_serves(disk));
     if is_concerned && (storage.unreadable > before.unreadable || storage.spare.is_some_and(|spare| spare < 0)) {
-        let owed =
-            if storage.owed > 0 { format!(", and {} stripes owe a fragment", storage.owed) } else { String::new() };
-        let text = format!("{} placement groups would have too few disks to read from{owed}", storage.unreadable);
+        let degraded = if storage.degraded > 0 {
+            format!(", and {} stripes owe a fragment", storage.degraded)
+        } else {
+            String::new()
+        };
+        let text = format!("{} placement groups would have too few disks to read from{degraded}", storage.unreadable);
         answer.stops.push(("reads", text));
     }
     answer.stops.extend(collected.uncounted_damage(nodes));

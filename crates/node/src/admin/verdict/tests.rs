@@ -371,11 +371,11 @@ fn safe_to_stop_answers_for_reads_writes_and_service() {
     assert_eq!(stops(&six, "g1"), (vec!["service"], "service stops: g1 is the only gateway that serves".into()));
     six.map.nodes.push(node(31, "g2".into(), Role::Gateway));
     assert_eq!(stops(&six, "g1").0, none);
-    // A stripe that owes a fragment bears one loss less.
+    // A stripe that lacks a fragment bears one loss less.
     six.shards[0].fill_ins = 1;
     assert_eq!(stops(&six, "s2").0, ["reads"]);
 
-    // A code that may owe nothing, and a single node that is everything.
+    // A code that may lack no fragment, and a single node that is everything.
     assert_eq!(stops(&scene(3, 2, 1), "s1").0, ["writes"]);
     let mut single = scene(1, 1, 0);
     single.map.nodes.retain(|node| node.name == "s1");
@@ -623,7 +623,7 @@ fn usable_bytes_are_those_that_stripes_can_fill() {
     // Fewer nodes than a stripe is wide: disks of one node stand for domains.
     scene.map.nodes.iter_mut().for_each(|node| node.domain = "rack".into());
     assert_eq!(usable(&scene), stop * 5 / 4 * 3);
-    // With a fragment owed, writes go on.
+    // With a fragment missing, writes go on.
     small.kill("s1");
     assert_eq!(usable(&small), stop * 3);
     small.kill("s2");

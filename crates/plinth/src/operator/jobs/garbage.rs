@@ -12,7 +12,7 @@ pub(super) fn report(
     map: &ClusterMap,
     shards: &[ShardStat],
     garbage: &Garbage,
-    backups: &[plinth_node::admin::backups::Domain],
+    backups: &[plinth_node::admin::backups::Agent],
     state: JobState,
     mut text: String,
     mut value: Value,
@@ -39,7 +39,7 @@ pub(super) fn report(
     }
     let safe_point = garbage.safe_point().map(|time| time_text(time.millis()));
     let retention = garbage.shards.iter().filter_map(|shard| shard.retention_ms).min().map(|ms| ms / 1000);
-    reasons.extend(backups.iter().filter_map(|domain| domain.holds_back(retention? * 1000)));
+    reasons.extend(backups.iter().filter_map(|agent| agent.holds_back(retention? * 1000)));
     let bytes = garbage.total(|shard| shard.pending_bytes);
     text.extend(bytes.map(|bytes| format!("PENDING   {}\n", bytes_text(bytes))));
     text.push_str(&match safe_point.as_ref().zip(retention) {

@@ -13,7 +13,7 @@ use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::keys::destruction::{
-    CancelShred, Destructions, OrderShred, SHRED_BUCKETS_MAX, ShredRow, ShredState,
+    CancelShred, Destructions, SHRED_BUCKETS_MAX, ShredRow, ShredState, StartShred,
 };
 use plinth_protocol::keys::encryption::{KekRing, KekScope};
 use plinth_protocol::keys::rotation::KeyTarget;
@@ -25,8 +25,8 @@ use std::path::Path;
 
 pub(super) async fn run(operator: &Operator, map: &ClusterMap, command: &ShredCommand) -> Result<Report, Error> {
     match command {
-        ShredCommand::Bucket(args) => order(operator, map, args, false).await,
-        ShredCommand::Account(args) => order(operator, map, args, true).await,
+        ShredCommand::Bucket(args) => request(operator, map, args, false).await,
+        ShredCommand::Account(args) => request(operator, map, args, true).await,
         ShredCommand::List => list(operator).await,
         ShredCommand::Show { id } => show(operator, *id).await,
         ShredCommand::Cancel { id, reason } => {
@@ -42,7 +42,7 @@ fn refuse(why: impl std::fmt::Display) -> Error {
     Error::new(ErrorCode::Conflict, format!("{why}. Nothing was changed"))
 }
 
-/// Returns the KEKs that an order is for, those without a version among them.
+/// Returns the KEKs that a request is for, those without a version among them.
 async fn rings(operator: &Operator, name: &str, is_account: bool) -> Result<BTreeMap<BucketId, KekRing>, Error> {
     let (target, buckets) = match is_account {
         true => (KeyTarget::Account(name.into()), targets::buckets_of(operator, name).await?),
@@ -60,7 +60,7 @@ async fn rings(operator: &Operator, name: &str, is_account: bool) -> Result<BTre
     }
 }
 
-async fn order(operator: &Operator, map: &ClusterMap, args: &ShredArgs, is_account: bool) -> Result<Report, Error> {
+async fn request(operator: &Operator, map: &ClusterMap, args: &ShredArgs, is_account: bool) -> Result<Report, Error> {
     let ShredArgs { name, confirm, erasure_request, reason } = args;
     if confirm.as_ref().is_some_and(|confirm| confirm != name) {
         return Err(Error::new(ErrorCode::Invalid, format!("--confirm must repeat {name}. Nothing was changed")));
@@ -90,8 +90,9 @@ async fn order(operator: &Operator, map: &ClusterMap, args: &ShredArgs, is_accou
         return Ok(Report::done("ShredCheck", json!({"account": account, "buckets": items}), text));
     };
     let (bucket, buckets) = ((!is_account).then(|| name.clone()), rings.into_keys().collect());
-    let order = OrderShred { account, bucket, buckets, is_erasure: *erasure_request, by: who(operator).await?, reason };
-    match operator.change(KeyCommand::OrderShred(order).into()).await? {
+    let request =
+        StartShred { account, bucket, buckets, is_erasure: *erasure_request, by: who(operator).await?, reason };
+    match operator.change(KeyCommand::StartShred(request).into()).await? {
         Outcome::Job(job) => show(operator, job.id).await,
         other => Err(unexpected(&Reply::Outcome(other))),
     }

@@ -90,7 +90,7 @@ impl Voter {
             MetaRequest::Query(GroupQuery { query: Query::Kek(_), .. }) => {
                 let key = plinth_iam::secret::draw().into();
                 (
-                    Reply::Kek(plinth_protocol::keys::encryption::KekLoan {
+                    Reply::Kek(plinth_protocol::keys::encryption::KekLease {
                         version: 1,
                         key,
                         keep_ms: 1000,

@@ -33,14 +33,14 @@ impl Link for KilledAfter {
 }
 
 impl Backed {
-    async fn restore_until(&self, order: Order, is_last: fn(&ImportCommand) -> bool) {
+    async fn restore_until(&self, request: RestoreRequest, is_last: fn(&ImportCommand) -> bool) {
         let killed = Arc::new(Notify::new());
         let mortal = |link| {
             Arc::new(KilledAfter { link, is_last, is_dead: false.into(), killed: killed.clone() }) as Arc<dyn Link>
         };
         let client = self.s3.wire.granted(Role::Restore, mortal).await;
         tokio::select! {
-            done = self.restore_by(&client, order) => panic!("it was not killed: {done:?}"),
+            done = self.restore_by(&client, request) => panic!("it was not killed: {done:?}"),
             () = killed.notified() => {}
         }
     }
@@ -85,7 +85,7 @@ async fn a_bucket_that_a_restore_has_filled_comes_back_as_it_was_before_it_was_e
     s3.store("/history/unwanted", 1).await;
     s3.empty("history").await;
     old.back_up().await;
-    old.restore(s3, Order { when: When::At(first), ..old.over("history") }).await.unwrap();
+    old.restore(s3, RestoreRequest { when: When::At(first), ..old.over("history") }).await.unwrap();
     let wanted = s3.objects("history").await;
     assert!(!wanted[0].contains("unwanted"));
     s3.empty("history").await;
@@ -118,16 +118,16 @@ async fn the_same_command_resumes_although_its_time_means_another_one_by_now() {
     s3.store("/history/last", 1).await;
     let wanted = s3.objects("history").await;
     old.back_up().await;
-    let copy = Order { when: When::Latest, ..old.bucket("history", Some("copy"), None) };
+    let copy = RestoreRequest { when: When::Latest, ..old.bucket("history", Some("copy"), None) };
     old.restore_until(copy.clone(), |command| matches!(command, ImportCommand::ImportPart(_))).await;
     s3.destroy("history").await;
     old.back_up().await;
     old.restore(s3, copy).await.unwrap();
     assert_same(&s3.objects("copy").await, &wanted);
 
-    let order = Order { when: When::BeforeDeletes, ..old.bucket("history", None, None) };
-    old.restore_until(order.clone(), |command| matches!(command, ImportCommand::Import(_))).await;
+    let request = RestoreRequest { when: When::BeforeDeletes, ..old.bucket("history", None, None) };
+    old.restore_until(request.clone(), |command| matches!(command, ImportCommand::Import(_))).await;
     old.back_up().await;
-    old.restore(s3, order).await.unwrap();
+    old.restore(s3, request).await.unwrap();
     assert_same(&s3.objects("history").await, &wanted);
 }

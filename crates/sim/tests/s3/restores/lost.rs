@@ -58,13 +58,13 @@ async fn lost_data_of_every_kind_of_version_is_written_again_and_nothing_else_ch
     }
     assert!(lost > 15 && s3.over_tls(request("GET", "/locked/k")).await.status >= 500, "{lost}");
 
-    let order = Order { only_lost: true, ..whole() };
-    let done = old.restore(s3, order.clone()).await.unwrap();
+    let request = RestoreRequest { only_lost: true, ..whole() };
+    let done = old.restore(s3, request.clone()).await.unwrap();
     assert_eq!((done.repaired.get(), done.unrepaired.get(), done.written.get(), done.removed.get()), (lost, 0, 0, 0));
     for (bucket, wanted) in buckets.into_iter().zip(&wanted) {
         assert_same(&s3.all_of(bucket).await, wanted);
     }
-    let again = old.restore(s3, order).await.unwrap();
+    let again = old.restore(s3, request).await.unwrap();
     assert_eq!((again.repaired.get(), again.bytes.get()), (0, 0));
     old.back_up().await;
 }
@@ -111,7 +111,7 @@ async fn a_lost_version_that_was_encrypted_since_the_backup_is_named_and_stops_n
     let resealing = Resealing { client: &s3.client, bucket, is_for_all: true, pace: |_| async {} };
     assert!(resealing.object("a", VersionId::NULL).await.unwrap());
     assert_eq!(s3.lose("bucket", "").await, 2);
-    let done = old.restore(s3, Order { only_lost: true, ..old.bucket("bucket", None, None) }).await.unwrap();
+    let done = old.restore(s3, RestoreRequest { only_lost: true, ..old.bucket("bucket", None, None) }).await.unwrap();
     assert_eq!((done.repaired.get(), done.unrepaired.get()), (1, 1));
     assert!(done.unrepaired_names.lock().unwrap()[0].contains("bucket/a: it was encrypted anew"));
     assert!(s3.done(request("GET", "/bucket/b")).await.body == content(9000));

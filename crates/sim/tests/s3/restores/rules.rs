@@ -89,7 +89,7 @@ async fn rules_come_back_and_act_only_on_what_clients_write_afterwards() {
     old.back_up().await;
     let (rules, bare) = (s3.rules("bucket").await, BucketRules::default());
 
-    old.restore(&beside, Order::new(Scope::Cluster { is_beside: true })).await.unwrap();
+    old.restore(&beside, RestoreRequest::new(Scope::Cluster { is_beside: true })).await.unwrap();
     assert_eq!(beside.rules("bucket").await, BucketRules { versioning: rules.versioning, lock: rules.lock, ..bare });
     old.back_up().await;
     old.restore(&new, whole()).await.unwrap();
@@ -106,7 +106,7 @@ async fn rules_come_back_and_act_only_on_what_clients_write_afterwards() {
     new.configure("bucket", BucketChange::Replication(ReplicationChange::Remove)).await;
     let none = Notifications { bucket: new.own("bucket"), account: new.own("account-1"), rules: Vec::new() };
     new.configure("bucket", BucketChange::Notifications(none)).await;
-    old.restore(&new, Order { keeps_new: true, ..old.over("bucket") }).await.unwrap();
+    old.restore(&new, RestoreRequest { keeps_new: true, ..old.over("bucket") }).await.unwrap();
     assert_eq!(new.rules("bucket").await, rules);
     assert_eq!(new.current("bucket").await.into_keys().collect::<Vec<_>>(), ["held", "k", "retained"]);
 }
@@ -189,7 +189,7 @@ async fn buckets_that_were_being_created_deleted_or_changed_are_absent_or_whole(
     new.store("/closed/k", 1).await;
     new.done(request("PUT", "/opening")).await;
     // In the target, too, a deletion may have stopped half-way.
-    old.restore(s3, Order { when: When::Latest, ..old.bucket("closed", None, None) }).await.unwrap();
+    old.restore(s3, RestoreRequest { when: When::Latest, ..old.bucket("closed", None, None) }).await.unwrap();
     s3.store("/closed/k", 1).await;
 }
 
@@ -205,18 +205,18 @@ async fn another_owner_gets_every_object_and_the_first_one_keeps_no_access() {
     s3.store_parts(request("POST", "/bucket/first?uploads"), &[(1, 9000)]).await;
     s3.done(rename("first", "renamed")).await;
     old.back_up().await;
-    let order = |new_name: Option<&str>, keys, owner| {
+    let for_owner = |new_name: Option<&str>, keys, owner| {
         let (name, new_name) = (s3.own("bucket"), new_name.map(|name| s3.own(name)));
-        Order::new(Scope::Bucket { name, keys, new_name, new_owner: Some(s3.own(owner)) })
+        RestoreRequest::new(Scope::Bucket { name, keys, new_name, new_owner: Some(s3.own(owner)) })
     };
-    for (order, reason) in
-        [(order(None, None, "account-2"), "belongs to"), (order(Some("x"), None, "nobody"), "no account")]
+    for (request, reason) in
+        [(for_owner(None, None, "account-2"), "belongs to"), (for_owner(Some("x"), None, "nobody"), "no account")]
     {
-        assert!(old.restore(s3, order).await.unwrap_err().to_string().contains(reason));
+        assert!(old.restore(s3, request).await.unwrap_err().to_string().contains(reason));
     }
-    old.restore(s3, order(Some("theirs"), None, "account-2")).await.unwrap();
+    old.restore(s3, for_owner(Some("theirs"), None, "account-2")).await.unwrap();
     let one = Keys { prefix: "renamed".into(), is_exact: true };
-    old.restore(s3, order(Some("one"), Some(one), "account-2")).await.unwrap();
+    old.restore(s3, for_owner(Some("one"), Some(one), "account-2")).await.unwrap();
     for path in ["/theirs/granted", "/theirs/kms", "/theirs/renamed", "/one/renamed"] {
         assert!(s3.done(Request { access_key: OTHER_KEY.into(), ..request("GET", path) }).await.body == content(9000));
         s3.over_tls(request("GET", path)).await.expect_status(403);

@@ -145,7 +145,7 @@ impl State {
         State { visible: now.visible(), next, moments: None, now, successes: None }
     }
 
-    /// Counts an operation that changes something; fails where that was ordered.
+    /// Counts an operation that changes something; fails where that was requested.
     fn operate(&mut self) -> io::Result<()> {
         match &mut self.successes {
             Some(0) => Err(io::Error::other("the disk fails")),

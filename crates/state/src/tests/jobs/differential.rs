@@ -1,4 +1,4 @@
-//! Applies random commands for jobs to both stores, which must end with the same rows.
+//! Tests of applies random commands for jobs to both stores, which must end with the same rows.
 
 use super::*;
 use crate::tests::system::founding;
@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 fn any_command() -> impl Strategy<Value = Command> {
     let any_job = || prop_oneof![1 => (1u64..5).prop_map(JobId), 6 => (JOB_ID_FIRST..JOB_ID_FIRST + 4).prop_map(JobId)];
-    let any_order = prop_oneof![
-        Just(JobOrder::Pause),
-        Just(JobOrder::Resume),
-        Just(JobOrder::Cancel),
-        proptest::option::of(JOB_RATE_BYTES_MIN..u64::MAX).prop_map(JobOrder::Throttle),
+    let any_request = prop_oneof![
+        Just(JobRequest::Pause),
+        Just(JobRequest::Resume),
+        Just(JobRequest::Cancel),
+        proptest::option::of(JOB_RATE_BYTES_MIN..u64::MAX).prop_map(JobRequest::Throttle),
     ];
     let any_end = prop_oneof![
         4 => Just(None),
@@ -23,7 +23,7 @@ fn any_command() -> impl Strategy<Value = Command> {
         2 => Just(create("")),
         3 => (any_job(), 1u64..4).prop_map(|(job, node)| take(job, node)),
         4 => (any_job(), 0u64..5, any::<u64>(), any_end).prop_map(|(job, fence, done, end)| report(job, fence, done, end)),
-        3 => (any_job(), any_order).prop_map(|(job, wanted)| order(job, wanted, "")),
+        3 => (any_job(), any_request).prop_map(|(job, wanted)| request(job, wanted, "")),
     ]
 }
 

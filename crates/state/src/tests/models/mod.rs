@@ -1,4 +1,5 @@
-//! Compares the state machine with the models of its protocols, on random paths: answers and states must be equal.
+//! Tests of compares the state machine with the models of its protocols, on random paths: answers and states must be
+//! equal.
 
 mod bucket_saga;
 mod late_retry;

@@ -6,7 +6,7 @@ use crate::node::cluster::leaving_disks::{named, without_successor};
 use crate::node::cluster::lost_disks::{groups_that_need, serves};
 use crate::node::cluster::rebalancing;
 use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
-use plinth_protocol::meta::{Forecast, LayoutOrder, LayoutOutcome, PlanOrder, PlanSteps};
+use plinth_protocol::meta::{Forecast, LayoutOutcome, LayoutRequest, PlanRequest, PlanSteps};
 use plinth_protocol::stripe::{Code, WIDTH_MAX};
 use plinth_protocol::wire::{Wire, encode_counted};
 use plinth_protocol::{DiskId, Failure, FailureKind};
@@ -15,7 +15,7 @@ use plinth_state::cluster::plans::short_hash;
 use plinth_state::cluster::{rebalance, replacement};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an order comes to.
+/// What a request comes to.
 #[derive(Debug)]
 pub(super) struct Draft {
     pub steps: PlanSteps,
@@ -29,12 +29,12 @@ fn refuse<T>(text: impl std::fmt::Display) -> Result<T, Failure> {
     Err(Failure::new(FailureKind::Conflict, format!("{text}. Nothing was changed")))
 }
 
-/// Works an order out. Fails with `Conflict` where the cluster can't carry it out.
-pub(super) fn draft(map: &ClusterMap, order: &PlanOrder) -> Result<Draft, Failure> {
+/// Works a request out. Fails with `Conflict` where the cluster can't carry it out.
+pub(super) fn draft(map: &ClusterMap, request: &PlanRequest) -> Result<Draft, Failure> {
     if !map.has(Feature::LayoutPlans) {
         return refuse("some metadata nodes run an older version: upgrade them first");
     }
-    let (drain, replace) = (to_drain(map, &order.drain)?, to_replace(map, &order.replace)?);
+    let (drain, replace) = (to_drain(map, &request.drain)?, to_replace(map, &request.replace)?);
     let mut steps = PlanSteps { drain, replace, ..PlanSteps::default() };
     let mut after = map.clone();
     for disk in &mut after.disks {
@@ -43,15 +43,15 @@ pub(super) fn draft(map: &ClusterMap, order: &PlanOrder) -> Result<Draft, Failur
             disk.state = State::Failed;
         }
     }
-    let groups = place(&mut after, order, &mut steps)?;
+    let groups = place(&mut after, request, &mut steps)?;
     replacement::foresee(&mut after);
     let goes = |disk: &DiskId| steps.drain.contains(disk) || steps.replace.contains(disk);
     if let Some(why) = without_successor(&after, goes) {
         return refuse(format!("the plan does not fit: {why}"));
     }
-    let rounds = if order.rebalance { balance(&mut after)? } else { 0 };
+    let rounds = if request.rebalance { balance(&mut after)? } else { 0 };
     steps.rebalance = rounds > 0;
-    if order.repack {
+    if request.repack {
         steps.repack = to_repack(&after)?;
     }
     let forecast = Forecast { groups, rounds, ..forecast(map, &after, steps.repack).or_else(refuse)? };
@@ -85,13 +85,17 @@ fn to_replace(map: &ClusterMap, names: &[String]) -> Result<Vec<DiskId>, Failure
 }
 
 /// Plans the placement groups of new objects. Disks that go hand their slots over: that alone needs no new groups.
-fn place(after: &mut ClusterMap, order: &PlanOrder, steps: &mut PlanSteps) -> Result<Option<LayoutOutcome>, Failure> {
-    let PlanOrder { code, skip_down, less_redundancy, .. } = *order;
-    let removes = !order.drain.is_empty() || !order.replace.is_empty();
+fn place(
+    after: &mut ClusterMap,
+    request: &PlanRequest,
+    steps: &mut PlanSteps,
+) -> Result<Option<LayoutOutcome>, Failure> {
+    let PlanRequest { code, skip_down, less_redundancy, .. } = *request;
+    let removes = !request.drain.is_empty() || !request.replace.is_empty();
     if removes && code.is_none() && !skip_down {
         return Ok(None);
     }
-    let (change, outcome) = match arrange(after, &LayoutOrder { code, skip_down, less_redundancy, dry_run: false }) {
+    let (change, outcome) = match arrange(after, &LayoutRequest { code, skip_down, less_redundancy, dry_run: false }) {
         Ok(arranged) => arranged,
         Err(error @ LayoutError::Code(_)) => return Err(Failure::new(FailureKind::Invalid, error.to_string())),
         Err(error) => return refuse(error),

@@ -3,7 +3,7 @@
 use super::draft::draft;
 use plinth_protocol::NodeId;
 use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, PlacementGroup, State};
-use plinth_protocol::meta::PlanOrder;
+use plinth_protocol::meta::PlanRequest;
 use plinth_protocol::stripe::Code;
 use plinth_state::cluster::exposure::{Loss, judge};
 use plinth_state::cluster::sample_map::founded;
@@ -46,10 +46,10 @@ fn warns_of_a_machine(map: &ClusterMap, is_repacked: bool) -> bool {
     judge(map, is_repacked).is_some_and(|exposure| exposure.loss != Loss::Domain)
 }
 
-fn order_of(command: &str) -> PlanOrder {
+fn order_of(command: &str) -> PlanRequest {
     let code = command.split(' ').find_map(|word| word.parse().ok());
     let (rebalance, repack) = (command.contains("--rebalance"), command.contains("--repack"));
-    PlanOrder { code, rebalance, repack, ..PlanOrder::default() }
+    PlanRequest { code, rebalance, repack, ..PlanRequest::default() }
 }
 
 proptest! {
@@ -63,8 +63,8 @@ proptest! {
         let code = Code::new(k, m);
         let map = cluster(&machines, code);
         let can_survive = machines.iter().map(|(_, disks)| disks.len().min(m.into())).sum::<usize>() >= code.width();
-        let order = PlanOrder { code: Some(code), ..PlanOrder::default() };
-        match draft(&map, &order) {
+        let request = PlanRequest { code: Some(code), ..PlanRequest::default() };
+        match draft(&map, &request) {
             Err(failure) => prop_assert!(!can_survive, "{}", failure.text),
             Ok(plan) => {
                 let after = plan.after;
@@ -74,7 +74,7 @@ proptest! {
                 }
                 prop_assert_eq!(survives_each_machine(&after, after.pgs.iter()), can_survive);
                 prop_assert_eq!(warns_of_a_machine(&after, false), !can_survive);
-                let again = draft(&after, &PlanOrder { rebalance: true, ..order }).unwrap().steps;
+                let again = draft(&after, &PlanRequest { rebalance: true, ..request }).unwrap().steps;
                 prop_assert!(again.placement.is_none() && !again.rebalance, "a new layout needs no change");
             }
         }
@@ -93,17 +93,17 @@ proptest! {
         let map = planned_by_disks(map);
         prop_assert_eq!(warns_of_a_machine(&map, false), !survives_each_machine(&map, map.pgs.iter()));
         if let Some(exposure) = judge(&map, false) {
-            let order = order_of(&exposure.command.unwrap());
-            let after = draft(&map, &order).unwrap().after;
+            let request = order_of(&exposure.command.unwrap());
+            let after = draft(&map, &request).unwrap().after;
             prop_assert!(survives_each_machine(&after, after.pgs.iter().filter(|pg| pg.code == after.code)));
-            prop_assert_eq!(judge(&after, order.repack), None);
+            prop_assert_eq!(judge(&after, request.repack), None);
         }
     }
 }
 
 fn one_rack(machines: usize, disks: usize, code: Code) -> ClusterMap {
     let map = cluster(&vec![(1, vec![1_000; disks]); machines], code);
-    draft(&map, &PlanOrder { code: Some(code), ..PlanOrder::default() }).unwrap().after
+    draft(&map, &PlanRequest { code: Some(code), ..PlanRequest::default() }).unwrap().after
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn a_slot_of_a_lost_disk_stays_off_machines_that_have_their_part() {
 
 #[test]
 fn a_drain_that_would_make_a_machine_critical_is_refused() {
-    let drain = PlanOrder { drain: vec!["s1".into()], ..PlanOrder::default() };
+    let drain = PlanRequest { drain: vec!["s1".into()], ..PlanRequest::default() };
     assert!(draft(&one_rack(3, 4, Code::new(4, 2)), &drain).unwrap_err().text.contains("would find no disk"));
     let after = draft(&one_rack(4, 4, Code::new(4, 2)), &drain).unwrap().after;
     assert!(survives_each_machine(&after, after.pgs.iter()));
@@ -132,8 +132,8 @@ fn a_drain_that_would_make_a_machine_critical_is_refused() {
 #[test]
 fn a_code_that_two_racks_share_is_warned_of() {
     let machines: Vec<_> = (0..6).map(|number| (number % 2, vec![1_000])).collect();
-    let order = PlanOrder { code: Some(Code::new(4, 2)), ..PlanOrder::default() };
-    let after = draft(&cluster(&machines, Code::new(1, 1)), &order).unwrap().after;
+    let request = PlanRequest { code: Some(Code::new(4, 2)), ..PlanRequest::default() };
+    let after = draft(&cluster(&machines, Code::new(1, 1)), &request).unwrap().after;
     let exposure = judge(&after, false).unwrap();
     assert_eq!((exposure.loss, &*exposure.remedy()), (Loss::Domain, "plinth layout plan --code 2+2 --repack"));
 }

@@ -1,4 +1,4 @@
-//! The request for a restore (`Order`), and the forecast and progress that a restore reports.
+//! The request for a restore (`RestoreRequest`), and the forecast and progress that a restore reports.
 
 use crate::replay::Keys;
 use crate::repository::BackupId;
@@ -45,7 +45,7 @@ pub enum When {
 
 /// What an operator has asked for.
 #[derive(Debug, Clone)]
-pub struct Order {
+pub struct RestoreRequest {
     /// What is restored.
     pub scope: Scope,
     /// The time that it goes back to.
@@ -56,7 +56,8 @@ pub struct Order {
     pub confirm: Option<String>,
     /// Living keys and identities stay although the backup lacks them.
     pub keeps_new: bool,
-    /// Only the data that living versions have lost is written. Nothing that clients see changes, so nothing is confirmed.
+    /// Only the data that living versions have lost is written. Nothing that clients see changes, so nothing is
+    /// confirmed.
     pub only_lost: bool,
     /// Every needed stripe is read and verified before the target is touched.
     pub reads_first: bool,
@@ -68,10 +69,10 @@ pub struct Order {
     pub sample_seed: Option<u64>,
 }
 
-impl Order {
-    /// Returns the order with all defaults.
-    pub fn new(scope: Scope) -> Order {
-        Order {
+impl RestoreRequest {
+    /// Returns the request with all defaults.
+    pub fn new(scope: Scope) -> RestoreRequest {
+        RestoreRequest {
             scope,
             when: When::Unsaid,
             backup: None,
@@ -139,7 +140,8 @@ pub struct Forecast {
     pub lost: u64,
     /// Some of them, each with the reason.
     pub lost_names: Vec<String>,
-    /// Keys that were deleted shortly before a time that the restore has chosen itself, and the time before most of them.
+    /// Keys that were deleted shortly before a time that the restore has chosen itself, and the time before most of
+    /// them.
     pub left_out: Option<(u64, HybridTime)>,
     /// What is left out on purpose.
     pub notes: Vec<String>,

@@ -9,7 +9,7 @@ use crate::invariant::stale_caches::Caches;
 use crate::invariant::v06_write_quorum::Durability;
 use crate::invariant::{self, Watch};
 use crate::recorder::Records;
-use crate::trace::Trace;
+use crate::run_log::Trace;
 use crate::{Shape, Speed, Weather, Workload, World};
 use plinth_history::{Bounds, History, Report, check};
 use plinth_journal::sim::SeededRng;
@@ -24,7 +24,7 @@ pub const RUN: Duration = Duration::from_secs(60);
 const HEALING_MAX: Duration = Duration::from_secs(60);
 /// How long the background work may take to write what the faults left out, and to delete what is due.
 const SETTLING_MAX: Duration = Duration::from_secs(60);
-/// How long that may take where a disk was lost: first it must be given up.
+/// How long that may take where a disk has died: first it must be declared lost.
 const HEALING_DISK_MAX: Duration = Duration::from_secs(240);
 /// When a disk is lost, before the clients end.
 const LOST_BEFORE_END: Duration = Duration::from_secs(12);
@@ -48,7 +48,7 @@ const ROT: u64 = 0xb17;
 const REPACKS_ONE_IN: u64 = 3;
 /// Keeps what that is drawn from apart, too.
 const REPACK: u64 = 0x4e9a;
-/// How long before a fault a disk rots, or the order to empty one comes: faults are farther apart.
+/// How long before a fault a disk rots, or the request to empty one comes: faults are farther apart.
 const BEFORE_FAULT: Duration = Duration::from_millis(250);
 /// Longest pause before each of the censuses that run while faults come and go.
 const CENSUS_PAUSES_MS_MAX: [u64; 2] = [35_000, 20_000];
@@ -92,8 +92,8 @@ pub struct Run {
 }
 
 impl Plan {
-    /// Draws a run. One fault lasts at a time, so that a minority of voters and one fragment of a stripe are gone at most;
-    /// only a power cut everywhere takes more, and leaves what was durable.
+    /// Draws a run. One fault lasts at a time, so that a minority of voters and one fragment of a stripe are gone at
+    /// most; only a power cut everywhere takes more, and leaves what was durable.
     pub fn draw(seed: u64) -> Plan {
         let mut rng = SeededRng::new(seed);
         let mut one_of = |count: u64| rng.below(count);
@@ -145,7 +145,8 @@ impl Plan {
         (can_spare && rng.below(LOSES_DISK_ONE_IN) == 0).then_some(event)
     }
 
-    /// Draws whether something happens to a storage node just before one of the faults. Its effect lasts while they go on.
+    /// Draws whether something happens to a storage node just before one of the faults. Its effect lasts while they go
+    /// on.
     fn draw_before_fault(
         seed: u64,
         one_in: u64,

@@ -42,7 +42,7 @@ impl Chain {
 
 /// Which keys may be sent now.
 #[derive(Default)]
-pub(super) struct Order {
+pub(super) struct Selection {
     /// Keys that have a chain, until its results are reported.
     busy: BTreeSet<String>,
     /// Keys of which this pass has left an entry out.
@@ -51,7 +51,7 @@ pub(super) struct Order {
     pub after: [Option<Bytes>; 2],
 }
 
-impl Order {
+impl Selection {
     /// Goes back to the beginning of the lanes.
     pub fn begin_pass(&mut self) {
         (self.skipped, self.after) = Default::default();
@@ -112,9 +112,9 @@ impl Rounds {
     }
 
     /// Returns whether the next page is due, and all that could be started has been.
-    pub fn wants_page(&self, now: Instant, order: &Order) -> bool {
+    pub fn wants_page(&self, now: Instant, selection: &Selection) -> bool {
         let has_room = self.running < DEFERRED_AT_A_TIME;
-        now >= self.due && has_room && self.waiting.iter().all(|chain| order.busy.contains(chain.key()))
+        now >= self.due && has_room && self.waiting.iter().all(|chain| selection.busy.contains(chain.key()))
     }
 
     /// Takes a page, and its last place. Without one the round has ended.
@@ -145,12 +145,13 @@ impl Rounds {
     }
 
     /// Returns the first chain whose key is free.
-    pub fn poll_chain(&mut self, order: &mut Order) -> Option<Chain> {
+    pub fn poll_chain(&mut self, selection: &mut Selection) -> Option<Chain> {
         if self.running >= DEFERRED_AT_A_TIME {
             return None;
         }
-        let chain = self.waiting.remove(self.waiting.iter().position(|chain| !order.busy.contains(chain.key()))?)?;
-        order.busy.insert(chain.key().to_owned());
+        let chain =
+            self.waiting.remove(self.waiting.iter().position(|chain| !selection.busy.contains(chain.key()))?)?;
+        selection.busy.insert(chain.key().to_owned());
         self.running += 1;
         Some(chain)
     }
@@ -190,56 +191,58 @@ mod tests {
         chains.into_iter().map(|chain| chain.entries.into_iter().map(|entry| entry.key).collect()).collect()
     }
 
-    fn take(order: &mut Order, keys: &str) -> Vec<String> {
-        letters(order.take(Lane::New, page(keys), 2))
+    fn take(selection: &mut Selection, keys: &str) -> Vec<String> {
+        letters(selection.take(Lane::New, page(keys), 2))
     }
 
     #[test]
     fn no_version_overtakes_an_earlier_one_of_its_key_and_no_other_key_waits() {
-        let mut order = Order::default();
-        assert_eq!(take(&mut order, "abaca"), ["aa", "b", "c"]);
-        assert_eq!(take(&mut order, "bd"), ["d"]);
-        ["a", "b"].into_iter().for_each(|key| order.end(key));
-        assert_eq!(take(&mut order, "abce"), ["e"], "each of them has left an entry behind");
-        order.begin_pass();
-        assert_eq!(take(&mut order, "cabdabc"), ["aa", "bb"]);
+        let mut selection = Selection::default();
+        assert_eq!(take(&mut selection, "abaca"), ["aa", "b", "c"]);
+        assert_eq!(take(&mut selection, "bd"), ["d"]);
+        ["a", "b"].into_iter().for_each(|key| selection.end(key));
+        assert_eq!(take(&mut selection, "abce"), ["e"], "each of them has left an entry behind");
+        selection.begin_pass();
+        assert_eq!(take(&mut selection, "cabdabc"), ["aa", "bb"]);
     }
 
     #[test]
     fn a_deferred_key_has_one_chain_under_way_and_gets_its_turn_before_new_versions() {
-        let (mut order, now, last) = (Order::default(), Instant::now(), Some(Bytes::new()));
+        let (mut selection, now, last) = (Selection::default(), Instant::now(), Some(Bytes::new()));
         let mut rounds = Rounds::new(now);
-        let start = |rounds: &mut Rounds, order: &mut Order| letters(std::iter::from_fn(|| rounds.poll_chain(order)));
-        take(&mut order, "c");
+        let start = |rounds: &mut Rounds, selection: &mut Selection| {
+            letters(std::iter::from_fn(|| rounds.poll_chain(selection)))
+        };
+        take(&mut selection, "c");
         rounds.handle_page(now, page("abcaba"), last, 1);
-        assert_eq!(start(&mut rounds, &mut order), ["a", "b"]);
-        assert!(!rounds.wants_page(now, &order) && rounds.wants_page(now + PAGE_PAUSE, &order));
-        ["a", "b", "c"].into_iter().for_each(|key| order.end(key));
+        assert_eq!(start(&mut rounds, &mut selection), ["a", "b"]);
+        assert!(!rounds.wants_page(now, &selection) && rounds.wants_page(now + PAGE_PAUSE, &selection));
+        ["a", "b", "c"].into_iter().for_each(|key| selection.end(key));
         rounds.handle_end(now, "a", true, true);
         rounds.handle_end(now, "b", false, false);
-        assert_eq!(start(&mut rounds, &mut order), ["c", "a"]);
-        assert_eq!(take(&mut order, "acd"), ["d"]);
-        assert!(rounds.wants_page(now, &order), "one has got through");
+        assert_eq!(start(&mut rounds, &mut selection), ["c", "a"]);
+        assert_eq!(take(&mut selection, "acd"), ["d"]);
+        assert!(rounds.wants_page(now, &selection), "one has got through");
     }
 
     #[test]
     fn rounds_reach_every_page_with_bounded_memory_and_slow_down_while_they_are_in_vain() {
-        let (mut order, mut now) = (Order::default(), Instant::now());
+        let (mut selection, mut now) = (Selection::default(), Instant::now());
         let mut rounds = Rounds::new(now);
-        take(&mut order, "a");
+        take(&mut selection, "a");
         for pause in [2, 4, 8, 16, 16].map(Duration::from_secs) {
             assert!(!rounds.is_in_vain());
             for _ in 0..20 {
-                assert!(rounds.wants_page(now, &order));
+                assert!(rounds.wants_page(now, &selection));
                 rounds.handle_page(now, page(&("a".repeat(255) + "b")), Some(Bytes::new()), 1);
-                assert_eq!(letters(rounds.poll_chain(&mut order)), ["b"]);
+                assert_eq!(letters(rounds.poll_chain(&mut selection)), ["b"]);
                 assert!(rounds.waiting.len() <= WAITING_ENTRIES_MAX + 256);
-                order.end("b");
+                selection.end("b");
                 rounds.handle_end(now, "b", false, false);
                 now += PAGE_PAUSE;
             }
             rounds.handle_page(now, Vec::new(), None, 1);
-            assert!(!rounds.wants_page(now + pause - PAGE_PAUSE, &order));
+            assert!(!rounds.wants_page(now + pause - PAGE_PAUSE, &selection));
             now += pause;
         }
         assert!(rounds.is_in_vain());

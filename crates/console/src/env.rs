@@ -11,7 +11,8 @@ use zeroize::Zeroizing;
 
 /// Runs operators' commands.
 pub trait Commands: Send + Sync + 'static {
-    /// Runs the command with these words for a user, and returns its answer or its error as `--output json` prints them.
+    /// Runs the command with these words for a user, and returns its answer or its error as `--output json` prints
+    /// them.
     fn run<'a>(&'a self, user: &'a str, words: Vec<String>, changes: bool) -> BoxFuture<'a, Result<Value, Value>>;
 }
 
@@ -21,8 +22,8 @@ pub trait Files: Send + Sync + 'static {
     fn read(&self, file: &Path) -> io::Result<String>;
     /// Reads a text that only its owner may read.
     fn read_secret(&self, file: &Path) -> io::Result<Zeroizing<String>>;
-    /// Shows `change` a secret text, empty if there is no file yet, and durably replaces it with what that returns, if anything.
-    /// No other update of the file runs meanwhile, in any process.
+    /// Shows `change` a secret text, empty if there is no file yet, and durably replaces it with what that returns, if
+    /// anything. No other update of the file runs meanwhile, in any process.
     fn update(&self, file: &Path, change: &mut dyn FnMut(&str) -> Option<String>) -> io::Result<()>;
 }
 

@@ -1,4 +1,4 @@
-//! A gateway's cached copy of the operators' controls for maintenance (`Orders`): which kinds of work are paused, and
+//! A gateway's cached copy of the operators' controls for maintenance (`Controls`): which kinds of work are paused, and
 //! the rate limit of repair.
 
 use plinth_client::Client;
@@ -10,23 +10,23 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How old the orders may be: an order takes effect within this time, also in the middle of a round.
+/// How old the controls may be: a change takes effect within this time, also in the middle of a round.
 const AGE_MAX: Duration = Duration::from_secs(3);
 /// How long the system group may take to tell its orders: work that goes on by the last ones waits for as long.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The same before the first answer: there is nothing else to do.
 const FIRST_ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// How old the orders may be at which something is destroyed: an operator who pauses garbage collection must be able to
-/// count on it, also where a gateway does not reach the system group.
+/// How old the controls may be at which something is destroyed: an operator who pauses garbage collection must be able
+/// to count on it, also where a gateway does not reach the system group.
 const GARBAGE_AGE_MAX: Duration = Duration::from_secs(30);
 /// How far repair may be ahead of its rate before it rests.
 const AHEAD_MAX: Duration = Duration::from_secs(1);
 /// Longest time that one step may count for, whatever its bytes and its rate.
 const STEP_TIME_MAX: Duration = Duration::from_secs(3600);
 
-/// The orders, as last known.
+/// The controls, as last known.
 #[derive(Default)]
-pub(crate) struct Orders {
+pub(crate) struct Controls {
     /// When they were answered last: after a start nothing is done that may have been paused.
     answered_at: Option<Instant>,
     /// When they were asked for last, answered or not.
@@ -37,9 +37,9 @@ pub(crate) struct Orders {
     repaired_at: Mutex<Option<Instant>>,
 }
 
-impl Orders {
-    /// Returns whether a kind of standing work may go on. Asks for orders that are old; where the system group does not
-    /// answer, the last ones hold, but for garbage collection not for long.
+impl Controls {
+    /// Returns whether a kind of standing work may go on. Asks for controls that are old; where the system group does
+    /// not answer, the last ones hold, but for garbage collection not for long.
     pub(crate) async fn allow(&mut self, client: &Client, kind: JobKind) -> bool {
         if self.asked_at.is_none_or(|at| at.elapsed() >= AGE_MAX) {
             self.learn(client).await;
@@ -55,7 +55,7 @@ impl Orders {
 
     async fn learn(&mut self, client: &Client) {
         if !client.map().has(Feature::Jobs) {
-            // Nobody can have ordered anything yet.
+            // Nobody can have requested anything yet.
             self.answered_at = Some(Instant::now());
             return;
         }
@@ -113,41 +113,41 @@ mod tests {
 
     #[test]
     fn nothing_is_done_before_the_orders_are_known() {
-        let mut orders = Orders::default();
-        assert!(!orders.is_allowed(JobKind::Garbage));
+        let mut controls = Controls::default();
+        assert!(!controls.is_allowed(JobKind::Garbage));
         let mut jobs = standing();
-        orders.follow(&jobs);
-        assert!(orders.is_allowed(JobKind::Garbage) && orders.is_allowed(JobKind::Repair));
+        controls.follow(&jobs);
+        assert!(controls.is_allowed(JobKind::Garbage) && controls.is_allowed(JobKind::Repair));
         jobs.iter_mut().filter(|job| job.kind == JobKind::Garbage).for_each(|job| job.state = JobState::Paused);
-        orders.follow(&jobs);
-        assert!(!orders.is_allowed(JobKind::Garbage) && orders.is_allowed(JobKind::Repair));
+        controls.follow(&jobs);
+        assert!(!controls.is_allowed(JobKind::Garbage) && controls.is_allowed(JobKind::Repair));
     }
 
     #[tokio::test(start_paused = true)]
     async fn nothing_is_destroyed_by_old_orders() {
-        let mut orders = Orders::default();
-        orders.follow(&standing());
+        let mut controls = Controls::default();
+        controls.follow(&standing());
         tokio::time::advance(GARBAGE_AGE_MAX - Duration::from_secs(1)).await;
-        assert!(orders.is_allowed(JobKind::Garbage));
+        assert!(controls.is_allowed(JobKind::Garbage));
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert!(!orders.is_allowed(JobKind::Garbage) && orders.is_allowed(JobKind::Repair));
-        orders.follow(&standing());
-        assert!(orders.is_allowed(JobKind::Garbage));
+        assert!(!controls.is_allowed(JobKind::Garbage) && controls.is_allowed(JobKind::Repair));
+        controls.follow(&standing());
+        assert!(controls.is_allowed(JobKind::Garbage));
     }
 
     #[tokio::test(start_paused = true)]
     async fn repair_keeps_to_its_rate() {
-        let mut orders = Orders::default();
+        let mut controls = Controls::default();
         let mut jobs = standing();
         let set = JobChange { by: String::new(), at: HybridTime(0), reason: String::new() };
         jobs[0].rate = Some(JobRate { bytes: 1 << 20, set });
-        orders.follow(&jobs);
+        controls.follow(&jobs);
         let start = Instant::now();
         let mut bytes = 0;
         while start.elapsed() < Duration::from_secs(100) {
-            match orders.repair_rest(Instant::now()) {
+            match controls.repair_rest(Instant::now()) {
                 Duration::ZERO => {
-                    orders.count_repaired(Instant::now(), 300_000);
+                    controls.count_repaired(Instant::now(), 300_000);
                     bytes += 300_000;
                 }
                 rest => tokio::time::sleep(rest).await,
@@ -155,9 +155,9 @@ mod tests {
         }
         assert!((100 << 20..102 << 20).contains(&bytes), "{bytes}");
         jobs[0].rate = None;
-        orders.follow(&jobs);
-        orders.count_repaired(Instant::now(), u64::MAX);
-        assert_eq!(orders.repair_rest(Instant::now()), Duration::ZERO, "without a rate");
+        controls.follow(&jobs);
+        controls.count_repaired(Instant::now(), u64::MAX);
+        assert_eq!(controls.repair_rest(Instant::now()), Duration::ZERO, "without a rate");
     }
 
     #[test]

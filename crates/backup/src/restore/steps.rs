@@ -1,9 +1,9 @@
 //! The steps of a restore in their order: preparing it, checking the operator's consent, and writing.
 
-use super::order::{Forecast, Order, Progress, Scope};
 use super::plan;
 use super::prepared::Restore;
-use super::target::{accepted, ask, commit, unexpected};
+use super::request::{Forecast, Progress, RestoreRequest, Scope};
+use super::target_cluster::{accepted, ask, commit, unexpected};
 use crate::replay::Scratch;
 use crate::repository::Repository;
 use crate::restore_error::{RestoreError, Result, failed};
@@ -13,31 +13,32 @@ use plinth_protocol::{FailureKind, GROUP_SYSTEM, HybridTime};
 use std::sync::Arc;
 
 impl Restore {
-    /// Decides what to do and checks the backup. `target` has [`Role::Restore`](plinth_protocol::Role::Restore), and is only read.
+    /// Decides what to do and checks the backup. `target` has [`Role::Restore`](plinth_protocol::Role::Restore), and is
+    /// only read.
     pub async fn prepare(
         repository: &Repository,
         target: &Client,
         scratch: &Scratch,
-        order: Order,
+        request: RestoreRequest,
         progress: Arc<Progress>,
     ) -> Result<Restore> {
-        let mut restore = plan::plan(repository, target, scratch, order, progress).await?;
+        let mut restore = plan::plan(repository, target, scratch, request, progress).await?;
         restore.check().await?;
         Ok(restore)
     }
 
-    /// Fails with `Conflict` if something living would be written over without its name, and with `Damaged` if more or less is
-    /// lost than the order accepts.
+    /// Fails with `Conflict` if something living would be written over without its name, and with `Damaged` if more or
+    /// less is lost than the request accepts.
     pub fn check_consent(&self) -> Result<()> {
         let Forecast { lost, lost_names, over, .. } = &self.forecast;
-        if let Some(name) = over.as_ref().filter(|name| self.order.confirm.as_ref() != Some(name)) {
+        if let Some(name) = over.as_ref().filter(|name| self.request.confirm.as_ref() != Some(name)) {
             let beside =
-                if matches!(self.order.scope, Scope::Bucket { .. }) { ", or beside it with --as NAME" } else { "" };
+                if matches!(self.request.scope, Scope::Bucket { .. }) { ", or beside it with --as NAME" } else { "" };
             let text =
                 format!("{name} exists in {}: restore over it with --confirm {name}{beside}", self.target.map().name);
             return Err(failed(FailureKind::Conflict, text));
         }
-        if *lost > 0 && *lost != self.order.accepted_loss {
+        if *lost > 0 && *lost != self.request.accepted_loss {
             let advice = format!("Nothing was changed. --accept-data-loss={lost} restores the rest");
             return Err(RestoreError::Damaged(format!(
                 "{lost} can't be restored: {}. {advice}",
@@ -50,7 +51,7 @@ impl Restore {
     /// Writes. After a failure the same order goes on where this one has stopped.
     pub async fn run(&self) -> Result<()> {
         self.check_consent()?;
-        if self.order.only_lost {
+        if self.request.only_lost {
             for plan in &self.buckets {
                 self.repair_objects(plan).await?;
             }

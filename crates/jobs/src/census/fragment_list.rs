@@ -94,7 +94,8 @@ impl<R: BufRead> FragmentList<R> {
         }
     }
 
-    /// Returns up to `limit` whole fragments from `first` on, as a disk does. What comes before `first` is passed for ever.
+    /// Returns up to `limit` whole fragments from `first` on, as a disk does. What comes before `first` is passed for
+    /// ever.
     pub fn page(&mut self, first: FragmentId, limit: usize) -> Result<FragmentPage, String> {
         loop {
             while self.ahead.front().is_some_and(|entry| entry.fragment < first) {

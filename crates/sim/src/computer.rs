@@ -2,7 +2,7 @@
 
 use crate::disk::{SimDisks, Speed};
 use crate::executor::Inline;
-use crate::trace::Trace;
+use crate::run_log::Trace;
 use plinth_journal::Host;
 use plinth_journal::sim::SeededRng;
 use plinth_meta::{Env, Fate, Files, SimFiles};

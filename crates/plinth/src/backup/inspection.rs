@@ -1,6 +1,6 @@
 //! `plinth backup list`, `show` and `verify`: inspect and verify the backups in a repository.
 
-use super::domain::{Domain, DomainArgs, repository_error};
+use super::agent::{Agent, AgentArgs, repository_error};
 use crate::operator::Report;
 use crate::operator::report::table;
 use clap::Args;
@@ -46,8 +46,8 @@ pub(super) fn chosen(state: &State, id: Option<BackupId>) -> Result<&Summary, Er
     id.map_or_else(|| state.backups.last().ok_or_else(none), |id| state.backup(id).map_err(repository_error))
 }
 
-pub(super) async fn list(domain: &Domain) -> Result<Report, Error> {
-    let repository = domain.repository().await?;
+pub(super) async fn list(agent: &Agent) -> Result<Report, Error> {
+    let repository = agent.repository().await?;
     let state = repository.state().await.map_err(repository_error)?;
     let row = |backup: &Summary| {
         // Both as `--at` takes them, unless the backup covers no whole millisecond.
@@ -72,14 +72,14 @@ pub(super) async fn list(domain: &Domain) -> Result<Report, Error> {
         json!({"cluster": successor.cluster.to_string(), "name": successor.name, "backup": successor.backup.to_string(),
             "at": time_text(successor.time_ms)})
     });
-    let value = json!({"repository": domain.section.name, "cluster": state.cluster.map(|cluster| cluster.to_string()),
+    let value = json!({"repository": agent.section.name, "cluster": state.cluster.map(|cluster| cluster.to_string()),
         "public_key": repository.public_key().to_string(), "successor": successor,
         "quarantined_packs": state.quarantined.len(), "items": state.backups.iter().map(summary_value).collect::<Vec<_>>()});
     Ok(Report::done("BackupList", value, text))
 }
 
-pub(super) async fn show(domain: &Domain, id: Option<BackupId>) -> Result<Report, Error> {
-    let repository = domain.repository().await?;
+pub(super) async fn show(agent: &Agent, id: Option<BackupId>) -> Result<Report, Error> {
+    let repository = agent.repository().await?;
     let state = repository.state().await.map_err(repository_error)?;
     let summary = chosen(&state, id)?;
     let manifest = repository.backup(summary.id).await.map_err(repository_error)?;
@@ -100,7 +100,7 @@ pub(super) async fn show(domain: &Domain, id: Option<BackupId>) -> Result<Report
         ("signed by", signer.clone()),
     ];
     let text: String = lines.iter().map(|(name, value)| format!("{name:<11}{value}\n")).collect();
-    let more = json!({"repository": domain.section.name, "cluster": contents.cluster.to_string(),
+    let more = json!({"repository": agent.section.name, "cluster": contents.cluster.to_string(),
         "cluster_name": contents.cluster_name, "parent": parent, "packs": manifest.packs(), "groups": contents.groups.len(),
         "keks": contents.keks.len(), "forgotten_keks": forgotten, "public_key": signer,
         "unreadable_stripes": contents.unreadable.iter().map(ToString::to_string).collect::<Vec<_>>()});
@@ -116,7 +116,7 @@ pub(super) fn merged(mut value: Value, more: Value) -> Value {
 }
 
 pub(super) async fn verify(
-    named: &DomainArgs,
+    named: &AgentArgs,
     args: &VerifyArgs,
     environment: &[(String, String)],
 ) -> Result<Report, Error> {
@@ -132,7 +132,7 @@ pub(super) async fn verify(
             "Only links and manifests were checked; packs need the backup key.",
         ));
     }
-    let repository = Domain::load(named, environment)?.repository().await?;
+    let repository = Agent::load(named, environment)?.repository().await?;
     // A repository without a backup does not pass.
     chosen(&repository.state().await.map_err(repository_error)?, args.id)?;
     let mut verified = repository.verify(args.id).await.map_err(repository_error)?;

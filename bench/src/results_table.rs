@@ -72,8 +72,8 @@ enum Bar {
     CpuMsMax(f64),
     /// Server processor seconds a GiB, at most.
     CpuPerGibMax(f64),
-    /// Operations a second, and operations for a server processor second, as a share of those of the row with this name,
-    /// at least.
+    /// Operations a second, and operations for a server processor second, as a share of those of the row with this
+    /// name, at least.
     NotSlowerThan(&'static str),
     /// Keys listed for a server processor second, at least, and as fast as above.
     ListsAsFastAs(f64, &'static str),

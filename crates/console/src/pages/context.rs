@@ -77,7 +77,8 @@ impl View {
         Ok(self.answer(id, given).await?.value)
     }
 
-    /// Asks for the part of a list that the page's parameters name. Returns it, a form to search it, and links to the other parts.
+    /// Asks for the part of a list that the page's parameters name. Returns it, a form to search it, and links to the
+    /// other parts.
     pub async fn part_of(&self, id: &str, given: &[(&str, &str)]) -> Result<(Value, [Block; 2]), Refusal> {
         let (offset, wanted) = (self.get("offset").parse::<u32>().unwrap_or(0) as usize, self.get("contains"));
         let paging = [("contains", wanted), ("offset", &offset.to_string()), ("limit", &ROWS_MAX.to_string())];

@@ -1,4 +1,4 @@
-//! Loads the context of a backup agent's commands (`Domain`): its settings, its key, and the repository that the
+//! Loads the context of a backup agent's commands (`Agent`): its settings, its key, and the repository that the
 //! command line names.
 
 use super::settings::{RepositorySection, Settings, invalid, secret_error};
@@ -15,19 +15,20 @@ use std::sync::Arc;
 
 /// What every command of the backup domain is told.
 #[derive(Debug, Clone, Args)]
-pub struct DomainArgs {
+pub struct AgentArgs {
     /// The backup domain's settings [default: backup.toml beside the default profile].
     #[arg(long, global = true, env = "PLINTH_BACKUP", value_name = "FILE")]
     pub settings: Option<PathBuf>,
     /// A repository of the settings [default: the first].
     #[arg(long, global = true, value_name = "NAME")]
     pub repository: Option<String>,
-    /// Goes on with what is sound if links or manifests of the repository are refused. The newest backups may be missing.
+    /// Goes on with what is sound if links or manifests of the repository are refused. The newest backups may be
+    /// missing.
     #[arg(long, global = true)]
     pub skip_damaged: bool,
 }
 
-impl DomainArgs {
+impl AgentArgs {
     /// Returns the settings file.
     pub fn file(&self, environment: &[(String, String)]) -> PathBuf {
         self.settings.clone().unwrap_or_else(|| Profile::default_file(environment).with_file_name("backup.toml"))
@@ -45,7 +46,7 @@ impl DomainArgs {
 }
 
 /// A backup domain.
-pub struct Domain {
+pub struct Agent {
     /// Its settings.
     pub settings: Settings,
     /// The repository that the command line names.
@@ -61,12 +62,12 @@ pub(super) fn read_key(file: &Path) -> Result<SecretKey, Error> {
     SecretKey::new(&*bytes).map_err(|error| secret_error(file, error))
 }
 
-impl Domain {
+impl Agent {
     /// Reads the settings and the key.
-    pub fn load(args: &DomainArgs, environment: &[(String, String)]) -> Result<Domain, Error> {
+    pub fn load(args: &AgentArgs, environment: &[(String, String)]) -> Result<Agent, Error> {
         let settings = args.read(environment)?;
         let section = settings.repository(args.repository.as_deref())?.clone();
-        Ok(Domain { key: read_key(&settings.key_file)?, settings, section, skip_damaged: args.skip_damaged })
+        Ok(Agent { key: read_key(&settings.key_file)?, settings, section, skip_damaged: args.skip_damaged })
     }
 
     /// Opens the repository that the command line names.

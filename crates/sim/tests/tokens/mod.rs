@@ -1,10 +1,10 @@
-//! Tests of the rights that a repair token (ticket) gives a storage node, and of their limits.
+//! Tests of the rights that a repair token gives a storage node, and of their limits.
 
 use crate::objects::{bucket, content, deadline, get, put};
 use plinth_client::Client;
 use plinth_protocol::meta::{Command, JobCommand, ObjectQuery, Outcome, Query, Reply};
 use plinth_protocol::object::Body;
-use plinth_protocol::repair::{RepairRequest, TICKET_MS, TicketAction, TicketScope, TicketedRequest};
+use plinth_protocol::repair::{RepairRequest, RequestWithToken, TOKEN_MS, TokenAction, TokenScope};
 use plinth_protocol::storage::{IoClass, ReadFrames, StorageAction, StorageRequest};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
@@ -32,18 +32,18 @@ async fn client_of(like: &Client, network: &LocalNetwork, node: NodeId, role: Ro
     Client::connect(config, Arc::new(network.link(identity(like, node, role)))).await.unwrap()
 }
 
-/// Returns the fencing number of a new ticket, or why there is none.
+/// Returns the fencing number of a new repair token, or why there is none.
 async fn issue(client: &Client, worker: NodeId, stripe: &StripeRef) -> Result<u64, String> {
     let stripes = [(stripe.pg, vec![stripe.stripe])].into();
-    let scope = TicketScope { gateway: client.config().node, worker, action: TicketAction::Read, stripes };
-    match client.mutate(GROUP_SYSTEM, Command::Job(JobCommand::IssueTicket(scope)), None, deadline()).await {
-        Ok(Outcome::Ticket(fence)) => Ok(fence),
+    let scope = TokenScope { gateway: client.config().node, worker, action: TokenAction::Read, stripes };
+    match client.mutate(GROUP_SYSTEM, Command::Job(JobCommand::IssueToken(scope)), None, deadline()).await {
+        Ok(Outcome::Token(fence)) => Ok(fence),
         other => Err(format!("{other:?}")),
     }
 }
 
 #[test]
-fn a_ticket_lets_one_worker_read_its_stripes_until_it_ends() {
+fn a_repair_token_lets_one_worker_read_its_stripes_until_it_ends() {
     let mut world = World::start(5, Shape::default(), Speed::FLASH, Trace::default());
     let network = world.network.clone();
     world.client(async move |client| {
@@ -57,7 +57,7 @@ fn a_ticket_lets_one_worker_read_its_stripes_until_it_ends() {
         let ask = async |caller, fence, action| {
             let request =
                 StorageRequest { disk: source.disk, incarnation: Incarnation(1), class: IoClass::Repair, action };
-            let header = RepairRequest::Ticketed(TicketedRequest { fence, request }).to_bytes();
+            let header = RepairRequest::WithToken(RequestWithToken { fence, request }).to_bytes();
             let call = Call { method: Method::Repair, header, payload: vec![], deadline: Duration::from_secs(5) };
             let peer = Peer { node: source.node, incarnation: None, address: String::new() };
             let failure = network.link(identity(&client, caller, Role::Storage)).call(&peer, call).await.err()?;
@@ -83,7 +83,7 @@ fn a_ticket_lets_one_worker_read_its_stripes_until_it_ends() {
         assert!(ask(worker, first, read(&stripe)).await.unwrap().contains("replaced"));
         let rival = client_of(&client, &network, NodeId(200), Role::Gateway).await;
         assert!(issue(&rival, worker, &stripe).await.unwrap_err().contains("works for"));
-        tokio::time::sleep(Duration::from_millis(TICKET_MS + 500)).await;
+        tokio::time::sleep(Duration::from_millis(TOKEN_MS + 500)).await;
         assert!(ask(worker, second, read(&stripe)).await.unwrap().contains("expired"));
         assert_eq!(issue(&rival, worker, &stripe).await, Ok(second + 1));
     });
