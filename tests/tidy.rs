@@ -8,7 +8,7 @@ use plinth_tests::tree::{File, Tree, manifest_keys};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The layers of the crates: an import points to a lower layer, never up or sideways.
-const LAYERS: [(&str, u8); 25] = [
+const LAYERS: [(&str, u8); 26] = [
     ("env", 1),
     ("memory", 1),
     ("wire", 1),
@@ -29,11 +29,12 @@ const LAYERS: [(&str, u8); 25] = [
     ("gateway", 6),
     ("jobs", 6),
     ("backup", 6),
-    ("console", 6),
     ("keys", 7),
-    ("node", 8),
-    ("sim", 9),
-    ("plinth", 9),
+    ("admin", 8),
+    ("console", 9),
+    ("node", 9),
+    ("sim", 10),
+    ("plinth", 10),
 ];
 
 /// The system itself: what the simulator replaces. The crates that it runs get it as an argument.
@@ -61,9 +62,6 @@ const FILE_LINES_MAX: usize = 1000;
 
 /// Files directly in one folder of product code, its tests apart.
 const FOLDER_FILES_MAX: usize = 25;
-
-/// The folders that may have more, each with why.
-const LARGE_FOLDERS: [(&str, &str); 1] = [("crates/plinth/src/operator", "has one file for each group of commands")];
 
 /// Lines of a function that hold code.
 const FUNCTION_LINES_MAX: usize = 70;
@@ -202,7 +200,7 @@ fn folders_stay_small() {
     for file in files.iter().filter(|file| file.source.lines_outside_tests() > 0) {
         *counts.entry(file.path.rsplit_once('/').map_or("", |(folder, _)| folder)).or_default() += 1;
     }
-    counts.retain(|folder, count| *count > FOLDER_FILES_MAX && !LARGE_FOLDERS.iter().any(|(large, _)| large == folder));
+    counts.retain(|_, count| *count > FOLDER_FILES_MAX);
     let broken = counts.iter().map(|(folder, count)| format!("{folder}: {count} files; group them by feature"));
     check(&format!("Folders have at most {FOLDER_FILES_MAX} files, tests apart:"), broken.collect());
 }

@@ -12,24 +12,13 @@ import answers
 from cluster import answer_of
 
 CRATES = pathlib.Path(__file__).parents[2] / "crates"
-# The ways in which the source names a kind.
-NAMINGS = [
-    r'Report::done\(\s*"(\w+)"',
-    r'(?:Report|Checked) \{\s*kind: "(\w+)"',
-    r'\.report\(\s*"(\w+)"',
-    r'(?m)(?:Work::\w+|\)), (\w+),\s+"[A-Z]',
-    r'fields::(?:one|many)\(\s*"(\w+)"',
-    r'"plinth/v1",\s*"kind": "(\w+)"',
-    r'Kind::\w+ => \("[a-z-]+", "(\w+)", "\w+List"\)',
-    r'Kind::\w+ => \("[a-z-]+", "\w+", "(\w+List)"\)',
-]
 
 
 def kinds_in_source():
-    files = [file for crate in ("plinth", "node", "console", "keys") for file in (CRATES / crate / "src").rglob("*.rs")]
-    files = [file for file in files if "tests" not in file.relative_to(CRATES).with_suffix("").parts]
-    text = "".join(re.split(r"(?m)^mod tests \{", file.read_text())[0] for file in files)
-    return {kind for naming in NAMINGS for kind in re.findall(naming, text)}
+    """Those that `kinds!` declares."""
+    text = "".join(file.read_text() for file in CRATES.glob("*/src/**/*.rs"))
+    lists = re.findall(r"(?m)^(?:crate|plinth_admin)::kinds!\(([^;]*)\);", text)
+    return {one.split()[-1] for names in lists for one in names.split(",") if one.strip()}
 
 
 class TestSchema:

@@ -3,13 +3,15 @@
 //! They are not stored in the cluster, so that operators can sign in while it has no majority. Every user has an
 //! account here, even if LDAP or OpenID Connect checks the password, because the account holds the second factor.
 
-use crate::env::{Files, time_text};
+use crate::env::Files;
 use crate::password::{self, Hash};
 use crate::settings::{Role, Settings};
 use data_encoding::BASE32_NOPAD;
+use plinth_admin::answer::Time;
 use plinth_iam::secret::draw;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,6 +20,22 @@ use std::sync::Arc;
 const VERSION: u32 = 1;
 /// Longest name of an account, in bytes.
 const NAME_BYTES_MAX: usize = 64;
+
+/// An account of the console, without its secrets.
+#[derive(Serialize, JsonSchema)]
+pub struct AccountItem {
+    /// The name to sign in with.
+    pub name: String,
+    /// Who checks the password.
+    #[schemars(extend("enum" = ["local", "ldap", "oidc"]))]
+    pub source: &'static str,
+    /// The role of a local account.
+    pub role: Option<Role>,
+    /// When it last gave a one-time code.
+    pub last_code: Option<Time>,
+    /// Whether failures have locked it.
+    pub locked: bool,
+}
 
 /// Who checks a person's password, and says their role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,16 +159,15 @@ impl Accounts {
     }
 
     /// Lists the accounts, without their secrets.
-    pub fn list(&self, now_ms: u64) -> Result<Vec<Value>, String> {
+    pub fn list(&self, now_ms: u64) -> Result<Vec<AccountItem>, String> {
         let item = |(name, account): (&String, &Account)| {
             let (source, role) = match account.source {
                 Source::Local(role) => ("local", Some(role)),
                 Source::Ldap => ("ldap", None),
                 Source::Oidc => ("oidc", None),
             };
-            let used =
-                (account.last_step > 0).then(|| time_text(account.last_step.saturating_mul(crate::totp::STEP_MS)));
-            json!({"name": name, "source": source, "role": role, "last_code": used, "locked": account.locked_until_ms > now_ms})
+            let used = (account.last_step > 0).then(|| Time(account.last_step.saturating_mul(crate::totp::STEP_MS)));
+            AccountItem { name: name.clone(), source, role, last_code: used, locked: account.locked_until_ms > now_ms }
         };
         self.update(|all| all.iter().map(item).collect())
     }

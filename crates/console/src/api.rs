@@ -1,13 +1,14 @@
 //! Authorises, executes and logs a request of the admin API. This is the only path to the cluster, for programs and for
 //! the console's pages.
 
+use crate::answers::{self, Alert, AlertList};
 use crate::console::{Caller, Console, lock};
-use crate::env::time_text;
-use crate::operations::{Operation, Parameters, Work};
+use crate::operations::{Given, Operation, Parameters, Work};
 use crate::refusal::Refusal;
 use crate::sessions::{LIFE_MS, PROOF_MS_MAX, Session, Stage};
 use crate::settings::Role;
 use bytes::Bytes;
+use plinth_admin::answer::{Document, Time};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -48,10 +49,8 @@ impl Console {
                     describe(self.sign_in(caller, name, password, code).await?)
                 }
             };
-            if value.get("kind").is_none() {
-                (value["apiVersion"], value["kind"]) = ("plinth/v1".into(), operation.kind.into());
-            }
-            let total = matches!(operation.work, Work::List(_)).then(|| cut(&mut value, given)).transpose()?;
+
+            let total = matches!(operation.work, Work::List(..)).then(|| cut(&mut value, given)).transpose()?;
             Ok(Answer { value, total })
         };
         let answer: Result<Answer, Refusal> = work.await;
@@ -101,15 +100,19 @@ impl Console {
             || self.objects.as_ref().ok_or_else(|| Refusal::not_found("the console's settings have no section s3"));
         let [bucket, prefix, code] = ["bucket", "prefix", "code"].map(|name| text(given, name));
         match operation.work {
-            Work::Command(command) | Work::List(command) => {
-                let done =
-                    self.world.commands.run(&session.name, operation.words(command, given), operation.changes()).await;
-                let mut answer = done.map_err(|error| Refusal::of_command(&error))?;
+            Work::Command(words, build) | Work::List(words, build) => {
+                let request = build(&Given(given))?;
+                let change = operation.changes().then(|| operation.line(words, given));
+                let done = self.world.commands.run(&session.name, &*request, change).await;
+                let mut answer = done.map_err(Refusal::of_command)?;
                 // Operators' commands name accounts and keys.
                 if let Some(before) = answer.get_mut("before").filter(|_| session.role < Role::Operator) {
                     before.take();
                 }
                 Ok(answer)
+            }
+            Work::Explain => {
+                Ok(plinth_admin::explain::run(Some(code)).map_err(Refusal::of_command)?.untyped().answer.0)
             }
             Work::SignIn | Work::ShowSession => Ok(describe((String::new(), session))),
             Work::SignOut => {
@@ -122,17 +125,21 @@ impl Console {
                 .await
                 .map(describe),
             Work::Capacity => self.sample_capacity().await,
-            Work::Alerts => self.alerts().await,
-            Work::ListObjects => objects()?.list(bucket, prefix, text(given, "after")).await,
-            Work::SignLink => objects()?.link(bucket, text(given, "key"), text(given, "method"), self.now_ms()),
+            Work::Alerts => self.alerts().await.map(document),
+            Work::ListObjects => objects()?.list(bucket, prefix, text(given, "after")).await.map(document),
+            Work::SignLink => {
+                objects()?.link(bucket, text(given, "key"), text(given, "method"), self.now_ms()).map(document)
+            }
             Work::SignForm => {
-                objects()?.form(bucket, prefix, &format!("{}/uploaded", self.settings.url), self.now_ms())
+                objects()?.form(bucket, prefix, &format!("{}/uploaded", self.settings.url), self.now_ms()).map(document)
             }
         }
     }
 
-    async fn alerts(&self) -> Result<Value, Refusal> {
-        let Some(endpoint) = &self.settings.alertmanager else { return Ok(json!({"configured": false, "items": []})) };
+    async fn alerts(&self) -> Result<AlertList, Refusal> {
+        let Some(endpoint) = &self.settings.alertmanager else {
+            return Ok(AlertList { configured: false, items: Vec::new() });
+        };
         let url = format!("{}/api/v2/alerts?filter=alertname%3D~%22Plinth.*%22", endpoint.url.trim_end_matches('/'));
         let failed = |error: &dyn std::fmt::Display| Refusal::unavailable(format!("Alertmanager: {error}"));
         let request = http::Request::get(url).body(Bytes::new()).map_err(|error| failed(&error))?;
@@ -141,11 +148,21 @@ impl Console {
             serde_json::from_slice(&body.map_err(|error| failed(&error))?).map_err(|error| failed(&error))?;
         let item = |alert: &Value| {
             let field = |pointer| alert.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
-            json!({"name": field("/labels/alertname"), "severity": field("/labels/severity"), "code": field("/labels/code"),
-                "summary": field("/annotations/summary"), "state": field("/status/state"), "since": field("/startsAt")})
+            Alert {
+                name: field("/labels/alertname"),
+                severity: field("/labels/severity"),
+                code: field("/labels/code"),
+                summary: field("/annotations/summary"),
+                state: field("/status/state"),
+                since: field("/startsAt"),
+            }
         };
-        Ok(json!({"configured": true, "items": alerts.iter().map(item).collect::<Vec<_>>()}))
+        Ok(AlertList { configured: true, items: alerts.iter().map(item).collect() })
     }
+}
+
+fn document(answer: impl plinth_admin::answer::Answer) -> Value {
+    Document::of(&answer).0
 }
 
 fn describe((token, session): (String, Session)) -> Value {
@@ -154,8 +171,14 @@ fn describe((token, session): (String, Session)) -> Value {
         Stage::NeedsPassword => Some("password"),
         Stage::Complete => None,
     };
-    json!({"name": session.name, "role": session.role, "needs": needs, "token": Some(token).filter(|it| !it.is_empty()),
-        "idle_seconds": session.idle_ms / 1000, "ends": time_text(session.begun_ms + LIFE_MS)})
+    document(answers::Session {
+        name: session.name,
+        role: session.role,
+        needs,
+        token: Some(token).filter(|it| !it.is_empty()),
+        idle_seconds: session.idle_ms / 1000,
+        ends: Time(session.begun_ms + LIFE_MS),
+    })
 }
 
 /// Leaves the wanted items of a list, and returns how many of them have the text.

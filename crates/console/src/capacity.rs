@@ -1,8 +1,9 @@
 //! The history of the cluster's used capacity, and a linear forecast of when the cluster will be full.
 
-use crate::env::time_text;
+use crate::answers::{Capacity, CapacitySample};
+use plinth_admin::answer::Time;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// Milliseconds between two samples.
 pub const SAMPLE_EVERY_MS: u64 = 3_600_000;
@@ -48,14 +49,13 @@ impl History {
     }
 
     /// Returns the answer of the API.
-    pub fn forecast(&self, now_ms: u64, used: u64, usable: u64) -> Value {
+    pub fn forecast(&self, now_ms: u64, used: u64, usable: u64) -> Capacity {
         let growth = self.growth(now_ms);
         let days =
             growth.filter(|growth| *growth >= 1.0).map(|growth| (usable.saturating_sub(used) as f64 / growth) as u64);
-        let samples: Vec<Value> =
-            self.0.iter().map(|(at, used)| json!({"at": time_text(*at), "used_bytes": used})).collect();
-        json!({"used_bytes": used, "usable_bytes": usable, "daily_growth_bytes": growth.map(|it| it.round() as i64),
-            "full_in_days": days, "samples": samples})
+        let samples = self.0.iter().map(|&(at, used_bytes)| CapacitySample { at: Time(at), used_bytes }).collect();
+        let daily_growth_bytes = growth.map(|it| it.round() as i64);
+        Capacity { used_bytes: used, usable_bytes: usable, daily_growth_bytes, full_in_days: days, samples }
     }
 }
 
@@ -69,7 +69,7 @@ mod tests {
         let mut days_after = |hours: std::ops::Range<u64>, used: fn(u64) -> u64| {
             hours.clone().for_each(|hour| assert!(history.note(hour * 3_600_000, used(hour))));
             assert!(!history.note(hours.end * 3_600_000 - 1, 0) && history.0.len() <= 90 * 24 + 1);
-            history.forecast(hours.end * 3_600_000, 0, 2_410_000)["full_in_days"].clone()
+            Value::from(history.forecast(hours.end * 3_600_000, 0, 2_410_000).full_in_days)
         };
         assert_eq!(days_after(0..20, |hour| hour * 1000), Value::Null);
         assert_eq!(days_after(20..48, |hour| hour * 1000), 100);

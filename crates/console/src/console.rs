@@ -10,6 +10,8 @@ use crate::oidc::Provider;
 use crate::refusal::Refusal;
 use crate::sessions::Sessions;
 use crate::settings::Settings;
+use plinth_admin::answer::Document;
+use plinth_admin::health::requests::ShowStatus;
 use plinth_remote::connection;
 use serde_json::Value;
 use std::net::IpAddr;
@@ -107,8 +109,8 @@ impl Console {
 
     /// Asks the cluster how full it is, keeps that if a sample is due, and returns the forecast.
     pub(crate) async fn sample_capacity(&self) -> Result<Value, Refusal> {
-        let status = self.world.commands.run("console", vec!["status".into()], false).await;
-        let status = status.map_err(|error| Refusal::of_command(&error))?;
+        let status = self.world.commands.run("console", &ShowStatus { exit_status: false }, None).await;
+        let status = status.map_err(Refusal::of_command)?;
         let (used, usable) =
             capacity::figures(&status).ok_or_else(|| Refusal::unavailable("the status has no capacity"))?;
         let (file, now_ms, mut forecast) = (self.settings.data.join("capacity.json"), self.now_ms(), Value::Null);
@@ -116,7 +118,7 @@ impl Console {
             // A history that can't be read begins anew.
             let mut history: History = serde_json::from_str(text).unwrap_or_default();
             let is_new = status["authoritative"] == true && history.note(now_ms, used);
-            forecast = history.forecast(now_ms, used, usable);
+            forecast = Document::of(&history.forecast(now_ms, used, usable)).0;
             serde_json::to_string(&history).ok().filter(|_| is_new)
         });
         in_file(&file, updated).map(|()| forecast).map_err(Refusal::unavailable)

@@ -1,5 +1,7 @@
 //! The console's interfaces to its environment: the cluster, files, the clock, and the keys of its identity provider.
 
+use plinth_admin::error::Error;
+use plinth_admin::operations::AnyOperation;
 use plinth_env::WallClock;
 use plinth_iam::oidc::Issuers;
 use plinth_transport::BoxFuture;
@@ -11,9 +13,14 @@ use zeroize::Zeroizing;
 
 /// Runs operators' commands.
 pub trait Commands: Send + Sync + 'static {
-    /// Runs the command with these words for a user, and returns its answer or its error as `--output json` prints
-    /// them.
-    fn run<'a>(&'a self, user: &'a str, words: Vec<String>, changes: bool) -> BoxFuture<'a, Result<Value, Value>>;
+    /// Carries out a request for a user, and returns its answer as `--output json` prints it. `change` is the command
+    /// line that does the same, for the cluster's history, if the request changes something.
+    fn run<'a>(
+        &'a self,
+        user: &'a str,
+        request: &'a dyn AnyOperation,
+        change: Option<String>,
+    ) -> BoxFuture<'a, Result<Value, Error>>;
 }
 
 /// Small files. The calls block.

@@ -2,8 +2,8 @@
 //!
 //! A [`Console`] is a separate process beside the cluster. It holds an operator's certificate, and lets users and
 //! services exercise a subset of that certificate's rights. Each operation of the API is a row of one table, with its
-//! path, the role that it needs and the operator's command that it runs. The OpenAPI description is generated from that
-//! table, and the pages call only those operations.
+//! path, the role that it needs and the request of `plinth_admin` that it sends. The OpenAPI description is generated
+//! from that table, and the pages call only those operations.
 //!
 //! A password alone never suffices: users also give a one-time code, and services present a certificate.
 //!
@@ -14,6 +14,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod accounts;
+mod answers;
 mod api;
 mod capacity;
 mod console;
@@ -37,6 +38,7 @@ mod sign_in;
 mod tests;
 mod totp;
 
+pub use answers::describe as describe_answers;
 pub use console::Console;
 pub use env::{Commands, Files, World};
 pub use openapi::description;

@@ -1,13 +1,16 @@
 //! The console's object browser: lists objects and presigns links to them, under the console's S3 access key. Object
 //! data never passes through the console.
 
+use crate::answers::{ObjectItem, ObjectList, Presigned};
 use crate::env::{World, time_text};
 use crate::refusal::Refusal;
 use crate::settings::{self, origin_of};
 use data_encoding::BASE64;
+use plinth_admin::answer::Time;
 use plinth_remote::{Method, Remote, Request, decode, encode};
 use plinth_sigv4::{CanonicalRequest, Signer, UNSIGNED_PAYLOAD, canonical_query};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// Seconds for which a link works.
 const LINK_SECONDS: u64 = 15 * 60;
@@ -40,7 +43,7 @@ impl Objects {
     }
 
     /// Lists one page of a folder.
-    pub async fn list(&self, bucket: &str, prefix: &str, after: &str) -> Result<Value, Refusal> {
+    pub async fn list(&self, bucket: &str, prefix: &str, after: &str) -> Result<ObjectList, Refusal> {
         check_bucket(bucket)?;
         let fixed = [("list-type", "2"), ("delimiter", "/"), ("encoding-type", "url"), ("max-keys", PAGE_KEYS_MAX)];
         let given =
@@ -59,11 +62,17 @@ impl Objects {
             page.all("CommonPrefixes").filter_map(|it| it.text_of("Prefix")).map(decode).collect();
         let objects = page.all("Contents").map(|object| {
             let size = object.text_of("Size").and_then(|size| size.parse::<u64>().ok());
-            json!({"key": decode(object.text_of("Key").unwrap_or_default()), "bytes": size, "modified": object.text_of("LastModified")})
+            ObjectItem {
+                key: decode(object.text_of("Key").unwrap_or_default()),
+                bytes: size,
+                modified: object.text_of("LastModified").map(str::to_owned),
+            }
         });
-        Ok(
-            json!({"folders": folders, "objects": objects.collect::<Vec<_>>(), "next": page.text_of("NextContinuationToken")}),
-        )
+        Ok(ObjectList {
+            folders,
+            objects: objects.collect(),
+            next: page.text_of("NextContinuationToken").map(str::to_owned),
+        })
     }
 
     /// Returns a signer, the time as signatures have it, and the key with its scope.
@@ -76,7 +85,7 @@ impl Objects {
     }
 
     /// Signs a link that reads or writes one object. What it reads is saved, not shown.
-    pub fn link(&self, bucket: &str, key: &str, method: &str, now_ms: u64) -> Result<Value, Refusal> {
+    pub fn link(&self, bucket: &str, key: &str, method: &str, now_ms: u64) -> Result<Presigned, Refusal> {
         check_bucket(bucket)?;
         // Without a key it would be a request for the bucket, and browsers take dots out of a path.
         if !["GET", "PUT"].contains(&method) || key.is_empty() || key.split('/').any(|part| [".", ".."].contains(&part))
@@ -101,14 +110,18 @@ impl Objects {
             timestamp: &timestamp,
         };
         let url = format!("{}{path}?{query}&X-Amz-Signature={}", self.origin, signer.signature(&request));
-        Ok(json!({"url": url, "method": method, "fields": {}, "expires": time_text(now_ms + LINK_SECONDS * 1000)}))
+        Ok(Presigned {
+            url,
+            method: method.into(),
+            fields: BTreeMap::new(),
+            expires: Time(now_ms + LINK_SECONDS * 1000),
+        })
     }
 
     /// Signs a form that writes objects below a prefix, and then leads a browser to `done`.
-    pub fn form(&self, bucket: &str, prefix: &str, done: &str, now_ms: u64) -> Result<Value, Refusal> {
+    pub fn form(&self, bucket: &str, prefix: &str, done: &str, now_ms: u64) -> Result<Presigned, Refusal> {
         check_bucket(bucket)?;
-        let ((mut signer, timestamp, credential), expires) =
-            (self.signer(now_ms), time_text(now_ms + LINK_SECONDS * 1000));
+        let ((mut signer, timestamp, credential), expires) = (self.signer(now_ms), Time(now_ms + LINK_SECONDS * 1000));
         let mut fields = json!({"x-amz-algorithm": "AWS4-HMAC-SHA256", "x-amz-credential": credential, "x-amz-date": timestamp,
             "success_action_redirect": done});
         let exact = fields.as_object().into_iter().flatten().map(|(name, value)| json!({ name: value }));
@@ -117,6 +130,7 @@ impl Objects {
         let policy = BASE64.encode(json!({"expiration": expires, "conditions": conditions}).to_string().as_bytes());
         fields["x-amz-signature"] = signer.policy_signature(&timestamp, &policy).into();
         (fields["policy"], fields["key"]) = (policy.into(), format!("{prefix}${{filename}}").into());
-        Ok(json!({"url": format!("{}/{bucket}", self.origin), "method": "POST", "fields": fields, "expires": expires}))
+        let fields = serde_json::from_value(fields).expect("each field is a text");
+        Ok(Presigned { url: format!("{}/{bucket}", self.origin), method: "POST".into(), fields, expires })
     }
 }

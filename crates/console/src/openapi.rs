@@ -62,7 +62,7 @@ fn describe(operation: &Operation) -> Value {
         described["description"] =
             "Unless it only reads, a session needs a one-time code of the last 5 minutes.".into();
     }
-    if matches!(operation.work, Work::List(_)) {
+    if matches!(operation.work, Work::List(..)) {
         let total = json!({"description": "Items whose name has `contains`.", "schema": {"type": "integer"}});
         described["responses"]["200"]["headers"] = json!({ "X-Total-Count": total });
     }

@@ -3,7 +3,16 @@
 
 use crate::refusal::Refusal;
 use crate::settings::Role::{self, Administrator, Operator, Technical};
+use plinth_admin::bucket::requests::ListBuckets;
+use plinth_admin::cluster::requests::{self as cluster, restriction_time};
+use plinth_admin::health::requests::ShowStatus;
+use plinth_admin::iam::requests::{self as iam, AccountName, AccountSettings, KeyId};
+use plinth_admin::inspection::requests::ShowEvents;
+use plinth_admin::jobs::requests::{ListJobs, PauseJob, ResumeJob};
+use plinth_admin::operations::AnyOperation;
+use plinth_admin::reason;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 /// What all paths of the API begin with.
 pub const ROOT: &str = "/api/v1";
@@ -11,17 +20,45 @@ pub const ROOT: &str = "/api/v1";
 pub const PAGING: [&str; 3] = ["contains", "offset", "limit"];
 /// Longest value of a parameter, in bytes.
 const VALUE_BYTES_MAX: usize = 2_048;
+/// Changes of the cluster that are shown.
+const CHANGES_MAX: u32 = 50;
 
 /// The parameters of a request, from its path, its query and its body.
 pub type Parameters = BTreeMap<String, String>;
 
+/// Builds the request of an operation from its parameters.
+pub type Build = fn(&Given<'_>) -> Result<Box<dyn AnyOperation>, Refusal>;
+
+/// Reads parameters by their types. One that is empty counts as absent.
+pub struct Given<'a>(pub &'a Parameters);
+
+impl Given<'_> {
+    fn text(&self, name: &str) -> String {
+        self.0.get(name).cloned().unwrap_or_default()
+    }
+
+    fn optional(&self, name: &str) -> Option<String> {
+        Some(self.text(name)).filter(|text| !text.is_empty())
+    }
+
+    fn read<T, E: Display>(&self, name: &str, parse: fn(&str) -> Result<T, E>) -> Result<T, Refusal> {
+        let text = self.text(name);
+        parse(&text).map_err(|why| Refusal::invalid(format!("invalid value '{text}' for {name}: {why}")))
+    }
+
+    fn read_optional<T, E: Display>(&self, name: &str, parse: fn(&str) -> Result<T, E>) -> Result<Option<T>, Refusal> {
+        self.optional(name).map(|_| self.read(name, parse)).transpose()
+    }
+}
+
 /// What carries a request out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub enum Work {
-    /// The operator's command with these words. A parameter is the option with its name, or an argument if it is in the path.
-    Command(&'static str),
-    /// The same for a command that answers with a list, which is then cut by [`PAGING`].
-    List(&'static str),
+    /// An operation on the cluster: the words of the command that does the same, and how its request is built.
+    Command(&'static str, Build),
+    /// The same for one that answers with a list, which is then cut by [`PAGING`].
+    List(&'static str, Build),
+    Explain,
     SignIn,
     SignOut,
     ShowSession,
@@ -67,74 +104,157 @@ pub struct Parameter {
 }
 
 macro_rules! operations {
-    ($($id:ident: $route:literal, $options:literal, $role:expr, $work:expr, $kind:ident, $summary:literal;)*) => {
+    ($($id:ident: $route:literal, $options:literal, $role:expr, $kind:ident, $summary:literal, $work:expr;)*) => {
         &[$(Operation {
             id: stringify!($id), route: $route, options: $options, role: $role, work: $work, kind: stringify!($kind), summary: $summary
         },)*]
     };
 }
 
-use Work::{Command, List};
+macro_rules! command {
+    ($words:literal, $given:pat => $request:expr) => {
+        Work::Command($words, |$given| Ok(Box::new($request)))
+    };
+}
+
+macro_rules! list {
+    ($words:literal, $given:pat => $request:expr) => {
+        Work::List($words, |$given| Ok(Box::new($request)))
+    };
+}
 
 /// All of them. One with the parameter `confirm` destroys something.
 pub const OPERATIONS: &[Operation] = operations! {
-    sign_in: "POST /session", "name! password! code!", None, Work::SignIn, Session,
-        "Begins a session. Send its token as `Authorization: Bearer`.";
-    show_session: "GET /session", "", Some(Technical), Work::ShowSession, Session, "Tells who the caller is.";
-    sign_out: "POST /session/end", "", Some(Technical), Work::SignOut, Session, "Ends the session.";
-    prove: "POST /session/proof", "code!", Some(Technical), Work::Prove, Session,
-        "Takes a one-time code, so that the session may destroy something in the next 5 minutes.";
-    change_password: "POST /session/password", "password! new_password!", Some(Technical), Work::ChangePassword, Session,
-        "Changes the caller's password, and ends all its sessions. The answer has a new token.";
-    status: "GET /status", "", Some(Technical), Command("status"), Status, "The verdict on the cluster.";
-    explain: "GET /codes/{code}", "", Some(Technical), Command("explain"), Code, "What a code means.";
-    alerts: "GET /alerts", "", Some(Technical), Work::Alerts, AlertList, "The alerts of Alertmanager, if one is configured.";
-    changes: "GET /changes", "", Some(Operator), Command("events --changes"), LogLines, "The latest changes of the cluster.";
-    capacity: "GET /capacity", "", Some(Technical), Work::Capacity, Capacity, "Used capacity, its history, and a forecast.";
-    nodes: "GET /nodes", "", Some(Technical), List("node list"), NodeList, "All nodes.";
-    node: "GET /nodes/{name}", "", Some(Technical), Command("node show"), Node, "One node.";
-    stop_check: "GET /nodes/{name}/stop-check", "", Some(Technical), Command("node stop-check"), StopCheck,
-        "Whether a node may stop now.";
-    cordon: "POST /nodes/{name}/cordon", "reason for", Some(Operator), Command("node cordon"), NodeChange,
-        "Keeps new stripes off a node.";
-    uncordon: "POST /nodes/{name}/uncordon", "", Some(Operator), Command("node uncordon"), NodeChange,
-        "Has a node take new stripes again.";
-    disks: "GET /disks", "", Some(Technical), List("disk list"), DiskList, "All disks.";
-    disk: "GET /disks/{name}", "", Some(Technical), Command("disk show"), Disk, "One disk. Write the slash in its name as %2F.";
-    replace_disk: "POST /disks/{name}/replace", "confirm!", Some(Operator), Command("disk replace"), DiskChange,
-        "Gives up a disk that is down, so that what it held is rebuilt.";
-    jobs: "GET /jobs", "", Some(Technical), List("job list"), JobList, "Background work.";
-    pause_job: "POST /jobs/{job}/pause", "reason!", Some(Operator), Command("job pause"), JobChange, "Pauses a job.";
-    resume_job: "POST /jobs/{job}/resume", "reason", Some(Operator), Command("job resume"), JobChange, "Resumes a job.";
-    plans: "GET /plans", "", Some(Technical), List("layout history"), LayoutHistory, "The layout plans that were made.";
-    plan: "GET /plans/{plan}", "", Some(Technical), Command("layout show"), LayoutPlan, "A plan and its consequences.";
-    make_plan: "POST /plans", "code drain rebalance? reason", Some(Operator), Command("layout plan"), LayoutPlan,
-        "Makes a plan. Nothing else is changed.";
-    apply_plan: "POST /plans/{plan}/apply", "reason confirm!", Some(Operator), Command("layout apply"), LayoutChange,
-        "Applies a plan.";
-    buckets: "GET /buckets", "", Some(Technical), List("bucket list"), BucketList, "All buckets.";
-    objects: "GET /buckets/{bucket}/objects", "prefix after", Some(Administrator), Work::ListObjects, ObjectList,
-        "One page of a folder, as the console's access key sees it.";
-    sign_link: "POST /buckets/{bucket}/links", "key! method!", Some(Administrator), Work::SignLink, Presigned,
-        "Signs a link that reads (GET) or writes (PUT) an object for 15 minutes.";
-    sign_form: "POST /buckets/{bucket}/forms", "prefix", Some(Administrator), Work::SignForm, Presigned,
-        "Signs a form that writes objects below a prefix for 15 minutes.";
-    accounts: "GET /accounts", "", Some(Administrator), List("account list"), AccountList, "All accounts of S3.";
-    create_account: "POST /accounts/{name}", "description", Some(Administrator), Command("account create"), Account,
-        "Makes an account.";
-    suspend_account: "POST /accounts/{name}/suspend", "confirm!", Some(Administrator), Command("account suspend"), Account,
-        "Has all requests of an account refused.";
-    resume_account: "POST /accounts/{name}/resume", "", Some(Administrator), Command("account resume"), Account,
-        "Ends a suspension.";
-    keys: "GET /keys", "account", Some(Administrator), List("key list"), AccessKeyList, "Access keys, without their secrets.";
-    create_key: "POST /keys", "account! user description confirm!", Some(Administrator), Command("key create"), AccessKey,
-        "Makes an access key, which can destroy the account's data. Its secret is shown once.";
-    disable_key: "POST /keys/{id}/disable", "", Some(Administrator), Command("key disable"), AccessKeyChange,
-        "Has an access key refused.";
-    enable_key: "POST /keys/{id}/enable", "", Some(Administrator), Command("key enable"), AccessKeyChange,
-        "Has it accepted again.";
-    revoke_key: "POST /keys/{id}/revoke", "confirm!", Some(Administrator), Command("key revoke"), AccessKeyChange,
-        "Removes an access key for good.";
+    sign_in: "POST /session", "name! password! code!", None, Session,
+        "Begins a session. Send its token as `Authorization: Bearer`.",
+        Work::SignIn;
+    show_session: "GET /session", "", Some(Technical), Session,
+        "Tells who the caller is.",
+        Work::ShowSession;
+    sign_out: "POST /session/end", "", Some(Technical), Session,
+        "Ends the session.",
+        Work::SignOut;
+    prove: "POST /session/proof", "code!", Some(Technical), Session,
+        "Takes a one-time code, so that the session may destroy something in the next 5 minutes.",
+        Work::Prove;
+    change_password: "POST /session/password", "password! new_password!", Some(Technical), Session,
+        "Changes the caller's password, and ends all its sessions. The answer has a new token.",
+        Work::ChangePassword;
+    status: "GET /status", "", Some(Technical), Status,
+        "The verdict on the cluster.",
+        command!("status", _ => ShowStatus { exit_status: false });
+    explain: "GET /codes/{code}", "", Some(Technical), Code,
+        "What a code means.",
+        Work::Explain;
+    alerts: "GET /alerts", "", Some(Technical), AlertList,
+        "The alerts of Alertmanager, if one is configured.",
+        Work::Alerts;
+    changes: "GET /changes", "", Some(Operator), LogLines,
+        "The latest changes of the cluster.",
+        command!("events --changes", _ => ShowEvents { follow: false, changes: true, limit: CHANGES_MAX });
+    capacity: "GET /capacity", "", Some(Technical), Capacity,
+        "Used capacity, its history, and a forecast.",
+        Work::Capacity;
+    nodes: "GET /nodes", "", Some(Technical), NodeList,
+        "All nodes.",
+        list!("node list", _ => cluster::ListNodes);
+    node: "GET /nodes/{name}", "", Some(Technical), Node,
+        "One node.",
+        command!("node show", it => cluster::ShowNode { name: it.text("name") });
+    stop_check: "GET /nodes/{name}/stop-check", "", Some(Technical), StopCheck,
+        "Whether a node may stop now.",
+        command!("node stop-check", it => cluster::CheckStop { names: vec![it.text("name")] });
+    cordon: "POST /nodes/{name}/cordon", "reason for", Some(Operator), NodeChange,
+        "Keeps new stripes off a node.",
+        command!("node cordon", it => cluster::CordonNode {
+            name: it.text("name"), reason: it.read("reason", reason::any)?,
+            lasts: it.read_optional("for", restriction_time)?
+        });
+    uncordon: "POST /nodes/{name}/uncordon", "", Some(Operator), NodeChange,
+        "Has a node take new stripes again.",
+        command!("node uncordon", it => cluster::UncordonNode { name: it.text("name") });
+    disks: "GET /disks", "", Some(Technical), DiskList,
+        "All disks.",
+        list!("disk list", _ => cluster::ListDisks);
+    disk: "GET /disks/{name}", "", Some(Technical), Disk,
+        "One disk. Write the slash in its name as %2F.",
+        command!("disk show", it => cluster::ShowDisk { name: it.text("name") });
+    replace_disk: "POST /disks/{name}/replace", "confirm!", Some(Operator), DiskChange,
+        "Gives up a disk that is down, so that what it held is rebuilt.",
+        command!("disk replace", it => cluster::ReplaceDisk { name: it.text("name") });
+    jobs: "GET /jobs", "", Some(Technical), JobList,
+        "Background work.",
+        list!("job list", _ => ListJobs);
+    pause_job: "POST /jobs/{job}/pause", "reason!", Some(Operator), JobChange,
+        "Pauses a job.",
+        command!("job pause", it => PauseJob {
+            job: it.read("job", str::parse)?, reason: it.read("reason", reason::required)?
+        });
+    resume_job: "POST /jobs/{job}/resume", "reason", Some(Operator), JobChange,
+        "Resumes a job.",
+        command!("job resume", it => ResumeJob {
+            job: it.read("job", str::parse)?, reason: it.read("reason", reason::any)?
+        });
+    plans: "GET /plans", "", Some(Technical), LayoutHistory,
+        "The layout plans that were made.",
+        list!("layout history", _ => cluster::ListPlans);
+    plan: "GET /plans/{plan}", "", Some(Technical), LayoutPlan,
+        "A plan and its consequences.",
+        command!("layout show", it => cluster::ShowLayout { plan: Some(it.read("plan", str::parse)?) });
+    make_plan: "POST /plans", "code drain rebalance? reason", Some(Operator), LayoutPlan,
+        "Makes a plan. Nothing else is changed.",
+        command!("layout plan", it => cluster::PlanLayout {
+            code: it.read_optional("code", str::parse)?, drain: Vec::from_iter(it.optional("drain")),
+            rebalance: it.text("rebalance") == "true", reason: it.read("reason", reason::any)?, ..Default::default()
+        });
+    apply_plan: "POST /plans/{plan}/apply", "reason confirm!", Some(Operator), LayoutChange,
+        "Applies a plan.",
+        command!("layout apply", it => cluster::ApplyLayout {
+            plan: Some(it.read("plan", str::parse)?), reason: it.read("reason", reason::any)?
+        });
+    buckets: "GET /buckets", "", Some(Technical), BucketList,
+        "All buckets.",
+        list!("bucket list", _ => ListBuckets);
+    objects: "GET /buckets/{bucket}/objects", "prefix after", Some(Administrator), ObjectList,
+        "One page of a folder, as the console's access key sees it.",
+        Work::ListObjects;
+    sign_link: "POST /buckets/{bucket}/links", "key! method!", Some(Administrator), Presigned,
+        "Signs a link that reads (GET) or writes (PUT) an object for 15 minutes.",
+        Work::SignLink;
+    sign_form: "POST /buckets/{bucket}/forms", "prefix", Some(Administrator), Presigned,
+        "Signs a form that writes objects below a prefix for 15 minutes.",
+        Work::SignForm;
+    accounts: "GET /accounts", "", Some(Administrator), AccountList,
+        "All accounts of S3.",
+        list!("account list", _ => iam::ListAccounts);
+    create_account: "POST /accounts/{name}", "description", Some(Administrator), Account,
+        "Makes an account.",
+        command!("account create", it => iam::CreateAccount {
+            settings: AccountSettings { name: it.text("name"), description: it.optional("description"), ..Default::default() }
+        });
+    suspend_account: "POST /accounts/{name}/suspend", "confirm!", Some(Administrator), Account,
+        "Has all requests of an account refused.",
+        command!("account suspend", it => iam::SuspendAccount { account: AccountName { name: it.text("name") } });
+    resume_account: "POST /accounts/{name}/resume", "", Some(Administrator), Account,
+        "Ends a suspension.",
+        command!("account resume", it => iam::ResumeAccount { account: AccountName { name: it.text("name") } });
+    keys: "GET /keys", "account", Some(Administrator), AccessKeyList,
+        "Access keys, without their secrets.",
+        list!("key list", it => iam::ListKeys { account: it.optional("account") });
+    create_key: "POST /keys", "account! user description confirm!", Some(Administrator), AccessKey,
+        "Makes an access key, which can destroy the account's data. Its secret is shown once.",
+        command!("key create", it => iam::CreateKey {
+            account: it.text("account"), user: it.optional("user"), description: it.optional("description"), ..Default::default()
+        });
+    disable_key: "POST /keys/{id}/disable", "", Some(Administrator), AccessKeyChange,
+        "Has an access key refused.",
+        command!("key disable", it => iam::DisableKey { key: KeyId { id: it.text("id") } });
+    enable_key: "POST /keys/{id}/enable", "", Some(Administrator), AccessKeyChange,
+        "Has it accepted again.",
+        command!("key enable", it => iam::EnableKey { key: KeyId { id: it.text("id") } });
+    revoke_key: "POST /keys/{id}/revoke", "confirm!", Some(Administrator), AccessKeyChange,
+        "Removes an access key for good.",
+        command!("key revoke", it => iam::RevokeKey { key: KeyId { id: it.text("id") } });
 };
 
 impl Operation {
@@ -157,7 +277,7 @@ impl Operation {
     pub fn parameters(&self) -> impl Iterator<Item = Parameter> {
         let path = self.route.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
         let path = path.map(|name| Parameter { name, is_in_path: true, is_required: true, is_flag: false });
-        let paging = PAGING.into_iter().filter(|_| matches!(self.work, List(_)));
+        let paging = PAGING.into_iter().filter(|_| matches!(self.work, Work::List(..)));
         path.chain(self.options.split_whitespace().chain(paging).map(|option| Parameter {
             name: option.trim_end_matches(['!', '?']),
             is_in_path: false,
@@ -173,8 +293,8 @@ impl Operation {
 
     /// Returns whether it needs a one-time code of the last minutes: it destroys something, or gives the means to.
     pub fn needs_proof(&self, given: &Parameters) -> bool {
-        let writes = self.work == Work::SignLink && given.get("method").is_none_or(|method| method != "GET");
-        writes || self.work == Work::SignForm || self.id == "enable_key" || self.confirmed().is_some()
+        let writes = matches!(self.work, Work::SignLink) && given.get("method").is_none_or(|method| method != "GET");
+        writes || matches!(self.work, Work::SignForm) || self.id == "enable_key" || self.confirmed().is_some()
     }
 
     /// Refuses parameters that it does not have, and the lack of one that it needs.
@@ -197,21 +317,17 @@ impl Operation {
         }
     }
 
-    /// Returns the words of its command. No value can be taken for an option.
-    pub fn words(&self, command: &str, given: &Parameters) -> Vec<String> {
-        let (mut words, mut arguments): (Vec<String>, _) = (command.split(' ').map(Into::into).collect(), Vec::new());
+    /// Returns the command line that does the same, for the cluster's history.
+    pub fn line(&self, command: &str, given: &Parameters) -> String {
+        let (mut words, mut arguments) = (vec![command.to_owned()], Vec::new());
         for Parameter { name, is_in_path, is_flag, .. } in self.parameters() {
-            match given.get(name).filter(|_| name != "confirm" && !PAGING.contains(&name)) {
+            match given.get(name).filter(|value| name != "confirm" && !value.is_empty()) {
                 Some(value) if is_in_path => arguments.push(value.clone()),
                 Some(value) if is_flag => words.extend((value == "true").then(|| format!("--{name}"))),
-                // An empty target of a confirmation is passed on and refused: it must not become the option's default.
-                Some(value) if !value.is_empty() || self.confirmed() == Some(name) => {
-                    words.push(format!("--{name}={value}"))
-                }
-                _ => {}
+                Some(value) => words.push(format!("--{name}={value}")),
+                None => {}
             }
         }
-        words.extend((!arguments.is_empty()).then(|| "--".to_owned()).into_iter().chain(arguments));
-        words
+        [words, arguments].concat().join(" ")
     }
 }

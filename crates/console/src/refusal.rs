@@ -1,6 +1,7 @@
 //! `Refusal`: an error of the admin API. It has the codes and the JSON form of the command line's errors.
 
 use http::StatusCode;
+use plinth_admin::error::Error;
 use serde_json::{Value, json};
 
 /// An error of the API.
@@ -46,9 +47,9 @@ impl Refusal {
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "E1001", 3, message)
     }
 
-    /// Reads the error of a command.
-    pub fn of_command(error: &Value) -> Self {
-        let exit = error["exit"].as_u64().unwrap_or(1);
+    /// Turns the error of an operation into a refusal.
+    pub fn of_command(error: Error) -> Self {
+        let exit = error.exit() as u64;
         let status = match exit {
             2 => StatusCode::BAD_REQUEST,
             3 => StatusCode::SERVICE_UNAVAILABLE,
@@ -58,8 +59,7 @@ impl Refusal {
             7 => StatusCode::NOT_IMPLEMENTED,
             _ => StatusCode::UNPROCESSABLE_ENTITY,
         };
-        let [code, message] = ["code", "message"].map(|field| error[field].as_str().unwrap_or_default());
-        Refusal::new(status, code, exit, message)
+        Refusal::new(status, error.code.text(), exit, error.text)
     }
 
     /// Returns the body of the answer.

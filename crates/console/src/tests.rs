@@ -9,6 +9,8 @@ use axum::body::Body;
 use data_encoding::BASE32_NOPAD;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
+use plinth_admin::error::Error;
+use plinth_admin::operations::AnyOperation;
 use plinth_iam::oidc::{Issuers, KeySet, UNKNOWN_ISSUER, WebTokenError};
 use plinth_transport::BoxFuture;
 use serde_json::{Value, json};
@@ -25,18 +27,24 @@ const MINUTE: u64 = 60_000;
 #[derive(Default)]
 struct Fake {
     files: Mutex<BTreeMap<PathBuf, String>>,
-    ran: Mutex<Vec<Vec<String>>>,
+    ran: Mutex<Vec<String>>,
     now_ms: AtomicU64,
 }
 
 impl Commands for Fake {
-    fn run<'a>(&'a self, _: &'a str, words: Vec<String>, _: bool) -> BoxFuture<'a, Result<Value, Value>> {
-        let items: Vec<Value> = match &*words.join(" ") {
-            "bucket list" => (0..10_000).map(|n| json!({"name": format!("bucket-{n}"), "owner": "<script>"})).collect(),
-            "node list" => (0..300)
+    fn run<'a>(
+        &'a self,
+        _: &'a str,
+        request: &'a dyn AnyOperation,
+        _: Option<String>,
+    ) -> BoxFuture<'a, Result<Value, Error>> {
+        let request = format!("{request:?}");
+        let items: Vec<Value> = match &*request {
+            "ListBuckets" => (0..10_000).map(|n| json!({"name": format!("bucket-{n}"), "owner": "<script>"})).collect(),
+            "ListNodes" => (0..300)
                 .map(|n| json!({"name": format!("s{n}"), "domain": format!("rack{}", n / 10), "state": "UP"}))
                 .collect(),
-            "disk list" => {
+            "ListDisks" => {
                 let state = |n| if n == 3_599 { "FAILED" } else { "UP" };
                 (0..3_600)
                     .map(|n| json!({"name": format!("d{n}"), "node": format!("s{}", n / 12), "state": state(n)}))
@@ -44,7 +52,7 @@ impl Commands for Fake {
             }
             _ => Vec::new(),
         };
-        lock(&self.ran).push(words);
+        lock(&self.ran).push(request);
         Box::pin(async move { Ok(json!({"items": items, "code": "4+2", "used_bytes": 6, "usable_bytes": 100})) })
     }
 }
@@ -184,7 +192,7 @@ async fn every_operation_needs_its_role_and_a_refusal_runs_nothing() {
             let status = rig.try_out(token, operation).await;
             let is_refused = [401, 403].contains(&status);
             assert_eq!(is_refused, *role < operation.role, "{} as {role:?}: {status}", operation.id);
-            if matches!(operation.work, Work::Command(_) | Work::List(_)) {
+            if matches!(operation.work, Work::Command(..) | Work::List(..)) {
                 assert_eq!(lock(&rig.fake.ran).len(), usize::from(!is_refused), "{}", operation.id);
             }
         }
@@ -277,7 +285,7 @@ async fn destroying_needs_the_name_and_a_code_of_the_last_five_minutes() {
         async |confirm: &str| rig.api(&token, "POST /keys/--help/revoke", json!({ "confirm": confirm })).await.0;
     rig.pass(4 * MINUTE);
     assert_eq!((revoke("other").await, revoke("--help").await), (400, 200));
-    assert_eq!(*lock(&rig.fake.ran), [["key", "revoke", "--", "--help"]]);
+    assert_eq!(*lock(&rig.fake.ran), [r#"RevokeKey { key: KeyId { id: "--help" } }"#]);
     rig.pass(2 * MINUTE);
     assert_eq!(revoke("--help").await, 403);
     for (method, status) in [("GET", 200), ("PUT", 403)] {
@@ -327,7 +335,9 @@ async fn ten_thousand_buckets_and_three_hundred_nodes_make_pages_that_one_can_us
 fn an_empty_account_does_not_become_the_root_account() {
     let operation = OPERATIONS.iter().find(|operation| operation.id == "create_key").unwrap();
     let given = BTreeMap::from(["account", "user", "confirm"].map(|name| (name.to_owned(), String::new())));
-    assert_eq!(operation.words("key create", &given), ["key", "create", "--account="]);
+    let Work::Command(_, build) = operation.work else { panic!("it is a command") };
+    let request = format!("{:?}", build(&crate::operations::Given(&given)).unwrap());
+    assert!(request.starts_with(r#"CreateKey { account: "", user: None"#), "{request}");
 }
 
 #[test]

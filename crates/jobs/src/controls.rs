@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_done_before_the_orders_are_known() {
+    fn nothing_is_done_before_the_controls_are_known() {
         let mut controls = Controls::default();
         assert!(!controls.is_allowed(JobKind::Garbage));
         let mut jobs = standing();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nothing_is_destroyed_by_old_orders() {
+    async fn nothing_is_destroyed_by_old_controls() {
         let mut controls = Controls::default();
         controls.follow(&standing());
         tokio::time::advance(GARBAGE_AGE_MAX - Duration::from_secs(1)).await;

@@ -7,6 +7,7 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod certificate;
 pub mod kms;
 pub mod manager;
 pub mod pending_leases;

@@ -1,16 +1,16 @@
 //! A metadata node's handlers for two requests of operators: adding a version to a KEK, and issuing the certificate of
 //! a shred.
 
+use crate::certificate::{ShredCertificate, Signer};
 use crate::queries;
 use crate::service::{self, KekError, KeyService};
 use plinth_client::Client;
-use plinth_local::quantities::time_text;
 use plinth_meta::MetaNode;
-use plinth_protocol::keys::destruction::{ShredBucket, ShredRow, ShredState, SignedDocument};
-use plinth_protocol::keys::encryption::{KekScope, KmsKey};
+use plinth_protocol::keys::destruction::{ShredState, SignedDocument};
+use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::{Failure, FailureKind, JobId};
 use plinth_transport::authority::Authority;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 /// What a certificate says of itself.
@@ -38,22 +38,6 @@ pub async fn add_version(
     })
 }
 
-/// Returns a shred as operators and auditors read it.
-pub fn describe(shred: &ShredRow) -> Value {
-    let key = |key: &KmsKey| json!({"provider": key.provider, "name": key.name});
-    let bucket = |of: &ShredBucket| {
-        json!({"name": of.name, "id": of.bucket.to_string(), "objects": of.objects, "bytes": of.bytes,
-            "keys": of.keys.iter().map(key).collect::<Vec<_>>()})
-    };
-    let [ordered, ended] = [Some(&shred.ordered), shred.ended.as_ref()]
-        .map(|change| change.map(|it| json!({"by": it.by, "at": time_text(it.at.millis()), "reason": it.reason})));
-    json!({"id": shred.job.to_string(), "state": shred.state.name(), "account": shred.account,
-        "of": if shred.is_account { "account" } else { "bucket" }, "erasure_request": shred.is_erasure,
-        "ordered": ordered, "destroyed": shred.destroyed.map(|at| time_text(at.millis())), "ended": ended,
-        "backup_domains": shred.backups,
-        "buckets": shred.buckets.iter().map(bucket).collect::<Vec<_>>()})
-}
-
 /// Returns the certificate of a shred. Fails with `Conflict` unless that is done.
 pub async fn certify(client: &Client, authority: &Authority, job: JobId) -> Result<SignedDocument, Failure> {
     let shred = queries::shred(client, job).await?;
@@ -61,10 +45,13 @@ pub async fn certify(client: &Client, authority: &Authority, job: JobId) -> Resu
         let text = format!("shred {job} has no certificate: it is {}", shred.state.name());
         return Err(Failure::new(FailureKind::Conflict, text));
     }
-    let cluster = json!({"id": authority.cluster().to_string(), "name": client.map().name,
-        "ca_sha256": authority.fingerprint().to_string()});
-    let document = json!({"apiVersion": "plinth/v1", "kind": "ShredCertificate", "cluster": cluster,
-        "statement": STATEMENT, "shred": describe(&shred)});
+    let cluster = Signer {
+        id: authority.cluster().to_string(),
+        name: client.map().name.clone(),
+        ca_sha256: authority.fingerprint().to_string(),
+    };
+    let mut document = json!(ShredCertificate { cluster, statement: STATEMENT, shred: (&shred).into() });
+    (document["apiVersion"], document["kind"]) = ("plinth/v1".into(), "ShredCertificate".into());
     let text = format!("{document}\n");
     let signature =
         authority.sign_document(&text).map_err(|error| Failure::new(FailureKind::Internal, error.to_string()));

@@ -6,13 +6,13 @@
 
 mod faults;
 pub mod inheritance;
+pub mod replication_targets;
 pub mod residency;
 pub mod security_profile;
 pub mod temporary_keys;
 
 pub use faults::TestSection;
 
-use crate::admin::replication::ReplicationTargetSection;
 use crate::events::TargetSection;
 use crate::iam::issuers::IssuerSection;
 use crate::logging::traces::TracingSection;
@@ -20,6 +20,7 @@ use plinth_keys::kms::settings::{KmsSection, Provider};
 use plinth_local::quantities::{self, Unit};
 use plinth_protocol::Role;
 use plinth_protocol::iam::key_activity::{LOCK_MS_MAX, LockoutRules};
+use replication_targets::ReplicationTargetSection;
 use residency::LocationSection;
 use security_profile::SecurityProfile;
 use serde::{Deserialize, Serialize};

@@ -20,9 +20,9 @@ pub use reporter::Reporter;
 pub use starts::Starts;
 pub use watch::Watch;
 
-use crate::admin::error::{Error, ErrorCode, Exit, file_error};
 use crate::config::Config;
 use crate::service::ProcessControl;
+use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
 use plinth_iam::secret::draw;
 use plinth_journal::Host;
 use plinth_local::files;
@@ -128,7 +128,7 @@ impl Memory {
         }
         let level = content.needs_feature_level.unwrap_or(0);
         if level > plinth_protocol::cluster::map::FEATURE_LEVEL {
-            let own = crate::program::Version::own();
+            let own = plinth_admin::inspection::facts::Version::own();
             let text = format!("the cluster's upgrade to feature level {level} is final, and this program is {own}");
             return Err(Error::new(ErrorCode::TooOld, text));
         }
@@ -831,7 +831,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_disk_that_could_not_be_written_down_is_by_the_next_order() {
+    async fn a_disk_that_could_not_be_written_down_is_by_the_next_request() {
         let folder = tempfile::tempdir().unwrap();
         let (config, identity) = (config(folder.path(), &["d1"]), identity());
         let extra = folder.path().join("extra");

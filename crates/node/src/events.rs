@@ -14,9 +14,9 @@ mod webhook;
 
 pub use endpoint::SaslMechanism;
 
-use crate::admin::error::{Error, ErrorCode};
 use endpoint::{Endpoint, demand};
 use http::Uri;
+use plinth_admin::error::{Error, ErrorCode};
 use plinth_jobs::events::{Sink, SinkError, Target};
 use plinth_local::files;
 use plinth_local::tls::target_connector;

@@ -3,10 +3,12 @@
 //!
 //! It runs only while no node uses the folder, contacts no other node, and writes nothing into the folder.
 
+pub mod answers;
 mod stripes;
 
-use crate::admin::error::{Error, ErrorCode};
-use crate::admin::wording::bytes_text;
+use plinth_admin::answer::Answer;
+use plinth_admin::error::{Error, ErrorCode};
+use plinth_admin::wording::bytes_text;
 use plinth_jobs::census::{ListedDisk, write_list};
 use plinth_journal::{Disk, DiskIdentity, JournalError, Position, is_disk};
 use plinth_local::files;
@@ -137,7 +139,15 @@ fn check_storage(path: &Path, list: Option<&Path>, env: &Env) -> Result<Checked,
     };
     let check = match checked {
         Ok(check) => check,
-        Err(why) => return Ok(unreadable("DiskCheck", path, &why)),
+        Err(why) => {
+            return Ok(unreadable(path, &why, |path, problems| answers::DiskCheck {
+                path,
+                sound: false,
+                problem_count: 1,
+                problems,
+                counts: None,
+            }));
+        }
     };
     if let Some(file) = list {
         let DiskIdentity { cluster, disk, incarnation } = check.identity;
@@ -152,7 +162,11 @@ fn check_metadata(folder: &Path, stripes: Option<&Path>, env: &Env) -> Result<Ch
     let log = log_folder(folder);
     let mut disk = match open(&log, env)? {
         Ok(disk) => disk,
-        Err(why) => return Ok(unreadable("NodeCheck", folder, &format!("the Raft log can't be read: {why}"))),
+        Err(why) => {
+            return Ok(unreadable(folder, &format!("the Raft log can't be read: {why}"), |path, problems| {
+                answers::NodeCheck { path, sound: false, problem_count: 1, problems, counts: None }
+            }));
+        }
     };
     match check_node(folder, &mut disk, env.files.as_ref(), env.databases.as_ref()) {
         Ok(check) => {
@@ -166,34 +180,60 @@ fn check_metadata(folder: &Path, stripes: Option<&Path>, env: &Env) -> Result<Ch
             Err(refused(format!("{context}: {source}")))
         }
         Err(error @ (MetaError::Io { .. } | MetaError::Corrupt(_) | MetaError::Database(_))) => {
-            Ok(unreadable("NodeCheck", folder, &error.to_string()))
+            Ok(unreadable(folder, &error.to_string(), |path, problems| answers::NodeCheck {
+                path,
+                sound: false,
+                problem_count: 1,
+                problems,
+                counts: None,
+            }))
         }
         Err(error) => Err(refused(format!("{}: {error}", folder.display()))),
     }
 }
 
-/// Reports what is too damaged to be looked at.
-fn unreadable(kind: &'static str, path: &Path, why: &str) -> Checked {
-    let problems = json!([{"part": "all", "text": why}]);
-    let value = json!({"path": path.display().to_string(), "sound": false, "problem_count": 1, "problems": problems});
-    Checked { kind, value, text: format!("{} can't be read as a whole: {why}\n", path.display()), is_sound: false }
+/// Reports a folder that can't be read as a whole. `answer` is given its path and its one problem.
+fn unreadable<P, A: Answer>(path: &Path, why: &str, answer: fn(String, Vec<answers::Problem<P>>) -> A) -> Checked {
+    let problem = answers::Problem { part: "all", text: why.into(), place: None };
+    let answer = answer(path.display().to_string(), vec![problem]);
+    Checked {
+        kind: answer.kind(),
+        value: json!(answer),
+        text: format!("{} can't be read as a whole: {why}\n", path.display()),
+        is_sound: false,
+    }
 }
 
 fn disk_report(path: &Path, check: &DiskCheck) -> Checked {
     let DiskIdentity { cluster, disk, incarnation } = check.identity;
     let problem = |problem: &DiskProblem| {
         let DiskProblem { part, fragment, position, text } = problem;
-        json!({"part": part.name(), "fragment": fragment.map(|fragment| fragment.to_string()),
-            "segment": position.map(|at| at.segment.0), "offset": position.map(|at| at.offset), "text": text})
+        let place = answers::DiskPlace {
+            fragment: fragment.map(|fragment| fragment.to_string()),
+            segment: position.map(|at| at.segment.0.into()),
+            offset: position.map(|at| at.offset.into()),
+        };
+        answers::Problem { part: part.name(), text: text.clone(), place: Some(place) }
     };
-    let value = json!({
-        "path": path.display().to_string(), "sound": check.is_sound(),
-        "cluster": cluster.to_string(), "disk": disk.to_string(), "incarnation": incarnation.0,
-        "mounts": check.mounts, "fragments": check.whole, "fragment_bytes": check.whole_bytes,
-        "damaged_fragments": check.damaged, "unowned_fragments": check.unowned,
-        "tombstones": check.tombstones, "unfinished_records": check.unfinished,
-        "problem_count": check.problem_count, "problems": check.problems.iter().map(problem).collect::<Vec<_>>(),
-    });
+    let counts = answers::DiskCounts {
+        cluster: cluster.to_string(),
+        disk: disk.to_string(),
+        incarnation: incarnation.0,
+        mounts: check.mounts,
+        fragments: check.whole,
+        fragment_bytes: check.whole_bytes,
+        damaged_fragments: check.damaged,
+        unowned_fragments: check.unowned,
+        tombstones: check.tombstones,
+        unfinished_records: check.unfinished,
+    };
+    let answer = answers::DiskCheck {
+        path: path.display().to_string(),
+        sound: check.is_sound(),
+        problem_count: check.problem_count,
+        problems: check.problems.iter().map(problem).collect(),
+        counts: Some(counts),
+    };
     let mut text = format!("disk {disk} of cluster {cluster}\n");
     let lines = [
         ("fragments", check.whole, format!("whole, {}", bytes_text(check.whole_bytes))),
@@ -209,25 +249,34 @@ fn disk_report(path: &Path, check: &DiskCheck) -> Checked {
         format!("{}: {fragment}{position}{}", problem.part.name(), problem.text)
     };
     write_problems(&mut text, check.problems.iter().map(line), check.problem_count);
-    Checked { kind: "DiskCheck", value, text, is_sound: check.is_sound() }
+    Checked { kind: answer.kind(), value: json!(answer), text, is_sound: check.is_sound() }
 }
 
 fn node_report(folder: &Path, check: &NodeCheck) -> Checked {
     let problem = |problem: &NodeProblem| {
-        let group = problem.group.map(|group| group.0);
-        json!({"part": problem.part.name(), "group": group, "text": problem.text})
+        let place = answers::NodePlace { group: problem.group.map(|group| group.0) };
+        answers::Problem { part: problem.part.name(), text: problem.text.clone(), place: Some(place) }
     };
-    let groups = check
-        .groups
-        .iter()
-        .map(|group| json!({"group": group.group.0, "rows": group.rows, "applied": group.applied, "last": group.last}));
-    let value = json!({
-        "path": folder.display().to_string(), "sound": check.is_sound(),
-        "cluster": check.cluster.map(|cluster| cluster.to_string()), "node": check.node.map(|node| node.0),
-        "log_records": check.records, "unfinished_records": check.unfinished,
-        "groups": groups.collect::<Vec<_>>(), "problem_count": check.problem_count,
-        "problems": check.problems.iter().map(problem).collect::<Vec<_>>(),
+    let groups = check.groups.iter().map(|group| answers::GroupCounts {
+        group: group.group.0,
+        rows: group.rows,
+        applied: group.applied,
+        last: group.last,
     });
+    let counts = answers::NodeCounts {
+        cluster: check.cluster.map(|cluster| cluster.to_string()),
+        node: check.node.map(|node| node.0),
+        log_records: check.records,
+        unfinished_records: check.unfinished,
+        groups: groups.collect(),
+    };
+    let answer = answers::NodeCheck {
+        path: folder.display().to_string(),
+        sound: check.is_sound(),
+        problem_count: check.problem_count,
+        problems: check.problems.iter().map(problem).collect(),
+        counts: Some(counts),
+    };
     let known = |id: Option<String>| id.unwrap_or_else(|| "unknown".to_owned());
     let (node, cluster) = (check.node.map(|node| node.to_string()), check.cluster.map(|cluster| cluster.to_string()));
     let mut text = format!("metadata node {} of cluster {}\n", known(node), known(cluster));
@@ -246,7 +295,7 @@ fn node_report(folder: &Path, check: &NodeCheck) -> Checked {
         format!("{}{group}: {}", problem.part.name(), problem.text)
     };
     write_problems(&mut text, check.problems.iter().map(line), check.problem_count);
-    Checked { kind: "NodeCheck", value, text, is_sound: check.is_sound() }
+    Checked { kind: answer.kind(), value: json!(answer), text, is_sound: check.is_sound() }
 }
 
 fn write_counts<L: AsRef<str>>(text: &mut String, lines: &[(L, u64, String)]) {

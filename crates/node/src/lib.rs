@@ -4,9 +4,8 @@
 //! request, from the network or from within the process, goes through one dispatcher, [`service::NodeService`], which
 //! checks the caller's rights before any role sees the request. The other modules manage the node's disks, its list of
 //! voters, its certificate, the admission of new nodes, and encryption keys. They also produce its logs, metrics and
-//! readiness, and the verdict: the assessment of the cluster's health that operators see.
+//! readiness.
 
-pub mod admin;
 pub mod certificates;
 pub mod clock;
 pub mod cluster;

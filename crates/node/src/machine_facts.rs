@@ -2,85 +2,11 @@
 //! fact that cannot be determined is absent.
 
 use crate::config::{Config, RoleName, parse_meta_peer};
+use plinth_admin::inspection::facts::{Certificate, Folder, Machine, Mount, Route};
 use plinth_local::files;
 use rustix::net::{AddressFamily, SocketType, sockopt};
-use serde::{Deserialize, Serialize};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-
-/// A node's machine and settings.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Machine {
-    /// The kernel's release.
-    pub kernel: String,
-    /// How far the wall clock is ahead of the cluster's time.
-    pub clock_offset_ms: Option<i64>,
-    /// Files that the process may have open.
-    pub open_files_max: Option<u64>,
-    /// Memory that programs could still get.
-    pub memory_available_bytes: Option<u64>,
-    /// The metadata nodes of its configuration.
-    pub routes: Vec<Route>,
-    /// The data folder of a metadata node, and the disks of a storage node.
-    pub folders: Vec<Folder>,
-    /// Its certificates.
-    pub certificates: Vec<Certificate>,
-    /// The address at which a gateway speaks plain HTTP, unless that is loopback or it has trusted proxies.
-    pub plain_s3: Option<String>,
-}
-
-/// The way to a metadata node.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Route {
-    /// Host and port.
-    pub to: String,
-    /// The largest packet in bytes; absent for this machine itself.
-    pub mtu: Option<u32>,
-    /// Why the name has no address, or the address no route.
-    pub error: Option<String>,
-}
-
-/// A folder, and the file system that it is on.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Folder {
-    /// Its path.
-    pub path: PathBuf,
-    /// Whether it is a disk of a storage node.
-    pub is_disk: bool,
-    /// Its file system; absent if it can't be read.
-    pub mount: Option<Mount>,
-    /// Whether the operating system is on that file system too.
-    pub is_on_root: bool,
-    /// Free space in percent.
-    pub free_percent: Option<u64>,
-}
-
-/// A mounted file system.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Mount {
-    /// Where it is mounted.
-    pub point: PathBuf,
-    /// The device's major and minor number, such as `8:17`.
-    pub numbers: String,
-    /// The device's name.
-    pub device: String,
-    /// Its type, such as `xfs`.
-    pub kind: String,
-    /// The options of the mount, then those of the file system.
-    pub options: Vec<String>,
-}
-
-/// When a certificate is valid.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Certificate {
-    /// `node` or `s3`.
-    pub purpose: String,
-    /// Seconds until its end; negative after it.
-    pub left_seconds: i64,
-    /// Seconds from its beginning to its end.
-    pub life_seconds: u64,
-}
 
 fn text(file: &str) -> String {
     files::read_verbatim(Path::new(file)).unwrap_or_default()
@@ -120,67 +46,59 @@ pub fn check_io_uring(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-impl Machine {
-    /// Looks at this machine as a node with this configuration and these disks meets it. Blocks.
-    pub fn look(config: &Config, disks: &[PathBuf]) -> Machine {
-        let (mounts, is_gateway) = (mounts(), config.has_role(RoleName::Gateway));
-        let data = config.has_role(RoleName::Meta).then(|| Folder::look(&mounts, &config.node.data, false));
-        let s3 = config.gateway.tls_certificate.as_ref().filter(|_| is_gateway);
-        let certificates = [("node", Some(&config.security.certificate)), ("s3", s3)];
-        let is_open = !crate::config::is_loopback(&config.gateway.listen) && config.gateway.trusted_proxies.is_empty();
-        Machine {
-            kernel: text("/proc/sys/kernel/osrelease").trim().into(),
-            clock_offset_ms: None,
-            open_files_max: figure("/proc/self/limits", "Max open files", 1),
-            memory_available_bytes: figure("/proc/meminfo", "MemAvailable:", 0).map(|kib| kib << 10),
-            routes: config.cluster.meta.iter().filter_map(|peer| Some(Route::look(parse_meta_peer(peer)?.1))).collect(),
-            folders: data.into_iter().chain(disks.iter().map(|disk| Folder::look(&mounts, disk, true))).collect(),
-            certificates: certificates.into_iter().filter_map(|(what, file)| Certificate::read(what, file?)).collect(),
-            plain_s3: (is_gateway && s3.is_none() && is_open).then(|| config.gateway.listen.clone()),
-        }
+/// Looks at this machine as a node with this configuration and these disks meets it. Blocks.
+pub fn look(config: &Config, disks: &[PathBuf]) -> Machine {
+    let (mounts, is_gateway) = (mounts(), config.has_role(RoleName::Gateway));
+    let data = config.has_role(RoleName::Meta).then(|| folder_facts(&mounts, &config.node.data, false));
+    let s3 = config.gateway.tls_certificate.as_ref().filter(|_| is_gateway);
+    let certificates = [("node", Some(&config.security.certificate)), ("s3", s3)];
+    let is_open = !crate::config::is_loopback(&config.gateway.listen) && config.gateway.trusted_proxies.is_empty();
+    Machine {
+        kernel: text("/proc/sys/kernel/osrelease").trim().into(),
+        clock_offset_ms: None,
+        open_files_max: figure("/proc/self/limits", "Max open files", 1),
+        memory_available_bytes: figure("/proc/meminfo", "MemAvailable:", 0).map(|kib| kib << 10),
+        routes: config.cluster.meta.iter().filter_map(|peer| Some(route_facts(parse_meta_peer(peer)?.1))).collect(),
+        folders: data.into_iter().chain(disks.iter().map(|disk| folder_facts(&mounts, disk, true))).collect(),
+        certificates: certificates.into_iter().filter_map(|(what, file)| certificate_facts(what, file?)).collect(),
+        plain_s3: (is_gateway && s3.is_none() && is_open).then(|| config.gateway.listen.clone()),
     }
 }
 
-impl Folder {
-    /// Looks at a folder. Blocks.
-    pub fn look(mounts: &[Mount], path: &Path, is_disk: bool) -> Folder {
-        let mount = files::real_path(path).ok().and_then(|path| mount_of(mounts, &path)).cloned();
-        let root = mount_of(mounts, Path::new("/"));
-        let is_on_root = mount.as_ref().zip(root).is_some_and(|(mount, root)| mount.numbers == root.numbers);
-        let space = rustix::fs::statvfs(path).ok();
-        let free_percent = space.and_then(|space| space.f_bavail.saturating_mul(100).checked_div(space.f_blocks));
-        Folder { path: path.into(), is_disk, mount, is_on_root, free_percent }
+/// Looks at a folder. Blocks.
+pub fn folder_facts(mounts: &[Mount], path: &Path, is_disk: bool) -> Folder {
+    let mount = files::real_path(path).ok().and_then(|path| mount_of(mounts, &path)).cloned();
+    let root = mount_of(mounts, Path::new("/"));
+    let is_on_root = mount.as_ref().zip(root).is_some_and(|(mount, root)| mount.numbers == root.numbers);
+    let space = rustix::fs::statvfs(path).ok();
+    let free_percent = space.and_then(|space| space.f_bavail.saturating_mul(100).checked_div(space.f_blocks));
+    Folder { path: path.into(), is_disk, mount, is_on_root, free_percent }
+}
+
+fn route_facts(to: String) -> Route {
+    let mtu = || {
+        let address = to.to_socket_addrs()?.next().ok_or(std::io::ErrorKind::NotFound)?;
+        let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+        // Connecting a datagram socket chooses its route, and sends nothing.
+        let socket = rustix::net::socket(family, SocketType::DGRAM, None)?;
+        rustix::net::connect(&socket, &address)?;
+        let own = SocketAddr::try_from(rustix::net::getsockname(&socket)?)?;
+        let mtu = if address.is_ipv4() { sockopt::ip_mtu(&socket)? } else { sockopt::ipv6_mtu(&socket)? };
+        Ok::<_, std::io::Error>((own.ip() != address.ip() && !address.ip().is_loopback()).then_some(mtu))
+    };
+    match mtu() {
+        Ok(mtu) => Route { to, mtu, error: None },
+        Err(error) => Route { to, mtu: None, error: Some(error.to_string()) },
     }
 }
 
-impl Route {
-    fn look(to: String) -> Route {
-        let mtu = || {
-            let address = to.to_socket_addrs()?.next().ok_or(std::io::ErrorKind::NotFound)?;
-            let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-            // Connecting a datagram socket chooses its route, and sends nothing.
-            let socket = rustix::net::socket(family, SocketType::DGRAM, None)?;
-            rustix::net::connect(&socket, &address)?;
-            let own = SocketAddr::try_from(rustix::net::getsockname(&socket)?)?;
-            let mtu = if address.is_ipv4() { sockopt::ip_mtu(&socket)? } else { sockopt::ipv6_mtu(&socket)? };
-            Ok::<_, std::io::Error>((own.ip() != address.ip() && !address.ip().is_loopback()).then_some(mtu))
-        };
-        match mtu() {
-            Ok(mtu) => Route { to, mtu, error: None },
-            Err(error) => Route { to, mtu: None, error: Some(error.to_string()) },
-        }
-    }
-}
-
-impl Certificate {
-    fn read(purpose: &str, file: &Path) -> Option<Certificate> {
-        let (from, until) = plinth_transport::certificate::validity(&files::read_text(file).ok()?).ok()?;
-        let left = until.duration_since(crate::clock::wall_clock());
-        let left_seconds = left.map_or_else(|past| -1 - past.duration().as_secs() as i64, |left| left.as_secs() as i64);
-        Some(Certificate {
-            purpose: purpose.into(),
-            left_seconds,
-            life_seconds: until.duration_since(from).ok()?.as_secs(),
-        })
-    }
+fn certificate_facts(purpose: &str, file: &Path) -> Option<Certificate> {
+    let (from, until) = plinth_transport::certificate::validity(&files::read_text(file).ok()?).ok()?;
+    let left = until.duration_since(crate::clock::wall_clock());
+    let left_seconds = left.map_or_else(|past| -1 - past.duration().as_secs() as i64, |left| left.as_secs() as i64);
+    Some(Certificate {
+        purpose: purpose.into(),
+        left_seconds,
+        life_seconds: until.duration_since(from).ok()?.as_secs(),
+    })
 }

@@ -1,7 +1,6 @@
 //! `Node`: starts a node's roles (metadata, storage, gateway) in order, supervises them, and stops them in reverse
 //! order.
 
-use crate::admin::error::{Error, ErrorCode, file_error};
 use crate::certificates::https;
 use crate::certificates::identity::{Secrets, check_validity};
 use crate::certificates::membership::Admission;
@@ -20,6 +19,7 @@ use crate::iam::keyring::ClusterKeys;
 use crate::metrics::measure::Measures;
 use crate::metrics::observe::{self, Observed};
 use crate::service::{NodeService, Parts, ProcessControl};
+use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_client::{Client, ClientConfig};
 use plinth_gateway::{Gateway, GatewayConfig};
 use plinth_iam::secret::{WrappingKey, draw};
@@ -126,7 +126,7 @@ pub fn check(config: &Config) -> Result<(), Error> {
         https::open(config)?;
         PinnedIssuers::open(&config.gateway.oidc_issuers)?;
         crate::events::open(&config.gateway.event_targets)?;
-        crate::admin::replication::open(&config.gateway.replication_targets, &config.location)?;
+        crate::config::replication_targets::open(&config.gateway.replication_targets, &config.location)?;
     }
     Ok(())
 }
@@ -388,7 +388,7 @@ impl Node {
         let (section, mut stop) = (&self.config.gateway, self.stop.subscribe());
         let targets = crate::events::open(&section.event_targets)?;
         let delivery = plinth_jobs::events::deliver(client.clone(), targets, section.region.clone());
-        let targets = crate::admin::replication::open(&section.replication_targets, &self.config.location)?;
+        let targets = crate::config::replication_targets::open(&section.replication_targets, &self.config.location)?;
         let location = self.config.location.name.clone();
         let replication = plinth_jobs::replication::replicate(client.clone(), targets, location.unwrap_or_default());
         self.tasks.push(tokio::spawn(async move {

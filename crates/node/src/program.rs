@@ -2,9 +2,10 @@
 //! two.
 
 use crate::config::Config;
+use plinth_admin::inspection::facts::{Programs, Version};
 use plinth_local::files;
-use plinth_protocol::cluster::map::{FEATURE_LEVEL, Feature};
-use serde::{Deserialize, Serialize};
+use plinth_protocol::cluster::map::Feature;
+use serde::Deserialize;
 use serde_json::Value;
 use std::ffi::OsStr;
 use std::io::{self, Read};
@@ -15,11 +16,6 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-/// The commit that this program was built from, where `make` has told it.
-pub const COMMIT: &str = match option_env!("PLINTH_COMMIT") {
-    Some(commit) => commit,
-    None => "unknown",
-};
 /// The file in the data folder that tells what the node last started with.
 const LAST_START: &str = "last-start";
 /// How long the installed program may take for all its answers: less than an operator's command waits for the node.
@@ -28,48 +24,6 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(8);
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// Pause between two looks at whether it has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
-
-/// A version of the program.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Version {
-    /// Its number, such as 0.1.0.
-    pub version: String,
-    /// The commit that it was built from; empty if it does not tell.
-    #[serde(default)]
-    pub commit: String,
-    /// The highest feature level that it knows.
-    pub feature_level: u32,
-}
-
-impl Version {
-    /// Returns that of this program.
-    pub fn own() -> Version {
-        Version { version: env!("CARGO_PKG_VERSION").into(), commit: COMMIT.into(), feature_level: FEATURE_LEVEL }
-    }
-}
-
-impl std::fmt::Display for Version {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let commit =
-            if ["", "unknown"].contains(&&*self.commit) { String::new() } else { format!("{}, ", self.commit) };
-        write!(f, "{} ({commit}level {})", self.version, self.feature_level)
-    }
-}
-
-/// What a node tells of its program.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Programs {
-    /// What runs.
-    pub running: Version,
-    /// Differs after each start.
-    pub start: u64,
-    /// What would run after a restart, if the program's file has been replaced.
-    pub staged: Option<Version>,
-    /// Why the node would not start again.
-    pub obstacle: Option<String>,
-    /// The feature level that it has written down: programs of lower ones don't start on its data. 0 for none.
-    pub written_level: u32,
-}
 
 /// How a node's process was started.
 #[derive(Debug, Clone)]

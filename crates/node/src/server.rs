@@ -1,9 +1,9 @@
 //! Runs a node as a process: handles signals, systemd's notifications and watchdog, and requests to restart.
 
-use crate::admin::error::{Error, ErrorCode};
 use crate::config::Config;
 use crate::node::{Network, Node};
 use crate::program::Launch;
+use plinth_admin::error::{Error, ErrorCode};
 use plinth_meta::Env;
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};

@@ -1,8 +1,9 @@
-//! `plinth backup`: the commands of the backup agent (backup domain), a separate machine with its own key, settings and
+//! `plinth backup`: the commands of the backup agent, a separate machine with its own key, settings and
 //! repositories.
 
 mod abandon;
 pub mod agent;
+pub mod answers;
 mod copies;
 mod create;
 mod drill;
@@ -14,12 +15,13 @@ pub mod settings;
 mod work;
 
 use crate::grants;
-use crate::operator::{OutputFormat, Report};
+use crate::output::OutputFormat;
 use crate::profile::Choice;
 use agent::{Agent, AgentArgs};
 use clap::{Args, Subcommand};
+use plinth_admin::error::{Error, ErrorCode};
+use plinth_admin::report::Report;
 use plinth_backup::repository::BackupId;
-use plinth_node::admin::error::{Error, ErrorCode};
 
 /// The command line of `plinth backup`.
 #[derive(Debug, Args)]

@@ -4,11 +4,12 @@
 //! The files' own checksums detect only accidents. An attacker who changes a file can recompute them, but not its
 //! signature: `FILE.hmac` holds the 32 bytes of the file's HMAC-SHA-256, under a secret of the operator's.
 
-use crate::operator::Report;
+use crate::answers;
 use aws_lc_rs::{constant_time, hmac};
+use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
+use plinth_admin::report::Report;
 use plinth_jobs::census::offline;
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, Exit, file_error};
 use std::io::{self, BufRead, Read};
 use std::path::{Path, PathBuf};
 
@@ -73,8 +74,7 @@ pub fn compare(stripes: &Path, lists: &[PathBuf], key_file: Option<&Path>) -> Re
         verified.map_err(|why| refused(format!("{} is refused: {why}", file.display())))?;
     }
     let report = offline::compare(stripes, lists, offline::PART_FRAGMENTS_MAX, files::reader).map_err(refused)?;
-    let mut value = serde_json::to_value(&report).expect("a report has a JSON form");
-    value["whole"] = report.is_whole().into();
-    let exit = if report.is_whole() { Exit::Done } else { Exit::Problem };
-    Ok(Report { exit, ..Report::done("OfflineCensus", value, report.to_string()) })
+    let (whole, text) = (report.is_whole(), report.to_string());
+    let exit = if whole { Exit::Done } else { Exit::Problem };
+    Ok(Report { exit, ..Report::of(answers::OfflineCensus { report, whole }, text) })
 }

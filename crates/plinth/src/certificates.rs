@@ -1,17 +1,17 @@
 //! The certificate commands that write files: creating a new operator's folder, and reissuing expired certificates.
 
-use crate::operator::Report;
-use crate::operator::client::Operator;
+use crate::answers;
 use crate::profile::{PROFILE_FILE, Profile};
+use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_admin::operator::Operator;
+use plinth_admin::report::Report;
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::certificates::identity::{self, Secrets, authority_pem, load_certificate, moment_text};
 use plinth_node::clock::wall_clock;
 use plinth_node::config::Config;
 use plinth_protocol::meta::CertifyOperator;
 use plinth_protocol::{Incarnation, Role};
 use plinth_transport::authority::{Authority, NodeCertificate, NodeKey};
-use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ pub async fn operator(
         folder.display(),
         file.display()
     );
-    Ok(Report::done("Operator", json!({"operator": name, "profile": file, "ends": ends, "serial": serial}), text))
+    Ok(Report::of(answers::OperatorProfile { operator: name.into(), profile: file, ends, serial }, text))
 }
 
 /// Fails if a folder that is to be new holds something.
@@ -72,7 +72,7 @@ pub async fn issue(
     let (key_file, chain_file) = (format!("{role}.key"), format!("{role}.crt"));
     let role = Some(role).filter(|role| role.is_granted());
     let request = CertifyOperator { name: name.to_string(), csr: key.request_pem().map_err(failed)?, days, role };
-    let chain = crate::operator::certificates::certify_operator(operator, request).await?;
+    let chain = plinth_admin::cluster::certificates::certify_operator(operator, request).await?;
     let certificate = NodeCertificate::load(&chain, &key.key_pem()).map_err(failed)?;
     files::make_folder(folder).map_err(|error| file_error(folder, error))?;
     let write = |file: &str, content: &[u8], secret: bool| {
@@ -120,13 +120,17 @@ pub fn reissue(config_file: &Path, nodes: &[PathBuf], days: Option<u64>) -> Resu
         let renewed = reissue_one(&authority, &target, Duration::from_secs(seconds))?;
         let ends = moment_text(renewed.valid_until());
         text.push_str(&format!("{}: until {ends}\n", target.chain.display()));
-        items.push(json!({"certificate": target.chain, "node": renewed.node().0, "ends": ends,
-            "serial": format!("{:032x}", renewed.facts().serial)}));
+        items.push(answers::ReissuedCertificate {
+            certificate: target.chain.clone(),
+            node: renewed.node().0,
+            ends,
+            serial: format!("{:032x}", renewed.facts().serial),
+        });
     }
     text.push_str(
         "Nodes that run take theirs within seconds. Copy the files of folders that live on other machines.\n",
     );
-    Ok(Report::done("CertificatesReissued", json!({ "items": items }), text))
+    Ok(Report::of(answers::CertificatesReissued { items }, text))
 }
 
 /// Finds the files of a node's or an operator's folder, or of its configuration file.

@@ -1,24 +1,29 @@
 //! `plinth console`: runs the admin API and the web console under an operator's profile, and manages the console's user
 //! accounts.
 
+use crate::answers;
 use crate::operate::{self, Session};
-use crate::operator::client::Operator;
-use crate::operator::command::CertCommand;
-use crate::operator::report::table;
-use crate::operator::{self, Command, OutputFormat, Report, lines};
+use plinth_admin::columns::table;
+use plinth_admin::operations::AnyOperation;
+use plinth_admin::operator::Operator;
+use plinth_console::accounts::AccountItem;
+use serde_json::Value;
+
+use crate::output::OutputFormat;
 use crate::profile::{Choice, PROFILE_FILE, Profile};
-use crate::{explain, init};
+use crate::{certificates, init};
 use clap::{Args, Subcommand};
+use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
+use plinth_admin::inspection::lines;
+use plinth_admin::report::Report;
 use plinth_console::accounts::{Accounts, Enrolment, Source};
 use plinth_console::settings::{Role, Settings, origin_of};
 use plinth_console::{Commands, Console, Files, Server, World};
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, Exit, file_error};
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::iam::issuers::{IssuerSection, PinnedIssuers};
 use plinth_node::{config, logging};
 use plinth_transport::BoxFuture;
-use serde_json::{Value, json};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -168,11 +173,12 @@ pub async fn run(command: ConsoleCommand, choice: &Choice) -> Result<Report, Err
 
 fn list(of: &ConfigArgs) -> Result<Report, Error> {
     let items = of.accounts()?.list(wall_clock_ms()).map_err(failed)?;
-    let cells = |item: &Value| {
-        ["name", "source", "role", "last_code", "locked"].map(|field| operator::report::cell(&item[field])).into()
+    let cells = |item: &AccountItem| {
+        let item = serde_json::json!(item);
+        ["name", "source", "role", "last_code", "locked"].map(|field| crate::output::cell(&item[field])).into()
     };
     let text = table(&["NAME", "SOURCE", "ROLE", "LAST CODE", "LOCKED"], &items.iter().map(cells).collect::<Vec<_>>());
-    Ok(Report::done("ConsoleUserList", json!({ "items": items }), text))
+    Ok(Report::of(answers::ConsoleUserList { items }, text))
 }
 
 fn enrolled(name: &str, enrolment: &Enrolment) -> Report {
@@ -184,7 +190,15 @@ fn enrolled(name: &str, enrolment: &Enrolment) -> Report {
         enrolment.picture(),
         first.unwrap_or_default()
     );
-    Report::done("ConsoleUser", json!({"name": name, "password": password, "factor": factor, "uri": uri}), text)
+    Report::of(
+        answers::ConsoleUser {
+            name: name.into(),
+            password: password.as_ref().map(ToString::to_string),
+            factor: factor.to_string(),
+            uri: uri.to_string(),
+        },
+        text,
+    )
 }
 
 async fn lay_out(folder: &Path, url: &str, choice: &Choice) -> Result<Report, Error> {
@@ -197,15 +211,12 @@ async fn lay_out(folder: &Path, url: &str, choice: &Choice) -> Result<Report, Er
     if files::list(folder).is_ok_and(|entries| !entries.is_empty()) {
         return Err(Error::new(ErrorCode::Occupied, format!("{} is not empty", folder.display())));
     }
-    let own = CertCommand::Operator {
-        name: "console".into(),
-        dir: folder.join("profile"),
-        days: 365,
-        with_wrapping_key: false,
+    let certify = async |Session { operator, profile, .. }: &Session| {
+        certificates::operator(operator, profile, "console", &folder.join("profile"), 365, false).await
     };
-    operate::run(&file, choice.demo, OutputFormat::Table, &Command::Cert(own), Some("console init".into())).await?;
+    operate::run(&file, choice.demo, OutputFormat::Table, Some("console init".into()), certify).await?;
     let signed = init::https::run(&file, &Profile::load(&file)?.cluster, &names, folder)?;
-    let (config, authority) = (folder.join("console.toml"), &signed.value["s3_ca"]);
+    let (config, authority) = (folder.join("console.toml"), signed.answer.s3_ca);
     let text = format!(
         "listen = \"{host}:{port}\"\nurl = \"{}\"\nprofile = \"profile/{PROFILE_FILE}\"\ndata = \"data\"\n\
          tls_certificate = \"{}\"\ntls_private_key = \"{}\"\n",
@@ -216,11 +227,11 @@ async fn lay_out(folder: &Path, url: &str, choice: &Choice) -> Result<Report, Er
     files::write_public(&config, text.as_bytes()).map_err(|error| file_error(&config, error))?;
     let text = format!(
         "It will listen on {host}:{port}; if that is no address of this machine, change `listen` in {0}.\n\
-         Have browsers trust {authority}. Then, as the folder's owner:\n  plinth console user add NAME --role administrator --config {0}\n  \
+         Have browsers trust {authority:?}. Then, as the folder's owner:\n  plinth console user add NAME --role administrator --config {0}\n  \
          plinth console serve --config {0}",
         config.display()
     );
-    Ok(Report::done("ConsoleInit", json!({"config": config, "url": url, "s3_ca": authority}), text))
+    Ok(Report::of(answers::ConsoleInit { config, url: url.into(), s3_ca: authority }, text))
 }
 
 async fn serve(settings: Settings) -> Result<(), Error> {
@@ -266,28 +277,22 @@ impl Cluster {
             ..session.1.operator.clone()
         })
     }
-
-    async fn carry_out(&self, user: &str, words: Vec<String>, changes: bool) -> Result<Report, Error> {
-        if words.first().is_some_and(|word| word == "explain") {
-            return explain::run(words.last().map(String::as_str));
-        }
-        let line = words.iter().filter(|word| *word != "--").cloned().collect::<Vec<_>>().join(" ");
-        let unreadable = |error: clap::Error| {
-            Error::new(ErrorCode::Invalid, error.to_string().split("\n\n").next().unwrap_or_default())
-        };
-        let (command, operator) = (Command::parse(words).map_err(unreadable)?, self.operator(user).await?);
-        let report = operator::run(&operator, &command).await?;
-        if changes {
-            lines::note(&operator, format!("{user} (console): plinth {line}")).await;
-        }
-        Ok(report)
-    }
 }
 
 impl Commands for Cluster {
-    fn run<'a>(&'a self, user: &'a str, words: Vec<String>, changes: bool) -> BoxFuture<'a, Result<Value, Value>> {
+    fn run<'a>(
+        &'a self,
+        user: &'a str,
+        request: &'a dyn AnyOperation,
+        change: Option<String>,
+    ) -> BoxFuture<'a, Result<Value, Error>> {
         Box::pin(async move {
-            self.carry_out(user, words, changes).await.map(|it| it.whole()).map_err(|error| error.to_json())
+            let operator = self.operator(user).await?;
+            let report = request.run_untyped(&operator).await?;
+            if let Some(words) = change {
+                lines::note(&operator, format!("{user} (console): plinth {words}")).await;
+            }
+            Ok(report.answer.0)
         })
     }
 }

@@ -9,22 +9,24 @@ mod kept;
 pub mod nodes;
 pub mod selftest;
 
+use crate::answers;
 use crate::init::shards::SHARDS_MAX;
 use crate::init::{self, Laid, Plan};
-use crate::operator::OutputFormat;
-use crate::operator::identities::command::{IdentityCommand, KeyCommand, NewKey};
+use crate::output::OutputFormat;
 use crate::profile::{PROFILE_FILE, Profile};
 use clap::Args;
 use kept::Kept;
 use nodes::{BUCKET, Demo, plan};
+use plinth_admin::answer::Document;
+use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_admin::iam::requests::CreateKey;
+use plinth_admin::operations::Operation;
 use plinth_local::files;
 use plinth_local::quantities::Unit;
-use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::config::ScrubSection;
 use plinth_node::logging;
 use plinth_protocol::Hidden;
 use selftest::{SelfTest, Step};
-use serde_json::json;
 use std::path::{Path, PathBuf};
 use tokio::time::Instant;
 
@@ -111,17 +113,10 @@ async fn run_in(args: &DemoArgs, folder: &Path, human: bool) -> Result<(), Error
 /// Makes one more access key, as an operator does.
 async fn another_key(profile: &Path) -> Result<(String, Hidden<String>), Error> {
     let description = Some("made by plinth demo".to_string());
-    let create = KeyCommand::Create(NewKey { account: "root".into(), description, ..NewKey::default() });
-    let report = crate::operate::run(
-        profile,
-        true,
-        OutputFormat::Table,
-        &crate::operator::Command::Identity(IdentityCommand::Key(create)),
-        None,
-    )
-    .await?;
-    let text = |name: &str| report.value[name].as_str().unwrap_or_default().to_string();
-    Ok((text("access_key"), text("secret_key").into()))
+    let create = CreateKey { account: "root".into(), description, ..CreateKey::default() };
+    let work = async |session: &crate::operate::Session| create.run(&session.operator).await;
+    let key = crate::operate::run(profile, true, OutputFormat::Table, None, work).await?.answer;
+    Ok((key.access_key, key.secret_key.into()))
 }
 
 pub(crate) async fn wait_for_signal() -> Result<(), Error> {
@@ -163,10 +158,18 @@ fn present(args: &DemoArgs, plan: &Plan, laid: &Laid, steps: &[Step], human: boo
         files::write_secret(file, exports.as_bytes()).map_err(|error| file_error(file, error))?;
     }
     if !human {
-        let steps: Vec<_> = steps.iter().map(|step| json!({"text": step.text, "ms": step.milliseconds})).collect();
-        let line = json!({"apiVersion": "plinth/v1", "kind": "Demo", "s3": endpoint, "bucket": BUCKET, "region": "us-east-1",
-            "access_key": laid.access_key, "secret_key": *laid.secret_key, "metrics": metrics, "selftest": steps});
-        println!("{line}");
+        let selftest =
+            steps.iter().map(|step| answers::SelftestStep { text: step.text.clone(), ms: step.milliseconds });
+        let answer = answers::Demo {
+            s3: endpoint,
+            bucket: BUCKET.into(),
+            region: "us-east-1".into(),
+            access_key: laid.access_key.clone(),
+            secret_key: laid.secret_key.to_string(),
+            metrics,
+            selftest: selftest.collect(),
+        };
+        println!("{}", Document::of(&answer).0);
         return Ok(());
     }
     let plinth = std::env::current_exe().map_or_else(|_| "plinth".into(), |path| path.display().to_string());

@@ -2,24 +2,41 @@
 //!
 //! Redaction uses an allow list, so that a new field of a log line is left out until somebody has reviewed it.
 
-use crate::operator::client::Operator;
-use crate::operator::inspect::INSPECTION_TIME_MAX;
-use crate::operator::inspect::command::BundleArgs;
-use crate::operator::{self, Report, doctor, lines};
+use crate::answers;
+use crate::doctor::of_machine;
+use plinth_admin::answer::Time;
+use plinth_admin::cluster::requests::{ListDisks, ListNodes, ShowLayout, ShowRaft, ShowUpgrade};
+use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
+use plinth_admin::gc::requests::ShowGarbage;
+use plinth_admin::health::requests::ShowStatus;
+use plinth_admin::inspection::doctor;
+use plinth_admin::inspection::facts::Version;
+use plinth_admin::inspection::lines;
+use plinth_admin::inspection::questions::INSPECTION_TIME_MAX;
+use plinth_admin::jobs::requests::ListJobs;
+use plinth_admin::operations::AnyOperation;
+use plinth_admin::operator::Operator;
+use plinth_admin::report::Report;
+use plinth_admin::wording::bytes_text;
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, Exit, file_error};
-use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_node::config::{Config, RoleName};
-use plinth_node::machine_facts::Machine;
-use plinth_node::program::Version;
 use plinth_node::{clock, fsck};
 use plinth_protocol::cluster::inspection::{Inspection, LineKind};
 use serde_json::{Value, json};
 use std::io;
+use std::path::PathBuf;
 
-/// The commands whose answers are collected.
-const COMMANDS: [&str; 8] =
-    ["status", "node list", "disk list", "raft status", "job list", "layout show", "gc status", "upgrade status"];
+/// The requests whose answers are collected, each with the name of its file.
+const REQUESTS: [(&str, &dyn AnyOperation); 8] = [
+    ("status.json", &ShowStatus { exit_status: false }),
+    ("node-list.json", &ListNodes),
+    ("disk-list.json", &ListDisks),
+    ("raft-status.json", &ShowRaft),
+    ("job-list.json", &ListJobs),
+    ("layout-show.json", &ShowLayout { plan: None }),
+    ("gc-status.json", &ShowGarbage),
+    ("upgrade-status.json", &ShowUpgrade),
+];
 /// Fields whose text is kept: they name machines, or are words of the program. Numbers are always kept.
 const KEPT: &str = "address apiVersion at began by changed check cluster code commit created device disk domain ended event \
     failure fix from group health id job kernel kind leader learners level msg name next node nodes numbers of_node \
@@ -41,12 +58,23 @@ const OF_MACHINES: [&str; 9] = [
 const TENANTS_LABELS: [&str; 2] = ["bucket=", "account="];
 const REDACTED: &str = "(redacted)";
 
+/// Where a diagnostic file goes.
+#[derive(Debug, clap::Args)]
+pub struct BundleArgs {
+    /// The file to write, a tar archive in gzip. It must not exist.
+    #[arg(long, value_name = "FILE")]
+    pub to: PathBuf,
+    /// Keeps what is left out by default: names of buckets, objects and accounts, access key ids, addresses of clients.
+    #[arg(long)]
+    pub no_redact: bool,
+}
+
 /// An archive that is being collected.
 struct Bundle<'a> {
     args: &'a BundleArgs,
     entries: Vec<(String, Vec<u8>)>,
     /// What could not be collected, and why.
-    missing: Vec<Value>,
+    missing: Vec<answers::MissingEntry>,
 }
 
 /// Replaces all text but that of the fields in [`KEPT`].
@@ -83,7 +111,7 @@ impl<'a> Bundle<'a> {
     fn add(&mut self, path: String, found: Result<Value, Error>) {
         let mut value = match found {
             Ok(value) => value,
-            Err(error) => return self.missing.push(json!({"path": path, "error": error.to_string()})),
+            Err(error) => return self.missing.push(answers::MissingEntry { path, error: error.to_string() }),
         };
         let name = path.rsplit('/').next().unwrap_or_default();
         match name {
@@ -105,11 +133,20 @@ impl<'a> Bundle<'a> {
 
     fn write(mut self) -> Result<Report, Error> {
         let now_ms = clock::wall_clock_ms();
-        let entry = |(path, bytes): &(String, Vec<u8>)| json!({"path": path, "bytes": bytes.len(), "sha256": plinth_sigv4::sha256_hex(bytes)});
-        let manifest = json!({"file": self.args.to, "created": time_text(now_ms), "by_version": Version::own().to_string(),
-            "redacted": !self.args.no_redact, "items": self.entries.iter().map(entry).collect::<Vec<_>>(),
-            "missing": self.missing});
-        self.entries.insert(0, ("manifest.json".into(), format!("{manifest:#}\n").into()));
+        let entry = |(path, bytes): &(String, Vec<u8>)| answers::BundleEntry {
+            path: path.clone(),
+            bytes: bytes.len(),
+            sha256: plinth_sigv4::sha256_hex(bytes),
+        };
+        let manifest = answers::DiagBundle {
+            file: self.args.to.clone(),
+            created: Time(now_ms),
+            by_version: Version::own().to_string(),
+            redacted: !self.args.no_redact,
+            items: self.entries.iter().map(entry).collect(),
+            missing: self.missing.clone(),
+        };
+        self.entries.insert(0, ("manifest.json".into(), format!("{:#}\n", json!(manifest)).into()));
         let pack = |file: &mut dyn io::Write| {
             let mut archive = tar::Builder::new(flate2::write::GzEncoder::new(file, flate2::Compression::default()));
             for (path, bytes) in &self.entries {
@@ -133,21 +170,19 @@ impl<'a> Bundle<'a> {
             self.args.to.display(),
             self.entries.len()
         );
-        text.extend(self.missing.iter().map(|it| format!("MISSING {}: {}\n", it["path"], it["error"])));
+        text.extend(self.missing.iter().map(|it| format!("MISSING {}: {}\n", json!(it.path), json!(it.error))));
         let exit = if self.missing.is_empty() { Exit::Done } else { Exit::Partial };
-        Ok(Report { exit, ..Report::done("DiagBundle", manifest, text) })
+        Ok(Report { exit, ..Report::of(manifest, text) })
     }
 }
 
 /// Carries out `plinth diag bundle`. Exits 9 if something could not be collected.
 pub async fn bundle(operator: &Operator, args: &BundleArgs) -> Result<Report, Error> {
     let (mut bundle, look) = (Bundle::begin(args)?, operator.look().await?);
-    for words in COMMANDS {
-        let command = operator::Command::parse(words.split(' ')).expect("these are commands");
-        let answer = Box::pin(operator::run(operator, &command)).await;
-        bundle.add(format!("{}.json", words.replace(' ', "-")), answer.map(|report| report.whole()));
+    for (name, request) in REQUESTS {
+        bundle.add(name.into(), request.run_untyped(operator).await.map(|report| report.answer.0));
     }
-    bundle.add("doctor.json".into(), Ok(doctor::of_cluster(operator, &look).await.whole()));
+    bundle.add("doctor.json".into(), Ok(doctor::of_cluster(operator, &look).await.untyped().answer.0));
     let log = lines::query(&[LineKind::Change, LineKind::Event, LineKind::Slow], "", lines::LINES_MAX);
     for (name, question) in [
         ("settings.json", Inspection::Settings),
@@ -169,8 +204,8 @@ pub fn offline(config: &Config, args: &BundleArgs) -> Result<Report, Error> {
     let mut bundle = Bundle::begin(args)?;
     let disks = if config.has_role(RoleName::Storage) { &config.storage.disks[..] } else { &[] };
     bundle.add("settings.json".into(), Ok(json!(config)));
-    bundle.add("machine.json".into(), Ok(json!(Machine::look(config, disks))));
-    bundle.add("doctor.json".into(), Ok(doctor::of_machine(config).whole()));
+    bundle.add("machine.json".into(), Ok(json!(plinth_node::machine_facts::look(config, disks))));
+    bundle.add("doctor.json".into(), Ok(of_machine(config).answer.0));
     let data = config.has_role(RoleName::Meta).then_some(&config.node.data).map(|data| ("meta".to_owned(), data));
     let disks = disks.iter().enumerate().map(|(index, disk)| (format!("disk-{index}"), disk));
     for (name, folder) in data.into_iter().chain(disks) {

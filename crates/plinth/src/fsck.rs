@@ -1,10 +1,11 @@
 //! `plinth fsck`: checks the data of a disk or a metadata node while no node uses it.
 
 use crate::census_files::CensusKey;
-use crate::operator::Report;
 use clap::Args;
+use plinth_admin::answer::Document;
+use plinth_admin::error::{Error, Exit};
+use plinth_admin::report::Report;
 use plinth_meta::Env;
-use plinth_node::admin::error::{Error, Exit};
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::fsck::{self, Checked};
 use std::path::PathBuf;
@@ -47,5 +48,5 @@ pub fn run(args: &FsckArgs) -> Result<Report, Error> {
         key.sign(file)?;
     }
     let exit = if is_sound { Exit::Done } else { Exit::Failed };
-    Ok(Report { exit, ..Report::done(kind, value, text) })
+    Ok(Report { exit, ..Report::done(Document::new(kind, value), text) })
 }

@@ -1,22 +1,25 @@
 //! `plinth backup grant` and `revoke`, which manage grants: the credentials for backing up or restoring a cluster. Also
 //! the connection that a grant's holder makes to the cluster.
 
+use crate::backup::answers::BackupGrant;
 use crate::operate::Session;
-use crate::operator::client::Operator;
-use crate::operator::quota::command::{Limit, size};
-use crate::operator::{OutputFormat, Report, certificates};
+use crate::output::OutputFormat;
 use crate::profile::{PROFILE_FILE, Profile};
 use clap::Args;
+use plinth_admin::bucket::requests::Limit;
+use plinth_admin::bucket::requests::size;
+use plinth_admin::cluster::certificates;
+use plinth_admin::error::{Error, ErrorCode};
+use plinth_admin::operator::Operator;
+use plinth_admin::report::Report;
+use plinth_admin::wording::bytes_text;
 use plinth_client::{Client, ClientConfig};
 use plinth_local::quantities::{Unit, duration};
-use plinth_node::admin::error::{Error, ErrorCode};
-use plinth_node::admin::wording::bytes_text;
 use plinth_node::certificates::membership::grant_id;
 use plinth_protocol::backup::archive::{ArchiveCommand, Grant, GrantLimits};
 use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::ClusterCommand;
 use plinth_protocol::{GROUP_SYSTEM, Role};
-use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -101,7 +104,7 @@ pub async fn grant(file: &Path, args: &GrantArgs) -> Result<Report, Error> {
 
 async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Report, Error> {
     let (map, name, domain) = (operator.map().await?, &args.name, grant_id(&args.name));
-    let grants = operator.client.grants(GROUP_SYSTEM, crate::operator::client::deadline()).await?;
+    let grants = operator.client.grants(GROUP_SYSTEM, plinth_admin::operator::deadline()).await?;
     let known = grants.rows.into_iter().map(|row| row.grant).find(|grant| grant.domain == domain);
     match &args.dir {
         Some(folder) => crate::certificates::check_empty(folder)?,
@@ -124,19 +127,28 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
              It must begin anew after {} without a backup, or when {} \
              of deleted data or {} of the archive wait for it in one group.\n",
             bound.as_ref().map_or("WHOEVER MAKES ITS FIRST BACKUP".into(), |key| format!("the recipient {key}")),
-            plinth_node::admin::disk_loss::span_text(limits.hold_ms / 1000),
+            plinth_admin::health::disk_loss::span_text(limits.hold_ms / 1000),
             bytes_text(limits.hold_bytes),
             bytes_text(limits.archive_bytes)
         ),
     };
-    let mut value = json!({"name": name, "role": role.to_string(), "hold_seconds": limits.hold_ms / 1000,
-        "hold_bytes": limits.hold_bytes, "archive_bytes": limits.archive_bytes, "recipient": bound});
+    let (mut profile, mut valid_until) = (None, None);
     if let Some(folder) = &args.dir {
         let (file, ends, _) = crate::certificates::issue(operator, own, name, role, folder, args.days, None).await?;
         text.push_str(&format!("Its certificate is valid until {ends}. Move {} to its machine.\n", folder.display()));
-        (value["profile"], value["ends"]) = (json!(file), json!(ends));
+        (profile, valid_until) = (Some(file), Some(ends));
     }
-    Ok(Report::done("BackupGrant", value, text))
+    let answer = BackupGrant::Granted {
+        name: name.clone(),
+        role: role.to_string(),
+        hold_seconds: limits.hold_ms / 1000,
+        hold_bytes: limits.hold_bytes,
+        archive_bytes: limits.archive_bytes,
+        recipient: bound,
+        profile,
+        ends: valid_until,
+    };
+    Ok(Report::of(answer, text))
 }
 
 /// Ends a grant, and revokes its certificates, under the operator's profile in `file`.
@@ -150,7 +162,7 @@ pub async fn revoke(file: &Path, args: &RevokeArgs) -> Result<Report, Error> {
 async fn end(operator: &Operator, name: &str) -> Result<Report, Error> {
     operator.look_confirmed().await?;
     let (client, domain) = (&operator.client, grant_id(name));
-    let grants = client.grants(GROUP_SYSTEM, crate::operator::client::deadline()).await?;
+    let grants = client.grants(GROUP_SYSTEM, plinth_admin::operator::deadline()).await?;
     // First, so that no certificate is renewed after the list below.
     client.change_archive(GROUP_SYSTEM, ArchiveCommand::RevokeGrant(domain)).await?;
     let mut list = certificates::listed(operator).await?;
@@ -167,7 +179,7 @@ async fn end(operator: &Operator, name: &str) -> Result<Report, Error> {
          If it was stolen with its backup key, or before its first backup, the thief can still sign as any account: run plinth \
          kms rekey-secrets, replace all access keys, and revoke all session keys. See docs/operations/security.md."
     );
-    Ok(Report::done("BackupGrant", json!({"name": name, "revoked": true}), text))
+    Ok(Report::of(BackupGrant::Revoked { name: name.into(), revoked: true }, text))
 }
 
 /// Fails unless a grant's profile can be read.

@@ -7,16 +7,17 @@ mod machines;
 pub mod shards;
 mod spread;
 
-use crate::operator::Report;
+use crate::answers;
 use crate::profile::{PROFILE_FILE, Profile};
 use clap::{Args, Subcommand};
 use https::Https;
+use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_admin::report::Report;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::{self, draw};
 use plinth_journal::Host;
 use plinth_local::files;
 use plinth_local::quantities::{Unit, duration};
-use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::cluster::founding;
 use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::*;
@@ -28,7 +29,6 @@ use plinth_state::cluster::placement;
 use plinth_storage::FormatConfig;
 use plinth_transport::Identity;
 use plinth_transport::authority::Authority;
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -708,8 +708,13 @@ fn report(plan: &Plan, laid: &Laid) -> Report {
         if !plan.is_for_other_machines() {
             text.push_str(&format!("  plinth server --config {}\n", file.display()));
         }
-        nodes.push(json!({"name": node.name, "config": file, "address": node.listen.to_string(),
-            "health": format!("http://{}", node.health), "s3": node.s3.map(url)}));
+        nodes.push(answers::LaidNode {
+            name: node.name.clone(),
+            config: file.clone(),
+            address: node.listen.to_string(),
+            health: format!("http://{}", node.health),
+            s3: node.s3.map(url),
+        });
     }
     if plan.is_for_other_machines() {
         text.push_str(&next_steps(plan));
@@ -731,10 +736,19 @@ fn report(plan: &Plan, laid: &Laid) -> Report {
     let machine = |node: &PlannedNode| (plan.domains.get(&node.name).unwrap_or(&node.name).clone(), node.disks.len());
     let warning = spread::warning(&spread::candidates(plan.nodes.iter().map(machine)), plan.code);
     text.extend(warning.iter().filter(|_| plan.code.m > 0).map(|warning| format!("WARNING      {warning}\n")));
-    let value = json!({"cluster": plan.name, "code": plan.code.to_string(), "shards": plan.shards, "nodes": nodes, "s3": s3,
-        "access_key": laid.access_key, "secret_key": *laid.secret_key, "profile": laid.profile, "warning": warning,
-        "s3_ca": authority.map(|folder| folder.join(https::AUTHORITY_FILE))});
-    Report::done("ClusterInit", value, text)
+    let answer = answers::ClusterInit {
+        cluster: plan.name.clone(),
+        code: plan.code.to_string(),
+        shards: plan.shards,
+        nodes,
+        s3,
+        access_key: laid.access_key.clone(),
+        secret_key: laid.secret_key.to_string(),
+        profile: laid.profile.clone(),
+        warning,
+        s3_ca: authority.map(|folder| folder.join(https::AUTHORITY_FILE)),
+    };
+    Report::of(answer, text)
 }
 
 /// Says what goes to which machine.
@@ -754,7 +768,7 @@ fn next_steps(plan: &Plan) -> String {
          2. Move each node's folder from {} to /var/lib/plinth of its machine, for the user plinth\n\
          3. There, for each node: systemctl enable --now plinth@NODE\n\
          4. When plinth disk list shows all disks: plinth layout plan --apply\n",
-        crate::operator::report::table(&["MACHINE", "NODES", "DISKS"], &rows),
+        plinth_admin::columns::table(&["MACHINE", "NODES", "DISKS"], &rows),
         plan.folder.display()
     )
 }

@@ -3,14 +3,15 @@
 //! The join token identifies the cluster's CA. The new node trusts only metadata nodes under that CA, generates its own
 //! key, and sends only a certificate request. The reply is checked against the token before anything is written.
 
+use crate::answers;
 use crate::init::require_disks;
-use crate::operator::Report;
 use bytes::Bytes;
 use clap::Args;
+use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_admin::report::Report;
 use plinth_iam::secret::JoinToken;
 use plinth_local::files;
 use plinth_local::quantities::Unit;
-use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::certificates::identity::{self, authority_pem};
 use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::*;
@@ -20,7 +21,6 @@ use plinth_protocol::*;
 use plinth_transport::authority::{Authority, NodeCertificate, NodeKey};
 use plinth_transport::certificate::Fingerprint;
 use plinth_transport::{Call, call_joining};
-use serde_json::json;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -128,9 +128,15 @@ pub async fn run(args: JoinArgs) -> Result<Report, Error> {
         admitted.node.node,
         file.display()
     );
-    let value = json!({"cluster": admitted.map.name, "node": admitted.node.name, "id": admitted.node.node.0,
-        "config": file, "lacking": lacking, "s3": args.s3.map(|address| format!("http://{address}"))});
-    Ok(Report::done("Joined", value, text))
+    let answer = answers::Joined {
+        cluster: admitted.map.name.clone(),
+        node: admitted.node.name.clone(),
+        id: admitted.node.node.0,
+        config: file,
+        lacking,
+        s3: args.s3.map(|address| format!("http://{address}")),
+    };
+    Ok(Report::of(answer, text))
 }
 
 /// Takes an address to connect to: a host by name or number, and a port.

@@ -1,20 +1,23 @@
 //! `plinth`: the one binary for all node roles, the operators' commands and the demo. This file parses the command line
 //! and dispatches it.
 
+mod answers;
 mod backup;
 mod census_files;
 mod certificates;
+mod commands;
 mod console;
 mod demo;
 mod diag;
+mod doctor;
 mod env;
-mod explain;
+
 mod fsck;
 mod grants;
 mod init;
 mod join;
 mod operate;
-mod operator;
+mod output;
 mod prepare;
 mod process;
 mod profile;
@@ -24,19 +27,21 @@ mod settings;
 mod shell;
 mod size;
 
-use crate::operator::command::{CertCommand, DiskCommand, RaftCommand};
-use crate::operator::inspect::command::{DiagCommand, InspectCommand};
-use crate::operator::{CensusCommand, Command, OutputFormat, Report};
-use crate::profile::{Choice, Profile, Profiles};
+use crate::commands::invocation::{Invocation, Run};
+use crate::output::OutputFormat;
+use crate::process::{processors, runtime, workers_of};
+use crate::profile::{Choice, Profiles};
 use crate::settings::{ConfigCommand, environment, load};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
-use plinth_node::admin::error::{Error, ErrorCode, Exit, file_error};
-use plinth_node::config::{Config, RoleName};
-use plinth_node::program::{Launch, Version};
+use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
+use plinth_admin::explain;
+use plinth_admin::inspection::facts::Version;
+use plinth_admin::report::Report;
+use plinth_node::program::Launch;
 use plinth_node::server::Ending;
 use plinth_node::{logging, swap};
-use serde_json::json;
+
 use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -126,7 +131,7 @@ enum Action {
     /// Shows the version of this binary.
     Version,
     #[command(flatten)]
-    Operate(crate::operator::Command),
+    Operate(commands::Command),
 }
 
 #[derive(Debug, Args)]
@@ -210,14 +215,14 @@ fn words_of_a_change(mut matches: &ArgMatches, mut words: impl Iterator<Item = S
 }
 
 fn print_report(report: &Report, output: OutputFormat) -> ExitCode {
-    let text = report.render(output);
+    let text = output::render(report, output);
     // A reader that has gone (`| head`) is no failure of the command.
     let _ = std::io::stdout().write_all(text.as_bytes());
     ExitCode::from(report.exit as u8)
 }
 
 fn print_error(error: &Error, output: OutputFormat) -> ExitCode {
-    operator::report::print_error(error, output);
+    output::print_error(error, output);
     ExitCode::from(error.exit() as u8)
 }
 
@@ -248,41 +253,11 @@ fn dispatch(cli: Cli, change: Option<String>) -> Result<Report, Error> {
         Action::Console(command) => runtime(processors())?.block_on(console::run(command, &choice)),
         Action::Profile(command) => Profiles::run(command),
         Action::Size(args) => size::run(&args),
-        Action::Explain { code } => explain::run(code.as_deref()),
+        Action::Explain { code } => explain::run(code.as_deref()).map(Report::untyped),
         Action::Completion { shell } => shell::script(&shell),
         Action::Manual { folder } => shell::manual(Cli::command(), &folder),
         Action::Version => Ok(version()),
-        Action::Operate(command) => operate(command, &choice, output, change),
-    }
-}
-
-/// Carries out an operator's command: those that work on this machine here, the others with the cluster.
-fn operate(command: Command, choice: &Choice, output: OutputFormat, change: Option<String>) -> Result<Report, Error> {
-    match command {
-        Command::Census(CensusCommand::Compare { stripes, fragments, key_file }) => {
-            census_files::compare(&stripes, &fragments, key_file.as_deref())
-        }
-        Command::Cert(CertCommand::Reissue { config, node, days }) => certificates::reissue(&config, &node, days),
-        Command::Cert(CertCommand::S3 { name, to }) => {
-            let file = choice.file()?;
-            init::https::run(&file, &Profile::load(&file)?.cluster, &name, &to)
-        }
-        Command::Raft(RaftCommand::Recover { config: file, confirm }) => {
-            let config = load(&file)?;
-            process::keep_files_private();
-            let env = env::system(&config);
-            runtime(workers_of(&config))?.block_on(recover::run(&file, &config, env, confirm.as_deref()))
-        }
-        Command::Disk(DiskCommand::Prepare(args)) => prepare::run(&args),
-        Command::Inspect(InspectCommand::Doctor { config: Some(file) }) => {
-            Ok(operator::doctor::of_machine(&load(&file)?))
-        }
-        Command::Inspect(InspectCommand::Diag(DiagCommand::Offline { config, bundle })) => {
-            diag::offline(&load(&config)?, &bundle)
-        }
-        command => {
-            runtime(processors())?.block_on(operate::run(&choice.file()?, choice.demo, output, &command, change))
-        }
+        Action::Operate(command) => command.run(&Invocation { choice, output, change }),
     }
 }
 
@@ -319,29 +294,11 @@ async fn configure(command: ConfigCommand, choice: &Choice, output: OutputFormat
     }
 }
 
-fn processors() -> usize {
-    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
-}
-
-/// Returns how many threads carry a node's tasks: one for each processor where the node is a gateway; else half as
-/// many, since disks, Raft log and databases have threads of their own, and each idle worker costs wake-ups.
-fn workers_of(config: &Config) -> usize {
-    if config.has_role(RoleName::Gateway) { processors() } else { (processors() / 2).max(1) }
-}
-
-fn runtime(workers: usize) -> Result<tokio::runtime::Runtime, Error> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers)
-        .enable_all()
-        .build()
-        .map_err(|error| Error::new(ErrorCode::Runtime, format!("the async runtime does not start: {error}")))
-}
-
 fn version() -> Report {
     let version = Version::own();
     let commit = if version.commit == "unknown" { String::new() } else { format!(", commit {}", version.commit) };
     let text = format!("plinth {}, feature level {}{commit}", version.version, version.feature_level);
-    Report::done("Version", json!(version), text)
+    Report::of(version, text)
 }
 
 #[cfg(test)]
@@ -351,6 +308,37 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         shell::with_names(Cli::command()).debug_assert();
+    }
+
+    #[test]
+    fn every_code_is_explained_and_no_other() {
+        let errors = ErrorCode::ALL.iter().map(|code| code.text());
+        let reasons = plinth_admin::health::verdict::CODES.iter().map(|(code, _)| *code);
+        let all: std::collections::BTreeSet<&str> =
+            errors.chain(reasons).chain(plinth_node::metrics::measure::CHECKS.map(|(code, _)| code)).collect();
+        assert_eq!(Vec::from_iter(all), explain::codes());
+    }
+
+    /// The console's OpenAPI description is made from that file, so bless twice.
+    #[test]
+    #[allow(clippy::disallowed_methods)]
+    fn the_schema_in_the_manual_is_that_of_the_answers() {
+        let mut schemas = plinth_admin::schema::Schemas::default();
+        for describe in [
+            plinth_admin::operations::describe,
+            plinth_console::describe_answers,
+            plinth_node::fsck::answers::describe,
+            answers::describe,
+            backup::answers::describe,
+        ] {
+            describe(&mut schemas);
+        }
+        let made = format!("{:#}\n", schemas.finish(plinth_admin::answer::API_VERSION));
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/output.schema.json");
+        if std::env::var_os("PLINTH_BLESS").is_some() {
+            std::fs::write(&file, &made).unwrap();
+        }
+        assert!(std::fs::read_to_string(file).unwrap() == made, "run with PLINTH_BLESS=1");
     }
 
     #[test]

@@ -1,16 +1,16 @@
 //! Runs an operator's command: loads the profile, connects a client, executes the command, and keeps the profile up to
 //! date.
 
-use crate::certificates;
-use crate::operator::client::Operator;
-use crate::operator::command::CertCommand;
-use crate::operator::inspect::command::{DiagCommand, InspectCommand};
-use crate::operator::{Command, OutputFormat, Report, lines};
+use crate::output::OutputFormat;
+use crate::output::Terminal;
 use crate::profile::Profile;
+use plinth_admin::error::{Error, ErrorCode, Exit};
+use plinth_admin::inspection::lines;
+use plinth_admin::operator::Operator;
+use plinth_admin::report::Report;
 use plinth_client::Client;
 use plinth_iam::secret::WrappingKey;
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, Exit};
 use plinth_node::certificates::identity::{self, SecretsError};
 use plinth_node::certificates::renewal;
 use plinth_node::cluster::voters::Voters;
@@ -23,22 +23,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Carries out an operator's command; `demo` says that the cluster is a demo. If it succeeds, the voters are told its `words`.
-pub async fn run(
+pub async fn run<A>(
     file: &Path,
     demo: bool,
     output: OutputFormat,
-    command: &Command,
     words: Option<String>,
-) -> Result<Report, Error> {
+    work: impl AsyncFnOnce(&Session) -> Result<Report<A>, Error>,
+) -> Result<Report<A>, Error> {
     let session = Session::open(file, demo, output)?;
-    let Session { operator, profile, certificate, .. } = &session;
-    let done = match command {
-        Command::Cert(CertCommand::Operator { name, dir, days, with_wrapping_key }) => {
-            certificates::operator(operator, profile, name, dir, *days, *with_wrapping_key).await
-        }
-        Command::Inspect(InspectCommand::Diag(DiagCommand::Bundle(args))) => crate::diag::bundle(operator, args).await,
-        other => crate::operator::run(operator, other).await,
-    };
+    let Session { operator, certificate, .. } = &session;
+    let done = work(&session).await;
     if let Some(words) = words.filter(|_| done.as_ref().is_ok_and(|report| report.exit == Exit::Done)) {
         let who = certificate.facts().operator.clone().or_else(|| std::env::var("USER").ok());
         lines::note(operator, format!("{}: plinth {words}", who.as_deref().unwrap_or("an operator"))).await;
@@ -94,9 +88,19 @@ impl Session {
         let client = Client::unconnected(config, link.clone());
         let now_ms = plinth_node::clock::wall_clock_ms();
         let serial = certificate.facts().serial;
-        let acts_for = None;
-        let operator =
-            Operator { client, link, bootstrap, demo, wrapping_key, ca_fingerprint, serial, acts_for, now_ms, output };
+        let (acts_for, observer) = (None, Arc::new(Terminal::new(output)));
+        let operator = Operator {
+            client,
+            link,
+            bootstrap,
+            demo,
+            wrapping_key,
+            ca_fingerprint,
+            serial,
+            acts_for,
+            now_ms,
+            observer,
+        };
         Ok(Session { operator, profile, certificate, voters })
     }
 

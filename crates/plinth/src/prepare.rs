@@ -3,14 +3,14 @@
 //! All safety checks run before anything is written, and no option skips one. The command never erases a signature on
 //! the drive: to destroy a drive's contents, use `wipefs`.
 
-use crate::operator::Report;
-use crate::operator::command::PrepareArgs;
+use crate::answers;
+use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_admin::inspection::facts::Folder;
+use plinth_admin::report::Report;
+use plinth_admin::wording::bytes_text;
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, file_error};
-use plinth_node::admin::wording::bytes_text;
-use plinth_node::machine_facts::{self, Folder};
+use plinth_node::machine_facts;
 use rustix::fs::{Mode, OFlags};
-use serde_json::json;
 use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,6 +21,25 @@ const DRIVE_BYTES_MIN: u64 = 2 << 30;
 const BLANK_BYTES: usize = 1 << 20;
 /// A node writes only data, so a node that is taken over can leave no program or device on its drives.
 const MOUNT_OPTIONS: &str = "noatime,nodev,nosuid,noexec";
+
+/// Options of `disk prepare`.
+#[derive(Debug, clap::Args)]
+pub struct PrepareArgs {
+    /// The disk's folder.
+    pub folder: PathBuf,
+    /// The block device to format and to mount there.
+    #[arg(long, value_name = "DEVICE")]
+    pub drive: Option<PathBuf>,
+    /// The drive's serial number, as the check prints it.
+    #[arg(long, value_name = "SERIAL", requires = "drive")]
+    pub confirm: Option<String>,
+    /// The user that the node runs as.
+    #[arg(long, default_value = "plinth")]
+    pub owner: String,
+    /// The table of file systems that gets the drive's line.
+    #[arg(long, value_name = "FILE", default_value = "/etc/fstab")]
+    pub fstab: PathBuf,
+}
 
 fn refuse<T>(text: String) -> Result<T, Error> {
     Err(Error::new(ErrorCode::NotPrepared, format!("{text}. Nothing was changed")))
@@ -62,7 +81,13 @@ pub fn run(args: &PrepareArgs) -> Result<Report, Error> {
     let (0, owner) = ask("id", &["--user", "--name", "--", &args.owner])? else {
         return refuse(format!("there is no user {}: install the package, or name one with --owner", args.owner));
     };
-    let mut value = json!({"folder": path, "drive": args.drive, "serial": null, "uuid": null, "prepared": true});
+    let mut answer = answers::DiskPrepared {
+        folder: path.into(),
+        drive: args.drive.clone(),
+        serial: None,
+        uuid: None,
+        prepared: true,
+    };
     match &args.drive {
         None => check_folder(&folder)?,
         Some(drive) => {
@@ -71,19 +96,19 @@ pub fn run(args: &PrepareArgs) -> Result<Report, Error> {
             let drive = Drive::check(drive)?;
             check_mount_point(&folder, &args.fstab)?;
             let Drive { device, serial, .. } = &drive;
-            value["serial"] = serial.as_str().into();
+            answer.serial = Some(serial.clone());
             match &args.confirm {
-                Some(given) if given == serial => value["uuid"] = drive.format(path, &args.fstab)?.into(),
+                Some(given) if given == serial => answer.uuid = Some(drive.format(path, &args.fstab)?),
                 Some(given) => return refuse(format!("{device} is {serial}, not {given}")),
                 None => {
-                    value["prepared"] = false.into();
+                    answer.prepared = false;
                     let text = format!(
                         "{device} ({}, {}) is blank and not in use. It would get XFS, and be mounted at {path}.\n\
                          Nothing was changed. To do it, add: --confirm {serial}",
                         drive.model,
                         bytes_text(drive.bytes)
                     );
-                    return Ok(Report::done("DiskPrepared", value, text));
+                    return Ok(Report::of(answer, text));
                 }
             }
         }
@@ -91,7 +116,7 @@ pub fn run(args: &PrepareArgs) -> Result<Report, Error> {
     run_program("chown", &["--no-dereference", "--", &format!("{owner}:"), path])?;
     run_program("chmod", &["700", path])?;
     let text = format!("{path} is ready. If its node runs already: plinth disk add NODE {path}");
-    Ok(Report::done("DiskPrepared", value, text))
+    Ok(Report::of(answer, text))
 }
 
 fn lock_folder_of(file: &Path) -> std::io::Result<std::fs::File> {
@@ -101,7 +126,7 @@ fn lock_folder_of(file: &Path) -> std::io::Result<std::fs::File> {
 /// Checks a folder whose drive somebody else has formatted and mounted.
 fn check_folder(path: &Path) -> Result<(), Error> {
     let (mounts, name) = (machine_facts::mounts(), path.display());
-    let Folder { mount, is_on_root, .. } = Folder::look(&mounts, path, true);
+    let Folder { mount, is_on_root, .. } = machine_facts::folder_facts(&mounts, path, true);
     let Some(mount) = mount.filter(|mount| files::real_path(path).is_ok_and(|path| path == mount.point)) else {
         return refuse(format!("nothing is mounted at {name}: mount the drive, or name it with --drive"));
     };

@@ -1,6 +1,8 @@
-//! Process-wide settings: private file permissions, the limit on open files, and two protections for the keys in
-//! memory: forbidding core dumps, and locking memory against swapping.
+//! Process-wide settings: private file permissions, the limit on open files, threads, and two protections for the keys
+//! in memory: forbidding core dumps, and locking memory against swapping.
 
+use plinth_admin::error::{Error, ErrorCode};
+use plinth_node::config::{Config, RoleName};
 use std::io;
 
 /// Forbids core dumps of this process, also those that the kernel hands to a program, and that other processes of the
@@ -51,6 +53,26 @@ pub fn allow_open_files() {
             libc::setrlimit(libc::RLIMIT_NOFILE, &files);
         }
     }
+}
+
+/// Returns how many processors this process may use.
+pub fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
+/// Returns how many threads carry a node's tasks: one for each processor where the node is a gateway; else half as
+/// many, since disks, Raft log and databases have threads of their own, and each idle worker costs wake-ups.
+pub fn workers_of(config: &Config) -> usize {
+    if config.has_role(RoleName::Gateway) { processors() } else { (processors() / 2).max(1) }
+}
+
+/// Starts the async runtime.
+pub fn runtime(workers: usize) -> Result<tokio::runtime::Runtime, Error> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(workers)
+        .enable_all()
+        .build()
+        .map_err(|error| Error::new(ErrorCode::Runtime, format!("the async runtime does not start: {error}")))
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! An operator's profile: the file with a cluster's addresses and the certificate with which to connect to it.
 
-use crate::operator::Report;
-use crate::operator::report::table;
+use crate::answers;
 use clap::Subcommand;
+use plinth_admin::columns::table;
+use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_admin::report::Report;
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::config::{parse_meta_peer, parse_strictly, read_strictly};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -201,7 +201,12 @@ impl Profiles {
         for (name, file) in &self.clusters {
             let (is_current, cluster) =
                 (self.current.as_ref() == Some(name), Profile::load(file).ok().map(|it| it.cluster));
-            items.push(json!({"name": name, "current": is_current, "cluster": cluster, "file": file}));
+            items.push(answers::ProfileItem {
+                name: name.clone(),
+                current: is_current,
+                cluster: cluster.clone(),
+                file: file.clone(),
+            });
             let current = if is_current { "yes" } else { "" };
             rows.push(vec![
                 name.clone(),
@@ -210,6 +215,6 @@ impl Profiles {
                 file.display().to_string(),
             ]);
         }
-        Report::done("ProfileList", json!({ "items": items }), table(&["NAME", "CURRENT", "CLUSTER", "FILE"], &rows))
+        Report::of(answers::ProfileList { items }, table(&["NAME", "CURRENT", "CLUSTER", "FILE"], &rows))
     }
 }

@@ -1,18 +1,18 @@
 //! `plinth raft recover`: lets a cluster continue from one metadata node after the majority was lost permanently. It
 //! works on the files of that stopped node, and contacts no other node.
 
-use crate::operator::Report;
-use crate::operator::report::table;
+use crate::answers;
+use plinth_admin::columns::table;
+use plinth_admin::error::{Error, ErrorCode};
+use plinth_admin::report::Report;
+use plinth_admin::wording::time_text;
 use plinth_meta::survivor::{self, HeldGroup, OtherVoter, Survivor};
 use plinth_meta::{Env, MetaError};
-use plinth_node::admin::error::{Error, ErrorCode};
-use plinth_node::admin::wording::time_text;
 use plinth_node::certificates::identity::load_certificate;
 use plinth_node::cluster::voters::Voters;
 use plinth_node::config::{Config, RoleName};
 use plinth_node::node::meta_config;
 use plinth_protocol::{Incarnation, NodeId};
-use serde_json::{Value, json};
 use std::path::Path;
 
 /// Looks at a stopped metadata node or, where the cluster's name confirms it, has the cluster go on from it.
@@ -35,7 +35,7 @@ pub async fn run(file: &Path, config: &Config, env: Env, confirm: Option<&str>) 
         true => recovered_text(&found, file),
         false => survey_text(&found, file),
     };
-    Ok(Report::done("RaftRecovery", value(&found, is_changed), text))
+    Ok(Report::of(answer(&found, is_changed), text))
 }
 
 fn failed(error: MetaError) -> Error {
@@ -54,18 +54,29 @@ fn failed(error: MetaError) -> Error {
     }
 }
 
-fn value(found: &Survivor, is_changed: bool) -> Value {
-    let group = |held: &HeldGroup| {
-        json!({"group": held.group.0, "term": held.term, "last": held.last, "time": time_text(held.time.millis()),
-            "voters": held.voters.iter().map(|voter| name_of(found, *voter)).collect::<Vec<_>>()})
+fn answer(found: &Survivor, is_changed: bool) -> answers::RaftRecovery {
+    let group = |held: &HeldGroup| answers::HeldGroup {
+        group: held.group.0,
+        term: held.term,
+        last: held.last,
+        time: held.time.into(),
+        voters: held.voters.iter().map(|voter| name_of(found, *voter)).collect(),
     };
-    let other = |other: &OtherVoter| {
-        json!({"node": other.name, "id": other.node.0, "address": other.address,
-            "has_other_roles": other.has_other_roles})
+    let other = |other: &OtherVoter| answers::OtherVoter {
+        node: other.name.clone(),
+        id: other.node.0,
+        address: other.address.clone(),
+        has_other_roles: other.has_other_roles,
     };
-    json!({"cluster": found.cluster, "node": found.name, "changed": is_changed, "interrupted": found.is_interrupted,
-        "only_voter": found.is_alone || is_changed, "groups": found.groups.iter().map(group).collect::<Vec<_>>(),
-        "others": found.others.iter().map(other).collect::<Vec<_>>()})
+    answers::RaftRecovery {
+        cluster: found.cluster.clone(),
+        node: found.name.clone(),
+        changed: is_changed,
+        interrupted: found.is_interrupted,
+        only_voter: found.is_alone || is_changed,
+        groups: found.groups.iter().map(group).collect(),
+        others: found.others.iter().map(other).collect(),
+    }
 }
 
 fn name_of(found: &Survivor, node: NodeId) -> String {

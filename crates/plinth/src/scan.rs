@@ -8,15 +8,15 @@ mod disks;
 mod keys;
 mod versions;
 
-use crate::operator::Report;
+use crate::answers::RecoveryScan;
 use aws_lc_rs::digest;
 use clap::Subcommand;
 use disks::{Disks, Found};
+use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
+use plinth_admin::report::Report;
+use plinth_admin::wording::{bytes_text, time_text};
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, Exit, file_error};
-use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_protocol::{BucketId, HybridTime};
-use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -52,22 +52,10 @@ pub enum RecoverCommand {
     },
 }
 
-#[derive(Default, Serialize)]
-struct Counts {
-    objects: u64,
-    doubtful: u64,
-    older: u64,
-    renamed: u64,
-    unreadable: u64,
-    without_key: u64,
-    disk_problems: u64,
-    bytes: u64,
-}
-
 struct Export<'a> {
     to: &'a Path,
     disks: Disks,
-    counts: Counts,
+    counts: RecoveryScan,
     /// Files that were begun.
     files: u64,
 }
@@ -89,7 +77,7 @@ pub fn run(paths: &[PathBuf], to: &Path, mut unlocker: Option<Unlocker>) -> Resu
     }
     let (disks, keys) = Disks::scan(paths, unlocker.as_mut())?;
     let without_key = keys.values().flatten().filter(|found| found.lacks_key()).count() as u64;
-    let counts = Counts { disk_problems: disks.problems(), without_key, ..Counts::default() };
+    let counts = RecoveryScan { disk_problems: disks.problems(), without_key, ..RecoveryScan::default() };
     let mut export = Export { to, disks, counts, files: 0 };
     let written = files::write_secret_by(&manifest, |out| {
         files::make_folder(&to.join(NUMBERED))?;
@@ -207,7 +195,7 @@ fn is_plain_path(key: &str) -> bool {
     !key.contains(char::is_control) && key.split('/').all(|name| !matches!(name, "" | "." | ".."))
 }
 
-fn report(counts: &Counts, manifest: &Path, kms_failure: Option<String>) -> Report {
+fn report(counts: &RecoveryScan, manifest: &Path, kms_failure: Option<String>) -> Report {
     let lines = [
         ("objects", counts.objects, "the newest write of a key that seems complete"),
         ("doubtful", counts.doubtful, "newer or only writes that may be incomplete or mixed"),
@@ -226,5 +214,5 @@ fn report(counts: &Counts, manifest: &Path, kms_failure: Option<String>) -> Repo
         manifest.display()
     );
     let exit = if counts.doubtful + counts.unreadable + counts.disk_problems == 0 { Exit::Done } else { Exit::Partial };
-    Report { exit, ..Report::done("RecoveryScan", json!(counts), text) }
+    Report { exit, ..Report::of(counts.clone(), text) }
 }

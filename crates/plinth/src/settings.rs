@@ -1,11 +1,12 @@
 //! `plinth config`: checks a configuration, shows it with the source of each value, and compares two.
 
-use crate::operator::Report;
-use crate::operator::client::{Operator, find_node};
-use crate::operator::inspect::INSPECTION_TIME_MAX;
-use crate::operator::report::table;
+use crate::answers;
 use clap::Subcommand;
-use plinth_node::admin::error::{Error, ErrorCode, Exit};
+use plinth_admin::columns::table;
+use plinth_admin::error::{Error, ErrorCode, Exit};
+use plinth_admin::inspection::questions::INSPECTION_TIME_MAX;
+use plinth_admin::operator::{Operator, find_node};
+use plinth_admin::report::Report;
 use plinth_node::certificates::identity;
 use plinth_node::cluster::registry;
 use plinth_node::config::{self, Config};
@@ -85,7 +86,7 @@ fn flatten(value: &Value) -> BTreeMap<String, Value> {
 /// Carries out `plinth config default`.
 pub fn default() -> Report {
     let text = config::default_text();
-    Report::done("Config", json!({ "toml": text }), text)
+    Report::of(answers::Config::Defaults { toml: text.clone() }, text)
 }
 
 /// Carries out `plinth config show`.
@@ -93,7 +94,7 @@ pub fn show(file: &Path, effective: bool) -> Result<Report, Error> {
     let config = load(file)?;
     if !effective {
         let text = toml::to_string_pretty(&config).expect("the configuration's types all have a TOML form");
-        return Ok(Report::done("Config", json!(config), text));
+        return Ok(Report::of(answers::Config::Settings(Box::new(config)), text));
     }
     let mut sources = BTreeMap::new();
     for (source, layer) in config::layers(file, &environment()).map_err(unusable)? {
@@ -102,10 +103,10 @@ pub fn show(file: &Path, effective: bool) -> Result<Report, Error> {
     let (mut rows, mut items) = (Vec::new(), Vec::new());
     for (key, value) in flatten(&json!(config)) {
         let source = sources.get(&key).map_or("default", String::as_str);
-        items.push(json!({"key": key, "value": value, "source": source}));
-        rows.push(vec![key, source.into(), value.to_string()]);
+        rows.push(vec![key.clone(), source.into(), value.to_string()]);
+        items.push(answers::SettingSource { key, value, source: source.into() });
     }
-    Ok(Report::done("ConfigSources", json!({ "items": items }), table(&["KEY", "SOURCE", "VALUE"], &rows)))
+    Ok(Report::of(answers::ConfigSources { items }, table(&["KEY", "SOURCE", "VALUE"], &rows)))
 }
 
 /// Returns whether one side of a comparison is a file.
@@ -127,13 +128,19 @@ pub async fn diff(operator: Option<&Operator>, sides: [&str; 2]) -> Result<Repor
         one.keys().chain(other.keys()).filter(|key| one.get(*key) != other.get(*key)).collect();
     let cell = |value: Option<&Value>| value.map_or("-".into(), Value::to_string);
     let rows: Vec<_> = keys.iter().map(|&key| vec![key.clone(), cell(one.get(key)), cell(other.get(key))]).collect();
-    let items: Vec<_> =
-        keys.iter().map(|&key| json!({"key": key, "one": one.get(key), "other": other.get(key)})).collect();
+    let items: Vec<_> = keys
+        .iter()
+        .map(|&key| answers::SettingDifference {
+            key: key.clone(),
+            one: one.get(key).cloned().into(),
+            other: other.get(key).cloned().into(),
+        })
+        .collect();
     let (text, exit) = match rows.is_empty() {
         true => ("They are the same.".into(), Exit::Done),
         false => (table(&["KEY", sides[0], sides[1]], &rows), Exit::Problem),
     };
-    Ok(Report { exit, ..Report::done("ConfigDiff", json!({ "items": items }), text) })
+    Ok(Report { exit, ..Report::of(answers::ConfigDiff { items }, text) })
 }
 
 /// Checks a configuration: its files first, then against the cluster's registry where that can be asked.
@@ -146,21 +153,21 @@ pub async fn check(file: &Path, is_offline: bool) -> Result<Report, Error> {
     machine_facts::check_io_uring(&config).map_err(problem)?;
     let mut text = format!("{} is sound: node {}\n", file.display(), config.node.name);
     let asked = if is_offline { None } else { Some(registry::compare(&config, &secrets).await) };
+    let not_asked = |reason| answers::RegistryCheck { asked: false, notes: None, reason: Some(reason) };
     let registry = match asked {
-        None => json!({"asked": false, "reason": "--offline"}),
+        None => not_asked("--offline".into()),
         Some(Ok(found)) if !found.problems.is_empty() => {
             return Err(problem(format!("{}: {}", file.display(), found.problems.join("; "))));
         }
         Some(Ok(found)) => {
             text.push_str("the cluster's registry agrees\n");
             found.notes.iter().for_each(|note| text.push_str(&format!("  note: {note}\n")));
-            json!({"asked": true, "notes": found.notes})
+            answers::RegistryCheck { asked: true, notes: Some(found.notes), reason: None }
         }
         Some(Err(reason)) => {
             text.push_str(&format!("not compared with the cluster, which does not answer: {reason}\n"));
-            json!({"asked": false, "reason": reason})
+            not_asked(reason.to_string())
         }
     };
-    let value = json!({"file": file, "node": config.node.name, "ok": true, "registry": registry});
-    Ok(Report::done("ConfigCheck", value, text))
+    Ok(Report::of(answers::ConfigCheck { file: file.into(), node: config.node.name.clone(), ok: true, registry }, text))
 }

@@ -1,12 +1,19 @@
 //! Shell completion, including names from a running cluster, and the generation of manual pages.
 
-use crate::operator::{self, OutputFormat, Report};
+use crate::operate::{self, Session};
+use crate::output::OutputFormat;
 use crate::profile::{Choice, Profiles};
-use crate::{explain, operate};
 use clap::{Arg, Command};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
 use clap_complete::env::Shells;
-use plinth_node::admin::error::{Error, ErrorCode, Exit, file_error};
+use plinth_admin::bucket::requests::ListBuckets;
+use plinth_admin::cluster::requests::{ListDisks, ListNodes, ListPlans};
+use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
+use plinth_admin::explain;
+use plinth_admin::iam::requests::{ListAccounts, ListKeys};
+use plinth_admin::jobs::requests::ListJobs;
+use plinth_admin::operations::AnyOperation;
+use plinth_admin::report::Report;
 use std::path::Path;
 use std::time::Duration;
 
@@ -45,16 +52,16 @@ pub fn with_names(command: Command) -> Command {
 fn below(command: Command, noun: &str) -> Command {
     let makes_one = command.get_name() == "create" || noun == "join";
     let command = command.mut_args(|arg| {
-        let list = match (noun, arg.get_id().as_str()) {
+        let list: &'static dyn AnyOperation = match (noun, arg.get_id().as_str()) {
             ("explain", "code") => return with_candidates(arg, explain::codes),
             (_, "name") if makes_one => return arg,
-            ("node", "name" | "names") | ("disk", "node") => "node list",
-            ("disk", "name" | "names") => "disk list",
-            ("account", "name") | (_, "account") => "account list",
-            (_, "bucket") => "bucket list",
-            ("key", "id") => "key list",
-            ("job", "job") if arg.get_possible_values().is_empty() => "job list",
-            ("layout", "plan") => "layout history",
+            ("node", "name" | "names") | ("disk", "node") => &ListNodes,
+            ("disk", "name" | "names") => &ListDisks,
+            ("account", "name") | (_, "account") => &ListAccounts,
+            (_, "bucket") => &ListBuckets,
+            ("key", "id") => &ListKeys { account: None },
+            ("job", "job") if arg.get_possible_values().is_empty() => &ListJobs,
+            ("layout", "plan") => &ListPlans,
             _ => return arg,
         };
         with_candidates(arg, move || live(list).unwrap_or_default())
@@ -67,16 +74,15 @@ fn with_candidates(arg: Arg, names: impl Fn() -> Vec<String> + Send + Sync + 'st
 }
 
 /// Returns the names that a list command prints, for the cluster that the words typed so far mean.
-fn live(list: &str) -> Option<Vec<String>> {
+fn live(list: &dyn AnyOperation) -> Option<Vec<String>> {
     let words: Vec<String> = std::env::args_os().filter_map(|word| word.into_string().ok()).collect();
     let after = |option: &str| words.windows(2).find(|pair| pair[0] == option).map(|pair| pair[1].clone());
     let profile = after("--profile").or_else(|| std::env::var("PLINTH_PROFILE").ok()).map(Into::into);
     let choice = Choice { demo: words.iter().any(|word| word == "--demo"), cluster: after("--cluster"), profile };
-    let (file, command) = (choice.file().ok()?, operator::Command::parse(list.split(' ')).ok()?);
+    let (file, work) = (choice.file().ok()?, async |session: &Session| list.run_untyped(&session.operator).await);
     let asked = async {
-        tokio::time::timeout(ANSWER_TIME_MAX, operate::run(&file, choice.demo, OutputFormat::Name, &command, None))
-            .await
+        tokio::time::timeout(ANSWER_TIME_MAX, operate::run(&file, choice.demo, OutputFormat::Name, None, work)).await
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    runtime.block_on(asked).ok()?.ok()?.names()
+    crate::output::names(&runtime.block_on(asked).ok()?.ok()?)
 }

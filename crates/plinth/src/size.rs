@@ -1,19 +1,20 @@
 //! `plinth size`: estimates a planned cluster's capacity, its time to heal, and the memory that it needs.
 
-use crate::operator::Report;
-use crate::operator::durability::command::{FailureRate, bytes_a_second};
+use crate::answers;
 use clap::Args;
+use plinth_admin::error::{Error, ErrorCode};
+use plinth_admin::health::disk_loss::span_text;
+use plinth_admin::health::durability::{Assumptions, estimate, rebuild_time};
+use plinth_admin::health::requests::FailureRate;
+use plinth_admin::health::requests::bytes_a_second;
+use plinth_admin::report::Report;
+use plinth_admin::wording::bytes_text;
 use plinth_local::files::SPACE_PERCENT;
 use plinth_local::quantities::{self, duration};
-use plinth_node::admin::disk_loss::span_text;
-use plinth_node::admin::durability::{Assumptions, estimate, rebuild_time};
-use plinth_node::admin::error::{Error, ErrorCode};
-use plinth_node::admin::wording::bytes_text;
 use plinth_node::config::MetaSection;
 use plinth_protocol::cluster::map::WRITE_STOP_PERCENT;
 use plinth_protocol::stripe::Code;
 use plinth_state::cluster::placement::MEMBERSHIPS;
-use serde_json::json;
 use std::time::Duration;
 
 /// Largest fragment of a cluster in bytes.
@@ -107,9 +108,19 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
         found.nines(),
         1.0 / found.losses_per_year,
     );
-    let value = json!({"code": code.to_string(), "raw_bytes": raw, "usable_bytes": usable, "objects": objects,
-        "disk_rebuild_seconds": rebuild.as_secs(), "node_rebuild_seconds": node_rebuild, "nines": found.nines(),
-        "losses_per_year": found.losses_per_year, "metadata_bytes": rows, "storage_memory_bytes": storage_memory,
-        "meta_memory_bytes": meta_memory, "gateway_memory_bytes": GATEWAY_MEMORY_BYTES});
-    Ok(Report::done("Size", value, text))
+    let answer = answers::Size {
+        code: code.to_string(),
+        raw_bytes: raw,
+        usable_bytes: usable,
+        objects,
+        disk_rebuild_seconds: rebuild.as_secs(),
+        node_rebuild_seconds: node_rebuild,
+        nines: found.nines(),
+        losses_per_year: found.losses_per_year,
+        metadata_bytes: rows,
+        storage_memory_bytes: storage_memory,
+        meta_memory_bytes: meta_memory,
+        gateway_memory_bytes: GATEWAY_MEMORY_BYTES,
+    };
+    Ok(Report::of(answer, text))
 }

@@ -195,7 +195,7 @@ fn a_gateway_that_can_not_renew_breaks_the_read_off() {
 }
 
 #[test]
-fn parked_deletes_end_when_their_disk_returns_or_is_given_up() {
+fn parked_deletes_end_when_their_disk_returns_or_is_declared_lost() {
     for returns in [true, false] {
         let mut world = world(1);
         let silent = world.nodes_with(Role::Storage)[0];

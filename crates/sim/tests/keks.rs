@@ -393,7 +393,7 @@ async fn key_of_a_removed_bucket_is_destroyed_only_if_its_shards_have_nothing_un
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kek_is_rotated_after_a_year_without_an_order() {
+async fn a_kek_is_rotated_after_a_year_without_a_request() {
     let test = Test::start(40 * SPEED).await;
     let bucket = test.bucket("old", Vec::new()).await;
     test.put(bucket, "a").await;

@@ -12,6 +12,7 @@ use plinth_protocol::meta::{Reply, StripeHolder, StripesRow};
 use plinth_protocol::storage::LIST_FRAGMENTS_MAX;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{BucketId, DiskId, FragmentId, StripeId};
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +25,7 @@ pub const NAMED_MAX: usize = 1_000;
 pub const PART_FRAGMENTS_MAX: usize = 16 << 20;
 
 /// What an offline census has found.
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct OfflineReport {
     /// The stripes that objects and parts refer to.
     pub stripes: StripeCounts,
@@ -47,7 +48,7 @@ pub struct OfflineReport {
 }
 
 /// A fragment or a stripe that is not as it should be.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Finding {
     /// Its id.
     pub id: String,

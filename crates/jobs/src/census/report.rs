@@ -1,11 +1,12 @@
 //! The report of a census: its counts and findings, as text for operators and as JSON for programs.
 
 use super::compare::{Judged, Verdict};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The result of a census.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct CensusReport {
     /// When it began, in milliseconds since 1970.
@@ -41,7 +42,7 @@ pub struct CensusReport {
 }
 
 /// Stripes by their state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StripeCounts {
     /// All fragments are where they belong.
     pub whole: u64,
@@ -56,7 +57,7 @@ pub struct StripeCounts {
 }
 
 /// Fragments by their state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct FragmentCounts {
     /// Where they belong.
     pub there: u64,
@@ -71,7 +72,7 @@ pub struct FragmentCounts {
 }
 
 /// Fragments that nothing refers to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Unclaimed {
     /// How many there are.
     pub fragments: u64,
@@ -80,7 +81,7 @@ pub struct Unclaimed {
 }
 
 /// An object that can't be read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LostObject {
     /// The bucket's name, or its id where it has none any more.
     pub bucket: String,
@@ -97,7 +98,7 @@ pub struct LostObject {
 }
 
 /// A disk that was not counted.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UncountedDisk {
     /// The disk's name.
     pub name: String,

@@ -1,8 +1,8 @@
 //! HTTPS for the S3 socket: loads the certificate and its key from files, and reloads them when they change.
 
-use crate::admin::error::{Error, ErrorCode, file_error};
 use crate::config::Config;
 use crate::metrics::measure::Measures;
+use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_transport::tls_provider;
 use rustls::ServerConfig;

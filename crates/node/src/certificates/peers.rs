@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn orders_wait_for_the_map_of_a_node_that_starts() {
+    async fn requests_wait_for_the_map_of_a_node_that_starts() {
         let folder = tempfile::tempdir().unwrap();
         let check = PeerCheck::of_node(folder.path());
         let (learning, came) = (check.clone(), Instant::now());

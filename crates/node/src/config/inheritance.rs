@@ -3,10 +3,10 @@
 //!
 //! Key files of which every metadata node has a copy are passed on too. PINs and tokens never are.
 
-use crate::admin::error::{Error, ErrorCode, file_error};
 use crate::config::Config;
 use crate::config::security_profile::SecurityProfile;
 use bytes::Bytes;
+use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_keys::kms::settings::{KmsSection, is_key_name};
 use plinth_local::files;
 use plinth_protocol::Hidden;

@@ -2,7 +2,7 @@
 //!
 //! A place is a path such as `VN` or `VN/hanoi`. Operators declare the place of each target; Plinth cannot verify it.
 
-use crate::admin::error::{Error, ErrorCode};
+use plinth_admin::error::{Error, ErrorCode};
 use plinth_protocol::backup::archive::Location;
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,8 @@
 //! the drive works. Device names are not recorded, because a reboot may give them to other drives. Only
 //! `plinth disk locate` depends on the file, so a failure to read or write it is only logged.
 
-use crate::machine_facts::{self, Mount};
+use crate::machine_facts;
+use plinth_admin::inspection::facts::Mount;
 use plinth_local::files;
 use plinth_protocol::meta::{DiskDetails, DiskPlace};
 use serde::{Deserialize, Serialize};

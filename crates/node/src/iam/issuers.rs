@@ -2,9 +2,9 @@
 //!
 //! No request of a tenant makes a gateway connect anywhere else. Redirects are not followed.
 
-use crate::admin::error::{Error, ErrorCode};
 use bytes::Bytes;
 use http::Request;
+use plinth_admin::error::{Error, ErrorCode};
 use plinth_iam::oidc::{self, Algorithm, Issuers, KeySet, UNKNOWN_ISSUER, WebTokenError};
 use plinth_local::tls::connector;
 use plinth_remote::connection::{self, AnyError};

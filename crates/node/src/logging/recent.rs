@@ -1,5 +1,6 @@
 //! An in-memory buffer of this process's latest log lines, which `plinth events`, `slow list` and `request show` read.
 
+use plinth_admin::inspection::facts::answer_bytes_max;
 use plinth_protocol::cluster::inspection::{LineKind, LinesQuery};
 use std::collections::VecDeque;
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -14,8 +15,6 @@ const CHANGES: [&str; 7] = [
     "reason_began",
     "reason_ended",
 ];
-/// Bytes of lines in one answer: with its brackets and commas it fits into a reply.
-const ANSWER_BYTES_MAX: usize = 6 << 20;
 
 /// Numbers of lines begin at the time in microseconds, so that they go on rising after a restart.
 static HISTORY: LazyLock<Mutex<History>> =
@@ -39,11 +38,6 @@ fn bytes_max(kind: LineKind) -> usize {
         LineKind::Request => 8 << 20,
         LineKind::Slow | LineKind::Change | LineKind::Event => 1 << 20,
     }
-}
-
-/// Returns the bytes that the lines of an answer have at most. Its reader holds a node to that.
-pub fn answer_bytes_max(query: &LinesQuery) -> usize {
-    (query.limit as usize).saturating_mul(1 << 10).clamp(16 << 10, ANSWER_BYTES_MAX)
 }
 
 /// Returns the kind of a line with this `event`.
@@ -119,6 +113,8 @@ mod tests {
         assert_eq!(find(&[LineKind::Event, LineKind::Change], 1, "", 9), ["ready"]);
         assert_eq!(find(LineKind::ALL, 0, "", 2), [format!("{:0500}", 99_999), "ready".into()]);
         assert_eq!(find(LineKind::ALL, 0, "99998", 9).len(), 1);
-        assert!(find(LineKind::ALL, 0, "", u32::MAX).concat().len() <= ANSWER_BYTES_MAX);
+        assert!(
+            find(LineKind::ALL, 0, "", u32::MAX).concat().len() <= plinth_admin::inspection::facts::ANSWER_BYTES_MAX
+        );
     }
 }

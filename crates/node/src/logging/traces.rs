@@ -3,12 +3,12 @@
 //! A slow or unreachable collector loses spans but never delays a request: the queue is bounded, and nothing is sent
 //! twice.
 
-use crate::admin::error::{Error, ErrorCode};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri, header};
 use opentelemetry_proto::tonic::collector::trace::v1::{ExportTraceServiceRequest, ExportTraceServiceResponse};
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{self as otlp, span::SpanKind, status::StatusCode};
+use plinth_admin::error::{Error, ErrorCode};
 use plinth_local::files;
 use plinth_local::tls::target_connector;
 use plinth_remote::connection;

@@ -1,30 +1,12 @@
 //! Summarises the latest S3 requests for `plinth top`, from the log lines that are kept in memory.
 
 use crate::logging::recent;
+use plinth_admin::inspection::facts::Traffic;
 use plinth_protocol::cluster::inspection::{LineKind, LinesQuery};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-
-/// The requests of one operation on one bucket, each second.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Traffic {
-    /// The operation.
-    pub api: String,
-    /// The bucket; empty for none.
-    pub bucket: String,
-    /// Requests that have ended.
-    pub requests: f64,
-    /// Those with a status of 500 or more.
-    pub errors: f64,
-    /// Bytes of their bodies.
-    pub received_bytes: f64,
-    /// Bytes of their answers.
-    pub sent_bytes: f64,
-    /// The sum of their durations in seconds.
-    pub seconds: f64,
-}
 
 #[derive(Deserialize)]
 struct Line {

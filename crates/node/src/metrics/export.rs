@@ -1,64 +1,17 @@
 //! Converts snapshots of a node's counters into Prometheus metric families, with their names, units and labels.
 
+use plinth_admin::metrics::{Labels, family, metric};
+pub use plinth_admin::metrics::{counter, gauge};
 use plinth_client::{CALL_TIME_BOUNDS_US, CallTimes, Client, CounterSnapshot};
 use plinth_meta::{COMMIT_BUCKETS_MS, GroupStats, MetaStats, ReplicaState};
 use plinth_protocol::DiskId;
 use plinth_protocol::storage::{DiskStat, IoClass};
 use plinth_storage::StorageNode;
 use plinth_transport::{DURATION_BOUNDS_US, Snapshot};
-use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
+use prometheus::proto::{Bucket, Counter, Histogram, MetricFamily, MetricType};
 
 use std::sync::Arc;
 use std::time::SystemTime;
-
-/// Label names and values of one metric.
-type Labels = Vec<(&'static str, String)>;
-
-fn pair(name: &str, value: &str) -> LabelPair {
-    let mut pair = LabelPair::default();
-    pair.set_name(name.into());
-    pair.set_value(value.into());
-    pair
-}
-
-fn metric(labels: &Labels) -> Metric {
-    let mut metric = Metric::default();
-    metric.set_label(labels.iter().map(|(name, value)| pair(name, value)).collect());
-    metric
-}
-
-fn family(name: &str, help: &str, kind: MetricType, metrics: Vec<Metric>) -> MetricFamily {
-    let mut family = MetricFamily::default();
-    family.set_name(name.into());
-    family.set_help(help.into());
-    family.set_field_type(kind);
-    family.set_metric(metrics);
-    family
-}
-
-/// Makes a family of gauges.
-pub fn gauge(name: &str, help: &str, values: Vec<(Labels, f64)>) -> MetricFamily {
-    let metrics = values.iter().map(|(labels, value)| {
-        let mut gauge = Gauge::default();
-        gauge.set_value(*value);
-        let mut metric = metric(labels);
-        metric.set_gauge(gauge);
-        metric
-    });
-    family(name, help, MetricType::GAUGE, metrics.collect())
-}
-
-/// Makes a family of counters.
-pub fn counter(name: &str, help: &str, values: Vec<(Labels, u64)>) -> MetricFamily {
-    let metrics = values.iter().map(|(labels, value)| {
-        let mut counter = Counter::default();
-        counter.set_value(*value as f64);
-        let mut metric = metric(labels);
-        metric.set_counter(counter);
-        metric
-    });
-    family(name, help, MetricType::COUNTER, metrics.collect())
-}
 
 /// One histogram: upper bounds and counts of each bucket, their sum, and what one unit is worth.
 struct Buckets<'a> {

@@ -1,9 +1,9 @@
 //! The metrics of redundancy, repair, jobs and disks that the leader of the system group exports, and its estimate of
 //! the speed of repair.
 
-use crate::admin::verdict::Collected;
-use crate::admin::view::{self, StatusView};
 use crate::metrics::export::{counter_of, gauge};
+use plinth_admin::health::verdict::Collected;
+use plinth_admin::health::view::{self, StatusView};
 use plinth_protocol::meta::{JobKind, JobRow, JobState, RepairPace};
 use prometheus::proto::MetricFamily;
 use std::collections::VecDeque;

@@ -1,11 +1,9 @@
 //! A node's metrics and readiness, computed from snapshots of each component's counters when a scrape arrives.
 
-use crate::admin::ending_keys::EndingKeys;
-use crate::admin::verdict::{self, Answers, Collected, Stops, Verdict};
-use crate::admin::wording;
 use crate::certificates::peers;
 use crate::config::{Config, RoleName};
 use crate::disks::Memory;
+use crate::metrics::ending_keys::EndingKeys;
 use crate::metrics::export::{
     WireSide, certificate_families, client_families, disk_families, gauge, meta_families, wire_families,
 };
@@ -13,6 +11,8 @@ use crate::metrics::observe::{Observed, Readiness, ReadyReason};
 use crate::metrics::overview::{self, Lags, Overview};
 use crate::metrics::process;
 use crate::service::{NodeService, SelfReport};
+use plinth_admin::health::verdict::{self, Answers, Collected, Stops, Verdict};
+use plinth_admin::wording;
 use plinth_client::Client;
 use plinth_meta::{MetaNode, MetaStats, VoterReport};
 use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, State};
@@ -602,7 +602,7 @@ impl PartMeasures {
             found.insert(("S212".into(), "warning".into()));
         }
         if self.ending_keys().is_some_and(|keys| keys.count > 0) {
-            found.insert((crate::admin::ending_keys::CODE.into(), "warning".into()));
+            found.insert((crate::metrics::ending_keys::CODE.into(), "warning".into()));
         }
         found.extend(lock(&self.unusable_certificate).iter().map(|_| ("S215".into(), "warning".into())));
         let mut known: BTreeSet<(String, String)> =
@@ -630,7 +630,7 @@ impl PartMeasures {
             vec![(
                 vec![
                     ("version", env!("CARGO_PKG_VERSION").into()),
-                    ("commit", crate::program::COMMIT.into()),
+                    ("commit", plinth_admin::inspection::facts::COMMIT.into()),
                     ("role", self.roles.clone()),
                     ("feature_level", FEATURE_LEVEL.to_string()),
                 ],
@@ -646,7 +646,7 @@ impl PartMeasures {
         families.extend(process::families());
         families.extend([lock(&self.busy).family(), crate::metrics::export::span_family()]);
         let map = self.client().map(|client| client.map());
-        families.extend(crate::admin::scrub::families(&self.service.parts.scrubs(), map.as_deref()));
+        families.extend(plinth_admin::repair::scrub::families(&self.service.parts.scrubs(), map.as_deref()));
         families.extend(certificate_families(&lock(&self.certificates), crate::clock::wall_clock()));
         families.extend(wire_families(&lock(&self.wires)));
         if let Some(storage) = self.service.parts.storage.get() {

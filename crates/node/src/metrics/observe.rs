@@ -4,13 +4,13 @@
 //! reasons; metrics name nodes, peers and buckets; neither names a key or a secret. Metrics come from snapshots of each
 //! component's counters, taken when a scrape arrives.
 
-use crate::admin::verdict::Stops;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use plinth_admin::health::verdict::Stops;
 use plinth_transport::BoxFuture;
 use prometheus::{Encoder, Registry, TextEncoder};
 use serde_json::json;

@@ -1,11 +1,12 @@
 //! A metadata node's view of the whole cluster, for metrics: the lag of its Raft peers and, if it leads the system
 //! group, the states of all nodes, the storage pool and the buckets.
 
-use crate::admin::redundancy::{Question, Redundancy};
-use crate::admin::verdict::{self, Answers, Collected, Verdict};
-use crate::admin::{view, wording};
 use crate::metrics::export::gauge;
 use crate::metrics::healing::{self, Pace};
+use plinth_admin::health::verdict::{self, Answers, Collected, Verdict};
+use plinth_admin::health::view;
+use plinth_admin::repair::redundancy::{Question, Redundancy};
+use plinth_admin::wording;
 use plinth_client::Client;
 use plinth_meta::{GroupStats, MetaStats, ReplicaState};
 use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
@@ -95,12 +96,12 @@ impl Lags {
 pub struct Overview {
     shards: Vec<ShardStat>,
     names: BTreeMap<BucketId, String>,
-    garbage: crate::admin::gc::Garbage,
-    quotas: crate::admin::quotas::Counted,
-    backlogs: Vec<crate::admin::events::Backlog>,
-    backups: Vec<crate::admin::backups::Agent>,
+    garbage: plinth_admin::gc::garbage::Garbage,
+    quotas: plinth_admin::bucket::quota_usage::Counted,
+    backlogs: Vec<plinth_admin::events::backlog::Backlog>,
+    backups: Vec<plinth_admin::backup::agents::Agent>,
     restores: Vec<plinth_protocol::meta::RestoreRow>,
-    replication: Vec<crate::admin::replication::Backlog>,
+    replication: Vec<plinth_admin::replication::backlog::Backlog>,
     jobs: Vec<JobRow>,
     stripes: Option<Redundancy>,
     /// The pace of repair, which each overview hands to the next.
@@ -123,12 +124,12 @@ impl Overview {
         {
             overview.jobs = list.jobs;
         }
-        overview.quotas = crate::admin::quotas::ask(client, deadline).await.unwrap_or_default();
-        overview.backlogs = crate::admin::events::ask(client, deadline).await.unwrap_or_default();
-        overview.backups = crate::admin::backups::ask(client, deadline).await;
-        overview.restores = crate::admin::restores::unfinished(client, deadline).await.unwrap_or_default();
-        overview.replication = crate::admin::replication::ask(client, deadline).await.unwrap_or_default();
-        overview.garbage = crate::admin::gc::Garbage::ask(client).await;
+        overview.quotas = plinth_admin::bucket::quota_usage::ask(client, deadline).await.unwrap_or_default();
+        overview.backlogs = plinth_admin::events::backlog::ask(client, deadline).await.unwrap_or_default();
+        overview.backups = plinth_admin::backup::agents::ask(client, deadline).await;
+        overview.restores = plinth_admin::backup::restores::unfinished(client, deadline).await.unwrap_or_default();
+        overview.replication = plinth_admin::replication::backlog::ask(client, deadline).await.unwrap_or_default();
+        overview.garbage = plinth_admin::gc::garbage::Garbage::ask(client).await;
         overview
     }
 
@@ -227,12 +228,12 @@ impl Overview {
             ),
             gauge("plinth_bucket_objects", "Live objects.", objects),
             gauge("plinth_bucket_bytes", "Bytes of live objects.", bytes),
-            crate::admin::quotas::family(&self.quotas, &self.names),
+            plinth_admin::bucket::quota_usage::family(&self.quotas, &self.names),
         ]
         .into_iter()
-        .chain(crate::admin::events::families(&self.backlogs))
-        .chain(crate::admin::backups::families(&self.backups))
-        .chain(crate::admin::replication::families(&self.replication))
+        .chain(plinth_admin::events::backlog::families(&self.backlogs))
+        .chain(plinth_admin::backup::agents::families(&self.backups))
+        .chain(plinth_admin::replication::backlog::families(&self.replication))
         .chain(self.garbage.families(&self.shards, &self.jobs))
         .collect()
     }

@@ -3,7 +3,7 @@
 //! Reports go into the cluster map, which every node needs and keeps in memory. So a compromised node must not be able
 //! to fill the map, pass a disk off as another node's, or undo operators' decisions.
 
-use crate::admin::verdict::advice;
+use plinth_admin::health::verdict::advice;
 use plinth_meta::MetaNode;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
 use plinth_protocol::meta::{ClusterCommand, Command, GroupQuery, MetaRequest, Query, Reply, SetDiskState};
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_does_not_take_back_a_disk_that_was_given_up() {
+    fn a_node_does_not_take_back_a_disk_that_was_declared_lost() {
         let may = |known, state| {
             let set = SetDiskState { disk: DiskId(0), state, used_bytes: None, quarantined: None };
             check_state(&fake::map(vec![disk(0, known)]), ASKER, &set).is_ok()

@@ -3,8 +3,8 @@
 use super::Parts;
 use crate::disks::Memory;
 use crate::logging::recent;
-use crate::machine_facts::Machine;
-use crate::program::{Programs, Version};
+use plinth_admin::inspection::facts::Machine;
+use plinth_admin::inspection::facts::{Programs, Version};
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::AdminReply;
@@ -53,7 +53,7 @@ impl Parts {
                 let disks = self.storage.get().into_iter().flat_map(|storage| storage.metrics());
                 let disks: Vec<_> = disks.map(|disk| disk.path).collect();
                 let clock_offset_ms = self.peers.get().and_then(|peers| peers.client()?.clock_offset_ms());
-                document(move || Machine { clock_offset_ms, ..Machine::look(&config, &disks) }).await?
+                document(move || Machine { clock_offset_ms, ..crate::machine_facts::look(&config, &disks) }).await?
             }
             Inspection::Program => {
                 let programs = match self.launch.get() {

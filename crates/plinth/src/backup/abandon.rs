@@ -1,13 +1,14 @@
 //! `plinth backup abandon`: ends the record of a restore that nobody will resume.
 
+use super::answers;
 use crate::operate::Session;
-use crate::operator::client::{Operator, deadline};
-use crate::operator::{OutputFormat, Report};
+use crate::output::OutputFormat;
 use clap::Args;
-use plinth_node::admin::error::{Error, ErrorCode};
-use plinth_node::admin::restores::{id_text, unfinished};
+use plinth_admin::backup::restores::{id_text, unfinished};
+use plinth_admin::error::{Error, ErrorCode};
+use plinth_admin::operator::{Operator, deadline};
+use plinth_admin::report::Report;
 use plinth_protocol::meta::ImportCommand;
-use serde_json::json;
 use std::path::Path;
 
 /// What `plinth backup abandon` is told.
@@ -35,5 +36,5 @@ async fn abandon(operator: &Operator, id: &str) -> Result<Report, Error> {
         "The restore of {} is given up, and can't be resumed. What it has written stays, also its open uploads.\n",
         restore.subject.escape_debug()
     );
-    Ok(Report::done("RestoreAbandoned", json!({"id": id, "subject": restore.subject}), text))
+    Ok(Report::of(answers::RestoreAbandoned { id: id.into(), subject: restore.subject }, text))
 }

@@ -4,16 +4,16 @@
 use super::settings::{RepositorySection, Settings, invalid, secret_error};
 use crate::profile::Profile;
 use clap::Args;
+use plinth_admin::error::{Error, ErrorCode};
 use plinth_backup::repository::{Damage, Folder, Options, Problem, Repository, RepositoryError};
 use plinth_iam::kms::SecretKey;
 use plinth_local::files;
 use plinth_local::typed_text::hexadecimal;
-use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_node::clock;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What every command of the backup domain is told.
+/// The options of every command of a backup agent.
 #[derive(Debug, Clone, Args)]
 pub struct AgentArgs {
     /// The backup domain's settings [default: backup.toml beside the default profile].
@@ -45,7 +45,7 @@ impl AgentArgs {
     }
 }
 
-/// A backup domain.
+/// A backup agent.
 pub struct Agent {
     /// Its settings.
     pub settings: Settings,

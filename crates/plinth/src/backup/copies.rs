@@ -3,17 +3,17 @@
 //! That list is not stored. Each repository is asked, so the list cannot claim a copy that is gone.
 
 use super::agent::{Agent, repository_error};
-use super::inspection::{chosen, merged, summary_value};
+use super::answers;
+use super::inspection::chosen;
 use super::settings::{RepositorySection, invalid};
-use crate::operator::Report;
-use crate::operator::report::table;
 use clap::Args;
+use plinth_admin::columns::table;
+use plinth_admin::error::{Error, Exit};
+use plinth_admin::report::Report;
+use plinth_admin::wording::{bytes_text, time_text};
 use plinth_backup::repository::{BackupId, Summary};
 use plinth_local::quantities::duration;
-use plinth_node::admin::error::{Error, Exit};
-use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_node::clock;
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -54,11 +54,15 @@ pub(super) async fn copy(agent: &Agent, args: &CopyArgs) -> Result<Report, Error
     for backup in backups.iter().rev() {
         let copied = from.copy(backup.id, &to).await.map_err(repository_error)?;
         let (root, bytes) = (plinth_sigv4::hex(&copied.manifest.root), copied.written.stored_bytes);
-        items.push(json!({"id": copied.manifest.id.to_string(), "root": root, "moved_bytes": bytes}));
+        items.push(answers::CopiedBackup {
+            id: copied.manifest.id.to_string(),
+            root: root.clone(),
+            moved_bytes: bytes,
+        });
         rows.push(vec![copied.manifest.id.to_string(), bytes_text(bytes), root]);
     }
-    let value = json!({"from": agent.section.name, "to": args.to, "items": items});
-    Ok(Report::done("BackupCopy", value, table(&["BACKUP", "MOVED", "ROOT"], &rows)))
+    let answer = answers::BackupCopy { from: agent.section.name.clone(), to: args.to.clone(), items };
+    Ok(Report::of(answer, table(&["BACKUP", "MOVED", "ROOT"], &rows)))
 }
 
 /// Returns what these repositories lack to make 3-2-1. The cluster is the first copy; its medium is not counted.
@@ -96,8 +100,16 @@ pub(super) async fn catalogue(agent: &Agent, args: &CopiesArgs) -> Result<Report
         ];
         rows.push(cells.map(|cell| cell.unwrap_or_else(|| "-".into())).into());
         errors.extend(error.iter().map(|error| format!("not counted: {error}\n")));
-        repositories.push(json!({"name": name, "location": section.location(), "medium": medium, "place": place,
-            "offsite": offsite, "lock_days": lock_days, "backups": count, "error": error}));
+        repositories.push(answers::RepositoryItem {
+            name: name.clone(),
+            location: section.location(),
+            medium: medium.to_string(),
+            place: place.clone(),
+            offsite: offsite.to_owned(),
+            lock_days: lock_days.map(Into::into),
+            backups: count,
+            error: error.clone(),
+        });
     }
     let mut found: Vec<_> = found.into_values().collect();
     found.sort_by_key(|(backup, _)| backup.created_ms);
@@ -106,7 +118,11 @@ pub(super) async fn catalogue(agent: &Agent, args: &CopiesArgs) -> Result<Report
         let (names, lacks) = (holders.iter().map(|section| section.name.as_str()).collect::<Vec<_>>(), lacks(holders));
         let verdict = if lacks.is_empty() { "met".into() } else { format!("lacks {}", lacks.join(", ")) };
         lines.push(vec![backup.id.to_string(), time_text(backup.created_ms), names.join(" "), verdict]);
-        items.push(merged(summary_value(backup), json!({"repositories": names, "lacks": lacks})));
+        items.push(answers::CountedBackup {
+            backup: backup.into(),
+            repositories: names.iter().map(ToString::to_string).collect(),
+            lacks: lacks.iter().map(ToString::to_string).collect(),
+        });
     }
     let safe = found.iter().rev().find(|(_, holders)| lacks(holders).is_empty()).map(|(backup, _)| backup);
     let age = |backup: &Summary| Duration::from_millis(clock::wall_clock_ms().saturating_sub(backup.created_ms));
@@ -121,9 +137,9 @@ pub(super) async fn catalogue(agent: &Agent, args: &CopiesArgs) -> Result<Report
         table(&["REPOSITORY", "MEDIUM", "PLACE", "OFFSITE", "LOCK", "BACKUPS"], &rows),
         table(&["BACKUP", "CREATED", "COPIES IN", "3-2-1"], &lines)
     );
-    let value = json!({"met": is_met, "met_by": safe.map(|backup| backup.id.to_string()), "repositories": repositories,
-        "items": items});
-    Ok(Report { kind: "BackupCatalogue", value, text, exit: if is_met { Exit::Done } else { Exit::Problem } })
+    let answer =
+        answers::BackupCatalogue { met: is_met, met_by: safe.map(|backup| backup.id.to_string()), repositories, items };
+    Ok(Report { exit: if is_met { Exit::Done } else { Exit::Problem }, ..Report::of(answer, text) })
 }
 
 #[cfg(test)]

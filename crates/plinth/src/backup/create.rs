@@ -1,19 +1,20 @@
 //! `plinth backup create` and `schedule`: make one backup of the source cluster, or make backups periodically.
 
 use super::agent::{Agent, repository_error};
+use super::answers;
 use super::settings::invalid;
-use crate::operator::durability::command::bytes_a_second;
-use crate::operator::{OutputFormat, Report};
+use crate::output::OutputFormat;
 use clap::Args;
+use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
+use plinth_admin::health::requests::bytes_a_second;
+use plinth_admin::report::Report;
+use plinth_admin::wording::{bytes_text, time_text};
 use plinth_backup::pull::{Progress, PullError, PullOptions, Pulled, pull_with_progress};
 use plinth_backup::repository::Repository;
 use plinth_client::Client;
 use plinth_local::quantities::duration;
-use plinth_node::admin::error::{Error, ErrorCode, Exit, file_error};
-use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::Role;
-use serde_json::json;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -178,21 +179,37 @@ fn report(pulled: &Pulled, took: Duration) -> Report {
     if lost > 0 {
         text.push_str(&format!("It LACKS {lost} stripes that the cluster has lost: plinth repair queue --below 0\n"));
     }
-    let value = json!({"id": manifest.id.to_string(), "root": plinth_sigv4::hex(&manifest.root), "full": why_full.is_some(),
-        "why_full": why_full, "earliest_ms": earliest, "latest_ms": latest, "rows": done.rows, "row_bytes": done.row_bytes,
-        "stripes": done.stripes, "stripe_bytes": done.stripe_bytes, "kept_bytes": done.kept_bytes, "lost_stripes": lost,
-        "kept_row_bytes": done.kept_row_bytes, "read_bytes": done.read_bytes, "written_bytes": done.written_bytes,
-        "bytes": manifest.bytes, "unchecked_stripes": done.unchecked_stripes, "altered_stripes": done.altered_stripes,
-        "altered_on": done.altered_on.map(|disk| disk.to_string()), "seconds": seconds});
-    Report { exit: if lost > 0 { Exit::Partial } else { Exit::Done }, ..Report::done("BackupCreated", value, text) }
+    let answer = answers::BackupCreated {
+        id: manifest.id.to_string(),
+        root: plinth_sigv4::hex(&manifest.root),
+        full: why_full.is_some(),
+        why_full: why_full.as_ref().map(ToString::to_string),
+        earliest_ms: earliest,
+        latest_ms: latest,
+        rows: done.rows,
+        row_bytes: done.row_bytes,
+        stripes: done.stripes,
+        stripe_bytes: done.stripe_bytes,
+        kept_bytes: done.kept_bytes,
+        lost_stripes: lost,
+        kept_row_bytes: done.kept_row_bytes,
+        read_bytes: done.read_bytes,
+        written_bytes: done.written_bytes,
+        bytes: manifest.bytes,
+        unchecked_stripes: done.unchecked_stripes,
+        altered_stripes: done.altered_stripes,
+        altered_on: done.altered_on.map(|disk| disk.to_string()),
+        seconds,
+    };
+    Report { exit: if lost > 0 { Exit::Partial } else { Exit::Done }, ..Report::of(answer, text) }
 }
 
 /// Prints what one turn of a schedule has come to.
 fn print(outcome: &Result<Report, Error>, output: OutputFormat) {
     // A reader that has gone is no reason to stop backing up.
     match outcome {
-        Ok(report) => drop(report.print_one_of_many(output)),
-        Err(error) => crate::operator::report::print_error(error, output),
+        Ok(report) => drop(crate::output::print_one_of_many(report, output)),
+        Err(error) => crate::output::print_error(error, output),
     }
 }
 

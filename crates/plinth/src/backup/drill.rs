@@ -2,27 +2,27 @@
 //! outcome to the source cluster.
 
 use super::agent::Agent;
+use super::answers;
 use super::restore::{exact_text, watched};
 use super::settings::invalid;
 use super::work::WorkFolder;
 use crate::demo::nodes::{self, Demo};
 use crate::init::{self, Plan, PlannedNode};
-use crate::operator::Report;
 use clap::Args;
+use plinth_admin::error::{Error, ErrorCode, Exit};
+use plinth_admin::report::Report;
+use plinth_admin::wording::bytes_text;
 use plinth_backup::drill::{Drilled, drill};
 use plinth_backup::repository::BackupId;
 use plinth_backup::restore::Progress;
 use plinth_client::Client;
 use plinth_keys::kms::settings::KmsSection;
-use plinth_node::admin::error::{Error, ErrorCode, Exit};
-use plinth_node::admin::wording::bytes_text;
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::{MetaSection, RoleName, ScrubSection};
 use plinth_protocol::backup::archive::{ArchiveCommand, Grant};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{GROUP_SYSTEM, NodeId, Role};
-use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,8 +105,9 @@ pub async fn run(agent: &Agent, args: &DrillArgs) -> Result<Report, Error> {
         Ok(drilled) => (passed(&drilled, began_ms), None),
         Err(error) if error.code == ErrorCode::Interrupted => return Err(error),
         Err(error) => {
-            let value = json!({"passed": false, "code": error.code.text(), "failure": error.text});
-            let report = Report::done("Drill", value, format!("Drill FAILED: {error}\n"));
+            let failed =
+                answers::DrillOutcome::Failed { passed: false, code: error.code.text(), failure: error.text.clone() };
+            let report = Report::done(failed, format!("Drill FAILED: {error}\n"));
             // The whole text may name an object, and would be in the source's logs.
             let told = format!("{} in the repository {}", error.code.text(), agent.section.name);
             (Report { exit: Exit::Problem, ..report }, Some(told))
@@ -114,15 +115,15 @@ pub async fn run(agent: &Agent, args: &DrillArgs) -> Result<Report, Error> {
     };
     let tell = async { Ok::<_, Error>(source(agent).await?.report_drill(failure.as_deref()).await?) };
     let told = tell.await;
-    report.value["reported"] = json!(told.is_ok());
+    let reported = told.is_ok();
     report.text.extend(told.err().map(|error| format!("note: the source was not told: {error}\n")));
-    Ok(report)
+    Ok(report.map(|outcome| answers::Drill { outcome, reported }).untyped())
 }
 
 /// Returns whether so much time has gone by since the source has heard of a drill that passed, and there is a backup.
 async fn is_due(agent: &Agent, every: Duration) -> Result<bool, Error> {
     let client = source(agent).await?;
-    let grants = client.grants(GROUP_SYSTEM, crate::operator::client::deadline()).await?;
+    let grants = client.grants(GROUP_SYSTEM, plinth_admin::operator::deadline()).await?;
     let own =
         grants.rows.iter().find(|row| row.grant.domain == client.config().node && row.backups.succeeded.is_some());
     let last_ms = own.map(|row| row.drills.succeeded.unwrap_or(row.granted).millis());
@@ -149,7 +150,7 @@ pub async fn keep_drilling(agent: &Agent, every: Duration, pause: Duration, prin
     }
 }
 
-fn passed(drilled: &Drilled, began_ms: u64) -> Report {
+fn passed(drilled: &Drilled, began_ms: u64) -> Report<answers::DrillOutcome> {
     let Drilled { backup, whole, objects, bytes, unopened, .. } = drilled;
     let (at, rpo_s) = (exact_text(drilled.at), began_ms.saturating_sub(drilled.at.millis()) as f64 / 1000.0);
     let (rto_s, all_s) =
@@ -165,9 +166,20 @@ fn passed(drilled: &Drilled, began_ms: u64) -> Report {
         bytes_text(whole.bytes),
         bytes_text(*bytes)
     );
-    let value = json!({"passed": true, "backup": backup.to_string(), "at": at, "accounts": whole.accounts,
-        "buckets": whole.buckets, "versions": whole.versions, "bytes": whole.bytes, "sample_objects": objects,
-        "sample_bytes": bytes, "unopened": unopened, "rpo_seconds": rpo_s, "rto_seconds": rto_s,
-        "estimated_rto_seconds": all_s});
-    Report::done("Drill", value, text)
+    let outcome = answers::DrillOutcome::Passed {
+        passed: true,
+        backup: backup.to_string(),
+        at,
+        accounts: whole.accounts,
+        buckets: whole.buckets,
+        versions: whole.versions,
+        bytes: whole.bytes,
+        sample_objects: *objects,
+        sample_bytes: *bytes,
+        unopened: *unopened,
+        rpo_seconds: rpo_s,
+        rto_seconds: rto_s,
+        estimated_rto_seconds: all_s,
+    };
+    Report::done(outcome, text)
 }

@@ -1,15 +1,15 @@
 //! `plinth backup init`: sets up a backup agent's key, its settings file and a repository.
 
 use super::agent::{Agent, AgentArgs, read_key};
+use super::answers;
 use super::settings::{RepositorySection, S3Section, Settings, invalid};
-use crate::operator::Report;
 use clap::Args;
+use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_admin::report::Report;
 use plinth_backup::repository::{PublicKey, Repository, RepositoryError, recipient_of};
 use plinth_iam::kms::SecretKey;
 use plinth_local::files;
 use plinth_local::quantities::Unit;
-use plinth_node::admin::error::{Error, ErrorCode, file_error};
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
@@ -174,7 +174,14 @@ pub(super) async fn run(named: &AgentArgs, args: &InitArgs, environment: &[(Stri
         file.display(),
         key_file.display(),
     );
-    let value = json!({"repository": section.name, "location": location, "created": is_new, "settings": file,
-        "key_file": key_file, "public_key": public_key, "recipient": recipient});
-    Ok(Report::done("BackupInit", value, text))
+    let answer = answers::BackupInit {
+        repository: section.name.clone(),
+        location,
+        created: is_new,
+        settings: file.to_owned(),
+        key_file,
+        public_key,
+        recipient,
+    };
+    Ok(Report::of(answer, text))
 }

@@ -1,15 +1,16 @@
 //! `plinth backup list`, `show` and `verify`: inspect and verify the backups in a repository.
 
 use super::agent::{Agent, AgentArgs, repository_error};
-use crate::operator::Report;
-use crate::operator::report::table;
+use super::answers;
 use clap::Args;
+use plinth_admin::answer::Time;
+use plinth_admin::columns::table;
+use plinth_admin::error::{Error, ErrorCode, Exit};
+use plinth_admin::report::Report;
+use plinth_admin::wording::{bytes_text, time_text};
 use plinth_backup::repository::{BackupId, Folder, PublicKey, State, Summary, Verified, verify_signatures};
 use plinth_backup::seals::verify_seals;
-use plinth_node::admin::error::{Error, ErrorCode, Exit};
-use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_sigv4::hex;
-use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -30,13 +31,6 @@ pub struct VerifyArgs {
 fn public_key(text: &str) -> Result<PublicKey, String> {
     let key = plinth_local::typed_text::hexadecimal::<32>(text)?;
     Ok(PublicKey::parse(&hex(&*key)).expect("32 bytes have 64 digits"))
-}
-
-/// Returns a backup as scripts read it.
-pub(super) fn summary_value(backup: &Summary) -> Value {
-    json!({"id": backup.id.to_string(), "root": hex(&backup.root), "created": time_text(backup.created_ms),
-        "earliest": time_text(backup.earliest.millis()), "latest": time_text(backup.latest.millis()),
-        "blobs": backup.blobs, "bytes": backup.bytes, "locked_until": backup.lock_ms.map(time_text)})
 }
 
 /// Returns the backup that is named, or the newest one.
@@ -68,14 +62,21 @@ pub(super) async fn list(agent: &Agent) -> Result<Report, Error> {
             state.quarantined.len()
         ));
     }
-    let successor = state.successor.as_ref().map(|successor| {
-        json!({"cluster": successor.cluster.to_string(), "name": successor.name, "backup": successor.backup.to_string(),
-            "at": time_text(successor.time_ms)})
+    let successor = state.successor.as_ref().map(|successor| answers::Successor {
+        cluster: successor.cluster.to_string(),
+        name: successor.name.clone(),
+        backup: successor.backup.to_string(),
+        at: Time(successor.time_ms),
     });
-    let value = json!({"repository": agent.section.name, "cluster": state.cluster.map(|cluster| cluster.to_string()),
-        "public_key": repository.public_key().to_string(), "successor": successor,
-        "quarantined_packs": state.quarantined.len(), "items": state.backups.iter().map(summary_value).collect::<Vec<_>>()});
-    Ok(Report::done("BackupList", value, text))
+    let answer = answers::BackupList {
+        repository: agent.section.name.clone(),
+        cluster: state.cluster.map(|cluster| cluster.to_string()),
+        public_key: repository.public_key().to_string(),
+        successor,
+        quarantined_packs: state.quarantined.len(),
+        items: state.backups.iter().map(Into::into).collect(),
+    };
+    Ok(Report::of(answer, text))
 }
 
 pub(super) async fn show(agent: &Agent, id: Option<BackupId>) -> Result<Report, Error> {
@@ -100,19 +101,20 @@ pub(super) async fn show(agent: &Agent, id: Option<BackupId>) -> Result<Report, 
         ("signed by", signer.clone()),
     ];
     let text: String = lines.iter().map(|(name, value)| format!("{name:<11}{value}\n")).collect();
-    let more = json!({"repository": agent.section.name, "cluster": contents.cluster.to_string(),
-        "cluster_name": contents.cluster_name, "parent": parent, "packs": manifest.packs(), "groups": contents.groups.len(),
-        "keks": contents.keks.len(), "forgotten_keks": forgotten, "public_key": signer,
-        "unreadable_stripes": contents.unreadable.iter().map(ToString::to_string).collect::<Vec<_>>()});
-    Ok(Report::done("Backup", merged(summary_value(summary), more), text))
-}
-
-/// Returns the fields of two objects.
-pub(super) fn merged(mut value: Value, more: Value) -> Value {
-    if let (Some(fields), Value::Object(more)) = (value.as_object_mut(), more) {
-        fields.extend(more);
-    }
-    value
+    let answer = answers::Backup {
+        backup: summary.into(),
+        repository: agent.section.name.clone(),
+        cluster: contents.cluster.to_string(),
+        cluster_name: contents.cluster_name.clone(),
+        parent,
+        packs: manifest.packs(),
+        groups: contents.groups.len(),
+        keks: contents.keks.len(),
+        forgotten_keks: forgotten,
+        public_key: signer,
+        unreadable_stripes: contents.unreadable.iter().map(ToString::to_string).collect(),
+    };
+    Ok(Report::of(answer, text))
 }
 
 pub(super) async fn verify(
@@ -130,7 +132,8 @@ pub(super) async fn verify(
             &verified,
             "signatures",
             "Only links and manifests were checked; packs need the backup key.",
-        ));
+        )
+        .untyped());
     }
     let repository = Agent::load(named, environment)?.repository().await?;
     // A repository without a backup does not pass.
@@ -148,12 +151,12 @@ pub(super) async fn verify(
         Ok(packs) => format!("Packs in quarantine: {packs}. {remedy}"),
         Err(error) => format!("The damaged packs are not in quarantine, so later backups may use them: {error}"),
     };
-    let report = verdict(&verified, "everything", &end);
-    let counts = json!({"opened_stripes": opened.stripes, "unopened_stripes": opened.unopened});
-    Ok(Report { value: merged(report.value, counts), ..report })
+    let mut report = verdict(&verified, "everything", &end);
+    (report.answer.opened_stripes, report.answer.unopened_stripes) = (Some(opened.stripes), Some(opened.unopened));
+    Ok(report.untyped())
 }
 
-fn verdict(verified: &Verified, checked: &str, end: &str) -> Report {
+fn verdict(verified: &Verified, checked: &'static str, end: &str) -> Report<answers::BackupVerification> {
     let row = |(backup, is_sound): &(Summary, bool)| {
         let state = if *is_sound { "SOUND" } else { "DAMAGED" };
         vec![backup.id.to_string(), time_text(backup.created_ms), state.into(), hex(&backup.root)]
@@ -162,12 +165,23 @@ fn verdict(verified: &Verified, checked: &str, end: &str) -> Report {
         table(&["BACKUP", "CREATED", "STATE", "ROOT"], &verified.backups.iter().map(row).collect::<Vec<_>>());
     text.extend(verified.problems.iter().map(|problem| format!("refused: {problem}\n")));
     text.push_str(end);
-    let items =
-        verified.backups.iter().map(|(backup, is_sound)| merged(summary_value(backup), json!({"sound": is_sound})));
-    let problems =
-        verified.problems.iter().map(|problem| json!({"file": problem.file, "reason": problem.damage.to_string()}));
-    let value = json!({"checked": checked, "ok": verified.problems.is_empty(), "read_bytes": verified.bytes,
-        "items": items.collect::<Vec<_>>(), "problems": problems.collect::<Vec<_>>()});
+    let items = verified
+        .backups
+        .iter()
+        .map(|(backup, is_sound)| answers::VerifiedBackup { backup: backup.into(), sound: *is_sound });
+    let problems = verified
+        .problems
+        .iter()
+        .map(|problem| answers::DamagedFile { file: problem.file.clone(), reason: problem.damage.to_string() });
+    let answer = answers::BackupVerification {
+        checked,
+        ok: verified.problems.is_empty(),
+        read_bytes: verified.bytes,
+        items: items.collect(),
+        problems: problems.collect(),
+        opened_stripes: None,
+        unopened_stripes: None,
+    };
     let exit = if verified.problems.is_empty() { Exit::Done } else { Exit::Problem };
-    Report { kind: "BackupVerification", value, text, exit }
+    Report { exit, ..Report::done(answer, text) }
 }

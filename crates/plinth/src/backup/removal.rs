@@ -1,17 +1,17 @@
 //! `plinth backup prune` and `forget`: the two commands that destroy something in a repository.
 
 use super::agent::{Agent, repository_error};
-use super::inspection::{merged, summary_value};
-use crate::operator::Report;
-use crate::operator::report::table;
+use super::answers;
 use clap::{ArgGroup, Args, Subcommand};
+use plinth_admin::answer::Time;
+use plinth_admin::columns::table;
+use plinth_admin::error::{Error, ErrorCode, Exit};
+use plinth_admin::report::Report;
+use plinth_admin::wording::{bytes_text, time_text};
 use plinth_backup::repository::{Forgotten, Keep, KekOwner, Repository};
 use plinth_local::quantities::duration;
-use plinth_node::admin::error::{Error, ErrorCode, Exit};
-use plinth_node::admin::wording::{bytes_text, time_text};
 use plinth_protocol::BucketId;
 use plinth_protocol::keys::encryption::KekScope;
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
     for (backup, reason) in &pruned.backups {
         let fate = reason.map_or("DROPPED".into(), |reason| format!("kept: {reason}"));
         rows.push(vec![backup.id.to_string(), time_text(backup.created_ms), fate]);
-        items.push(merged(summary_value(backup), json!({"kept": reason})));
+        items.push(answers::PrunedBackup { backup: backup.into(), kept: reason.as_ref().map(ToString::to_string) });
     }
     let (freed, locked) = (bytes_text(pruned.freed_bytes), bytes_text(pruned.locked_bytes));
     let end = match (args.dry_run, pruned.locked_bytes) {
@@ -98,9 +98,15 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
         (false, 0) => format!("Removed {freed}."),
         (false, _) => format!("Removed {freed}. Object lock keeps {locked} for a later prune."),
     };
-    let value = json!({"repository": agent.section.name, "dry_run": args.dry_run, "items": items,
-        "repacked_packs": pruned.repacked, "freed_bytes": pruned.freed_bytes, "locked_bytes": pruned.locked_bytes});
-    Ok(Report::done("BackupPrune", value, format!("{}{end}", table(&["BACKUP", "CREATED", "FATE"], &rows))))
+    let answer = answers::BackupPrune {
+        repository: agent.section.name.clone(),
+        dry_run: args.dry_run,
+        items,
+        repacked_packs: pruned.repacked,
+        freed_bytes: pruned.freed_bytes,
+        locked_bytes: pruned.locked_bytes,
+    };
+    Ok(Report::of(answer, format!("{}{end}", table(&["BACKUP", "CREATED", "FATE"], &rows))))
 }
 
 /// Returns the buckets that a command means.
@@ -154,16 +160,19 @@ pub(super) async fn forget(agent: &Agent, command: &ForgetCommand) -> Result<Rep
     }
     let row = |(id, owner): (&BucketId, &KekOwner)| vec![owner.bucket.clone(), owner.account.clone(), id.to_string()];
     let mut text = table(&["BUCKET", "ACCOUNT", "ID"], &buckets.iter().map(row).collect::<Vec<_>>());
-    let named = buckets
-        .iter()
-        .map(|(id, owner)| json!({"id": id.to_string(), "bucket": owner.bucket, "account": owner.account}));
-    let mut value = json!({"buckets": named.collect::<Vec<_>>(), "dry_run": args.confirm.is_none()});
+    let named = buckets.iter().map(|(id, owner)| answers::ForgottenBucket {
+        id: id.to_string(),
+        bucket: owner.bucket.clone(),
+        account: owner.account.clone(),
+    });
+    let answer =
+        answers::BackupForget { buckets: named.collect(), dry_run: args.confirm.is_none(), repositories: None };
     if args.confirm.is_none() {
         text.push_str(
             "\nNo backup, also no later one, would restore the objects of these buckets. Nothing was changed.\n",
         );
         text.push_str(&format!("To destroy their keys, add: --confirm {}", args.name));
-        return Ok(Report::done("BackupForget", value, text));
+        return Ok(Report::of(answer, text));
     }
     let scopes: Vec<KekScope> = buckets.into_keys().map(KekScope::Bucket).collect();
     let (mut items, mut exit) = (Vec::new(), Exit::Done);
@@ -174,12 +183,15 @@ pub(super) async fn forget(agent: &Agent, command: &ForgetCommand) -> Result<Rep
             exit = Exit::Partial;
         }
         text.push_str(&format!("\n{}: {}", section.name, outcome_text(&outcome)));
-        items.push(json!({"name": section.name, "destroyed": done.map(|done| done.destroyed),
-            "locked": done.map(|done| done.locked), "locked_until": done.and_then(|done| done.lock_ms).map(time_text),
-            "error": outcome.as_ref().err().map(ToString::to_string)}));
+        items.push(answers::ForgottenKeys {
+            name: section.name.clone(),
+            destroyed: done.map(|done| done.destroyed),
+            locked: done.map(|done| done.locked),
+            locked_until: done.and_then(|done| done.lock_ms).map(Time),
+            error: outcome.as_ref().err().map(ToString::to_string),
+        });
     }
-    value["repositories"] = items.into();
-    Ok(Report { kind: "BackupForget", value, text, exit })
+    Ok(Report { exit, ..Report::of(answers::BackupForget { repositories: Some(items), ..answer }, text) })
 }
 
 #[cfg(test)]

@@ -2,21 +2,21 @@
 //! progress.
 
 use super::agent::{Agent, repository_error};
+use super::answers;
 use super::work::WorkFolder;
-use crate::operator::Report;
-use crate::operator::durability::command::bytes_a_second;
 use clap::{Args, Subcommand};
+use plinth_admin::error::{Error, ErrorCode, Exit};
+use plinth_admin::health::requests::bytes_a_second;
+use plinth_admin::report::Report;
+use plinth_admin::wording::{bytes_text, count_text, time_text};
 use plinth_backup::replay::Keys;
 use plinth_backup::repository::BackupId;
 use plinth_backup::restore::{Forecast, Progress, Restore, RestoreError, RestoreRequest, Scope, When};
 use plinth_local::quantities::moment;
-use plinth_node::admin::error::{Error, ErrorCode, Exit};
-use plinth_node::admin::wording::{bytes_text, count_text, time_text};
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::config::residency::LocationSection;
 use plinth_node::config::residency::check_egress;
 use plinth_protocol::{ClusterId, HybridTime, Role};
-use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -231,12 +231,11 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     let rpo_s = began_ms.saturating_sub(restore.at.millis()) as f64 / 1000.0;
     let mut report = report(&restore, &target.map().name, args.only_lost, (!args.dry_run).then_some(&*progress));
     let rto_s = began.elapsed().as_millis() as f64 / 1000.0;
-    (report.value["rpo_seconds"], report.value["rto_seconds"]) =
-        (json!(rpo_s), json!((!args.dry_run).then_some(rto_s)));
+    (report.answer.rpo_seconds, report.answer.rto_seconds) = (rpo_s, (!args.dry_run).then_some(rto_s));
     if !args.dry_run {
         report.text += &format!("RPO {rpo_s:.1} s (from that time to the start of this command)   RTO {rto_s:.1} s\n");
     }
-    Ok(report)
+    Ok(report.untyped())
 }
 
 /// Refuses to write the end of the newest backup over a bucket of its own cluster unless `--at` says so: the backup may well
@@ -255,7 +254,7 @@ fn check_time_is_meant(args: &RestoreArgs, restore: &Restore, target: ClusterId)
 }
 
 /// Tells what has been done, or without `progress` what would be.
-fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Progress>) -> Report {
+fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Progress>) -> Report<answers::Restore> {
     let Forecast { accounts, buckets, versions, bytes, lost, lost_names, left_out, notes, over, resumes } =
         &restore.forecast;
     let (at, backup, source) = (exact_text(restore.at), restore.backup.id, &restore.backup.contents.cluster_name);
@@ -275,14 +274,29 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
         bytes_text(*bytes),
         if only_lost { "in" } else { "into" }
     );
-    let mut value = json!({"source": source, "target": target, "backup": backup.to_string(), "at": at, "accounts": accounts,
-        "buckets": buckets, "versions": versions, "bytes": bytes, "lost": lost, "lost_names": lost_names, "notes": notes,
-        "over": over, "resumed": resumes, "dry_run": progress.is_none()});
     let (left_out, earlier) = left_out.map_or((0, None), |(keys, time)| (keys, Some(exact_text(time))));
-    (value["left_out"], value["left_out_at"]) = (json!(left_out), json!(earlier));
+    let mut answer = answers::Restore {
+        source: source.to_string(),
+        target: target.into(),
+        backup: backup.to_string(),
+        at: at.clone(),
+        accounts: *accounts,
+        buckets: *buckets,
+        versions: *versions,
+        bytes: *bytes,
+        lost: *lost,
+        lost_names: lost_names.clone(),
+        notes: notes.clone(),
+        over: over.clone(),
+        resumed: *resumes,
+        dry_run: progress.is_none(),
+        left_out,
+        left_out_at: earlier.clone(),
+        ..Default::default()
+    };
     match (progress, over) {
         (Some(Progress { written, removed, .. }), _) => {
-            (value["written"], value["removed"]) = (json!(written.get()), json!(removed.get()));
+            (answer.written, answer.removed) = (Some(written.get()), Some(removed.get()));
             let (written, removed) = (count_text(written.get(), "version"), count_text(removed.get(), "newer object"));
             text += &format!("{written} written, {removed} deleted or marked.\n");
         }
@@ -294,22 +308,22 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
     }
     text.extend(notes.iter().map(|note| format!("note: {note}\n")));
     text.extend((*lost > 0).then(|| format!("LOST: {lost}, among them:\n  {}\n", lost_names.join("\n  "))));
-    let unrepaired = progress.map_or(0, |progress| report_repairs(progress, &mut value, &mut text));
+    let unrepaired = progress.map_or(0, |progress| report_repairs(progress, &mut answer, &mut text));
     let exit = match (*lost + unrepaired, progress) {
         (0, Some(_)) if left_out > 0 => Exit::Partial,
         (0, _) => Exit::Done,
         (_, Some(_)) => Exit::Partial,
         (_, None) => Exit::Problem,
     };
-    Report { exit, ..Report::done("Restore", value, text) }
+    Report { exit, ..Report::done(answer, text) }
 }
 
 /// Adds what has become of living versions whose data was lost; returns how many of them still lack it.
-fn report_repairs(progress: &Progress, value: &mut serde_json::Value, text: &mut String) -> u64 {
+fn report_repairs(progress: &Progress, answer: &mut answers::Restore, text: &mut String) -> u64 {
     let (repaired, unrepaired) = (progress.repaired.get(), progress.unrepaired.get());
     let names = progress.unrepaired_names.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    (value["repaired"], value["unrepaired"], value["unrepaired_names"]) =
-        (json!(repaired), json!(unrepaired), json!(*names));
+    (answer.repaired, answer.unrepaired, answer.unrepaired_names) =
+        (Some(repaired), Some(unrepaired), Some(names.clone()));
     text.extend(
         (repaired > 0).then(|| format!("{repaired} living versions had lost their data, and have it again.\n")),
     );

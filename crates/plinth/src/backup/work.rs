@@ -1,9 +1,9 @@
 //! The temporary folder of a restore or a drill. It holds metadata rows without the backup's encryption, so it is
 //! private, and is removed afterwards.
 
+use plinth_admin::error::{Error, file_error};
 use plinth_backup::replay::Scratch;
 use plinth_local::files;
-use plinth_node::admin::error::{Error, file_error};
 use plinth_state::{Databases, RocksDatabases};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};

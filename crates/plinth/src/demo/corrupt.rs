@@ -3,11 +3,11 @@
 // The point is to bypass the code that owns these files.
 #![allow(clippy::disallowed_methods)]
 
+use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_journal::HEAD_BYTES;
 use plinth_journal::record::Head;
 use plinth_journal::segment::RECORDS_START;
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::config::{Config, RoleName};
 use plinth_protocol::frame::BLOCK_BYTES;
 use plinth_protocol::repair::scrub::{CorruptRequest, ScrubPart};

@@ -2,8 +2,8 @@
 
 use crate::init::{self, Laid, Plan, PlannedNode};
 use crate::profile::{PROFILE_FILE, Profile};
+use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::cluster::founding;
 use plinth_node::config::{Config, RoleName};
 use plinth_protocol::meta::Founding;

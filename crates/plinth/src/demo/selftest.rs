@@ -4,9 +4,9 @@
 use crate::demo::nodes::{BUCKET, Demo};
 use crate::init::{Laid, Plan};
 use bytes::Bytes;
+use plinth_admin::error::{Error, ErrorCode};
 use plinth_client::Client;
 use plinth_iam::secret::sha256;
-use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_protocol::cluster::map::State;
 use plinth_protocol::meta::{AdminReply, AdminRequest, DueQuery, Query, Reply};
 use plinth_protocol::{GROUP_SYSTEM, GroupId, HybridTime, NodeId, Role};

@@ -3,15 +3,15 @@
 //!
 //! That CA is separate from the one for traffic between nodes. Clients trust it, and its key stays with the operator.
 
-use crate::operator::Report;
+use crate::answers;
 use clap::Args;
+use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_admin::report::Report;
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
-use serde_json::json;
 use std::path::{Path, PathBuf};
 use time::{Duration, OffsetDateTime};
 use zeroize::Zeroizing;
@@ -139,7 +139,12 @@ pub fn trust_line(authority: &Path) -> String {
 }
 
 /// Carries out `plinth cert s3`. The CA is beside the profile; the first time, it is made.
-pub fn run(profile: &Path, cluster: &str, names: &[String], to: &Path) -> Result<Report, Error> {
+pub fn run(
+    profile: &Path,
+    cluster: &str,
+    names: &[String],
+    to: &Path,
+) -> Result<Report<answers::ServerCertificate>, Error> {
     let profile = std::path::absolute(profile).map_err(|error| file_error(profile, error))?;
     let authority = profile.parent().unwrap_or(&profile);
     check_names(names)?;
@@ -157,6 +162,6 @@ pub fn run(profile: &Path, cluster: &str, names: &[String], to: &Path) -> Result
         CERTIFICATE_LIFE.whole_days(),
         trust_line(authority)
     );
-    let value = json!({"certificate": certificate, "private_key": key, "s3_ca": authority.join(AUTHORITY_FILE)});
-    Ok(Report::done("ServerCertificate", value, text))
+    let answer = answers::ServerCertificate { certificate, private_key: key, s3_ca: authority.join(AUTHORITY_FILE) };
+    Ok(Report::done(answer, text))
 }

@@ -1,10 +1,10 @@
 //! The options of `plinth init` that choose a new cluster's key management service (KMS), and the key files for it.
 
 use clap::Args;
+use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_iam::kms::SecretKey;
 use plinth_keys::kms::settings::{KmsSection, ROOT_KEY};
 use plinth_local::files;
-use plinth_node::admin::error::{Error, ErrorCode, file_error};
 use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::parse_strictly;
 use plinth_node::config::security_profile::SecurityProfile;

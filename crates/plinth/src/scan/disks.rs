@@ -2,9 +2,9 @@
 
 use super::keys::{Unlocked, Unlocker};
 use super::versions::Piece;
+use plinth_admin::error::{Error, ErrorCode};
 use plinth_client::decode_stripe;
 use plinth_journal::Disk;
-use plinth_node::admin::error::{Error, ErrorCode};
 use plinth_node::fsck::open_disk;
 use plinth_protocol::BucketId;
 use plinth_protocol::stripe::{FragmentHeader, StripeRef};

@@ -1,0 +1,4 @@
+//! The operators' view of backups and restores.
+
+pub mod agents;
+pub mod restores;

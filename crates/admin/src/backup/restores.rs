@@ -1,0 +1,41 @@
+//! Finds the unfinished restores into this cluster, to warn of them. The cluster cannot tell whether such a restore is
+//! still running or was interrupted.
+
+use crate::wording::time_text;
+use plinth_client::Client;
+use plinth_keys::queries::unexpected;
+use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::meta::{Query, Reply, RestoreRow};
+use plinth_protocol::{Failure, GROUP_SYSTEM};
+use tokio::time::Instant;
+
+/// Asks the system group for them.
+pub async fn unfinished(client: &Client, deadline: Instant) -> Result<Vec<RestoreRow>, Failure> {
+    if !client.map().has(Feature::Backups) {
+        return Ok(Vec::new());
+    }
+    match client.query(GROUP_SYSTEM, Query::Restores, deadline).await? {
+        Reply::Restores(rows) => Ok(rows.into_iter().filter(|row| row.ended.is_none()).collect()),
+        _ => Err(unexpected("Restores")),
+    }
+}
+
+/// Returns the id by which operators name a restore.
+pub fn id_text(restore: &RestoreRow) -> String {
+    format!("{:016x}", restore.id as u64)
+}
+
+/// Returns the code, the text and the remedy of its warning.
+pub fn warning(restore: &RestoreRow) -> (&'static str, String, String) {
+    // The holder of a grant has chosen these words.
+    let [subject, source] = [&restore.subject, &restore.source_name].map(|text| text.escape_debug());
+    let [at, began] = [restore.at, restore.began].map(|time| time_text(time.millis()));
+    let text = format!(
+        "the restore of {subject}, as {source} had it at {at}, has begun on {began} and is unfinished: objects may be missing"
+    );
+    let next = format!(
+        "if it runs no more, repeat its plinth backup restore; to give it up: plinth backup abandon {}",
+        id_text(restore)
+    );
+    ("B805", text, next)
+}

@@ -1,0 +1,8 @@
+//! The operators' view of buckets, their snapshots and their quotas, and the operations on them.
+
+pub mod answers;
+pub(crate) mod list;
+pub mod quota_usage;
+pub(crate) mod quotas;
+pub mod requests;
+pub(crate) mod snapshots;

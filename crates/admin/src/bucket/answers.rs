@@ -1,0 +1,92 @@
+//! The answers about buckets, their snapshots and their quotas.
+//!
+//! Comments become descriptions in the JSON Schema.
+
+#![allow(missing_docs, reason = "most fields say by their names what they hold")]
+
+use crate::answer::Time;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+crate::kinds!(BucketList, SnapshotList, QuotaList, Quota, Snapshot);
+
+/// The answer of `plinth bucket list`.
+#[derive(Serialize, JsonSchema)]
+pub struct BucketList {
+    pub items: Vec<BucketItem>,
+}
+
+/// A bucket with its usage.
+#[derive(Serialize, JsonSchema)]
+pub struct BucketItem {
+    pub name: String,
+    pub id: String,
+    pub owner: String,
+    pub objects: u64,
+    pub bytes: u64,
+    pub shard: Option<u64>,
+    pub created: Time,
+    pub restore_unfinished: bool,
+}
+
+/// The answer of `plinth bucket snapshot list`.
+#[derive(Serialize, JsonSchema)]
+pub struct SnapshotList {
+    pub items: Vec<SnapshotItem>,
+}
+
+/// A snapshot; one that is incomplete has no time.
+#[derive(Serialize, JsonSchema)]
+pub struct SnapshotItem {
+    pub name: String,
+    pub bucket: String,
+    pub owner: String,
+    /// Null if it is incomplete.
+    pub taken: Option<Time>,
+    pub clones: Vec<String>,
+}
+
+/// The limits and the usage of an account or a bucket.
+#[derive(Serialize, JsonSchema)]
+pub struct Quota {
+    pub account: String,
+    pub bucket: Option<String>,
+    pub used_ratio: Option<f64>,
+    /// By how much the quota can be exceeded, in words.
+    pub overshoot: Option<String>,
+    pub shards: usize,
+    pub bytes: u64,
+    pub bytes_max: Option<u64>,
+    pub objects: u64,
+    pub objects_max: Option<u64>,
+    pub buckets: u64,
+    pub buckets_max: Option<u64>,
+    pub requests_per_second: Option<u64>,
+    pub bytes_per_second: Option<u64>,
+    /// Whether every shard has the latest change.
+    pub in_force: bool,
+}
+
+/// The answer of `plinth quota list`.
+#[derive(Serialize, JsonSchema)]
+pub struct QuotaList {
+    pub items: Vec<Quota>,
+}
+
+/// The answer of `plinth bucket snapshot create` and delete.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum Snapshot {
+    Created {
+        name: String,
+        bucket: String,
+        /// Empty if the snapshot is incomplete.
+        #[schemars(extend("anyOf" = [{"const": ""}, {"minLength": 20}]))]
+        taken: String,
+    },
+    Deleted {
+        name: String,
+        #[schemars(extend("const" = true))]
+        deleted: bool,
+    },
+}

@@ -1,0 +1,66 @@
+//! Finds a bucket by its name, and lists all buckets with their usage.
+
+use super::answers;
+use crate::answer::Time;
+use crate::columns::table;
+use crate::error::{Error, ErrorCode};
+use crate::operator::{COMMAND_TIME_MAX, Operator, deadline};
+use crate::report::Report;
+use crate::wording::bytes_text;
+use plinth_protocol::meta::{BucketsQuery, Query, Reply};
+use plinth_protocol::object::BucketRow;
+
+/// Returns the row of a bucket. Operators may list buckets, but not look one up.
+pub(crate) async fn find(operator: &Operator, name: &str) -> Result<BucketRow, Error> {
+    let query = BucketsQuery { prefix: name.into(), after: None, limit: 1, account: None };
+    let row = operator.client.buckets(query).await?.buckets.pop().filter(|row| row.name == name);
+    row.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no bucket {name}; see plinth bucket list")))
+}
+
+/// Lists all buckets.
+pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketList>, Error> {
+    let map = operator.map().await?;
+    let mut usage = std::collections::BTreeMap::new();
+    for shard in &map.shards {
+        if let Reply::ShardStat(stat) = operator.client.query(shard.group, Query::ShardStat, deadline()).await? {
+            for (bucket, part) in stat.buckets {
+                let whole = usage.entry(bucket).or_insert((0u64, 0u64));
+                *whole = (whole.0.saturating_add(part.objects), whole.1.saturating_add(part.bytes));
+            }
+        }
+    }
+    let restores = crate::backup::restores::unfinished(&operator.client, deadline()).await?;
+    let (mut items, mut rows, mut notes) = (Vec::new(), Vec::new(), String::new());
+    let mut buckets = operator.client.all_buckets(None).patience(COMMAND_TIME_MAX);
+    while let Some(bucket) = buckets.next().await? {
+        let (objects, bytes) = usage.get(&bucket.bucket).copied().unwrap_or_default();
+        let created = Time::from(bucket.created);
+        let shard = map.shard(bucket.bucket, "").map(|shard| shard.group);
+        let is_unfinished = restores.iter().any(|restore| plinth_backup::restore::has_made(restore, &bucket));
+        if is_unfinished {
+            notes += &format!("{}: its restore is unfinished; see plinth status\n", bucket.name);
+        }
+        rows.push(vec![
+            bucket.name.clone(),
+            bucket.owner.clone(),
+            objects.to_string(),
+            bytes_text(bytes),
+            shard.map_or("-".into(), |group| group.to_string()),
+            created.to_string(),
+        ]);
+        items.push(answers::BucketItem {
+            name: bucket.name,
+            id: bucket.bucket.to_string(),
+            owner: bucket.owner,
+            objects,
+            bytes,
+            shard: shard.map(|group| group.0),
+            created,
+            restore_unfinished: is_unfinished,
+        });
+    }
+    Ok(Report::done(
+        answers::BucketList { items },
+        table(&["BUCKET", "OWNER", "OBJECTS", "BYTES", "SHARD", "CREATED"], &rows) + &notes,
+    ))
+}

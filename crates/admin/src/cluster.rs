@@ -1,0 +1,12 @@
+//! The operators' view of nodes, disks, layout plans, voters, certificates and upgrades, and the operations on them.
+
+pub mod answers;
+pub mod certificates;
+pub mod disk_view;
+pub(crate) mod disks;
+pub(crate) mod layout;
+pub(crate) mod nodes;
+pub(crate) mod placement;
+pub mod requests;
+pub(crate) mod upgrade;
+pub(crate) mod voters;

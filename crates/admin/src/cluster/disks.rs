@@ -1,0 +1,292 @@
+//! The operators' commands that add disks, declare them lost, drain them and return them to service, and that drain and
+//! remove nodes.
+
+use super::answers;
+use crate::answer::Document;
+use crate::cluster::disk_view::{self, DiskFacts, MissingCount};
+use crate::cluster::nodes;
+use crate::cluster::requests::Drain;
+use crate::columns::table;
+use crate::error::{Error, ErrorCode};
+use crate::health::view;
+use crate::operator::leader::unexpected_answer;
+use crate::operator::look::Look;
+use crate::operator::{COMMAND_TIME_MAX, Operator, deadline, find_node};
+use crate::repair::stripes;
+use crate::report::Report;
+use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, Feature, NodeRecord, State};
+use plinth_protocol::meta::{
+    AdminReply, AdminRequest, Cause, DiskDetails, DiskFolder, DrainRequest, DueQuery, LIST_ENTRIES_MAX, Member, Query,
+    Reply, RetireRequest, WipeRequest,
+};
+use plinth_protocol::repair::damage::ReplaceUnneeded;
+use plinth_protocol::{DiskId, GROUP_SYSTEM, HybridTime, Role};
+
+/// Has the leader change a disk.
+pub(crate) async fn change(
+    operator: &Operator,
+    name: &str,
+    request: AdminRequest,
+) -> Result<Report<answers::DiskChange>, Error> {
+    match operator.ask_leader(request).await? {
+        AdminReply::Done(text) => Ok(Report::done(
+            answers::DiskChange::Changed { disk: name.into(), wiped: None, message: text.clone() },
+            text,
+        )),
+        _ => Err(unexpected_answer()),
+    }
+}
+
+/// Declares a disk lost. The leader judges by placement groups alone. If these can't tell, because a group is short of
+/// disks or fragments are damaged, the rows of the stripes decide.
+pub(crate) async fn replace(operator: &Operator, name: &str) -> Result<Report<answers::DiskChange>, Error> {
+    let look = operator.look_confirmed().await?;
+    let (map, by_groups) = (&look.map, AdminRequest::ReplaceDisk(name.into()));
+    let disk = find_disk(map, name)?;
+    let is_in_service = plinth_meta::serves(map, disk) && !disk.is_failing();
+    if !map.has(Feature::DamageRecords) || is_in_service || disk.state == State::Retired {
+        return change(operator, name, by_groups).await;
+    }
+    let is_damaged = operator.shard_stats(&look).await.iter().any(|shard| shard.damaged.is_some());
+    if !is_damaged && !disk.is_failing() && plinth_meta::groups_that_need(map, disk.disk) == 0 {
+        return change(operator, name, by_groups).await;
+    }
+    let without = stripes::require_unneeded(operator, &look, disk).await?;
+    change(operator, name, AdminRequest::ReplaceUnneeded(ReplaceUnneeded { disk: disk.disk, without })).await
+}
+
+/// Has disks emptied, or all disks of nodes.
+pub(crate) async fn drain(operator: &Operator, args: &Drain) -> Result<Report<answers::DiskChange>, Error> {
+    let request = DrainRequest { names: args.names.clone(), dry_run: args.dry_run };
+    match operator.ask_leader(AdminRequest::Drain(request)).await? {
+        AdminReply::Done(text) => {
+            let answer = answers::DiskChange::Drained {
+                names: args.names.clone(),
+                dry_run: args.dry_run,
+                message: text.clone(),
+            };
+            Ok(Report::done(answer, text))
+        }
+        _ => Err(unexpected_answer()),
+    }
+}
+
+/// Removes a node for good.
+pub(crate) async fn node_remove(operator: &Operator, name: &str) -> Result<Report<answers::NodeChange>, Error> {
+    match operator.ask_leader(AdminRequest::RemoveNode(name.to_owned())).await? {
+        AdminReply::Done(text) => Ok(nodes::changed(name, text)),
+        _ => Err(unexpected_answer()),
+    }
+}
+
+/// Lists all disks.
+pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::DiskList>, Error> {
+    let look = operator.look().await?;
+    let disks = view::disks(&look.collected(None));
+    let rows: Vec<Vec<String>> = disks.iter().map(view::DiskView::cells).collect();
+    let mut text = table(&["DISK", "NODE", "STATE", "SIZE", "USED", "FILL", "DAMAGED", "GROUPS", "ID"], &rows);
+    for disk in &disks {
+        if let Some(reason) = &disk.reason {
+            text.push_str(&format!("{}: {reason}\n", disk.name));
+        }
+    }
+    Ok(Report::done(answers::DiskList { items: disks, authoritative: look.confirmed }, look.marked(text)))
+}
+
+fn check_confirmation(name: &str, confirm: Option<&str>) -> Result<(), Error> {
+    match confirm.is_some_and(|confirm| confirm != name) {
+        true => Err(Error::new(ErrorCode::Invalid, format!("--confirm must repeat {name}. Nothing was changed"))),
+        false => Ok(()),
+    }
+}
+
+/// Retires a disk that no stripe needs; without a confirmation it only checks.
+pub(crate) async fn retire(
+    operator: &Operator,
+    name: &str,
+    confirm: Option<&str>,
+) -> Result<Report<answers::DiskChange>, Error> {
+    check_confirmation(name, confirm)?;
+    let look = operator.look_confirmed().await?;
+    nodes::require_upgraded(&look.map)?;
+    let disk = find_disk(&look.map, name)?;
+    stripes::guard(operator, &look, disk).await?;
+    change(operator, name, AdminRequest::RetireDisk(RetireRequest { disk: disk.disk, dry_run: confirm.is_none() }))
+        .await
+}
+
+/// Asks a disk's node which drive it is.
+pub(crate) async fn locate(operator: &Operator, name: &str) -> Result<Report<answers::DiskPlace>, Error> {
+    let look = operator.look().await?;
+    let disk = find_disk(&look.map, name)?;
+    let node = find_node(&look.map, &disk.node.to_string())?;
+    if node.address.ends_with(":0") {
+        return Err(Error::new(ErrorCode::FixedInDemo, "a demo's disks are no devices"));
+    }
+    let AdminReply::Place(place) = operator.ask(node, &AdminRequest::LocateDisk(disk.disk), COMMAND_TIME_MAX).await?
+    else {
+        return Err(unexpected_answer());
+    };
+    let NodeRecord { name, domain, address, .. } = node.clone();
+    let answer = answers::DiskPlace {
+        disk: disk.name.clone(),
+        node: name,
+        domain,
+        address,
+        path: place.path,
+        mount: place.mount_point,
+        device: place.device,
+        model: place.model,
+        serial: place.serial,
+    };
+    let (value, subjects) =
+        (Document::of(&answer).0, ["disk", "node", "domain", "address", "path", "mount", "device", "model", "serial"]);
+    let lines =
+        subjects.map(|subject| format!("{:<10} {}\n", subject.to_uppercase(), value[subject].as_str().unwrap_or("?")));
+    Ok(Report::done(answer, lines.concat()))
+}
+
+/// Returns when and why a disk came into the state that is shown. That may be its node's doing.
+async fn cause(operator: &Operator, look: &Look, disk: &DiskRecord) -> Option<Cause> {
+    let of_node = nodes::note(operator, look, Member::Node(disk.node));
+    match disk.state {
+        State::Up if look.map.node(disk.node)?.state != State::Up => of_node.await.changed,
+        State::Up if !look.collected(None).disk_serves(disk) => None,
+        State::Up if !disk.leaving && disk.marks == [DiskMark::Cordoned] => of_node.await.cordon,
+        _ => nodes::note(operator, look, Member::Disk(disk.disk)).await.changed,
+    }
+}
+
+/// Destroys the content of a disk that no stripe needs; without a confirmation it only checks.
+pub(crate) async fn wipe(
+    operator: &Operator,
+    name: &str,
+    confirm: Option<&str>,
+) -> Result<Report<answers::DiskChange>, Error> {
+    check_confirmation(name, confirm)?;
+    let look = operator.look_confirmed().await?;
+    let disk = find_disk(&look.map, name)?;
+    let node = find_node(&look.map, &disk.node.to_string())?;
+    if node.address.ends_with(":0") {
+        return Err(Error::new(ErrorCode::FixedInDemo, "a demo's disks are fixed"));
+    }
+    stripes::guard(operator, &look, disk).await?;
+    let request = WipeRequest { disk: disk.disk, dry_run: confirm.is_none() };
+    match operator.ask(node, &AdminRequest::WipeDisk(request), COMMAND_TIME_MAX).await? {
+        AdminReply::Done(mut text) => {
+            if confirm.is_none() {
+                text.push_str(&format!("; to destroy what is on it: plinth disk wipe {name} --confirm {name}"));
+            }
+            Ok(Report::done(
+                answers::DiskChange::Changed {
+                    disk: name.into(),
+                    wiped: Some(confirm.is_some()),
+                    message: text.clone(),
+                },
+                text,
+            ))
+        }
+        _ => Err(unexpected_answer()),
+    }
+}
+
+fn find_disk<'a>(map: &'a ClusterMap, name: &str) -> Result<&'a DiskRecord, Error> {
+    let found = map.disks.iter().find(|disk| disk.name == name || disk.disk.to_string() == name);
+    found.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("no disk is named {name}; see plinth disk list")))
+}
+
+/// Most pages of degraded stripes that are read of a shard to count the fragments that one disk lacks.
+const DEGRADED_PAGES_MAX: usize = 20;
+
+/// Shows one disk.
+pub(crate) async fn show(operator: &Operator, name: &str) -> Result<Report<answers::Disk>, Error> {
+    let look = operator.look().await?;
+    let disk = find_disk(&look.map, name)?;
+    let mut facts = DiskFacts { details: details(operator, &look, disk).await, ..DiskFacts::default() };
+    if look.confirmed {
+        let (history, lacking) = tokio::join!(
+            operator.client.query(GROUP_SYSTEM, Query::Disk(disk.disk), deadline()),
+            count_missing(operator, &look.map, disk.disk)
+        );
+        facts.history = match history {
+            Ok(Reply::Disk(history)) => Some(history),
+            // Metadata nodes of an older version keep none.
+            _ => None,
+        };
+        facts.lacking = lacking;
+        facts.cause = cause(operator, &look, disk).await;
+    }
+    let collected = look.collected(None);
+    let shown = disk_view::disk(&collected, disk, &facts).expect("the disk is one of the map's");
+    let text = look.marked(shown.text());
+    Ok(Report::done(answers::Disk { disk: shown, authoritative: look.confirmed }, text))
+}
+
+/// Asks a disk's node what it knows of it; nodes of a demo have no sockets, and its metadata nodes answer for them.
+pub(crate) async fn details(operator: &Operator, look: &Look, disk: &DiskRecord) -> Option<DiskDetails> {
+    let has_socket = |node: &&NodeRecord| !node.address.ends_with(":0");
+    let answers = |node: &&NodeRecord| look.answers.get(&node.node).is_some_and(Result::is_ok);
+    let own = look.map.node(disk.node);
+    let asked = match own.filter(has_socket) {
+        Some(node) => Some(node),
+        None => look.map.nodes.iter().filter(has_socket).find(answers),
+    };
+    let request = AdminRequest::DescribeDisk(disk.disk);
+    match operator.ask(asked.filter(answers)?, &request, COMMAND_TIME_MAX).await {
+        Ok(AdminReply::Disk(details)) => Some(*details),
+        _ => None,
+    }
+}
+
+/// Counts the fragments that stripes still have to write to a disk; none where a shard does not answer.
+async fn count_missing(operator: &Operator, map: &ClusterMap, disk: DiskId) -> Option<MissingCount> {
+    let mut lacking = MissingCount { fragments: 0, complete: true };
+    for shard in &map.shards {
+        let mut after = None;
+        for page_number in 1.. {
+            let query = DueQuery { before: HybridTime(u64::MAX), after, limit: LIST_ENTRIES_MAX, age_ms: None };
+            let Ok(Reply::FillIns(page)) = operator.client.query(shard.group, Query::FillIns(query), deadline()).await
+            else {
+                return None;
+            };
+            lacking.fragments += page.rows.iter().map(|row| disk_view::missing_on(map, disk, &row.stripe)).sum::<u64>();
+            after = page.rows.last().map(|row| row.row.clone());
+            if !page.more || after.is_none() {
+                break;
+            }
+            if page_number >= DEGRADED_PAGES_MAX {
+                lacking.complete = false;
+                break;
+            }
+        }
+    }
+    Some(lacking)
+}
+
+/// Has a storage node open one more folder as a disk.
+pub(crate) async fn add(
+    operator: &Operator,
+    name: &str,
+    path: &str,
+    create: bool,
+) -> Result<Report<answers::DiskChange>, Error> {
+    let map = operator.map().await?;
+    let node = find_node(&map, name)?;
+    if node.address.ends_with(":0") {
+        return Err(Error::new(
+            ErrorCode::FixedInDemo,
+            "a demo's disks are fixed; plinth init makes a cluster that grows",
+        ));
+    }
+    if !node.roles.contains(&Role::Storage) {
+        return Err(Error::new(ErrorCode::Invalid, format!("{name} keeps no disks: it has not the role storage")));
+    }
+    let folder = DiskFolder { path: path.to_string(), create };
+    match operator.ask(node, &AdminRequest::AddDiskFolder(folder), COMMAND_TIME_MAX).await? {
+        AdminReply::Done(text) => Ok(Report::done(
+            answers::DiskChange::Added { node: name.into(), path: path.into(), message: text.clone() },
+            text,
+        )),
+        _ => Err(unexpected_answer()),
+    }
+}

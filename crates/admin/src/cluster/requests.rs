@@ -1,0 +1,386 @@
+//! The requests about nodes, disks, layout plans, voters, certificates and upgrades.
+//!
+//! The comment of a field is the help of its option.
+
+#![allow(missing_docs, reason = "a comment on a flattened field would change the help")]
+
+use crate::reason;
+use clap::Args;
+use clap::ValueEnum;
+use plinth_local::quantities::Unit;
+use plinth_local::quantities::duration;
+use plinth_protocol::meta::PlanName;
+use plinth_protocol::repair::scrub::ScrubPart;
+use plinth_protocol::stripe::Code;
+use std::time::Duration;
+
+/// A role that a joining node may ask for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum RoleChoice {
+    /// Speaks S3.
+    Gateway,
+    /// Votes and keeps the namespace.
+    Meta,
+    /// Keeps fragments.
+    Storage,
+}
+
+impl From<RoleChoice> for plinth_protocol::Role {
+    fn from(choice: RoleChoice) -> Self {
+        match choice {
+            RoleChoice::Gateway => plinth_protocol::Role::Gateway,
+            RoleChoice::Meta => plinth_protocol::Role::Meta,
+            RoleChoice::Storage => plinth_protocol::Role::Storage,
+        }
+    }
+}
+
+/// The request of `plinth node list`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ListNodes;
+
+/// The request of `plinth node show`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowNode {
+    /// The node's name.
+    pub name: String,
+}
+
+/// The request of `plinth node cordon`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct CordonNode {
+    /// The node's name.
+    pub name: String,
+    /// Why; `node show` tells it.
+    #[arg(long, default_value = "", value_parser = reason::any)]
+    pub reason: String,
+    /// The cluster ends the cordon by itself after this time, such as 90s or 2h; at most 30d.
+    #[arg(long = "for", value_name = "TIME", value_parser = restriction_time)]
+    pub lasts: Option<Duration>,
+}
+
+/// The request of `plinth node uncordon`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct UncordonNode {
+    /// The node's name.
+    pub name: String,
+}
+
+/// The request of `plinth node stop`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct StopNode {
+    /// The node's name.
+    pub name: String,
+}
+
+/// The request of `plinth node start`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct StartNode {
+    /// The node's name.
+    pub name: String,
+}
+
+/// The request of `plinth node stop-check`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct CheckStop {
+    /// The nodes' names.
+    #[arg(required = true)]
+    pub names: Vec<String>,
+}
+
+/// The request of `plinth node remove`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct RemoveNode {
+    /// The node's name.
+    pub name: String,
+}
+
+/// The request of `plinth node deny`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct DenyNode {
+    /// The node's name.
+    pub name: String,
+    /// The cluster admits the node again by itself after this time, such as 90s or 2h: for drills.
+    #[arg(long = "for", value_name = "TIME", value_parser = restriction_time)]
+    pub lasts: Option<Duration>,
+}
+
+/// The request of `plinth node undeny`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct UndenyNode {
+    /// The node's name.
+    pub name: String,
+}
+
+/// The request of `plinth cert list`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ListCertificates;
+
+/// The request of `plinth cert revoke`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct RevokeCertificate {
+    /// The serial number, as `cert list` shows it.
+    pub serial: String,
+}
+
+/// The request of `plinth disk list`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ListDisks;
+
+/// The request of `plinth disk show`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowDisk {
+    /// The disk's name or id, as `disk list` shows them.
+    pub name: String,
+}
+
+/// The request of `plinth disk corrupt`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct CorruptDisk {
+    /// A disk, or a metadata node.
+    pub name: String,
+    /// Of a disk: fragment, index or superblock. Of a metadata node: database, log or superblock.
+    #[arg(long, default_value = "fragment", value_parser = scrub_part)]
+    pub part: ScrubPart,
+    /// How many fragments, from the newest one on.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub count: u16,
+}
+
+/// The request of `plinth disk add`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct AddDisk {
+    /// The node's name.
+    pub node: String,
+    /// The folder on that node, where the disk is mounted; empty, or a disk of this cluster.
+    pub path: String,
+    /// Makes the folder where it does not exist: on whatever file system is there.
+    #[arg(long)]
+    pub create: bool,
+}
+
+/// The request of `plinth disk replace`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ReplaceDisk {
+    /// The disk's name, as `disk list` shows it.
+    pub name: String,
+}
+
+/// The request of `plinth disk retire`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct RetireDisk {
+    /// The disk's name, as `disk list` shows it.
+    pub name: String,
+    /// The disk's name once more: it can't be taken back then.
+    #[arg(long, value_name = "NAME")]
+    pub confirm: Option<String>,
+}
+
+/// The request of `plinth disk locate`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct LocateDisk {
+    /// The disk's name or id, as `disk list` shows them.
+    pub name: String,
+}
+
+/// The request of `plinth disk wipe`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct WipeDisk {
+    /// The disk's name, as `disk list` shows it.
+    pub name: String,
+    /// The disk's name once more: destroys its data.
+    #[arg(long, value_name = "NAME")]
+    pub confirm: Option<String>,
+}
+
+/// The request of `plinth disk return`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ReturnDisk {
+    /// The disk's name, as `disk list` shows it.
+    pub name: String,
+}
+
+/// Reads how long a cordon or a denial lasts.
+pub fn restriction_time(text: &str) -> Result<Duration, String> {
+    let allowed = Duration::from_secs(1)..=Duration::from_millis(plinth_protocol::meta::RESTRICTION_MS_MAX);
+    Some(duration(text)?).filter(|time| allowed.contains(time)).ok_or_else(|| "wanted a time from 1s to 30d".into())
+}
+
+fn scrub_part(text: &str) -> Result<ScrubPart, &'static str> {
+    let part = ScrubPart::ALL.iter().find(|part| part.name() == text);
+    part.copied().ok_or("wanted fragment, index, superblock, database or log")
+}
+
+/// What is to be emptied.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct Drain {
+    /// Names of disks, or of nodes for all disks that they have.
+    #[arg(required = true)]
+    pub names: Vec<String>,
+    /// Says what would be done and changes nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// The request of `plinth cluster token create`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct CreateToken {
+    /// Roles that the node may take.
+    #[arg(long, value_enum, required = true, value_delimiter = ',')]
+    pub roles: Vec<RoleChoice>,
+    /// Minutes until the token expires: 1 to 1440.
+    #[arg(long, default_value_t = 60, value_parser = Unit::Minutes.within::<u64>(1..=1440))]
+    pub minutes: u64,
+}
+
+/// The request of `plinth cluster token list`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ListTokens;
+
+/// The request of `plinth cluster token revoke`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct RevokeToken {
+    /// The token's id, as `token list` shows it.
+    pub id: String,
+}
+
+/// The request of `plinth raft status`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowRaft;
+
+/// The request of `plinth raft add`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct AddVoter {
+    /// The node's name.
+    pub name: String,
+}
+
+/// The request of `plinth raft remove`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct RemoveVoter {
+    /// The node's name.
+    pub name: String,
+}
+
+/// The request of `plinth clock confirm`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ConfirmClock;
+
+/// The request of `plinth layout show`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowLayout {
+    /// A plan, as `layout plan` and `layout history` print it.
+    pub plan: Option<PlanName>,
+}
+
+/// The request of `plinth layout apply`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ApplyLayout {
+    /// The plan's number and hash, as `layout plan` prints them. Without it, the same as `layout plan --apply`.
+    pub plan: Option<PlanName>,
+    /// Why; it is kept with the plan.
+    #[arg(long, default_value = "", value_parser = reason::any)]
+    pub reason: String,
+}
+
+/// The request of `plinth layout history`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ListPlans;
+
+/// The request of `plinth layout plan`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Args)]
+pub struct PlanLayout {
+    /// Code of new stripes as K+M; without it the cluster's own, which grows with the failure domains.
+    #[arg(long)]
+    pub code: Option<Code>,
+    /// Leaves out disks that are down or on nodes that are down.
+    #[arg(long)]
+    pub skip_down: bool,
+    /// Allows a code that bears fewer losses than the present one.
+    #[arg(long)]
+    pub less_redundancy: bool,
+    /// Empties a disk, or all disks of a node.
+    #[arg(long, value_name = "NAME")]
+    pub drain: Vec<String>,
+    /// Gives up a disk that is down, or all disks of a node: what they held is rebuilt on others.
+    #[arg(long, value_name = "NAME")]
+    pub replace: Vec<String>,
+    /// Moves stored data until each disk has its share.
+    #[arg(long)]
+    pub rebalance: bool,
+    /// Rewrites stored data with the code of new objects.
+    #[arg(long)]
+    pub repack: bool,
+    /// Applies the plan at once, unread: for scripts.
+    #[arg(long)]
+    pub apply: bool,
+    /// Why; it is kept with the plan.
+    #[arg(long, default_value = "", value_parser = reason::any)]
+    pub reason: String,
+}
+
+/// The request of `plinth placement show`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowPlacement {
+    /// BUCKET/KEY, for all its versions and uploads; or the number of a placement group.
+    pub target: String,
+    /// Most stripes.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    pub limit: u32,
+}
+
+/// The request of `plinth upgrade check`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct CheckUpgrade {
+    #[command(flatten)]
+    pub conditions: Conditions,
+}
+
+/// The request of `plinth upgrade status`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowUpgrade;
+
+/// The request of `plinth upgrade pause`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct PauseUpgrade {
+    /// Why; `upgrade status` tells it.
+    #[arg(long, default_value = "", value_parser = reason::any)]
+    pub reason: String,
+}
+
+/// The request of `plinth upgrade finalize`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct FinalizeUpgrade {
+    /// The cluster's name.
+    #[arg(long, value_name = "CLUSTER_NAME")]
+    pub confirm: Option<String>,
+}
+
+/// What an upgrade demands of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct Conditions {
+    /// The version that must be installed.
+    pub version: Option<String>,
+    /// A code of `plinth status` that does not hold the upgrade up.
+    #[arg(long, value_name = "CODE")]
+    pub accept: Vec<String>,
+    /// Also restarts a node without which reads, writes or service stop, such as the only gateway.
+    #[arg(long)]
+    pub allow_outage: bool,
+}
+
+/// The request of `plinth upgrade start`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct StartUpgrade {
+    #[command(flatten)]
+    pub conditions: Conditions,
+    /// Pause after each step, in which load balancers find a gateway again.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
+    pub settle: Duration,
+    /// How long it waits for a node to be back, or for the cluster to be healthy, before it gives up.
+    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = duration)]
+    pub patience: Duration,
+    /// Why; it is kept with the job.
+    #[arg(long, default_value = "", value_parser = reason::any)]
+    pub reason: String,
+}

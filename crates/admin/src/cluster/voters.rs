@@ -1,0 +1,80 @@
+//! `plinth raft` and `plinth clock`: the state of the Raft groups, changes of their voters, and their time.
+
+use super::answers;
+use crate::answer::Time;
+use crate::columns::table;
+use crate::error::Error;
+use crate::operator::leader::unexpected_answer;
+use crate::operator::{Operator, deadline, find_node, refused};
+use crate::report::Report;
+use plinth_protocol::GROUP_SYSTEM;
+use plinth_protocol::meta::{AdminReply, AdminRequest, ClusterCommand as ClusterChange, Command as Change, Outcome};
+
+/// Shows every group as every metadata node sees it.
+pub(crate) async fn raft_status(operator: &Operator) -> Result<Report<answers::RaftStatus>, Error> {
+    let look = operator.look().await?;
+    let map = &look.map;
+    let (mut rows, mut items) = (Vec::new(), Vec::new());
+    for (node, report) in look.voters_reports() {
+        for group in report.raft.iter().flat_map(|status| &status.groups) {
+            let leader =
+                group.leader.and_then(|leader| map.node(leader)).map_or("-".into(), |leader| leader.name.clone());
+            let name = |id: &plinth_protocol::NodeId| map.node(*id).map_or(id.to_string(), |node| node.name.clone());
+            let voters: Vec<String> = group.voters.iter().map(name).collect();
+            let learners: Vec<String> = group.learners.iter().map(name).collect();
+            let cells = [group.term, group.last_log, group.applied].map(|number| number.to_string());
+            let mut row = vec![node.name.clone(), group.group.to_string(), leader.clone()];
+            row.extend(cells);
+            row.extend([voters.join(","), learners.join(",")]);
+            rows.push(row);
+            items.push(answers::RaftGroup {
+                node: node.name.clone(),
+                group: group.group.0,
+                leader,
+                term: group.term,
+                last_log: group.last_log,
+                applied: group.applied,
+                voters,
+                learners,
+            });
+        }
+    }
+    let text = table(&["NODE", "GROUP", "LEADER", "TERM", "LAST", "APPLIED", "VOTERS", "LEARNERS"], &rows);
+    Ok(Report::done(answers::RaftStatus { items, authoritative: look.confirmed }, look.marked(text)))
+}
+
+/// Adds or removes a voter.
+pub(crate) async fn voter(
+    operator: &Operator,
+    name: &str,
+    request: fn(plinth_protocol::NodeId) -> AdminRequest,
+) -> Result<Report<answers::VoterChange>, Error> {
+    let map = operator.map().await?;
+    let node = find_node(&map, name)?.node;
+    let AdminReply::Done(text) = operator.ask_leader(request(node)).await? else {
+        return Err(unexpected_answer());
+    };
+    let map = operator.map().await?;
+    let name_of = |id: &plinth_protocol::NodeId| map.node(*id).map_or(id.to_string(), |node| node.name.clone());
+    let voters: Vec<String> = map.voters.iter().map(name_of).collect();
+    let (votes, groups) = (map.voters.contains(&node), 1 + map.shards.len());
+    Ok(Report::done(
+        answers::VoterChange { node: name.into(), id: node.0, votes, voters, groups, message: text.clone() },
+        text,
+    ))
+}
+
+/// Confirms the time of every group.
+pub(crate) async fn clock_confirm(operator: &Operator) -> Result<Report<answers::ClockChange>, Error> {
+    let map = operator.map().await?;
+    for group in std::iter::once(GROUP_SYSTEM).chain(map.shards.iter().map(|shard| shard.group)) {
+        if let Outcome::Refused(refusal) =
+            operator.client.mutate(group, Change::Cluster(ClusterChange::ConfirmTime), None, deadline()).await?
+        {
+            return Err(refused(&refusal));
+        }
+    }
+    let (now, groups) = (Time(operator.cluster_ms()), 1 + map.shards.len());
+    let text = format!("The cluster's time is {now}; what expires goes by it again in {groups} groups");
+    Ok(Report::done(answers::ClockChange { time: now, groups }, text))
+}

@@ -1,0 +1,10 @@
+//! The operators' view of the cluster's health and durability.
+
+pub mod answers;
+pub mod disk_loss;
+pub mod durability;
+pub(crate) mod estimate;
+pub mod requests;
+pub(crate) mod status;
+pub mod verdict;
+pub mod view;

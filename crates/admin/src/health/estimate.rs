@@ -1,0 +1,35 @@
+//! `plinth durability`: estimates the time to rebuild a lost disk, and the resulting durability of the cluster's data.
+
+use super::answers;
+use crate::columns::table;
+use crate::error::{Error, ErrorCode};
+use crate::health::disk_loss::{Circumstances, DiskLossError, LossView, foresee};
+use crate::health::requests::EstimateDurability;
+use crate::jobs::control;
+use crate::operator::{Operator, deadline};
+use crate::report::Report;
+use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::meta::JobKind;
+use plinth_state::cluster::exposure;
+
+/// Carries out `plinth durability`.
+pub(crate) async fn run(operator: &Operator, args: &EstimateDurability) -> Result<Report<answers::Durability>, Error> {
+    let look = operator.look_confirmed().await?;
+    let jobs = match look.map.has(Feature::Jobs) {
+        true => control::rows(operator, true, deadline()).await?,
+        false => Vec::new(),
+    };
+    let repair = jobs.iter().find(|job| job.kind == JobKind::Repair);
+    let EstimateDurability { failure_rate, notice, new_disk, repair_rate } = *args;
+    let given = Circumstances { failures_per_year: failure_rate.failures_per_year(), notice, new_disk, repair_rate };
+    let found = foresee(&look.map, &look.answers, repair, &given).map_err(|error| {
+        let code = if error == DiskLossError::Empty { ErrorCode::Conflict } else { ErrorCode::Invalid };
+        Error::new(code, error.to_string())
+    })?;
+    let rows: Vec<Vec<String>> = found.items.iter().map(LossView::cells).collect();
+    let warning = exposure::judge(&look.map, exposure::is_repacked(&look.map, &jobs)).map(|exposure| exposure.line());
+    let caveat = "        The figures below are for disks that fail independently, and leave that loss out";
+    let head = warning.as_ref().map(|warning| format!("WARNING {warning}\n{caveat}\n")).unwrap_or_default();
+    let text = head + &found.text() + &table(&LossView::HEADS, &rows);
+    Ok(Report::done(answers::Durability { estimate: found, warning }, text))
+}

@@ -1,0 +1,48 @@
+//! `plinth status`: collects the cluster's state, and shows the health verdict on it.
+
+use super::answers;
+use crate::error::{Error, Exit};
+use crate::health::view::{self, StatusView};
+use crate::inspection::lines;
+use crate::jobs::control;
+use crate::operator::Operator;
+use crate::operator::look::Look;
+use crate::repair::corrupt;
+use crate::repair::stripes;
+use crate::report::Report;
+use plinth_protocol::meta::JobRow;
+
+/// Looks at the cluster and judges it.
+pub async fn judge(operator: &Operator) -> Result<(Look, StatusView), Error> {
+    let mut look = operator.look().await?;
+    let (scrub, shards, backups, jobs, backlogs) = tokio::join!(
+        corrupt::view(operator, &look),
+        operator.shard_stats(&look),
+        operator.backups(&look),
+        control::known(operator, &look),
+        operator.backlogs(&look)
+    );
+    (look.jobs, look.backlogs) = (jobs, backlogs);
+    look.backups = backups;
+    look.restores = operator.restores(&look).await;
+    look.replication = operator.replication(&look).await;
+    look.stripes = stripes::count(operator, &look, &shards).await;
+    let status = view::status(&look.collected(look.confirmed.then_some(&shards[..])));
+    let waits = crate::jobs::waiting::of_jobs(operator, &look, &shards).await;
+    let told = |job: &JobRow| {
+        let reasons = waits.get(&job.id).into_iter().flatten();
+        reasons.map(|reason| format!("{} {} waits for {reason}", job.kind, job.id)).collect::<Vec<_>>()
+    };
+    let waiting = look.jobs.iter().flat_map(told).collect();
+    Ok((look, StatusView { scrub, waiting, ..status }))
+}
+
+/// Carries out `plinth status`.
+pub(crate) async fn run(operator: &Operator, exit_status: bool) -> Result<Report<answers::Status>, Error> {
+    let (look, status) = judge(operator).await?;
+    let exit = if exit_status && status.health != "OK" { Exit::Problem } else { Exit::Done };
+
+    let (before, changes) = lines::changes_before(operator, &look, &status.reasons).await;
+    let text = status.text() + &changes;
+    Ok(Report { exit, ..Report::done(answers::Status { status, before }, text) })
+}

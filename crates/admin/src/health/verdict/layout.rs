@@ -1,0 +1,38 @@
+//! The health verdict's findings about placement groups: whether the loss of one machine would lose data, and which
+//! disks are unused.
+
+use super::*;
+use plinth_state::cluster::exposure::{self, Exposure, Loss};
+
+impl Collected<'_> {
+    /// Returns the smallest single loss that would lose data. It needs the finished jobs too.
+    pub fn exposure(&self) -> Option<Exposure> {
+        exposure::judge(self.map, exposure::is_repacked(self.map, self.jobs))
+    }
+
+    /// Warns of a machine whose loss would lose data. An only machine, and a code chosen wider than the failure
+    /// domains, are what the operator has set up: they get a note instead.
+    pub(super) fn layout_reasons(&self, found: &mut Found) {
+        // Who has not asked the shards has not asked for the jobs either, and needs only what stops the service.
+        let exposure = self.shards.and_then(|_| self.exposure());
+        if let Some(exposure) = exposure.filter(|exposure| exposure.loss == Loss::Machine) {
+            let next = exposure.command.as_ref().map_or_else(|| exposure.remedy(), |words| self.command(words));
+            found.warn("L402", exposure.text, next);
+        }
+    }
+
+    /// Returns what is worth knowing about the layout, and is no reason of the verdict.
+    pub fn layout_notes(&self) -> Vec<String> {
+        let exposure = self.shards.and_then(|_| self.exposure()).filter(|exposure| exposure.loss != Loss::Machine);
+        let mut notes = Vec::from_iter(exposure.map(|exposure| exposure.text));
+        let open = self.map.pgs.iter().filter(|pg| is_open(self.map, pg));
+        let used: BTreeSet<DiskId> = open.flat_map(|pg| pg.disks.iter().copied()).collect();
+        let usable = self.map.disks.iter().filter(|disk| self.disk_serves(disk) && !disk.leaving);
+        let idle = usable.filter(|disk| !used.contains(&disk.disk)).count();
+        if idle > 0 && !used.is_empty() {
+            let disks = if idle == 1 { "1 disk takes".to_owned() } else { format!("{idle} disks take") };
+            notes.push(format!("{disks} no new objects yet: {}", self.command("layout plan")));
+        }
+        notes
+    }
+}

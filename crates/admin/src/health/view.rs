@@ -1,0 +1,511 @@
+//! The views of the cluster that operators see (status, nodes, disks, layout), as pure functions of the cluster map and
+//! the counters.
+
+pub use crate::health::verdict::Reason;
+use crate::health::verdict::{self, Collected, StopAnswer};
+use crate::repair::redundancy::Redundancy;
+use crate::wording::{bytes_text, disk_state_text, state_text};
+use plinth_keys::kms::settings::Provider;
+use plinth_protocol::Role;
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, State};
+use plinth_protocol::meta::ShardStat;
+use plinth_protocol::text::one_line;
+use plinth_state::cluster::placement::{Candidate, slot_capacity};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The cluster on one screen.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct StatusView {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The cluster's id.
+    pub id: String,
+    /// `OK`, `WARN` or `CRITICAL`.
+    #[schemars(extend("enum" = ["OK", "WARN", "CRITICAL"]))]
+    pub health: &'static str,
+    /// Why it is not OK, the worst first, each with what to do.
+    pub reasons: Vec<Reason>,
+    /// Whether a majority of the metadata nodes confirmed this; else it is what those that answer had seen.
+    pub authoritative: bool,
+    /// The map's epoch.
+    pub epoch: u64,
+    /// Whether reads work: the metadata answers. Some objects may lack disks all the same (D202).
+    pub reads: bool,
+    /// Whether objects of any size can be written.
+    pub writes: bool,
+    /// Gateways that serve.
+    pub gateways_up: usize,
+    /// Gateways in all.
+    pub gateways: usize,
+    /// Voters that answer and take part in all their groups.
+    pub voters_up: usize,
+    /// Voters in all.
+    pub voters: usize,
+    /// Raft groups.
+    pub groups: usize,
+    /// Groups without a leader.
+    pub leaderless: usize,
+    /// Object shards that did not answer; their objects are not counted.
+    pub silent_shards: usize,
+    /// Voters that may be lost more.
+    pub can_lose: usize,
+    /// Storage nodes that are up, and in all.
+    pub storage_up: usize,
+    /// Storage nodes in all.
+    pub storage: usize,
+    /// Disks that are up.
+    pub disks_up: usize,
+    /// Disks in all.
+    pub disks: usize,
+    /// The code of new stripes.
+    #[schemars(extend("pattern" = crate::answer::CODE))]
+    pub code: String,
+    /// Stripes that lack fragments; nothing where the shards were not asked, and so for the other counts.
+    pub owed_stripes: Option<u64>,
+    /// How long their repair still takes at the pace of the last minutes, if it has made progress.
+    pub repair_seconds: Option<u64>,
+    /// Stripes by the fragments that they lack: missing ones, and those on disks that don't serve.
+    pub stripes: Option<Redundancy>,
+    /// Stripes that lack fragments and would not survive another loss.
+    pub exposed_stripes: Option<u64>,
+    /// Stripes that have lost more fragments than their code bears.
+    pub lost_stripes: Option<u64>,
+    /// Stripes with fragments on disks that are being emptied.
+    pub away_stripes: Option<u64>,
+    /// Object bytes that fit until the write stop.
+    pub usable_bytes: u64,
+    /// Bytes on disks, parity included.
+    pub used_bytes: u64,
+    /// Live objects.
+    pub objects: Option<u64>,
+    /// Their bytes.
+    pub object_bytes: Option<u64>,
+    /// Deleted stripes that wait for the safe point.
+    pub deferred_deletes: Option<u64>,
+    /// Milliseconds by which expiry waits since a jump of time that nobody has confirmed.
+    pub expiry_held_ms: u64,
+    /// What is worth knowing about the layout, and is no reason of the verdict.
+    pub layout_notes: Vec<String>,
+    /// A sentence for each thing that a job waits for, where that was asked.
+    pub waiting: Vec<String>,
+    /// What scrubs have found, where nodes were asked for it.
+    pub scrub: Option<crate::repair::scrub::ScrubView>,
+    /// The grants for backups and restores.
+    #[serde(serialize_with = "crate::backup::agents::serialize")]
+    #[schemars(with = "Vec<crate::backup::agents::GrantView>")]
+    pub backups: Vec<crate::backup::agents::Agent>,
+    /// The KMS providers with which the metadata nodes that answer wrap new KEKs.
+    pub kms: BTreeSet<String>,
+    /// Whether one of them keeps its keys in files.
+    pub kms_for_trials: bool,
+    /// The program's version.
+    pub version: &'static str,
+}
+
+/// Shows a cluster and judges it.
+pub fn status(collected: &Collected<'_>) -> StatusView {
+    let verdict = verdict::judge(collected);
+    let map = collected.map;
+    let shards = collected.shards.unwrap_or_default();
+    let is_storage = |node: &&NodeRecord| node.roles.contains(&Role::Storage) && node.state != State::Retired;
+    let storage: Vec<&NodeRecord> = map.nodes.iter().filter(is_storage).collect();
+    let disks: Vec<&DiskRecord> = map.disks.iter().filter(|disk| disk.state != State::Retired).collect();
+    let serving: Vec<&DiskRecord> = map.disks.iter().filter(|disk| collected.disk_serves(disk)).collect();
+    let sum = |values: &mut dyn Iterator<Item = u64>| values.fold(0, u64::saturating_add);
+    // What nobody could be asked is not known, which is not 0.
+    let total = |of: fn(&ShardStat) -> u64| Some(collected.shards?.iter().map(of).fold(0, u64::saturating_add));
+    let kms: BTreeSet<String> = collected.answers.values().flatten().filter_map(|report| report.kms.clone()).collect();
+    StatusView {
+        cluster: map.name.clone(),
+        id: map.cluster.to_string(),
+        health: verdict.health(),
+        authoritative: collected.confirmed,
+        epoch: map.epoch.0,
+        reads: verdict.reads(),
+        writes: verdict.writes(),
+        gateways_up: verdict.gateways.0,
+        gateways: verdict.gateways.1,
+        voters_up: verdict.metadata.voters_up,
+        voters: verdict.metadata.voters,
+        groups: 1 + map.shards.len(),
+        leaderless: verdict.metadata.leaderless,
+        silent_shards: collected.shards.map_or(0, |shards| map.shards.len().saturating_sub(shards.len())),
+        can_lose: verdict.metadata.can_lose,
+        storage_up: storage.iter().filter(|node| collected.serves(node)).count(),
+        storage: storage.len(),
+        disks_up: serving.len(),
+        disks: disks.len(),
+        code: map.code.to_string(),
+        owed_stripes: total(|shard| shard.fill_ins),
+        repair_seconds: total(|shard| shard.fill_ins).and_then(|degraded| repair_seconds(collected, degraded)),
+        stripes: collected.stripes.cloned(),
+        exposed_stripes: collected.shards.map(|_| collected.endangered().0),
+        lost_stripes: collected.shards.map(|_| collected.endangered().1),
+        away_stripes: total(|shard| shard.away.unwrap_or(0)),
+        usable_bytes: usable_bytes(map, &serving),
+        used_bytes: sum(&mut disks.iter().map(|disk| disk.used_bytes.unwrap_or(0))),
+        objects: total(|shard| shard.objects),
+        object_bytes: total(|shard| shard.object_bytes),
+        deferred_deletes: total(|shard| shard.deferred_deletes),
+        expiry_held_ms: shards.iter().filter_map(|shard| shard.expiry_held_ms).max().unwrap_or(0),
+        layout_notes: collected.layout_notes(),
+        waiting: Vec::new(),
+        scrub: None,
+        backups: collected.backups.to_vec(),
+        kms_for_trials: kms.iter().any(|name| Provider::is_for_trials(name)),
+        kms,
+        version: env!("CARGO_PKG_VERSION"),
+        reasons: verdict.reasons,
+    }
+}
+
+/// Returns how many object bytes fit until the write stop: each stripe wants as many failure domains as the code is
+/// wide, or what is left of them down to the write quorum, so that a domain far larger than the others is not filled.
+/// Disks that no open group uses take nothing.
+fn usable_bytes(map: &ClusterMap, serving: &[&DiskRecord]) -> u64 {
+    let open = map.pgs.iter().filter(|pg| !pg.closed && pg.code == map.code);
+    let used: BTreeSet<_> = open.flat_map(|pg| pg.disks.iter().copied()).collect();
+    let mut domains: BTreeMap<&str, u64> = BTreeMap::new();
+    let taking: Vec<&&DiskRecord> = serving.iter().filter(|disk| used.contains(&disk.disk)).collect();
+    for disk in &taking {
+        let domain = map.node(disk.node).map_or("", |node| node.domain.as_str());
+        let room = domains.entry(domain).or_default();
+        *room = room.saturating_add(disk.write_stop());
+    }
+    let width = map.code.width();
+    // With fewer failure domains the planner limits what each machine gets.
+    let candidate = |disk: &&&DiskRecord| {
+        let domain = map.node(disk.node)?.domain.clone();
+        Some(Candidate { disk: disk.disk, node: disk.node, domain, weight: disk.write_stop() })
+    };
+    let shared = || slot_capacity(&taking.iter().filter_map(candidate).collect::<Vec<_>>(), map.code);
+    let limit = (domains.len() < width).then(shared).flatten().unwrap_or(u64::MAX);
+    let mut rooms: Vec<u64> = match domains.len() >= width {
+        true => domains.into_values().collect(),
+        false => taking.iter().map(|disk| disk.write_stop()).collect(),
+    };
+    rooms.sort_unstable_by_key(|room| Reverse(*room));
+    let width = width.min(rooms.len());
+    if width < verdict::write_quorum(map.code) {
+        return 0;
+    }
+    // With the `largest` in every stripe, the others bear what is left of each.
+    let stripes = (0..width).map(|largest| {
+        let others = rooms.iter().skip(largest).copied().fold(0, u64::saturating_add);
+        others / (width - largest) as u64
+    });
+    stripes.min().unwrap_or(0).min(limit).saturating_mul(u64::from(map.code.k))
+}
+
+/// Returns a count, or that it is not known.
+fn known(count: Option<u64>) -> String {
+    count.map_or_else(|| "?".into(), |count| count.to_string())
+}
+
+fn repair_seconds(collected: &Collected<'_>, degraded: u64) -> Option<u64> {
+    let pace = collected.map.voters.iter().find_map(|voter| collected.answers.get(voter)?.as_ref().ok()?.pace)?;
+    Some(degraded.saturating_mul(pace.within_ms).checked_div(pace.stripes)?.div_ceil(1000))
+}
+
+impl StatusView {
+    fn redundancy_text(&self) -> String {
+        let stripes = self.stripes.as_ref().map_or_else(|| "? stripes".into(), Redundancy::text);
+        let Some(degraded @ 1..) = self.owed_stripes else { return format!("REDUNDANCY {stripes}\n") };
+        let eta = match self.repair_seconds {
+            None => "not known".into(),
+            Some(seconds @ ..120) => format!("{seconds} s"),
+            Some(seconds @ ..7_200) => format!("{} min", seconds.div_ceil(60)),
+            Some(seconds) => format!("{:.1} h", seconds as f64 / 3_600.0),
+        };
+        format!("REDUNDANCY {stripes}\nREPAIR     {degraded} stripes owe fragments   ETA {eta}\n")
+    }
+
+    /// Returns the screen.
+    pub fn text(&self) -> String {
+        let count = match self.reasons.len() {
+            0 => String::new(),
+            1 => "  1 reason".to_string(),
+            many => format!("  {many} reasons"),
+        };
+        let mut text = format!("CLUSTER  {} ({}…)      HEALTH  {}{count}\n", self.cluster, &self.id[..4], self.health);
+        for reason in &self.reasons {
+            text.push_str(&format!("  {} {}  {}\n", reason.severity, reason.code, one_line(&reason.text)));
+            text.push_str(&format!("             next: {}\n", one_line(&reason.next)));
+        }
+        let percent = |part: u64, whole: u64| if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 };
+        if !self.authoritative {
+            text.push_str(&format!("NOT CONFIRMED by a majority: the map as of epoch {}\n", self.epoch));
+        }
+        let goes = |goes| if goes { "yes" } else { "NO" };
+        text.push_str(&format!(
+            "SERVICE    reads {}, writes {}, {}/{} gateways\n",
+            goes(self.reads),
+            goes(self.writes),
+            self.gateways_up,
+            self.gateways
+        ));
+        text.push_str(&format!(
+            "METADATA   {}/{} voters, {} groups, can lose {}\n",
+            self.voters_up, self.voters, self.groups, self.can_lose
+        ));
+        text.push_str(&format!(
+            "STORAGE    {}/{} nodes, {}/{} disks, code {}\n",
+            self.storage_up, self.storage, self.disks_up, self.disks, self.code
+        ));
+        text.push_str(&self.redundancy_text());
+        text.push_str(&format!(
+            "CAPACITY   usable {} (to the write stop)   on disks {} with parity   {}\n",
+            bytes_text(self.usable_bytes),
+            bytes_text(self.used_bytes),
+            match (self.objects, self.object_bytes) {
+                (Some(objects), Some(bytes)) => {
+                    format!("objects {objects} in {} ({:.1} %)", bytes_text(bytes), percent(bytes, self.usable_bytes))
+                }
+                _ => "objects not known".into(),
+            }
+        ));
+        text.push_str(&format!("DELETED    {} deletes wait for the safe point\n", known(self.deferred_deletes)));
+        text.extend(self.layout_notes.iter().map(|note| format!("LAYOUT     {note}\n")));
+        text.extend(self.waiting.iter().map(|wait| format!("WAITING    {wait}\n")));
+        text.extend(self.scrub.iter().map(crate::repair::scrub::ScrubView::line));
+        text.extend(self.backups.iter().map(crate::backup::agents::Agent::line));
+        if !self.kms.is_empty() {
+            let note =
+                if self.kms_for_trials { "   for trials: its keys are on the metadata nodes' disks" } else { "" };
+            text.push_str(&format!("KMS        {}{note}\n", Vec::from_iter(self.kms.iter().cloned()).join(", ")));
+        }
+        text.push_str(&format!("VERSION    {}\n", self.version));
+        text
+    }
+}
+
+/// A node as `node list` shows it.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct NodeView {
+    /// The node's name.
+    pub name: String,
+    /// The node's id.
+    pub id: u64,
+    /// Its roles.
+    #[schemars(extend("items" = crate::answer::role_name()))]
+    pub roles: Vec<String>,
+    /// Its failure domain.
+    pub domain: String,
+    /// Its state.
+    pub state: &'static str,
+    /// Its disks that are up.
+    pub disks_up: usize,
+    /// Its disks.
+    pub disks: usize,
+    /// The node-to-node address.
+    pub address: String,
+    /// Whether it may be stopped now: reads, writes and service go on.
+    pub safe_to_stop: bool,
+    /// What would stop with it: `reads`, `writes`, `service`.
+    pub stops: Vec<&'static str>,
+    /// Why.
+    pub reason: String,
+}
+
+/// Lists nodes.
+pub fn nodes(collected: &Collected<'_>) -> Vec<NodeView> {
+    let verdict = verdict::judge(collected);
+    let map = collected.map;
+    map.nodes
+        .iter()
+        .map(|node| {
+            let own: Vec<&DiskRecord> = map.disks.iter().filter(|disk| disk.node == node.node).collect();
+            let answer = verdict.stop.get(&node.node).cloned().unwrap_or_default();
+            NodeView {
+                name: node.name.clone(),
+                id: node.node.0,
+                roles: node.roles.iter().map(Role::to_string).collect(),
+                domain: node.domain.clone(),
+                state: verdict.states.get(&node.node).copied().unwrap_or(state_text(node.state)),
+                disks_up: own.iter().filter(|disk| collected.disk_serves(disk)).count(),
+                disks: own.len(),
+                address: node.address.clone(),
+                safe_to_stop: answer.stops.is_empty(),
+                stops: answer.stops.iter().map(|(what, _)| *what).collect(),
+                reason: reason_text(&answer),
+            }
+        })
+        .collect()
+}
+
+/// Says what stops with a node and why; the same cause is told once.
+pub fn reason_text(answer: &StopAnswer) -> String {
+    let mut causes: Vec<(&str, Vec<&str>)> = Vec::new();
+    for (what, why) in &answer.stops {
+        match causes.iter_mut().find(|(known, _)| known == why) {
+            Some((_, stopping)) => stopping.push(what),
+            None => causes.push((why, vec![what])),
+        }
+    }
+    if causes.is_empty() {
+        return "yes".into();
+    }
+    let texts = causes.into_iter().map(|(why, what)| {
+        let verb = if what == ["service"] { "stops" } else { "stop" };
+        format!("{} {verb}: {why}", what.join(" and "))
+    });
+    texts.collect::<Vec<_>>().join("; ")
+}
+
+impl NodeView {
+    /// Returns the cells of a table row.
+    pub fn cells(&self) -> Vec<String> {
+        let disks = if self.disks == 0 { "-".into() } else { format!("{}/{}", self.disks_up, self.disks) };
+        let safe = if self.safe_to_stop { self.reason.clone() } else { format!("no: {}", self.reason) };
+        let state = self.state.to_string();
+        // Nodes of a demo have no socket.
+        let address = if self.address.ends_with(":0") { "-".into() } else { self.address.clone() };
+        vec![self.name.clone(), self.roles.join(","), self.domain.clone(), state, disks, address, safe]
+    }
+}
+
+/// Returns the disks in the order of their names.
+fn by_name(map: &ClusterMap) -> impl Iterator<Item = &DiskRecord> {
+    let mut disks: Vec<&DiskRecord> = map.disks.iter().collect();
+    disks.sort_by_key(|disk| &disk.name);
+    disks.into_iter()
+}
+
+/// A disk as `disk list` shows it.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct DiskView {
+    /// The disk's name.
+    pub name: String,
+    /// The disk's id.
+    pub id: String,
+    /// The node that holds it.
+    pub node: String,
+    /// Its state, `NODE DOWN` where its node does not serve.
+    pub state: &'static str,
+    /// Its incarnation.
+    pub incarnation: u64,
+    /// Its size in bytes.
+    pub size_bytes: u64,
+    /// Its used bytes, as last reported.
+    pub used_bytes: Option<u64>,
+    /// Damaged fragments and other damage kept aside, as last reported.
+    pub quarantined: Option<u64>,
+    /// Used bytes from which on it takes no new objects.
+    pub write_stop_bytes: u64,
+    /// Open placement groups that it is a member of.
+    pub groups: usize,
+    /// Why its node does not have it in service, where the node says so.
+    pub reason: Option<String>,
+}
+
+/// Returns what a disk's node says of its not being in service.
+fn told_by_node(collected: &Collected<'_>, disk: &DiskRecord) -> Option<String> {
+    let report = collected.answers.get(&disk.node)?.as_ref().ok()?;
+    let id = disk.disk.to_string();
+    report
+        .reasons
+        .iter()
+        .find(|reason| reason.code == "D201" && reason.text.contains(&id))
+        .map(|found| found.text.clone())
+}
+
+/// Lists disks.
+pub fn disks(collected: &Collected<'_>) -> Vec<DiskView> {
+    let map = collected.map;
+    by_name(map)
+        .map(|disk| {
+            let node = map.node(disk.node);
+            let serving = collected.disk_serves(disk) || disk.state != State::Up;
+            DiskView {
+                name: disk.name.clone(),
+                id: disk.disk.to_string(),
+                node: node.map_or_else(|| disk.node.to_string(), |node| node.name.clone()),
+                state: match serving {
+                    true => disk_state_text(disk),
+                    false => "NODE DOWN",
+                },
+                incarnation: disk.incarnation.0,
+                size_bytes: disk.size_bytes,
+                used_bytes: disk.used_bytes,
+                quarantined: disk.quarantined,
+                write_stop_bytes: disk.write_stop(),
+                groups: map.pgs.iter().filter(|pg| !pg.closed && pg.disks.contains(&disk.disk)).count(),
+                reason: told_by_node(collected, disk),
+            }
+        })
+        .collect()
+}
+
+impl DiskView {
+    /// Returns the cells of a table row.
+    pub fn cells(&self) -> Vec<String> {
+        let fill = match self.used_bytes {
+            Some(used) if self.size_bytes > 0 => format!("{:.1} %", used as f64 * 100.0 / self.size_bytes as f64),
+            _ => "-".into(),
+        };
+        let used = self.used_bytes.map_or("-".into(), bytes_text);
+        let state = self.state.to_string();
+        let groups = self.groups.to_string();
+        vec![
+            self.name.clone(),
+            self.node.clone(),
+            state,
+            bytes_text(self.size_bytes),
+            used,
+            fill,
+            self.quarantined.map_or("-".into(), |count| count.to_string()),
+            groups,
+            self.id.clone(),
+        ]
+    }
+}
+
+/// The placement table, by disk.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct LayoutView {
+    /// The code of new stripes.
+    #[schemars(extend("pattern" = crate::answer::CODE))]
+    pub code: String,
+    /// Groups that take new stripes.
+    pub open: usize,
+    /// Groups that only keep old ones.
+    pub closed: usize,
+    /// The map's epoch.
+    pub epoch: u64,
+    /// Each disk's share.
+    pub disks: Vec<ShareView>,
+}
+
+/// A disk's share of the placement groups.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct ShareView {
+    /// The disk's name.
+    pub disk: String,
+    /// Open groups that it is a member of.
+    pub open_groups: usize,
+    /// Closed groups that it is a member of.
+    pub closed_groups: usize,
+}
+
+/// Shows the placement table.
+pub fn layout(map: &ClusterMap) -> LayoutView {
+    let count = |disk: &DiskRecord, closed: bool| {
+        map.pgs.iter().filter(|pg| pg.closed == closed && pg.disks.contains(&disk.disk)).count()
+    };
+    LayoutView {
+        code: map.code.to_string(),
+        open: map.pgs.iter().filter(|pg| !pg.closed).count(),
+        closed: map.pgs.iter().filter(|pg| pg.closed).count(),
+        epoch: map.epoch.0,
+        disks: by_name(map)
+            .map(|disk| ShareView {
+                disk: disk.name.clone(),
+                open_groups: count(disk, false),
+                closed_groups: count(disk, true),
+            })
+            .collect(),
+    }
+}

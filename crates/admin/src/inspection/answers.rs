@@ -1,0 +1,86 @@
+//! The answers about a running cluster's traffic, log lines and machines.
+//!
+//! Comments become descriptions in the JSON Schema.
+
+#![allow(missing_docs, reason = "most fields say by their names what they hold")]
+
+use super::findings::Finding;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+
+crate::kinds!(Doctor, Top, SlowList, Request, LogLines, LogLine);
+
+/// The answer of `plinth doctor`.
+#[derive(Serialize, JsonSchema)]
+pub struct Doctor {
+    pub ok: bool,
+    pub items: Vec<Finding>,
+}
+
+/// The answer of `plinth top`. Its figures are those of one second.
+#[derive(Clone, Serialize, JsonSchema)]
+pub struct Top {
+    #[schemars(extend("enum" = ["api", "bucket", "node", "disk"]))]
+    pub by: String,
+    pub items: Vec<TopRow>,
+    pub silent: Vec<String>,
+}
+
+/// The rates of an operation, a bucket, a gateway or a disk.
+#[derive(Clone, Serialize, JsonSchema)]
+pub struct TopRow {
+    pub name: String,
+    pub requests: f64,
+    pub errors: f64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    pub mean_seconds: f64,
+}
+
+/// The answer of `plinth slow list`.
+#[derive(Serialize, JsonSchema)]
+pub struct SlowList {
+    pub items: Vec<Line>,
+    pub silent: Vec<String>,
+}
+
+/// The answer of `plinth request show`.
+#[derive(Serialize, JsonSchema)]
+pub struct Request {
+    pub items: Vec<Line>,
+    pub silent: Vec<String>,
+}
+
+/// The answer of `plinth events`.
+#[derive(Serialize, JsonSchema)]
+pub struct LogLines {
+    pub items: Vec<Line>,
+    pub silent: Vec<String>,
+}
+
+/// The answer of `plinth events --follow`, once for each line.
+#[derive(Serialize, JsonSchema)]
+pub struct LogLine {
+    pub line: Line,
+}
+
+/// A line of a node's log. Its other fields depend on its event.
+#[derive(Serialize, JsonSchema)]
+#[schemars(extend("type" = "object", "required" = ["ts", "level", "msg", "node"]))]
+pub struct Line(pub Value);
+
+/// The changes shortly before a reason of the verdict began.
+#[derive(Serialize, JsonSchema)]
+pub struct Before {
+    /// When the newest reason began, if the leader has noticed it.
+    pub began: Option<String>,
+    pub changes: Vec<RecentChange>,
+}
+
+/// A command, a start of a node, or a change of a state.
+#[derive(Serialize, JsonSchema)]
+pub struct RecentChange {
+    pub at: String,
+    pub text: String,
+}

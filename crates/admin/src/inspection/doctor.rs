@@ -1,0 +1,238 @@
+//! `plinth doctor`: checks the facts that nodes report about their machines, such as kernel, clock, memory and free
+//! space.
+
+use super::answers;
+use crate::error::ErrorCode;
+use crate::inspection::facts::Programs;
+use crate::inspection::facts::{Folder, Machine};
+use crate::inspection::findings::Findings;
+use crate::inspection::findings::Severity::{Advice, Problem};
+use crate::inspection::questions::INSPECTION_TIME_MAX;
+use crate::operator::Operator;
+use crate::operator::look::Look;
+use crate::report::Report;
+use crate::wording::bytes_text;
+use plinth_protocol::cluster::inspection::Inspection;
+use plinth_protocol::cluster::map::Feature;
+use plinth_state::cluster::exposure::{self, Loss};
+use std::collections::BTreeSet;
+
+/// The oldest kernel that Plinth is tested on.
+const KERNEL_MIN: (u32, u32) = (6, 1);
+/// How far a clock may be off, in milliseconds: the bound of the cluster's time.
+const CLOCK_OFFSET_MS_MAX: u64 = plinth_protocol::meta::CLOCK_BOUND_MS;
+/// Files that a process should be allowed: a gateway takes 10,000 connections.
+const OPEN_FILES_MIN: u64 = 16_384;
+/// Memory that should be left.
+const MEMORY_BYTES_MIN: u64 = 512 << 20;
+/// Free space that the metadata should have, in percent.
+const FREE_PERCENT_MIN: u64 = 10;
+/// Days of a certificate for S3 that should be left.
+const CERTIFICATE_DAYS_MIN: i64 = 14;
+
+/// Checks all nodes that answer, and whether they agree.
+pub async fn of_cluster(operator: &Operator, look: &Look) -> Report<answers::Doctor> {
+    let mut found = Findings::default();
+    let machines = operator.inspect_all::<Machine>(look, INSPECTION_TIME_MAX, |_| Inspection::Machine).await;
+    found.ran("nodes");
+    for (node, machine) in &machines {
+        match machine {
+            Ok(machine) => judge(&mut found, &node.name, machine),
+            Err(error) if error.code == ErrorCode::UnexpectedAnswer && look.map.has(Feature::MachineFacts) => {
+                let text = "its program is older than the cluster's feature level allows";
+                found.add(Problem, "nodes", &node.name, text.into(), "upgrade the node");
+            }
+            Err(error) if error.code == ErrorCode::UnexpectedAnswer => {
+                found.add(Advice, "nodes", &node.name, format!("not checked: {}", error.text), "upgrade the node");
+            }
+            Err(error) => found.add(Problem, "nodes", &node.name, error.text.clone(), "plinth status"),
+        }
+    }
+    for (node, report) in look.answers.iter().filter_map(|(id, it)| Some((look.map.node(*id)?, it.as_ref().ok()?))) {
+        for reason in report.reasons.iter().filter(|reason| reason.code == "S215") {
+            found.add(Problem, "nodes", &node.name, reason.text.clone(), "plinth explain S215");
+        }
+    }
+    let routes = machines.iter().flat_map(|(_, machine)| machine).flat_map(|machine| &machine.routes);
+    let mtus: BTreeSet<u32> = routes.filter_map(|route| route.mtu).collect();
+    found.ran("mtu");
+    if mtus.len() > 1 {
+        let text =
+            format!("the routes between nodes have different MTUs, {mtus:?}: large packets may be lost silently");
+        found.add(Problem, "mtu", "", text, "give all machines and switches the same MTU: ip link set DEVICE mtu 1500");
+    }
+    let programs = operator.inspect_all::<Programs>(look, INSPECTION_TIME_MAX, |_| Inspection::Program).await;
+    let versions: BTreeSet<String> = programs.iter().flat_map(|(_, it)| it).map(|it| it.running.to_string()).collect();
+    found.ran("versions");
+    if versions.len() > 1 {
+        let text = format!("the nodes run different versions: {}", Vec::from_iter(versions).join("; "));
+        found.add(Advice, "versions", "", text, "finish the upgrade: plinth upgrade status");
+    }
+    found.ran("layout");
+    let jobs = crate::jobs::control::known(operator, look).await;
+    if let Some(exposure) = exposure::judge(&look.map, exposure::is_repacked(&look.map, &jobs)) {
+        let severity = if exposure.loss == Loss::Machine { Problem } else { Advice };
+        found.add(severity, "layout", "", exposure.text.clone(), &exposure.remedy());
+    }
+    if look.confirmed {
+        super::exports::check(operator, &look.map, &mut found).await;
+    }
+    found.report(|ok, items| answers::Doctor { ok, items })
+}
+
+/// Checks the facts about the machine of one node.
+pub fn judge(found: &mut Findings, node: &str, machine: &Machine) {
+    ["kernel", "limits", "memory", "dns", "file systems", "certificates", "tls"]
+        .into_iter()
+        .for_each(|it| found.ran(it));
+    let mut numbers = machine.kernel.split(['.', '-']).map(|number| number.parse().unwrap_or(0));
+    if (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) < KERNEL_MIN {
+        found.add(
+            Problem,
+            "kernel",
+            node,
+            format!("Linux {} is too old", machine.kernel),
+            "install Linux 6.1 or later",
+        );
+    }
+    if let Some(offset_ms) = machine.clock_offset_ms {
+        found.ran("clock");
+        if offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX {
+            let text = format!("the clock is {offset_ms:+} ms off the cluster's time");
+            found.add(Problem, "clock", node, text, "run chrony or systemd-timesyncd, and check: timedatectl");
+        }
+    }
+    if let Some(files) = machine.open_files_max.filter(|files| *files < OPEN_FILES_MIN) {
+        let fix = "set LimitNOFILE=524288 in its unit, as the package does";
+        found.add(Problem, "limits", node, format!("the process may open only {files} files"), fix);
+    }
+    if machine.memory_available_bytes.is_some_and(|bytes| bytes < MEMORY_BYTES_MIN) {
+        let text = format!("less than {} of memory is left", bytes_text(MEMORY_BYTES_MIN));
+        found.add(Problem, "memory", node, text, "move other work away, or add memory: plinth size tells how much");
+    }
+    for route in &machine.routes {
+        if let Some(error) = &route.error {
+            let fix = "correct cluster.meta, the name's record, or the machine's routes";
+            found.add(Problem, "dns", node, format!("{} can't be reached: {error}", route.to), fix);
+        }
+    }
+    for (index, folder) in machine.folders.iter().enumerate() {
+        judge_folder(found, node, folder, &machine.folders[..index]);
+    }
+    for certificate in &machine.certificates {
+        // A node renews its own at two thirds of its life.
+        let (left_min, fix) = match &*certificate.purpose {
+            "node" => (
+                certificate.life_seconds as i64 / 6,
+                "read why it is not renewed in the node's log; if it has ended: plinth cert reissue",
+            ),
+            _ => (CERTIFICATE_DAYS_MIN * 86_400, "replace its files; with the cluster's own CA: plinth cert s3"),
+        };
+        if certificate.left_seconds < left_min {
+            let ends = if certificate.left_seconds < 0 {
+                "has ended".into()
+            } else {
+                format!("ends in {} days", certificate.left_seconds / 86_400)
+            };
+            found.add(Problem, "certificates", node, format!("the {} certificate {ends}", certificate.purpose), fix);
+        }
+    }
+    if let Some(address) = &machine.plain_s3 {
+        found.add(
+            Advice,
+            "tls",
+            node,
+            format!("S3 is plain HTTP at {address}"),
+            "plinth cert s3, then restart the node",
+        );
+    }
+}
+
+fn judge_folder(found: &mut Findings, node: &str, folder: &Folder, earlier: &[Folder]) {
+    let mut add = |severity, text: &str, fix| {
+        found.add(severity, "file systems", node, format!("{} {text}", folder.path.display()), fix);
+    };
+    let prepare = "give it a drive of its own: plinth disk prepare";
+    let Some(mount) = &folder.mount else {
+        // A metadata node makes its folder at its first start.
+        return if folder.is_disk {
+            add(Problem, "can't be read", "mount its drive")
+        };
+    };
+    let has = |option: &str| mount.options.iter().any(|known| known == option);
+    let shares = |other: &Folder| other.mount.as_ref().is_some_and(|other| other.numbers == mount.numbers);
+    if ["tmpfs", "ramfs"].contains(&&*mount.kind) || has("nobarrier") || has("barrier=0") || has("volatile") {
+        add(
+            Problem,
+            "is on a file system that loses acknowledged writes at a power cut",
+            "move it to XFS with barriers",
+        );
+    } else if !["xfs", "ext4"].contains(&&*mount.kind) {
+        add(Advice, &format!("is on {}, which Plinth is not tested on", mount.kind), "move it to XFS");
+    }
+    if mount.options.first().is_some_and(|mode| mode == "ro") {
+        add(Problem, "is read-only", "read the kernel's log: the drive may have failed");
+    }
+    if folder.is_disk && earlier.iter().filter(|other| other.is_disk).any(shares) {
+        add(Problem, "is on the same drive as another disk: they fail together and count their space twice", prepare);
+    } else if folder.is_disk && folder.is_on_root {
+        add(Advice, "is on the system's drive", prepare);
+    } else if folder.is_disk && !has("noatime") {
+        add(Advice, "is mounted without noatime", "add noatime to its line in /etc/fstab");
+    }
+    if let Some(free) = folder.free_percent.filter(|free| !folder.is_disk && *free < FREE_PERCENT_MIN) {
+        add(
+            Problem,
+            &format!("has less than {FREE_PERCENT_MIN} % of its file system free: {free} %"),
+            "free space, or enlarge it",
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::inspection::facts::{Certificate, Mount, Route};
+    use crate::inspection::findings::Severity;
+
+    fn sound() -> Machine {
+        let options = vec!["rw".into(), "noatime".into()];
+        let mount = Mount { numbers: "8:16".into(), kind: "xfs".into(), options, ..Mount::default() };
+        Machine {
+            kernel: "6.12.0-amd64".into(),
+            clock_offset_ms: Some(-20),
+            folders: vec![Folder { is_disk: true, mount: Some(mount), ..Folder::default() }],
+            certificates: vec![Certificate { purpose: "node".into(), left_seconds: 40, life_seconds: 100 }],
+            ..Machine::default()
+        }
+    }
+
+    fn problems(found: Findings) -> Vec<&'static str> {
+        assert!(found.0.iter().all(|it| it.fix.is_empty() == (it.severity == Severity::Ok)), "each has a fix");
+        found.0.iter().filter(|it| it.severity == Problem).map(|it| it.check).collect()
+    }
+
+    #[test]
+    fn each_defect_is_found_by_its_check_alone() {
+        type Defect = fn(&mut Machine);
+        let defects: [(&[&str], Defect); 11] = [
+            (&[], |_| {}),
+            (&["kernel"], |it| it.kernel = "5.15.0".into()),
+            (&["clock"], |it| it.clock_offset_ms = Some(-900)),
+            (&["limits"], |it| it.open_files_max = Some(1024)),
+            (&["memory"], |it| it.memory_available_bytes = Some(1 << 20)),
+            (&["dns"], |it| it.routes.push(Route { error: Some("no such name".into()), ..Route::default() })),
+            (&["certificates"], |it| it.certificates[0].left_seconds = 10),
+            (&["file systems"], |it| it.folders[0].mount = None),
+            (&["file systems"], |it| it.folders.push(it.folders[0].clone())),
+            (&["file systems"], |it| it.folders[0].mount.as_mut().unwrap().kind = "tmpfs".into()),
+            (&["file systems"], |it| it.folders[0].mount.as_mut().unwrap().options.push("nobarrier".into())),
+        ];
+        for (expected, defect) in defects {
+            let (mut machine, mut found) = (sound(), Findings::default());
+            defect(&mut machine);
+            ["s1", "s2"].into_iter().for_each(|node| judge(&mut found, node, &machine));
+            assert_eq!(problems(found), expected, "{machine:?}");
+        }
+    }
+}

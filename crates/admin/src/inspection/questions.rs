@@ -1,0 +1,88 @@
+//! Sends an inspection request to all nodes at once. It works without a majority, since each node answers from its own
+//! state.
+
+use crate::error::{Error, ErrorCode};
+use crate::inspection::facts::answer_bytes_max;
+use crate::operator::Operator;
+use crate::operator::look::Look;
+use plinth_protocol::cluster::inspection::Inspection;
+use plinth_protocol::cluster::map::{NodeRecord, State};
+use plinth_protocol::meta::AdminRequest;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+/// How long a node may take.
+pub const INSPECTION_TIME_MAX: Duration = Duration::from_secs(10);
+/// Bytes of an answer around its lines, at most.
+const FRAMING_BYTES: usize = 64;
+/// Nodes that are asked at the same time: an answer may have megabytes.
+const AT_ONCE_MAX: usize = 32;
+
+/// What each node has answered, in the order of the map.
+pub type Inspected<'a, T> = Vec<(&'a NodeRecord, Result<T, Error>)>;
+
+impl Operator {
+    /// Asks one node. One of a version that does not know the question fails with `UnexpectedAnswer`.
+    pub async fn inspect<T: DeserializeOwned>(
+        &self,
+        node: &NodeRecord,
+        question: Inspection,
+        time: Duration,
+    ) -> Result<T, Error> {
+        let unknown = |text: String| Error::new(ErrorCode::UnexpectedAnswer, text);
+        let bytes_max = match &question {
+            // What is parsed takes many times its size, and a node may be stolen.
+            Inspection::Lines(query) => answer_bytes_max(query) + query.limit as usize + FRAMING_BYTES,
+            _ => usize::MAX,
+        };
+        match self.call(node, &AdminRequest::Inspect(question), time).await {
+            Ok(reply) if reply.payload.len() > bytes_max => {
+                Err(unknown("its answer is longer than was asked for".into()))
+            }
+            Ok(reply) => serde_json::from_slice(&reply.payload).map_err(|error| unknown(error.to_string())),
+            Err(error) if error.code == ErrorCode::Invalid && error.text.contains("unknown variant") => {
+                Err(unknown("it runs a version from before feature level 10".into()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Asks all nodes that are not retired. Those that were silent a moment ago are not waited for again. A demo is one
+    /// process, which is asked once.
+    pub async fn inspect_all<'a, T: DeserializeOwned>(
+        &self,
+        look: &'a Look,
+        time: Duration,
+        question: impl Fn(&NodeRecord) -> Inspection,
+    ) -> Inspected<'a, T> {
+        let mut nodes: Vec<&NodeRecord> = look.map.nodes.iter().filter(|node| node.state != State::Retired).collect();
+        if self.demo {
+            nodes = look.voters_reports().map(|(node, _)| node).take(1).collect();
+        }
+        let mut answers = Vec::new();
+        for some in nodes.chunks(AT_ONCE_MAX) {
+            let mut asked = Vec::new();
+            for &node in some {
+                let question = question(node);
+                asked.push(async move {
+                    match look.answers.get(&node.node) {
+                        Some(Err(why)) => (node, Err(Error::new(ErrorCode::Unreachable, why.clone()))),
+                        _ => (node, self.inspect(node, question, time).await),
+                    }
+                });
+            }
+            answers.extend(futures_util::future::join_all(asked).await);
+        }
+        answers
+    }
+}
+
+/// Returns the names of the nodes that have not answered.
+pub fn silent<T>(answers: &Inspected<'_, T>) -> Vec<String> {
+    answers.iter().filter(|(_, answer)| answer.is_err()).map(|(node, _)| node.name.clone()).collect()
+}
+
+/// Returns the line that names them, if there are any.
+pub fn silent_line(names: &[String]) -> String {
+    if names.is_empty() { String::new() } else { format!("NOT COMPLETE: no answer from {}\n", names.join(", ")) }
+}

@@ -1,0 +1,8 @@
+//! The operators' view of the KMS, key rotation and shreds, and the operations on them.
+
+pub mod answers;
+pub(crate) mod keks;
+pub mod requests;
+pub(crate) mod secrets;
+pub(crate) mod shreds;
+pub(crate) mod targets;

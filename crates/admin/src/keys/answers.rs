@@ -1,0 +1,150 @@
+//! The answers about the KMS, key rotation and shreds.
+//!
+//! Comments become descriptions in the JSON Schema.
+
+#![allow(missing_docs, reason = "most fields say by their names what they hold")]
+
+use crate::answer::Time;
+use plinth_keys::certificate::{ShredCertificate, ShredView};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+crate::kinds!(
+    Kms,
+    VetoChange,
+    SecretsRekey,
+    Rekey,
+    ShredCheck,
+    ShredList,
+    ShredCertificateFiles,
+    Shred,
+    ShredCertificate
+);
+
+/// The answer of `plinth kms show`.
+#[derive(Serialize, JsonSchema)]
+pub struct Kms {
+    pub nodes: Vec<KmsNode>,
+    pub keks: Vec<Kek>,
+    pub vetoes: Vec<Veto>,
+}
+
+/// A metadata node's call to its KMS; null if the node does not answer.
+#[derive(Serialize, JsonSchema)]
+pub struct KmsNode {
+    pub node: String,
+    pub provider: Option<String>,
+    pub own_keys: Option<bool>,
+    /// Null if the node does not answer.
+    pub up: Option<bool>,
+    pub error: Option<String>,
+}
+
+/// The KEK of a bucket, or that of the secrets of access keys.
+#[derive(Serialize, JsonSchema)]
+pub struct Kek {
+    pub bucket: String,
+    /// Null for the KEK of the secrets of access keys.
+    pub id: Option<String>,
+    pub account: String,
+    pub floor: Option<u32>,
+    pub deleted: bool,
+    pub destroyed: bool,
+    pub shared_key: bool,
+    pub shred: Option<String>,
+    pub held_by: Option<String>,
+    pub versions: Vec<KekVersion>,
+}
+
+/// A version of a KEK.
+#[derive(Serialize, JsonSchema)]
+pub struct KekVersion {
+    pub number: u32,
+    pub created: Time,
+    pub provider: String,
+    pub key: String,
+    pub own_key: bool,
+    #[schemars(with = "Option<Due>")]
+    pub destruction: Option<String>,
+}
+
+/// A veto against the destruction of keys.
+#[derive(Serialize, JsonSchema)]
+pub struct Veto {
+    pub name: String,
+    pub of: String,
+    pub by: String,
+    pub at: Time,
+    #[schemars(with = "Option<Due>")]
+    pub until: Option<String>,
+    pub reason: String,
+}
+
+/// The answer of `plinth kms veto` and lift.
+#[derive(Serialize, JsonSchema)]
+pub struct VetoChange {
+    pub name: String,
+    pub stands: bool,
+}
+
+/// The answer of `plinth kms rekey-secrets`.
+#[derive(Serialize, JsonSchema)]
+pub struct SecretsRekey {
+    pub version: u32,
+    pub keys: u64,
+}
+
+/// The answer of `plinth rekey --dry-run`.
+#[derive(Serialize, JsonSchema)]
+pub struct Rekey {
+    pub buckets: Vec<String>,
+    #[schemars(extend("const" = true))]
+    pub dry_run: bool,
+}
+
+/// The answer of `plinth shred bucket` and shred account, without --confirm.
+#[derive(Serialize, JsonSchema)]
+pub struct ShredCheck {
+    pub account: String,
+    pub buckets: Vec<ShredSurvey>,
+}
+
+/// A bucket that would become unreadable.
+#[derive(Serialize, JsonSchema)]
+pub struct ShredSurvey {
+    pub name: String,
+    pub objects: u64,
+    pub bytes: u64,
+    pub keys: usize,
+}
+
+/// A shred, and what it waits for.
+#[derive(Serialize, JsonSchema)]
+pub struct Shred {
+    #[serde(flatten)]
+    pub shred: ShredView,
+    pub due: Option<Time>,
+    pub held_by: Option<String>,
+}
+
+/// The answer of `plinth shred list`.
+#[derive(Serialize, JsonSchema)]
+pub struct ShredList {
+    pub items: Vec<Shred>,
+}
+
+/// The answer of `plinth shred certificate`.
+#[derive(Serialize, JsonSchema)]
+pub struct ShredCertificateFiles {
+    pub certificate: String,
+    pub signature: String,
+}
+
+/// The time at which something is due; a phrase while the key clock can't tell it.
+#[derive(JsonSchema)]
+#[serde(untagged)]
+#[allow(dead_code, reason = "it only describes a text")]
+enum Due {
+    At(Time),
+    Unknown(#[schemars(extend("const" = "its waiting time"))] String),
+}

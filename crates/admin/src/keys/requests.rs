@@ -1,0 +1,158 @@
+//! The requests about the KMS, key rotation and shreds.
+//!
+//! The comment of a field is the help of its option.
+
+#![allow(missing_docs, reason = "a comment on a flattened field would change the help")]
+
+use crate::reason;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use plinth_local::quantities::duration;
+use plinth_protocol::JobId;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Which KEKs are meant.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+#[group(required = true, multiple = false)]
+pub struct Target {
+    /// That of one bucket.
+    #[arg(long, value_name = "NAME")]
+    pub bucket: Option<String>,
+    /// Those of an account's buckets.
+    #[arg(long, value_name = "NAME")]
+    pub account: Option<String>,
+    /// All of them.
+    #[arg(long)]
+    pub all: bool,
+}
+
+/// The request of `plinth rekey`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct RotateKeks {
+    /// Whose KEKs.
+    #[command(flatten)]
+    pub target: Target,
+    /// Only KEKs whose newest version is older, such as 90d.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub older_than: Option<Duration>,
+    /// Says which buckets would get a new version, and does nothing.
+    #[arg(long, conflicts_with = "wait")]
+    pub dry_run: bool,
+    /// Follows the job until it ends.
+    #[arg(long)]
+    pub wait: bool,
+    /// Why: `job list` shows it.
+    #[arg(long, default_value = "", value_parser = reason::any)]
+    pub reason: String,
+}
+
+/// The request of `plinth kms show`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowKms {
+    /// Only the KEKs of this account.
+    #[arg(long, value_name = "NAME")]
+    pub account: Option<String>,
+}
+
+/// The request of `plinth kms rekey-secrets`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct RekeySecrets;
+
+/// The request of `plinth kms veto`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct PlaceVeto {
+    /// A name for it.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub name: String,
+    /// Whose keys.
+    #[command(flatten)]
+    pub target: Target,
+    /// Ends it by itself after this time. Without it, a veto whose secret is lost stands for ever.
+    #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+    pub lasts: Option<Duration>,
+    /// The new file that its secret is written to.
+    #[arg(long, value_name = "FILE")]
+    pub secret_file: PathBuf,
+    /// Why.
+    #[arg(long, value_parser = reason::required)]
+    pub reason: String,
+}
+
+/// The request of `plinth kms lift`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct LiftVeto {
+    /// Its name.
+    pub name: String,
+    /// The file that `kms veto` has written.
+    #[arg(long, value_name = "FILE")]
+    pub secret_file: PathBuf,
+}
+
+/// The request of `plinth shred bucket`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShredBucket {
+    #[command(flatten)]
+    pub shred: ShredArgs,
+}
+
+/// The request of `plinth shred account`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShredAccount {
+    #[command(flatten)]
+    pub shred: ShredArgs,
+}
+
+/// The request of `plinth shred list`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ListShreds;
+
+/// The request of `plinth shred show`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowShred {
+    /// Its id, such as j104.
+    #[arg(value_parser = shred_id)]
+    pub id: JobId,
+}
+
+/// The request of `plinth shred cancel`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct CancelShred {
+    /// Its id.
+    #[arg(value_parser = shred_id)]
+    pub id: JobId,
+    /// Why.
+    #[arg(long, value_parser = reason::required)]
+    pub reason: String,
+}
+
+/// The request of `plinth shred certificate`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct CertifyShred {
+    /// Its id.
+    #[arg(value_parser = shred_id)]
+    pub id: JobId,
+    /// Where to.
+    #[arg(long, value_name = "FILE")]
+    pub to: PathBuf,
+}
+
+/// What a shred is of, and why.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShredArgs {
+    /// The name of the bucket or account.
+    pub name: String,
+    /// The name again.
+    #[arg(long, value_name = "NAME", requires = "reason")]
+    pub confirm: Option<String>,
+    /// It answers a person's request for erasure: the waiting time is 72 hours.
+    #[arg(long)]
+    pub erasure_request: bool,
+    /// Why. It stands in the certificate, and is kept for ever.
+    #[arg(long, value_parser = reason::required)]
+    pub reason: Option<String>,
+}
+
+fn shred_id(text: &str) -> Result<JobId, &'static str> {
+    text.strip_prefix('j').unwrap_or(text).parse().map(JobId).map_err(|_| "wanted an id such as j104")
+}

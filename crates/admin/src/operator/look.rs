@@ -1,0 +1,396 @@
+//! Collects the cluster's state for operators' commands (`Look`): the cluster map, confirmed by a majority if there is
+//! one, and each node's report.
+//!
+//! All nodes are asked at the same time with a short time-out, so that this takes about two seconds at most, however
+//! many nodes are silent. Without a majority, the newest map that any node has seen is shown, marked as unconfirmed.
+
+use crate::backup::agents;
+use crate::error::{Error, ErrorCode};
+use crate::events::backlog::{self, Backlog};
+use crate::health::verdict::{Answers, Collected};
+use crate::operator::Operator;
+use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
+use plinth_protocol::meta::{AdminReply, AdminRequest, JobRow, NodeReport, Query, Reply, RestoreRow, ShardStat};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{Epoch, Failure, FailureKind, Method, NodeId, Role};
+use plinth_transport::{Call, Peer};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long the metadata may take to confirm the map before a look goes on without.
+const CONFIRM_TIME_MAX: Duration = Duration::from_millis(1_700);
+/// How long one node may take to answer.
+const ANSWER_TIME_MAX: Duration = Duration::from_millis(1_000);
+/// How long a shard may take to tell its counts.
+const SHARD_TIME_MAX: Duration = Duration::from_millis(1_700);
+/// How long is waited for a leader while a majority of the voters answers: an election lies within.
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// What was collected.
+pub struct Look {
+    /// The newest map.
+    pub map: ClusterMap,
+    /// Whether a majority confirmed it.
+    pub confirmed: bool,
+    /// What each node answered.
+    pub answers: Answers,
+    /// Jobs, finished ones too, where they were asked for.
+    pub jobs: Vec<JobRow>,
+    /// Events that wait for their targets, where they were asked for.
+    pub backlogs: Vec<Backlog>,
+    /// Grants for backups and restores, where they were asked for.
+    pub backups: Vec<agents::Agent>,
+    /// Restores that have not ended, likewise.
+    pub restores: Vec<RestoreRow>,
+    /// Versions that wait to be replicated, likewise.
+    pub replication: Vec<crate::replication::backlog::Backlog>,
+    /// Stripes by what they lack, where they were counted.
+    pub stripes: Option<crate::repair::redundancy::Redundancy>,
+    demo: bool,
+}
+
+impl Look {
+    /// Returns what is known, for the verdict.
+    pub fn collected<'a>(&'a self, shards: Option<&'a [ShardStat]>) -> Collected<'a> {
+        let Look { map, confirmed, answers, jobs, backlogs, backups, restores, replication, stripes, demo } = self;
+        Collected {
+            map,
+            confirmed: *confirmed,
+            answers,
+            shards,
+            jobs,
+            backlogs,
+            backups,
+            restores,
+            replication,
+            stripes: stripes.as_ref(),
+            demo: *demo,
+        }
+    }
+
+    /// Returns the reports of metadata nodes, in the order of the map.
+    pub fn voters_reports(&self) -> impl Iterator<Item = (&NodeRecord, &NodeReport)> {
+        self.map.nodes.iter().filter_map(|node| {
+            let report = self.answers.get(&node.node)?.as_ref().ok()?;
+            report.raft.is_some().then_some((node, report))
+        })
+    }
+
+    /// Puts a warning before a text, unless a majority has confirmed what it shows.
+    pub fn marked(&self, text: String) -> String {
+        let epoch = self.map.epoch.0;
+        match self.confirmed {
+            true => text,
+            false => format!("NOT CONFIRMED by a majority: the map as of epoch {epoch}; see plinth status\n{text}"),
+        }
+    }
+
+    /// Says that nothing can be decided, and what each voter answered.
+    pub fn no_majority(&self) -> Error {
+        let voters = self.map.voters.iter().map(|voter| {
+            let name = self.map.node(*voter).map_or_else(|| voter.to_string(), |node| node.name.clone());
+            match self.answers.get(voter) {
+                Some(Ok(report)) if report.refused_by.is_empty() => format!("{name} answers"),
+                Some(Ok(_)) => format!("{name} is refused by the others"),
+                Some(Err(why)) => format!("{name} does not answer ({why})"),
+                None => format!("{name} was not asked"),
+            }
+        });
+        let voters: Vec<String> = voters.collect();
+        let text = format!(
+            "the metadata nodes have no leader with a majority, so nothing was read or changed: {}. Start those that are \
+             missing; plinth status shows what is known",
+            voters.join("; ")
+        );
+        Error::new(ErrorCode::NoMajority, text)
+    }
+}
+
+impl Operator {
+    /// Looks at the cluster. Fails where no node answers at all.
+    pub async fn look(&self) -> Result<Look, Error> {
+        let until = Instant::now() + ELECTION_TIME_MAX;
+        loop {
+            let (confirmed, seen) = tokio::join!(self.confirmed_map(), self.ask_around());
+            if let Some(map) = confirmed {
+                let mut answers = seen.answers;
+                self.ask_missing(&map, &mut answers).await;
+                return Ok(Look {
+                    map,
+                    confirmed: true,
+                    answers,
+                    jobs: vec![],
+                    backlogs: vec![],
+                    backups: vec![],
+                    restores: vec![],
+                    replication: vec![],
+                    stripes: None,
+                    demo: self.demo,
+                });
+            }
+            let Some(map) = seen.map else { return Err(nobody(&self.bootstrap, &seen.answers)) };
+            let look = Look {
+                map,
+                confirmed: false,
+                answers: seen.answers,
+                jobs: vec![],
+                backlogs: vec![],
+                backups: vec![],
+                restores: vec![],
+                replication: vec![],
+                stripes: None,
+                demo: self.demo,
+            };
+            // A majority that answers will have a leader in a moment.
+            if !majority_answers(&look) || Instant::now() >= until {
+                return Ok(look);
+            }
+        }
+    }
+
+    /// Looks at the cluster and fails where no majority confirms what is seen.
+    pub async fn look_confirmed(&self) -> Result<Look, Error> {
+        let look = self.look().await?;
+        if look.confirmed { Ok(look) } else { Err(look.no_majority()) }
+    }
+
+    /// Asks all object shards for their counts at the same time; those that don't answer are left out.
+    pub async fn shard_stats(&self, look: &Look) -> Vec<ShardStat> {
+        if !look.confirmed {
+            return Vec::new();
+        }
+        let until = Instant::now() + SHARD_TIME_MAX;
+        let asked = look.map.shards.iter().map(|shard| self.client.query(shard.group, Query::ShardStat, until));
+        let answers = futures_util::future::join_all(asked).await;
+        let stats = answers.into_iter().filter_map(|answer| match answer {
+            Ok(Reply::ShardStat(stat)) => Some(stat),
+            _ => None,
+        });
+        stats.collect()
+    }
+
+    /// Asks the object shards for the events that wait; there are none if a shard does not answer.
+    pub async fn backlogs(&self, look: &Look) -> Vec<Backlog> {
+        if !look.confirmed {
+            return Vec::new();
+        }
+        backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
+    }
+
+    /// Asks all groups for the grants for backups and restores.
+    pub async fn backups(&self, look: &Look) -> Vec<agents::Agent> {
+        if !look.confirmed {
+            return Vec::new();
+        }
+        agents::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await
+    }
+
+    /// Asks for the restores that have not ended.
+    pub async fn restores(&self, look: &Look) -> Vec<RestoreRow> {
+        if !look.confirmed {
+            return Vec::new();
+        }
+        crate::backup::restores::unfinished(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
+    }
+
+    /// Asks all groups for the versions that wait to be replicated.
+    pub async fn replication(&self, look: &Look) -> Vec<crate::replication::backlog::Backlog> {
+        if !look.confirmed {
+            return Vec::new();
+        }
+        crate::replication::backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
+    }
+
+    async fn confirmed_map(&self) -> Option<ClusterMap> {
+        match tokio::time::timeout(CONFIRM_TIME_MAX, self.client.refresh_map()).await {
+            Ok(Ok(())) => Some(self.client.map().as_ref().clone()),
+            _ => None,
+        }
+    }
+
+    /// Asks the configured metadata nodes, and then all nodes of the newest map that they know.
+    async fn ask_around(&self) -> Seen {
+        let asked = self.bootstrap.iter().map(|peer| self.report(peer.clone(), Epoch(0)));
+        let mut answers: Answers = futures_util::future::join_all(asked).await.into_iter().collect();
+        let maps = answers.values_mut().flatten().filter_map(|report| report.map.take());
+        let map = maps.max_by_key(|map| map.epoch);
+        if let Some(map) = &map {
+            self.ask_missing(map, &mut answers).await;
+        }
+        Seen { map, answers }
+    }
+
+    /// Asks the nodes of a map that have not been asked yet. Nodes of a demo have no sockets, but for the metadata's.
+    async fn ask_missing(&self, map: &ClusterMap, answers: &mut Answers) {
+        let has_socket = |node: &&NodeRecord| !node.address.ends_with(":0");
+        let missing = map.nodes.iter().filter(has_socket).filter(|node| !answers.contains_key(&node.node));
+        let asked = missing.map(|node| {
+            let peer = Peer { node: node.node, incarnation: Some(node.incarnation), address: node.address.clone() };
+            self.report(peer, map.epoch)
+        });
+        answers.extend(futures_util::future::join_all(asked).await);
+    }
+
+    async fn report(&self, peer: Peer, known: Epoch) -> (NodeId, Result<NodeReport, String>) {
+        let answer = match self.ask_peer(&peer, &AdminRequest::Report(known), ANSWER_TIME_MAX).await {
+            Ok(AdminReply::Report(report)) => Ok(*report),
+            Ok(_) => Err("unexpected answer".to_owned()),
+            // A node of an older version knows its groups and no more.
+            Err(failure) if failure.kind == FailureKind::Invalid => self.old_report(&peer).await,
+            Err(failure) => Err(plainly(&failure.text, &peer)),
+        };
+        (peer.node, answer)
+    }
+
+    async fn old_report(&self, peer: &Peer) -> Result<NodeReport, String> {
+        let raft = match self.ask_peer(peer, &AdminRequest::RaftStatus, ANSWER_TIME_MAX).await {
+            Ok(AdminReply::RaftStatus(raft)) => Some(raft),
+            // It answers, and is no metadata node.
+            Ok(_) | Err(Failure { kind: FailureKind::Unavailable, .. }) => None,
+            Err(failure) => return Err(plainly(&failure.text, peer)),
+        };
+        let (voters, refused_by, reasons) = (vec![], vec![], vec![]);
+        Ok(NodeReport {
+            node: peer.node,
+            map: None,
+            raft,
+            voters,
+            refused_by,
+            reasons,
+            repaired: None,
+            pace: None,
+            kms: None,
+        })
+    }
+
+    async fn ask_peer(&self, peer: &Peer, request: &AdminRequest, time: Duration) -> Result<AdminReply, Failure> {
+        let call = Call { method: Method::Admin, header: request.to_bytes(), payload: Vec::new(), deadline: time };
+        let reply = self.link.call(peer, call).await?;
+        Ok(AdminReply::decode(&reply.header)?)
+    }
+}
+
+struct Seen {
+    map: Option<ClusterMap>,
+    answers: Answers,
+}
+
+fn majority_answers(look: &Look) -> bool {
+    let voters = &look.map.voters;
+    let sound = |voter: &&NodeId| {
+        let report = look.answers.get(voter).and_then(|answer| answer.as_ref().ok());
+        report.is_some_and(|report| report.raft.is_some() && report.refused_by.is_empty())
+    };
+    voters.iter().filter(sound).count() > voters.len() / 2
+}
+
+/// Says why a node was not reached without the node's id: people know it by its name, which stands before.
+fn plainly(text: &str, peer: &Peer) -> String {
+    let dialled = format!("cannot connect to {} at {}: ", peer.node, peer.address);
+    match text.strip_prefix(&dialled) {
+        Some(why) => {
+            let why = why.strip_prefix("connection: ").unwrap_or(why);
+            format!("cannot connect to {}: {why}", peer.address)
+        }
+        None => text.to_owned(),
+    }
+}
+
+/// Says why no map was found: what each node of the profile answered, and what helps.
+fn nobody(bootstrap: &[Peer], answers: &Answers) -> Error {
+    if bootstrap.is_empty() {
+        return Error::new(ErrorCode::NoNodeNamed, "the profile names no metadata node");
+    }
+    let said = |peer: &Peer| match answers.get(&peer.node) {
+        Some(Err(why)) => why.clone(),
+        _ => format!("{} answers, but knows no cluster yet", peer.address),
+    };
+    let said: Vec<String> = bootstrap.iter().map(said).collect();
+    let silent: Vec<&String> = answers.values().filter_map(|answer| answer.as_ref().err()).collect();
+    let all_say = |words: &str| !silent.is_empty() && silent.iter().all(|why| why.contains(words));
+    let (code, remedy) = if silent.iter().any(|why| why.contains("certificate is revoked")) {
+        let remedy =
+            "This profile's certificate is revoked: have another operator run plinth cert operator NAME --dir DIR";
+        (ErrorCode::CertificateRefused, remedy)
+    } else if all_say("received fatal alert: CertificateExpired") {
+        let remedy = "This profile's certificate has ended. On a metadata node: plinth cert reissue --config ITS_PLINTH_TOML \
+                      --node FOLDER_OF_THE_PROFILE";
+        (ErrorCode::CertificateRefused, remedy)
+    } else if all_say("certificate expired") {
+        let remedy = "The metadata nodes' certificates have ended. On one of them: plinth cert reissue --config \
+                      ITS_PLINTH_TOML --node FOLDER [--node FOLDER]..., with each node's folder";
+        (ErrorCode::CertificatesEnded, remedy)
+    } else if all_say("UnknownIssuer") {
+        (ErrorCode::CertificateRefused, "What answers there is of another cluster than this profile")
+    } else if silent.is_empty() {
+        (ErrorCode::Unreachable, "The cluster has not been founded: start a majority of its metadata nodes")
+    } else if silent.len() < bootstrap.len() {
+        (ErrorCode::Unreachable, "A majority of the metadata nodes must run: start those that are missing")
+    } else {
+        (ErrorCode::Unreachable, "Are their processes running?")
+    };
+    let text = format!("no metadata node of the profile knows the cluster: {}. {remedy}", said.join("; "));
+    Error::new(code, text)
+}
+
+/// Returns a metadata node to join through: a voter that takes part, where there is one.
+pub fn admitting(look: &Look) -> Option<&NodeRecord> {
+    let metas = || look.map.nodes.iter().filter(|node| node.roles.contains(&Role::Meta));
+    let verdict = crate::health::verdict::judge(&look.collected(None));
+    let collected = look.collected(None);
+    let votes = |node: &&NodeRecord| {
+        let sound = collected.serves(node) && !verdict.states.contains_key(&node.node);
+        sound && look.map.voters.contains(&node.node)
+    };
+    metas().find(votes).or_else(|| metas().next())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::Exit;
+
+    fn peer(id: u64) -> Peer {
+        Peer { node: NodeId(id), incarnation: None, address: format!("host{id}:1") }
+    }
+
+    fn refused(id: u64, why: &str) -> (NodeId, Result<NodeReport, String>) {
+        let text = format!("cannot connect to n{id} at host{id}:1: {why}");
+        (NodeId(id), Err(plainly(&text, &peer(id))))
+    }
+
+    #[test]
+    fn an_operator_who_reaches_nobody_is_told_why_and_what_helps() {
+        let (voters, refused_by, reasons) = (vec![], vec![], vec![]);
+        let report = NodeReport {
+            node: NodeId(3),
+            map: None,
+            raft: None,
+            voters,
+            refused_by,
+            reasons,
+            repaired: None,
+            pace: None,
+            kms: None,
+        };
+        let gone = "connection: Connection refused (os error 111)";
+        let first = nobody(&[peer(3), peer(4)], &Answers::from([(NodeId(3), Ok(report)), refused(4, gone)]));
+        assert_eq!(first.code, ErrorCode::Unreachable);
+        assert_eq!(
+            first.text,
+            "no metadata node of the profile knows the cluster: host3:1 answers, but knows no cluster yet; cannot connect to \
+             host4:1: Connection refused (os error 111). A majority of the metadata nodes must run: start those that are \
+             missing"
+        );
+        let told = |why: &str| nobody(&[peer(3), peer(4)], &Answers::from([refused(3, why), refused(4, why)]));
+        assert!(told(gone).text.ends_with("Are their processes running?"));
+        let revoked = told("closed by peer: Denied: identity: n9 is not allowed: its certificate is revoked");
+        assert_eq!(revoked.exit(), Exit::Denied);
+        assert!(revoked.text.contains("plinth cert operator") && !revoked.text.contains("running?"), "{revoked}");
+        let ended = told("TLS: received fatal alert: CertificateExpired");
+        assert!(ended.text.contains("--node FOLDER_OF_THE_PROFILE"), "{ended}");
+        let dark = told("TLS: invalid peer certificate: certificate expired: verification time 1 (UNIX), but …");
+        assert!(dark.text.contains("plinth cert reissue --config") && dark.exit() == Exit::Unreachable, "{dark}");
+        assert!(told("TLS: invalid peer certificate: UnknownIssuer").text.contains("another cluster"));
+    }
+}

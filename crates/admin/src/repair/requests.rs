@@ -1,0 +1,36 @@
+//! The requests about the repair queue and the census.
+//!
+//! The comment of a field is the help of its option.
+
+use crate::reason;
+use clap::Args;
+
+/// The request of `plinth repair queue`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowRepairQueue {
+    /// Only objects that bear fewer further losses than this; 0 lists the lost ones.
+    #[arg(long, value_name = "LOSSES")]
+    pub below: Option<u8>,
+    /// Most objects that are listed.
+    #[arg(long, default_value_t = 1_000)]
+    pub limit: u32,
+}
+
+/// The request of `plinth census run`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct RunCensus {
+    /// Follows it, shows the report, and exits 8 unless everything is where it should be.
+    #[arg(long)]
+    pub wait: bool,
+    /// Condemns the leftovers of failed uploads however many they are. Otherwise a census condemns none where they
+    /// are more than 5 % of all stripes, since rows may be missing then.
+    #[arg(long)]
+    pub any_orphans: bool,
+    /// Why: `job list` shows it.
+    #[arg(long, default_value = "", value_parser = reason::any)]
+    pub reason: String,
+}
+
+/// The request of `plinth census show`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowCensus;

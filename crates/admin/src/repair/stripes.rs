@@ -1,0 +1,195 @@
+//! Scans the rows of stripes for operators' commands: finds the objects that are in danger now, or would be without a
+//! disk or a node.
+
+use super::answers;
+use crate::cluster::answers::StopCheck;
+use crate::columns::table;
+use crate::error::{Error, ErrorCode, Exit};
+use crate::health::verdict;
+use crate::health::view;
+use crate::operator::look::Look;
+use crate::operator::{Operator, bucket_names, find_node};
+use crate::repair::redundancy::{Question, Redundancy, Survey};
+use crate::report::Report;
+use plinth_protocol::DiskId;
+use plinth_protocol::cluster::map::{DiskRecord, State};
+use plinth_protocol::meta::ShardStat;
+use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::time::Duration;
+
+/// How long `status` reads rows.
+const STATUS_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long a guard reads rows to name what is at stake. What it has not read, the slots decide.
+const GUARD_TIME_MAX: Duration = Duration::from_secs(10);
+/// Objects that a refusal names.
+const EXAMPLES_MAX: usize = 3;
+
+/// Counts the stripes for `status`. Shards that were silent a moment ago are not waited for again.
+pub(crate) async fn count(operator: &Operator, look: &Look, shards: &[ShardStat]) -> Option<Redundancy> {
+    let question = Question::new(&look.map, look.collected(None).gone_disks());
+    match shards.len() {
+        0 => None,
+        answered if answered < look.map.shards.len() => Redundancy::of_counters(&look.map, &question.gone, shards),
+        _ => Some(question.count(&operator.client, shards, STATUS_TIME_MAX).await),
+    }
+}
+
+/// Returns `bucket/key` for each of the worst objects.
+async fn names(operator: &Operator, survey: &Survey) -> Result<Vec<String>, Error> {
+    let buckets = if survey.worst.is_empty() { HashMap::new() } else { bucket_names(operator).await? };
+    let named = survey.worst.iter().map(|object| match buckets.get(&object.bucket) {
+        Some(bucket) => format!("{bucket}/{}", object.key),
+        None => format!("{}/{}", object.bucket, object.key),
+    });
+    Ok(named.collect())
+}
+
+/// Lists the objects that lack fragments, the worst first. Exits 8 if any are lost.
+pub(crate) async fn queue(
+    operator: &Operator,
+    below: Option<u8>,
+    limit: u32,
+) -> Result<Report<answers::RepairQueue>, Error> {
+    let look = operator.look_confirmed().await?;
+    let all = Question::new(&look.map, look.collected(None).gone_disks());
+    let question = Question { below: below.map_or(all.below, i16::from), names_max: limit as usize, ..all };
+    let survey = question.ask(&operator.client, None).await;
+    let (mut rows, mut items) = (Vec::new(), Vec::new());
+    for (object, name) in survey.worst.iter().zip(names(operator, &survey).await?) {
+        let is_lost = object.remaining < 0;
+        items.push(answers::Endangered {
+            object: name.clone(),
+            part: object.part,
+            remaining: object.remaining,
+            lost: is_lost,
+        });
+        let remaining = if is_lost { "lost".into() } else { object.remaining.to_string() };
+        rows.push(vec![remaining, object.part.map_or("-".into(), |part| part.to_string()), name]);
+    }
+    let more = survey.hurt - rows.len() as u64;
+    let figures = Redundancy { complete: true, ..survey.counts.clone() }.text();
+    let mut text = format!("STRIPES  {figures}\n{}", table(&["REMAINING", "PART", "OBJECT"], &rows));
+    if more > 0 {
+        text.push_str(&format!("and {more} more: raise --limit\n"));
+    }
+    if !survey.counts.complete {
+        text.push_str("NOT COMPLETE: a shard did not answer, or slots moved meanwhile. Try again\n");
+    }
+    let exit = if survey.counts.lost > 0 || !survey.counts.complete { Exit::Problem } else { Exit::Done };
+    Ok(Report { exit, ..Report::done(answers::RepairQueue { stripes: survey.counts, items, more }, text) })
+}
+
+/// Counts the stripes that have fragments on these disks, as they would be without them; all stripes if there are none.
+async fn without(operator: &Operator, look: &Look, disks: BTreeSet<DiskId>, below: i16) -> Survey {
+    let gone = &look.collected(None).gone_disks() | &disks;
+    let question = Question { map: &look.map, gone, touching: disks, below, names_max: EXAMPLES_MAX };
+    question.ask(&operator.client, Some(GUARD_TIME_MAX)).await
+}
+
+/// Refuses to let go of a disk that stripes need, and names them. The cluster checks the slots once more itself.
+pub(crate) async fn guard(operator: &Operator, look: &Look, disk: &DiskRecord) -> Result<(), Error> {
+    if disk.state == State::Retired {
+        return Ok(());
+    }
+    let name = &disk.name;
+    let (survey, text) = if look.map.groups_of(disk.disk) > 0 {
+        let survey = without(operator, look, BTreeSet::from([disk.disk]), i16::MAX).await;
+        if survey.hurt == 0 || disk.leaving {
+            return Ok(());
+        }
+        let (lost, least) = (survey.counts.lost, if survey.counts.complete { "" } else { "at least " });
+        let all = survey.counts.lacking.values().sum::<u64>() + lost;
+        let remedy = if look.collected(None).disk_serves(disk) { "drain" } else { "replace" };
+        let text = format!(
+            "{least}{all} stripes would lose a fragment for good, and {lost} of them can't be read without {name}: plinth \
+             disk {remedy} {name} first"
+        );
+        (survey, text)
+    } else {
+        let shards = operator.shard_stats(look).await;
+        if shards.len() < look.map.shards.len() {
+            let text = format!("some object shards don't tell whether {name} is needed. Nothing was changed");
+            return Err(Error::new(ErrorCode::Unreachable, text));
+        }
+        let stripes = count(operator, look, &shards).await;
+        let (_, lost) = verdict::Collected { stripes: stripes.as_ref(), ..look.collected(Some(&shards)) }.endangered();
+        if lost == 0 {
+            return Ok(());
+        }
+        let text =
+            format!("{lost} stripes are lost, and {name} may hold their last fragments: plinth repair queue --below 0");
+        (without(operator, look, BTreeSet::new(), 0).await, text)
+    };
+    let examples = names(operator, &survey).await?;
+    Err(Error::new(ErrorCode::Conflict, format!("{text}. Worst off: {examples:?}. Nothing was changed")))
+}
+
+/// Reads all rows, and refuses to declare a disk lost if a stripe with a fragment there would have too few. Returns the
+/// other disks that were not counted on.
+pub(crate) async fn require_unneeded(
+    operator: &Operator,
+    look: &Look,
+    disk: &DiskRecord,
+) -> Result<Vec<DiskId>, Error> {
+    let (collected, name) = (look.collected(None), &disk.name);
+    let refuse = |text: String| Err(Error::new(ErrorCode::Conflict, format!("{text}. Nothing was changed")));
+    let is_uncounted =
+        |other: &&DiskRecord| other.disk != disk.disk && other.has_uncounted_damage() && collected.disk_serves(other);
+    if let Some(other) = look.map.disks.iter().find(is_uncounted) {
+        return refuse(format!("the damage on {} is not counted yet, so {name} may be needed: try again", other.name));
+    }
+    let touching = BTreeSet::from([disk.disk]);
+    let gone = &collected.gone_disks() | &touching;
+    let question = Question { map: &look.map, gone, touching, below: 0, names_max: EXAMPLES_MAX };
+    let survey = question.ask(&operator.client, None).await;
+    if let lost @ 1.. = survey.counts.lost {
+        let examples = names(operator, &survey).await?;
+        return refuse(format!(
+            "{lost} stripes have too few other disks to rebuild {name} from, such as those of {examples:?}: bring disks \
+             back (plinth disk list), or restore or delete the objects (plinth repair queue --below 0)"
+        ));
+    }
+    if !survey.counts.complete {
+        return refuse(format!("some object shards don't tell whether {name} is needed: try again"));
+    }
+    Ok(question.gone.into_iter().collect())
+}
+
+/// Says whether nodes may stop at the same time; exits 8 where something would stop with them.
+pub(crate) async fn stop_check(operator: &Operator, named: &[String]) -> Result<Report<StopCheck>, Error> {
+    let look = operator.look_confirmed().await?;
+    let shards = operator.shard_stats(&look).await;
+    let nodes = named.iter().map(|name| find_node(&look.map, name).map(|node| node.node));
+    let nodes: BTreeSet<_> = nodes.collect::<Result<_, Error>>()?;
+    let collected = look.collected(Some(&shards));
+    let mut answer = verdict::stop_together(&collected, &nodes);
+    let disks = look.map.disks.iter().filter(|disk| nodes.contains(&disk.node) && collected.disk_serves(disk));
+    let disks: BTreeSet<DiskId> = disks.map(|disk| disk.disk).collect();
+    // Slots and counters assume the worst of stripes that lack fragments. Their rows know.
+    let is_silent = shards.len() < look.map.shards.len();
+    if !disks.is_empty() && (is_silent || answer.stops.iter().any(|(what, _)| *what == "reads")) {
+        let survey = without(operator, &look, disks, 0).await;
+        if survey.counts.complete {
+            answer = verdict::stop_together(&look.collected(None), &nodes);
+        } else if is_silent {
+            answer.stops.push(("reads", "some object shards don't tell what their stripes lack".into()));
+        }
+        if let lost @ 1.. = survey.counts.lost {
+            let examples = names(operator, &survey).await?;
+            answer
+                .stops
+                .push(("reads", format!("{lost} stripes would have too few fragments, such as those of {examples:?}")));
+        }
+    }
+    let is_safe = answer.stops.is_empty();
+    let stops: BTreeSet<&str> = answer.stops.iter().map(|(what, _)| *what).collect();
+    let list = named.join(", ");
+    let text = match is_safe {
+        true => format!("{list} may stop together: reads, writes and service go on\n"),
+        false => format!("{list} must not stop together: {}\n", view::reason_text(&answer)),
+    };
+    let answer = StopCheck { nodes: named.to_vec(), safe_to_stop: is_safe, stops, reason: text.trim_end().into() };
+    let exit = if is_safe { Exit::Done } else { Exit::Problem };
+    Ok(Report { exit, ..Report::done(answer, text) })
+}

@@ -1,0 +1,7 @@
+//! The operators' view of bucket replication, and the operations on it.
+
+pub mod answers;
+pub mod backlog;
+pub(crate) mod control;
+pub mod requests;
+pub(crate) mod senders;

@@ -1,0 +1,84 @@
+//! The answers about bucket replication.
+//!
+//! Comments become descriptions in the JSON Schema.
+
+#![allow(missing_docs, reason = "most fields say by their names what they hold")]
+
+use super::backlog::Backlog;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+crate::kinds!(
+    ReplicationList,
+    Replication,
+    ReplicationRetry,
+    ReplicationResync,
+    ReplicationAccept,
+    ReplicationFailover,
+    ReplicationFailback
+);
+
+/// The answer of `plinth replication list`.
+#[derive(Serialize, JsonSchema)]
+pub struct ReplicationList {
+    pub items: Vec<Backlog>,
+}
+
+/// The answer of `plinth replication show`.
+#[derive(Serialize, JsonSchema)]
+pub struct Replication {
+    pub bucket: String,
+    pub standby: bool,
+    pub generation: u64,
+    /// Whether more versions are to be queued.
+    pub resync: bool,
+    /// Who may send replicas; null if all whom policies allow.
+    pub senders: Option<Vec<String>>,
+    pub destinations: Vec<Backlog>,
+    pub deferred: Vec<UnsentVersion>,
+    pub failed: Vec<UnsentVersion>,
+}
+
+/// A version that is deferred or has failed.
+#[derive(Serialize, JsonSchema)]
+pub struct UnsentVersion {
+    pub destination: String,
+    pub key: String,
+    pub version: String,
+    pub reason: String,
+}
+
+/// The answer of `plinth replication retry`.
+#[derive(Serialize, JsonSchema)]
+pub struct ReplicationRetry {
+    pub versions: u64,
+    pub give_up: bool,
+}
+
+/// The answer of `plinth replication resync`.
+#[derive(Serialize, JsonSchema)]
+pub struct ReplicationResync {
+    pub bucket: String,
+}
+
+/// The answer of `plinth replication accept`.
+#[derive(Serialize, JsonSchema)]
+pub struct ReplicationAccept {
+    pub bucket: String,
+    pub senders: Vec<String>,
+}
+
+/// The answer of `plinth replication failover`.
+#[derive(Serialize, JsonSchema)]
+pub struct ReplicationFailover {
+    pub bucket: String,
+    pub generation: u64,
+}
+
+/// The answer of `plinth replication failback`.
+#[derive(Serialize, JsonSchema)]
+pub struct ReplicationFailback {
+    pub bucket: String,
+    pub to: String,
+    pub generation: u64,
+}

@@ -1,0 +1,93 @@
+//! The answers of the operations that the console carries out itself. Comments become descriptions in the JSON Schema.
+
+use crate::settings::Role;
+use plinth_admin::answer::Time;
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// A session of the admin API. Its token is shown when it is new.
+#[derive(Serialize, JsonSchema)]
+pub struct Session {
+    pub name: String,
+    #[schemars(extend("enum" = ["technical", "operator", "administrator"]))]
+    pub role: Role,
+    #[schemars(extend("enum" = ["code", "password", null]))]
+    pub needs: Option<&'static str>,
+    pub token: Option<String>,
+    pub idle_seconds: u64,
+    pub ends: Time,
+}
+
+/// The admin API: Alertmanager's alerts.
+#[derive(Serialize, JsonSchema)]
+pub struct AlertList {
+    pub configured: bool,
+    pub items: Vec<Alert>,
+}
+
+/// An alert that Alertmanager has.
+#[derive(Serialize, JsonSchema)]
+pub struct Alert {
+    pub name: String,
+    pub severity: String,
+    pub code: String,
+    pub summary: String,
+    pub state: String,
+    pub since: String,
+}
+
+/// The admin API: capacity without parity.
+#[derive(Serialize, JsonSchema)]
+pub struct Capacity {
+    pub used_bytes: u64,
+    pub usable_bytes: u64,
+    pub daily_growth_bytes: Option<i64>,
+    pub full_in_days: Option<u64>,
+    pub samples: Vec<CapacitySample>,
+}
+
+/// The used capacity at a time.
+#[derive(Serialize, JsonSchema)]
+pub struct CapacitySample {
+    pub at: Time,
+    pub used_bytes: u64,
+}
+
+/// The admin API: one page of a folder.
+#[derive(Serialize, JsonSchema)]
+pub struct ObjectList {
+    pub folders: Vec<String>,
+    pub objects: Vec<ObjectItem>,
+    pub next: Option<String>,
+}
+
+/// An object in the folder.
+#[derive(Serialize, JsonSchema)]
+pub struct ObjectItem {
+    pub key: String,
+    pub bytes: Option<u64>,
+    pub modified: Option<String>,
+}
+
+/// The admin API: a signed link, or a form with its fields.
+#[derive(Serialize, JsonSchema)]
+pub struct Presigned {
+    pub url: String,
+    #[schemars(extend("enum" = ["GET", "PUT", "POST"]))]
+    pub method: String,
+    pub fields: BTreeMap<String, String>,
+    pub expires: Time,
+}
+
+plinth_admin::kinds!(Session, AlertList, Capacity, ObjectList, Presigned);
+
+/// Adds the schemas of these answers.
+pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
+    use plinth_admin::answer::Answer;
+    Session::describe(schemas);
+    AlertList::describe(schemas);
+    Capacity::describe(schemas);
+    ObjectList::describe(schemas);
+    Presigned::describe(schemas);
+}

@@ -1,0 +1,373 @@
+//! The answers of the commands that work on the files of this machine. Comments become descriptions in the JSON Schema.
+
+use plinth_admin::answer::CODE;
+use plinth_admin::answer::SERIAL;
+use plinth_admin::answer::Time;
+use plinth_console::accounts::AccountItem;
+use plinth_jobs::census::offline::OfflineReport;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+use std::path::PathBuf;
+
+/// The answer of `plinth demo`, once its self-test has passed.
+#[derive(Serialize, JsonSchema)]
+pub struct Demo {
+    pub s3: String,
+    pub bucket: String,
+    pub region: String,
+    pub access_key: String,
+    pub secret_key: String,
+    pub metrics: String,
+    pub selftest: Vec<SelftestStep>,
+}
+
+/// A step of the self-test, and how long it took.
+#[derive(Serialize, JsonSchema)]
+pub struct SelftestStep {
+    pub text: String,
+    pub ms: u128,
+}
+
+/// The answer of `plinth init`.
+#[derive(Serialize, JsonSchema)]
+pub struct ClusterInit {
+    /// Set if the loss of one machine or failure domain would lose data.
+    pub warning: Option<String>,
+    pub s3_ca: Option<PathBuf>,
+    pub cluster: String,
+    #[schemars(extend("pattern" = CODE))]
+    pub code: String,
+    pub shards: u64,
+    pub nodes: Vec<LaidNode>,
+    /// Empty without a gateway.
+    pub s3: String,
+    pub access_key: String,
+    pub secret_key: String,
+    pub profile: PathBuf,
+}
+
+/// A node of the new cluster.
+#[derive(Serialize, JsonSchema)]
+pub struct LaidNode {
+    pub name: String,
+    pub config: PathBuf,
+    pub address: String,
+    pub health: String,
+    pub s3: Option<String>,
+}
+
+/// The answer of `plinth join`.
+#[derive(Serialize, JsonSchema)]
+pub struct Joined {
+    pub cluster: String,
+    pub node: String,
+    pub id: u64,
+    pub config: PathBuf,
+    /// Files that its KMS needs first.
+    pub lacking: Vec<PathBuf>,
+    pub s3: Option<String>,
+}
+
+/// The answer of `plinth config check`.
+#[derive(Serialize, JsonSchema)]
+pub struct ConfigCheck {
+    pub file: PathBuf,
+    pub node: String,
+    #[schemars(extend("const" = true))]
+    pub ok: bool,
+    pub registry: RegistryCheck,
+}
+
+/// Whether the configuration was compared with the cluster's registry, or why not.
+#[derive(Serialize, JsonSchema)]
+pub struct RegistryCheck {
+    /// Whether the cluster has answered.
+    pub asked: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notes: Option<Vec<String>>,
+    /// Why it has not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// The answer of `plinth config show --effective`.
+#[derive(Serialize, JsonSchema)]
+pub struct ConfigSources {
+    pub items: Vec<SettingSource>,
+}
+
+/// A setting, and where its value comes from.
+#[derive(Serialize, JsonSchema)]
+pub struct SettingSource {
+    pub key: String,
+    pub value: Value,
+    pub source: String,
+}
+
+/// The answer of `plinth config diff`.
+#[derive(Serialize, JsonSchema)]
+pub struct ConfigDiff {
+    pub items: Vec<SettingDifference>,
+}
+
+/// A setting that differs; null on the side that lacks it.
+#[derive(Serialize, JsonSchema)]
+pub struct SettingDifference {
+    pub key: String,
+    pub one: Value,
+    pub other: Value,
+}
+
+/// The answer of `plinth raft recover`.
+#[derive(Serialize, JsonSchema)]
+pub struct RaftRecovery {
+    pub cluster: String,
+    pub node: String,
+    pub changed: bool,
+    pub interrupted: bool,
+    pub only_voter: bool,
+    pub groups: Vec<HeldGroup>,
+    pub others: Vec<OtherVoter>,
+}
+
+/// The state of a Raft group on the node that is left.
+#[derive(Serialize, JsonSchema)]
+pub struct HeldGroup {
+    pub group: u64,
+    pub term: u64,
+    pub last: u64,
+    pub time: Time,
+    pub voters: Vec<String>,
+}
+
+/// A voter that the recovery leaves behind.
+#[derive(Serialize, JsonSchema)]
+pub struct OtherVoter {
+    pub node: String,
+    pub id: u64,
+    pub address: String,
+    pub has_other_roles: bool,
+}
+
+/// The answer of `plinth cert reissue`.
+#[derive(Serialize, JsonSchema)]
+pub struct CertificatesReissued {
+    pub items: Vec<ReissuedCertificate>,
+}
+
+/// A new certificate.
+#[derive(Serialize, JsonSchema)]
+pub struct ReissuedCertificate {
+    pub certificate: PathBuf,
+    pub node: u64,
+    #[schemars(with = "Time")]
+    pub ends: String,
+    #[schemars(extend("pattern" = SERIAL))]
+    pub serial: String,
+}
+
+/// The answer of `plinth cert operator`.
+#[derive(Serialize, JsonSchema)]
+pub struct OperatorProfile {
+    pub operator: String,
+    pub profile: PathBuf,
+    #[schemars(with = "Time")]
+    pub ends: String,
+    #[schemars(extend("pattern" = SERIAL))]
+    pub serial: String,
+}
+
+/// The answer of `plinth cert s3`.
+#[derive(Serialize, JsonSchema)]
+pub struct ServerCertificate {
+    pub certificate: PathBuf,
+    pub private_key: PathBuf,
+    pub s3_ca: PathBuf,
+}
+
+/// The answer of `plinth recover scan`.
+#[derive(Clone, Default, Serialize, JsonSchema)]
+pub struct RecoveryScan {
+    pub objects: u64,
+    /// Writes that may be incomplete or mixed.
+    pub doubtful: u64,
+    pub older: u64,
+    /// Their key can't be the name of a file.
+    pub renamed: u64,
+    pub unreadable: u64,
+    pub without_key: u64,
+    pub disk_problems: u64,
+    pub bytes: u64,
+}
+
+/// The answer of `plinth profile`.
+#[derive(Serialize, JsonSchema)]
+pub struct ProfileList {
+    pub items: Vec<ProfileItem>,
+}
+
+/// A profile with a name.
+#[derive(Serialize, JsonSchema)]
+pub struct ProfileItem {
+    pub name: String,
+    pub current: bool,
+    pub cluster: Option<String>,
+    pub file: PathBuf,
+}
+
+/// The answer of `plinth size`.
+#[derive(Serialize, JsonSchema)]
+pub struct Size {
+    #[schemars(extend("pattern" = CODE))]
+    pub code: String,
+    pub raw_bytes: u64,
+    pub usable_bytes: u64,
+    pub objects: u64,
+    pub disk_rebuild_seconds: u64,
+    pub node_rebuild_seconds: Option<u64>,
+    pub nines: f64,
+    pub losses_per_year: f64,
+    pub metadata_bytes: u64,
+    pub storage_memory_bytes: u64,
+    pub meta_memory_bytes: u64,
+    pub gateway_memory_bytes: u64,
+}
+
+/// The answer of `plinth diag`: the archive's manifest.
+#[derive(Serialize, JsonSchema)]
+pub struct DiagBundle {
+    pub file: PathBuf,
+    pub created: Time,
+    pub by_version: String,
+    pub redacted: bool,
+    pub items: Vec<BundleEntry>,
+    pub missing: Vec<MissingEntry>,
+}
+
+/// A file in the archive.
+#[derive(Serialize, JsonSchema)]
+pub struct BundleEntry {
+    pub path: String,
+    pub bytes: usize,
+    pub sha256: String,
+}
+
+/// A file that could not be collected.
+#[derive(Clone, Serialize, JsonSchema)]
+pub struct MissingEntry {
+    pub path: String,
+    pub error: String,
+}
+
+/// The answer of `plinth disk prepare`.
+#[derive(Serialize, JsonSchema)]
+pub struct DiskPrepared {
+    pub folder: String,
+    pub drive: Option<PathBuf>,
+    pub serial: Option<String>,
+    pub uuid: Option<String>,
+    pub prepared: bool,
+}
+
+/// The answer of `plinth console init`.
+#[derive(Serialize, JsonSchema)]
+pub struct ConsoleInit {
+    pub config: PathBuf,
+    pub url: String,
+    pub s3_ca: PathBuf,
+}
+
+/// The answer of `plinth console user add` and reset.
+#[derive(Serialize, JsonSchema)]
+pub struct ConsoleUser {
+    pub name: String,
+    pub password: Option<String>,
+    pub factor: String,
+    pub uri: String,
+}
+
+/// The answer of `plinth console user list` and remove.
+#[derive(Serialize, JsonSchema)]
+pub struct ConsoleUserList {
+    pub items: Vec<AccountItem>,
+}
+
+/// The answer of `plinth census compare`.
+#[derive(Serialize, JsonSchema)]
+pub struct OfflineCensus {
+    #[serde(flatten)]
+    pub report: OfflineReport,
+    /// Whether every stripe has all its fragments.
+    pub whole: bool,
+}
+
+/// The answer of `plinth config default` is the text of a file; `plinth config show` gives its sections, whose settings are not
+/// described here.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum Config {
+    Defaults {
+        toml: String,
+    },
+    #[schemars(schema_with = "sections")]
+    Settings(Box<plinth_node::config::Config>),
+}
+
+/// Describes a configuration by its sections. `docs/reference/settings.md` has their keys.
+fn sections(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+    let names =
+        "node transport security cluster location meta kms storage tracing gateway s3 scrub observability log test";
+    let sections = names.split(' ').map(|name| (name, serde_json::json!({"type": "object"})));
+    schemars::json_schema!({"properties": Value::from_iter(sections), "required": ["node"]})
+}
+
+plinth_admin::kinds!(
+    Demo,
+    ClusterInit,
+    Joined,
+    ConfigCheck,
+    ConfigSources,
+    ConfigDiff,
+    RaftRecovery,
+    CertificatesReissued,
+    ServerCertificate,
+    RecoveryScan,
+    ProfileList,
+    Size,
+    DiagBundle,
+    DiskPrepared,
+    ConsoleInit,
+    ConsoleUser,
+    ConsoleUserList,
+    OfflineCensus,
+    Config
+);
+plinth_admin::kinds!(OperatorProfile as Operator);
+
+/// Adds the schemas of these answers.
+#[cfg(test)]
+pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
+    use plinth_admin::answer::Answer;
+    Demo::describe(schemas);
+    ClusterInit::describe(schemas);
+    Joined::describe(schemas);
+    ConfigCheck::describe(schemas);
+    ConfigSources::describe(schemas);
+    ConfigDiff::describe(schemas);
+    RaftRecovery::describe(schemas);
+    CertificatesReissued::describe(schemas);
+    ServerCertificate::describe(schemas);
+    RecoveryScan::describe(schemas);
+    ProfileList::describe(schemas);
+    Size::describe(schemas);
+    DiagBundle::describe(schemas);
+    DiskPrepared::describe(schemas);
+    ConsoleInit::describe(schemas);
+    ConsoleUser::describe(schemas);
+    ConsoleUserList::describe(schemas);
+    OfflineCensus::describe(schemas);
+    Config::describe(schemas);
+    OperatorProfile::describe(schemas);
+    plinth_admin::inspection::facts::Version::describe(schemas);
+}

@@ -1,0 +1,386 @@
+//! The answers of `plinth backup`. Comments become descriptions in the JSON Schema.
+
+use plinth_admin::answer::ERROR_CODE;
+use plinth_admin::answer::SHA256;
+use plinth_admin::answer::Time;
+use plinth_backup::repository::Summary;
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::path::PathBuf;
+
+/// The answer of `plinth backup abandon`.
+#[derive(Serialize, JsonSchema)]
+pub struct RestoreAbandoned {
+    pub id: String,
+    pub subject: String,
+}
+
+/// The answer of `plinth backup init`.
+#[derive(Serialize, JsonSchema)]
+pub struct BackupInit {
+    pub repository: String,
+    pub location: String,
+    /// False if the repository was there.
+    pub created: bool,
+    pub settings: PathBuf,
+    pub key_file: PathBuf,
+    pub public_key: String,
+    pub recipient: String,
+}
+
+/// The answer of `plinth backup create`, and a line of backup schedule.
+#[derive(Serialize, JsonSchema)]
+pub struct BackupCreated {
+    pub id: String,
+    #[schemars(extend("pattern" = SHA256))]
+    pub root: String,
+    pub full: bool,
+    pub why_full: Option<String>,
+    /// Since 1970.
+    pub earliest_ms: u64,
+    pub latest_ms: u64,
+    pub rows: u64,
+    pub row_bytes: u64,
+    pub stripes: u64,
+    pub stripe_bytes: u64,
+    /// What the repository had already.
+    pub kept_bytes: u64,
+    pub lost_stripes: usize,
+    pub kept_row_bytes: u64,
+    pub read_bytes: u64,
+    pub written_bytes: u64,
+    pub bytes: u64,
+    pub unchecked_stripes: u64,
+    pub altered_stripes: u64,
+    /// A disk that gave altered fragments.
+    pub altered_on: Option<String>,
+    pub seconds: f64,
+}
+
+/// A backup in a repository.
+#[derive(Serialize, JsonSchema)]
+pub struct BackupItem {
+    pub id: String,
+    #[schemars(extend("pattern" = SHA256))]
+    pub root: String,
+    pub created: Time,
+    /// The first time that it restores.
+    pub earliest: Time,
+    pub latest: Time,
+    pub blobs: u64,
+    pub bytes: u64,
+    pub locked_until: Option<Time>,
+}
+
+/// The answer of `plinth backup list`.
+#[derive(Serialize, JsonSchema)]
+pub struct BackupList {
+    pub repository: String,
+    pub cluster: Option<String>,
+    pub public_key: String,
+    /// What the cluster was restored as.
+    pub successor: Option<Successor>,
+    pub quarantined_packs: usize,
+    pub items: Vec<BackupItem>,
+}
+
+/// The cluster as which this one has been restored.
+#[derive(Serialize, JsonSchema)]
+pub struct Successor {
+    pub cluster: String,
+    pub name: String,
+    pub backup: String,
+    pub at: Time,
+}
+
+/// The answer of `plinth backup show`.
+#[derive(Serialize, JsonSchema)]
+pub struct Backup {
+    #[serde(flatten)]
+    pub backup: BackupItem,
+    pub repository: String,
+    pub cluster: String,
+    pub cluster_name: String,
+    pub parent: Option<String>,
+    pub packs: usize,
+    pub groups: usize,
+    pub keks: usize,
+    pub forgotten_keks: usize,
+    pub public_key: String,
+    pub unreadable_stripes: Vec<String>,
+}
+
+/// The answer of `plinth backup verify`.
+#[derive(Serialize, JsonSchema)]
+pub struct BackupVerification {
+    #[schemars(extend("enum" = ["signatures", "everything"]))]
+    pub checked: &'static str,
+    pub ok: bool,
+    pub read_bytes: u64,
+    pub items: Vec<VerifiedBackup>,
+    pub problems: Vec<DamagedFile>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub opened_stripes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unopened_stripes: Option<u64>,
+}
+
+/// A file of a repository that fails its check.
+#[derive(Serialize, JsonSchema)]
+pub struct DamagedFile {
+    pub file: String,
+    pub reason: String,
+}
+
+/// The answer of `plinth backup copy`.
+#[derive(Serialize, JsonSchema)]
+pub struct BackupCopy {
+    pub from: String,
+    pub to: String,
+    pub items: Vec<CopiedBackup>,
+}
+
+/// A backup that was copied.
+#[derive(Serialize, JsonSchema)]
+pub struct CopiedBackup {
+    pub id: String,
+    #[schemars(extend("pattern" = SHA256))]
+    pub root: String,
+    pub moved_bytes: u64,
+}
+
+/// The answer of `plinth backup copies`.
+#[derive(Serialize, JsonSchema)]
+pub struct BackupCatalogue {
+    /// Whether a recent backup meets the 3-2-1 rule.
+    pub met: bool,
+    pub met_by: Option<String>,
+    pub repositories: Vec<RepositoryItem>,
+    pub items: Vec<CountedBackup>,
+}
+
+/// A repository of the settings.
+#[derive(Serialize, JsonSchema)]
+pub struct RepositoryItem {
+    pub name: String,
+    pub location: String,
+    pub medium: String,
+    pub place: Option<String>,
+    pub offsite: bool,
+    pub lock_days: Option<u64>,
+    pub backups: Option<usize>,
+    pub error: Option<String>,
+}
+
+/// The answer of `plinth backup prune`.
+#[derive(Serialize, JsonSchema)]
+pub struct BackupPrune {
+    pub repository: String,
+    pub dry_run: bool,
+    pub items: Vec<PrunedBackup>,
+    pub repacked_packs: usize,
+    pub freed_bytes: u64,
+    pub locked_bytes: u64,
+}
+
+/// The answer of `plinth backup forget`.
+#[derive(Serialize, JsonSchema)]
+pub struct BackupForget {
+    pub buckets: Vec<ForgottenBucket>,
+    pub dry_run: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repositories: Option<Vec<ForgottenKeys>>,
+}
+
+/// A bucket whose keys are destroyed.
+#[derive(Serialize, JsonSchema)]
+pub struct ForgottenBucket {
+    pub id: String,
+    pub bucket: String,
+    pub account: String,
+}
+
+/// The destruction of keys in one repository.
+#[derive(Serialize, JsonSchema)]
+pub struct ForgottenKeys {
+    pub name: String,
+    pub destroyed: Option<u64>,
+    pub locked: Option<u64>,
+    pub locked_until: Option<Time>,
+    pub error: Option<String>,
+}
+
+/// The answer of `plinth backup restore`. A dry run has only the required fields.
+#[derive(Default, Serialize, JsonSchema)]
+pub struct Restore {
+    pub source: String,
+    pub target: String,
+    pub backup: String,
+    #[schemars(with = "Time")]
+    pub at: String,
+    pub accounts: u64,
+    pub buckets: u64,
+    pub versions: u64,
+    pub bytes: u64,
+    pub left_out: u64,
+    #[schemars(with = "Option<Time>")]
+    pub left_out_at: Option<String>,
+    pub lost: u64,
+    pub lost_names: Vec<String>,
+    pub notes: Vec<String>,
+    /// What it writes over.
+    pub over: Option<String>,
+    pub resumed: bool,
+    pub dry_run: bool,
+    pub rpo_seconds: f64,
+    pub rto_seconds: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub written: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub removed: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repaired: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unrepaired: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unrepaired_names: Option<Vec<String>>,
+}
+
+/// A backup, and whether it has passed the check.
+#[derive(Serialize, JsonSchema)]
+pub struct VerifiedBackup {
+    #[serde(flatten)]
+    pub backup: BackupItem,
+    pub sound: bool,
+}
+
+/// A backup, the repositories that hold it, and the copies that it lacks.
+#[derive(Serialize, JsonSchema)]
+pub struct CountedBackup {
+    #[serde(flatten)]
+    pub backup: BackupItem,
+    pub repositories: Vec<String>,
+    pub lacks: Vec<String>,
+}
+
+/// A backup, and why it is kept, if it is.
+#[derive(Serialize, JsonSchema)]
+pub struct PrunedBackup {
+    #[serde(flatten)]
+    pub backup: BackupItem,
+    pub kept: Option<String>,
+}
+
+impl From<&Summary> for BackupItem {
+    fn from(backup: &Summary) -> Self {
+        BackupItem {
+            id: backup.id.to_string(),
+            root: plinth_sigv4::hex(&backup.root),
+            created: Time(backup.created_ms),
+            earliest: backup.earliest.into(),
+            latest: backup.latest.into(),
+            blobs: backup.blobs,
+            bytes: backup.bytes,
+            locked_until: backup.lock_ms.map(Time),
+        }
+    }
+}
+
+/// The answer of `plinth backup drill`, and a line of backup schedule.
+#[derive(Serialize, JsonSchema)]
+pub struct Drill {
+    #[serde(flatten)]
+    pub outcome: DrillOutcome,
+    /// Whether the source cluster was told of it.
+    pub reported: bool,
+}
+
+/// The figures of a drill that has passed, or why it has failed.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum DrillOutcome {
+    Passed {
+        #[schemars(extend("const" = true))]
+        passed: bool,
+        backup: String,
+        #[schemars(with = "Time")]
+        at: String,
+        accounts: u64,
+        buckets: u64,
+        versions: u64,
+        bytes: u64,
+        sample_objects: u64,
+        sample_bytes: u64,
+        unopened: u64,
+        rpo_seconds: f64,
+        rto_seconds: f64,
+        estimated_rto_seconds: f64,
+    },
+    Failed {
+        #[schemars(extend("const" = false))]
+        passed: bool,
+        #[schemars(extend("pattern" = ERROR_CODE))]
+        code: &'static str,
+        failure: String,
+    },
+}
+
+/// The answer of `plinth backup grant` and revoke.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum BackupGrant {
+    Granted {
+        name: String,
+        #[schemars(extend("enum" = ["backup", "restore"]))]
+        role: String,
+        hold_seconds: u64,
+        hold_bytes: u64,
+        archive_bytes: u64,
+        recipient: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        profile: Option<PathBuf>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schemars(with = "Option<Time>")]
+        ends: Option<String>,
+    },
+    Revoked {
+        name: String,
+        #[schemars(extend("const" = true))]
+        revoked: bool,
+    },
+}
+
+plinth_admin::kinds!(
+    RestoreAbandoned,
+    BackupInit,
+    BackupCreated,
+    BackupList,
+    Backup,
+    BackupVerification,
+    BackupCopy,
+    BackupCatalogue,
+    BackupPrune,
+    BackupForget,
+    Restore,
+    Drill,
+    BackupGrant
+);
+
+/// Adds the schemas of these answers.
+#[cfg(test)]
+pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
+    use plinth_admin::answer::Answer;
+    RestoreAbandoned::describe(schemas);
+    BackupInit::describe(schemas);
+    BackupCreated::describe(schemas);
+    BackupList::describe(schemas);
+    Backup::describe(schemas);
+    BackupVerification::describe(schemas);
+    BackupCopy::describe(schemas);
+    BackupCatalogue::describe(schemas);
+    BackupPrune::describe(schemas);
+    BackupForget::describe(schemas);
+    Restore::describe(schemas);
+    Drill::describe(schemas);
+    BackupGrant::describe(schemas);
+}

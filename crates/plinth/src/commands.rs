@@ -1,0 +1,131 @@
+//! The tree of the operators' commands, such as `plinth status` and `plinth node list`, with the help of each.
+//!
+//! A leaf of the tree is a request of `plinth_admin`, or one of the commands in `local` that work on this machine's files.
+
+mod bucket;
+mod cluster;
+mod events;
+mod gc;
+mod iam;
+mod inspection;
+pub mod invocation;
+mod jobs;
+mod keys;
+pub mod local;
+mod repair;
+mod replication;
+
+use invocation::commands;
+use plinth_admin::health::requests::{EstimateDurability, ShowStatus};
+
+commands! {
+    /// What an operator can ask of a cluster.
+    pub enum Command {
+        /// Shows the cluster on one screen: verdict, metadata, storage, redundancy, capacity.
+        ///
+        /// Example: plinth status --exit-status && echo healthy
+        Status(ShowStatus),
+        /// Tells how long a lost disk takes to rebuild, and how seldom data is lost with that.
+        ///
+        /// It goes by the speed that repair has had since the gateways' start, and by independent failures of disks.
+        ///
+        /// Example: plinth durability --failure-rate 2.5
+        Durability(EstimateDurability),
+        /// Nodes: list them, empty and remove one, deny one that is not to be trusted any more; in a demo stop and start them.
+        #[command(subcommand)]
+        Node(cluster::NodeCommand),
+        /// Disks: list and show them, add one to a running storage node, empty one, give up one that is lost.
+        #[command(subcommand)]
+        Disk(cluster::DiskCommand),
+        /// Repair: which objects lack fragments, and which are lost.
+        #[command(subcommand)]
+        Repair(repair::RepairCommand),
+        /// Buckets: list them, make snapshots and clones, recover one to a time.
+        #[command(subcommand)]
+        Bucket(bucket::BucketCommand),
+        /// Accounts, and all that is in them.
+        #[command(flatten)]
+        Identity(iam::IdentityCommand),
+        /// The cluster itself: tokens for nodes that join.
+        #[command(subcommand)]
+        Cluster(cluster::ClusterCommand),
+        /// Certificates of nodes and operators: list, revoke, make.
+        #[command(subcommand)]
+        Cert(cluster::CertCommand),
+        /// The keys that data is encrypted under.
+        #[command(flatten)]
+        Kek(keys::KekCommand),
+        /// The keys that sign session tokens: list, rotate, revoke.
+        #[command(subcommand)]
+        SessionKey(iam::SessionKeyCommand),
+        /// Addresses that wrong signatures have locked out: list them, clear the locks of an access key.
+        #[command(subcommand)]
+        Lockout(iam::LockoutCommand),
+        /// Quotas of accounts and buckets, and rates of accounts: set, show, list, clear.
+        #[command(subcommand)]
+        Quota(bucket::QuotaCommand),
+        /// Bucket notifications: list backlogs, test a target, replay or drop its events.
+        #[command(subcommand)]
+        Event(events::EventCommand),
+        /// Replication of buckets: lag and backlogs, failed versions, failover and failback.
+        #[command(subcommand)]
+        Replication(replication::ReplicationCommand),
+        /// Raft groups and their voters.
+        #[command(subcommand)]
+        Raft(cluster::RaftCommand),
+        /// Placement groups: show them, plan them anew over the disks that are up.
+        #[command(subcommand)]
+        Layout(cluster::LayoutCommand),
+        /// The cluster's time.
+        #[command(subcommand)]
+        Clock(cluster::ClockCommand),
+        /// Background work: how far it is; pause, resume, slow down, cancel it.
+        #[command(subcommand)]
+        Job(jobs::JobCommand),
+        /// Garbage collection: whether deleted objects are destroyed; stop that at once.
+        #[command(subcommand)]
+        Gc(gc::GcCommand),
+        /// The census: count what disks really hold, and compare it with the metadata.
+        #[command(subcommand)]
+        Census(repair::CensusCommand),
+        /// Upgrades: restart the nodes with a new program while the cluster serves, and make that final.
+        #[command(subcommand)]
+        Upgrade(cluster::UpgradeCommand),
+        /// Looks into the cluster.
+        #[command(flatten)]
+        Inspect(inspection::InspectCommand),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::{CommandFactory, Parser};
+
+    #[derive(Parser, Debug)]
+    struct Line {
+        #[command(subcommand)]
+        command: Command,
+    }
+
+    #[test]
+    fn a_key_belongs_to_the_root_account_unless_another_is_named() {
+        let parse = |line: &str| format!("{:?}", Line::try_parse_from(line.split(' ')).expect("complete").command);
+        assert_eq!(parse("plinth key create"), parse("plinth key create --account root"));
+        assert_ne!(parse("plinth key create"), parse("plinth key create --account a"));
+    }
+
+    fn count_checked(command: &clap::Command) -> usize {
+        let own = command.get_arguments().filter(|argument| argument.get_id() == "reason").inspect(|argument| {
+            let alone = clap::Arg::new("reason").long("reason").value_parser(argument.get_value_parser().clone());
+            let parse = |text| clap::Command::new("c").arg(alone.clone()).try_get_matches_from(["c", "--reason", text]);
+            assert!(parse("một lý do").is_ok() && parse("a\nb").is_err(), "{}", command.get_name());
+        });
+        own.count() + command.get_subcommands().map(count_checked).sum::<usize>()
+    }
+
+    #[test]
+    fn no_command_takes_a_reason_of_two_lines() {
+        assert!(count_checked(&crate::Cli::command()) >= 19);
+    }
+}

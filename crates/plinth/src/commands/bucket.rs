@@ -1,0 +1,62 @@
+//! The commands for buckets, their snapshots and their quotas.
+
+use super::invocation::commands;
+use plinth_admin::bucket::requests::{
+    ClearQuota, CloneSnapshot, CreateSnapshot, DeleteSnapshot, ListBuckets, ListQuotas, ListSnapshots, RecoverBucket,
+    SetQuota, ShowQuota,
+};
+
+commands! {
+    /// Bucket commands.
+    pub enum BucketCommand {
+        /// Lists buckets with objects and bytes.
+        List(ListBuckets),
+        /// Snapshots: read-only buckets that show another one as it was.
+        #[command(subcommand)]
+        Snapshot(SnapshotCommand),
+        /// Makes a writable bucket with the objects of a snapshot. No data is copied.
+        ///
+        /// Example: plinth bucket clone sales-2026-03 sales-test --wait
+        Clone(CloneSnapshot),
+        /// Gives the keys of a bucket the state that they had at a time, by new versions. Nothing is destroyed.
+        ///
+        /// Example: plinth bucket recover sales --at 2026-03-01T12:00:00Z --dry-run
+        Recover(RecoverBucket),
+    }
+
+    /// Snapshot commands.
+    pub enum SnapshotCommand {
+        /// Makes a read-only bucket that shows a bucket with versioning as it is now. Nothing is copied.
+        ///
+        /// Example: plinth bucket snapshot create sales sales-2026-03
+        Create(CreateSnapshot),
+        /// Lists snapshots with their times and clones.
+        ///
+        /// Example: plinth bucket snapshot list sales
+        List(ListSnapshots),
+        /// Deletes a snapshot that has no clones. The versions that it shows stay in their bucket.
+        ///
+        /// Example: plinth bucket snapshot delete sales-2026-03
+        Delete(DeleteSnapshot),
+    }
+
+    /// Quota commands.
+    pub enum QuotaCommand {
+        /// Sets limits of an account or a bucket, and waits until the quotas are in force. `none` removes a limit.
+        ///
+        /// Example: plinth quota set --account sales --bytes 20TiB --requests-per-second 2000
+        Set(SetQuota),
+        /// Shows the limits and the usage of an account or a bucket, and by how much its quota can be exceeded.
+        ///
+        /// Example: plinth quota show --bucket logs
+        Show(ShowQuota),
+        /// Lists the accounts and buckets that have limits, with their usage.
+        ///
+        /// Example: plinth quota list
+        List(ListQuotas),
+        /// Removes the limits of an account or a bucket. The buckets of an account keep their own.
+        ///
+        /// Example: plinth quota clear --account sales
+        Clear(ClearQuota),
+    }
+}

@@ -1,0 +1,215 @@
+//! The commands for nodes, disks, layout plans, voters, certificates and upgrades.
+
+use super::invocation::commands;
+use super::local::{CertifyOperator, CertifyServer, RecoverCluster, ReissueCertificates};
+use crate::prepare::PrepareArgs;
+use plinth_admin::cluster::requests::{
+    AddDisk, AddVoter, ApplyLayout, CheckStop, CheckUpgrade, ConfirmClock, CordonNode, CorruptDisk, CreateToken,
+    DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes, ListPlans, ListTokens, LocateDisk,
+    PauseUpgrade, PlanLayout, RemoveNode, RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate,
+    RevokeToken, ShowDisk, ShowLayout, ShowNode, ShowPlacement, ShowRaft, ShowUpgrade, StartNode, StartUpgrade,
+    StopNode, UncordonNode, UndenyNode, WipeDisk,
+};
+
+commands! {
+    /// Node commands.
+    pub enum NodeCommand {
+        /// Lists nodes with role, state and whether they may stop.
+        List(ListNodes),
+        /// Shows one node: its state with reason and time, its disks, and whether it may stop.
+        Show(ShowNode),
+        /// Keeps new stripes off a node's disks while the others can take them. What it holds stays and is read.
+        ///
+        /// Example: plinth node cordon s4 --reason "new fans"
+        Cordon(CordonNode),
+        /// Has a cordoned node take new stripes again.
+        Uncordon(UncordonNode),
+        /// Stops a node of a demo.
+        Stop(StopNode),
+        /// Starts a stopped node of a demo.
+        Start(StartNode),
+        /// Says whether nodes may stop at the same time; exits 8 where reads, writes or service would stop with them.
+        ///
+        /// Example: plinth node stop-check s1 s2 && echo safe
+        StopCheck(CheckStop),
+        /// Empties all disks of nodes, so that the nodes can be removed: other disks take over what they hold.
+        ///
+        /// Example: plinth node drain s4 --dry-run
+        Drain(Drain),
+        /// Removes a node for good that is stopped, holds no data and does not vote.
+        Remove(RemoveNode),
+        /// Has every other node refuse a node and close its connections, within seconds.
+        Deny(DenyNode),
+        /// Admits a denied node again.
+        Undeny(UndenyNode),
+    }
+
+    /// Certificate commands.
+    pub enum CertCommand {
+        /// Lists certificates that have not ended: whose they are, how long they last, and which are revoked.
+        List(ListCertificates),
+        /// Refuses a certificate from now on, everywhere within seconds. A node is better denied: `node deny`.
+        Revoke(RevokeCertificate),
+        /// Makes a certificate and a profile for an operator of that name.
+        ///
+        /// Example: plinth cert operator mai --dir mai && plinth --profile mai/profile.toml status
+        Operator(CertifyOperator),
+        /// Makes a certificate for HTTPS, for a gateway or the console. The CA's key is beside the profile; the first call makes it.
+        ///
+        /// Example: plinth cert s3 --name s3.example.com --name 10.0.0.4 --to g4
+        S3(CertifyServer),
+        /// Makes certificates anew that have ended, offline: for a cluster whose nodes refuse each other. Runs where a
+        /// metadata node's folder is; nodes that run take their new certificate by themselves.
+        ///
+        /// Example: plinth cert reissue --config m1/plinth.toml --node m1 --node m2 --node admin
+        Reissue(ReissueCertificates),
+    }
+
+    /// Disk commands.
+    pub enum DiskCommand {
+        /// Lists disks with state, size and fill.
+        List(ListDisks),
+        /// Shows all that is known of one disk: state and reason, capacity, slots, what is owed to it, errors, scrub.
+        ///
+        /// Example: plinth disk show s1/d0
+        Show(ShowDisk),
+        /// Damages what a disk or a metadata node of a demo stores, so that you can watch the scrub. Refused elsewhere.
+        ///
+        /// Example: plinth --demo disk corrupt s1/d0 --part superblock && plinth --demo status
+        Corrupt(CorruptDisk),
+        /// Makes a blank drive of this machine ready to be a disk: XFS, mounted by its UUID. Without --drive it checks a folder
+        /// where one is mounted. Run it as root.
+        ///
+        /// Refused for a drive that is in use or holds anything. Without --confirm it only checks the drive.
+        ///
+        /// Example: plinth disk prepare /srv/plinth/s1/d0 --drive /dev/disk/by-id/wwn-0x5000c500a1
+        Prepare(PrepareArgs),
+        /// Opens one more disk folder on a running storage node; run `layout plan` to use it.
+        Add(AddDisk),
+        /// Gives up a disk that is down: other disks take its place, and what it held is rebuilt on them.
+        ///
+        /// Refused where too few other disks serve to rebuild from. A disk that has been down for an hour is given up without an
+        /// order. One that works again after all can be taken back: `disk return`.
+        ///
+        /// Example: plinth disk replace s1/d0 && plinth status
+        Replace(ReplaceDisk),
+        /// Empties a disk that still serves: other disks take over what it holds, and then it is retired.
+        ///
+        /// No redundancy is lost meanwhile: each fragment stays readable until its copy is durable. Refused where the others
+        /// can't take what it holds.
+        ///
+        /// Example: plinth disk drain s4/d0 && plinth status
+        Drain(Drain),
+        /// Lets go of a disk for good that was given up and rebuilt elsewhere, or was never used.
+        ///
+        /// Refused for any other disk, with what would be lost. Without --confirm it only checks.
+        ///
+        /// Example: plinth disk retire s4/d0 --confirm s4/d0
+        Retire(RetireDisk),
+        /// Tells which drive a disk is: node, folder, device, model and serial number.
+        Locate(LocateDisk),
+        /// Destroys what is on a disk that the cluster needs no more: one that is retired, or was given up and rebuilt
+        /// elsewhere.
+        ///
+        /// Refused for any other disk, with what would be lost. Without --confirm it only tells what would be destroyed.
+        ///
+        /// Example: plinth disk wipe s4/d0 --confirm s4/d0
+        Wipe(WipeDisk),
+        /// Takes a disk back that was given up and works again, or that is being emptied.
+        Return(ReturnDisk),
+    }
+
+    /// Cluster commands.
+    pub enum ClusterCommand {
+        /// Join tokens.
+        #[command(subcommand)]
+        Token(TokenCommand),
+    }
+
+    /// Token commands.
+    pub enum TokenCommand {
+        /// Creates a token that admits one node, once.
+        Create(CreateToken),
+        /// Lists tokens that have not expired, without their secrets.
+        List(ListTokens),
+        /// Withdraws a token: it admits nobody from now on.
+        Revoke(RevokeToken),
+    }
+
+    /// Raft commands.
+    pub enum RaftCommand {
+        /// Shows every group as every metadata node sees it.
+        Status(ShowRaft),
+        /// Makes a registered metadata node a voter of every group: learner first.
+        Add(AddVoter),
+        /// Takes a voter out of every group.
+        Remove(RemoveVoter),
+        /// Has the cluster go on from one metadata node after the majority was lost for good. Offline: on the machine of a
+        /// node that is left, while its process is stopped, and as the user that it runs as.
+        ///
+        /// Without --confirm it only tells what the node holds, and what would be lost.
+        ///
+        /// Example: plinth raft recover --config m3/plinth.toml
+        Recover(RecoverCluster),
+    }
+
+    /// Clock commands.
+    pub enum ClockCommand {
+        /// Confirms a jump of time by more than a day, or a recovery: deleted data is destroyed on time again.
+        ///
+        /// Right after all metadata nodes were down for long; wrong while their clocks are. After `raft recover`, once you have
+        /// seen that what you need is there.
+        Confirm(ConfirmClock),
+    }
+
+    /// Placement commands.
+    pub enum LayoutCommand {
+        /// Shows each disk's share of the placement groups, or a plan.
+        Show(ShowLayout),
+        /// Makes a plan and prints its consequences. Without options it uses all disks for new objects.
+        ///
+        /// Disks that are down keep their place. The code stays, unless failure domains were added: a code with less
+        /// redundancy or over fewer domains must be named. A plan that does not fit is refused.
+        ///
+        /// Example: plinth layout plan --code 4+2 --repack
+        Plan(PlanLayout),
+        /// Applies a plan. A second time changes nothing; a plan that is stale exits with 6.
+        ///
+        /// Example: plinth layout apply p42-9b1f03c2a7d45e68
+        Apply(ApplyLayout),
+        /// Lists the plans that were made: by whom, why, and what became of them.
+        History(ListPlans),
+    }
+
+    /// Placement commands.
+    pub enum PlacementCommand {
+        /// Shows the disk of each fragment of an object, or of each slot of a placement group, and what may still fail.
+        ///
+        /// Example: plinth placement show sales/2026/q1.parquet
+        Show(ShowPlacement),
+    }
+
+    /// The steps of an upgrade. Install the new package on all machines first: that restarts nothing.
+    pub enum UpgradeCommand {
+        /// Checks that the cluster is healthy and that every node has the new program installed. Exits 8 if not.
+        ///
+        /// Example: plinth upgrade check 0.2.0
+        Check(CheckUpgrade),
+        /// Restarts the nodes with the program that is installed, one failure domain at a time. Goes on with an earlier upgrade.
+        ///
+        /// It runs until the last node is back. Before each step it waits until the cluster is healthy and has nothing to repair.
+        ///
+        /// Example: plinth upgrade start --reason "release 0.2"
+        Start(StartUpgrade),
+        /// Shows what each node runs and has installed, and how far the upgrade is.
+        Status(ShowUpgrade),
+        /// Has the upgrade stop after its present step. `upgrade start` goes on.
+        Pause(PauseUpgrade),
+        /// Raises the feature level. Until then the older program can be started again; afterwards it is refused.
+        ///
+        /// Without --confirm it only checks.
+        ///
+        /// Example: plinth upgrade finalize --confirm warehouse
+        Finalize(FinalizeUpgrade),
+    }
+}

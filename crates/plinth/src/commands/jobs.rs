@@ -1,0 +1,57 @@
+//! The commands for background jobs.
+
+use super::invocation::commands;
+use super::invocation::{Invocation, Run};
+use crate::output::OutputFormat;
+use plinth_admin::error::Error;
+use plinth_admin::jobs::requests::{
+    CancelJob, ListJobs, PauseJob, ResumeJob, ShowJob, StartJob, ThrottleJob, WatchJob,
+};
+use plinth_admin::report::Report;
+use std::io::IsTerminal;
+
+commands! {
+    /// Job commands. A job is named by its kind (repair, census, repack …) or by its id, as `job list` shows them.
+    pub enum JobCommand {
+        /// Lists standing work and one-off jobs with state, progress and who changed them last.
+        List(ListJobs),
+        /// Applies lifecycle rules or writes inventory reports now, as gateways do after each midnight UTC; or encrypts objects.
+        ///
+        /// Example: plinth job start inventory --bucket sales
+        Start(StartJob),
+        /// Shows a job: who wants it and why, which node has it, how far it is, and what came of it.
+        Show(ShowJob),
+        /// Follows a job until it ends; standing work until nothing is left to do.
+        ///
+        /// With --output json it prints a line of JSON for each change. Exits 1 where the job has failed or is cancelled.
+        Watch(Watch),
+        /// Has a job rest within seconds, until it is resumed. It stays paused when nodes restart.
+        ///
+        /// Example: plinth job pause repair --reason "network maintenance until 14:00"
+        Pause(PauseJob),
+        /// Has a paused job go on from where it was.
+        Resume(ResumeJob),
+        /// Ends a one-off job for good. Standing work can only be paused.
+        Cancel(CancelJob),
+        /// Limits how many bytes a second repair or a one-off job moves.
+        ///
+        /// The rate of repair holds for each gateway: three gateways repair three times as much.
+        ///
+        /// Example: plinth job throttle repair 50MiB
+        Throttle(ThrottleJob),
+    }
+}
+
+/// The options of `plinth job watch`, which prints JSON unless its output is a terminal.
+#[derive(Debug, clap::Args)]
+pub struct Watch {
+    #[command(flatten)]
+    request: WatchJob,
+}
+
+impl Run for Watch {
+    fn run(&self, invocation: &Invocation) -> Result<Report, Error> {
+        let output = if std::io::stdout().is_terminal() { invocation.output } else { OutputFormat::Json };
+        self.request.run(&Invocation { output, ..invocation.clone() })
+    }
+}
