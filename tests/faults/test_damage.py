@@ -204,7 +204,8 @@ class TestDamageUnderRunningNodes:
         # Further reads make a burst. The disks' scrubs and a census that nobody has ordered find the rest.
         assert scene.unreadable(sorted(shared)[:4]) == set(sorted(shared)[:4])
         until(lambda: scene.named_lost() == shared and "D207" not in scene.codes(), "all damage is counted")
-        assert "D209" in scene.codes()
+        # A node judges its disks once a second, and a gateway may have counted their damage before that.
+        until(lambda: "D209" in scene.codes(), "status tells of the failing disks", TOLD_SECONDS_MAX)
 
         shutil.rmtree(disks[0])
         disks[0].mkdir()
