@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 /// What somebody may do. Each role may do all that those before it may.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "ConsoleRole")]
 pub enum Role {
     /// Looks at the cluster.
     Technical,

@@ -15,6 +15,7 @@ const SAMPLES_MAX: usize = 100;
 
 /// The queues of one target and account, over all shards.
 #[derive(Debug, Clone, Default, Serialize, JsonSchema)]
+#[schemars(rename = "EventBacklog")]
 pub struct Backlog {
     /// The target's name.
     pub target: String,

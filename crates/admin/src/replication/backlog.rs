@@ -19,6 +19,7 @@ const LAG_WITH_ERROR_SECONDS_MAX: u64 = 5;
 
 /// The queues of one bucket and destination, over all shards.
 #[derive(Debug, Clone, Default, Serialize, JsonSchema)]
+#[schemars(rename = "ReplicationBacklog")]
 pub struct Backlog {
     /// The bucket's name.
     pub bucket: String,

@@ -49,6 +49,7 @@ pub struct OfflineReport {
 
 /// A fragment or a stripe that is not as it should be.
 #[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "CensusFinding")]
 pub struct Finding {
     /// Its id.
     pub id: String,
