@@ -163,9 +163,18 @@ impl Rig {
 
     /// Calls an operation with x for all that it needs.
     async fn try_out(&self, token: &str, operation: &Operation) -> u16 {
+        let value = |name: &str| match name {
+            "job" => "repair",
+            "plan" => "p1-0123456789abcdef",
+            _ => "xyz",
+        };
         let needed = operation.parameters().filter(|it| it.is_required && !it.is_in_path);
-        let body: BTreeMap<&str, &str> = needed.map(|it| (it.name, "xyz")).collect();
-        let parts = operation.route.split('/').map(|part| if part.starts_with('{') { "xyz" } else { part });
+        let mut body: BTreeMap<&str, &str> = needed.map(|it| (it.name, value(it.name))).collect();
+        body.extend(operation.confirmed().map(|name| ("confirm", value(name))));
+        let parts = operation
+            .route
+            .split('/')
+            .map(|part| part.strip_prefix('{').map_or(part, |name| value(name.trim_end_matches('}'))));
         self.api(token, &parts.collect::<Vec<_>>().join("/"), json!(body)).await.0
     }
 }
@@ -329,6 +338,24 @@ async fn ten_thousand_buckets_and_three_hundred_nodes_make_pages_that_one_can_us
     let map = rig.page(&token, "/nodes").await;
     assert_eq!((map.matches("<details").count(), map.matches("<details open>").count()), (30, 1));
     assert!(map.find("rack29") < map.find("rack0") && map.len() < 500_000, "the zone with the failed disk comes first");
+}
+
+#[tokio::test]
+async fn a_value_of_the_wrong_form_is_refused_before_the_cluster_is_asked() {
+    let rig = Rig::new();
+    let token = rig.person("mai", Role::Operator).await;
+    lock(&rig.fake.ran).clear();
+    for (route, body) in [
+        ("POST /jobs/xyz/pause", json!({"reason": "why"})),
+        ("POST /jobs/repair/pause", json!({"reason": ""})),
+        ("POST /nodes/s1/cordon", json!({"reason": "two\nlines"})),
+        ("POST /nodes/s1/cordon", json!({"for": "31d"})),
+        ("POST /plans", json!({"code": "4"})),
+    ] {
+        let (status, answer) = rig.api(&token, route, body).await;
+        assert_eq!((status, answer["code"].as_str()), (400, Some("E1006")), "{route}: {answer}");
+    }
+    assert!(lock(&rig.fake.ran).is_empty());
 }
 
 #[test]
