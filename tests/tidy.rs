@@ -1,4 +1,5 @@
-//! House rules as failing tests. Each failure lists file, line and what to do; the reasons are in CONTRIBUTING.md.
+//! Tests that enforce the repository's rules of style and structure. Each failure lists file, line and what to do; the
+//! reasons are in CONTRIBUTING.md.
 
 mod words;
 

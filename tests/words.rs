@@ -1,4 +1,4 @@
-//! One word for each thing: words that were retired do not come back, in names, comments or messages.
+//! Tests that keep retired words out of names, comments and messages, so that each thing has one term.
 
 use plinth_tests::tree::Tree;
 

@@ -1,5 +1,5 @@
-//! The golden files of this folder: what stands on disks and on the wire, as text. Each crate's tests take this
-//! file in by its path.
+//! Test support that reads and compares this folder's golden files: the expected bytes of on-disk and wire formats, as
+//! text. Each crate's tests include this file by its path.
 //!
 //! `PLINTH_BLESS=1` writes the files anew; a change there is a change of a format.
 

@@ -1,5 +1,5 @@
-//! Seeded changes of valid encodings, for the fuzz bodies of the crates: the same seed gives the
-//! same changes everywhere. Shared by path, as `golden.rs` is.
+//! A mutator of valid encodings, for the crates' fuzz targets: the same seed gives the same mutations everywhere. Tests
+//! include this file by its path, like `golden.rs`.
 
 /// Integers that break arithmetic, as varints.
 const EDGES: [u64; 12] = [

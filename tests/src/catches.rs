@@ -1,4 +1,4 @@
-//! Suites prove that they can fail: with an injected fault they must.
+//! Test support that checks that a test suite can fail: with an injected fault, it must.
 
 // For tests: it takes the time, and writes what was caught where `make test` says.
 #![allow(clippy::disallowed_methods)]

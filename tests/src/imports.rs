@@ -1,4 +1,4 @@
-//! Which files of a crate import which, and the circles among them.
+//! The graph of imports between a crate's source files, and the search for cycles in it.
 //!
 //! A path in the code (`crate::disks::Memory`, `super::frame`, `codec::read`) leads to the file that defines what it names:
 //! through the modules that it names, then through the re-exports of the last one. Re-exporting something is no use of

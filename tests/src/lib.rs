@@ -1,4 +1,4 @@
-//! What the suites of the crates share, and the reader of this repository's own source.
+//! Support code that the crates' test suites share, and a reader of this repository's source for the style checks.
 //!
 //! [`seed`] gives every randomised suite its seed and its volume. [`catches()`] requires that a suite fails with an
 //! injected fault. [`source`] turns a Rust file into lines whose comments and strings are told from code, knows

@@ -1,4 +1,4 @@
-//! A process of its own for a test that changes or counts something of the whole process.
+//! Runs a test in a separate process, for tests that change or measure process-wide state.
 
 // For tests: it starts the test program again.
 #![allow(clippy::disallowed_methods)]

@@ -1,4 +1,4 @@
-//! One seed and one volume for every randomised suite.
+//! The random seed and the number of cases of every randomised test suite.
 //!
 //! `PLINTH_SEED` is any 64-bit number, or `random`, which draws one; without it every run has the same, so that a change
 //! is judged by its own faults. `PLINTH_SEQUENCES` is the number of cases that a suite tries (sequences, crash states,

@@ -1,4 +1,5 @@
-//! A Rust file as lines of code, comments apart: enough of a lexer for house rules, not a parser.
+//! A minimal Rust lexer for the style checks in `tidy.rs`: it separates each line's code from its comments. It is not a
+//! parser.
 
 /// One line of a source file.
 #[derive(Debug, Clone, Default)]

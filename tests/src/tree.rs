@@ -1,4 +1,4 @@
-//! The project's files, and what the rules ask about them.
+//! A reader of the repository's files and Cargo manifests, for the style checks in `tidy.rs`.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,5 @@
-//! Enumerated crash states: each moment between two I/Os of a run, with every subset of the writes
-//! that were not flushed and the newest survivor torn.
+//! Tests of the journal's recovery from every crash state of a run: each moment between two I/Os, with every subset of
+//! the unflushed writes, and the newest surviving write torn.
 
 use crate::harness;
 use plinth_env::InjectedFault::{ReportBeforeDurable, SkipSync, TrustUnsyncedSuperblock, TrustUnsyncedTail};

@@ -1,4 +1,5 @@
-//! The bytes on disk, against golden files. `PLINTH_BLESS=1` writes them anew: only for a new version of a format.
+//! Tests that compare the journal's on-disk formats with golden files. `PLINTH_BLESS=1` rewrites the files: use it only
+//! for a new version of a format.
 
 use crate::golden;
 use crate::harness::{IDENTITY, SEGMENT_BYTES, disk_format, formatted, options, payload};

@@ -1,5 +1,5 @@
-//! Random damage: recovery never panics, never returns wrong bytes, and never passes over a
-//! durable record in silence.
+//! Tests of journal recovery on a randomly damaged disk: it never panics, never returns wrong bytes, and never skips a
+//! durable record silently.
 
 use crate::harness;
 use crate::harness::{IDENTITY, World, formatted, options};

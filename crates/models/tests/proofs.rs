@@ -1,4 +1,5 @@
-//! Every promise of every model holds, and every rule is needed: without it a promise breaks.
+//! Tests that run the model checker on each protocol model. Every promise of a model must hold, and every rule must be
+//! needed: without it a promise breaks.
 
 #![allow(clippy::disallowed_methods)]
 

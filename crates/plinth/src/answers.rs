@@ -1,4 +1,5 @@
-//! The answers of the commands that work on the files of this machine. Comments become descriptions in the JSON Schema.
+//! The output types of the commands that work on this machine's files, such as `plinth init`. Their comments become
+//! descriptions in the JSON Schema.
 
 use plinth_admin::answer::CODE;
 use plinth_admin::answer::SERIAL;

@@ -1,6 +1,6 @@
-//! The saga of buckets on real state machines, step by step: every order of the steps of two actors, and many orders of
-//! three with crashes, with requests that arrive late. Whatever happens, a PUT that was acknowledged never sits in a
-//! removed bucket, a removed bucket never opens again, and an active one is open everywhere.
+//! Tests of the multi-step protocol (saga) that creates and deletes buckets, on real state machines. They try every
+//! order of the steps of two clients (actors), and many orders of three with crashes and late requests. In all of them,
+//! a removed bucket never holds an acknowledged PUT and never opens again, and an active bucket is open everywhere.
 //!
 //! The actors run the client's own code; what they ask of a group waits until the schedule lets it through. Every step
 //! that they take must be one that the saga's model allows (`crates/models/src/bucket_saga.rs`), whose states have all

@@ -1,4 +1,5 @@
-//! Garbage collection in whole clusters: slow readers, disks that do not answer, and what failed uploads leave.
+//! Tests of garbage collection in whole clusters, with slow readers, unresponsive disks, and the orphans of failed
+//! uploads.
 //!
 //! `PLINTH_FULL=1` gives 2,000 failed uploads and ten million stuck deletes.
 

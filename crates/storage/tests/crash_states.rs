@@ -1,4 +1,4 @@
-//! Every crash state of a scenario of puts, deletes, checkpoints and compaction recovers.
+//! Tests of the storage engine's recovery from crashes during puts, deletes, checkpoints and compaction.
 
 use crate::sim::crash_states::enumerate;
 use plinth_env::InjectedFault::{AckFragmentBeforeDurable, AckTombstoneBeforeDurable, CheckpointMarkLate};

@@ -1,5 +1,5 @@
-//! The bodies and tables of storage's records, against golden files. `PLINTH_BLESS=1` writes them
-//! anew: only for a new version of a format.
+//! Tests that compare the bodies and tables of the storage engine's journal records with golden files. `PLINTH_BLESS=1`
+//! rewrites the files: use it only for a new version of a format.
 
 use crate::golden;
 use plinth_storage::checkpoint::{

@@ -1,4 +1,4 @@
-//! Random sequences against the reference model.
+//! Tests of the storage engine against a reference model, with random sequences of operations and crashes.
 
 use crate::sim::model::{SEQUENCES, run_sequences};
 use plinth_env::InjectedFault::{

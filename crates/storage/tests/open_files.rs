@@ -1,4 +1,5 @@
-//! A node with many more segments than it may open files. The limit is the process's, so this test has one of its own.
+//! Tests a storage node with many more segment files than it may keep open. The limit applies to the whole process, so
+//! the test runs in a process of its own.
 
 use crate::sim::Content;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! The node on real folders: through the ring, with O_DIRECT, across restarts.
+//! Tests of the storage node on real folders, with io_uring and `O_DIRECT`, across restarts.
 
 use crate::sim::Content;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Calls over TCP and TLS, as their callers and services see them.
+//! Tests of calls between nodes over TCP and TLS: payload sizes, concurrent calls, and the check of the caller's role.
 
 use crate::rig::*;
 use bytes::Bytes;

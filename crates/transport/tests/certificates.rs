@@ -1,4 +1,5 @@
-//! Certificates in the life of a connection: renewal under load, incarnations, peers that are no longer allowed.
+//! Tests of certificates on connections between nodes: renewal under load, incarnations, and peers that are no longer
+//! allowed.
 
 use crate::rig::raw::{RawClient, failure_text, hello};
 use crate::rig::*;

@@ -1,4 +1,4 @@
-//! Which peers may connect: all others are refused before a request is read.
+//! Tests of the authentication of peers when they connect: any that is not allowed is refused before a request is read.
 
 use crate::rig::raw::{RawClient, failure_text, hello, hello_of_cluster};
 use crate::rig::*;

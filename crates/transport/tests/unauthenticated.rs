@@ -1,4 +1,4 @@
-//! Unauthenticated peers can't exhaust a node that serves others.
+//! Tests of a listener's limits on unauthenticated peers, which must not exhaust a node that serves others.
 
 use crate::rig::raw::{RawClient, hello};
 use crate::rig::*;

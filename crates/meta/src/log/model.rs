@@ -1,5 +1,5 @@
-//! The log against a reference model: random operations of three groups, crashes that keep any
-//! subset of unflushed writes, and every crash state of a short run.
+//! Tests of the Raft log against a reference model: random operations of three groups, crashes that keep any subset of
+//! unflushed writes, and every crash state of a short run.
 //!
 //! All changes of a mount form one ordered list. Whatever a crash leaves must be the state after
 //! some prefix of that list, and the prefix must reach at least to the last change that was

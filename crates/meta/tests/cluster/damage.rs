@@ -1,4 +1,4 @@
-//! A replica whose database rots: another one answers, and the damaged one is rebuilt.
+//! Tests of bit rot in a running replica's database: another replica answers, and the damaged one is rebuilt.
 
 use crate::harness::*;
 use plinth_meta::MetaLimits;

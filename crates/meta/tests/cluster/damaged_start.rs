@@ -1,4 +1,5 @@
-//! A database that is found damaged when its voter starts.
+//! Tests of a voter that finds its database damaged at start-up: it rebuilds it from a peer or, if alone, does not
+//! start.
 
 use crate::harness::*;
 use plinth_meta::{MetaError, MetaLimits};

@@ -1,4 +1,5 @@
-//! Voters in one process over the in-process link, each on a runtime of its own, with folders on disk.
+//! The harness of the metadata cluster tests: voters in one process, connected by the in-process link, each with its
+//! own runtime and a folder on disk.
 
 use crate::virtual_time::{Process, host};
 pub use crate::virtual_time::{on_virtual_time, wall_ms};

@@ -1,4 +1,5 @@
-//! Voters in one process, on virtual time: commits, restarts, elections, snapshots, refusals, growth.
+//! Tests of a cluster of voters in one process, on virtual time: commits, restarts, elections, Raft snapshots, the
+//! refusal of wiped or rolled-back voters, and the addition of voters.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! Clusters that lose the majority of their voters for good, and go on from one.
+//! Tests of a cluster's recovery from one surviving voter, after the majority was lost for good.
 
 use crate::harness::*;
 use plinth_meta::survivor::{self, Survivor};

@@ -1,4 +1,4 @@
-//! How much log is kept for voters that lag.
+//! Tests of Raft log retention: enough entries are kept for a lagging voter to catch up from the log.
 
 use crate::harness::*;
 use plinth_meta::MetaLimits;

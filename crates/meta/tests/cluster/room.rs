@@ -1,4 +1,4 @@
-//! Voters on a file system that another program fills. `make test-system` runs these tests, which mount one.
+//! Tests of voters whose file system another program fills. They mount a file system, so `make test-system` runs them.
 
 use crate::harness::*;
 use plinth_meta::MetaLimits;

@@ -1,4 +1,4 @@
-//! Tests of the configuration.
+//! Tests of the loading and validation of a node's configuration.
 
 use super::*;
 

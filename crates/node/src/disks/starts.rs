@@ -1,8 +1,7 @@
-//! Tracks the reports of disk starts to the system group, which uses their counters to refuse old images and copies of
-//! disks.
+//! A node's reports of each disk's start counter (how often it was opened) and log position. The system group uses them
+//! to refuse a disk that was cloned or restored from an old image (`state/cluster/disk_history.rs`).
 //!
-//! Each disk stores its own start counter, so the counter survives any failure of the node. The system group keeps each
-//! disk's last counter and last reported log position (`state/cluster/disk_history.rs`).
+//! Each disk stores its own start counter, so the counter survives any failure of the node.
 
 use plinth_protocol::meta::DiskBoot;
 use plinth_protocol::storage::DiskStat;

@@ -1,4 +1,4 @@
-//! The answers of `plinth fsck`. Comments become descriptions in the JSON Schema.
+//! The output types of `plinth fsck`. Their comments become descriptions in the JSON Schema.
 
 #![allow(missing_docs, reason = "most fields say by their names what they hold")]
 

@@ -1,4 +1,4 @@
-//! The answers of `plinth backup`. Comments become descriptions in the JSON Schema.
+//! The output types of the `plinth backup` commands. Their comments become descriptions in the JSON Schema.
 
 use plinth_admin::answer::ERROR_CODE;
 use plinth_admin::answer::SHA256;

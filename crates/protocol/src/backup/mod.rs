@@ -1,3 +1,3 @@
-//! Records of backups.
+//! The records that a cluster and its backup agents exchange.
 
 pub mod archive;

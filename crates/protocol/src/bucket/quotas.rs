@@ -1,5 +1,5 @@
-//! Quotas as object shards know them. Operators set them in [`AccountLimits`](crate::iam::AccountLimits); the leader of
-//! each shard copies them into its log.
+//! Records of the quotas and usage of accounts and buckets. Operators set quotas in
+//! [`AccountLimits`](crate::iam::AccountLimits); the leader of each shard copies them into its log.
 
 use crate::ids::{BucketId, HybridTime, UploadId};
 use crate::record;

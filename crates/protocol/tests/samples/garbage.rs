@@ -1,4 +1,4 @@
-//! Samples for the golden files: the safe point, holds and parked deletes.
+//! Samples for the golden files: garbage collection's safe point, holds, and deletes that wait for a disk.
 
 use super::Samples;
 use super::object::TIME;

@@ -1,4 +1,4 @@
-//! Samples of feature level 8: the commands of a restore.
+//! Samples for the golden files: the commands of a restore from backup (feature level 8).
 
 use super::Samples;
 use super::encryption::envelope;

@@ -1,4 +1,4 @@
-//! Samples of the queries about one node, and of the requests of an upgrade.
+//! Samples for the golden files: operators' queries about one node, and the requests of an upgrade.
 
 use super::Samples;
 use plinth_protocol::JobId;

@@ -1,4 +1,5 @@
-//! Samples of the reasons for states, the marks of disks, and the commands that set them.
+//! Samples for the golden files: the reasons for disk and node states, the marks of disks, and the commands that set
+//! them.
 
 use super::Samples;
 use super::object::TIME;

@@ -1,4 +1,5 @@
-//! Voters behind links of limited bandwidth and long round trips, and a gateway that reaches only a minority.
+//! Tests of a cluster on a poor network: voters behind links of limited bandwidth and long round trips, and a gateway
+//! that reaches only a minority of the voters.
 
 use crate::objects::{bucket, commit, content, deadline, get, owner, put};
 use plinth_meta::MetaLimits;

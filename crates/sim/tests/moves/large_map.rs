@@ -1,4 +1,5 @@
-//! The real client and the real state machine of the system group, with a map of thousands of disks.
+//! Tests of the transfer of a cluster map with thousands of disks, from the system group's real state machine to the
+//! real client.
 
 use crate::objects::deadline;
 use plinth_client::{Client, ClientConfig};

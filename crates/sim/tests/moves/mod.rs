@@ -1,4 +1,4 @@
-//! Disks fail, and gateways stall or lie, while data is rebalanced.
+//! Tests of rebalancing while disks fail, and while gateways stall or send false reports.
 
 mod large_map;
 

@@ -1,4 +1,4 @@
-//! Object ownership and access control lists.
+//! Tests of S3 object ownership and access control lists (ACLs).
 
 use crate::s3::callers::{ANONYMOUS, block, ownership};
 use crate::s3::client::{ACCESS_KEY, OTHER_KEY, Request, Server, request};

@@ -1,4 +1,4 @@
-//! CopyObject and UploadPartCopy.
+//! Tests of server-side copies (CopyObject and UploadPartCopy): their sources, conditions, metadata and ranges.
 
 use crate::s3::client::{OTHER_KEY, Request, Server, request};
 

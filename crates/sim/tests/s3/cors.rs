@@ -1,4 +1,5 @@
-//! CORS: the rules of a bucket, preflights, and the headers of other answers.
+//! Tests of cross-origin resource sharing (CORS): a bucket's rules, preflight requests, and the CORS headers of other
+//! responses.
 
 use crate::s3::callers::{ANONYMOUS, with_md5};
 use crate::s3::client::{Answer, Request, Server, request};

@@ -1,4 +1,5 @@
-//! Server-side encryption as clients see it, and what shards are told of digests. A trusted proxy stands for TLS.
+//! Tests of server-side encryption as S3 clients see it, and of which digests of encrypted objects the shards learn. A
+//! trusted proxy stands in for TLS.
 
 use crate::s3::callers::{ANONYMOUS, with_md5};
 use crate::s3::client::{Answer, Request, Server, request};

@@ -1,4 +1,4 @@
-//! Notifications: their configuration, and the events that requests leave in the outbox.
+//! Tests of S3 event notifications: their configuration, and the events that requests leave in the outbox.
 
 use crate::s3::client::{Answer, Server, request};
 use plinth_protocol::events::QueueName;

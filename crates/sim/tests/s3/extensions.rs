@@ -1,4 +1,5 @@
-//! Append, rename and the commit of many keys.
+//! Tests of Plinth's extensions to the S3 API: appending to an object, renaming one, and committing many keys
+//! atomically.
 
 use crate::s3::callers::with_md5;
 use crate::s3::client::{Request, Server, request};

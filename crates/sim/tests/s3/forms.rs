@@ -1,4 +1,4 @@
-//! PostObject: uploads from HTML forms.
+//! Tests of uploads from HTML forms (PostObject).
 
 use crate::s3::callers::{ANONYMOUS, ownership};
 use crate::s3::client::{ACCESS_KEY, Answer, OTHER_KEY, Request, SECRET, Server, amz_date, request};

@@ -1,4 +1,5 @@
-//! Lifecycle configurations, their headers, and what their job deletes.
+//! Tests of S3 lifecycle rules: their configuration, the response headers that announce expiry, and the lifecycle job's
+//! deletions.
 
 use crate::s3::callers::with_md5;
 use crate::s3::client::{Answer, Server, request};

@@ -1,4 +1,4 @@
-//! Buckets and listings.
+//! Tests of the S3 operations on buckets, and of the listing of buckets and objects.
 
 use crate::s3::client::{OTHER_KEY, Server, request};
 use crate::s3::cluster::Asked;

@@ -1,4 +1,5 @@
-//! Object lock over HTTP: who may do what. `crates/state/src/tests/locks.rs` has the clocks and garbage collection.
+//! Tests of S3 Object Lock over HTTP: retentions, legal holds, and the permissions for them.
+//! `crates/state/src/tests/locks.rs` covers clocks and garbage collection.
 
 use crate::s3::callers::with_md5;
 use crate::s3::client::{Request, Server, request};

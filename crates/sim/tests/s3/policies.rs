@@ -1,4 +1,5 @@
-//! Bucket policies, condition keys, decisions for single items, and how changes spread.
+//! Tests of bucket policies: condition keys, the authorisation of each key in a batch, and the propagation of policy
+//! changes.
 
 use crate::s3::callers::{ANONYMOUS, block, ownership, policy, with_md5};
 use crate::s3::client::{ACCESS_KEY, Mode, OTHER_KEY, Request, Server, request};

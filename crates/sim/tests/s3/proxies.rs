@@ -1,4 +1,4 @@
-//! Forwarding headers: believed from the proxies that the configuration names, and from nobody else.
+//! Tests of HTTP forwarding headers, which a gateway trusts only from the proxies that its configuration names.
 
 use crate::s3::client::{Request, Server, request};
 use crate::s3::cluster::Asked;

@@ -1,4 +1,5 @@
-//! Our own S3 client against the gateway's verifier, and a backup repository in a bucket.
+//! Tests of Plinth's own S3 client (`plinth_remote`) against a gateway's signature checks, and of a backup repository
+//! stored in a bucket.
 
 use crate::s3::client::{ACCESS_KEY, SECRET, Server, request};
 use bytes::Bytes;

@@ -1,4 +1,5 @@
-//! Replication: its configuration, who may write replicas, and versions on their way through the strict verifier.
+//! Tests of bucket replication over S3: its configuration, the permissions to write replicas, and the copying of
+//! versions.
 
 use crate::s3::callers::with_md5;
 use crate::s3::client::{ACCESS_KEY, Answer, Request, SECRET, Server, request};

@@ -1,4 +1,4 @@
-//! Objects whose bytes are written again: by the job that encrypts, by a repack, and with compression.
+//! Tests of transformations of stored object data: encryption by a background job, repacking, and compression.
 
 use crate::s3::callers::with_md5;
 use crate::s3::client::{Server, request};

@@ -1,4 +1,5 @@
-//! Walks the support table: every operation needs its action and no other, and refuses all outsiders alike.
+//! Tests of authorisation for every S3 operation in the gateway's table (`OPERATIONS`): each needs its own IAM action
+//! and no other, and refuses all unauthorised callers alike.
 
 use crate::s3::callers::{ANONYMOUS, block, ownership, policy, with_md5};
 use crate::s3::client::{Answer, OTHER_KEY, Request, Server, request};

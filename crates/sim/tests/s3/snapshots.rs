@@ -1,4 +1,4 @@
-//! Snapshots, clones and recoveries as S3 clients see them.
+//! Tests of bucket snapshots, clones and point-in-time recoveries, as S3 clients see them.
 
 use crate::s3::callers::{ANONYMOUS, ownership, with_md5};
 use crate::s3::client::{OTHER_KEY, Request, Server, request};

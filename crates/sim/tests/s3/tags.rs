@@ -1,4 +1,4 @@
-//! Tags of objects and buckets, and what else a bucket is created with.
+//! Tests of the tags of objects and buckets, and of the other options of bucket creation, such as the namespace.
 
 use crate::s3::callers::with_md5;
 use crate::s3::client::{Request, Server, request};

@@ -1,4 +1,4 @@
-//! Versions over HTTP: ids, delete markers, listings, and every operation that takes a version.
+//! Tests of S3 object versioning: version ids, delete markers, listings, and every operation that takes a version id.
 
 use crate::s3::callers::{ownership, with_md5};
 use crate::s3::client::{Answer, Request, Server, request};

@@ -1,4 +1,4 @@
-//! Static websites: their configuration, and what their domain answers.
+//! Tests of static website hosting: a bucket's website configuration, and the responses on its website domain.
 
 use crate::s3::callers::{ANONYMOUS, with_md5};
 use crate::s3::client::{Answer, Request, Server, request};

@@ -1,4 +1,5 @@
-//! Hashes of multipart objects: the ETag over the parts' MD5s (E1), and that of a list of parts.
+//! Hashes of multipart objects: the ETag over the parts' MD5s (E1 in docs/s3.md), and the hash of the part list, by
+//! which a repeated CompleteMultipartUpload is recognised.
 
 use aws_lc_rs::digest;
 use md5::{Digest, Md5};

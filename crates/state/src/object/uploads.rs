@@ -1,7 +1,8 @@
-//! Multipart uploads: open, add parts, complete, abort.
+//! Applies the commands of S3 multipart uploads in an object shard: creates an upload, records its parts, and completes
+//! or aborts it.
 //!
-//! Part rows are keyed by upload, and stay there when the upload becomes an object: Complete
-//! writes the object's two rows and moves no data.
+//! Part rows are keyed by upload, and stay there when the upload becomes an object: Complete writes the object's two
+//! rows and moves no data. An upload can have 10,000 parts, and the work of one log entry is bounded.
 
 use super::objects::{Stored, check_expectation, same_etag};
 use super::stripe_holder::Holder;

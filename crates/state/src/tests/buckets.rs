@@ -1,4 +1,4 @@
-//! Tests of buckets in a shard: open, closed, empty or not.
+//! Tests of the opening and closing of buckets in an object shard, which closes only a bucket that has no objects.
 
 use super::*;
 

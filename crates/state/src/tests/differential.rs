@@ -1,5 +1,5 @@
-//! Tests of one stream of commands through both stores: outcomes and rows must be equal, also after a
-//! crash and replay, and when the same log is applied twice.
+//! Tests that run one stream of commands on the RocksDB store and the in-memory store. Outcomes and rows must be equal,
+//! also after a crash and replay, and when the same log is applied twice.
 
 use super::*;
 use crate::store::rows;

@@ -1,4 +1,5 @@
-//! Tests of starts of disks: old images, copies and other nodes' disks are refused. Times of their states.
+//! Tests of the system group's history of each disk: the refusal of old images, copies and other nodes' disks when they
+//! start, and the time of a disk's last change of state.
 
 use super::system::{disk, moved, system};
 use super::*;

@@ -1,4 +1,5 @@
-//! Tests of a shard's part in key rotations and shreds: minimum KEK version, scans, compare-and-set, gate and survey.
+//! Tests of a shard's part in key rotations and shreds: the minimum KEK version, the scan and compare-and-set of
+//! envelopes, frozen and shredded buckets, and the count of a bucket's contents for a shred.
 
 use super::uploads::{UPLOAD, complete, create, listed, part};
 use super::versions::{Shard, advance, delete_version, ruled_by, with_versioning};

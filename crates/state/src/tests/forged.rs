@@ -1,5 +1,5 @@
-//! Tests of forged mutations: sizes near 2^64, impossible stripes, reports beyond any disk. None stops a replica, each
-//! is an outcome or a failure `Invalid`.
+//! Tests of the state machine against forged mutations: sizes near 2^64, impossible stripes, and reports too large for
+//! any disk. None may stop a replica: each yields an outcome or the failure `Invalid`.
 
 #[path = "../../../../tests/format/mutate.rs"]
 mod mutate;

@@ -1,4 +1,4 @@
-//! The byte forms of keys and rows, held to golden files in `tests/format`.
+//! Tests that compare the encodings of database keys and rows with the golden files in `tests/format`.
 //!
 //! `PLINTH_BLESS=1` writes the files anew; a change there is a change of the format.
 

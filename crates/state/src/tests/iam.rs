@@ -1,4 +1,5 @@
-//! Tests of the IAM directory: its compare-and-set, its budgets, keys of older versions, and the copies that follow it.
+//! Tests of the IAM directory: its compare-and-set, its size limits, access keys from older versions of Plinth, and the
+//! updating of gateways' copies.
 
 use super::system::{founding, system};
 use super::*;

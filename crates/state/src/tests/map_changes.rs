@@ -1,4 +1,5 @@
-//! Tests of compare-and-set of single placement groups, and slots that are settled by themselves.
+//! Tests of partial changes to the cluster map: compare-and-set of single placement groups, and the marking of single
+//! slots as fully rebuilt (settled).
 
 use super::moves::{learn_from, search};
 use super::system::{disk, founding, map, node};

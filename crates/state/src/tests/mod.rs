@@ -1,4 +1,4 @@
-//! Tests of the machine as a whole: commands in, outcomes, rows and replies out.
+//! Tests of the metadata state machine as a whole: they apply commands, and check outcomes, rows and query replies.
 
 mod archive;
 #[cfg(feature = "rocksdb")]

@@ -1,4 +1,5 @@
-//! Tests of the commands for objects: PutObject, DeleteObject, conditions, fences, fill-ins, deferred deletes.
+//! Tests of a shard's commands that put and delete objects: their conditions, writer fences, and the rows that they
+//! queue for missing fragments and deferred deletes.
 
 use super::*;
 use crate::StateError;

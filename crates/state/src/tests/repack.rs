@@ -1,4 +1,4 @@
-//! Tests of repacking: the compare-and-set, and the deletion of the stripes that the row does not keep.
+//! Tests of the repack commit, which replaces an object's stripes with new ones that hold the same bytes.
 
 use super::uploads::{UPLOAD, complete, listed, with_parts};
 use super::*;

@@ -1,4 +1,5 @@
-//! Tests of the safe point, holds, kept parts and parked deletes.
+//! Tests of the delays in garbage collection: the safe point, readers' holds, parts that are kept for readers, and
+//! deletes that wait for an unresponsive disk.
 
 use super::discards::{complete, ruled, take_apart, upload};
 use super::*;

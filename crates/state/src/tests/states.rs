@@ -1,4 +1,5 @@
-//! Tests of the recorded reasons for states of disks and nodes, and of the limited effect of gateways' hints.
+//! Tests of the recorded reasons for states of disks and nodes, and of the limited effect of gateways' reports (hints)
+//! that a disk stalls or fails.
 
 use super::system::{disk, founding, map, moved};
 use super::*;

@@ -1,4 +1,4 @@
-//! Tests of the system group: registry, placement, voters, buckets, keys, tokens.
+//! Tests of the system group's records of nodes, disks, placement groups, voters, buckets, keys and tokens.
 
 use super::*;
 use crate::cluster::placement;

@@ -1,4 +1,5 @@
-//! Tests of multipart uploads: the statements M1 to M8 of docs/s3.md as far as the shard decides them, K2 and K3.
+//! Tests of multipart uploads in an object shard. They cover the statements K2 and K3 of docs/s3.md, and M1 to M8 as
+//! far as the shard decides them.
 
 use super::*;
 use crate::object::uploads::PART_BYTES_MIN;

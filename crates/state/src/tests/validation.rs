@@ -1,4 +1,5 @@
-//! Tests of the system group: admission by token, certificates, the deny list.
+//! Tests of cluster membership in the system group: the admission of nodes by join token, certificates, and the deny
+//! list.
 
 use super::system::{map, moved, node, system};
 use super::*;

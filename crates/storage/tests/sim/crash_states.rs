@@ -1,4 +1,5 @@
-//! Enumerated crash states: every moment of a scenario × subsets of what was not flushed.
+//! The driver of the storage engine's crash tests: it enumerates every moment of a scenario, each with subsets of the
+//! unflushed writes.
 
 use super::{Content, Sim, format_sim, small_options, start_of_time};
 use plinth_journal::SimDisk;

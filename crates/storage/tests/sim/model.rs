@@ -1,4 +1,5 @@
-//! Random sequences of operations, crashes among them, against a reference model.
+//! The storage engine's reference model, and the driver that checks random sequences of operations and crashes against
+//! it.
 //!
 //! The model keeps, for every fragment, the set of states in which it may rightly be. An operation
 //! that was acknowledged leaves one state; one that a crash cut short adds its own.

@@ -1,3 +1,5 @@
+//! Tests of the encoding and decoding of transport frames, against a golden file and with damaged input.
+
 use super::*;
 use plinth_memory::buffer::BLOCK_BYTES;
 use plinth_wire::Role;

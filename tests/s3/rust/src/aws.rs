@@ -1,4 +1,5 @@
-//! aws-sdk-s3: checksums by default, trailers on streams, conditional writes.
+//! Compatibility tests with the client `aws-sdk-s3`: its default checksums, trailers on streams, and conditional
+//! writes.
 
 use crate::{SIZES, Target, body};
 use aws_sdk_s3::Client;

@@ -1,4 +1,4 @@
-//! object_store: what DataFusion, Delta and others stand on.
+//! Compatibility tests with the client `object_store`, which DataFusion, Delta and others use.
 
 use crate::{SIZES, Target, body};
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! The leader of the system group commits state changes of disks and nodes here, and ends expired marks, cordons and
-//! denials.
+//! State changes of disks and nodes, as the system group's leader commits them. The leader also ends disk marks,
+//! cordons and node denials when they expire.
 
 use crate::node::voter::Inner;
 use plinth_protocol::cluster::map::{ClusterMap, Feature, State};

@@ -1,4 +1,4 @@
-//! Restores that follow other restores: finished ones, and ones that were killed.
+//! Tests of a restore from backup that follows an earlier restore, which either finished or was killed.
 
 use super::*;
 use plinth_protocol::meta::{Command, ImportCommand};

@@ -1,4 +1,5 @@
-//! Restores of more than a page of everything, from a bucket, and from repositories that lie.
+//! Tests of restores from a backup repository in a bucket, with more than a page of each kind of record, and from
+//! repositories that return false data.
 //!
 //! `PLINTH_FULL=1` gives more than a page of buckets too, and damages each file at many places.
 

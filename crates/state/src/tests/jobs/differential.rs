@@ -1,4 +1,5 @@
-//! Tests of applies random commands for jobs to both stores, which must end with the same rows.
+//! Tests that apply random job commands to the RocksDB store and the in-memory store, which must end with the same
+//! rows.
 
 use super::*;
 use crate::tests::system::founding;

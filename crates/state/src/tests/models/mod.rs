@@ -1,4 +1,4 @@
-//! Tests of compares the state machine with the models of its protocols, on random paths: answers and states must be
+//! Tests that compare the state machine with the models of its protocols, on random paths: answers and states must be
 //! equal.
 
 mod bucket_saga;

@@ -1,4 +1,5 @@
-//! Plans over random racks, machines, disks and codes, checked by losing each machine in turn.
+//! Tests of how layout plans spread fragments over random racks, machines and disks, with random codes. Each plan is
+//! checked by losing each machine in turn.
 
 use super::draft::draft;
 use plinth_protocol::NodeId;
