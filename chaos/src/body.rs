@@ -1,4 +1,5 @@
-//! Bodies that name their write. None is stored: the head is enough to make all other bytes again.
+//! Object bodies for the test load, each with a head that identifies its write. None is stored: the head is enough to
+//! make all other bytes again.
 //!
 //! | offset | bytes | content                                           |
 //! |--------|-------|---------------------------------------------------|

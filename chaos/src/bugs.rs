@@ -1,4 +1,5 @@
-//! Tests the scenarios: each bug that `plinth` can switch on here must break a promise, and the right one.
+//! A self-test of the chaos scenarios: each bug that `plinth` can switch on here must break a promise, and the right
+//! one.
 
 use crate::error::{Error, Result};
 use crate::report::Verdict;

@@ -1,4 +1,5 @@
-//! The processes that the tool starts from its own program: the server of a disk, and the guard of a footprint.
+//! Entry points of the chaos tool's child processes: the server of a simulated disk, and the guard that cleans up after
+//! a run.
 
 use crate::{disk, footprint};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The one clock of a run, and waiting.
+//! The clock that all parts of a chaos run share, and helpers for polling and locking.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};

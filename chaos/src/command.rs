@@ -1,4 +1,4 @@
-//! The command line.
+//! The command line of `plinth-chaos`: its arguments, and the dispatch of its commands.
 
 use crate::bugs;
 use crate::cluster::census;

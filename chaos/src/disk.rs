@@ -1,4 +1,4 @@
-//! Disks that fail, lie and lose power.
+//! Simulated disks for chaos runs, which can fail, lie and lose power.
 //!
 //! ```text
 //! node → ext4 → loop device, direct I/O → one FUSE file → drive: faults, volatile cache → image: what is durable

@@ -1,4 +1,5 @@
-//! How faults get to a cluster. Whichever driver it is, a fault ends by itself without the process that ordered it.
+//! The `Driver` trait, which injects faults into a cluster and heals them. Whichever driver it is, a fault ends by
+//! itself without the process that ordered it.
 //!
 //! | driver | acts by | a fault is ended by |
 //! | --- | --- | --- |

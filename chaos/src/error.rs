@@ -1,4 +1,4 @@
-//! Why a command ends without a pass, sorted by its exit code.
+//! The errors of the chaos tool's commands, sorted by exit code.
 
 use std::fmt::Display;
 

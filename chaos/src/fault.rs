@@ -1,4 +1,4 @@
-//! Faults as data: what a scenario asks of a driver.
+//! `Fault`: the description of a fault that a scenario asks a driver to inject.
 
 use crate::disk::{self, Grade, Proof};
 use crate::net::Impairment;

@@ -1,4 +1,5 @@
-//! Figures from the requests of a run. Nothing here decides a verdict: times depend on the machine.
+//! Statistics of a chaos run's requests: throughput, errors and latency. Nothing here decides a verdict: times depend
+//! on the machine.
 
 use crate::workload::Sample;
 use plinth_history::Verb;

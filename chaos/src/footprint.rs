@@ -1,4 +1,4 @@
-//! What a run puts on the machine, and how it goes away again.
+//! Tracking and removal of a chaos run's footprint: its mounts, network namespaces and loop devices on the machine.
 //!
 //! A network or a set of disks has a folder of its own. All that it is made of hangs on mounts below that folder:
 //! namespaces with their interfaces and rules, FUSE connections with their servers, file systems with their loop

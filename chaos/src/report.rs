@@ -1,4 +1,4 @@
-//! What a run leaves: `report.json`, which holds everything, and two views of it for people.
+//! The report of a chaos run: `report.json`, which holds everything, and two views of it for people.
 
 mod explain;
 mod html;

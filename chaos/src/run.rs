@@ -1,4 +1,5 @@
-//! What a scenario can do: inject and heal, wait for what is promised, make sure that a fault was seen, and measure.
+//! `Run`: the interface through which a scenario injects and heals faults, waits for promised behaviour, checks that a
+//! fault was seen, and measures.
 
 pub(crate) mod abort;
 pub(crate) mod conduct;

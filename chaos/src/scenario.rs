@@ -1,4 +1,5 @@
-//! The scenarios: one row and one function each. A function gets a cluster under steady load and leaves it healed.
+//! The table of chaos scenarios, with one row and one function for each. A function gets a cluster under steady load
+//! and leaves it healed.
 
 mod clients;
 mod metadata;

@@ -1,4 +1,4 @@
-//! The load: clients in closed loops, half of them with the retries of an SDK and half without any.
+//! The S3 load of a chaos run: clients in closed loops, half of them with the retries of an SDK and half without any.
 //!
 //! A client mostly writes keys of its own, few of which it touches again: a lost write then stays lost until the end.
 //! All clients also write, delete and list a few shared keys, with conditions: that is where stale answers show.

@@ -1,4 +1,4 @@
-//! Disks with real FUSE, loop devices and ext4. These tests need root: `make chaos-tool` runs them.
+//! Tests of the simulated disks, with real FUSE, loop devices and ext4. They need root: `make chaos-tool` runs them.
 
 use plinth_chaos::disk::{Disks, Fault, Grade, Proof, Rule, Survivors};
 use plinth_chaos::footprint::{self, Lifetime};

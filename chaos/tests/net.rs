@@ -1,4 +1,4 @@
-//! The network with real namespaces. These tests need root: `make chaos-tool` runs them.
+//! Tests of the chaos tool's network, with real namespaces. They need root: `make chaos-tool` runs them.
 
 use plinth_chaos::footprint::{self, Lifetime};
 use plinth_chaos::net::{CLIENT, Impairment, Link, Network};

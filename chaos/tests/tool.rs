@@ -1,4 +1,4 @@
-//! The program as an operator uses it, with real clusters. These tests need root, `plinth` in `PLINTH`, and one of them
+//! End-to-end tests of `plinth-chaos`, with real clusters. They need root, `plinth` in `PLINTH`, and one of them
 //! OpenSSH's server in `PLINTH_SSHD`: `make chaos-tool` runs them.
 
 use std::fs;

@@ -1,4 +1,5 @@
-//! Counts what the disks really hold. That a GET works proves no redundancy.
+//! Runs a census, a count of the fragments on the cluster's disks, online or offline. That a GET works proves no
+//! redundancy.
 
 use crate::clock::poll;
 use crate::cluster::operator::{Operator, each, text};

@@ -1,4 +1,5 @@
-//! Flips bits in what a stopped node has stored. It knows only how a record of the journal begins.
+//! Corruption faults: flips bits in a stopped node's data or metadata files. It knows only how a record of the journal
+//! begins.
 
 use crate::error::{Error, Result};
 use rand::rngs::StdRng;

@@ -1,4 +1,4 @@
-//! The logs of local nodes, placed on the clock of a run.
+//! Reads the log files of local nodes, and converts their times to the clock of a chaos run.
 
 use crate::cluster::operator::text;
 use serde_json::Value;

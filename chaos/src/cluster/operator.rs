@@ -1,4 +1,4 @@
-//! What an operator does and sees: the commands of `plinth`, with their answers in JSON.
+//! Runs the operators' commands of `plinth` against the cluster under test, and reads their JSON output.
 
 use crate::cluster::Cluster;
 use crate::error::{Doing, Error, Result};

@@ -1,4 +1,4 @@
-//! As much of the FUSE protocol (version 7.31, `linux/fuse.h`) as a mount needs that is one file of a fixed size.
+//! A minimal codec of the FUSE protocol (version 7.31, `linux/fuse.h`), enough to mount one file of a fixed size.
 
 use super::drive::Operation;
 

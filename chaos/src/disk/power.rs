@@ -1,4 +1,5 @@
-//! Power cuts, and the proof that each was one. `chaos/DESIGN.md` explains the order of the steps.
+//! Power cuts of simulated disks, and the proof that each cut took effect. `chaos/DESIGN.md` explains the order of the
+//! steps.
 
 use super::drive::{Counters, Loss, Survivors};
 use super::server::Request;

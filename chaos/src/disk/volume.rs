@@ -1,4 +1,4 @@
-//! The layers of one disk, put together and taken apart.
+//! Set-up and removal of the layers of one simulated disk: image, FUSE mount, loop device and file system.
 
 use super::server::{self, Request};
 use crate::footprint::{self, failed};

@@ -1,4 +1,4 @@
-//! Lays out a local cluster: `plinth init cluster`, then an address and a disk for each node, as an operator would.
+//! Creates a local test cluster: `plinth init cluster`, then an address and a disk for each node, as an operator would.
 
 use crate::cluster::operator::{Operator, each, text};
 use crate::cluster::{Cluster, DriverName, Node, Role};

@@ -1,4 +1,5 @@
-//! The process that runs a local cluster. It takes one order for each connection to a socket in the cluster's folder.
+//! The keeper: the process that runs a local test cluster. It takes one request for each connection to a socket in the
+//! cluster's folder.
 //!
 //! It is a process of its own so that faults expire, and nodes restart, when the run that ordered them is dead.
 

@@ -1,4 +1,4 @@
-//! The driver `local`, as a run sees it: it starts the keeper, and sends it requests.
+//! The fault driver `local`: starts the keeper, the process that runs a local cluster, and sends it requests.
 
 use super::Driver;
 use super::founding::Shape;

@@ -1,4 +1,5 @@
-//! The driver `ssh`: a fault is a shell script, and so is its undoing. With the driver `admin` there is no login, and no fault.
+//! The fault drivers `ssh` and `admin`. With `ssh`, shell scripts inject and undo each fault. With `admin` there is no
+//! login, and no fault.
 //!
 //! Before the fault begins, the script that undoes it is stored on the machine that it acts on, and a timer is started
 //! there that runs it. The stored scripts are the only record, so any process can list and heal the faults. Scripts run

@@ -1,4 +1,5 @@
-//! What the router does with each packet. No I/O: time and the seed are arguments.
+//! The model of network faults, such as packet loss, delay and corruption, that the router applies to each packet. No
+//! I/O: time and the seed are arguments.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

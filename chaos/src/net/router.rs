@@ -1,4 +1,5 @@
-//! The thread that carries packets from the TUN device through the wires and back.
+//! The router of the test network: a thread that reads packets from a TUN device, applies network faults, and writes
+//! the packets back.
 
 use super::impairment::{Impairment, RouterCounters, Wires};
 use crate::kernel;

@@ -1,4 +1,4 @@
-//! Puts beside a finding what else happened at its time: faults, steps of the scenario, and the nodes' warnings.
+//! Adds to each finding of a report the events around its time: faults, steps of the scenario, and the nodes' warnings.
 
 use super::Report;
 use crate::cluster::logs;

@@ -1,4 +1,5 @@
-//! A report as one page without scripts: faults, throughput, errors and latency over one axis of time.
+//! Renders a chaos run's report as one HTML page without scripts: faults, throughput, errors and latency over one axis
+//! of time.
 
 use super::{Report, Verdict};
 use crate::figures::Point;

@@ -1,4 +1,4 @@
-//! One run from beginning to end: safety, steady state, the scenario, healing, the checks, the report.
+//! The phases of one chaos run, in order: safety checks, steady state, the scenario, healing, the checks, the report.
 
 use crate::clock::{Clock, lock, unix_ms};
 use crate::cluster::census;

@@ -1,4 +1,4 @@
-//! What a run is told. A report keeps it, so that the run can be repeated.
+//! The options of a chaos run. A report keeps them, so that the run can be repeated.
 
 use crate::workload::Load;
 use serde::{Deserialize, Serialize};

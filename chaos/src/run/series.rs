@@ -1,4 +1,4 @@
-//! Several runs, one after the other or side by side.
+//! Executes a series of chaos runs, one after the other or in parallel.
 
 use crate::clock::{Clock, lock};
 use crate::error::{Error, Result};

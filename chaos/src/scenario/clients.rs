@@ -1,4 +1,4 @@
-//! Requests that are cut at a chosen step, and clients that ask too much.
+//! Chaos scenarios in which requests are interrupted at a chosen step, or clients overload the cluster.
 
 use crate::cluster::Role;
 use crate::driver::founding::Shape;

@@ -1,4 +1,4 @@
-//! Voters forget, are lost, come and go.
+//! Chaos scenarios in which Raft voters lose their state, are lost, or are added and removed.
 
 use crate::cluster::Role;
 use crate::cluster::operator::each;

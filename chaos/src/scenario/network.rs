@@ -1,4 +1,4 @@
-//! Nodes can't reach each other, or only badly.
+//! Chaos scenarios with network partitions and degraded links between nodes.
 
 use crate::cluster::Role;
 use crate::cluster::operator::has_code;

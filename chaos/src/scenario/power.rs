@@ -1,4 +1,4 @@
-//! Drives lose power, fail, lie and slow down.
+//! Chaos scenarios in which drives lose power, fail, lie or slow down.
 
 use super::storage::{exchange_if_failing, replace_disk};
 use crate::cluster::Role;

@@ -1,4 +1,4 @@
-//! Processes die, pause, restart, change their version, and run out of what they need.
+//! Chaos scenarios in which processes die, pause, restart, change their version, or run out of resources.
 
 use crate::cluster::Role;
 use crate::cluster::operator::Operator;

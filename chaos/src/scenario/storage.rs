@@ -1,4 +1,4 @@
-//! Disks are lost, come back, rot, fill up and move.
+//! Chaos scenarios in which disks are lost, come back, are corrupted, fill up or move.
 
 use super::metadata::replace_voter;
 use crate::cluster::Role;

@@ -1,4 +1,4 @@
-//! Tenants that harm each other, and credentials in the wrong hands.
+//! Chaos scenarios with tenants that harm each other, and with stolen credentials.
 
 use crate::cluster::operator::Operator;
 use crate::cluster::{Node, Role};

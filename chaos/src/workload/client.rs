@@ -1,4 +1,4 @@
-//! One client, whose requests go to the history.
+//! One S3 client of the test load. Its requests are recorded in the history for the consistency check.
 
 use super::recorder::Recorder;
 use crate::body::{Name, Object};

@@ -1,4 +1,5 @@
-//! What clients sent and were answered: every attempt for the history, every request for the measurements.
+//! The recorder of the test clients' requests and responses: every attempt for the consistency check's history, every
+//! request for the measurements.
 
 use crate::body::{self, Object};
 use crate::clock::{Clock, lock};

@@ -1,4 +1,5 @@
-//! The table of all operations. Each row names a request type, its answer type, and the call that does the work.
+//! The table of all operations that operators can ask of a cluster. Each row names a request type, its answer type, and
+//! the call that does the work.
 //!
 //! A new operation is a type in its feature's `requests`, one in its `answers`, a function, and a row here. To offer it, add
 //! a variant to the command line's tree in `plinth/commands`, or a route to `console/operations.rs`.

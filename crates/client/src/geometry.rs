@@ -1,4 +1,4 @@
-//! Layout: how an object's bytes fall into stripes, fragments and frames. Arithmetic only.
+//! The arithmetic that divides an object's bytes into stripes, fragments and frames.
 //!
 //! Data fragment i of a stripe holds the payload bytes `[i·F, (i+1)·F)`. F is chosen so that
 //!

@@ -1,4 +1,4 @@
-//! Sealed and compressed objects against a cluster of fakes, whose disks and rows a test can change.
+//! Tests of encrypted and compressed objects on a fake cluster, whose disks and rows a test can change.
 
 use crate::fakes;
 use crate::fakes::{BUCKET, Cluster, Shape, no_headers, noise, owner};

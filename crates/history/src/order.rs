@@ -1,4 +1,4 @@
-//! The search for an order of one key's requests that explains every answer.
+//! The linearizability search: looks for an order of one key's requests that explains every response.
 //!
 //! Time runs forward over the beginnings and ends of the steps. Between them lie the *cases*: what the key may hold now,
 //! and which open steps took effect already. When a step ends it must have taken effect, so each case lets open steps

@@ -1,3 +1,5 @@
+//! Tests of the simulated drive: its faults, and the writes that survive a power cut.
+
 use super::*;
 use std::collections::BTreeSet;
 

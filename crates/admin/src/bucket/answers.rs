@@ -1,4 +1,4 @@
-//! The answers about buckets, their snapshots and their quotas.
+//! The result types of the operators' commands for buckets, their snapshots and their quotas.
 //!
 //! Comments become descriptions in the JSON Schema.
 

@@ -1,4 +1,4 @@
-//! The requests about buckets, their snapshots and their quotas.
+//! The argument types of the operators' commands for buckets, their snapshots and their quotas.
 //!
 //! The comment of a field is the help of its option.
 

@@ -1,4 +1,4 @@
-//! The answers about nodes, disks, layout plans, voters, certificates and upgrades.
+//! The result types of the operators' commands for nodes, disks, layout plans, voters, certificates and upgrades.
 //!
 //! Comments become descriptions in the JSON Schema.
 

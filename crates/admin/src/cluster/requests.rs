@@ -1,4 +1,4 @@
-//! The requests about nodes, disks, layout plans, voters, certificates and upgrades.
+//! The argument types of the operators' commands for nodes, disks, layout plans, voters, certificates and upgrades.
 //!
 //! The comment of a field is the help of its option.
 

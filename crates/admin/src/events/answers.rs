@@ -1,4 +1,4 @@
-//! The answers about bucket notifications.
+//! The result types of the operators' commands for bucket notifications.
 //!
 //! Comments become descriptions in the JSON Schema.
 

@@ -1,4 +1,4 @@
-//! The requests about bucket notifications.
+//! The argument types of the operators' commands for bucket notifications.
 //!
 //! The comment of a field is the help of its option.
 

@@ -1,4 +1,4 @@
-//! The answers about garbage collection.
+//! The result types of the operators' commands for garbage collection.
 //!
 //! Comments become descriptions in the JSON Schema.
 

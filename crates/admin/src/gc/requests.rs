@@ -1,4 +1,4 @@
-//! The requests about garbage collection.
+//! The argument types of the operators' commands for garbage collection.
 //!
 //! The comment of a field is the help of its option.
 

@@ -1,4 +1,4 @@
-//! The answers about the cluster's health and durability.
+//! The result types of the operators' commands for the cluster's health and durability.
 //!
 //! Comments become descriptions in the JSON Schema.
 

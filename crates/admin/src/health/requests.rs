@@ -1,4 +1,4 @@
-//! The requests about the cluster's health and durability.
+//! The argument types of the operators' commands for the cluster's health and durability.
 //!
 //! The comment of a field is the help of its option.
 

@@ -1,4 +1,4 @@
-//! The answers about accounts and their users, groups, roles, policies and keys.
+//! The result types of the operators' commands for accounts and their users, groups, roles, policies and keys.
 //!
 //! Comments become descriptions in the JSON Schema.
 

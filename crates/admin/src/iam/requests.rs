@@ -1,4 +1,4 @@
-//! The requests about accounts and their users, groups, roles, policies and keys.
+//! The argument types of the operators' commands for accounts and their users, groups, roles, policies and keys.
 //!
 //! The comment of a field is the help of its option.
 

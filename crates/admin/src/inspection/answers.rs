@@ -1,4 +1,4 @@
-//! The answers about a running cluster's traffic, log lines and machines.
+//! The result types of the operators' commands for a running cluster's traffic, log lines and machines.
 //!
 //! Comments become descriptions in the JSON Schema.
 

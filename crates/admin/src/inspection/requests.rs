@@ -1,4 +1,4 @@
-//! The requests about a running cluster's traffic, log lines and machines.
+//! The argument types of the operators' commands for a running cluster's traffic, log lines and machines.
 //!
 //! The comment of a field is the help of its option.
 

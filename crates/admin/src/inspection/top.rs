@@ -1,4 +1,4 @@
-//! `plinth top`: requests by operation, bucket or gateway, and the work of disks.
+//! `plinth top`: shows the current S3 traffic by operation, bucket or gateway, and the load of disks.
 
 use super::answers;
 use crate::columns::table;

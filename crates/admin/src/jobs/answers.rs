@@ -1,4 +1,4 @@
-//! The answers about background jobs.
+//! The result types of the operators' commands for background jobs.
 //!
 //! Comments become descriptions in the JSON Schema.
 

@@ -1,4 +1,4 @@
-//! The requests about background jobs.
+//! The argument types of the operators' commands for background jobs.
 //!
 //! The comment of a field is the help of its option.
 

@@ -1,4 +1,4 @@
-//! The answers about the KMS, key rotation and shreds.
+//! The result types of the operators' commands for the KMS, key rotation and shreds.
 //!
 //! Comments become descriptions in the JSON Schema.
 

@@ -1,4 +1,4 @@
-//! The requests about the KMS, key rotation and shreds.
+//! The argument types of the operators' commands for the KMS, key rotation and shreds.
 //!
 //! The comment of a field is the help of its option.
 

@@ -1,4 +1,4 @@
-//! The answers about the repair queue and the census.
+//! The result types of the operators' commands for the repair queue and the census.
 //!
 //! Comments become descriptions in the JSON Schema.
 

@@ -1,4 +1,4 @@
-//! The requests about the repair queue and the census.
+//! The argument types of the operators' commands for the repair queue and the census.
 //!
 //! The comment of a field is the help of its option.
 

@@ -1,4 +1,4 @@
-//! The answers about bucket replication.
+//! The result types of the operators' commands for bucket replication.
 //!
 //! Comments become descriptions in the JSON Schema.
 

@@ -1,4 +1,4 @@
-//! The requests about bucket replication.
+//! The argument types of the operators' commands for bucket replication.
 //!
 //! The comment of a field is the help of its option.
 

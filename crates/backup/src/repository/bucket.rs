@@ -1,5 +1,5 @@
-//! A repository target in a bucket of any S3 endpoint. Files are read by version id, so neither a delete marker nor an
-//! overwrite hides them.
+//! Storage for a backup repository's files in a bucket of any S3 endpoint. Files are read by version id, so neither a
+//! delete marker nor an overwrite hides them.
 
 use super::error::{Damage, RepositoryError, Result};
 use super::target::{Removal, Stored, Target};

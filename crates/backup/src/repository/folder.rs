@@ -1,4 +1,5 @@
-//! A repository target in a local folder. A file is written as a draft, synced, and then hard-linked to its name.
+//! Storage for a backup repository's files in a local folder. A file is written as a draft, synced, and then
+//! hard-linked to its name.
 
 // This is the repository's seam to the file system.
 #![allow(clippy::disallowed_methods)]

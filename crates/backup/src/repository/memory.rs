@@ -1,5 +1,5 @@
-//! A repository target in memory, for tests. It has versions and object lock, counts its reads, and can be damaged and
-//! disconnected.
+//! In-memory storage for a backup repository's files, for tests. It has versions and object lock, counts its reads, and
+//! can be damaged and disconnected.
 
 use super::error::{Damage, RepositoryError, Result};
 use super::target::{Removal, Stored, Target};

@@ -1,5 +1,6 @@
-//! Metadata nodes without Raft: the real state machine of each group, on rows in memory, behind a leader whose faults a
-//! test chooses. Only the cluster map is the test's own, so that a test can hand out any map, also an older one.
+//! Fake metadata nodes for tests, without Raft: the real state machine of each group, on rows in memory, behind a
+//! leader whose faults a test chooses. Only the cluster map is the test's own, so that a test can hand out any map,
+//! also an older one.
 
 use super::{BUCKET, GATEWAY, START_MS, reply_bytes};
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};

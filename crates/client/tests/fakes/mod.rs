@@ -1,5 +1,5 @@
-//! A cluster behind the in-process link, with faults that a test chooses: disks that are maps, and the real state
-//! machine of the metadata without Raft.
+//! A fake cluster for tests, behind the in-process link, with faults that a test chooses. It has disks that are maps,
+//! and the real state machine of the metadata without Raft.
 
 #![allow(dead_code, unused_imports)] // Each test file takes what it needs.
 

@@ -1,4 +1,4 @@
-//! The head of a request, read once: bucket, key, query and headers as S3 means them.
+//! The parsed head of an S3 request: its bucket, key, query and headers. It is parsed only once.
 //!
 //! Path and query are kept as sent beside their decoded forms, because the signature covers the
 //! former and the operation needs the latter. One typed [`Target`] serves authorisation and action.

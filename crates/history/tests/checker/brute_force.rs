@@ -1,5 +1,6 @@
-//! A second implementation, which shares nothing with the checker but the records: it executes the requests of a small
-//! history on a store of one key, in every order that real time allows, and compares the answers.
+//! A test of the history checker against a brute-force one, which shares only the records with it. The latter executes
+//! the requests of a small history on a store of one key, in every order that real time allows, and compares the
+//! answers.
 
 use crate::store::{self, Shape};
 use crate::unbounded;

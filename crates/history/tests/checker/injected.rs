@@ -1,4 +1,5 @@
-//! Good histories with one wrong answer each: the checker finds it and names the promise that it breaks.
+//! Tests of the history checker on valid histories with one wrong response injected: it must find the response and name
+//! the promise that it breaks.
 
 use crate::store::{self, BUCKET, Shape};
 use crate::unbounded;

@@ -1,4 +1,5 @@
-//! The smallest histories that keep or break each promise, written by hand.
+//! Tests of the history checker on the smallest histories that keep or break each consistency promise, each written
+//! out.
 //!
 //! A request is `KEY.VERB:OBJECT?CONDITION=STATUS@BEGAN-ENDED`; the key is `k` where none is given, the status is success.
 //! `-` is no object; `?new` is If-None-Match: *, `?x` is If-Match: x. Without ENDED the outcome is unknown, with `!`

@@ -1,4 +1,4 @@
-//! `plinth-history check`: its exit codes, which scripts read, and its report, which people read.
+//! Tests of the command `plinth-history check`: its exit codes, which scripts read, and its report, which people read.
 
 use crate::store::{self, Shape};
 use plinth_history::{History, Operation};

@@ -1,4 +1,4 @@
-//! Random policies and requests, decided by `authorise` and by the reference evaluator.
+//! Differential tests of `authorise` against the reference policy evaluator, on random policies and requests.
 
 use crate::policies::mutate::Numbers;
 use crate::policies::reference::{self, Caller, Request};

@@ -1,4 +1,4 @@
-//! The policy language and `authorise`, from outside the crate.
+//! Tests of the policy language and of `authorise`, from outside the crate.
 
 mod differential;
 mod escalation;

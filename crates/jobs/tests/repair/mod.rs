@@ -1,4 +1,5 @@
-//! The order of repair, and work that waits for a disk, on the fake cluster with paused time.
+//! Tests of the order in which stripes are repaired, and of repair work that waits for a disk, on the fake cluster with
+//! paused time.
 
 use crate::fakes::*;
 use plinth_client::Client;

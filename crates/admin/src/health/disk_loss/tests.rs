@@ -1,3 +1,5 @@
+//! Tests of the estimates of a lost disk's rebuild time, and of the resulting durability.
+
 use super::*;
 use plinth_protocol::meta::{JobChange, JobKind, JobRate, NodeReport};
 use plinth_protocol::{ClusterId, Epoch, HybridTime, Incarnation, NodeId};

@@ -1,3 +1,5 @@
+//! Tests of the durability model, which computes the mean time to data loss.
+
 use super::*;
 use proptest::prelude::*;
 

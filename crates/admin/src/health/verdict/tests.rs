@@ -1,3 +1,5 @@
+//! Tests of the health verdict on clusters with faults, and the fixture that those tests share.
+
 use super::*;
 use crate::health::view;
 use plinth_protocol::cluster::map::Feature;

@@ -1,4 +1,5 @@
-//! A whole repository as a golden file: a line for each file, with its name and its bytes.
+//! A test of the backup repository's format against a golden file, which has a line for each file of a repository, with
+//! its name and its bytes.
 
 #[path = "../../../../../tests/format/golden.rs"]
 #[allow(dead_code)]

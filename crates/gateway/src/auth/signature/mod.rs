@@ -1,4 +1,4 @@
-//! Proves who sent a request: one verifier for every form of SigV4, and for version 2 where it is switched on.
+//! Verification of request signatures: one verifier for every form of SigV4, and for version 2 where it is switched on.
 //!
 //! Header and query credentials, plain and chunked payloads, with and without trailers: all of them
 //! pass [`Verifier::verify`], which returns who asked and how the body must be checked. Reference:

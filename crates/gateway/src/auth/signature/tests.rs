@@ -1,5 +1,5 @@
-//! Vectors published in "Authenticating Requests (AWS Signature Version 4)" of the S3 API
-//! reference, and the statements S1 to S8.
+//! Tests of SigV4 verification: the vectors published in "Authenticating Requests (AWS Signature Version 4)" of the S3
+//! API reference, and the statements S1 to S8.
 
 use super::*;
 use crate::http::head::HEADER_COUNT_MAX;

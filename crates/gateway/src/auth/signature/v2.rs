@@ -1,4 +1,4 @@
-//! Signature version 2: what a request claims, and the text that its signature covers.
+//! AWS signature version 2: parses a request's credentials, and builds the text that its signature covers.
 //!
 //! Reference: "Signing and authenticating REST requests (AWS signature version 2)" of the S3 API. That scheme signs a
 //! fixed list of query parameters. Here the list has every parameter that selects an operation or a resource, so a request

@@ -1,4 +1,4 @@
-//! The examples of AWS's page on signature version 2, and what can be added to a signed request.
+//! Tests of signature version 2: the examples that AWS publishes, and additions to a request after it was signed.
 
 use super::super::{StaticKeys, Verified, Verifier};
 use super::*;

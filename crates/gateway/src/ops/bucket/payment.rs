@@ -1,5 +1,5 @@
-//! GetBucketRequestPayment and PutBucketRequestPayment. Plinth charges nobody, so the payer is always the bucket's
-//! owner.
+//! The S3 operations on a bucket's Requester Pays setting: GetBucketRequestPayment and PutBucketRequestPayment. Plinth
+//! charges nobody, so the payer is always the bucket's owner.
 
 use http::{Response, StatusCode};
 

@@ -1,5 +1,5 @@
-//! CopyObject and UploadPartCopy, which follow the same rules. Copies are physical: the bytes are read, verified and
-//! written again.
+//! The S3 operations that copy objects: CopyObject and UploadPartCopy, which follow the same rules. Copies are
+//! physical: the bytes are read, verified and written again.
 
 use http::{HeaderName, HeaderValue, Response};
 use plinth_client::DataKey;

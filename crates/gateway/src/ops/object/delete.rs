@@ -1,4 +1,4 @@
-//! DeleteObject and DeleteObjects.
+//! The S3 operations that delete objects and versions: DeleteObject and DeleteObjects.
 
 use http::{HeaderValue, Response, StatusCode};
 use plinth_iam::Grant;

@@ -1,4 +1,5 @@
-//! GetObject and HeadObject: one function, so that their headers cannot differ.
+//! The S3 operations that read an object: GetObject and HeadObject. They are one function, so that their headers cannot
+//! differ.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};

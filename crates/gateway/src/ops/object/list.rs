@@ -1,4 +1,5 @@
-//! ListObjectsV2 and ListObjects. A page of keys is written straight into the response buffer.
+//! The S3 operations that list a bucket's objects: ListObjectsV2 and ListObjects. A page of keys is written straight
+//! into the response buffer.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

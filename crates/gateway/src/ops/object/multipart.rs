@@ -1,4 +1,4 @@
-//! Multipart uploads: create, add parts, complete, abort.
+//! The S3 operations that create a multipart upload, add parts to it, and complete or abort it.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};

@@ -1,4 +1,4 @@
-//! PutObject, and the code that streams a request body into the cluster, which UploadPart uses too.
+//! The S3 operation PutObject, and the code that streams a request body into the cluster, which UploadPart uses too.
 
 use bytes::Bytes;
 use http::{Response, StatusCode};

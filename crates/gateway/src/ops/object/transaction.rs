@@ -1,5 +1,5 @@
-//! RenameObject, and the extension that commits changes of many keys at once. Each is one Raft commit in an atomic
-//! bucket (docs/extensions.md).
+//! The operations that change several keys atomically: RenameObject, and the extension that commits changes of many
+//! keys at once. Each is one Raft commit in an atomic bucket (docs/extensions.md).
 //!
 //! The gateway reads the source objects and checks their conditions, since their rows may affect authorisation. The
 //! commit then succeeds only if the sources are still exactly those objects. It also evaluates the conditions of the

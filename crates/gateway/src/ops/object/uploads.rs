@@ -1,4 +1,4 @@
-//! ListParts and ListMultipartUploads.
+//! The S3 operations that list open multipart uploads and their parts: ListMultipartUploads and ListParts.
 
 use http::Response;
 use plinth_protocol::UploadId;

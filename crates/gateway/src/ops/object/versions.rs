@@ -1,4 +1,4 @@
-//! GetBucketVersioning, PutBucketVersioning and ListObjectVersions.
+//! The S3 operations on a bucket's versioning: GetBucketVersioning, PutBucketVersioning and ListObjectVersions.
 
 use http::{Response, StatusCode};
 use plinth_protocol::VersionId;
