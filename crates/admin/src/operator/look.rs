@@ -50,6 +50,11 @@ pub struct Look {
 }
 
 impl Look {
+    fn new(map: ClusterMap, confirmed: bool, answers: Answers, demo: bool) -> Look {
+        let (jobs, backlogs, backups, restores, replication, stripes) = Default::default();
+        Look { map, confirmed, answers, jobs, backlogs, backups, restores, replication, stripes, demo }
+    }
+
     /// Returns what is known, for the verdict.
     pub fn collected<'a>(&'a self, shards: Option<&'a [ShardStat]>) -> Collected<'a> {
         let Look { map, confirmed, answers, jobs, backlogs, backups, restores, replication, stripes, demo } = self;
@@ -115,32 +120,10 @@ impl Operator {
             if let Some(map) = confirmed {
                 let mut answers = seen.answers;
                 self.ask_missing(&map, &mut answers).await;
-                return Ok(Look {
-                    map,
-                    confirmed: true,
-                    answers,
-                    jobs: vec![],
-                    backlogs: vec![],
-                    backups: vec![],
-                    restores: vec![],
-                    replication: vec![],
-                    stripes: None,
-                    demo: self.demo,
-                });
+                return Ok(Look::new(map, true, answers, self.demo));
             }
             let Some(map) = seen.map else { return Err(nobody(&self.bootstrap, &seen.answers)) };
-            let look = Look {
-                map,
-                confirmed: false,
-                answers: seen.answers,
-                jobs: vec![],
-                backlogs: vec![],
-                backups: vec![],
-                restores: vec![],
-                replication: vec![],
-                stripes: None,
-                demo: self.demo,
-            };
+            let look = Look::new(map, false, seen.answers, self.demo);
             // A majority that answers will have a leader in a moment.
             if !majority_answers(&look) || Instant::now() >= until {
                 return Ok(look);
