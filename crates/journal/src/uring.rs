@@ -429,6 +429,21 @@ impl UringDisk {
         }
     }
 
+    /// Sleeps until a waker is called, at most as long as `timeout`. The kernel counts a sleep in the ring as iowait, so an
+    /// idle node would look overloaded.
+    ///
+    /// No call is missed: the ring's read empties the counter only while this thread is in the ring (DEFER_TASKRUN).
+    fn sleep_outside_ring(&self, timeout: Option<Duration>) {
+        let mut counter = libc::pollfd { fd: self.wake.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+        let time = timeout.map(|timeout| libc::timespec {
+            tv_sec: timeout.as_secs().try_into().unwrap_or(libc::time_t::MAX),
+            tv_nsec: timeout.subsec_nanos().into(),
+        });
+        let time = time.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
+        // SAFETY: both pointers are to locals that outlive the call. After an error the caller comes back.
+        unsafe { libc::ppoll(&mut counter, 1, time, std::ptr::null()) };
+    }
+
     /// Takes what has ended, and starts what has waited for that or for its time.
     fn collect(&mut self, completions: &mut Vec<Completion>) {
         loop {
@@ -520,7 +535,11 @@ impl Disk for UringDisk {
         let waits = waits && completions.len() == before && (self.is_wake_armed || !has_wakers);
         let until_retry = self.retry_at.map(|at| at.saturating_duration_since(Instant::now()));
         let timeout = timeout.into_iter().chain(until_retry).min();
-        self.enter(if waits { timeout } else { Some(Duration::ZERO) });
+        let is_idle = self.flights_count() == 0;
+        if waits && is_idle && timeout != Some(Duration::ZERO) {
+            self.sleep_outside_ring(timeout);
+        }
+        self.enter(if waits && !is_idle { timeout } else { Some(Duration::ZERO) });
         self.collect(completions);
     }
 

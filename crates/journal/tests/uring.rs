@@ -318,3 +318,38 @@ fn an_allocated_segment_reads_as_zeros_and_keeps_what_is_written() {
     assert_eq!(found, placed.iter().map(|placed| placed.sequence).collect::<Vec<_>>());
     assert!(recovery.damage().is_empty() && recovery.cut().is_none());
 }
+
+/// The kernel counts a thread that sleeps in its ring as waiting for a disk.
+#[test]
+fn an_idle_disk_sleeps_outside_its_ring_and_misses_no_wake_up() {
+    const WAKE_UPS: usize = 2_000;
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().to_owned();
+    let (started, start) = std::sync::mpsc::channel();
+    let (woken, wake_ups) = std::sync::mpsc::channel();
+    let thread = std::thread::spawn(move || {
+        let mut disk = fresh(&path);
+        let waker = disk.waker();
+        // This leaves the read of the wake-up counter in the ring, as any busy time does.
+        disk.reap(Some(Duration::ZERO), &mut Vec::new());
+        started.send((waker, std::fs::canonicalize("/proc/thread-self").unwrap())).unwrap();
+        for _ in 0..WAKE_UPS {
+            disk.reap(None, &mut Vec::new());
+            woken.send(()).unwrap();
+        }
+    });
+    let (waker, task) = start.recv().unwrap();
+    let deadline = now() + PATIENCE;
+    loop {
+        let call = std::fs::read_to_string(task.join("syscall")).unwrap();
+        match call.split(' ').next().unwrap().parse() {
+            Ok(libc::SYS_ppoll) => break,
+            number => assert!(number != Ok(libc::SYS_io_uring_enter) && now() < deadline, "it sleeps in {call}"),
+        }
+    }
+    for _ in 0..WAKE_UPS {
+        waker.wake();
+        wake_ups.recv_timeout(PATIENCE).expect("the wake-up arrives");
+    }
+    thread.join().unwrap();
+}
