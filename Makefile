@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .PHONY: help demo plinth build test test-system unit unit-root sim sim-faults sim-shrink programs soak sim-soak \
 	clients clients-shared clients-alone clients-system clients-ipv6 warehouse rust-clients interfaces \
-	faults faults-shared faults-alone faults-system faults-long alone system-alone commands vault terraform minio bench \
+	faults faults-shared faults-alone faults-system faults-long alone system-alone commands vault terraform minio bench bench-peers \
 	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb packaging \
 	fmt fmt-check lint lint-scripts deny doc env build-packages test-packages test-programs system-programs \
 	client-tools system-tools monitoring-tools console-tools packaging-tools
@@ -239,6 +239,15 @@ commands: ## After `make test` and `make test-system`: fail unless their tests h
 bench: plinth ## The bench table against a real cluster; writes bench/RESULTS.md (ARGS=--quick for a short one)
 	$(CARGO) build --release -p plinth-bench -j $(JOBS)
 	$(CARGO_TARGET_DIR)/release/plinth-bench table --plinth $(PLINTH) $(ARGS)
+
+PEERS ?= $(CLIENT_TOOLS)/peers
+
+bench-peers: plinth $(VENV)/ready ## Plinth in turn with MinIO and SeaweedFS (micromamba); writes bench/PEERS.md (ARGS='--compare PROGRAM': with another build)
+	@tests/debian-packages iproute2
+	@$(if $(findstring --compare,$(ARGS)),,[ -x $(PEERS)/bin/weed ] || micromamba create --quiet --yes --prefix $(PEERS) --channel conda-forge \
+		minio-server=2025.01.20.14.49.07 seaweedfs=4.18)
+	$(CARGO) build --release -p plinth-bench -j $(JOBS)
+	bench/own-network $(CARGO_TARGET_DIR)/release/plinth-bench peers --plinth $(PLINTH) --programs $(PEERS)/bin --python $(PYTHON) $(ARGS)
 
 plinth-chaos: build-packages ## Build the chaos tool for use elsewhere (docs/chaos.md)
 	$(CARGO) build --release -p plinth-chaos -j $(JOBS)

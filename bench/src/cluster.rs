@@ -1,79 +1,138 @@
-//! A real cluster of separate processes on this machine, for the length of a bench.
+//! `Cluster`: the processes of an S3 server on this machine, for the length of a bench.
 
 // The bench starts programs and makes their folders: it is a tool, not a part of the product.
 #![allow(clippy::disallowed_methods)]
 
+use crate::endpoint::Endpoint;
 use crate::meter::Servers;
+use plinth_remote::connection::fetch;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-/// How long the cluster may take until every node says that it is ready.
+/// How long a cluster may take until it is ready.
 const READY_SECONDS_MAX: u64 = 60;
 
-/// How long a node may take to stop before it is killed.
+/// How long the nodes may take to stop before they are killed.
 const STOP_SECONDS_MAX: u64 = 15;
 
-/// A running cluster; dropped, its processes end and its folder goes.
+/// How clients reach a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scheme {
+    /// Plain HTTP.
+    Http,
+    /// HTTPS.
+    Https,
+}
+
+/// A running cluster; dropped, its processes end and its folder goes. The names of storage nodes begin with `s`.
 pub struct Cluster {
     folder: PathBuf,
     nodes: Vec<Node>,
-    /// The S3 endpoint.
-    pub endpoint: String,
-    /// Access key and secret key.
-    pub keys: (String, String),
+    /// Its S3 endpoint.
+    pub endpoint: Endpoint,
 }
 
 struct Node {
     name: String,
-    health: String,
     process: Child,
 }
 
+/// Reads a text file.
+pub fn read(file: &Path) -> Result<String, String> {
+    std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))
+}
+
+/// Writes a file, and makes its folder.
+pub fn write(file: &Path, text: &str) -> Result<(), String> {
+    let made = file.parent().map_or(Ok(()), std::fs::create_dir_all);
+    made.and_then(|()| std::fs::write(file, text)).map_err(|error| format!("{}: {error}", file.display()))
+}
+
+/// Runs a program to its end, and returns its output.
+pub fn printed(command: &mut Command) -> Result<String, String> {
+    let program = command.get_program().display().to_string();
+    let output = command.output().map_err(|error| format!("{program}: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("{program}: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_string())
+}
+
 impl Cluster {
-    /// Founds a cluster of 3 metadata nodes, 6 storage nodes and a gateway, starts it and waits until it is ready.
+    /// Makes a cluster without nodes. The folder is the cluster's own: it is removed at the end.
+    pub fn new(folder: &Path, endpoint: Endpoint) -> Cluster {
+        Cluster { folder: folder.into(), nodes: Vec::new(), endpoint }
+    }
+
+    /// Founds a Plinth cluster of 3 metadata nodes, 6 storage nodes and a gateway, starts it and waits until it is ready.
     ///
     /// # Errors
     /// When a command fails, a node ends or readiness does not come within a minute.
-    pub async fn start(plinth: &Path, folder: &Path, base_port: u16) -> Result<Cluster, String> {
-        let found = Command::new(plinth)
-            .args(["init", "cluster", "--meta", "3", "--storage", "6", "--gateway", "1", "--output", "json"])
-            // A variable, since earlier versions know no such option.
-            .env("PLINTH_PLAIN_HTTP", "true")
-            .args(["--base-port", &base_port.to_string(), "--dir"])
-            .arg(folder)
-            .output()
-            .map_err(|error| format!("{}: {error}", plinth.display()))?;
-        if !found.status.success() {
-            return Err(format!("plinth init cluster: {}", String::from_utf8_lossy(&found.stderr)));
-        }
-        let plan: Value =
-            serde_json::from_slice(&found.stdout).map_err(|error| format!("plinth init cluster: {error}"))?;
+    pub async fn start(plinth: &Path, folder: &Path, base_port: u16, scheme: Scheme) -> Result<Cluster, String> {
+        let plan = printed(
+            Command::new(plinth)
+                .args(["init", "cluster", "--meta", "3", "--storage", "6", "--gateway", "1", "--output", "json"])
+                // A variable, since earlier versions know no such option.
+                .env("PLINTH_PLAIN_HTTP", (scheme == Scheme::Http).to_string())
+                .args(["--base-port", &base_port.to_string(), "--dir"])
+                .arg(folder),
+        )?;
+        let plan: Value = serde_json::from_str(&plan).map_err(|error| format!("plinth init cluster: {error}"))?;
         let word = |value: &Value, name: &str| {
             let text = value[name].as_str().map(str::to_string);
-            text.ok_or_else(|| format!("plinth init cluster: no `{name}` in {value}"))
+            text.ok_or_else(|| format!("plinth init cluster: its answer has no `{name}`"))
         };
-        let keys = (word(&plan, "access_key")?, word(&plan, "secret_key")?);
-        let mut cluster = Cluster { folder: folder.to_path_buf(), nodes: vec![], endpoint: word(&plan, "s3")?, keys };
-        for node in plan["nodes"].as_array().into_iter().flatten() {
-            let (name, config) = (word(node, "name")?, word(node, "config")?);
-            let log = folder.join(format!("{name}.log"));
-            let log = std::fs::File::create(&log).map_err(|error| format!("{}: {error}", log.display()))?;
-            let process = Command::new(plinth)
-                .args(["server", "--config", &config])
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(log)
-                .spawn()
-                .map_err(|error| format!("plinth server: {error}"))?;
-            cluster.nodes.push(Node { name, health: word(node, "health")?, process });
+        let ca_pem = (scheme == Scheme::Https).then(|| read(word(&plan, "s3_ca")?.as_ref())).transpose()?;
+        let (access_key, secret_key) = (word(&plan, "access_key")?, word(&plan, "secret_key")?);
+        let mut cluster = Cluster::new(folder, Endpoint::new(&word(&plan, "s3")?, ca_pem, &access_key, &secret_key));
+        let nodes = || plan["nodes"].as_array().into_iter().flatten();
+        for node in nodes() {
+            cluster.spawn(
+                &word(node, "name")?,
+                Command::new(plinth).args(["server", "--config", &word(node, "config")?]),
+            )?;
         }
-        cluster.wait_until_ready().await?;
+        for node in nodes() {
+            let health = word(node, "health")?;
+            let authority = health.trim_start_matches("http://").split('/').next().unwrap_or_default();
+            let ask = async || {
+                let request = http::Request::get(format!("http://{authority}/health/ready")).body(Default::default())?;
+                fetch(request, None, Duration::from_secs(1)).await
+            };
+            cluster.wait_until(async || ask().await.map(drop).map_err(|error| error.to_string())).await?;
+        }
         Ok(cluster)
+    }
+
+    /// Starts a node, whose output goes to `NAME.log` in the cluster's folder.
+    pub fn spawn(&mut self, name: &str, command: &mut Command) -> Result<(), String> {
+        let log = self.folder.join(format!("{name}.log"));
+        let process = std::fs::File::create(&log)
+            .and_then(|log| command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn())
+            .map_err(|error| format!("{}: {error}", command.get_program().display()))?;
+        self.nodes.push(Node { name: name.into(), process });
+        Ok(())
+    }
+
+    /// Waits until a probe succeeds. If it never does, or a node ends, the folder with the logs stays.
+    pub async fn wait_until(&mut self, probe: impl AsyncFn() -> Result<(), String>) -> Result<(), String> {
+        let deadline = Instant::now() + Duration::from_secs(READY_SECONDS_MAX);
+        while let Err(last) = probe().await {
+            let ended = self.nodes.iter_mut().find_map(|node| Some((node.process.try_wait().ok()??, &node.name)));
+            let why = match ended {
+                Some((status, name)) => format!("node {name} ended: {status}"),
+                None if Instant::now() > deadline => format!("not ready after {READY_SECONDS_MAX} s: {last}"),
+                None => {
+                    sleep(Duration::from_millis(50)).await;
+                    continue;
+                }
+            };
+            return Err(format!("{why}; see the logs in {}", std::mem::take(&mut self.folder).display()));
+        }
+        Ok(())
     }
 
     /// All processes, or those of nodes whose name begins with `prefix`.
@@ -81,23 +140,12 @@ impl Cluster {
         Servers::of(self.nodes.iter().filter(|node| node.name.starts_with(prefix)).map(|node| node.process.id()))
     }
 
-    async fn wait_until_ready(&mut self) -> Result<(), String> {
-        let deadline = Instant::now() + Duration::from_secs(READY_SECONDS_MAX);
-        for node in &mut self.nodes {
-            while !is_ready(&node.health).await {
-                if let Ok(Some(status)) = node.process.try_wait() {
-                    return Err(format!(
-                        "node {} ended: {status}; see {}.log in the cluster's folder",
-                        node.name, node.name
-                    ));
-                }
-                if Instant::now() > deadline {
-                    return Err(format!("node {} is not ready after {READY_SECONDS_MAX} s", node.name));
-                }
-                sleep(Duration::from_millis(50)).await;
-            }
-        }
-        Ok(())
+    /// Kills the last storage node.
+    pub fn kill_storage_node(&mut self) {
+        let last = self.nodes.iter().rposition(|node| node.name.starts_with('s')).expect("a cluster has storage nodes");
+        let Node { mut process, .. } = self.nodes.remove(last);
+        let _ = process.kill();
+        let _ = process.wait();
     }
 
     /// Leaves the folder with the logs behind.
@@ -108,6 +156,8 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        // The id of a process that has been waited for may be another's by now.
+        self.nodes.retain_mut(|node| matches!(node.process.try_wait(), Ok(None)));
         for node in &self.nodes {
             let _ = Command::new("kill").args(["-TERM", &node.process.id().to_string()]).status();
         }
@@ -123,18 +173,4 @@ impl Drop for Cluster {
             let _ = std::fs::remove_dir_all(&self.folder);
         }
     }
-}
-
-/// Asks `GET /health/ready`; anything but 200 within a second is "no".
-async fn is_ready(health: &str) -> bool {
-    let authority = health.trim_start_matches("http://").split('/').next().unwrap_or_default().to_string();
-    let ask = async move {
-        let mut stream = TcpStream::connect(&authority).await.ok()?;
-        let request = format!("GET /health/ready HTTP/1.1\r\nhost: {authority}\r\nconnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.ok()?;
-        let mut status = [0; 12];
-        stream.read_exact(&mut status).await.ok()?;
-        Some(status == *b"HTTP/1.1 200")
-    };
-    matches!(timeout(Duration::from_secs(1), ask).await, Ok(Some(true)))
 }

@@ -1,13 +1,12 @@
 //! First fill: what a fresh cluster writes for each byte that it is given. Segments that have been used before are
 //! written once; the first use of a disk is what a new cluster is measured by.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Scheme};
 use crate::load::{self, Operation, Plan};
 use crate::report::Report;
 use crate::results_table::TableOptions;
 use std::fmt::Write;
 use std::path::Path;
-use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
 
@@ -44,24 +43,11 @@ pub async fn measure(options: &TableOptions, folder: &Path, bytes: u64) -> Resul
     let mut rows = Vec::new();
     for (fill, number) in FILLS.iter().zip(0u16..) {
         let port = options.base_port + PORTS_APART + 100 * number;
-        let cluster = Cluster::start(&options.plinth, &folder.with_extension(format!("fill{number}")), port).await?;
-        let plan = Plan {
-            operation: Operation::Fill,
-            endpoints: vec![cluster.endpoint.clone()],
-            credentials: (cluster.keys.0.clone(), cluster.keys.1.clone(), "us-east-1".to_string()),
-            bucket: "first-fill".to_string(),
-            prefix: "k/".to_string(),
-            keys: bytes / fill.size,
-            size: fill.size,
-            part_bytes: 0,
-            clients: fill.clients,
-            duration: Duration::ZERO,
-            warm_up: Duration::ZERO,
-            count_max: None,
-            verify: false,
-            signed_payload: false,
-            seed: 1,
-        };
+        let cluster =
+            Cluster::start(&options.plinth, &folder.with_extension(format!("fill{number}")), port, Scheme::Http)
+                .await?;
+        let plan =
+            Plan::new(Operation::Fill, &cluster.endpoint, "first-fill", bytes / fill.size, fill.size, fill.clients);
         let report = load::run(plan, &cluster.servers("")).await?;
         eprint!("first fill, {}: {report}", fill.name);
         rows.push(Row { fill, report });

@@ -1,16 +1,16 @@
-//! The closed loop: every client sends its next request when the last one is answered.
+//! The load generator: clients that each send their next S3 request when the last one is answered.
 
-use crate::connection::{Call, Connection, Content, Failed, element};
+use crate::endpoint::Endpoint;
 use crate::latency::Histogram;
 use crate::meter::{Memory, Servers};
-use crate::payload::Pool;
+use crate::payload::{Pool, Stretch};
 use crate::report::Report;
 use clap::ValueEnum;
-use http::Method;
-use plinth_sigv4::{Signer, canonical_query};
+use plinth_remote::{Method, Remote, RemoteError, Request};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -48,10 +48,8 @@ pub enum Operation {
 pub struct Plan {
     /// What to do.
     pub operation: Operation,
-    /// Where: `http://HOST:PORT`, used in turn by the clients.
-    pub endpoints: Vec<String>,
-    /// Access key, secret key, region.
-    pub credentials: (String, String, String),
+    /// Where; the clients use them in turn.
+    pub endpoints: Vec<Endpoint>,
     /// The bucket; made when it is missing.
     pub bucket: String,
     /// What every key begins with.
@@ -62,13 +60,15 @@ pub struct Plan {
     pub size: u64,
     /// Above this many bytes an object is written in parts of this size; 0: never.
     pub part_bytes: u64,
+    /// A GET asks for this many bytes from a random place; 0: for the whole object.
+    pub range_bytes: u64,
     /// Requests under way at a time.
     pub clients: usize,
     /// How long to measure; `fill` and `delete` end by themselves.
     pub duration: Duration,
     /// Not measured, at the beginning.
     pub warm_up: Duration,
-    /// Ends the measurement after this many requests.
+    /// Ends the measurement after this many requests. Those under way at its end are then waited for, and counted.
     pub count_max: Option<u64>,
     /// Compares every byte read with what was written.
     pub verify: bool,
@@ -103,9 +103,23 @@ struct Moved {
     keys: u64,
 }
 
+/// Why a request did not succeed: the word under which it is counted.
+struct Failed(String);
+
+impl From<RemoteError> for Failed {
+    fn from(error: RemoteError) -> Self {
+        Failed(match error {
+            RemoteError::Refused { status, code, .. } if code.is_empty() => status.as_u16().to_string(),
+            RemoteError::Refused { code, .. } => code,
+            other => other.to_string(),
+        })
+    }
+}
+
 struct Client {
     run: Arc<Run>,
-    connection: Connection,
+    /// Its own, so that it keeps one connection. No request is tried twice.
+    remote: Remote,
     rng: StdRng,
     serial: u64,
     id: usize,
@@ -114,15 +128,39 @@ struct Client {
 }
 
 impl Plan {
+    /// Makes a plan for unsigned bodies without parts or ranges. One that ends by time still needs its duration.
+    pub fn new(operation: Operation, endpoint: &Endpoint, bucket: &str, keys: u64, size: u64, clients: usize) -> Plan {
+        Plan {
+            operation,
+            endpoints: vec![endpoint.clone()],
+            bucket: bucket.into(),
+            prefix: "k/".into(),
+            keys,
+            size,
+            part_bytes: 0,
+            range_bytes: 0,
+            clients,
+            duration: Duration::ZERO,
+            warm_up: Duration::ZERO,
+            count_max: None,
+            verify: false,
+            signed_payload: false,
+            seed: 1,
+        }
+    }
+
     /// Tells whether the operation goes once over the key space and then ends.
     fn is_one_pass(&self) -> bool {
         matches!(self.operation, Operation::Fill | Operation::Delete)
     }
 
-    fn connection(&self, client: usize) -> Result<Connection, String> {
-        let (access_key, secret_key, region) = &self.credentials;
-        let endpoint = &self.endpoints[client % self.endpoints.len()];
-        Connection::new(endpoint, Signer::new(access_key, secret_key, region), self.signed_payload)
+    /// Tells whether the measurement ends with the last answer, and not at a time.
+    fn ends_by_itself(&self) -> bool {
+        self.is_one_pass() || self.count_max.is_some()
+    }
+
+    fn remote(&self, client: usize) -> Result<Remote, String> {
+        self.endpoints[client % self.endpoints.len()].client()
     }
 }
 
@@ -131,6 +169,9 @@ impl Plan {
 /// # Errors
 /// When an endpoint is malformed or the bucket cannot be made; failed requests are counted, not returned.
 pub async fn run(plan: Plan, servers: &Servers) -> Result<Report, String> {
+    if plan.range_bytes > plan.size {
+        return Err(format!("a range of {} bytes does not fit into objects of {}", plan.range_bytes, plan.size));
+    }
     make_bucket(&plan).await?;
     let warm_up = if plan.is_one_pass() { Duration::ZERO } else { plan.warm_up };
     let opens = Instant::now() + warm_up;
@@ -144,7 +185,7 @@ pub async fn run(plan: Plan, servers: &Servers) -> Result<Report, String> {
     }
     sleep_until(opens).await;
     let before = servers.read();
-    let ends_by_itself = run.plan.is_one_pass() || run.plan.count_max.is_some();
+    let ends_by_itself = run.plan.ends_by_itself();
     let mut after = None;
     if !ends_by_itself {
         sleep_until(closes).await;
@@ -178,8 +219,7 @@ pub async fn run(plan: Plan, servers: &Servers) -> Result<Report, String> {
 }
 
 async fn make_bucket(plan: &Plan) -> Result<(), String> {
-    let path = format!("/{}", plan.bucket);
-    match plan.connection(0)?.call(Call::plain(Method::PUT, &path), |_| {}).await {
+    match plan.remote(0)?.call_once(Request::new(Method::PUT, &plan.bucket, "")).await.map_err(Failed::from) {
         Ok(_) => Ok(()),
         Err(Failed(code)) if code == "BucketAlreadyOwnedByYou" || code == "BucketAlreadyExists" => Ok(()),
         Err(Failed(code)) => Err(format!("bucket {}: {code}", plan.bucket)),
@@ -201,8 +241,8 @@ impl Tally {
 impl Client {
     fn new(run: &Arc<Run>, id: usize) -> Result<Client, String> {
         let rng = StdRng::seed_from_u64(run.plan.seed.wrapping_mul(1_000_003).wrapping_add(id as u64));
-        let connection = run.plan.connection(id)?;
-        Ok(Client { run: run.clone(), connection, rng, serial: 0, id, list_after: None })
+        let remote = run.plan.remote(id)?;
+        Ok(Client { run: run.clone(), remote, rng, serial: 0, id, list_after: None })
     }
 
     async fn work(mut self) -> Tally {
@@ -212,7 +252,7 @@ impl Client {
             let began = Instant::now();
             let outcome = self.perform(operation, ticket).await;
             let ended = Instant::now();
-            if ended < self.run.opens || ended > self.run.closes {
+            if ended < self.run.opens || (ended > self.run.closes && !self.run.plan.ends_by_itself()) {
                 continue;
             }
             tally.last = Some(ended);
@@ -263,8 +303,8 @@ impl Client {
             Operation::Get | Operation::Mixed => self.get(number).await,
             Operation::Head => self.plain(Method::HEAD, number).await,
             Operation::Delete => self.plain(Method::DELETE, ticket).await,
-            Operation::List => self.list(number, "list-type=2", "start-after").await,
-            Operation::ListVersions => self.list(number, "versions=", "key-marker").await,
+            Operation::List => self.list(number, ("list-type", "2"), "start-after").await,
+            Operation::ListVersions => self.list(number, ("versions", ""), "key-marker").await,
         }
     }
 
@@ -272,90 +312,84 @@ impl Client {
         format!("{}{number:010}", self.run.plan.prefix)
     }
 
-    fn path(&self, key: &str) -> String {
-        format!("/{}/{key}", self.run.plan.bucket)
+    fn request(&self, method: Method, key: &str) -> Request {
+        Request::new(method, &self.run.plan.bucket, key)
+    }
+
+    fn upload(&self, key: &str, body: Stretch) -> Request {
+        let request = self.request(Method::PUT, key);
+        if self.run.plan.signed_payload {
+            request.body(Vec::from_iter(body).concat())
+        } else {
+            request.stream(body.left(), futures_util::stream::iter(body.map(Ok::<_, Infallible>)))
+        }
     }
 
     async fn plain(&mut self, method: Method, number: u64) -> Result<Moved, Failed> {
-        let path = self.path(&self.key(number));
-        self.connection.call(Call::plain(method, &path), |_| {}).await?;
+        self.remote.call_once(self.request(method, &self.key(number))).await?;
         Ok(Moved { bytes: 0, keys: 0 })
     }
 
     async fn get(&mut self, number: u64) -> Result<Moved, Failed> {
-        let (path, size, verify) = (self.path(&self.key(number)), self.run.plan.size, self.run.plan.verify);
-        let mut expected = self.run.pool.stretch(number, 0, size);
+        let Plan { size, range_bytes, verify, .. } = self.run.plan;
+        let mut request = self.request(Method::GET, &self.key(number));
+        let (mut from, mut wanted) = (0, size);
+        if range_bytes > 0 {
+            (from, wanted) = (self.rng.random_range(0..=size - range_bytes), range_bytes);
+            request = request.header("range", format!("bytes={from}-{}", from + wanted - 1));
+        }
+        let mut expected = self.run.pool.stretch(number, from, wanted);
+        let mut response = self.remote.send(request).await?;
         let (mut bytes, mut equal) = (0, true);
-        let take = |piece: &[u8]| {
+        while let Some(piece) = response.piece().await? {
             bytes += piece.len() as u64;
-            equal = equal && (!verify || expected.matches(piece));
-        };
-        self.connection.call(Call::plain(Method::GET, &path), take).await?;
-        if bytes != size || !equal {
+            equal = equal && (!verify || expected.matches(&piece));
+        }
+        if bytes != wanted || !equal {
             return Err(Failed("wrong bytes".into()));
         }
         Ok(Moved { bytes, keys: 0 })
     }
 
     async fn put(&mut self, key: String, number: u64) -> Result<Moved, Failed> {
-        let (size, part_bytes) = (self.run.plan.size, self.run.plan.part_bytes);
-        let path = self.path(&key);
+        let Plan { size, part_bytes, .. } = self.run.plan;
         if part_bytes > 0 && size > part_bytes {
-            self.put_parts(&path, number).await?;
+            self.put_parts(&key, number).await?;
         } else {
-            let content = Content::Object(self.run.pool.stretch(number, 0, size));
-            self.connection.call(Call { method: Method::PUT, path: &path, query: "", content }, |_| {}).await?;
+            self.remote.call_once(self.upload(&key, self.run.pool.stretch(number, 0, size))).await?;
         }
         Ok(Moved { bytes: size, keys: 0 })
     }
 
-    async fn put_parts(&mut self, path: &str, number: u64) -> Result<(), Failed> {
-        let (size, part_bytes) = (self.run.plan.size, self.run.plan.part_bytes);
-        let begin = Call { method: Method::POST, path, query: "uploads=", content: Content::None };
-        let answer = String::from_utf8_lossy(&self.connection.call_kept(begin).await?).into_owned();
-        let upload = element(&answer, "UploadId").ok_or_else(|| Failed("no upload id".into()))?;
-        let upload = percent_encoding::utf8_percent_encode(upload, percent_encoding::NON_ALPHANUMERIC).to_string();
+    async fn put_parts(&mut self, key: &str, number: u64) -> Result<(), Failed> {
+        let Plan { size, part_bytes, .. } = self.run.plan;
+        let begun = self.remote.call_once(self.request(Method::POST, key).query("uploads", "")).await?;
+        let begun = begun.document("InitiateMultipartUploadResult")?;
+        let upload = begun.text_of("UploadId").ok_or_else(|| Failed("no upload id".into()))?;
 
         let mut parts = String::from("<CompleteMultipartUpload>");
         for index in 0..size.div_ceil(part_bytes) {
-            let from = index * part_bytes;
-            let content = Content::Object(self.run.pool.stretch(number, from, part_bytes.min(size - from)));
-            let query = format!("partNumber={}&uploadId={upload}", index + 1);
-            let headers =
-                self.connection.call(Call { method: Method::PUT, path, query: &query, content }, |_| {}).await?;
-            let etag = headers.get("etag").and_then(|value| value.to_str().ok()).unwrap_or_default();
-            parts += &format!("<Part><PartNumber>{}</PartNumber><ETag>{etag}</ETag></Part>", index + 1);
+            let (from, part) = (index * part_bytes, (index + 1).to_string());
+            let request = self.upload(key, self.run.pool.stretch(number, from, part_bytes.min(size - from)));
+            let answer = self.remote.call_once(request.query("partNumber", &part).query("uploadId", upload)).await?;
+            let etag = answer.header("etag").unwrap_or_default();
+            parts += &format!("<Part><PartNumber>{part}</PartNumber><ETag>{etag}</ETag></Part>");
         }
         parts += "</CompleteMultipartUpload>";
-        let query = format!("uploadId={upload}");
-        let call = Call { method: Method::POST, path, query: &query, content: Content::Document(parts.into()) };
-        // S3 may answer 200 and say only in the body that it failed.
-        let answer = self.connection.call_kept(call).await?;
-        let answer = String::from_utf8_lossy(&answer);
-        match element(&answer, "Code") {
-            Some(code) => Err(Failed(code.to_string())),
-            None => Ok(()),
-        }
+        self.remote.call_once(self.request(Method::POST, key).query("uploadId", upload).body(parts)).await?;
+        Ok(())
     }
 
     /// Reads a page of the listing that `kind` selects; `marker` is its parameter for the key to begin after.
-    async fn list(&mut self, number: u64, kind: &str, marker: &str) -> Result<Moved, Failed> {
-        let path = format!("/{}", self.run.plan.bucket);
+    async fn list(&mut self, number: u64, kind: (&str, &str), marker: &str) -> Result<Moved, Failed> {
         let after = self.list_after.take().unwrap_or_else(|| self.key(number));
-        let encode = |text: &str| percent_encoding::utf8_percent_encode(text, ENCODED).to_string();
-        let (prefix, start) = (encode(&self.run.plan.prefix), encode(&after));
-        let query = canonical_query(&format!("{kind}&max-keys={PAGE_KEYS}&prefix={prefix}&{marker}={start}"));
-        let call = Call { method: Method::GET, path: &path, query: &query, content: Content::None };
-        let page = self.connection.call_kept(call).await?;
-        let (keys, last) = keys_of(&page);
+        let request = self.request(Method::GET, "").query(kind.0, kind.1).query("max-keys", PAGE_KEYS.to_string());
+        let page = self.remote.call_once(request.query("prefix", &self.run.plan.prefix).query(marker, after)).await?;
+        let (keys, last) = keys_of(&page.body);
         self.list_after = last.filter(|_| keys == PAGE_KEYS as u64);
         Ok(Moved { bytes: 0, keys })
     }
 }
-
-/// What SigV4 wants encoded in a query: everything but letters, digits and `-._~`.
-const ENCODED: &percent_encoding::AsciiSet =
-    &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Counts the keys of a page and returns the last one; our keys need no unescaping.
 fn keys_of(page: &[u8]) -> (u64, Option<String>) {

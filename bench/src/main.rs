@@ -1,26 +1,31 @@
-//! A closed-loop load generator for any S3 server, and the bench table of Plinth.
+//! A closed-loop load generator for any S3 server, and the bench tables of Plinth.
 //!
 //! `plinth-bench run` keeps a number of clients busy with one operation and prints rates, latencies, errors and what
 //! the servers' processes cost meanwhile. `plinth-bench table` starts two clusters of separate processes and measures
-//! every row of bench/RESULTS.md. The generator stays cheap: one thread, kept connections, bodies that are slices of
-//! one pool of random bytes, a signing key derived once a day.
+//! every row of bench/RESULTS.md. `plinth-bench peers` measures Plinth in turn with other servers, or with another build.
+//! The generator stays cheap: one thread, kept connections, and bodies that are slices of one pool of random bytes.
 
 mod cluster;
-mod connection;
+mod comparison;
+mod endpoint;
 mod first_fill;
 mod latency;
 mod load;
+mod machine;
 mod meter;
 mod payload;
+mod peers;
 mod report;
 mod results_table;
 
 use clap::{Parser, Subcommand};
+use endpoint::Endpoint;
 use load::{Operation, Plan};
 use meter::Servers;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Parser)]
 #[command(name = "plinth-bench", version, about = "Load generator for S3 servers, and Plinth's bench table")]
@@ -35,6 +40,8 @@ enum Verb {
     Run(RunOptions),
     /// Starts two clusters, measures every row of the table and writes bench/RESULTS.md.
     Table(results_table::TableOptions),
+    /// Measures Plinth in turn with MinIO and SeaweedFS, or with another build, and writes a table and a plot.
+    Peers(comparison::ComparisonOptions),
 }
 
 #[derive(clap::Args)]
@@ -42,9 +49,12 @@ struct RunOptions {
     /// What the clients do.
     #[arg(value_enum)]
     operation: Operation,
-    /// An S3 endpoint, http://HOST:PORT; several are used in turn.
+    /// An S3 endpoint, http://HOST:PORT or https://HOST:PORT; several are used in turn.
     #[arg(long, required = true)]
     endpoint: Vec<String>,
+    /// The CA that has signed the certificate of an https endpoint, PEM.
+    #[arg(long)]
+    ca_file: Option<PathBuf>,
     /// Access key id.
     #[arg(long, env = "AWS_ACCESS_KEY_ID")]
     access_key: String,
@@ -69,6 +79,9 @@ struct RunOptions {
     /// Writes objects above this size in parts of it (multipart); 0: never.
     #[arg(long, default_value = "0", value_parser = parse_size)]
     part_size: u64,
+    /// Has each GET ask for a range of this size, from a random place; 0: for the whole object.
+    #[arg(long, default_value = "0", value_parser = parse_size)]
+    range: u64,
     /// Requests under way at a time.
     #[arg(long, default_value_t = 16)]
     clients: usize,
@@ -108,10 +121,21 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     // One thread: the generator must leave the cores to the servers that it measures.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime of one thread");
-    let outcome = runtime.block_on(async {
+    let work = async {
         match arguments.command {
             Verb::Run(options) => run(options).await,
             Verb::Table(options) => results_table::table(options).await,
+            Verb::Peers(options) => comparison::compare(options).await,
+        }
+    };
+    // A signal drops the work, so that its clusters end and their gigabytes are removed.
+    let outcome = runtime.block_on(async {
+        let [mut interrupt, mut terminate] =
+            [SignalKind::interrupt(), SignalKind::terminate()].map(|kind| signal(kind).expect("a signal's handler"));
+        tokio::select! {
+            outcome = work => outcome,
+            _ = interrupt.recv() => Err("interrupted".into()),
+            _ = terminate.recv() => Err("terminated".into()),
         }
     });
     match outcome {
@@ -126,15 +150,20 @@ fn main() -> ExitCode {
 async fn run(options: RunOptions) -> Result<(), String> {
     let servers = servers(&options)?;
     let json = options.json;
+    let ca_pem = options.ca_file.as_deref().map(cluster::read).transpose()?;
+    let endpoint = |url: &String| Endpoint {
+        region: options.region.clone(),
+        ..Endpoint::new(url, ca_pem.clone(), &options.access_key, &options.secret_key)
+    };
     let plan = Plan {
         operation: options.operation,
-        endpoints: options.endpoint,
-        credentials: (options.access_key, options.secret_key, options.region),
+        endpoints: options.endpoint.iter().map(endpoint).collect(),
         bucket: options.bucket,
         prefix: options.prefix,
         keys: options.keys,
         size: options.size,
         part_bytes: options.part_size,
+        range_bytes: options.range,
         clients: options.clients.max(1),
         duration: Duration::try_from_secs_f64(options.seconds).map_err(|error| format!("--seconds: {error}"))?,
         warm_up: Duration::try_from_secs_f64(options.warm_up).map_err(|error| format!("--warm-up: {error}"))?,
@@ -155,13 +184,10 @@ async fn run(options: RunOptions) -> Result<(), String> {
     }
 }
 
-// The ids come from files that the operator names.
-#[allow(clippy::disallowed_methods)]
 fn servers(options: &RunOptions) -> Result<Servers, String> {
     let mut pids = options.server_pid.clone();
     for file in &options.server_pid_file {
-        let text = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
-        for word in text.split_whitespace() {
+        for word in cluster::read(file)?.split_whitespace() {
             pids.push(word.parse().map_err(|_| format!("{}: `{word}` is not a process id", file.display()))?);
         }
     }

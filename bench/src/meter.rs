@@ -1,4 +1,4 @@
-//! What the servers cost: processor time, memory and bytes written of their processes, from `/proc`.
+//! Readings of the servers' processes from `/proc`: processor time, memory and bytes written.
 
 // Reading /proc is this module's one purpose; nothing else in the bench meets a file through it.
 #![allow(clippy::disallowed_methods)]

@@ -1,24 +1,17 @@
-//! Bodies that cost the generator nothing: slices of one pool of random bytes.
+//! The bodies of the bench's objects: slices of one pool of random bytes, which cost the load generator nothing.
 //!
 //! The body of a key is the pool from an offset that the key's number decides, repeated as long as needed.
 //! Whoever knows the number can check every byte that comes back.
 
 use bytes::Bytes;
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, StreamBody};
-use hyper::body::Frame;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use std::convert::Infallible;
 
 /// Bytes of the pool.
 const POOL_BYTES: usize = 16 << 20;
 
 /// The longest slice handed out at once, in bytes.
 const SLICE_BYTES_MAX: usize = 1 << 20;
-
-/// What hyper sends.
-pub type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Random bytes, made once.
 #[derive(Clone)]
@@ -66,15 +59,6 @@ impl Iterator for Stretch {
 }
 
 impl Stretch {
-    /// Turns the stretch into a request body; its length must be told in `content-length`.
-    pub fn into_body(mut self) -> Body {
-        if self.left <= SLICE_BYTES_MAX as u64 && self.left <= (POOL_BYTES - self.at) as u64 {
-            return whole(self.next().unwrap_or_default());
-        }
-        let frames = futures_util::stream::iter(self.map(|slice| Ok(Frame::data(slice))));
-        StreamBody::new(frames).boxed_unsync()
-    }
-
     /// Takes what the peer sent next and tells whether it is what was expected.
     pub fn matches(&mut self, mut received: &[u8]) -> bool {
         while !received.is_empty() {
@@ -93,11 +77,6 @@ impl Stretch {
     pub fn left(&self) -> u64 {
         self.left
     }
-}
-
-/// A request body that is there as a whole.
-pub fn whole(bytes: Bytes) -> Body {
-    Full::new(bytes).boxed_unsync()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What a measurement found, for people and for programs.
+//! `Report`: the rates, latencies and server costs of one measurement, as text and as JSON.
 
 use crate::latency::Histogram;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ const MIB: f64 = (1u64 << 20) as f64;
 const GIB: f64 = (1u64 << 30) as f64;
 
 /// The result of one plan.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Report {
     /// What the clients did.
     pub operation: String,

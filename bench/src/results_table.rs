@@ -3,9 +3,10 @@
 // A tool that writes a page into the repository and asks git for the commit.
 #![allow(clippy::disallowed_methods)]
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Scheme, printed};
 use crate::first_fill;
 use crate::load::{self, Operation, Plan};
+use crate::machine;
 use crate::report::{Report, size};
 use std::fmt::Write;
 use std::io::{BufRead, BufReader};
@@ -145,11 +146,11 @@ impl Clusters {
         let folder = folder(options);
         let name = folder.file_name().ok_or_else(|| format!("{} names no folder", folder.display()))?;
         let named = |ending| folder.with_file_name(format!("{}-{ending}", name.display()));
-        let mut small = Cluster::start(&options.plinth, &named("small"), options.base_port).await?;
+        let mut small = Cluster::start(&options.plinth, &named("small"), options.base_port, Scheme::Http).await?;
         if options.keep {
             small.keep_folder();
         }
-        let mut large = Cluster::start(&options.plinth, &named("large"), options.base_port + 100).await?;
+        let mut large = Cluster::start(&options.plinth, &named("large"), options.base_port + 100, Scheme::Http).await?;
         if options.keep {
             large.keep_folder();
         }
@@ -207,22 +208,12 @@ fn keys_in(bucket: &str, options: &TableOptions) -> u64 {
 
 fn plan(cluster: &Cluster, options: &TableOptions, row: &Row, operation: Operation) -> Plan {
     let many_clients = if row.size <= MIB { 32 } else { row.clients };
+    let size = if row.bucket == FEW || row.bucket == MANY { 64 } else { row.size };
+    let clients = if operation == Operation::Fill { many_clients } else { row.clients };
     Plan {
-        operation,
-        endpoints: vec![cluster.endpoint.clone()],
-        credentials: (cluster.keys.0.clone(), cluster.keys.1.clone(), "us-east-1".to_string()),
-        bucket: row.bucket.to_string(),
-        prefix: "k/".to_string(),
-        keys: keys_in(row.bucket, options),
-        size: if row.bucket == FEW || row.bucket == MANY { 64 } else { row.size },
-        part_bytes: 0,
-        clients: if operation == Operation::Fill { many_clients } else { row.clients },
         duration: Duration::from_secs(options.seconds),
         warm_up: Duration::from_secs(1),
-        count_max: None,
-        verify: false,
-        signed_payload: false,
-        seed: 1,
+        ..Plan::new(operation, &cluster.endpoint, row.bucket, keys_in(row.bucket, options), size, clients)
     }
 }
 
@@ -305,16 +296,10 @@ fn page_part(
     memory: &[MemoryRow],
 ) -> String {
     let mut text = String::new();
-    let asked = |program: &str, arguments: &[&str]| {
-        let output = Command::new(program).args(arguments).output().ok()?;
-        Some(String::from_utf8_lossy(&output.stdout).trim().to_string())
-    };
-    let commit = asked("git", &["describe", "--always", "--dirty"]).unwrap_or_else(|| "unknown".into());
-    let kernel = asked("uname", &["-r"]).unwrap_or_default();
-    let cores = std::thread::available_parallelism().map_or(0, usize::from);
+    let commit = printed(Command::new("git").args(["describe", "--always", "--dirty"])).unwrap_or("unknown".into());
     let arguments = format!("--seconds {} --runs {} --keys {}", options.seconds, options.runs, options.keys);
     let _ = writeln!(text, "{BEGIN}\n");
-    let _ = writeln!(text, "Commit `{commit}`, {cores} cores, Linux {kernel}, load generator on the same machine.");
+    let _ = writeln!(text, "Commit `{commit}`. {}", machine::description());
     let _ =
         writeln!(text, "Command: `make bench ARGS='{arguments}'`; each row is the median of {} runs.\n", options.runs);
     text += "| row | clients | operations/s | MiB/s or keys/s | p50 ms | p99 ms | server CPU | bar | |\n";

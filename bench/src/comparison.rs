@@ -1,0 +1,220 @@
+//! A comparison of Plinth with other S3 servers, or with another build: the same rows on each, in turn, for several rounds.
+
+mod figures;
+mod plot;
+mod rows;
+mod table;
+
+use crate::cluster::{Cluster, Scheme, printed, write};
+use crate::load::{self, Operation, Plan};
+use crate::machine;
+use crate::peers::{BUCKET, Peer};
+use crate::report::Report;
+use figures::{Figures, Measured};
+use rows::{ROWS, Row, Setting, Work};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+/// Ports between two clusters.
+const PORTS_APART: u16 = 100;
+/// How long the clusters get to notice a killed node.
+const NOTICE_TIME: Duration = Duration::from_secs(10);
+
+/// How a comparison is made.
+#[derive(Clone, Debug, clap::Args)]
+pub struct ComparisonOptions {
+    /// The program under test.
+    #[arg(long)]
+    plinth: PathBuf,
+    /// The folder with the programs `minio` and `weed`.
+    #[arg(long, required_unless_present = "compare")]
+    programs: Option<PathBuf>,
+    /// Another build of Plinth, which is measured instead of the peers.
+    #[arg(long, value_name = "PROGRAM")]
+    compare: Option<PathBuf>,
+    /// A Python with the packages duckdb and duckdb-extension-httpfs. Without it, their row is left out.
+    #[arg(long)]
+    python: Option<PathBuf>,
+    /// Measures only the row of this name; repeatable.
+    #[arg(long, value_parser = clap::builder::PossibleValuesParser::new(ROWS.iter().map(|row| row.name)))]
+    row: Vec<String>,
+    /// The page to write, with its plot beside it. Unless told: bench/PEERS.md, but with --compare or --row,
+    /// comparison.md beside the program.
+    #[arg(long)]
+    page: Option<PathBuf>,
+    /// The folder in which the clusters get theirs meanwhile. That of the program unless told.
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// First port of the first cluster; each further one's are a hundred higher.
+    #[arg(long, default_value_t = 19_100, value_parser = clap::value_parser!(u16).range(1024..=20_000))]
+    base_port: u16,
+    /// Milliseconds for which a round begins requests. It ends with their last answer.
+    #[arg(long, default_value_t = 1500, value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
+    round_ms: u64,
+    /// Rounds of each row; the median counts.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    rounds: u64,
+}
+
+/// A column of the table.
+enum Contender<'a> {
+    Plinth { name: &'static str, program: &'a Path },
+    Peer { peer: Peer, programs: &'a Path },
+}
+
+impl Contender<'_> {
+    fn name(&self) -> &'static str {
+        match self {
+            Contender::Plinth { name, .. } => name,
+            Contender::Peer { peer, .. } => peer.name(),
+        }
+    }
+
+    fn version(&self) -> Result<String, String> {
+        match self {
+            Contender::Plinth { program, .. } => {
+                let answer = printed(Command::new(program).arg("--version"))?;
+                Ok(answer.lines().next().unwrap_or_default().trim_start_matches("plinth ").into())
+            }
+            Contender::Peer { peer, programs } => peer.version(programs),
+        }
+    }
+
+    async fn start(&self, folder: &Path, port: u16, scheme: Scheme) -> Result<Cluster, String> {
+        eprintln!("Starting {}", self.name());
+        let started = match self {
+            Contender::Plinth { program, .. } => Cluster::start(program, folder, port, scheme).await,
+            Contender::Peer { peer, programs } => peer.start(programs, folder, port, scheme).await,
+        };
+        started.map_err(|error| format!("{}: {error}", self.name()))
+    }
+}
+
+/// Measures the rows, prints the table, and writes the page and the plot.
+///
+/// # Errors
+/// When a cluster does not start, a file can't be written, or Plinth has answered with errors.
+pub async fn compare(options: ComparisonOptions) -> Result<(), String> {
+    let absolute = |path: &Path| std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()));
+    let programs = absolute(options.programs.as_deref().unwrap_or(Path::new(".")))?;
+    let beside = absolute(&options.plinth)?.with_file_name("");
+    let mut contenders = vec![Contender::Plinth { name: "Plinth", program: &options.plinth }];
+    match &options.compare {
+        Some(program) => contenders.push(Contender::Plinth { name: "the other build", program }),
+        None => contenders.extend(Peer::ALL.map(|peer| Contender::Peer { peer, programs: &programs })),
+    }
+    let versions = contenders.iter().map(|one| Ok(format!("{} `{}`", one.name(), one.version()?)));
+    let versions = versions.collect::<Result<Vec<_>, String>>()?.join("; ");
+    let is_chosen = |row: &&Row| options.row.is_empty() || options.row.iter().any(|name| name == row.name);
+    let can_run = |row: &&Row| row.work != Work::Scan || options.python.is_some();
+    let rows = Vec::from_iter(ROWS.iter().filter(is_chosen).filter(can_run));
+    if rows.len() < ROWS.iter().filter(is_chosen).count() && !options.row.is_empty() {
+        return Err("the row of DuckDB needs --python".into());
+    }
+
+    let yardstick = machine::yardstick().await.map_err(|error| format!("the yardstick: {error}"))?;
+    let folder = absolute(options.dir.as_ref().unwrap_or(&beside))?;
+    let mut measured = Vec::new();
+    for scheme in [Scheme::Http, Scheme::Https] {
+        let rows = Vec::from_iter(rows.iter().copied().filter(|row| row.scheme() == scheme));
+        if !rows.is_empty() {
+            let mut clusters = Vec::new();
+            for (contender, number) in contenders.iter().zip(0..) {
+                let own = folder.join(format!("bench-{}-{number}", std::process::id()));
+                clusters.push(contender.start(&own, options.base_port + PORTS_APART * number, scheme).await?);
+            }
+            measured.extend(measure(&mut clusters, &rows, &options).await);
+        }
+    }
+
+    let is_headline = options.compare.is_none() && options.row.is_empty();
+    let page = options.page.clone();
+    let page = page.unwrap_or_else(|| if is_headline { "bench/PEERS.md".into() } else { beside.join("comparison.md") });
+    let (names, picture) = (Vec::from_iter(contenders.iter().map(Contender::name)), page.with_extension("svg"));
+    let (machine, ComparisonOptions { rounds, round_ms, .. }) = (machine::description(), &options);
+    let text = format!(
+        "# Plinth beside {}\n\nWritten by `make bench-peers`, whose method is in RESULTS.md. {rounds} rounds of {round_ms} ms.\n\n\
+         - {versions}.\n- {machine}\n- {yardstick}\n\n![Server CPU of each row, relative to Plinth]({})\n\n{}",
+        if options.compare.is_some() { "another build" } else { "its peers" },
+        picture.file_name().unwrap_or_default().display(),
+        table::of(&names, &measured),
+    );
+    print!("{text}");
+    write(&picture, &plot::of(&names, &measured))?;
+    write(&page, &text)?;
+    eprintln!("Written: {} and {}", page.display(), picture.display());
+    match measured.iter().find(|row| row.cells[0].is_err()) {
+        Some(row) => Err(format!("Plinth answered with errors in the row {}", row.row.name)),
+        None => Ok(()),
+    }
+}
+
+/// Measures rows that need the same scheme. Those with a killed node must be the last ones.
+async fn measure(clusters: &mut [Cluster], rows: &[&'static Row], options: &ComparisonOptions) -> Vec<Measured> {
+    let (mut measured, mut filled) = (Vec::new(), Vec::new());
+    for &row in rows {
+        let mut cells: Vec<Result<Vec<Report>, String>> = clusters.iter().map(|_| Ok(Vec::new())).collect();
+        if row.reads() && !filled.contains(&row.size) {
+            eprintln!("{}: writing the objects", row.name);
+            filled.push(row.size);
+            for (cluster, cell) in clusters.iter().zip(&mut cells) {
+                if let Err(error) = fill(cluster, row, options).await {
+                    *cell = Err(error);
+                }
+            }
+        }
+        if row.setting == Setting::NodeKilled {
+            clusters.iter_mut().for_each(Cluster::kill_storage_node);
+            tokio::time::sleep(NOTICE_TIME).await;
+        }
+        for number in 0..options.rounds {
+            eprintln!("{}: round {} of {}", row.name, number + 1, options.rounds);
+            for (cluster, cell) in clusters.iter().zip(&mut cells) {
+                let Ok(reports) = cell else { continue };
+                match round(cluster, row, number, options).await {
+                    Ok(report) => reports.push(report),
+                    Err(error) => *cell = Err(error),
+                }
+            }
+        }
+        let cells = cells.into_iter().map(|cell| Figures::of(row, &cell?)).collect();
+        measured.push(Measured { row, cells });
+        eprint!("{}", table::line(measured.last().expect("just pushed")));
+    }
+    measured
+}
+
+/// Writes the objects that a row reads.
+async fn fill(cluster: &Cluster, row: &Row, options: &ComparisonOptions) -> Result<(), String> {
+    if row.work == Work::Scan {
+        return duckdb(cluster, options, &["write"]).map(drop);
+    }
+    let plan = Plan { operation: Operation::Fill, ..row.plan(&cluster.endpoint, BUCKET) };
+    figures::without_errors(&load::run(plan, &cluster.servers("")).await?)
+}
+
+async fn round(cluster: &Cluster, row: &Row, number: u64, options: &ComparisonOptions) -> Result<Report, String> {
+    let duration = Duration::from_millis(options.round_ms);
+    if row.work == Work::Scan {
+        return duckdb(cluster, options, &["scan", &duration.as_secs_f64().to_string()]);
+    }
+    // With a count, the last requests are waited for: a round may be hardly longer than one of them.
+    let plan = Plan { duration, count_max: Some(u64::MAX), seed: 1 + number, ..row.plan(&cluster.endpoint, BUCKET) };
+    load::run(plan, &cluster.servers("")).await
+}
+
+/// Runs `scan.py`, and measures the servers meanwhile.
+fn duckdb(cluster: &Cluster, options: &ComparisonOptions, arguments: &[&str]) -> Result<Report, String> {
+    let (servers, endpoint) = (cluster.servers(""), &cluster.endpoint);
+    let mut python = Command::new(options.python.as_ref().expect("without a Python the row is left out"));
+    python.args(["-c", include_str!("../scan.py")]).args(arguments);
+    python.envs([("AWS_ACCESS_KEY_ID", &endpoint.access_key), ("AWS_SECRET_ACCESS_KEY", &endpoint.secret_key)]);
+    let before = servers.read();
+    let answer = printed(python.env("ENDPOINT", &endpoint.url).env("BUCKET", BUCKET))?;
+    let server_cpu_seconds = servers.read().seconds_since(&before);
+    let numbers =
+        answer.split_once(' ').and_then(|(scans, seconds)| Some((scans.parse().ok()?, seconds.parse().ok()?)));
+    let (operations, seconds) = numbers.ok_or_else(|| format!("scan.py printed {answer}"))?;
+    Ok(Report { operations, seconds, server_cpu_seconds, ..Report::default() })
+}
