@@ -20,6 +20,7 @@ def connect(folder: str) -> duckdb.DuckDBPyConnection:
     extension = next(pathlib.Path(duckdb_extension_httpfs.__file__).parent.rglob("httpfs.duckdb_extension"))
     database = duckdb.connect(config={"threads": 2, "temp_directory": folder, "autoinstall_known_extensions": False})
     database.execute(f"LOAD '{extension}'")
+    database.execute("SET enable_progress_bar = false")
     # Every scan is to reach the server, and every error the table.
     database.execute("SET enable_external_file_cache = false; SET http_retries = 0")
     database.execute(

@@ -134,7 +134,7 @@ pub async fn compare(options: ComparisonOptions) -> Result<(), String> {
     let (names, picture) = (Vec::from_iter(contenders.iter().map(Contender::name)), page.with_extension("svg"));
     let (machine, ComparisonOptions { rounds, round_ms, .. }) = (machine::description(), &options);
     let text = format!(
-        "# Plinth beside {}\n\nWritten by `make bench-peers`, whose method is in RESULTS.md. {rounds} rounds of {round_ms} ms.\n\n\
+        "# Plinth beside {}\n\nWritten by `make bench-peers`, whose method is in RESULTS.md. Rounds: {rounds}, of {round_ms} ms.\n\n\
          - {versions}.\n- {machine}\n- {yardstick}\n\n![Server CPU of each row, relative to Plinth]({})\n\n{}",
         if options.compare.is_some() { "another build" } else { "its peers" },
         picture.file_name().unwrap_or_default().display(),

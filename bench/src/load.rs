@@ -174,15 +174,16 @@ pub async fn run(plan: Plan, servers: &Servers) -> Result<Report, String> {
     }
     make_bucket(&plan).await?;
     let warm_up = if plan.is_one_pass() { Duration::ZERO } else { plan.warm_up };
+    // Both take a while, so the clock starts after them.
+    let pool = Pool::new(plan.seed);
+    let remotes = (0..plan.clients).map(|id| plan.remote(id)).collect::<Result<Vec<_>, _>>()?;
     let opens = Instant::now() + warm_up;
     // A pass over the key space ends with the last key; a day is only a bound.
     let closes = opens + if plan.is_one_pass() { Duration::from_secs(86_400) } else { plan.duration };
-    let run = Arc::new(Run { pool: Pool::new(plan.seed), plan, tickets: AtomicU64::new(0), opens, closes });
+    let run = Arc::new(Run { pool, plan, tickets: AtomicU64::new(0), opens, closes });
 
-    let mut clients = Vec::new();
-    for id in 0..run.plan.clients {
-        clients.push(tokio::spawn(Client::new(&run, id)?.work()));
-    }
+    let start = |(id, remote)| tokio::spawn(Client::new(&run, id, remote).work());
+    let clients = Vec::from_iter(remotes.into_iter().enumerate().map(start));
     sleep_until(opens).await;
     let before = servers.read();
     let ends_by_itself = run.plan.ends_by_itself();
@@ -239,10 +240,9 @@ impl Tally {
 }
 
 impl Client {
-    fn new(run: &Arc<Run>, id: usize) -> Result<Client, String> {
+    fn new(run: &Arc<Run>, id: usize, remote: Remote) -> Client {
         let rng = StdRng::seed_from_u64(run.plan.seed.wrapping_mul(1_000_003).wrapping_add(id as u64));
-        let remote = run.plan.remote(id)?;
-        Ok(Client { run: run.clone(), remote, rng, serial: 0, id, list_after: None })
+        Client { run: run.clone(), remote, rng, serial: 0, id, list_after: None }
     }
 
     async fn work(mut self) -> Tally {
