@@ -1,7 +1,7 @@
-//! A voter's record of contacts with other voters, for reports to operators: when each was last heard, and refusals in
-//! either direction.
+//! A voter's record of the other voters, for reports to operators: when each was last heard, and why one refuses the
+//! other.
 //!
-//! This module only records; [`crate::voter_registry`] decides. Entries expire, so that a process that has ended is not
+//! This module only records; [`crate::voter_registry`] decides. Refusals expire, so that a process that has ended is not
 //! reported for ever.
 
 use plinth_protocol::NodeId;

@@ -1,4 +1,4 @@
-//! The XML request documents in the support table, each with its known elements.
+//! The support table's XML request bodies: the elements of each, and whether the gateway accepts or refuses them.
 
 use super::vocabulary::Support::{self, *};
 use crate::error::Code::{self, NotImplemented};

@@ -1,4 +1,4 @@
-//! Samples for the golden files: grants, and the archive for backups.
+//! Sample backup records for the golden files: backup agents' grants, and the archive of row changes.
 
 use super::Samples;
 use super::object::TIME;

@@ -1,4 +1,4 @@
-//! Invariant V14: the bytes in flight stay within their bound, and are all released eventually.
+//! Invariant V14: a storage node's bytes in flight stay within their bound, and fall to zero at least every 30 seconds.
 
 use crate::World;
 use crate::world::BYTES_IN_FLIGHT_MAX;
