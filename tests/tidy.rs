@@ -70,7 +70,7 @@ const FUNCTION_LINES_MAX: usize = 70;
 /// The only files that may say `unsafe`, each with what it needs it for.
 const UNSAFE_FILES: [(&str, &str); 7] = [
     ("crates/memory/src/buffer.rs", "block-aligned memory"),
-    ("crates/gateway/src/hashing/lanes.rs", "a function compiled for processor features that were asked for"),
+    ("crates/gateway/src/hashing/lanes.rs", "vector instructions, after asking whether the processor has them"),
     ("crates/journal/src/uring.rs", "buffers that the kernel reads and writes"),
     ("crates/plinth/src/process.rs", "limits of the process that no crate in use wraps"),
     ("crates/state/src/store/rocks.rs", "RocksDB calls that its crate does not wrap"),

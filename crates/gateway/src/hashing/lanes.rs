@@ -1,8 +1,7 @@
 //! The compression function of MD5 (RFC 1321) over eight messages at once.
 //!
 //! One message is a chain of dependent steps and leaves most of a core idle; eight independent ones fill
-//! it. The code is plain Rust over arrays of eight words, which the compiler turns into vector
-//! instructions: with AVX-512's rotate and 256-bit registers, eight blocks take hardly longer than one.
+//! it. With AVX2 or AVX-512, eight blocks take hardly longer than one. Other processors hash one message after the other.
 
 /// Messages hashed side by side.
 pub const LANES: usize = 8;
@@ -16,144 +15,172 @@ pub type State = [u32; 4];
 /// The chaining value before the first block.
 pub const INITIAL: State = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
 
-/// One word of each of N messages.
-type Words<const N: usize> = [u32; N];
-
-const SHIFTS: [[u32; 4]; 4] = [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];
-
-/// The integer parts of 2^32 × |sin(i + 1)|.
-#[rustfmt::skip]
-const SINES: [u32; 64] = [
-    0xd76aa478, 0xe8c7b756, 0x242070db, 0xc1bdceee, 0xf57c0faf, 0x4787c62a, 0xa8304613, 0xfd469501,
-    0x698098d8, 0x8b44f7af, 0xffff5bb1, 0x895cd7be, 0x6b901122, 0xfd987193, 0xa679438e, 0x49b40821,
-    0xf61e2562, 0xc040b340, 0x265e5a51, 0xe9b6c7aa, 0xd62f105d, 0x02441453, 0xd8a1e681, 0xe7d3fbc8,
-    0x21e1cde6, 0xc33707d6, 0xf4d50d87, 0x455a14ed, 0xa9e3e905, 0xfcefa3f8, 0x676f02d9, 0x8d2a4c8a,
-    0xfffa3942, 0x8771f681, 0x6d9d6122, 0xfde5380c, 0xa4beea44, 0x4bdecfa9, 0xf6bb4b60, 0xbebfbc70,
-    0x289b7ec6, 0xeaa127fa, 0xd4ef3085, 0x04881d05, 0xd9d4d039, 0xe6db99e5, 0x1fa27cf8, 0xc4ac5665,
-    0xf4292244, 0x432aff97, 0xab9423a7, 0xfc93a039, 0x655b59c3, 0x8f0ccc92, 0xffeff47d, 0x85845dd1,
-    0x6fa87e4f, 0xfe2ce6e0, 0xa3014314, 0x4e0811a1, 0xf7537e82, 0xbd3af235, 0x2ad7d2bb, 0xeb86d391,
-];
-
-/// Returns from how many messages on [`compress_many`] is faster than [`compress_one`] for each: measured
-/// as 0.6 of its time for two messages with AVX-512 and 0.7 for six without
-/// (`cargo test -p plinth-gateway measure_lanes -- --ignored --nocapture`).
+/// Returns from how many messages on [`compress_many`] is faster than [`compress_one`] for each
+/// (`cargo test --release -p plinth-gateway measure_lanes -- --ignored --nocapture`).
 pub fn worth_it_from() -> usize {
-    if has_rotate() { 2 } else { 6 }
-}
-
-/// Returns whether the processor rotates and mixes three words in one instruction each.
-fn has_rotate() -> bool {
-    #[cfg(target_arch = "x86_64")]
-    return is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vl");
-    #[cfg(not(target_arch = "x86_64"))]
-    false
+    if kernels().next().is_some() { 2 } else { usize::MAX }
 }
 
 /// Takes the first `blocks` blocks of each message into its chaining value; lanes beyond the messages
 /// given stay idle.
 pub fn compress_many(messages: &mut [(State, &[u8])], blocks: usize) {
-    assert!(!messages.is_empty() && messages.len() <= LANES);
-    // An idle lane works on the first message's bytes, and its result is dropped.
-    let data: [&[u8]; LANES] = std::array::from_fn(|lane| messages.get(lane).unwrap_or(&messages[0]).1);
-    let mut state = [[0u32; LANES]; 4];
-    for (lane, (one, _)) in messages.iter().enumerate() {
-        for (words, word) in state.iter_mut().zip(one) {
-            words[lane] = *word;
-        }
-    }
-    compress_lanes(&mut state, &data, blocks);
-    for (lane, (one, _)) in messages.iter_mut().enumerate() {
-        for (words, word) in state.iter().zip(one) {
-            *word = words[lane];
-        }
+    match kernels().next() {
+        Some(kernel) => compress_with(kernel, messages, blocks),
+        None => messages.iter_mut().for_each(|(state, bytes)| compress_one(state, &bytes[..blocks * BLOCK_BYTES])),
     }
 }
 
 /// Takes the whole blocks of one message into its chaining value.
 pub fn compress_one(state: &mut State, bytes: &[u8]) {
-    let mut one = state.map(|word| [word]);
-    compress_blocks(&mut one, &[bytes], bytes.len() / BLOCK_BYTES);
-    *state = one.map(|[word]| word);
+    md5::block_api::compress(state, bytes.as_chunks().0);
 }
 
-/// Chooses the widest instructions that this processor has.
-fn compress_lanes(state: &mut [Words<LANES>; 4], data: &[&[u8]; LANES], blocks: usize) {
-    #[cfg(target_arch = "x86_64")]
-    if has_rotate() {
-        // SAFETY: the processor has the features.
-        return unsafe { compress_with_rotate(state, data, blocks) };
-    } else if is_x86_feature_detected!("avx2") {
-        // SAFETY: the processor has the feature.
-        return unsafe { compress_with_avx2(state, data, blocks) };
+/// Takes equally many blocks of each lane into its chaining value.
+type Kernel = fn(&mut [State; LANES], &[&[[u8; BLOCK_BYTES]]; LANES]);
+
+fn compress_with(kernel: Kernel, messages: &mut [(State, &[u8])], blocks: usize) {
+    assert!(!messages.is_empty() && messages.len() <= LANES);
+    // An idle lane works on the first message's bytes, and its result is dropped.
+    let of_lane = |lane: usize| *messages.get(lane).unwrap_or(&messages[0]);
+    let mut states = std::array::from_fn(|lane| of_lane(lane).0);
+    kernel(&mut states, &std::array::from_fn(|lane| &of_lane(lane).1.as_chunks().0[..blocks]));
+    for ((state, _), new) in messages.iter_mut().zip(states) {
+        *state = new;
     }
-    compress_blocks(state, data, blocks);
 }
 
+/// Returns the kernels that this processor can run, the fastest first.
 #[cfg(target_arch = "x86_64")]
-#[target_feature(enable = "avx2")]
-fn compress_with_avx2(state: &mut [Words<LANES>; 4], data: &[&[u8]; LANES], blocks: usize) {
-    compress_blocks(state, data, blocks);
+fn kernels() -> impl Iterator<Item = Kernel> {
+    let has_avx512 = is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vl");
+    // SAFETY: it is returned only if the processor has the features.
+    let avx512: Kernel = |states, blocks| unsafe { x86::with_avx512(states, blocks) };
+    // SAFETY: it is returned only if the processor has the feature.
+    let avx2: Kernel = |states, blocks| unsafe { x86::with_avx2(states, blocks) };
+    has_avx512.then_some(avx512).into_iter().chain(is_x86_feature_detected!("avx2").then_some(avx2))
 }
 
+#[cfg(not(target_arch = "x86_64"))]
+fn kernels() -> impl Iterator<Item = Kernel> {
+    std::iter::empty()
+}
+
+/// The kernels are intrinsics in macros, so that their speed depends neither on inlining nor on the auto-vectoriser.
 #[cfg(target_arch = "x86_64")]
-#[target_feature(enable = "avx512f,avx512vl")]
-fn compress_with_rotate(state: &mut [Words<LANES>; 4], data: &[&[u8]; LANES], blocks: usize) {
-    compress_blocks(state, data, blocks);
-}
+mod x86 {
+    use super::{BLOCK_BYTES, LANES, State};
+    use std::arch::x86_64::*;
 
-#[inline(always)]
-fn compress_blocks<const N: usize>(state: &mut [Words<N>; 4], data: &[&[u8]; N], blocks: usize) {
-    for block in 0..blocks {
-        let mut message = [[0u32; N]; 16];
-        for (lane, bytes) in data.iter().enumerate() {
-            let bytes = &bytes[block * BLOCK_BYTES..(block + 1) * BLOCK_BYTES];
-            for (words, word) in message.iter_mut().zip(bytes.chunks_exact(4)) {
-                words[lane] = u32::from_le_bytes(word.try_into().expect("chunks of four bytes"));
-            }
-        }
-        compress(state, &message);
-    }
-}
+    /// The integer parts of 2^32 × |sin(i + 1)|.
+    #[rustfmt::skip]
+    const SINES: [u32; 64] = [
+        0xd76aa478, 0xe8c7b756, 0x242070db, 0xc1bdceee, 0xf57c0faf, 0x4787c62a, 0xa8304613, 0xfd469501,
+        0x698098d8, 0x8b44f7af, 0xffff5bb1, 0x895cd7be, 0x6b901122, 0xfd987193, 0xa679438e, 0x49b40821,
+        0xf61e2562, 0xc040b340, 0x265e5a51, 0xe9b6c7aa, 0xd62f105d, 0x02441453, 0xd8a1e681, 0xe7d3fbc8,
+        0x21e1cde6, 0xc33707d6, 0xf4d50d87, 0x455a14ed, 0xa9e3e905, 0xfcefa3f8, 0x676f02d9, 0x8d2a4c8a,
+        0xfffa3942, 0x8771f681, 0x6d9d6122, 0xfde5380c, 0xa4beea44, 0x4bdecfa9, 0xf6bb4b60, 0xbebfbc70,
+        0x289b7ec6, 0xeaa127fa, 0xd4ef3085, 0x04881d05, 0xd9d4d039, 0xe6db99e5, 0x1fa27cf8, 0xc4ac5665,
+        0xf4292244, 0x432aff97, 0xab9423a7, 0xfc93a039, 0x655b59c3, 0x8f0ccc92, 0xffeff47d, 0x85845dd1,
+        0x6fa87e4f, 0xfe2ce6e0, 0xa3014314, 0x4e0811a1, 0xf7537e82, 0xbd3af235, 0x2ad7d2bb, 0xeb86d391,
+    ];
 
-#[inline(always)]
-fn compress<const N: usize>(state: &mut [Words<N>; 4], message: &[Words<N>; 16]) {
-    let mut now = *state;
-    round::<0, N>(&mut now, message, |x, y, z| z ^ (x & (y ^ z)));
-    round::<1, N>(&mut now, message, |x, y, z| y ^ (z & (x ^ y)));
-    round::<2, N>(&mut now, message, |x, y, z| x ^ y ^ z);
-    round::<3, N>(&mut now, message, |x, y, z| y ^ (x | !z));
-    for (words, added) in state.iter_mut().zip(&now) {
-        for (word, added) in words.iter_mut().zip(added) {
-            *word = word.wrapping_add(*added);
-        }
-    }
-}
-
-/// Sixteen steps. The order of the four words turns with every step; after four it is back.
-#[inline(always)]
-fn round<const ROUND: usize, const N: usize>(
-    state: &mut [Words<N>; 4],
-    message: &[Words<N>; 16],
-    mix: impl Fn(u32, u32, u32) -> u32 + Copy,
-) {
-    for step in 0..16 {
-        let word = match ROUND {
-            0 => step,
-            1 => (5 * step + 1) % 16,
-            2 => (3 * step + 5) % 16,
-            _ => (7 * step) % 16,
+    /// The function of each of the four rounds. `$b` is the word that is ready last, so it passes the fewest instructions.
+    macro_rules! mix {
+        (0, $b:ident, $c:ident, $d:ident) => {
+            _mm256_xor_si256($d, _mm256_and_si256($b, _mm256_xor_si256($c, $d)))
         };
-        let [a, b, c, d] = *state;
-        let mut next = [0u32; N];
-        for lane in 0..N {
-            let sum = a[lane]
-                .wrapping_add(mix(b[lane], c[lane], d[lane]))
-                .wrapping_add(message[word][lane])
-                .wrapping_add(SINES[ROUND * 16 + step]);
-            next[lane] = b[lane].wrapping_add(sum.rotate_left(SHIFTS[ROUND][step % 4]));
-        }
-        *state = [d, next, b, c];
+        (1, $b:ident, $c:ident, $d:ident) => {
+            _mm256_or_si256(_mm256_and_si256($b, $d), _mm256_andnot_si256($d, $c))
+        };
+        (2, $b:ident, $c:ident, $d:ident) => {
+            _mm256_xor_si256($b, _mm256_xor_si256($c, $d))
+        };
+        (3, $b:ident, $c:ident, $d:ident) => {
+            _mm256_xor_si256($c, _mm256_or_si256($b, _mm256_xor_si256($d, _mm256_set1_epi32(-1))))
+        };
     }
+
+    /// One step; `$added` is its word of the message plus its sine.
+    macro_rules! step {
+        ($round:tt, $a:ident, $b:ident, $c:ident, $d:ident, $added:expr, $shift:literal) => {
+            let sum = _mm256_add_epi32(_mm256_add_epi32($a, $added), mix!($round, $b, $c, $d));
+            let turned = _mm256_or_si256(_mm256_slli_epi32::<$shift>(sum), _mm256_srli_epi32::<{ 32 - $shift }>(sum));
+            $a = _mm256_add_epi32($b, turned);
+        };
+    }
+
+    /// Sixteen steps. Step i takes word `$first + $stride * i` of the message.
+    macro_rules! round {
+        ($round:tt, $now:ident, $words:ident, $sines:ident, $first:literal, $stride:literal,
+         [$s0:literal, $s1:literal, $s2:literal, $s3:literal]) => {
+            let added = |i: usize| {
+                _mm256_add_epi32($words[($first + $stride * i) % 16], _mm256_set1_epi32($sines[$round][i] as i32))
+            };
+            let [mut a, mut b, mut c, mut d] = $now;
+            for four in 0..4 {
+                step!($round, a, b, c, d, added(4 * four), $s0);
+                step!($round, d, a, b, c, added(4 * four + 1), $s1);
+                step!($round, c, d, a, b, added(4 * four + 2), $s2);
+                step!($round, b, c, d, a, added(4 * four + 3), $s3);
+            }
+            $now = [a, b, c, d];
+        };
+    }
+
+    /// Turns four words of each lane into four vectors with one word of every lane. `$row` gives the words of two lanes.
+    macro_rules! transposed {
+        ($row:ident) => {{
+            let (r0, r1, r2, r3) = ($row(0), $row(1), $row(2), $row(3));
+            let (low01, high01) = (_mm256_unpacklo_epi32(r0, r1), _mm256_unpackhi_epi32(r0, r1));
+            let (low23, high23) = (_mm256_unpacklo_epi32(r2, r3), _mm256_unpackhi_epi32(r2, r3));
+            [
+                _mm256_unpacklo_epi64(low01, low23),
+                _mm256_unpackhi_epi64(low01, low23),
+                _mm256_unpacklo_epi64(high01, high23),
+                _mm256_unpackhi_epi64(high01, high23),
+            ]
+        }};
+    }
+
+    /// With AVX-512 the compiler makes one instruction of each rotation and of each `mix!`.
+    macro_rules! kernel {
+        ($name:ident, $features:literal) => {
+            #[target_feature(enable = $features)]
+            pub fn $name(states: &mut [State; LANES], blocks: &[&[[u8; BLOCK_BYTES]]; LANES]) {
+                // As constants, the compiler would add them last, where every step waits for it.
+                let sines: &[[u32; 16]] = &std::hint::black_box(&SINES).as_chunks().0[..4];
+                // SAFETY: a state has the 16 bytes that each half of a load reads.
+                let row = |lane: usize| unsafe {
+                    _mm256_loadu2_m128i(states[lane + 4].as_ptr().cast(), states[lane].as_ptr().cast())
+                };
+                let mut state = transposed!(row);
+                for block in 0..blocks[0].len() {
+                    let mut words = [_mm256_setzero_si256(); 16];
+                    for four in 0..4 {
+                        let at = |lane: usize| blocks[lane][block][16 * four..][..16].as_ptr().cast();
+                        // SAFETY: `at` points to the 16 bytes that each half of a load reads.
+                        let row = |lane: usize| unsafe { _mm256_loadu2_m128i(at(lane + 4), at(lane)) };
+                        [words[4 * four], words[4 * four + 1], words[4 * four + 2], words[4 * four + 3]] =
+                            transposed!(row);
+                    }
+                    let mut now = state;
+                    round!(0, now, words, sines, 0, 1, [7, 12, 17, 22]);
+                    round!(1, now, words, sines, 1, 5, [5, 9, 14, 20]);
+                    round!(2, now, words, sines, 5, 3, [4, 11, 16, 23]);
+                    round!(3, now, words, sines, 0, 7, [6, 10, 15, 21]);
+                    for word in 0..4 {
+                        state[word] = _mm256_add_epi32(state[word], now[word]);
+                    }
+                }
+                // SAFETY: a vector is eight words, and any bits are a word.
+                let words = unsafe { std::mem::transmute::<[__m256i; 4], [[u32; LANES]; 4]>(state) };
+                *states = std::array::from_fn(|lane| words.map(|word| word[lane]));
+            }
+        };
+    }
+
+    kernel!(with_avx2, "avx2");
+    kernel!(with_avx512, "avx2,avx512f,avx512vl");
 }
 
 #[cfg(test)]
@@ -165,29 +192,23 @@ mod tests {
     }
 
     #[test]
-    fn lanes_agree_with_one_message_alone() {
-        let bytes: Vec<Vec<u8>> = (0..LANES).map(|lane| bytes_of(lane, 640)).collect();
-        for count in 1..=LANES {
-            let mut many: Vec<(State, &[u8])> = bytes[..count].iter().map(|bytes| (INITIAL, &bytes[..])).collect();
-            compress_many(&mut many, 10);
-            for (state, bytes) in many {
-                let mut alone = INITIAL;
-                compress_one(&mut alone, bytes);
-                assert_eq!(state, alone);
+    fn every_kernel_agrees_with_one_message_alone() {
+        let bytes: Vec<Vec<u8>> = (0..LANES).map(|lane| bytes_of(lane, 700)).collect();
+        for kernel in kernels().map(Some).chain([None]) {
+            for count in 1..=LANES {
+                // Each lane has a state and an alignment of its own.
+                let begun = |lane: usize| (INITIAL.map(|word| word ^ lane as u32), &bytes[lane][lane..]);
+                let mut many = Vec::from_iter((0..count).map(begun));
+                match kernel {
+                    Some(kernel) => compress_with(kernel, &mut many, 10),
+                    None => compress_many(&mut many, 10),
+                }
+                for (lane, (state, _)) in many.into_iter().enumerate() {
+                    let (mut alone, bytes) = begun(lane);
+                    compress_one(&mut alone, &bytes[..640]);
+                    assert_eq!(state, alone);
+                }
             }
-        }
-    }
-
-    #[test]
-    fn lanes_without_the_rotate_instruction_agree_too() {
-        let bytes: Vec<Vec<u8>> = (0..LANES).map(|lane| bytes_of(lane, 640)).collect();
-        let data: [&[u8]; LANES] = std::array::from_fn(|lane| &bytes[lane][..]);
-        let mut state = INITIAL.map(|word| [word; LANES]);
-        compress_blocks(&mut state, &data, 10);
-        for (lane, bytes) in bytes.iter().enumerate() {
-            let mut alone = INITIAL;
-            compress_one(&mut alone, bytes);
-            assert_eq!(state.map(|words| words[lane]), alone);
         }
     }
 
@@ -207,18 +228,10 @@ mod tests {
         };
         let alone = seconds(&mut || compress_one(&mut INITIAL.clone(), std::hint::black_box(&bytes[0])));
         println!("alone: {:.2} GiB/s", BYTES as f64 / alone / (1u64 << 30) as f64);
-        for count in 1..=LANES {
-            let many = seconds(&mut || {
-                let mut many: Vec<(State, &[u8])> = bytes[..count].iter().map(|bytes| (INITIAL, &bytes[..])).collect();
-                compress_many(std::hint::black_box(&mut many), BYTES / BLOCK_BYTES);
-            });
-            println!("{count} together: {:.2} of the time of one alone, each", many / count as f64 / alone);
-        }
-        let data: [&[u8]; LANES] = std::array::from_fn(|lane| &bytes[lane][..]);
-        let mut state = INITIAL.map(|word| [word; LANES]);
-        let plain = seconds(&mut || compress_blocks(std::hint::black_box(&mut state), &data, BYTES / BLOCK_BYTES));
-        for count in [3, 4, LANES] {
-            println!("{count} together without the rotate instruction: {:.2}", plain / count as f64 / alone);
+        for (number, kernel) in kernels().enumerate() {
+            let mut many = Vec::from_iter(bytes.iter().map(|bytes| (INITIAL, &bytes[..])));
+            let together = seconds(&mut || compress_with(kernel, &mut many, BYTES / BLOCK_BYTES));
+            println!("kernel {number}: eight messages take {:.2} of the time of one alone", together / alone);
         }
     }
 }
