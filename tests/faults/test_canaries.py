@@ -14,6 +14,7 @@ import hashlib
 import hmac
 import json
 import os
+import pathlib
 import random
 import re
 import socket
@@ -302,6 +303,32 @@ class TestCanaries:
         assert sorted(what for what in found[place] if what.startswith("secret")) == []
         assert found[place] and found[place] >= {f"control: {what}" for what in PLACES[place]}
 
+    @pytest.mark.system
+    def test_only_encrypted_fragments_between_nodes_that_agree_leave_tls(self, new_cluster):
+        cluster = new_cluster(meta=1, gateway=3)
+        new, in_clear, upgraded = gateways = cluster.of_role("gateway")
+        in_clear.settings = {"PLINTH__GATEWAY__UNENCRYPTED": "true"}
+        config = pathlib.Path(upgraded.config)
+        config.write_text(config.read_text().replace("sealed_once = true\n", ""))
+        cluster.start(cluster.nodes)
+        wire.S3(new.endpoint, cluster.access_key, cluster.secret_key).make_bucket("canaries")
+        samples = {}
+        for gateway in gateways:
+            s3, name, mark = wire.S3(gateway.endpoint, cluster.access_key, cluster.secret_key), os.urandom(16).hex(), draw(32)
+            body = mark * (MIB // 32)
+            capture = Capture({"links": [port_of(node) for node in cluster.nodes]})
+            s3.put("canaries", name, body, {"x-amz-meta-note": name, "x-amz-tagging": f"note={name}"})
+            assert s3.request("GET", f"/canaries/{name}")[2] == body
+            capture.finish()
+            streams = capture.streams["links"].values()
+            assert sum(map(len, streams)) > 2 * len(body) and not search({name.encode(): "a name", mark: "a body"}, streams)
+            pieces = (bytes(stream[at:at + 32]) for stream in streams for at in range(0, len(stream) - 32, 50_000))
+            samples |= {piece: gateway.name for piece in pieces if b"\n" not in piece and b"\0" not in piece}
+        # Bytes that are on a link as they are on a disk have not been in TLS.
+        disks = [path for node in cluster.of_role("storage") for path in node.folder.rglob("*") if path.is_file()]
+        assert search(samples, of_files(disks)) == {new.name}
+        assert tomllib.loads(pathlib.Path(cluster.admit("s9", "storage").config).read_text())["transport"]["sealed_once"]
+
     def test_a_security_profile_refuses_the_gateway_of_the_control(self, new_cluster):
         cluster = new_cluster()
         gateway = cluster.of_role("gateway")[0]
@@ -310,4 +337,7 @@ class TestCanaries:
             cluster.start([gateway])
         del gateway.settings["PLINTH__GATEWAY__UNENCRYPTED"]
         with pytest.raises(ClusterError, match="vn-l3 forbids gateway.signature_v2"):
+            cluster.start([gateway])
+        gateway.settings["PLINTH__GATEWAY__SIGNATURE_V2"] = "false"
+        with pytest.raises(ClusterError, match="vn-l3 forbids transport.sealed_once"):
             cluster.start([gateway])

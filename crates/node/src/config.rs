@@ -124,6 +124,10 @@ pub struct TransportSection {
     /// or where `listen` is a wildcard. The node announces it to the cluster when it starts.
     #[serde(default)]
     pub advertise: Option<String>,
+    /// Sends encrypted fragments with a GMAC instead of encrypting them again, if the other node has this on too. `plinth
+    /// init` switches it on in a cluster without a security profile.
+    #[serde(default)]
+    pub sealed_once: bool,
 }
 
 /// Secrets, by file: relative paths start at the configuration file's folder.
@@ -610,6 +614,9 @@ impl Config {
         if self.gateway.signature_v2 {
             profile.forbid("gateway.signature_v2: set it to false")?;
         }
+        if self.transport.sealed_once {
+            profile.forbid("transport.sealed_once: set it to false")?;
+        }
         Ok(())
     }
 
@@ -750,7 +757,11 @@ pub fn parse_meta_peer(text: &str) -> Option<(u64, String)> {
 pub fn default_text() -> String {
     let config = Config {
         node: NodeSection { name: "s1".into(), roles: vec![RoleName::Storage], data: "data".into(), incarnation: 1 },
-        transport: TransportSection { listen: "127.0.0.1:7000".into(), advertise: Some("127.0.0.1:7000".into()) },
+        transport: TransportSection {
+            listen: "127.0.0.1:7000".into(),
+            advertise: Some("127.0.0.1:7000".into()),
+            sealed_once: false,
+        },
         security: SecuritySection {
             certificate: "node.crt".into(),
             private_key: "node.key".into(),

@@ -225,6 +225,7 @@ impl Node {
         let listener = bind(&self.config.transport.listen, "transport.listen").await?;
         let mut config = ServerConfig::new(credentials.clone());
         config.allowed = self.peers.allowed();
+        config.sealed_once = self.config.transport.sealed_once;
         let server = Server::serve(listener, config, Arc::new(self.service.clone())).map_err(failed)?;
         self.measures.add_wire(("callee", server.meter()));
         self.server = Some(server);
@@ -478,7 +479,8 @@ fn open_link(
         Network::Tls => {
             let known = voters.bootstrap(&config.cluster.meta);
             let places = known.iter().chain(&config.cluster.meta);
-            let link = Arc::new(wire_link(credentials.clone(), config.advertised(), places));
+            let link = wire_link(credentials.clone(), config.advertised(), places);
+            let link = Arc::new(link.with_sealed_once(config.transport.sealed_once));
             link.set_allowed(peers.allowed());
             measures.add_wire(("caller", link.meter()));
             (link.clone(), Some(link))

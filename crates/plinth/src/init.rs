@@ -625,7 +625,11 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
     let is_meta = node.roles.contains(&RoleName::Meta);
     Config {
         node: NodeSection { name: node.name.clone(), roles: node.roles.clone(), data: "data".into(), incarnation: 1 },
-        transport: TransportSection { listen: node.listen.to_string(), advertise: None },
+        transport: TransportSection {
+            listen: node.listen.to_string(),
+            advertise: None,
+            sealed_once: plan.keys.sealed_once,
+        },
         security: SecuritySection {
             certificate: "node.crt".into(),
             private_key: "node.key".into(),

@@ -273,7 +273,11 @@ fn write_node(
             data: "data".into(),
             incarnation: admitted.node.incarnation.0,
         },
-        transport: TransportSection { listen: args.listen.to_string(), advertise: None },
+        transport: TransportSection {
+            listen: args.listen.to_string(),
+            advertise: None,
+            sealed_once: inherited.sealed_once,
+        },
         security: SecuritySection {
             certificate: "node.crt".into(),
             private_key: "node.key".into(),

@@ -402,8 +402,8 @@ impl Driver {
                         bytes += charge as usize;
                         let deadline_ms = milliseconds_up(deadline - now);
                         let head = FrameHead { kind: FrameKind::Request, method: Some(method), deadline_ms, id: id.0 };
-                        self.batch
-                            .push_back(OutFrame::new(head, header, payload).traced(trace.map(|context| *context)));
+                        let frame = self.channel.frame(method, head, header, payload);
+                        self.batch.push_back(frame.traced(trace.map(|context| *context)));
                     }
                 }
             }
@@ -450,7 +450,7 @@ impl Driver {
 
     fn end(&mut self, error: &TransportError) {
         if let TransportError::Frame(frame_error) = error {
-            if matches!(frame_error, FrameError::HeaderChecksum | FrameError::PayloadChecksum(_)) {
+            if frame_error.is_damage() {
                 self.counters.checksum_mismatches.fetch_add(1, Relaxed);
             }
             if let FrameError::PayloadChecksum(id) = frame_error {

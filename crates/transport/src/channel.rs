@@ -4,15 +4,21 @@
 //! copied once, from the decrypted record into its aligned buffer. A write gathers small frames into one record and
 //! many records into one system call; payloads are encrypted straight from their buffers. The read and write buffers
 //! grow with traffic up to a bound, and shrink when traffic ends.
+//!
+//! A [bare](crate::bare) payload passes by both buffers: the socket takes it from its own buffer, and fills the receiver's.
 
+use crate::bare::{BareKey, Tags, may_be_bare};
 use crate::error::TransportError;
-use crate::framing::{Bounds, Decoder, Frame, OutFrame, PREFIX_BYTES};
+use crate::framing::{Bounds, Decoder, Frame, FrameHead, OutFrame, PREFIX_BYTES};
 use crate::tls_session::{Output, Progress, RECORD_PLAINTEXT_MAX, Session};
 use bytes::{Buf, Bytes};
 use plinth_memory::pool::BufferPool;
+use plinth_wire::Method;
 use rustls::pki_types::CertificateDer;
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::io::IoSlice;
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -28,6 +34,8 @@ pub(crate) const OUTPUT_BYTES_MAX: usize = 256 << 10;
 const BUFFER_BYTES_MIN: usize = 32 << 10;
 /// Pieces up to this size are gathered into a common record; larger ones are encrypted where they lie.
 const GATHER_BYTES_MAX: usize = 4 << 10;
+/// Most bytes of the read after a bare payload. Another one is likely to follow, and what this read brings of it is copied.
+const AFTER_BARE_BYTES_MAX: usize = 4 << 10;
 
 /// A connection of either side.
 pub(crate) struct Channel {
@@ -44,8 +52,20 @@ pub(crate) struct Channel {
     record: Vec<u8>,
     /// What is left of the frame that is being encrypted.
     pieces: VecDeque<Bytes>,
+    /// Present if payloads may leave bare.
+    tags: Option<Tags>,
+    leaving: Option<Leaving>,
+    /// Whether the last read ended with a bare payload.
+    is_after_bare: bool,
     activity: Activity,
     pool: Arc<BufferPool>,
+}
+
+/// A bare payload on its way into the socket.
+struct Leaving {
+    /// Bytes of the output that come before it. Records that TLS adds meanwhile come after it.
+    bytes_before: usize,
+    rest: Bytes,
 }
 
 /// What happened since the last look.
@@ -79,6 +99,9 @@ impl Channel {
             inbox: VecDeque::new(),
             record: Vec::with_capacity(RECORD_PLAINTEXT_MAX),
             pieces: VecDeque::new(),
+            tags: None,
+            leaving: None,
+            is_after_bare: false,
             activity: Activity::default(),
             pool,
         })
@@ -92,6 +115,22 @@ impl Channel {
     /// Changes what is accepted from the next frame on.
     pub(crate) fn set_bounds(&mut self, bounds: Bounds) {
         self.decoder.set_bounds(bounds);
+    }
+
+    /// Lets payloads travel bare in both directions, if both hellos have a key.
+    pub(crate) fn agree_on_bare(&mut self, own: Option<&BareKey>, peer: Option<&BareKey>) {
+        if let Some((own, peer)) = own.zip(peer) {
+            self.tags = Some(Tags::new(own));
+            self.decoder.accept_bare(peer);
+        }
+    }
+
+    /// Makes the frame of a call of `method`, or of its answer.
+    pub(crate) fn frame(&self, method: Method, head: FrameHead, header: Bytes, payload: Vec<Bytes>) -> OutFrame {
+        if self.tags.is_some() && may_be_bare(method, &header, &payload) {
+            return OutFrame::bare(head, header, payload);
+        }
+        OutFrame::new(head, header, payload)
     }
 
     /// Drives the TLS handshake to its end.
@@ -132,6 +171,11 @@ impl Channel {
 
     /// Reads once and opens what has come.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransportError>> {
+        if let Some(room) = self.decoder.bare_room() {
+            let count = ready!(poll_some(&mut self.socket, cx, room))?;
+            self.activity.heard = true;
+            return Poll::Ready(self.take_bare(count));
+        }
         ready!(self.poll_fill(cx))?;
         Poll::Ready(match self.open()? {
             Progress::PeerClosed if self.inbox.is_empty() => Err(TransportError::Closed("peer closed the connection")),
@@ -151,12 +195,9 @@ impl Channel {
             }
         }
         let room = self.incoming.len() - self.end;
-        let mut buffer = ReadBuf::new(&mut self.incoming[self.end..]);
-        ready!(Pin::new(&mut self.socket).poll_read(cx, &mut buffer))?;
-        let count = buffer.filled().len();
-        if count == 0 {
-            return Poll::Ready(Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()));
-        }
+        let wanted = if self.is_after_bare { room.min(AFTER_BARE_BYTES_MAX) } else { room };
+        let count = ready!(poll_some(&mut self.socket, cx, &mut self.incoming[self.end..][..wanted]))?;
+        self.is_after_bare = false;
         self.end += count;
         self.activity.heard = true;
         if count == room && self.start == 0 && self.incoming.len() < INCOMING_BYTES_MAX {
@@ -166,19 +207,43 @@ impl Channel {
         Poll::Ready(Ok(()))
     }
 
+    fn take_bare(&mut self, count: usize) -> Result<(), TransportError> {
+        let frame = self.decoder.take_bare(count)?;
+        self.is_after_bare = frame.is_some();
+        self.inbox.extend(frame);
+        Ok(())
+    }
+
+    /// Takes all that has been read, apart from an unfinished record.
     fn open(&mut self) -> Result<Progress, TransportError> {
+        loop {
+            let progress = self.open_records()?;
+            let Some(room) = self.decoder.bare_room() else { return Ok(progress) };
+            let count = room.len().min(self.end - self.start);
+            room[..count].copy_from_slice(&self.incoming[self.start..][..count]);
+            self.start += count;
+            self.take_bare(count)?;
+            if self.start == self.end {
+                (self.start, self.end) = (0, 0);
+                return Ok(progress);
+            }
+        }
+    }
+
+    /// Opens records up to the next bare payload.
+    fn open_records(&mut self) -> Result<Progress, TransportError> {
         let Channel { session, incoming, start, end, output, decoder, inbox, .. } = self;
         let mut sink = |mut plaintext: &[u8]| {
             while let Some(frame) = decoder.decode(&mut plaintext)? {
                 inbox.push_back(frame);
             }
-            Ok(())
+            Ok(if decoder.bare_room().is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         };
         let (used, progress) = session.open(&mut incoming[*start..*end], output, &mut sink);
         *start += used;
         if *start == *end {
             (*start, *end) = (0, 0);
-        } else if *start > 0 && incoming.len() - *end < BUFFER_BYTES_MIN / 2 {
+        } else if *start > 0 && decoder.bare_room().is_none() && incoming.len() - *end < BUFFER_BYTES_MIN / 2 {
             // Keep the unfinished record at the front, so that the next read is a large one.
             incoming.copy_within(*start..*end, 0);
             (*start, *end) = (0, *end - *start);
@@ -188,16 +253,29 @@ impl Channel {
 
     /// Returns whether another frame may be pushed.
     pub(crate) fn wants_frame(&self) -> bool {
-        self.pieces.is_empty() && self.output.pending().len() < OUTPUT_BYTES_MAX
+        self.pieces.is_empty() && self.leaving.is_none() && self.output.pending().len() < OUTPUT_BYTES_MAX
     }
 
     /// Takes a frame for sending. Its payload stays where it is until the socket has room.
     pub(crate) fn push(&mut self, frame: OutFrame) -> Result<(), TransportError> {
         self.activity.sent = true;
         self.gather(&frame.prefix)?;
-        assert!(self.pieces.is_empty(), "frames leave one after the other");
+        assert!(self.pieces.is_empty() && self.leaving.is_none(), "frames leave one after the other");
+        if frame.is_bare() {
+            return self.push_bare(frame);
+        }
         self.pieces.extend(std::iter::once(frame.header).chain(frame.payload).filter(|piece| !piece.is_empty()));
         self.encrypt_pieces()
+    }
+
+    fn push_bare(&mut self, mut frame: OutFrame) -> Result<(), TransportError> {
+        let rest = frame.payload.pop().expect("a bare payload has one part");
+        let tag = self.tags.as_mut().expect("this channel has made the frame").make(&rest);
+        self.gather(&frame.header)?;
+        self.gather(&tag)?;
+        self.encrypt_record()?;
+        self.leaving = Some(Leaving { bytes_before: self.output.pending().len(), rest });
+        Ok(())
     }
 
     fn gather(&mut self, plaintext: &[u8]) -> Result<(), TransportError> {
@@ -240,6 +318,16 @@ impl Channel {
 
     /// Writes until everything that was pushed has been taken by the socket.
     pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransportError>> {
+        while let Some(Leaving { bytes_before, rest }) = &mut self.leaving {
+            let both = [IoSlice::new(&self.output.pending()[..*bytes_before]), IoSlice::new(rest)];
+            let count = ready!(Pin::new(&mut self.socket).poll_write_vectored(cx, &both))?;
+            let of_output = count.min(*bytes_before);
+            self.activity.wrote = true;
+            self.output.written(of_output);
+            *bytes_before -= of_output;
+            rest.advance(count - of_output);
+            self.leaving.take_if(|leaving| leaving.rest.is_empty());
+        }
         loop {
             self.encrypt_pieces()?;
             if self.pieces.is_empty() {
@@ -259,7 +347,7 @@ impl Channel {
     /// Says that this side ends, as far as the socket takes it at once.
     pub(crate) fn close(&mut self) {
         let closed = self.session.close(&mut self.incoming[self.start..self.end], &mut self.output);
-        if closed.is_ok() && self.pieces.is_empty() {
+        if closed.is_ok() && self.pieces.is_empty() && self.leaving.is_none() {
             // What the socket does not take now is lost with the connection; the peer sees it break.
             let _ = self.socket.try_write(self.output.pending());
         }
@@ -271,9 +359,9 @@ impl Channel {
         self.output.pending().len() > 2 * OUTPUT_BYTES_MAX
     }
 
-    /// Returns whether encrypted bytes wait for the socket.
+    /// Returns whether bytes wait for the socket.
     pub(crate) fn has_output(&self) -> bool {
-        !self.output.pending().is_empty()
+        !self.output.pending().is_empty() || self.leaving.is_some()
     }
 
     /// Returns what happened since the last call; a connection on which nothing did gives memory back.
@@ -288,4 +376,14 @@ impl Channel {
         }
         activity
     }
+}
+
+/// Reads at least one byte into `room`, and returns how many.
+fn poll_some(socket: &mut TcpStream, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<std::io::Result<usize>> {
+    let mut buffer = ReadBuf::new(room);
+    ready!(Pin::new(socket).poll_read(cx, &mut buffer))?;
+    Poll::Ready(match buffer.filled().len() {
+        0 => Err(std::io::ErrorKind::UnexpectedEof.into()),
+        count => Ok(count),
+    })
 }

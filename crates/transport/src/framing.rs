@@ -20,12 +20,16 @@
 //! a [`Hello`] record, that of a failure and of a goodbye a [`Failure`] record; requests and
 //! responses carry the method's own record. The first frame of each side is its hello.
 //!
-//! The only flag is bit 0, in requests, from feature level 10 on: the header begins with a trace context of
-//! [`CONTEXT_BYTES`], which count as the header's.
+//! Flag bit 0, in requests, from feature level 10 on: the header begins with a trace context of [`CONTEXT_BYTES`], which
+//! count as the header's.
+//!
+//! Flag bit 1, in requests and responses, if both hellos have a key: the payload is [bare](crate::bare), and its CRC is 0.
+//! Its tag follows the header and ends a TLS record. The payload follows that record on the socket.
 //!
 //! The decoder allocates only what a checked length asks for: the header grows as its bytes arrive,
 //! the payload's buffer is made after the checksum of prefix and header has been verified.
 
+use crate::bare::{BareKey, TAG_BYTES, Tags};
 use crate::trace::{CONTEXT_BYTES, Context};
 use bytes::Bytes;
 use plinth_memory::buffer::AlignedBuf;
@@ -52,6 +56,8 @@ const HEADER_BYTES_AT_ONCE: usize = 16 << 10;
 const FLAGS_REQUIRED: u8 = 0x0f;
 /// The flag of a request that is traced.
 const FLAG_TRACED: u8 = 0x01;
+/// The flag of a frame whose payload is bare.
+const FLAG_BARE: u8 = 0x02;
 
 numbered! {
     /// What a frame is for.
@@ -99,6 +105,8 @@ record! {
         5 => lane: Lane,
         /// The incarnation that the sender means to talk to, where it knows it.
         6 => peer_incarnation: Option<Incarnation>,
+        /// The key of the sender's bare payloads, if it is willing to send and to receive such.
+        7 -> bare_key: Option<BareKey>,
     }
 }
 
@@ -126,9 +134,19 @@ pub enum FrameError {
     /// The payload of this request or response fails its checksum.
     #[error("payload checksum mismatch in request {0}")]
     PayloadChecksum(u64),
+    /// A bare payload is not the one that was sent.
+    #[error("a bare payload does not fit its tag")]
+    Tag,
     /// The frame is valid but does not belong here.
     #[error("unexpected {0}")]
     Unexpected(&'static str),
+}
+
+impl FrameError {
+    /// Returns whether bytes have changed on their way.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, FrameError::HeaderChecksum | FrameError::PayloadChecksum(_) | FrameError::Tag)
+    }
 }
 
 /// The fields of a prefix, lengths and checksums apart.
@@ -171,19 +189,33 @@ pub struct OutFrame {
 impl OutFrame {
     /// Makes a frame. Header and payload must be within their bounds.
     pub fn new(head: FrameHead, header: Bytes, payload: Vec<Bytes>) -> Self {
-        let payload_bytes: usize = payload.iter().map(Bytes::len).sum();
-        assert!(header.len() <= HEADER_BYTES_MAX && payload_bytes <= PAYLOAD_BYTES_MAX, "bounds are checked before");
         let mut payload_sum = crc32fast::Hasher::new();
         payload.iter().for_each(|part| payload_sum.update(part));
+        Self::with(head, 0, payload_sum.finalize(), header, payload)
+    }
+
+    /// Makes a frame whose payload is bare.
+    pub(crate) fn bare(head: FrameHead, header: Bytes, payload: Vec<Bytes>) -> Self {
+        Self::with(head, FLAG_BARE, 0, header, payload)
+    }
+
+    pub(crate) fn is_bare(&self) -> bool {
+        self.prefix[3] & FLAG_BARE != 0
+    }
+
+    fn with(head: FrameHead, flags: u8, payload_sum: u32, header: Bytes, payload: Vec<Bytes>) -> Self {
+        let payload_bytes: usize = payload.iter().map(Bytes::len).sum();
+        assert!(header.len() <= HEADER_BYTES_MAX && payload_bytes <= PAYLOAD_BYTES_MAX, "bounds are checked before");
         let mut prefix = [0; PREFIX_BYTES];
         prefix[0] = FRAME_VERSION;
         prefix[1] = head.kind as u8;
         prefix[2] = head.method.map_or(0, |method| method as u8);
+        prefix[3] = flags;
         prefix[4..8].copy_from_slice(&head.deadline_ms.to_le_bytes());
         prefix[8..16].copy_from_slice(&head.id.to_le_bytes());
         prefix[16..20].copy_from_slice(&(header.len() as u32).to_le_bytes());
         prefix[20..24].copy_from_slice(&(payload_bytes as u32).to_le_bytes());
-        prefix[24..28].copy_from_slice(&payload_sum.finalize().to_le_bytes());
+        prefix[24..28].copy_from_slice(&payload_sum.to_le_bytes());
         let sum = head_sum(&prefix, &header);
         prefix[28..32].copy_from_slice(&sum.to_le_bytes());
         OutFrame { prefix, header, payload }
@@ -253,7 +285,7 @@ struct Prefix {
 }
 
 impl Prefix {
-    fn decode(raw: [u8; PREFIX_BYTES], bounds: Bounds) -> Result<Self, FrameError> {
+    fn decode(raw: [u8; PREFIX_BYTES], bounds: Bounds, takes_bare: bool) -> Result<Self, FrameError> {
         let word = |at: usize| u32::from_le_bytes([raw[at], raw[at + 1], raw[at + 2], raw[at + 3]]);
         if raw[0] != FRAME_VERSION {
             return Err(FrameError::Version(raw[0]));
@@ -265,6 +297,7 @@ impl Prefix {
             (_, method) => return Err(FrameError::Method(method)),
         };
         let known = if kind == FrameKind::Request { FLAG_TRACED } else { 0 };
+        let known = if takes_bare && word(20) > 0 { known | FLAG_BARE } else { known };
         if raw[3] & FLAGS_REQUIRED & !known != 0 {
             return Err(FrameError::Flags(raw[3]));
         }
@@ -290,6 +323,15 @@ impl Prefix {
             header = header.slice(CONTEXT_BYTES..);
         }
         Ok(Frame { head: self.head, header, payload, trace })
+    }
+
+    fn is_bare(&self) -> bool {
+        self.raw[3] & FLAG_BARE != 0
+    }
+
+    /// Returns the bytes between prefix and payload: the header, and the tag of a bare payload.
+    fn bytes_before_payload(&self) -> usize {
+        self.header_bytes + if self.is_bare() { TAG_BYTES } else { 0 }
     }
 
     fn payload_sum(&self) -> u32 {
@@ -322,6 +364,7 @@ enum Stage {
     Prefix { raw: [u8; PREFIX_BYTES], filled: usize },
     Header { prefix: Prefix, header: Vec<u8> },
     Payload { prefix: Prefix, header: Bytes, payload: AlignedBuf, filled: usize, sum: crc32fast::Hasher },
+    Bare { prefix: Prefix, header: Bytes, payload: AlignedBuf, filled: usize, tag: [u8; TAG_BYTES] },
 }
 
 impl Stage {
@@ -333,17 +376,46 @@ pub struct Decoder {
     stage: Stage,
     bounds: Bounds,
     pool: Arc<BufferPool>,
+    /// Present if bare payloads are accepted.
+    tags: Option<Tags>,
 }
 
 impl Decoder {
     /// Starts before a frame. Payloads come to lie in buffers of the pool.
     pub fn new(bounds: Bounds, pool: Arc<BufferPool>) -> Self {
-        Decoder { stage: Stage::START, bounds, pool }
+        Decoder { stage: Stage::START, bounds, pool, tags: None }
     }
 
     /// Changes what is accepted from the next frame on.
     pub fn set_bounds(&mut self, bounds: Bounds) {
         self.bounds = bounds;
+    }
+
+    /// Accepts bare payloads under the peer's key from the next frame on.
+    pub(crate) fn accept_bare(&mut self, key: &BareKey) {
+        self.tags = Some(Tags::new(key));
+    }
+
+    /// Returns the missing part of a bare payload, if the next bytes on the socket are that.
+    pub(crate) fn bare_room(&mut self) -> Option<&mut [u8]> {
+        let Stage::Bare { payload, filled, .. } = &mut self.stage else { return None };
+        Some(&mut payload[*filled..])
+    }
+
+    /// Takes note that `count` bytes of [`Decoder::bare_room`] are filled. Returns the frame once it is whole and authentic.
+    pub(crate) fn take_bare(&mut self, count: usize) -> Result<Option<Frame>, FrameError> {
+        let Stage::Bare { prefix, header, payload, filled, tag } = std::mem::replace(&mut self.stage, Stage::START)
+        else {
+            unreachable!("there was room")
+        };
+        if filled + count < payload.len() {
+            self.stage = Stage::Bare { prefix, header, payload, filled: filled + count, tag };
+            return Ok(None);
+        }
+        if !self.tags.as_mut().is_some_and(|tags| tags.check(&payload, tag)) {
+            return Err(FrameError::Tag);
+        }
+        prefix.frame(header, payload.freeze()).map(Some)
     }
 
     /// Returns whether the input so far ended with a whole frame.
@@ -358,11 +430,14 @@ impl Decoder {
         loop {
             let stage = std::mem::replace(&mut self.stage, Stage::START);
             let (next, frame) = match stage {
-                Stage::Prefix { raw, filled } => (decode_prefix(raw, filled, input, self.bounds)?, None),
+                Stage::Prefix { raw, filled } => {
+                    (decode_prefix(raw, filled, input, self.bounds, self.tags.is_some())?, None)
+                }
                 Stage::Header { prefix, header } => decode_header(prefix, header, input, &self.pool)?,
                 Stage::Payload { prefix, header, payload, filled, sum } => {
                     decode_payload(prefix, header, payload, filled, sum, input)?
                 }
+                Stage::Bare { .. } => return Err(FrameError::Unexpected("plaintext in place of a bare payload")),
             };
             self.stage = next;
             if frame.is_some() {
@@ -376,7 +451,7 @@ impl Decoder {
 
     /// Whether the stage needs no more bytes: an empty header after a whole prefix.
     fn is_complete(&self) -> bool {
-        matches!(&self.stage, Stage::Header { prefix, header } if header.len() == prefix.header_bytes)
+        matches!(&self.stage, Stage::Header { prefix, header } if header.len() == prefix.bytes_before_payload())
     }
 }
 
@@ -391,6 +466,7 @@ fn decode_prefix(
     filled: usize,
     input: &mut &[u8],
     bounds: Bounds,
+    takes_bare: bool,
 ) -> Result<Stage, FrameError> {
     let piece = take(input, PREFIX_BYTES - filled);
     raw[filled..filled + piece.len()].copy_from_slice(piece);
@@ -398,8 +474,8 @@ fn decode_prefix(
     if filled < PREFIX_BYTES {
         return Ok(Stage::Prefix { raw, filled });
     }
-    let prefix = Prefix::decode(raw, bounds)?;
-    Ok(Stage::Header { prefix, header: Vec::with_capacity(prefix.header_bytes.min(HEADER_BYTES_AT_ONCE)) })
+    let prefix = Prefix::decode(raw, bounds, takes_bare)?;
+    Ok(Stage::Header { prefix, header: Vec::with_capacity(prefix.bytes_before_payload().min(HEADER_BYTES_AT_ONCE)) })
 }
 
 fn decode_header(
@@ -408,10 +484,12 @@ fn decode_header(
     input: &mut &[u8],
     pool: &Arc<BufferPool>,
 ) -> Result<(Stage, Option<Frame>), FrameError> {
-    header.extend_from_slice(take(input, prefix.header_bytes - header.len()));
-    if header.len() < prefix.header_bytes {
+    header.extend_from_slice(take(input, prefix.bytes_before_payload() - header.len()));
+    if header.len() < prefix.bytes_before_payload() {
         return Ok((Stage::Header { prefix, header }, None));
     }
+    let tag = <[u8; TAG_BYTES]>::try_from(&header[prefix.header_bytes..]).ok();
+    header.truncate(prefix.header_bytes);
     prefix.verify(&header)?;
     let header = Bytes::from(header);
     if prefix.payload_bytes == 0 {
@@ -422,6 +500,9 @@ fn decode_header(
         return Ok((Stage::START, Some(prefix.frame(header, Bytes::new())?)));
     }
     let payload = pool.take(prefix.payload_bytes);
+    if let Some(tag) = tag {
+        return Ok((Stage::Bare { prefix, header, payload, filled: 0, tag }, None));
+    }
     Ok((Stage::Payload { prefix, header, payload, filled: 0, sum: crc32fast::Hasher::new() }, None))
 }
 

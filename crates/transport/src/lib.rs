@@ -9,13 +9,14 @@
 //! reaches any service. [`LocalLink`] carries the same calls inside one process, with injectable faults, for the demo,
 //! tests and the simulator.
 //!
-//! Read [`framing`] for the bytes, `session` for TLS, `channel` for how bytes become frames, `link` and
-//! `caller` for the calling side, `server` and `serving` for the serving side.
+//! Read [`framing`] for the bytes, `tls_session` for TLS, [`bare`] for the payloads outside it, `channel` for how bytes
+//! become frames, `link` and `caller` for the calling side, `server` and `serving` for the serving side.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod authority;
+pub mod bare;
 mod caller;
 pub mod certificate;
 mod channel;

@@ -8,6 +8,7 @@
 //! ([`Link::learn_address`]) from the configuration and from the peer itself. The answering node must prove its
 //! identity, so a wrong address costs only one attempt.
 
+use crate::bare::BareKey;
 use crate::caller::{Connection, Driver, REQUEST_BYTES, Standing, WaitingBytes, decode_goodbye};
 use crate::certificate::Fingerprint;
 use crate::channel::Channel;
@@ -58,6 +59,7 @@ pub struct TlsLink {
     book: RwLock<HashMap<NodeId, Vec<String>>>,
     /// Where others reach this node.
     own_address: Option<String>,
+    sealed_once: bool,
     counters: Arc<Counters>,
     pool: Arc<BufferPool>,
     /// Serves calls of the node to itself, without a socket.
@@ -100,6 +102,7 @@ impl TlsLink {
             peers: RwLock::default(),
             book: RwLock::default(),
             own_address: None,
+            sealed_once: false,
             counters: Arc::default(),
             pool: BufferPool::new(),
             own_service: RwLock::default(),
@@ -109,6 +112,12 @@ impl TlsLink {
     /// Says where others reach this node.
     pub fn with_own_address(mut self, address: Option<String>) -> Self {
         self.own_address = address;
+        self
+    }
+
+    /// Says whether encrypted fragments travel [bare](crate::bare) to and from the peers that agree.
+    pub fn with_sealed_once(mut self, sealed_once: bool) -> Self {
+        self.sealed_once = sealed_once;
         self
     }
 
@@ -248,11 +257,18 @@ impl TlsLink {
     /// Connects in a task of its own, since many calls may wait for the outcome and any may give up.
     fn connect(&self, peer: &Peer, slot: &Arc<LaneSlot>, attempts: u32) {
         let (peer, slot, addresses) = (peer.clone(), slot.clone(), self.addresses(peer));
-        let (credentials, counters, pool) = (self.credentials(), self.counters.clone(), self.pool.clone());
-        let allowed = self.allowed.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let counters = self.counters.clone();
+        let dialler = Dialler {
+            lane: slot.lane,
+            sealed_once: self.sealed_once,
+            credentials: self.credentials(),
+            allowed: self.allowed.read().unwrap_or_else(PoisonError::into_inner).clone(),
+            counters: counters.clone(),
+            pool: self.pool.clone(),
+        };
         tokio::spawn(async move {
             let mut guard = ConnectGuard { slot: &slot, attempts, outcome: None };
-            let dialled = dial_any(&peer, addresses, slot.lane, &credentials, allowed, counters.clone(), pool);
+            let dialled = dial_any(&peer, addresses, dialler);
             let dialled = match tokio::time::timeout(CONNECT_MAX, dialled).await {
                 Ok(dialled) => dialled,
                 Err(_) => Err(TransportError::Silent("connecting took more than 5 s")),
@@ -454,16 +470,23 @@ impl Drop for ConnectGuard<'_> {
     }
 }
 
+/// What a link makes a connection with.
+#[derive(Clone)]
+struct Dialler {
+    lane: Lane,
+    sealed_once: bool,
+    credentials: Arc<Credentials>,
+    allowed: Allowed,
+    counters: Arc<Counters>,
+    pool: Arc<BufferPool>,
+}
+
 /// Connects to a peer at the first of the addresses where it answers. The next one is tried when one has failed, and
 /// beside one that is silent. Fails with what the first address said.
 async fn dial_any(
     peer: &Peer,
     addresses: Vec<String>,
-    lane: Lane,
-    credentials: &Arc<Credentials>,
-    allowed: Allowed,
-    counters: Arc<Counters>,
-    pool: Arc<BufferPool>,
+    dialler: Dialler,
 ) -> Result<(Connection, Driver), TransportError> {
     let mut waiting = addresses.into_iter().enumerate();
     let mut tries = JoinSet::new();
@@ -471,9 +494,8 @@ async fn dial_any(
     let mut is_next_due = true;
     loop {
         if is_next_due && let Some((at, address)) = waiting.next() {
-            let (peer, credentials) = (Peer { address, ..peer.clone() }, credentials.clone());
-            let (allowed, counters, pool) = (allowed.clone(), counters.clone(), pool.clone());
-            tries.spawn(async move { (at, dial(&peer, lane, &credentials, allowed, counters, pool).await) });
+            let (peer, dialler) = (Peer { address, ..peer.clone() }, dialler.clone());
+            tries.spawn(async move { (at, dial(&peer, dialler).await) });
         }
         is_next_due = tokio::select! {
             tried = tries.join_next() => match tried {
@@ -496,14 +518,8 @@ async fn dial_any(
 }
 
 /// Connects to a peer and makes sure that it is the one that was meant.
-async fn dial(
-    peer: &Peer,
-    lane: Lane,
-    credentials: &Credentials,
-    allowed: Allowed,
-    counters: Arc<Counters>,
-    pool: Arc<BufferPool>,
-) -> Result<(Connection, Driver), TransportError> {
+async fn dial(peer: &Peer, dialler: Dialler) -> Result<(Connection, Driver), TransportError> {
+    let Dialler { lane, sealed_once, credentials, allowed, counters, pool } = dialler;
     let own = credentials.identity();
     let hello = Hello {
         version: HELLO_VERSION,
@@ -512,6 +528,7 @@ async fn dial(
         incarnation: own.incarnation,
         lane,
         peer_incarnation: peer.incarnation,
+        bare_key: (sealed_once && lane == Lane::Bulk).then(BareKey::random),
     };
     let session = Session::client(credentials.client.clone(), name_of(peer.node))?;
     let (channel, answer) = greet(&peer.address, session, &hello, pool).await?;
@@ -564,6 +581,7 @@ async fn greet(
     if answer.version != HELLO_VERSION {
         return Err(TransportError::Identity(format!("peer speaks version {}", answer.version)));
     }
+    channel.agree_on_bare(hello.bare_key.as_ref(), answer.bare_key.as_ref());
     Ok((channel, answer))
 }
 
@@ -586,6 +604,7 @@ pub async fn call_joining(
         incarnation: Incarnation(0),
         lane: Lane::Small,
         peer_incarnation: None,
+        bare_key: None,
     };
     let session = Session::client(joining_config(authority, cluster)?, name_of(NodeId(0)))?;
     let greeted = tokio::time::timeout_at(deadline, greet(address, session, &hello, BufferPool::new())).await;

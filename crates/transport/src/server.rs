@@ -5,6 +5,7 @@
 //! as [`plinth_wire::Role::Joining`], with small limits and for a short time. All other callers are rejected before
 //! any request is read.
 
+use crate::bare::BareKey;
 use crate::certificate::CertificateFacts;
 use crate::channel::Channel;
 use crate::counters::{Counters, Snapshot};
@@ -55,12 +56,15 @@ pub struct ServerConfig {
     /// Bytes of requests and answers in flight over all bulk connections beyond which none reads on;
     /// small connections share a quarter of it beside that.
     pub bytes_in_flight_max: usize,
+    /// Whether encrypted fragments travel [bare](crate::bare) from and to the callers that offer it.
+    pub sealed_once: bool,
 }
 
 impl ServerConfig {
     /// Returns a configuration that allows every node of the cluster.
     pub fn new(credentials: Arc<Credentials>) -> Self {
-        ServerConfig { credentials, allowed: Arc::new(|_, _| Ok(())), bytes_in_flight_max: BYTES_IN_FLIGHT_MAX }
+        let allowed: Allowed = Arc::new(|_, _| Ok(()));
+        ServerConfig { credentials, allowed, bytes_in_flight_max: BYTES_IN_FLIGHT_MAX, sealed_once: false }
     }
 }
 
@@ -77,6 +81,7 @@ struct Endpoint {
     service: Arc<dyn Service>,
     credentials: RwLock<Arc<Credentials>>,
     allowed: Allowed,
+    sealed_once: bool,
     small: Arc<Budget>,
     bulk: Arc<Budget>,
     /// For connections without certificate, a budget of its own: unauthenticated peers must not keep nodes waiting.
@@ -106,6 +111,7 @@ impl Server {
             service,
             credentials: RwLock::new(config.credentials),
             allowed: config.allowed,
+            sealed_once: config.sealed_once,
             small: Arc::new(Budget::new(config.bytes_in_flight_max / 4)),
             bulk: Arc::new(Budget::new(config.bytes_in_flight_max)),
             unauthenticated_budget: Arc::new(Budget::new(UNAUTHENTICATED_BYTES_IN_FLIGHT_MAX)),
@@ -322,13 +328,16 @@ impl Endpoint {
         if unauthenticated.is_none() {
             channel.set_bounds(Bounds::NODE);
         }
-        channel.send(OutFrame::hello(&answer_of(own, hello.lane))).await?;
+        let bare_key =
+            (self.sealed_once && unauthenticated.is_none() && hello.bare_key.is_some()).then(BareKey::random);
+        channel.agree_on_bare(bare_key.as_ref(), hello.bare_key.as_ref());
+        channel.send(OutFrame::hello(&answer_of(own, hello.lane, bare_key))).await?;
         let (certificate, expires) = (certificate.map(Arc::new), Instant::now() + life);
         Ok(Accepted { channel, caller, certificate, lane: hello.lane, expires, unauthenticated })
     }
 }
 
-fn answer_of(own: &Identity, lane: Lane) -> Hello {
+fn answer_of(own: &Identity, lane: Lane, bare_key: Option<BareKey>) -> Hello {
     Hello {
         version: HELLO_VERSION,
         cluster: own.cluster,
@@ -336,6 +345,7 @@ fn answer_of(own: &Identity, lane: Lane) -> Hello {
         incarnation: own.incarnation,
         lane,
         peer_incarnation: None,
+        bare_key,
     }
 }
 

@@ -296,7 +296,7 @@ impl Serving {
         let frame = match result {
             Ok(response) => {
                 let head = FrameHead { kind: FrameKind::Response, method: None, deadline_ms: 0, id };
-                OutFrame::new(head, response.header, response.payload)
+                self.channel.frame(request.method, head, response.header, response.payload)
             }
             Err(mut failure) => {
                 failure.text.truncate(failure.text.floor_char_boundary(FAILURE_TEXT_BYTES_MAX));
@@ -380,7 +380,7 @@ impl Serving {
     fn end(&mut self, error: &TransportError, cx: &mut Context<'_>) {
         tracing::debug!(%error, caller = %self.terms.caller.node, "connection from peer ended");
         if let TransportError::Frame(frame_error) = error {
-            if matches!(frame_error, FrameError::HeaderChecksum | FrameError::PayloadChecksum(_)) {
+            if frame_error.is_damage() {
                 self.terms.counters.checksum_mismatches.fetch_add(1, Relaxed);
             }
             if let FrameError::PayloadChecksum(id) = frame_error

@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError, EncryptError, UnbufferedStatus};
 use rustls::{ClientConfig, ServerConfig};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// Most plaintext in one record (RFC 8446, 5.1).
@@ -26,6 +27,9 @@ pub(crate) enum Progress {
     /// The peer closed its direction; nothing more arrives.
     PeerClosed,
 }
+
+/// Takes the plaintext of a record. It breaks if the bytes after that record are no record.
+pub(crate) type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<ControlFlow<()>, TransportError>;
 
 /// One TLS connection of either side.
 pub(crate) enum Session {
@@ -109,7 +113,7 @@ impl Session {
         }
     }
 
-    /// Opens all whole records of `incoming`, hands their plaintext to `sink` and appends handshake
+    /// Opens all whole records of `incoming` until `sink` breaks, hands it their plaintext and appends handshake
     /// records to `output`. Returns how many bytes of `incoming` are used up, and what comes next.
     ///
     /// After an error `output` may hold an alert that is worth sending; where only `sink` failed, the
@@ -118,7 +122,7 @@ impl Session {
         &mut self,
         incoming: &mut [u8],
         output: &mut Output,
-        sink: &mut dyn FnMut(&[u8]) -> Result<(), TransportError>,
+        sink: Sink<'_>,
     ) -> (usize, Result<Progress, TransportError>) {
         match self {
             Session::Client(session) => open(&mut **session, incoming, output, sink),
@@ -154,7 +158,7 @@ fn open<R: Records>(
     records: &mut R,
     incoming: &mut [u8],
     output: &mut Output,
-    sink: &mut dyn FnMut(&[u8]) -> Result<(), TransportError>,
+    sink: Sink<'_>,
 ) -> (usize, Result<Progress, TransportError>) {
     let mut used = 0;
     let mut failure = None;
@@ -172,14 +176,19 @@ fn open<R: Records>(
                 None
             }
             Ok(ConnectionState::ReadTraffic(mut traffic)) => {
+                // rustls opens one record at a time, so it has not looked at the bytes after this one.
+                let mut flow = ControlFlow::Continue(());
                 while let Some(record) = traffic.next_record() {
                     let taken = record.map_err(TransportError::Tls).and_then(|record| {
                         discard += record.discard;
-                        if failure.is_none() { sink(record.payload) } else { Ok(()) }
+                        if failure.is_none() {
+                            flow = sink(record.payload)?;
+                        }
+                        Ok(())
                     });
                     failure = failure.or(taken.err());
                 }
-                None
+                flow.is_break().then_some(Progress::Open)
             }
             Ok(ConnectionState::EncodeTlsData(mut data)) => {
                 encode(|room| data.encode(room), output);

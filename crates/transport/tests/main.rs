@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
+mod bare;
 mod calls;
 mod certificates;
 mod faults;

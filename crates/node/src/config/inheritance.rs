@@ -1,5 +1,5 @@
 //! The settings that a joining node inherits from the node that admits it: the security profile, the accepted signature
-//! versions and, for a metadata node, the KMS.
+//! versions, whether fragments are sealed once and, for a metadata node, the KMS.
 //!
 //! Key files of which every metadata node has a copy are passed on too. PINs and tokens never are.
 
@@ -26,6 +26,9 @@ pub struct Inheritance {
     /// `gateway.signature_v2`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub signature_v2: bool,
+    /// `transport.sealed_once`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub sealed_once: bool,
     /// `[kms]`.
     pub kms: KmsSection,
 }
@@ -40,6 +43,7 @@ impl Inheritance {
         Inheritance {
             profile: config.security.profile,
             signature_v2: config.gateway.signature_v2,
+            sealed_once: config.transport.sealed_once,
             kms: config.kms.clone(),
         }
     }

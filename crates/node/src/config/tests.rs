@@ -96,7 +96,7 @@ fn environment_wins_and_is_checked() {
 fn others_dial_what_is_advertised_or_listened_on_but_no_wildcard() {
     let advertised = |listen: &str, advertise: Option<&str>| {
         let mut config: Config = toml::from_str(&default_text()).unwrap();
-        config.transport = TransportSection { listen: listen.into(), advertise: advertise.map(str::to_string) };
+        (config.transport.listen, config.transport.advertise) = (listen.into(), advertise.map(str::to_string));
         config.advertised()
     };
     assert_eq!(advertised("10.0.0.1:7000", None).as_deref(), Some("10.0.0.1:7000"));

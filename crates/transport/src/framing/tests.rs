@@ -43,6 +43,7 @@ fn samples() -> Vec<(&'static str, OutFrame)> {
         incarnation: Incarnation(3),
         lane: Lane::Bulk,
         peer_incarnation: Some(Incarnation(2)),
+        bare_key: None,
     };
     let response = FrameHead { kind: FrameKind::Response, method: None, deadline_ms: 0, id: 0x1_0000_0002 };
     let failure = Failure { retry_after_ms: Some(20), ..Failure::new(FailureKind::Busy, "queue is full") };
@@ -86,6 +87,34 @@ fn golden_bytes_decode_to_what_was_meant() {
     assert_eq!(Failure::decode(&frames[3].header).unwrap().retry_after_ms, Some(20));
     // The words of the role table are part of the conversation.
     assert_eq!(Role::ALL.len(), 7);
+}
+
+#[test]
+fn a_bare_frame_is_that_of_the_golden_file_and_needs_an_agreement() {
+    let key = BareKey::decode(&[7; 32]).unwrap();
+    let hello = Hello { bare_key: Some(key.clone()), ..Hello::decode(&samples()[0].1.header).unwrap() };
+    let head = FrameHead { kind: FrameKind::Response, method: None, deadline_ms: 0, id: 2 };
+    let frame = OutFrame::bare(head, Bytes::from_static(b"reply"), vec![Bytes::from_static(b"sealed")]);
+    let in_tls = [&frame.prefix[..], &frame.header, &Tags::new(&key).make(b"sealed")].concat();
+    let text =
+        format!("# hello\n{}# response in TLS\n{}", to_hex(&bytes_of(&OutFrame::hello(&hello))), to_hex(&in_tls));
+    golden::assert_golden("transport_bare.hex", &text);
+    assert_eq!(decode_all(&in_tls, 5, Bounds::NODE), Err(FrameError::Flags(FLAG_BARE)));
+
+    let decoder_after = |bytes: &[u8], step: usize| {
+        let mut decoder = Decoder::new(Bounds::NODE, BufferPool::new());
+        decoder.accept_bare(&key);
+        bytes.chunks(step).try_for_each(|mut piece| decoder.decode(&mut piece).map(drop)).map(|()| decoder)
+    };
+    for step in 1..=in_tls.len() {
+        let mut decoder = decoder_after(&in_tls, step).unwrap();
+        decoder.bare_room().unwrap().copy_from_slice(b"sealed");
+        assert_eq!(decoder.take_bare(2), Ok(None));
+        let frame = decoder.take_bare(4).unwrap().unwrap();
+        assert_eq!((frame.head, &frame.header[..], &frame.payload[..]), (head, &b"reply"[..], &b"sealed"[..]));
+    }
+    let with_more = decoder_after(&[&in_tls[..], b"s"].concat(), 100).err();
+    assert_eq!(with_more, Some(FrameError::Unexpected("plaintext in place of a bare payload")));
 }
 
 #[test]

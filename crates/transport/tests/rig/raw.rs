@@ -65,6 +65,7 @@ pub fn hello(node: u64) -> Hello {
         incarnation: Incarnation(1),
         lane: Lane::Bulk,
         peer_incarnation: None,
+        bare_key: None,
     }
 }
 
