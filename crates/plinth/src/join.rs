@@ -266,6 +266,7 @@ fn write_node(
         files::make_folder(disk).map_err(|error| file_error(disk, error))?;
     }
     let meta = admitted.map.nodes.iter().filter(|node| admitted.map.voters.contains(&node.node));
+    let sealed_once = inherited.sealed_once;
     let config = Config {
         node: NodeSection {
             name: admitted.node.name.clone(),
@@ -273,11 +274,7 @@ fn write_node(
             data: "data".into(),
             incarnation: admitted.node.incarnation.0,
         },
-        transport: TransportSection {
-            listen: args.listen.to_string(),
-            advertise: None,
-            sealed_once: inherited.sealed_once,
-        },
+        transport: TransportSection { listen: args.listen.to_string(), advertise: None, sealed_once },
         security: SecuritySection {
             certificate: "node.crt".into(),
             private_key: "node.key".into(),

@@ -68,7 +68,7 @@ fn kernels() -> impl Iterator<Item = Kernel> {
 /// The kernels are intrinsics in macros, so that their speed depends neither on inlining nor on the auto-vectoriser.
 #[cfg(target_arch = "x86_64")]
 mod x86 {
-    use super::{BLOCK_BYTES, LANES, State};
+    use crate::hashing::lanes::{BLOCK_BYTES, LANES, State};
     use std::arch::x86_64::*;
 
     /// The integer parts of 2^32 × |sin(i + 1)|.
