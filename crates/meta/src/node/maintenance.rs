@@ -51,7 +51,10 @@ pub(super) async fn keep(group: RaftGroup, proposer: Arc<Proposer>) {
         if group.keep(flushed_at.elapsed()).await {
             flushed_at = Instant::now();
         }
-        proposer.keep_time().await;
+        // As in `tend`: no entry of its own for a damaged database.
+        if group.shard().damage().is_none() {
+            proposer.keep_time().await;
+        }
     }
 }
 
@@ -134,6 +137,10 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
         tokio::time::sleep(MAINTENANCE_INTERVAL).await;
         let Some(inner) = node.upgrade() else { return };
         let Ok(open) = inner.group(group) else { continue };
+        // Applying a command over damaged rows stops the replica, and a lone voter would answer no more reads.
+        if open.raft.shard().damage().is_some() {
+            continue;
+        }
         let known = open.raft.shard().reader().background().map_or(u64::MAX, |background| background.moves);
         if open.raft.is_leader()
             && inner.level() >= Feature::SlotMoves.level()

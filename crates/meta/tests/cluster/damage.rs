@@ -35,6 +35,28 @@ async fn flushed_cluster() -> Arc<Cluster> {
     cluster
 }
 
+/// One voter whose rows stand in files that no cache holds, and whose own commands of a new leader are done. Applying
+/// such a command could meet the damage before the test does, and would stop the replica.
+async fn flushed_lone_voter() -> Cluster {
+    let cluster = Cluster::new(1, MetaLimits { flush_entries: 20, ..quick_limits() });
+    cluster.start(NodeId(1)).await.unwrap();
+    cluster.open_bucket().await;
+    for number in 0..KEYS {
+        cluster.put(&key(number), 900).await;
+    }
+    flush(&cluster, NodeId(1)).await;
+    cluster.await_leader(SHARD).await;
+    while !log_rests(&cluster, Duration::from_secs(2)).await {}
+    cluster
+}
+
+/// Lets virtual time pass, and returns whether the lone voter has added nothing to the shard's log.
+async fn log_rests(cluster: &Cluster, time: Duration) -> bool {
+    let before = cluster.status(NodeId(1), SHARD).await.unwrap().last_log;
+    tokio::time::sleep(time).await;
+    cluster.status(NodeId(1), SHARD).await.unwrap().last_log == before
+}
+
 /// Waits until all running voters have applied the same, and the last of it.
 async fn await_level(cluster: &Cluster) {
     let level = until(|| async {
@@ -219,16 +241,7 @@ fn rows_that_can_not_take_their_place_at_first_do_so_later() {
 #[test]
 fn lone_voter_answers_what_it_can_read_of_a_damaged_database() {
     on_virtual_time(async {
-        let limits = MetaLimits { flush_entries: 20, ..quick_limits() };
-        let cluster = Arc::new(Cluster::new(1, limits));
-        cluster.start(NodeId(1)).await.unwrap();
-        cluster.open_bucket().await;
-        // Nothing of the leader's own is applied after the damage: apply, which reads damaged rows, ends a replica.
-        assert_eq!(cluster.run(SHARD, Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT))).await, Outcome::Done);
-        for number in 0..KEYS {
-            cluster.put(&key(number), 900).await;
-        }
-        flush(&cluster, NodeId(1)).await;
+        let cluster = flushed_lone_voter().await;
         // No file has this one yet: it stays sound, whatever is damaged.
         cluster.put("in memory", 900).await;
         rot(&cluster, NodeId(1));
@@ -242,6 +255,8 @@ fn lone_voter_answers_what_it_can_read_of_a_damaged_database() {
             answers.push(failure(key(number)).await);
         }
         assert!(answers.contains(&Some(FailureKind::Corrupt)), "no damage was read: {answers:?}");
+        // A sound leader moves its safe point every minute.
+        assert!(log_rests(&cluster, Duration::from_secs(65)).await, "a command of its own could stop the replica");
         // There is no other replica: a fence would only take away the rest.
         assert_eq!(failure("in memory".to_owned()).await, None);
         let condition = cluster.status(NodeId(1), SHARD).await.unwrap().condition.expect("the status says so");
@@ -254,16 +269,7 @@ fn lone_voter_answers_what_it_can_read_of_a_damaged_database() {
 #[test]
 fn lone_voter_that_can_not_apply_a_write_acknowledges_nothing_and_says_why() {
     on_virtual_time(async {
-        let limits = MetaLimits { flush_entries: 20, ..quick_limits() };
-        let cluster = Arc::new(Cluster::new(1, limits));
-        cluster.start(NodeId(1)).await.unwrap();
-        cluster.open_bucket().await;
-        // As above: the leader must not meet the damage first.
-        assert_eq!(cluster.run(SHARD, Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT))).await, Outcome::Done);
-        for number in 0..KEYS {
-            cluster.put(&key(number), 900).await;
-        }
-        flush(&cluster, NodeId(1)).await;
+        let cluster = flushed_lone_voter().await;
         rot(&cluster, NodeId(1));
         let write = |number: u64| {
             let request = MetaRequest::Mutate(cluster.mutation(SHARD, put_command(&key(number), 901)));
