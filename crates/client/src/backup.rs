@@ -111,7 +111,7 @@ impl Client {
         let mut payload = Vec::with_capacity(stripe.payload_bytes as usize + seals);
         let pieces = pieces(stripe, 0..stripe.payload_bytes, CHUNK_BYTES_MAX / FRAME_BYTES);
         let fetch = |piece: crate::geometry::Piece| async move {
-            let rows = Rows { stripe, index: piece.index, first: piece.first, count: piece.count };
+            let rows = Rows::new(stripe, piece.index, piece.first, piece.count);
             self.fetch_in_background(rows).await.map(|frames| (rows, frames))
         };
         let fetches: Vec<_> = pieces.into_iter().map(fetch).collect();
@@ -137,7 +137,7 @@ impl Client {
 
     /// Returns frames as their own disk has them; nothing if that fails, or stays busy.
     pub(crate) async fn read_in_background(&self, rows: Rows<'_>) -> Option<Bytes> {
-        let (Rows { stripe, index, first, count }, began) = (rows, Instant::now());
+        let (Rows { stripe, index, first, count, .. }, began) = (rows, Instant::now());
         let (fragment, bytes) = (stripe.fragment(index), run_bytes(stripe.fragment_payload(index), first, count));
         while !stripe.is_missing(index) && began.elapsed() < YIELD_TIME_MAX {
             let view = self.view();

@@ -154,7 +154,7 @@ impl Client {
         let mut whole = self.inner.pool.take(bytes);
         let step = CHUNK_BYTES_MAX / FRAME_BYTES;
         for first in (0..frames).step_by(step) {
-            let rows = Rows { stripe, index, first, count: step.min(frames - first) };
+            let rows = Rows::new(stripe, index, first, step.min(frames - first));
             let run = self.rebuild(&view, rows, IoClass::Repair).await?;
             whole[first * FRAME_BYTES..first * FRAME_BYTES + run.len()].copy_from_slice(&run);
         }

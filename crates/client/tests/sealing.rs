@@ -12,6 +12,7 @@ use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Etag, ObjectBody, Ob
 use plinth_protocol::stripe::{Code, Sealing, StripeRef};
 use plinth_protocol::{Failure, FailureKind, HybridTime, PgId, RequestId, StripeId};
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 
 fn kek() -> Kek {
     Kek { version: 1, key: SecretKey::draw(), stored: None }
@@ -166,6 +167,24 @@ async fn forged_frames_with_right_checksums_are_rebuilt_or_refused() {
         let read = objects[0].read_all(&client).await.map_err(|failure| failure.kind);
         assert_eq!(read, if code.m > 0 { Ok(()) } else { Err(FailureKind::Corrupt) }, "{name}");
         assert_eq!(client.counters().seals_broken, 1, "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rot_in_sealed_frames_counts_as_damage_and_not_as_a_forgery() {
+    // The second disk has a fragment that the first one's is rebuilt from.
+    for rotten in 1..=2 {
+        let cluster = Cluster::new(Shape::default());
+        let client = cluster.client().await;
+        let object =
+            Object::write(&client, &kek().new_key(1, &Protection::Bucket), noise(1, 700_000), false, true).await;
+        for index in 0..rotten {
+            let disk = cluster.holder(object.stripes()[0].fragment(index)).unwrap();
+            cluster.disks[&disk].rotten.store(true, Relaxed);
+        }
+        object.read_all(&client).await.unwrap();
+        let counters = client.counters();
+        assert!(counters.fragments_corrupt >= u64::from(rotten) && counters.seals_broken == 0, "{counters:?}");
     }
 }
 

@@ -176,7 +176,7 @@ impl Client {
         let (rows, step) = (frame_count(stripe.fragment_payload(index)), CHUNK_BYTES_MAX / FRAME_BYTES);
         let mut frames = Vec::new();
         for first in (0..rows).step_by(step) {
-            frames.push(self.read_in_background(Rows { stripe, index, first, count: step.min(rows - first) }).await?);
+            frames.push(self.read_in_background(Rows::new(stripe, index, first, step.min(rows - first))).await?);
         }
         Some((index, frames.concat().into()))
     }

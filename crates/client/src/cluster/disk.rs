@@ -69,6 +69,26 @@ impl Client {
         count: usize,
         bytes: usize,
     ) -> Result<Bytes, Failure> {
+        let frames = self.read_frames_unverified(location, class, fragment, first, count, bytes).await?;
+        if let Err(error) = verify_frames(&frames, fragment, first as u16) {
+            self.inner.counters.fragments_corrupt.add(1);
+            tracing::warn!(%fragment, disk = %location.disk, %error, "fragment damaged");
+            return Err(Failure::new(FailureKind::Corrupt, format!("{fragment}: {error}")));
+        }
+        Ok(frames)
+    }
+
+    /// As [`Client::read_frames`], for a caller that proves the frames by their seals. Only the storage node has
+    /// compared their checksums.
+    pub(crate) async fn read_frames_unverified(
+        &self,
+        location: &Location,
+        class: IoClass,
+        fragment: FragmentId,
+        first: usize,
+        count: usize,
+        bytes: usize,
+    ) -> Result<Bytes, Failure> {
         let _carried = location.health.carry(bytes);
         let started = Instant::now();
         let action = StorageAction::Read(ReadFrames { fragment, first: first as u16, count: count as u16 });
@@ -88,11 +108,6 @@ impl Client {
         };
         if answer != StorageReply::Frames || reply.payload.len() != bytes {
             return Err(unexpected("Read"));
-        }
-        if let Err(error) = verify_frames(&reply.payload, fragment, first as u16) {
-            counters.fragments_corrupt.add(1);
-            tracing::warn!(%fragment, disk = %location.disk, %error, "fragment damaged");
-            return Err(Failure::new(FailureKind::Corrupt, format!("{fragment}: {error}")));
         }
         counters.times[Timed::Read as usize].note(started.elapsed());
         Ok(reply.payload)

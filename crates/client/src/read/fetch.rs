@@ -48,9 +48,24 @@ pub(crate) struct Rows<'a> {
     /// First row, which is the number of the first frame.
     pub(crate) first: usize,
     pub(crate) count: usize,
+    pub(crate) proof: Proof,
 }
 
-impl Rows<'_> {
+/// What shows that fetched frames are the ones that were written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Proof {
+    /// Their checksums, which the fetch compares.
+    Checksums,
+    /// Their seals, which the caller must open.
+    Seals,
+}
+
+impl<'a> Rows<'a> {
+    /// Names rows whose checksums are to be compared.
+    pub(crate) fn new(stripe: &'a StripeRef, index: u8, first: usize, count: usize) -> Self {
+        Rows { stripe, index, first, count, proof: Proof::Checksums }
+    }
+
     /// Returns the bytes that the rows take in fragment `index` of the stripe: none where that
     /// fragment ends before them.
     fn bytes_in(&self, index: u8) -> usize {
@@ -71,7 +86,7 @@ impl Client {
         self.inner.fetch_turns.in_turn(&self.tenant, bytes, self.fetch(rows)).await
     }
 
-    /// Returns the frames of the rows, each with verified or rebuilt payload at its place; the
+    /// Returns the frames of the rows, each with its read or rebuilt payload at its place; the
     /// trailers are not to be looked at.
     pub(crate) async fn fetch(&self, rows: Rows<'_>) -> Result<Bytes, Failure> {
         let mut round = 0;
@@ -129,12 +144,21 @@ impl Client {
 
     async fn read_plain(&self, location: &Location, rows: Rows<'_>) -> Result<Bytes, Failure> {
         let started = Instant::now();
-        let (fragment, bytes) = (rows.stripe.fragment(rows.index), rows.bytes_in(rows.index));
-        let frames = self.read_frames(location, IoClass::Read, fragment, rows.first, rows.count, bytes).await;
+        let frames = self.read_rows(location, IoClass::Read, rows).await;
         let frames = frames.inspect_err(|failure| self.note_damage(rows.stripe, rows.index, failure))?;
         self.inner.read_latency.note(started.elapsed());
         self.inner.counters.fragment_reads_plain.add(1);
         Ok(frames)
+    }
+
+    /// Reads the frames that a fragment has in the rows from its disk.
+    async fn read_rows(&self, location: &Location, class: IoClass, rows: Rows<'_>) -> Result<Bytes, Failure> {
+        let Rows { stripe, index, first, proof, .. } = rows;
+        let (fragment, count, bytes) = (stripe.fragment(index), rows.frames_in(index), rows.bytes_in(index));
+        match proof {
+            Proof::Checksums => self.read_frames(location, class, fragment, first, count, bytes).await,
+            Proof::Seals => self.read_frames_unverified(location, class, fragment, first, count, bytes).await,
+        }
     }
 
     /// Ends when a read that began now should be hedged.
@@ -181,9 +205,7 @@ impl Client {
         let mut queue = self.in_order_of_trust(view, rows.stripe, read);
         let mut reads = FuturesUnordered::new();
         let start = |index: u8, location: Arc<Location>| async move {
-            let (bytes, count) = (rows.bytes_in(index), rows.frames_in(index));
-            let fragment = rows.stripe.fragment(index);
-            (index, self.read_frames(&location, class, fragment, rows.first, count, bytes).await)
+            (index, self.read_rows(&location, class, Rows { index, ..rows }).await)
         };
         let mut last = Failure::new(FailureKind::Unavailable, format!("{}: too few fragments", rows.stripe.stripe));
         let patience = (self.inner.read_latency.get() * READ_STALL_FACTOR).clamp(READ_STALL_MIN, READ_STALL_MAX);

@@ -1,5 +1,8 @@
 //! Decrypts and authenticates (opens) the frames that a read has fetched.
 //!
+//! A frame that opens is proved, so its checksum is not compared. If one does not open, the rows are read again with
+//! checksums, which name the disk that is to be repaired.
+//!
 //! A checksum detects only accidents. An attacker who alters a frame writes a new checksum too, and only the frame's
 //! seal reveals that. Such a frame is rebuilt from the other fragments for the read. It is not repaired, because its
 //! disk cannot be trusted.
@@ -7,7 +10,7 @@
 use crate::client::Client;
 use crate::geometry::Piece;
 use crate::keys::sealing::{DataKey, FramePlace};
-use crate::read::fetch::Rows;
+use crate::read::fetch::{Proof, Rows};
 use bytes::Bytes;
 use plinth_protocol::Failure;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, SEAL_BYTES, TRAILER_BYTES};
@@ -39,20 +42,31 @@ pub(crate) fn blocks<'a>(
 impl Client {
     /// Returns the frames of a piece, each with its plain payload at its place.
     pub(crate) async fn fetch_opened(&self, stripe: &SealedStripe, piece: &Piece) -> Result<Bytes, Failure> {
-        let rows = Rows { stripe: &stripe.reference, index: piece.index, first: piece.first, count: piece.count };
-        let frames = self.fetch_in_turn(rows).await?;
-        let Some((key, sealing)) = stripe.key.as_ref().zip(stripe.reference.sealing) else { return Ok(frames) };
+        let rows = Rows::new(&stripe.reference, piece.index, piece.first, piece.count);
+        let Some((key, sealing)) = stripe.key.as_ref().zip(stripe.reference.sealing) else {
+            return self.fetch_in_turn(rows).await;
+        };
         let in_stripe = u64::from(piece.index) * u64::from(stripe.reference.fragment_payload_bytes);
         let offset = stripe.offset + in_stripe + (piece.first * FRAME_PAYLOAD_BYTES) as u64;
         let first = FramePlace { sealing, part: stripe.part, offset };
-        let failure = match self.open_frames(key, first, rows, &frames) {
+        let opened =
+            self.open_frames(key, first, rows, &self.fetch_in_turn(Rows { proof: Proof::Seals, ..rows }).await?);
+        match opened {
+            Ok(opened) => Ok(opened),
+            Err(_) => Box::pin(self.open_damaged(key, first, rows)).await,
+        }
+    }
+
+    /// Returns the opened frames of rows that have failed to open once.
+    async fn open_damaged(&self, key: &DataKey, first: FramePlace, rows: Rows<'_>) -> Result<Bytes, Failure> {
+        let failure = match self.open_frames(key, first, rows, &self.fetch_in_turn(rows).await?) {
             Ok(opened) => return Ok(opened),
             Err(failure) => failure,
         };
         self.inner.counters.seals_broken.add(1);
         let (id, index) = (rows.stripe.stripe, rows.index);
         tracing::error!(event = "seal_broken", stripe = %id, index, "frames with a right checksum do not open");
-        let rebuilt = Box::pin(self.rebuild(&self.view(), rows, IoClass::DegradedRead)).await;
+        let rebuilt = self.rebuild(&self.view(), rows, IoClass::DegradedRead).await;
         self.open_frames(key, first, rows, &rebuilt.map_err(|_| failure)?)
     }
 

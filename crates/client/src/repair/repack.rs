@@ -103,7 +103,7 @@ impl Client {
             let mut left: u64 = run.iter().map(|stripe| stripe.payload_bytes).sum();
             for stripe in run {
                 for piece in pieces(stripe, 0..stripe.payload_bytes, CHUNK_BYTES_MAX / FRAME_BYTES) {
-                    let rows = Rows { stripe, index: piece.index, first: piece.first, count: piece.count };
+                    let rows = Rows::new(stripe, piece.index, piece.first, piece.count);
                     let frames = self.fetch_in_turn(rows).await?;
                     for block in blocks(rows, &frames) {
                         writer.write_sealed(sealing, block, left).await?;
