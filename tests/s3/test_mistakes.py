@@ -160,6 +160,19 @@ class TestMistakes(OfOurOwn):
         assert (line["source"], line["access_key"]) == (loopback.HOST, self.server.access_key)
         assert "some/key" not in gateway.log.read_text(), "object keys are hashed unless told otherwise"
 
+    def test_every_request_of_a_burst_gets_its_line(self):
+        bucket, s3 = self.bucket("burst"), self.s3()
+        gateway = next(node for node in self.server.cluster.nodes if node.endpoint == self.server.endpoint)
+        for number in range(200):
+            s3.put(bucket, str(number), b"x")
+
+        def keys():
+            lines = [line for line in log_lines(gateway) if line.get("event") == "s3_request" and line.get("bucket") == bucket]
+            return [line["key"] for line in lines if line["operation"] == "PutObject"]
+
+        until(lambda: len(keys()) >= 200, "the requests are logged", WAIT_SECONDS_MAX)
+        assert len(keys()) == len(set(keys())) == 200
+
 
 class TestLogs(OfOurOwn):
     client = "logs"

@@ -7,12 +7,13 @@
 
 pub mod filter;
 pub mod names;
+mod output;
 pub mod recent;
 mod repeats;
 pub mod traces;
 pub mod traffic;
 
-use crate::config::{Config, LogFormat};
+use crate::config::{Config, LogFormat, RoleName};
 use filter::filter;
 use plinth_gateway::KeyLogging;
 use plinth_protocol::cluster::inspection::LineKind;
@@ -20,7 +21,6 @@ use repeats::{Kind, Repeats};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
-use std::io::Write;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 use time::format_description::well_known::Rfc3339;
@@ -41,6 +41,9 @@ pub fn start_node(config: &Config) -> Result<(), String> {
         LogFormat::Json => Form::Json { node: config.node.name.clone(), role: roles.join("+") },
         LogFormat::Text => Form::Text,
     };
+    if config.has_role(RoleName::Gateway) {
+        output::start_gathering().map_err(|error| format!("logging: {error}"))?;
+    }
     start(&config.log.level, Lines { form, keys: config.log.keys.into(), written: Level::TRACE })
 }
 
@@ -57,7 +60,7 @@ pub fn start_demo() -> Result<(), String> {
 
 fn start(level: &str, lines: Lines) -> Result<(), String> {
     let registry = tracing_subscriber::registry().with(filter(level)?);
-    let lines = layer().with_writer(std::io::stderr).event_format(lines);
+    let lines = layer().with_writer(output::StandardError::default()).event_format(lines);
     registry.with(lines).try_init().map_err(|error| format!("logging: {error}"))
 }
 
@@ -66,6 +69,7 @@ pub fn abort_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         print(info);
+        output::flush();
         std::process::abort();
     }));
 }
@@ -87,13 +91,13 @@ pub async fn tell_repeats() {
 /// Tells of all lines that are held: before a process ends.
 pub fn tell_last_repeats() {
     tell_due(true);
+    output::flush();
 }
 
 fn tell_due(all: bool) {
     let due = REPEATS.lock().unwrap_or_else(PoisonError::into_inner).take_due(tokio::time::Instant::now(), all);
     for (line, held) in due {
-        // Nowhere to say that standard error is gone.
-        let _ = std::io::stderr().write_all(with_count(&line, held).as_bytes());
+        output::write(&with_count(&line, held));
     }
 }
 
@@ -282,6 +286,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::Write;
     use std::sync::Arc;
 
     #[derive(Clone, Default)]
