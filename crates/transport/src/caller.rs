@@ -402,8 +402,11 @@ impl Driver {
                         bytes += charge as usize;
                         let deadline_ms = milliseconds_up(deadline - now);
                         let head = FrameHead { kind: FrameKind::Request, method: Some(method), deadline_ms, id: id.0 };
+                        // A payload's checksum takes long, and every caller to this peer needs the lock.
+                        let kept = payload.is_empty().then_some(state);
                         let frame = self.channel.frame(method, head, header, payload);
                         self.batch.push_back(frame.traced(trace.map(|context| *context)));
+                        state = kept.unwrap_or_else(|| self.shared.lock());
                     }
                 }
             }

@@ -34,7 +34,7 @@ const WAITING_BYTES_MAX: usize = 1 << 20;
 const PATIENCE: Duration = Duration::from_millis(10);
 
 /// Threads at most; each takes as many bodies as there are lanes before the next one is used.
-const THREADS_MAX: usize = 4;
+const THREADS_MAX: usize = 32;
 
 /// Hashes bodies, on threads that end with it and its last body.
 pub struct Hasher {
