@@ -265,7 +265,8 @@ fn family_options(family: Family, memory: &RocksMemory) -> Options {
     if family == Family::Bodies {
         options.set_enable_blob_files(true);
         options.set_min_blob_size(BODY_BYTES_APART);
-        options.set_blob_compression_type(DBCompressionType::Lz4);
+        // Nearly all of them are encrypted, and can't shrink. Each file names its own compression.
+        options.set_blob_compression_type(DBCompressionType::None);
         options.set_blob_cache(&memory.cache);
         options.set_enable_blob_gc(true);
         options.set_blob_gc_age_cutoff(BODIES_MOVED);
