@@ -25,6 +25,8 @@ pub enum Scheme {
     Http,
     /// HTTPS.
     Https,
+    /// HTTPS, and Plinth's fragments in TLS too: the data path of the profile `vn-l3`, without its key service.
+    AllInTls,
 }
 
 /// A running cluster; dropped, its processes end and its folder goes. The names of storage nodes begin with `s`.
@@ -85,15 +87,17 @@ impl Cluster {
             let text = value[name].as_str().map(str::to_string);
             text.ok_or_else(|| format!("plinth init cluster: its answer has no `{name}`"))
         };
-        let ca_pem = (scheme == Scheme::Https).then(|| read(word(&plan, "s3_ca")?.as_ref())).transpose()?;
+        let ca_pem = (scheme != Scheme::Http).then(|| read(word(&plan, "s3_ca")?.as_ref())).transpose()?;
         let (access_key, secret_key) = (word(&plan, "access_key")?, word(&plan, "secret_key")?);
         let mut cluster = Cluster::new(folder, Endpoint::new(&word(&plan, "s3")?, ca_pem, &access_key, &secret_key));
         let nodes = || plan["nodes"].as_array().into_iter().flatten();
         for node in nodes() {
-            cluster.spawn(
-                &word(node, "name")?,
-                Command::new(plinth).args(["server", "--config", &word(node, "config")?]),
-            )?;
+            let (config, mut server) = (word(node, "config")?, Command::new(plinth));
+            // Earlier versions keep everything in TLS, and refuse the setting.
+            if scheme == Scheme::AllInTls && read(config.as_ref())?.contains("sealed_once") {
+                server.env("PLINTH__TRANSPORT__SEALED_ONCE", "false");
+            }
+            cluster.spawn(&word(node, "name")?, server.args(["server", "--config", &config]))?;
         }
         for node in nodes() {
             let health = word(node, "health")?;

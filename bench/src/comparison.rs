@@ -116,7 +116,7 @@ pub async fn compare(options: ComparisonOptions) -> Result<(), String> {
     let yardstick = machine::yardstick().await.map_err(|error| format!("the yardstick: {error}"))?;
     let folder = absolute(options.dir.as_ref().unwrap_or(&beside))?;
     let mut measured = Vec::new();
-    for scheme in [Scheme::Http, Scheme::Https] {
+    for scheme in [Scheme::Http, Scheme::Https, Scheme::AllInTls] {
         let rows = Vec::from_iter(rows.iter().copied().filter(|row| row.scheme() == scheme));
         if !rows.is_empty() {
             let mut clusters = Vec::new();

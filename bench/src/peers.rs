@@ -71,8 +71,8 @@ impl Peer {
             return Err("the peers need a network of their own: use make bench-peers, or bench/own-network".into());
         }
         let key = rcgen::generate_simple_self_signed([HOST.into()]).map_err(|error| error.to_string())?;
-        let (ports, ca_pem) = (Ports(port), (scheme == Scheme::Https).then(|| key.cert.pem()));
-        let protocol = if scheme == Scheme::Https { "https" } else { "http" };
+        let (ports, ca_pem) = (Ports(port), (scheme != Scheme::Http).then(|| key.cert.pem()));
+        let protocol = if scheme == Scheme::Http { "http" } else { "https" };
         let endpoint = Endpoint::new(&format!("{protocol}://{}", ports.address(0)), ca_pem, ACCESS_KEY, SECRET_KEY);
         let mut cluster = Cluster::new(folder, endpoint.clone());
         if let Some(certificate) = &endpoint.ca_pem {

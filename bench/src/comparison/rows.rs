@@ -29,6 +29,7 @@ pub enum Setting {
     Healthy,
     NodeKilled,
     Https,
+    AllInTls,
 }
 
 /// One row.
@@ -47,7 +48,7 @@ const fn row(name: &'static str, work: Work, size: u64, clients: usize) -> Row {
 }
 
 /// All rows, in the order of their measurement.
-pub static ROWS: [Row; 19] = [
+pub static ROWS: [Row; 21] = [
     row("PUT 4 KiB", Work::Put, 4 * KIB, 16),
     row("GET 4 KiB", Work::Get, 4 * KIB, 16),
     row("HEAD", Work::Head, 4 * KIB, 16),
@@ -67,12 +68,18 @@ pub static ROWS: [Row; 19] = [
     Row { setting: Setting::Https, ..row("GET 4 KiB, HTTPS", Work::Get, 4 * KIB, 16) },
     Row { setting: Setting::Https, ..row("PUT 64 MiB, HTTPS", Work::Put, 64 * MIB, 4) },
     Row { setting: Setting::Https, ..row("GET 64 MiB, HTTPS", Work::Get, 64 * MIB, 4) },
+    Row { setting: Setting::AllInTls, ..row("PUT 64 MiB, as vn-l3", Work::Put, 64 * MIB, 4) },
+    Row { setting: Setting::AllInTls, ..row("GET 64 MiB, as vn-l3", Work::Get, 64 * MIB, 4) },
 ];
 
 impl Row {
     /// Returns how its clients reach the clusters.
     pub fn scheme(&self) -> Scheme {
-        if self.setting == Setting::Https { Scheme::Https } else { Scheme::Http }
+        match self.setting {
+            Setting::Healthy | Setting::NodeKilled => Scheme::Http,
+            Setting::Https => Scheme::Https,
+            Setting::AllInTls => Scheme::AllInTls,
+        }
     }
 
     /// Returns whether it needs objects. Rows of one size share theirs.
