@@ -6,12 +6,12 @@ SHELL := /bin/bash
 	clients clients-shared clients-alone clients-system clients-ipv6 warehouse rust-clients interfaces \
 	faults faults-shared faults-alone faults-system faults-long alone system-alone commands vault terraform minio bench bench-peers \
 	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb packaging \
-	fmt fmt-check lint lint-scripts deny doc env build-packages test-packages test-programs system-programs \
+	fmt fmt-check lint lint-scripts deny doc env this-clone tooling build-packages test-packages test-programs system-programs \
 	client-tools system-tools monitoring-tools console-tools packaging-tools
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
 .NOTPARALLEL:
 
-# Outside the clone, so that a fresh clone does not compile everything again.
+# Outside the clone, so that a fresh clone compiles only what differs from the last one (tests/clones.py).
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/plinth/target
 
 # RocksDB's C++ compiles once into a static library there, which cargo is told of. Cargo by hand: eval "$$(make -s env)" first,
@@ -19,6 +19,10 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/plinth/target
 export ROCKSDB_LIB_DIR := $(shell tests/rocksdb-library where)
 export ROCKSDB_STATIC := 1
 export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc
+# AWS-LC gathers entropy from the processor's jitter in each process, which took a ninth of the fault tests' processor time.
+# The build of the tests takes its seed from the kernel and the processor's generator instead. What ships keeps the jitter.
+export AWS_LC_SYS_NO_JITTER_ENTROPY := 1
+WITH_JITTER := env --unset=AWS_LC_SYS_NO_JITTER_ENTROPY
 
 # ARGS: more arguments for the program that the target runs. JOBS: how many compilers at a time. WORKERS: how many tests
 # with real processes at a time; they mostly wait.
@@ -82,7 +86,7 @@ demo: build-packages ## Build, start a whole cluster in one process, prove it, p
 
 plinth: build-packages ## Build what ships: the fastest program, without injected faults
 	@# Only here: with the commit in them, the programs of the tests would be built anew after each one.
-	PLINTH_COMMIT=$$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown) $(CARGO) build --release -p plinth -j $(JOBS)
+	PLINTH_COMMIT=$$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown) $(WITH_JITTER) $(CARGO) build --release -p plinth -j $(JOBS)
 
 build: build-packages ## Build every crate
 	$(CARGO) build $(AS_FOR_TESTS) --lib --bins -j $(JOBS)
@@ -90,7 +94,7 @@ build: build-packages ## Build every crate
 # Each stage with its budget in minutes; one without a budget only compiles or downloads. A stage with a plus runs beside the
 # one before it (tests/stages.py). `make -k` goes on after a stage has failed.
 STAGES := fmt-check=0.1 lint-scripts= deny= lint= doc= test-programs= unit=9 \
-	clients-shared=7 faults-shared=11 ++interfaces alone=14 +sim +sim-faults
+	clients-shared=7 faults-shared=11 ++interfaces ++tooling alone=14 +sim +sim-faults
 SYSTEM_STAGES := system-programs= console=5 ++monitoring-scrape +packaging +monitoring-rules clients-system=1.5 ++minio \
 	faults-system=1.5 ++unit-root system-alone=3.5 vault=1.5 chaos=7
 
@@ -144,7 +148,7 @@ sim-soak: programs ## Simulate clusters with new seeds for HOURS=n, and add the 
 
 programs: build-packages $(if $(RELEASE),plinth)
 	@$(CARGO) build $(AS_FOR_TESTS) $(PROGRAMS) -j $(JOBS)
-	$(if $(RELEASE),$(CARGO) build --release -p plinth-history -j $(JOBS))
+	$(if $(RELEASE),$(WITH_JITTER) $(CARGO) build --release -p plinth-history -j $(JOBS))
 
 # With ARGS, the chosen tests run one after another.
 clients: $(if $(ARGS),programs client-tools system-tools rust-clients,clients-shared clients-alone clients-system) ## Real S3 clients against a cluster of separate processes (PLINTH_FULL=1: full sizes)
@@ -161,6 +165,9 @@ clients-system: programs client-tools system-tools rust-clients
 
 interfaces: programs $(VENV)/ready ## Released commands, settings, metrics and JSON fields are still there (PLINTH_BLESS=1 lists new ones)
 	$(PYTEST) --totals=$(TOTALS)/$@.json tests/interfaces
+
+tooling: $(VENV)/ready
+	$(PYTEST) --totals=$(TOTALS)/$@.json tests/tooling
 
 clients-ipv6: programs client-tools system-tools rust-clients ## As root: the same on ::1, in a network namespace without IPv4 (not part of `make test`)
 	@tests/debian-packages iproute2
@@ -193,8 +200,9 @@ python-unpack = cmp --quiet tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/req
 	&& cp tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt; }
 
 # The heavy Rust SDKs are a package of their own, so that the product's lock file and builds never see them.
+# They are built as their users build them.
 rust-clients: build-packages ## Build the driver of the aws-sdk-s3 and object_store crates
-	$(CARGO) build --locked --manifest-path tests/s3/rust/Cargo.toml --target-dir $(RUST_CLIENTS_TARGET) -j $(JOBS)
+	$(WITH_JITTER) $(CARGO) build --locked --manifest-path tests/s3/rust/Cargo.toml --target-dir $(RUST_CLIENTS_TARGET) -j $(JOBS)
 
 faults: $(if $(ARGS),programs system-tools,faults-shared faults-alone faults-system system-alone) ## Kill processes of a real cluster under load, count what was acknowledged, trace the disk path
 	$(if $(ARGS),$(call faults-with,alone or not alone))
@@ -237,7 +245,7 @@ commands: ## After `make test` and `make test-system`: fail unless their tests h
 	@python3 tests/ran.py $(TESTED) $(RAN)
 
 bench: plinth ## The bench table against a real cluster; writes bench/RESULTS.md (ARGS=--quick for a short one)
-	$(CARGO) build --release -p plinth-bench -j $(JOBS)
+	$(WITH_JITTER) $(CARGO) build --release -p plinth-bench -j $(JOBS)
 	$(CARGO_TARGET_DIR)/release/plinth-bench table --plinth $(PLINTH) $(ARGS)
 
 PEERS ?= $(CLIENT_TOOLS)/peers
@@ -246,11 +254,11 @@ bench-peers: plinth $(VENV)/ready ## Plinth in turn with MinIO and SeaweedFS (mi
 	@tests/debian-packages iproute2
 	@$(if $(findstring --compare,$(ARGS)),,[ -x $(PEERS)/bin/weed ] || micromamba create --quiet --yes --prefix $(PEERS) --channel conda-forge \
 		minio-server=2025.01.20.14.49.07 seaweedfs=4.18)
-	$(CARGO) build --release -p plinth-bench -j $(JOBS)
+	$(WITH_JITTER) $(CARGO) build --release -p plinth-bench -j $(JOBS)
 	bench/own-network $(CARGO_TARGET_DIR)/release/plinth-bench peers --plinth $(PLINTH) --programs $(PEERS)/bin --python $(PYTHON) $(ARGS)
 
 plinth-chaos: build-packages ## Build the chaos tool for use elsewhere (docs/chaos.md)
-	$(CARGO) build --release -p plinth-chaos -j $(JOBS)
+	$(WITH_JITTER) $(CARGO) build --release -p plinth-chaos -j $(JOBS)
 	@echo "The programs are in $(CARGO_TARGET_DIR)/release."
 
 chaos: programs chaos-packages ## As root: twelve scenarios with real partitions and power cuts (ARGS='--scenario NAME' for others)
@@ -375,17 +383,22 @@ $(DENY): | build-packages
 doc: build-packages ## The API documentation of our crates, every warning an error
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc --workspace --no-deps -j $(JOBS)
 
-env: ## Print what cargo wants in its environment outside of make
-	@echo 'export CARGO_TARGET_DIR=$(CARGO_TARGET_DIR) ROCKSDB_LIB_DIR=$(ROCKSDB_LIB_DIR) ROCKSDB_STATIC=$(ROCKSDB_STATIC) RUSTC_WRAPPER=$(RUSTC_WRAPPER)'
+env: this-clone ## Print what cargo wants in its environment outside of make
+	@echo 'export CARGO_TARGET_DIR=$(CARGO_TARGET_DIR) ROCKSDB_LIB_DIR=$(ROCKSDB_LIB_DIR) ROCKSDB_STATIC=$(ROCKSDB_STATIC) RUSTC_WRAPPER=$(RUSTC_WRAPPER)' \
+		AWS_LC_SYS_NO_JITTER_ENTROPY=$(AWS_LC_SYS_NO_JITTER_ENTROPY)
 
-build-packages:
+# `make demo` needs neither Python nor git.
+this-clone:
+	@if command -v python3 >/dev/null && command -v git >/dev/null; then python3 tests/clones.py $(CARGO_TARGET_DIR); fi
+
+build-packages: this-clone
 	@tests/debian-packages $(BUILD_PACKAGES)
 	@CXX=clang++ JOBS=$(JOBS) tests/rocksdb-library build
 
 test-packages:
 	@tests/debian-packages $(TEST_PACKAGES)
 
-$(VENV)/ready: tests/requirements.txt | test-packages
+$(VENV)/ready: | test-packages
 	@echo "Installing pytest, the linters and the pinned S3 clients into $(VENV)"
 	@python3 -m venv --clear $(VENV)
 	@$(VENV)/bin/pip install --quiet --disable-pip-version-check --no-deps --require-hashes --requirement tests/requirements.txt

@@ -641,6 +641,17 @@ fn no_file_knows_this_machine() {
 }
 
 #[test]
+fn no_program_knows_the_clone_that_compiled_it() {
+    let compiled_in = concat!("env!", "(\"CARGO_MANIFEST_DIR\")");
+    let files = rust_files(&Tree::read());
+    let broken = files.into_iter().filter(|file| file.source.lines.iter().any(|line| line.text.contains(compiled_in)));
+    check(
+        "Clones share their programs (tests/clones.py), so a test gets its folder from `std::env::var`:",
+        broken.map(|file| file.path).collect(),
+    );
+}
+
+#[test]
 fn documented_make_targets_exist() {
     let tree = Tree::read();
     let makefile = tree.text("Makefile").expect("the project has a Makefile");

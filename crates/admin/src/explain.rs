@@ -105,7 +105,8 @@ mod tests {
             let (exits, more) = (exits_text(&code), see.map(link).unwrap_or_default());
             page += &format!("\n## {code}\n\n**{title}.** {meaning}\n{exits}\n**What to do:** {action}\n{more}");
         }
-        let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/codes.md");
+        let member = std::env::var("CARGO_MANIFEST_DIR").expect("cargo tells its tests");
+        let file = std::path::Path::new(&member).join("../../docs/codes.md");
         if std::env::var_os("PLINTH_BLESS").is_some() {
             fs::write(&file, &page).unwrap();
         }

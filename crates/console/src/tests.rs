@@ -369,7 +369,8 @@ fn an_empty_account_does_not_become_the_root_account() {
 
 #[test]
 fn the_description_in_the_documentation_is_that_of_the_table() {
-    let (made, file) = (crate::description(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/admin-api.json"));
+    let member = std::env::var("CARGO_MANIFEST_DIR").expect("cargo tells its tests");
+    let (made, file) = (crate::description(), Path::new(&member).join("../../docs/admin-api.json"));
     let schemas = made["components"]["schemas"].as_object().unwrap();
     assert!(schemas.values().all(Value::is_object), "a kind lacks its schema in docs/output.schema.json");
     if std::env::var_os("PLINTH_BLESS").is_some() {

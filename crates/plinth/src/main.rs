@@ -334,7 +334,8 @@ mod tests {
             describe(&mut schemas);
         }
         let made = format!("{:#}\n", schemas.finish(plinth_admin::answer::API_VERSION));
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/output.schema.json");
+        let member = std::env::var("CARGO_MANIFEST_DIR").expect("cargo tells its tests");
+        let file = Path::new(&member).join("../../docs/output.schema.json");
         if std::env::var_os("PLINTH_BLESS").is_some() {
             std::fs::write(&file, &made).unwrap();
         }

@@ -7,7 +7,7 @@ use plinth_protocol::fuzz::{meta_message, storage_report, stripe_reference};
 const BODIES: [fn(&[u8]); 3] = [stripe_reference, storage_report, meta_message];
 
 fn corpus() -> Vec<Vec<u8>> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/format");
+    let folder = std::env::var("CARGO_MANIFEST_DIR").expect("cargo tells its tests") + "/../../tests/format";
     let files = ["protocol_fragment.hex", "protocol_messages.hex"];
     let texts = files.map(|name| std::fs::read_to_string(format!("{folder}/{name}")).unwrap());
     texts.iter().flat_map(|text| samples::read_hex(text)).map(|(_, bytes)| bytes).collect()

@@ -280,7 +280,7 @@ fn corpus() -> Vec<Vec<u8>> {
 #[test]
 fn changed_mutations_never_stop_a_replica() {
     let mut corpus = corpus();
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/format");
+    let folder = std::env::var("CARGO_MANIFEST_DIR").expect("cargo tells its tests") + "/../../tests/format";
     let text = |name: &str| std::fs::read_to_string(format!("{folder}/{name}")).unwrap();
     corpus.extend(read_hex(&text("protocol_messages.hex")));
     for name in ["meta_object_commands.hex", "meta_system_commands.hex"] {
