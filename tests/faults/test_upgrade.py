@@ -26,8 +26,8 @@ class TestUpgrade(HealTest):
         with Cluster(OLD) as self.cluster:
             yield
 
-    def restart_all(self, program):
-        for node in self.cluster.nodes:
+    def restart(self, program, nodes):
+        for node in nodes:
             node.stop()
             node.plinth = program
             self.cluster.start([node])
@@ -48,8 +48,13 @@ class TestUpgrade(HealTest):
             assert all(s3.get(bucket, "key") == content for bucket, content in written)
 
         write_and_read()
+        if old >= 10:
+            # Such nodes tell their level, so there is nothing to refuse until one of them is newer.
+            unchanged = cluster.command(*confirm)
+            assert (unchanged["feature_level"], unchanged["changed"]) == (old, False)
+            self.restart(plinth, [cluster.node("s1")])
         assert "older version" in cluster.command(*confirm, wanted=6)["message"]
-        self.restart_all(plinth)
+        self.restart(plinth, cluster.nodes)
         write_and_read()
         until(lambda: cluster.command("upgrade", "status")["can_finalize"], "all nodes answer")
         assert cluster.command("upgrade", "finalize")["changed"] is False
@@ -57,9 +62,9 @@ class TestUpgrade(HealTest):
             assert "by hand" in cluster.command("upgrade", "start", wanted=6)["message"]
         let_pass(5, "earlier leaders raised the level within seconds")
         assert cluster.command("upgrade", "status")["feature_level"] == old
-        self.restart_all(OLD)
+        self.restart(OLD, cluster.nodes)
         write_and_read()
-        self.restart_all(plinth)
+        self.restart(plinth, cluster.nodes)
         self.wait_for(lambda status: set(codes(status)) <= {"M113"}, HEALED_SECONDS_MAX, "all nodes are back")
         finalized = cluster.command(*confirm)
         assert all("needs_feature_level" in (node.folder / "data/disks.toml").read_text() for node in cluster.nodes), "at once"
