@@ -19,7 +19,7 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/plinth/target
 export ROCKSDB_LIB_DIR := $(shell tests/rocksdb-library where)
 export ROCKSDB_STATIC := 1
 export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc
-# AWS-LC gathers entropy from the processor's jitter in each process, which took a ninth of the fault tests' processor time.
+# AWS-LC gathers entropy from the processor's jitter in each process, about a ninth of the fault tests' processor time.
 # The build of the tests takes its seed from the kernel and the processor's generator instead. What ships keeps the jitter.
 export AWS_LC_SYS_NO_JITTER_ENTROPY := 1
 WITH_JITTER := env --unset=AWS_LC_SYS_NO_JITTER_ENTROPY
@@ -166,7 +166,7 @@ clients-system: programs client-tools system-tools rust-clients
 interfaces: programs $(VENV)/ready ## Released commands, settings, metrics and JSON fields are still there (PLINTH_BLESS=1 lists new ones)
 	$(PYTEST) --totals=$(TOTALS)/$@.json tests/interfaces
 
-tooling: $(VENV)/ready
+tooling: build-packages $(VENV)/ready
 	$(PYTEST) --totals=$(TOTALS)/$@.json tests/tooling
 
 clients-ipv6: programs client-tools system-tools rust-clients ## As root: the same on ::1, in a network namespace without IPv4 (not part of `make test`)
@@ -200,7 +200,7 @@ python-unpack = cmp --quiet tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/req
 	&& cp tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt; }
 
 # The heavy Rust SDKs are a package of their own, so that the product's lock file and builds never see them.
-# They are built as their users build them.
+# The SDKs keep AWS-LC's jitter entropy, as in their users' builds.
 rust-clients: build-packages ## Build the driver of the aws-sdk-s3 and object_store crates
 	$(WITH_JITTER) $(CARGO) build --locked --manifest-path tests/s3/rust/Cargo.toml --target-dir $(RUST_CLIENTS_TARGET) -j $(JOBS)
 
@@ -387,7 +387,7 @@ env: this-clone ## Print what cargo wants in its environment outside of make
 	@echo 'export CARGO_TARGET_DIR=$(CARGO_TARGET_DIR) ROCKSDB_LIB_DIR=$(ROCKSDB_LIB_DIR) ROCKSDB_STATIC=$(ROCKSDB_STATIC) RUSTC_WRAPPER=$(RUSTC_WRAPPER)' \
 		AWS_LC_SYS_NO_JITTER_ENTROPY=$(AWS_LC_SYS_NO_JITTER_ENTROPY)
 
-# `make demo` needs neither Python nor git.
+# The comparison with the last clone is left out where Python or git is missing: `make demo` needs neither.
 this-clone:
 	@if command -v python3 >/dev/null && command -v git >/dev/null; then python3 tests/clones.py $(CARGO_TARGET_DIR); fi
 
