@@ -115,6 +115,7 @@ impl Batch {
     pub fn add_record(
         &mut self,
         append: Append<'_>,
+        payload_crc: u32,
         sequence: Sequence,
         position: Position,
         generation: Generation,
@@ -126,7 +127,7 @@ impl Batch {
             body_bytes: append.body.len() as u32,
             payload_bytes: append.payload.len() as u32,
             body_crc: crc32fast::hash(append.body),
-            payload_crc: crc32fast::hash(&append.payload),
+            payload_crc,
             mount: 0,
             sequence,
             generation,

@@ -26,6 +26,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// The CRC-32 of an empty payload.
+const EMPTY_CRC: u32 = 0;
+
 /// Most reads that are with the disk at one time: the rest of its room is kept for writes and syncs, so that however many
 /// reads wait, a batch is on its way as soon as the one before is durable.
 const READS_WITH_DISK_MAX: usize = OPERATIONS_MAX - 64;
@@ -249,6 +252,14 @@ impl Journal {
 
     /// Queues a record. It is durable once [`Event::Durable`] reaches the returned sequence.
     pub fn append(&mut self, append: Append<'_>) -> Result<Placed, Refused> {
+        let payload_crc = crc32fast::hash(&append.payload);
+        self.append_summed(append, payload_crc)
+    }
+
+    /// As [`Journal::append`], for a caller that has computed the payload's CRC-32 already.
+    pub fn append_summed(&mut self, append: Append<'_>, payload_crc: u32) -> Result<Placed, Refused> {
+        // A wrong sum would make a recovery take the record for a torn one.
+        debug_assert_eq!(payload_crc, crc32fast::hash(&append.payload));
         if append.kind < KIND_CONSUMER_MIN {
             return Err(Refused::Invalid("kinds below 16 are the journal's own"));
         }
@@ -258,11 +269,11 @@ impl Journal {
         if !append.payload.is_empty() && !is_block_aligned(&append.payload) {
             return Err(Refused::Invalid("a payload is block-aligned whole blocks"));
         }
-        self.place(append)
+        self.place(append, payload_crc)
     }
 
     /// Places a record of any kind.
-    pub(crate) fn place(&mut self, append: Append<'_>) -> Result<Placed, Refused> {
+    pub(crate) fn place(&mut self, append: Append<'_>, payload_crc: u32) -> Result<Placed, Refused> {
         self.check_fence()?;
         let bytes = record_bytes(append.body.len(), append.payload.len());
         if bytes > self.record_bytes_max() as usize {
@@ -279,7 +290,7 @@ impl Journal {
             let opening = self.open_segment(append.stream, segment);
             let (stream, body) = (append.stream, kept.0.to_le_bytes());
             let mount = Append { stream, kind: KIND_MOUNT, body: &body, payload: Bytes::new(), reserve: true };
-            self.stage(mount, Some(opening));
+            self.stage(mount, EMPTY_CRC, Some(opening));
             self.mount_pending = None;
         }
         let fits = self.tails[index].is_some_and(|tail| tail.offset + bytes as u32 + END_BYTES <= end);
@@ -289,7 +300,7 @@ impl Journal {
             self.finish_tail(append.stream);
             opening = Some(self.open_segment(append.stream, segment));
         }
-        Ok(self.stage(append, opening))
+        Ok(self.stage(append, payload_crc, opening))
     }
 
     /// Stages the records that begin a mount: one at the end of each stream that goes on. Where none
@@ -304,8 +315,8 @@ impl Journal {
             let has_room = tail.offset + BLOCK_BYTES as u32 + END_BYTES <= end;
             let kind = if has_room { KIND_MOUNT } else { KIND_END };
             let body = before.0.to_le_bytes();
-            before =
-                self.stage(Append { stream, kind, body: &body, payload: Bytes::new(), reserve: true }, None).sequence;
+            let mount = Append { stream, kind, body: &body, payload: Bytes::new(), reserve: true };
+            before = self.stage(mount, EMPTY_CRC, None).sequence;
             if !has_room {
                 self.tails[stream.index()] = None;
             }
@@ -320,7 +331,7 @@ impl Journal {
     fn finish_tail(&mut self, stream: Stream) {
         if self.tails[stream.index()].is_some() {
             let end = Append { stream, kind: KIND_END, body: &[], payload: Bytes::new(), reserve: true };
-            self.stage(end, None);
+            self.stage(end, EMPTY_CRC, None);
             self.tails[stream.index()] = None;
         }
     }
@@ -336,7 +347,7 @@ impl Journal {
     }
 
     /// Puts a record that has its place into the batch that gathers.
-    fn stage(&mut self, append: Append<'_>, opening: Option<Opening>) -> Placed {
+    fn stage(&mut self, append: Append<'_>, payload_crc: u32, opening: Option<Opening>) -> Placed {
         let tail = self.tails[append.stream.index()].as_mut().expect("the caller has opened a segment");
         let bytes = record_bytes(append.body.len(), append.payload.len());
         let position = Position { segment: tail.segment, offset: tail.offset };
@@ -357,7 +368,7 @@ impl Journal {
         if let Some(opening) = opening {
             batch.add_opening(opening);
         }
-        let payload_offset = batch.add_record(append, sequence, position, generation, bytes);
+        let payload_offset = batch.add_record(append, payload_crc, sequence, position, generation, bytes);
         Placed { sequence, position, payload_offset }
     }
 

@@ -2,7 +2,7 @@
 
 use crate::index::Place;
 use plinth_memory::buffer::BLOCK_BYTES;
-use plinth_wire::frame::{fragment_bytes, verify_frames};
+use plinth_wire::frame::{fragment_bytes, verify_and_sum};
 use plinth_wire::stripe::FragmentHeader;
 use plinth_wire::wire::Wire;
 use plinth_wire::{Failure, FailureKind};
@@ -11,20 +11,27 @@ pub use plinth_wire::stripe::FRAGMENT_BYTES_MAX;
 /// Largest fragment header in wire bytes: a key is at most 1,024 bytes, the rest is small.
 pub const HEADER_BYTES_MAX: usize = 3 << 10;
 
+/// What the journal needs of a put that has passed its check.
+pub struct CheckedPut {
+    /// The header's wire bytes.
+    pub body: Vec<u8>,
+    /// The CRC-32 of all frames.
+    pub payload_crc: u32,
+}
+
 /// Checks that header and payload fit each other and that every frame is whole and the right one.
-/// Returns the header's wire bytes.
 ///
 /// Fails with `Invalid` where the geometry is impossible, with `Corrupt` where bytes are damaged.
-pub fn check_put(header: &FragmentHeader, payload: &[u8]) -> Result<Vec<u8>, Failure> {
+pub fn check_put(header: &FragmentHeader, payload: &[u8]) -> Result<CheckedPut, Failure> {
     let invalid = |text: String| Failure::new(FailureKind::Invalid, text);
     check_geometry(header, payload.len()).map_err(invalid)?;
     let body = header.to_wire();
     if body.len() > HEADER_BYTES_MAX {
         return Err(invalid("the fragment's header is too long".to_owned()));
     }
-    verify_frames(payload, header.fragment, 0)
+    let payload_crc = verify_and_sum(payload, header.fragment)
         .map_err(|error| Failure::new(FailureKind::Corrupt, format!("fragment {}: {error}", header.fragment)))?;
-    Ok(body)
+    Ok(CheckedPut { body, payload_crc })
 }
 
 /// Checks that a header is possible, and that of a fragment with so many bytes of frames. Says what is wrong.

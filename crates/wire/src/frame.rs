@@ -17,6 +17,7 @@
 //! identity in the trailer makes misdirected and lost writes visible to whoever reads the frame.
 
 use crate::ids::{FragmentId, StripeId};
+use crc32fast::Hasher;
 
 /// Frames are whole blocks of this many bytes, so that devices can write them as they are.
 pub const BLOCK_BYTES: usize = 4096;
@@ -81,12 +82,17 @@ pub fn write_trailer(frame: &mut [u8], fragment: FragmentId, number: u16) {
     trailer[5] = fragment.index;
     trailer[6..8].copy_from_slice(&number.to_le_bytes());
     trailer[8..16].copy_from_slice(&fold(fragment.stripe).to_le_bytes());
-    let sum = checksum(body, &trailer[4..]);
+    let sum = checksum(hash(body), &trailer[4..]);
     trailer[..4].copy_from_slice(&sum.to_le_bytes());
 }
 
 /// Checks that a frame is whole and the one that was asked for.
 pub fn verify_frame(frame: &[u8], fragment: FragmentId, number: u16) -> Result<(), FrameError> {
+    check_frame(frame, fragment, number).map(drop)
+}
+
+/// As [`verify_frame`]; returns the state of the CRC before the trailer.
+fn check_frame(frame: &[u8], fragment: FragmentId, number: u16) -> Result<Hasher, FrameError> {
     if frame.is_empty() || frame.len() > FRAME_BYTES || !frame.len().is_multiple_of(BLOCK_BYTES) {
         return Err(FrameError::Length);
     }
@@ -94,13 +100,14 @@ pub fn verify_frame(frame: &[u8], fragment: FragmentId, number: u16) -> Result<(
     if trailer[4] != CHECKSUM_CRC32 {
         return Err(FrameError::Algorithm(trailer[4]));
     }
-    if trailer[..4] != checksum(body, &trailer[4..]).to_le_bytes() {
+    let of_body = hash(body);
+    if trailer[..4] != checksum(of_body.clone(), &trailer[4..]).to_le_bytes() {
         return Err(FrameError::Checksum);
     }
     let same = trailer[5] == fragment.index
         && trailer[6..8] == number.to_le_bytes()
         && trailer[8..16] == fold(fragment.stripe).to_le_bytes();
-    if same { Ok(()) } else { Err(FrameError::Identity) }
+    if same { Ok(of_body) } else { Err(FrameError::Identity) }
 }
 
 /// Checks every frame of a run that starts with frame `first` of the fragment.
@@ -115,11 +122,28 @@ pub fn verify_frames(frames: &[u8], fragment: FragmentId, first: u16) -> Result<
     Ok(())
 }
 
-fn checksum(body: &[u8], trailer_rest: &[u8]) -> u32 {
-    let mut hasher = crc32fast::Hasher::new();
+/// Checks every frame of a whole fragment, and returns the CRC-32 of all its bytes from the same pass over them.
+pub fn verify_and_sum(frames: &[u8], fragment: FragmentId) -> Result<u32, FrameError> {
+    if frames.is_empty() {
+        return Err(FrameError::Length);
+    }
+    let mut of_all = Hasher::new();
+    for (number, frame) in frames.chunks(FRAME_BYTES).enumerate() {
+        of_all.combine(&check_frame(frame, fragment, u16::try_from(number).map_err(|_| FrameError::Length)?)?);
+        of_all.update(&frame[frame.len() - TRAILER_BYTES..]);
+    }
+    Ok(of_all.finalize())
+}
+
+fn hash(body: &[u8]) -> Hasher {
+    let mut hasher = Hasher::new();
     hasher.update(body);
-    hasher.update(trailer_rest);
-    hasher.finalize()
+    hasher
+}
+
+fn checksum(mut of_body: Hasher, trailer_rest: &[u8]) -> u32 {
+    of_body.update(trailer_rest);
+    of_body.finalize()
 }
 
 #[cfg(test)]
@@ -147,6 +171,19 @@ mod tests {
             assert!(verify_frame(&frame, FRAGMENT, 2).is_err(), "byte {byte}");
             frame[byte] ^= 1 << (byte % 8);
         }
+    }
+
+    #[test]
+    fn the_sum_from_the_check_is_the_crc_of_all_bytes() {
+        for bytes in [BLOCK_BYTES, FRAME_BYTES, 3 * FRAME_BYTES + 2 * BLOCK_BYTES] {
+            let mut frames: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
+            frames.chunks_mut(FRAME_BYTES).zip(0..).for_each(|(frame, number)| write_trailer(frame, FRAGMENT, number));
+            assert_eq!(verify_and_sum(&frames, FRAGMENT), Ok(crc32fast::hash(&frames)));
+            assert_eq!(verify_and_sum(&frames, FragmentId { index: 4, ..FRAGMENT }), Err(FrameError::Identity));
+            frames[bytes - 100] ^= 1;
+            assert_eq!(verify_and_sum(&frames, FRAGMENT), Err(FrameError::Checksum));
+        }
+        assert_eq!(verify_and_sum(&[], FRAGMENT), Err(FrameError::Length));
     }
 
     #[test]

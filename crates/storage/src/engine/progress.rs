@@ -2,6 +2,7 @@
 //! The neighbouring modules hold the logic.
 
 use super::request::Request;
+use crate::admission::CheckedPut;
 use crate::checkpoint::{PartPlace, SegmentLife};
 use crate::dead::DeadRecord;
 use crate::index::{IndexEntry, Place};
@@ -18,8 +19,8 @@ const REPLAYED_RECORDS_MAX: u64 = 65_536;
 /// A request that was let in, with what has been found out about it.
 pub(super) struct Admitted<T> {
     pub(super) request: Request<T>,
-    /// The header's wire bytes, once a put has passed its check.
-    pub(super) checked: Option<Vec<u8>>,
+    /// Set once a put has passed its check.
+    pub(super) checked: Option<CheckedPut>,
     /// Whether memory for a read's bytes has been reserved.
     pub(super) reserved: bool,
 }

@@ -4,7 +4,7 @@
 use super::progress::{Admitted, Effect, Waiter};
 use super::request::{Answer, Responder};
 use super::{Engine, fenced_failure};
-use crate::admission::check_put;
+use crate::admission::{CheckedPut, check_put};
 use crate::index::{IndexEntry, Place};
 use crate::space::stop_bytes;
 use crate::stats::add;
@@ -29,7 +29,7 @@ impl<T: Responder> Engine<T> {
         let fragment = header.fragment;
         if admitted.checked.is_none() {
             match check_put(header, &admitted.request.payload) {
-                Ok(body) => admitted.checked = Some(body),
+                Ok(checked) => admitted.checked = Some(checked),
                 Err(failure) => {
                     if failure.kind == FailureKind::Corrupt {
                         add(&self.stats.errors_checksum, 1);
@@ -79,7 +79,7 @@ impl<T: Responder> Engine<T> {
     }
 
     fn append_put(&mut self, now: Instant, bytes: u64, fragment: FragmentId, admitted: Admitted<T>) {
-        let body = admitted.checked.as_deref().expect("checked above");
+        let CheckedPut { body, payload_crc } = admitted.checked.as_ref().expect("checked above");
         let payload = admitted.request.payload.clone();
         let total = record_bytes(body.len(), payload.len()) as u64;
         if total > u64::from(self.journal.record_bytes_max()) {
@@ -92,7 +92,7 @@ impl<T: Responder> Engine<T> {
         }
         let append =
             Append { stream: Stream::Main, kind: KIND_FRAGMENT, body, payload: payload.clone(), reserve: false };
-        match self.journal.append(append) {
+        match self.journal.append_summed(append, *payload_crc) {
             Ok(placed) => {
                 let place = Place::of_record(placed.position, body.len(), payload.len());
                 self.space.add(place.segment, place.record_bytes());
