@@ -20,7 +20,7 @@ use plinth_protocol::cluster::inspection::LineKind;
 use repeats::{Kind, Repeats};
 use serde_json::Value;
 use std::borrow::Cow;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 use time::format_description::well_known::Rfc3339;
@@ -127,7 +127,6 @@ struct Lines {
 }
 
 /// An event's fields, in the order in which they were given.
-#[derive(Default)]
 struct Fields {
     message: Option<Value>,
     others: Vec<(Cow<'static, str>, Value)>,
@@ -212,6 +211,14 @@ impl Visit for Fields {
     }
 }
 
+/// Adds a member to a JSON object, or begins the object with it. Names are words of the code, and need no escape.
+fn add_member(line: &mut Vec<u8>, name: &str, value: &(impl serde::Serialize + ?Sized)) {
+    line.extend_from_slice(if line.is_empty() { b"{\"" } else { b",\"" });
+    line.extend_from_slice(name.as_bytes());
+    line.extend_from_slice(b"\":");
+    serde_json::to_writer(line, value).expect("texts and numbers are written to memory");
+}
+
 impl Form {
     fn line(&self, event: &Event<'_>, fields: &Fields) -> String {
         let now = time::OffsetDateTime::from(crate::clock::wall_clock()).format(&Rfc3339).unwrap_or_default();
@@ -219,22 +226,19 @@ impl Form {
         let message = fields.message.as_ref().unwrap_or(&Value::Null);
         match self {
             Form::Json { node, role } => {
-                let first: [(&str, &Value); 6] = [
-                    ("ts", &now.into()),
-                    ("level", &level.to_lowercase().into()),
-                    ("msg", message),
-                    ("target", &target.into()),
-                    ("node", &node.as_str().into()),
-                    ("role", &role.as_str().into()),
-                ];
-                let others = fields.others.iter().map(|(name, value)| (&**name, value));
-                let mut line = String::with_capacity(LINE_BYTES);
-                for (name, value) in first.into_iter().chain(others) {
-                    let before = if line.is_empty() { '{' } else { ',' };
-                    // Names of fields are words of the code: nothing in them needs an escape. Writing to a string cannot fail.
-                    let _ = write!(line, "{before}\"{name}\":{value}");
-                }
-                line.push_str("}\n");
+                let mut line = Vec::with_capacity(LINE_BYTES);
+                add_member(&mut line, "ts", &now);
+                add_member(&mut line, "level", level);
+                // The level is the last word so far.
+                let from = line.len() - level.len() - 1;
+                line[from..].make_ascii_lowercase();
+                add_member(&mut line, "msg", message);
+                add_member(&mut line, "target", target);
+                add_member(&mut line, "node", node);
+                add_member(&mut line, "role", role);
+                fields.others.iter().for_each(|(name, value)| add_member(&mut line, name, value));
+                line.extend_from_slice(b"}\n");
+                let line = String::from_utf8(line).expect("JSON is UTF-8");
                 match plinth_protocol::text::escape_json(&line) {
                     std::borrow::Cow::Owned(escaped) => escaped,
                     std::borrow::Cow::Borrowed(_) => line,
@@ -256,7 +260,7 @@ where
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let mut fields = Fields::default();
+        let mut fields = Fields { message: None, others: Vec::with_capacity(event.fields().count()) };
         event.record(&mut fields);
         let (kind, level) = (fields.kind(), *event.metadata().level());
         let is_of_a_request = matches!(kind, LineKind::Request | LineKind::Slow);

@@ -44,7 +44,8 @@ fn matches(list: &str, etag: &Etag, weak: bool) -> bool {
 /// # Errors
 /// `InvalidArgument` where headers contradict their query parameters.
 pub fn judge_read(head: &Head, prefix: &str, row: &ObjectRow, now_ms: u64) -> S3Result<Verdict> {
-    let header = |name: &str| head.header(&format!("{prefix}{name}"));
+    let header =
+        |name: &str| if prefix.is_empty() { head.header(name) } else { head.header(&format!("{prefix}{name}")) };
     // A date that cannot be read counts as absent (RFC 9110, sections 13.1.3 and 13.1.4).
     let date = |name: &str| Ok::<_, S3Error>(header(name)?.and_then(|text| Seconds::parse_http(&text)));
     let modified = Seconds::from_millis(row.modified.millis());

@@ -100,6 +100,8 @@ struct PartMeasures {
     /// The codes of the cluster's verdict that the log has been told, while this node leads.
     reasons_told: Mutex<BTreeSet<String>>,
     busy: Mutex<process::Busy>,
+    /// The last verdict of a node that is no voter, and the map that it follows from.
+    judged: Mutex<Option<(Arc<ClusterMap>, Arc<Verdict>)>>,
 }
 
 impl Measures {
@@ -126,6 +128,7 @@ impl Measures {
             clock_told: AtomicBool::new(false),
             reasons_told: Mutex::default(),
             busy: Mutex::default(),
+            judged: Mutex::default(),
         });
         let own: Weak<dyn SelfReport> = Arc::downgrade(&(parts.clone() as Arc<dyn SelfReport>));
         let _ = parts.service.parts.own.set(own);
@@ -434,11 +437,11 @@ impl PartMeasures {
             readiness.add(ReadyReason { code, text, next, stops: Stops::Writes });
         }
         let told: Vec<String> = readiness.all().map(|reason| reason.code.clone()).collect();
-        for reason in self.verdict(&client.map()).reasons.into_iter().filter(|reason| !told.contains(&reason.code)) {
+        for reason in self.verdict(&client.map()).reasons.iter().filter(|reason| !told.contains(&reason.code)) {
             // Of what is wrong elsewhere only that concerns the node's readiness which stops reads or writes.
             if reason.stops != Stops::Nothing || reason.code == "D202" {
-                let verdict::Reason { code, text, next, stops, .. } = reason;
-                readiness.add(ReadyReason { code, text, next, stops });
+                let (code, text, next) = (reason.code.clone(), reason.text.clone(), reason.next.clone());
+                readiness.add(ReadyReason { code, text, next, stops: reason.stops });
             }
         }
         readiness
@@ -457,8 +460,19 @@ impl PartMeasures {
         })
     }
 
+    /// Returns the verdict on the cluster. It takes a pass over all placement groups, so a node that knows nothing but the
+    /// map judges each map once.
+    fn verdict(&self, map: &Arc<ClusterMap>) -> Arc<Verdict> {
+        if self.service.parts.meta.get().is_some() {
+            return Arc::new(self.judge(map));
+        }
+        let mut judged = lock(&self.judged);
+        judged.take_if(|(of, _)| !Arc::ptr_eq(of, map));
+        judged.get_or_insert_with(|| (map.clone(), Arc::new(self.judge(map)))).1.clone()
+    }
+
     /// Judges the cluster by the map and what this node knows itself.
-    fn verdict(&self, map: &ClusterMap) -> Verdict {
+    fn judge(&self, map: &ClusterMap) -> Verdict {
         let answers = self.own_answers();
         verdict::judge(&Collected {
             map,
