@@ -12,6 +12,7 @@ use crate::rng::SharedRng;
 use crate::route::group_times::GroupTimes;
 use crate::share::{Shared, Tenant};
 use crate::write::writer_lease::WriterSlot;
+use crossbeam_utils::sync::ShardedLock;
 use plinth_memory::classes::Pool;
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::stripe::{Code, StripeRef};
@@ -23,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -48,7 +49,8 @@ pub struct Client {
     pub(crate) actor: Option<(Arc<str>, IpAddr)>,
 }
 
-/// What all clones share.
+/// What all clones share. What every request reads and few change is in a `ShardedLock`, whose readers on different
+/// threads mostly take different locks.
 pub(crate) struct Inner {
     pub(crate) config: ClientConfig,
     pub(crate) link: Arc<dyn Link>,
@@ -56,10 +58,10 @@ pub(crate) struct Inner {
     pub(crate) rng: SharedRng,
     pub(crate) uptime: Uptime,
     pub(crate) counters: Counters,
-    view: RwLock<Arc<ClusterView>>,
-    pub(crate) leaders: Mutex<HashMap<GroupId, NodeId>>,
+    view: ShardedLock<Arc<ClusterView>>,
+    pub(crate) leaders: ShardedLock<HashMap<GroupId, NodeId>>,
     /// Groups that nobody answered for, and when that was last seen.
-    pub(crate) away: Mutex<HashMap<GroupId, Instant>>,
+    pub(crate) away: ShardedLock<HashMap<GroupId, Instant>>,
     pub(crate) majority: Majority,
     /// Held while the map is refreshed; when the last refresh began and ended.
     pub(crate) refreshing: tokio::sync::Mutex<Option<Range<Instant>>>,
@@ -231,9 +233,9 @@ impl Inner {
             rng: SharedRng::new(config.seed),
             uptime: Uptime::new(),
             counters: Counters::default(),
-            view: RwLock::new(Arc::new(ClusterView::new(empty_map(), None))),
-            leaders: Mutex::default(),
-            away: Mutex::default(),
+            view: ShardedLock::new(Arc::new(ClusterView::new(empty_map(), None))),
+            leaders: ShardedLock::default(),
+            away: ShardedLock::default(),
             majority: Default::default(),
             refreshing: tokio::sync::Mutex::new(None),
             times: GroupTimes::default(),

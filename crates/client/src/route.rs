@@ -243,22 +243,24 @@ impl Client {
     }
 
     fn leader(&self, group: GroupId) -> Option<NodeId> {
-        self.inner.leaders.lock().unwrap_or_else(PoisonError::into_inner).get(&group).copied()
+        self.inner.leaders.read().unwrap_or_else(PoisonError::into_inner).get(&group).copied()
     }
 
     fn set_leader(&self, group: GroupId, node: NodeId) {
-        self.inner.leaders.lock().unwrap_or_else(PoisonError::into_inner).insert(group, node);
+        if self.leader(group) != Some(node) {
+            self.inner.leaders.write().unwrap_or_else(PoisonError::into_inner).insert(group, node);
+        }
     }
 
     /// Whether requests have lately looked for the group in vain.
     fn is_away(&self, group: GroupId) -> bool {
-        let away = self.inner.away.lock().unwrap_or_else(PoisonError::into_inner);
+        let away = self.inner.away.read().unwrap_or_else(PoisonError::into_inner);
         away.get(&group).is_some_and(|at| at.elapsed() < AWAY_FOR)
     }
 
     /// Notes that a request that came then has not found anybody who answers for the group.
     fn note_silence(&self, group: GroupId, came: Instant) {
-        let mut away = self.inner.away.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut away = self.inner.away.write().unwrap_or_else(PoisonError::into_inner);
         let was_away = away.get(&group).is_some_and(|at| at.elapsed() < AWAY_FOR);
         if was_away || came.elapsed() >= AWAY_AFTER {
             away.insert(group, Instant::now());
@@ -266,9 +268,9 @@ impl Client {
     }
 
     fn note_answer(&self, group: GroupId) {
-        let mut away = self.inner.away.lock().unwrap_or_else(PoisonError::into_inner);
-        if !away.is_empty() {
-            away.remove(&group);
+        let was_away = self.inner.away.read().unwrap_or_else(PoisonError::into_inner).contains_key(&group);
+        if was_away {
+            self.inner.away.write().unwrap_or_else(PoisonError::into_inner).remove(&group);
         }
     }
 

@@ -4,6 +4,7 @@ use crate::directory::{Account, Directory};
 use crate::principal::{Identity, Principal, Resolved};
 use crate::secret::{self, SecretError};
 use aws_lc_rs::hmac;
+use crossbeam_utils::sync::ShardedLock;
 use plinth_protocol::Failure;
 use plinth_protocol::iam::key_activity::SourceActivity;
 use plinth_protocol::iam::{AccountState, DirectoryEpoch, KeyRow, Subject};
@@ -12,7 +13,7 @@ use std::fmt;
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// Most derived keys kept; when full, all are forgotten and derived anew.
@@ -335,7 +336,7 @@ impl KeyRing for StaticKeys {
 /// Signing keys by `access-key/date/region/service`: deriving one costs four HMACs, finding it none.
 #[derive(Default)]
 pub struct DerivedKeys {
-    known: RwLock<HashMap<String, Derived>>,
+    known: ShardedLock<HashMap<String, Derived>>,
 }
 
 struct Derived {

@@ -35,6 +35,7 @@ mod rpc;
 mod server;
 mod serving;
 mod slots;
+mod spread;
 mod tls_session;
 pub mod trace;
 

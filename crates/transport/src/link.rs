@@ -1,8 +1,8 @@
 //! `TlsLink`, the client side of the network transport: opens connections to peers, and picks one for each call.
 //!
-//! Each peer has one connection for small calls and [`BULK_CONNECTIONS`] for bulk data, each opened when the first call
-//! needs it. An unreachable peer is retried with a growing backoff. Calls during the backoff fail at once, so that a
-//! dead peer does not delay its callers.
+//! Each peer has one connection for small calls and two for bulk data, and on a large machine more (`spread`). Each is
+//! opened when the first call needs it. An unreachable peer is retried with a growing backoff. Calls during the backoff
+//! fail at once, so that a dead peer does not delay its callers.
 //!
 //! A node's address can change. Besides the address that a caller names, a link tries those that it has learnt
 //! ([`Link::learn_address`]) from the configuration and from the peer itself. The answering node must prove its
@@ -18,7 +18,9 @@ use crate::error::TransportError;
 use crate::framing::{Bounds, FrameKind, HELLO_VERSION, Hello, Lane, OutFrame};
 use crate::local::serve_in_process;
 use crate::rpc::{Allowed, BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Service, check_bounds};
+use crate::spread::{InFlight, Spread};
 use crate::tls_session::Session;
+use crossbeam_utils::sync::ShardedLock;
 use plinth_env::Backoff;
 use plinth_memory::pool::BufferPool;
 use plinth_wire::wire::Wire;
@@ -32,8 +34,6 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Connections per peer for bulk calls.
-pub const BULK_CONNECTIONS: usize = 2;
 /// Calls whose payload is larger than this go over the bulk connections, whatever their method.
 pub const SMALL_PAYLOAD_BYTES_MAX: usize = 64 << 10;
 /// Longest time for connecting: TCP, TLS and hellos.
@@ -52,9 +52,9 @@ const ATTEMPTS_MAX: usize = 3;
 
 /// The link of one node to all others, over TCP and mutual TLS 1.3.
 pub struct TlsLink {
-    credentials: RwLock<Arc<Credentials>>,
+    credentials: ShardedLock<Arc<Credentials>>,
     allowed: RwLock<Allowed>,
-    peers: RwLock<HashMap<NodeId, Arc<PeerLanes>>>,
+    peers: ShardedLock<HashMap<NodeId, Arc<PeerLanes>>>,
     /// Where nodes may be found beside the address that a caller names, the newest first.
     book: RwLock<HashMap<NodeId, Vec<String>>>,
     /// Where others reach this node.
@@ -63,15 +63,14 @@ pub struct TlsLink {
     counters: Arc<Counters>,
     pool: Arc<BufferPool>,
     /// Serves calls of the node to itself, without a socket.
-    own_service: RwLock<Option<Arc<dyn Service>>>,
+    own_service: ShardedLock<Option<Arc<dyn Service>>>,
 }
 
 /// The connections to one peer at one address.
 struct PeerLanes {
     peer: Peer,
-    small: Arc<LaneSlot>,
-    bulk: [Arc<LaneSlot>; BULK_CONNECTIONS],
-    turn: AtomicUsize,
+    small: Spread<Arc<LaneSlot>>,
+    bulk: Spread<Arc<LaneSlot>>,
     counters: Arc<PeerCounters>,
 }
 
@@ -97,15 +96,15 @@ impl TlsLink {
     /// Makes a link that shows and trusts what the credentials say. Connects to nobody yet.
     pub fn new(credentials: Arc<Credentials>) -> Self {
         TlsLink {
-            credentials: RwLock::new(credentials),
+            credentials: ShardedLock::new(credentials),
             allowed: RwLock::new(Arc::new(|_, _| Ok(()))),
-            peers: RwLock::default(),
+            peers: ShardedLock::default(),
             book: RwLock::default(),
             own_address: None,
             sealed_once: false,
             counters: Arc::default(),
             pool: BufferPool::new(),
-            own_service: RwLock::default(),
+            own_service: ShardedLock::default(),
         }
     }
 
@@ -210,7 +209,7 @@ impl TlsLink {
         payload_bytes: usize,
         deadline: Instant,
     ) -> Result<Reply, Failure> {
-        let slot = lanes.choose(call.method, payload_bytes);
+        let (slot, _in_flight) = lanes.choose(call.method, payload_bytes);
         let mut attempt = 1;
         loop {
             let connection = self.connection(peer, slot, payload_bytes, deadline).await?;
@@ -327,13 +326,9 @@ impl PeerLanes {
                 waiting_bytes: AtomicUsize::new(0),
             })
         };
-        PeerLanes {
-            peer,
-            small: slot(Lane::Small),
-            bulk: std::array::from_fn(|_| slot(Lane::Bulk)),
-            turn: AtomicUsize::new(0),
-            counters,
-        }
+        let threads = tokio::runtime::Handle::current().metrics().num_workers();
+        let spread = |lane| Spread::new(lane, threads, || slot(lane));
+        PeerLanes { peer, small: spread(Lane::Small), bulk: spread(Lane::Bulk), counters }
     }
 
     /// Whether any of the connections is open.
@@ -342,19 +337,20 @@ impl PeerLanes {
     }
 
     fn slots(&self) -> impl Iterator<Item = &Arc<LaneSlot>> {
-        std::iter::once(&self.small).chain(&self.bulk)
+        self.small.all().iter().chain(self.bulk.all())
     }
 
-    /// Chooses the connection: disks' requests and large payloads take the bulk connection with the
-    /// shortest queue, everything else the small one.
-    fn choose(&self, method: Method, payload_bytes: usize) -> &Arc<LaneSlot> {
-        if !matches!(method, Method::Storage | Method::Repair) && payload_bytes <= SMALL_PAYLOAD_BYTES_MAX {
-            return &self.small;
-        }
-        // Among equals the turn decides.
-        let turn = self.turn.fetch_add(1, Relaxed);
-        let slots = (0..BULK_CONNECTIONS).map(|offset| &self.bulk[(turn + offset) % BULK_CONNECTIONS]);
-        slots.min_by_key(|slot| slot.load()).expect("there is at least one bulk connection")
+    /// Chooses the connection: a bulk one for disks' requests and large payloads, a small one for everything else.
+    fn choose(&self, method: Method, payload_bytes: usize) -> (&Arc<LaneSlot>, Option<InFlight<'_>>) {
+        let spread = match method {
+            Method::Storage | Method::Repair => &self.bulk,
+            _ if payload_bytes > SMALL_PAYLOAD_BYTES_MAX => &self.bulk,
+            Method::Meta => &self.small,
+            // Raft's messages should not overtake each other, and the other calls are few.
+            _ => return (&self.small.all()[0], None),
+        };
+        let (slot, in_flight) = spread.choose(|slot| slot.load());
+        (slot, Some(in_flight))
     }
 }
 
@@ -426,7 +422,7 @@ impl LaneSlot {
         WaitingBytes::add(&self.waiting_bytes, REQUEST_BYTES + payload_bytes)
     }
 
-    /// Orders the bulk connections: an open one by its queue, one that is still to be made by the calls that
+    /// Orders the connections of a lane: an open one by its queue, one that is still to be made by the calls that
     /// wait for it, so that all come into use and none draws every call, one that fails last.
     fn load(&self) -> usize {
         let waiting = self.waiting_bytes.load(Relaxed);
@@ -627,16 +623,16 @@ pub async fn call_joining(
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_connection_in_the_making_does_not_draw_every_call() {
+    #[tokio::test]
+    async fn a_connection_in_the_making_does_not_draw_every_call() {
         let peer = Peer { node: NodeId(1), incarnation: None, address: "127.0.0.1:1".into() };
         let lanes = PeerLanes::new(peer, Arc::default());
-        let waiting = lanes.bulk[0].wait_with(1 << 20);
+        let waiting = lanes.bulk.all()[0].wait_with(1 << 20);
         for _ in 0..4 {
-            assert!(Arc::ptr_eq(lanes.choose(Method::Storage, 1), &lanes.bulk[1]));
+            assert!(Arc::ptr_eq(lanes.choose(Method::Storage, 1).0, &lanes.bulk.all()[1]));
         }
         drop(waiting);
-        let chosen: Vec<_> = (0..2).map(|_| Arc::as_ptr(lanes.choose(Method::Storage, 1))).collect();
+        let chosen: Vec<_> = (0..2).map(|_| Arc::as_ptr(lanes.choose(Method::Storage, 1).0)).collect();
         assert_ne!(chosen[0], chosen[1]);
     }
 }

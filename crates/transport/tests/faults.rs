@@ -93,6 +93,30 @@ async fn dropped_call_is_cancelled_at_the_service() {
     assert_eq!(link.counters().connections_opened, 1);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 64)]
+async fn a_caller_with_many_threads_opens_more_connections_only_for_many_calls() {
+    let cluster = Cluster::new();
+    let gate = Gate::new();
+    let server = cluster.server(1, Arc::new(gate.clone())).await;
+    let (link, peer) = (cluster.link(2), peer(1, &server));
+    gate.open.add_permits(20);
+    for _ in 0..20 {
+        link.call(&peer, call(Method::Meta, "", vec![])).await.unwrap();
+    }
+    assert_eq!(link.counters().connections_opened, 1);
+    let calls = [Method::Meta, Method::Storage]
+        .repeat(200)
+        .into_iter()
+        .map(|method| link.call(&peer, call(method, "", vec![])));
+    let open = async {
+        eventually("all calls have arrived", || gate.begun.load(SeqCst) == 420).await;
+        gate.open.add_permits(400);
+    };
+    let (answers, ()) = tokio::join!(futures_util::future::join_all(calls), open);
+    assert!(answers.iter().all(Result::is_ok));
+    assert_eq!(link.counters().connections_opened, 4 + 8);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deadline_ends_a_call_on_both_sides() {
     let cluster = Cluster::new();

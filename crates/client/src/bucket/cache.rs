@@ -2,12 +2,13 @@
 //! group.
 
 use crate::share::Tenant;
+use crossbeam_utils::sync::{ShardedLock, ShardedLockReadGuard, ShardedLockWriteGuard};
 use plinth_protocol::BucketId;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::object::BucketRow;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -24,6 +25,7 @@ const DOCUMENT_ENTRY_BYTES: usize = 128;
 
 /// Is told for whom a document was fetched, and its bytes.
 type DocumentMeter = Box<dyn Fn(&Tenant, u64) + Send + Sync>;
+type Entries = HashMap<String, (Arc<BucketRow>, Instant)>;
 type DocumentKey = (BucketId, DocumentKind);
 
 /// A decoded document.
@@ -53,32 +55,36 @@ impl Documents {
 /// Buckets that were seen active, by name. What was absent is never remembered.
 #[derive(Default)]
 pub(crate) struct BucketCache {
-    entries: Mutex<HashMap<String, (Arc<BucketRow>, Instant)>>,
-    documents: Mutex<Documents>,
+    entries: ShardedLock<Entries>,
+    documents: ShardedLock<Documents>,
     pub(crate) meter: OnceLock<DocumentMeter>,
     pub(crate) unknown: crate::bucket::unknown::UnknownBuckets,
 }
 
 impl BucketCache {
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, (Arc<BucketRow>, Instant)>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    fn read(&self) -> ShardedLockReadGuard<'_, Entries> {
+        self.entries.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> ShardedLockWriteGuard<'_, Entries> {
+        self.entries.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a bucket that was seen within the last seconds.
     pub(crate) fn get(&self, name: &str) -> Option<Arc<BucketRow>> {
-        let entries = self.lock();
+        let entries = self.read();
         let (row, seen) = entries.get(name)?;
         (seen.elapsed() < CACHE_FOR).then(|| row.clone())
     }
 
     /// Returns whether the name had a bucket when it was last looked up, however long ago.
     pub(crate) fn has_seen(&self, name: &str) -> bool {
-        self.lock().contains_key(name)
+        self.read().contains_key(name)
     }
 
     /// Remembers an active bucket.
     pub(crate) fn put(&self, row: Arc<BucketRow>) {
-        let mut entries = self.lock();
+        let mut entries = self.write();
         if entries.len() >= CACHE_ENTRIES_MAX {
             entries.clear();
         }
@@ -87,7 +93,7 @@ impl BucketCache {
 
     /// Returns a document that is at least as new as the row.
     pub(crate) fn document<T: Send + Sync + 'static>(&self, row: &BucketRow, kind: DocumentKind) -> Option<Arc<T>> {
-        let documents = self.documents.lock().unwrap_or_else(PoisonError::into_inner);
+        let documents = self.documents.read().unwrap_or_else(PoisonError::into_inner);
         let Known { revision, content, .. } = documents.known.get(&(row.bucket, kind))?;
         content.clone().downcast().ok().filter(|_| *revision >= row.rules().revision)
     }
@@ -100,7 +106,7 @@ impl BucketCache {
         content: Arc<dyn Any + Send + Sync>,
         bytes: usize,
     ) {
-        let mut documents = self.documents.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut documents = self.documents.write().unwrap_or_else(PoisonError::into_inner);
         let bytes = bytes + DOCUMENT_ENTRY_BYTES;
         documents.remove(name);
         while documents.bytes + bytes > DOCUMENT_BYTES_MAX
@@ -115,12 +121,12 @@ impl BucketCache {
 
     /// Forgets a bucket.
     pub(crate) fn forget(&self, name: &str) {
-        self.lock().remove(name);
+        self.write().remove(name);
     }
 
     /// Forgets everything: a shard refused a bucket that was thought to be there.
     pub(crate) fn clear(&self) {
-        self.lock().clear();
+        self.write().clear();
     }
 }
 
@@ -133,7 +139,7 @@ mod tests {
         let (cache, name) = (BucketCache::default(), |number| (BucketId(number), DocumentKind::Cors));
         cache.put_document(name(0), 1, Arc::new(()), 100);
         (1..40).chain(1..40).for_each(|number| cache.put_document(name(number), 1, Arc::new(()), 900 << 10));
-        let documents = cache.documents.lock().unwrap();
+        let documents = cache.documents.read().unwrap();
         assert!(documents.known.contains_key(&name(0)) && documents.known.contains_key(&name(39)));
         assert_eq!((documents.known.len(), documents.by_size.len()), (19, 19));
         assert_eq!(documents.bytes, documents.known.values().map(|known| known.bytes).sum::<usize>());

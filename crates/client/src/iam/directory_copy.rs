@@ -1,17 +1,18 @@
 //! The client's cached copy of the IAM directory, and the state of its refresh.
 
+use crossbeam_utils::sync::ShardedLock;
 use plinth_iam::directory::{Directory, Follower};
 use plinth_protocol::Failure;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::time::Instant;
 
 /// A client's copy of the directory.
 #[derive(Default)]
 pub(crate) struct DirectoryCopy {
     /// The latest state, and a time at which the system group had no later one.
-    current: RwLock<(Arc<Directory>, Option<Instant>)>,
+    current: ShardedLock<(Arc<Directory>, Option<Instant>)>,
     /// Whether a task keeps the copy up to date.
     pub(crate) is_followed: AtomicBool,
     /// Number of refreshes that have begun.

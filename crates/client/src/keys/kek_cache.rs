@@ -1,10 +1,11 @@
 //! The client's cache of leased key-encryption keys (KEKs). Each is kept until its key lease (`KeyLease`) ends.
 
 use crate::keys::sealing::Kek;
+use crossbeam_utils::sync::{ShardedLock, ShardedLockWriteGuard};
 use plinth_protocol::Failure;
 use plinth_protocol::keys::encryption::KekScope;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -30,11 +31,19 @@ pub(crate) enum Entry {
 
 /// The borrowed KEKs.
 #[derive(Default)]
-pub(crate) struct Keks(Mutex<BTreeMap<Name, Entry>>);
+pub(crate) struct Keks(ShardedLock<BTreeMap<Name, Entry>>);
 
 impl Keks {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn lock(&self) -> ShardedLockWriteGuard<'_, BTreeMap<Name, Entry>> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the answer of a key lease that is not due for renewal yet.
+    pub(crate) fn fresh(&self, name: Name, now: Instant) -> Option<Result<Arc<Kek>, Failure>> {
+        match self.0.read().unwrap_or_else(PoisonError::into_inner).get(&name)? {
+            Entry::Known(key_lease) if now < key_lease.until.min(key_lease.renew) => Some(key_lease.kek.clone()),
+            _ => None,
+        }
     }
 
     /// Wipes what has been kept for long enough.

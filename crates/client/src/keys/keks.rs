@@ -30,6 +30,9 @@ impl Client {
     /// `Unavailable` if the KMS is.
     pub async fn kek(&self, scope: KekScope, version: Option<u32>) -> Result<Arc<Kek>, Failure> {
         let (name, now) = ((scope, version), Instant::now());
+        if let Some(kek) = self.inner.keks.fresh(name, now) {
+            return kek;
+        }
         let asking = match self.inner.keks.lock().entry(name).or_insert_with(|| Entry::Asking(Arc::default())) {
             Entry::Known(key_lease) if now < key_lease.until => {
                 if now >= key_lease.renew {

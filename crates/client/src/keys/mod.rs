@@ -1,6 +1,7 @@
 //! Encryption in the client: leases of key-encryption keys (KEKs), data keys, and re-encryption.
 
 pub(crate) mod bucket_encryption;
+mod cipher;
 pub(crate) mod kek_cache;
 pub(crate) mod keks;
 pub(crate) mod reseal;

@@ -24,7 +24,7 @@
 //! | recognises the customer's  | the customer's | `check`        | salt             |
 //! | makes ETags                | the blocks'    | `etag`         | MD5              |
 
-use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, RandomizedNonceKey, UnboundKey};
+use super::cipher::{Cipher, Kernel, Seal};
 use aws_lc_rs::{constant_time, hmac};
 use bytes::Bytes;
 use plinth_iam::kms::SecretKey;
@@ -34,7 +34,7 @@ use plinth_protocol::keys::encryption::{ALGORITHM_AES_256_GCM, Envelope, KEY_BYT
 use plinth_protocol::object::SealedBytes;
 use plinth_protocol::stripe::Sealing;
 use plinth_protocol::{Failure, FailureKind};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// Bytes of the salt in an envelope of SSE-C, and of the MAC after it.
@@ -170,11 +170,9 @@ pub struct DataKey(Arc<Keys>);
 struct Keys {
     envelope: Envelope,
     kek: Option<Arc<KekVersion>>,
-    blocks: SecretKey,
+    blocks: Cipher,
     /// For parts that have envelopes of their own.
     customer: Option<CustomerKey>,
-    sealing: OnceLock<RandomizedNonceKey>,
-    opening: OnceLock<LessSafeKey>,
 }
 
 fn not_authentic() -> Failure {
@@ -187,8 +185,8 @@ impl DataKey {
             Some(customer) => derive(&*customer.0, "blocks", &[dek.expose()]),
             None => dek,
         };
-        let (customer, sealing, opening) = (customer.cloned(), OnceLock::new(), OnceLock::new());
-        DataKey(Arc::new(Keys { envelope, kek: kek.stored.clone(), blocks, customer, sealing, opening }))
+        let (blocks, customer) = (Cipher::new(blocks), customer.cloned());
+        DataKey(Arc::new(Keys { envelope, kek: kek.stored.clone(), blocks, customer }))
     }
 
     /// Returns what a row keeps of it.
@@ -211,32 +209,22 @@ impl DataKey {
         Sealing { algorithm: ALGORITHM_AES_256_GCM, key: self.0.envelope.key, id }
     }
 
-    fn associated(&self, kind: Kind, part: Option<u16>, id: u128, offset: u64) -> Aad<[u8; 36]> {
+    fn associated(&self, kind: Kind, part: Option<u16>, id: u128, offset: u64) -> [u8; 36] {
         let mut data = [0; 36];
         data[..2].copy_from_slice(&[ALGORITHM_AES_256_GCM, kind as u8]);
         data[2..10].copy_from_slice(&self.0.envelope.key.to_le_bytes());
         data[10..12].copy_from_slice(&part.unwrap_or(0).to_le_bytes());
         data[12..28].copy_from_slice(&id.to_le_bytes());
         data[28..].copy_from_slice(&offset.to_le_bytes());
-        Aad::from(data)
+        data
     }
 
-    fn seal(&self, associated: Aad<[u8; 36]>, bytes: &mut [u8]) -> [u8; SEAL_BYTES] {
-        let new = || RandomizedNonceKey::new(&AES_256_GCM, self.0.blocks.expose()).expect("the length is AES-256's");
-        let sealed = self.0.sealing.get_or_init(new).seal_in_place_separate_tag(associated, bytes);
-        let (nonce, tag) = sealed.expect("a block is far below the limit of GCM");
-        let mut seal = [0; SEAL_BYTES];
-        seal[..NONCE_LEN].copy_from_slice(nonce.as_ref());
-        seal[NONCE_LEN..].copy_from_slice(tag.as_ref());
-        seal
+    fn seal(&self, associated: [u8; 36], bytes: &mut [u8]) -> Seal {
+        self.0.blocks.seal(Kernel::for_block(bytes.len()), &associated, bytes)
     }
 
-    fn open(&self, associated: Aad<[u8; 36]>, bytes: &[u8], seal: &[u8], out: &mut [u8]) -> Result<(), Failure> {
-        let new = || UnboundKey::new(&AES_256_GCM, self.0.blocks.expose()).expect("the length is AES-256's");
-        let (nonce, tag) = seal.split_first_chunk::<NONCE_LEN>().ok_or_else(not_authentic)?;
-        let key = self.0.opening.get_or_init(|| LessSafeKey::new(new()));
-        key.open_separate_gather(Nonce::assume_unique_for_key(*nonce), associated, bytes, tag, out)
-            .map_err(|_| not_authentic())
+    fn open(&self, associated: [u8; 36], bytes: &[u8], seal: &[u8], out: &mut [u8]) -> Result<(), Failure> {
+        self.0.blocks.open(Kernel::for_block(bytes.len()), &associated, bytes, seal, out).ok_or_else(not_authentic)
     }
 
     /// Encrypts the payload of a frame where it stands; returns nonce and tag.
@@ -287,7 +275,7 @@ impl DataKey {
         if !self.0.envelope.hides_digests {
             return md5;
         }
-        *mac(self.0.blocks.expose(), "etag", &[&md5]).as_ref().first_chunk().expect("SHA-256 is longer")
+        *mac(self.0.blocks.key.expose(), "etag", &[&md5]).as_ref().first_chunk().expect("SHA-256 is longer")
     }
 
     /// Returns what a row keeps of a checksum's value: the value itself, unless the envelope hides digests.

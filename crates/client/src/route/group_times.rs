@@ -4,6 +4,7 @@
 
 use plinth_protocol::{GroupId, HybridTime};
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
@@ -11,13 +12,13 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub(crate) struct GroupTimes {
     seen: Mutex<Seen>,
+    highest: AtomicU64,
 }
 
 #[derive(Default)]
 struct Seen {
     /// Nothing where the group has answered without telling its time: its voters are older than that.
     groups: HashMap<GroupId, Option<(HybridTime, Instant)>>,
-    highest: Option<HybridTime>,
     /// Groups that took no growth when they answered last.
     full: HashSet<GroupId>,
 }
@@ -25,13 +26,13 @@ struct Seen {
 impl GroupTimes {
     /// Takes the time that came with a group's answer, and whether the group takes no growth.
     pub(crate) fn note(&self, group: GroupId, time: Option<HybridTime>, no_room: bool) {
+        self.highest.fetch_max(time.map_or(0, |time| time.0), Ordering::AcqRel);
         let mut seen = self.lock();
         match no_room {
             true => drop(seen.full.insert(group)),
             false if !seen.full.is_empty() => drop(seen.full.remove(&group)),
             false => {}
         }
-        seen.highest = seen.highest.max(time);
         seen.groups.insert(group, time.map(|time| (time, Instant::now())));
     }
 
@@ -53,7 +54,7 @@ impl GroupTimes {
 
     /// Returns the highest time seen in any group, 0 before the first.
     pub(crate) fn highest(&self) -> HybridTime {
-        self.lock().highest.unwrap_or(HybridTime(0))
+        HybridTime(self.highest.load(Ordering::Acquire))
     }
 
     fn lock(&self) -> MutexGuard<'_, Seen> {
