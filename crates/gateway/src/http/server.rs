@@ -200,7 +200,7 @@ async fn serve_stream(
                 Err(error) => refusal = Some(error),
             }
         }
-        // The future has kilobytes of state. Where its box exists first, it is built there, and not copied from the stack.
+        // The future has kilobytes of state. A box that exists first allows building it in place; Rust 1.95 still copies it.
         Box::into_pin(Box::write(Box::new_uninit(), async move {
             let span = gateway.begin_span(request.headers()).map(Box::new);
             let context = span.as_ref().map(|span| span.context());
