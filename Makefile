@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .PHONY: help demo plinth build test test-system unit unit-root sim sim-faults sim-shrink programs soak sim-soak \
 	clients clients-shared clients-alone clients-system clients-ipv6 warehouse rust-clients interfaces \
 	faults faults-shared faults-alone faults-system faults-long alone system-alone commands vault terraform minio bench bench-peers \
-	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb packaging \
+	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb release packaging \
 	fmt fmt-check lint lint-scripts deny doc env this-clone tooling build-packages test-packages test-programs system-programs \
 	client-tools system-tools monitoring-tools console-tools packaging-tools
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
@@ -32,7 +32,7 @@ WORKERS ?= 4
 CARGO ?= cargo
 
 BUILD_PACKAGES := clang libclang-dev g++ make
-TEST_PACKAGES := awscli git jq openssl restic s3cmd shellcheck softhsm2 python3-venv xz-utils
+TEST_PACKAGES := awscli git jq openssl restic s3cmd shellcheck softhsm2 python3-venv xz-utils zstd
 SYSTEM_PACKAGES := fuse3 s3fs skopeo sqlite3 strace
 DENY_VERSION := 0.20.2
 
@@ -176,6 +176,7 @@ clients-ipv6: programs client-tools system-tools rust-clients ## As root: the sa
 
 client-tools: $(VENV)/ready
 	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
+	@tests/debian-unpack $(CLIENT_TOOLS)/rsyslog rsyslog rsyslog-openssl
 	@$(call python-unpack,model)
 
 system-tools: monitoring-tools
@@ -204,10 +205,10 @@ python-unpack = cmp --quiet tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/req
 rust-clients: build-packages ## Build the driver of the aws-sdk-s3 and object_store crates
 	$(WITH_JITTER) $(CARGO) build --locked --manifest-path tests/s3/rust/Cargo.toml --target-dir $(RUST_CLIENTS_TARGET) -j $(JOBS)
 
-faults: $(if $(ARGS),programs system-tools,faults-shared faults-alone faults-system system-alone) ## Kill processes of a real cluster under load, count what was acknowledged, trace the disk path
+faults: $(if $(ARGS),programs client-tools system-tools,faults-shared faults-alone faults-system system-alone) ## Kill processes of a real cluster under load, count what was acknowledged, trace the disk path
 	$(if $(ARGS),$(call faults-with,alone or not alone))
 
-faults-shared: programs $(VENV)/ready
+faults-shared: programs client-tools
 	$(call faults-with,not system and not alone) -n $(WORKERS)
 
 faults-alone: programs $(VENV)/ready
@@ -327,6 +328,11 @@ deb: plinth $(CARGO_DEB) ## Build the Debian package (docs/operations/installing
 	@tests/debian-packages dpkg-dev xz-utils
 	@$(call pack,$(PLINTH),$(CARGO_TARGET_DIR)/debian)
 
+release: ## The package with its SBOM, sources and checksums (deploy/release/README.md)
+	PLINTH_RELEASE=1 PLINTH_SKIP_DENY= $(MAKE) --no-print-directory deny deb
+	rm -rf $(CARGO_TARGET_DIR)/release-files
+	deploy/release/gather $(CARGO_TARGET_DIR)/release-files $(CARGO_TARGET_DIR)/debian/*.deb
+
 packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH_FULL=1, as root: install and run it on booted Debian roots)
 	$(if $(PLINTH_FULL),@tests/debian-packages debootstrap iproute2 openssh-client procps)
 	@$(call pack,$(or $(PROGRAM),$(TESTED)),$(PACKAGING)/debian,--fast --compress-type gz)
@@ -350,7 +356,7 @@ $(CARGO_DEB):
 	@CARGO_PROFILE_DEV_DEBUG=false $(CARGO) install --quiet --locked --debug --no-default-features cargo-deb@$(CARGO_DEB_VERSION) \
 		--root $(CARGO_DEB_ROOT) --target-dir $(CARGO_DEB_ROOT)/build -j $(JOBS) && rm -rf $(CARGO_DEB_ROOT)/build
 
-faults-long: programs system-tools ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
+faults-long: programs client-tools system-tools ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
 	PLINTH_FAULT_SECONDS=$${PLINTH_FAULT_SECONDS:-120} $(PYTEST) tests/faults
 
 fmt: ## Format the Rust code

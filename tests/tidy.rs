@@ -9,7 +9,7 @@ use plinth_tests::tree::{File, Tree, manifest_keys};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The layers of the crates: an import points to a lower layer, never up or sideways.
-const LAYERS: [(&str, u8); 26] = [
+const LAYERS: [(&str, u8); 27] = [
     ("env", 1),
     ("memory", 1),
     ("wire", 1),
@@ -22,6 +22,7 @@ const LAYERS: [(&str, u8); 26] = [
     ("journal", 2),
     ("remote", 2),
     ("iam", 3),
+    ("audit", 3),
     ("client", 5),
     ("state", 4),
     ("storage", 4),

@@ -134,6 +134,13 @@ S3 = {
         graph("Requests that wait for their account's rates", "short", rate("s3_throttled_seconds_total", "instance")),
         graph("Access keys that end within 14 days", "short", value("access_keys_ending", "instance")),
     ],
+    "Audit trail": [
+        graph("Audit records", "short", rate("audit_records_total", "instance")),
+        graph("Audit records that were lost", "short", rate("audit_lost_records_total", "instance")),
+        graph("Audit spools", "bytes", value("audit_spool_bytes", "instance")),
+        graph("Capacity of the spools", "bytes", value("audit_spool_capacity_bytes", "instance")),
+        graph("Records that the SIEM may lack", "short", value("audit_unexported_records", "instance")),
+    ],
     "Events": [
         graph("Events that wait", "short", value("event_backlog_events", "target, account")),
         graph("Bytes that wait", "bytes", value("event_backlog_bytes", "target, account")),

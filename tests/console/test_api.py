@@ -235,9 +235,11 @@ class TestApi:
         until(lambda: disk_state(cluster, "s4/d0") == "NODE DOWN", "s4 is down")
         api("prove", code=user.code())
         api("replace_disk", name="s4/d0", confirm="s4/d0")
+        assert api("audit", actor="operator/mai", action="ApplyPlan")["items"]
         api("sign_out")
         assert api.send("status").status_code == 401
-        assert api.succeeded == set(api.operations)
+        # That one needs a cluster with operators, which test_operators.py has.
+        assert api.succeeded == set(api.operations) - {"certify"}
 
     # The last one: the nodes stay down.
     def test_people_sign_in_while_the_cluster_has_no_majority(self, cluster, console):

@@ -33,6 +33,7 @@ pub mod repair;
 pub mod replication;
 pub mod report;
 pub mod schema;
+pub mod security;
 #[cfg(test)]
 mod tests;
 pub mod wording;

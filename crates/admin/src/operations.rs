@@ -21,6 +21,9 @@ use crate::repair::{answers::*, census, corrupt, requests::*, stripes};
 use crate::replication::{answers::*, control as replication, requests::*};
 use crate::report::Report;
 use crate::schema::Schemas;
+use crate::security::access::{answers::*, operators, requests::*, review};
+use crate::security::audit::{self, answers::*, requests::*};
+use crate::security::compliance::{self, answers::*, requests::*};
 use futures_util::FutureExt;
 use plinth_protocol::iam::AccountState;
 use plinth_protocol::meta::{AdminRequest, JobRequest};
@@ -71,6 +74,7 @@ macro_rules! operations {
             $($(<$answer>::describe(schemas);)*)*
             // No row returns these: an error, a catalogue of codes, lines that are shown one by one, and a file.
             <Either<crate::error::Failed, Either<crate::explain::Code, crate::explain::CodeList>>>::describe(schemas);
+            AuditRecord::describe(schemas);
             <Either<LogLine, plinth_keys::certificate::ShredCertificate>>::describe(schemas);
         }
     };
@@ -173,6 +177,27 @@ operations! { operator, it:
         ListSlowRequests => SlowList, lines::slow(operator, it.limit);
         ShowRequest => Request, lines::request(operator, &it.id);
         ShowEvents => LogLines, lines::events(operator, it);
+
+        ShowAudit => AuditStatus, audit::control::status(operator);
+        TailAudit => AuditRecords, audit::search::tail(operator, it);
+        SearchAudit => AuditRecords, audit::search::search(operator, &it.wanted, it.limit);
+        VerifyAudit => AuditVerification, audit::verify::of_cluster(operator);
+        ExportAudit => AuditExport, audit::export::run(operator, it);
+        ArchiveAudit => AuditStatus, audit::control::archive(operator);
+        ExemptReads => AuditStatus, audit::control::exempt(operator, it);
+
+        ListOperators => OperatorList, operators::list(operator);
+        RevokeOperator => OperatorList, operators::revoke(operator, &it.name);
+        EnforceRoles => OperatorList, operators::enforce(operator, it.confirm.as_deref());
+        ListProposals => ProposalList, operators::proposals(operator, None);
+        ApproveProposal => ProposalList, operators::proposals(operator, Some((it.id, true)));
+        RejectProposal => ProposalList, operators::proposals(operator, Some((it.id, false)));
+        ReviewAccess => AccessReview, review::run(operator, it.confirm.as_deref());
+        CertifySignIn => SignInCertificate, operators::certify_sign_in(operator, &it.request);
+
+        EnforceProfile => OperatorList, compliance::profile::enforce(operator, &it.name);
+        MakeReport => ComplianceReport, compliance::report::make(operator, it);
+        AttestControl => Attestation, compliance::report::attest(operator, it);
     }
     snapshots::check_level => {
         CreateSnapshot => Snapshot, snapshots::create(operator, &it.bucket, &it.name);

@@ -1,6 +1,7 @@
 //! `Operator`: the cluster client, under an operator's certificate, through which all operators' commands send their
 //! requests.
 
+pub mod behalf;
 pub(crate) mod leader;
 pub mod look;
 
@@ -8,10 +9,12 @@ use crate::error::{Error, ErrorCode};
 use crate::report::Report;
 use bytes::Bytes;
 use plinth_client::Client;
+use plinth_protocol::access::{Behalf, FIRST_OPERATOR};
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::{AdminReply, AdminRequest, Command as Change, Outcome, Refusal, RefusalKind, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime, Method};
+use plinth_transport::authority::NodeCertificate;
 use plinth_transport::{Call, Link, Peer};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -38,6 +41,8 @@ pub struct Operator {
     pub ca_fingerprint: [u8; 32],
     /// Serial number of the operator's own certificate.
     pub serial: u128,
+    /// That certificate with its key and its CA; none in a test.
+    pub certificate: Option<Arc<NodeCertificate>>,
     /// Who sends the requests, if that is not the certificate's holder: a user of the console.
     pub acts_for: Option<String>,
     /// The wall clock in milliseconds since 1970.
@@ -82,6 +87,24 @@ pub trait Observer: Send + Sync {
 impl Observer for () {}
 
 impl Operator {
+    /// Returns who sends the requests, as the cluster names them: `mai`, or `mai (console)`.
+    pub fn name(&self) -> String {
+        let own = self.certificate.as_ref().and_then(|it| it.facts().operator.as_deref()).unwrap_or(FIRST_OPERATOR);
+        self.acts_for.as_ref().map_or_else(|| own.into(), |person| format!("{person} ({own})"))
+    }
+
+    /// Returns an operator whose calls name a user of the console.
+    pub fn acting_for(&self, person: &str) -> Operator {
+        let link = behalf::link(self.link.clone(), &Behalf { person: Some(person.into()), reason: None });
+        let client = Client::unconnected(self.client.config().clone(), link.clone());
+        Operator { client, link, acts_for: Some(person.into()), ..self.clone() }
+    }
+
+    /// Returns the certificate that signs the operator's documents.
+    pub(crate) fn signer(&self) -> Result<&NodeCertificate, Error> {
+        self.certificate.as_deref().ok_or_else(|| Error::new(ErrorCode::Secrets, "the operator has no certificate"))
+    }
+
     /// Returns the cluster's time in milliseconds since 1970: what expires there goes by it, not by a clock here.
     pub fn cluster_ms(&self) -> u64 {
         self.client.group_time(GROUP_SYSTEM).map_or(self.now_ms, HybridTime::millis)
@@ -153,6 +176,7 @@ pub fn refused(refusal: &Refusal) -> Error {
         | RefusalKind::NoSuchJob
         | RefusalKind::NoSuchQueue
         | RefusalKind::NoSuchVeto
+        | RefusalKind::NoSuchAccess
         | RefusalKind::InvalidToken => ErrorCode::NotFound,
         RefusalKind::AlreadyExists
         | RefusalKind::NotShreddable
@@ -160,6 +184,7 @@ pub fn refused(refusal: &Refusal) -> Error {
         | RefusalKind::WrongBucketState
         | RefusalKind::StaleEpoch
         | RefusalKind::JobConflict => ErrorCode::Conflict,
+        RefusalKind::NeedsApproval | RefusalKind::Forbidden => ErrorCode::Denied,
         _ => ErrorCode::Refused,
     };
     Error::new(code, refusal.text.clone())

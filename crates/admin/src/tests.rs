@@ -56,6 +56,7 @@ pub(crate) fn map() -> ClusterMap {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     }
 }
 
@@ -143,6 +144,7 @@ async fn operator(now_ms: u64) -> (Operator, Arc<Mutex<Vec<Change>>>) {
         wrapping_key: None,
         ca_fingerprint: [1; 32],
         serial: 1,
+        certificate: None,
         acts_for: None,
         now_ms,
         observer: Arc::new(()),

@@ -73,6 +73,9 @@ impl Client {
             Outcome::Refused(refusal) if refusal.kind == RefusalKind::NoSuchNode => {
                 Err(Failure::new(FailureKind::Denied, refusal.text))
             }
+            Outcome::Refused(refusal) if refusal.kind == RefusalKind::NeedsApproval => {
+                Err(Failure::new(FailureKind::Denied, refusal.text))
+            }
             Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Conflict, refusal.text)),
             outcome => Ok(outcome),
         }

@@ -14,7 +14,10 @@ use crate::share::{Shared, Tenant};
 use crate::write::writer_lease::WriterSlot;
 use crossbeam_utils::sync::ShardedLock;
 use plinth_memory::classes::Pool;
+use plinth_protocol::access::ActorDetails;
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
+use plinth_protocol::iam::Actor;
+use plinth_protocol::meta::{Command, ObjectCommand};
 use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::{
     BucketId, ClusterId, Epoch, Failure, FailureKind, FragmentId, GROUP_SYSTEM, GroupId, HybridTime, NodeId, VersionId,
@@ -47,6 +50,10 @@ pub struct Client {
     pub(crate) token: Option<u64>,
     /// The principal that this clone's mutations are recorded for, and its address.
     pub(crate) actor: Option<(Arc<str>, IpAddr)>,
+    /// The id and the operation of that principal's request.
+    pub(crate) request: Option<(u64, &'static str)>,
+    /// The operator for whom a metadata node's clone commits.
+    pub(crate) operator: Option<Arc<Actor>>,
 }
 
 /// What all clones share. What every request reads and few change is in a `ShardedLock`, whose readers on different
@@ -123,18 +130,46 @@ impl Client {
     }
 
     pub(crate) fn own(inner: Arc<Inner>) -> Client {
-        Client { inner, tenant: Tenant::own(), token: None, actor: None }
+        Client { inner, tenant: Tenant::own(), token: None, actor: None, request: None, operator: None }
     }
 
     /// Returns a clone that works for a tenant: what its readers and writers need of memory and of turns counts as the
     /// tenant's.
     pub fn on_behalf_of(&self, tenant: Tenant) -> Client {
-        Client { inner: self.inner.clone(), tenant, token: None, actor: None }
+        Client { inner: self.inner.clone(), tenant, token: None, actor: None, request: None, operator: None }
     }
 
     /// Has every mutation of this clone name the ARN of the principal that has asked for it, and its address.
     pub fn acting_as(self, principal: Arc<str>, address: IpAddr) -> Client {
         Client { actor: Some((principal, address)), ..self }
+    }
+
+    /// Has the audit records of this clone's mutations name a request of S3 or IAM.
+    pub fn in_request(self, id: u64, operation: &'static str) -> Client {
+        Client { request: Some((id, operation)), ..self }
+    }
+
+    /// Has every mutation of this clone count as an operator's act. Only metadata nodes are believed.
+    pub fn for_operator(&self, operator: Actor) -> Client {
+        Client { operator: Some(Arc::new(operator)), ..self.clone() }
+    }
+
+    /// Returns the originator of a command.
+    pub(crate) fn actor_of(&self, command: &Command) -> Option<Actor> {
+        if let Some(operator) = self.operator.as_ref().filter(|_| self.has_feature(Feature::Audit)) {
+            return Some(Actor::clone(operator));
+        }
+        let (principal, address) = self.actor.as_ref()?;
+        let may_be_act = match command {
+            Command::Object(ObjectCommand::DeleteObject(delete)) => delete.version.is_some(),
+            Command::Object(command) => matches!(command, ObjectCommand::ChangeObject(_)),
+            _ => true,
+        };
+        let request = self.request.filter(|_| may_be_act && self.has_feature(Feature::Audit));
+        let details =
+            request.map(|(id, operation)| ActorDetails { request: Some((id, operation.into())), ..Default::default() });
+        let (principal, source) = (Some(String::from(&**principal)), Some(address.to_string()));
+        Some(Actor { principal, source, node: None, details: details.map(Box::new) })
     }
 
     /// Returns the configuration that the client was made with.
@@ -280,6 +315,7 @@ fn empty_map() -> ClusterMap {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     }
 }
 

@@ -10,7 +10,6 @@ use crate::counters::Timed;
 use bytes::Bytes;
 use plinth_env::Backoff;
 use plinth_protocol::cluster::map::Feature;
-use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{
     ClientToken, Command, GroupQuery, ImportCommand, MetaRequest, Mutation, ObjectCommand, Outcome, Query, RefusalKind,
     Reply,
@@ -64,11 +63,7 @@ impl Client {
         let request = fresh_request((self.inner.config.clock)(), self.inner.rng.u128());
         let issued = self.issue_time(group, deadline).await?;
         let seen = self.seen();
-        let actor = self.actor.as_ref().map(|(principal, address)| Actor {
-            principal: Some(String::from(&**principal)),
-            source: Some(address.to_string()),
-            ..Actor::default()
-        });
+        let actor = self.actor_of(&command);
         let mut mutation = Mutation { group, request, writer, token, command, issued, seen, actor };
         let (mut outcome, mut alone) = self.ask_outcome(&mutation, deadline).await?;
         if is_out_of_time(&outcome) && alone {

@@ -62,10 +62,21 @@ impl Console {
                 .collect();
             let (parameters, result) =
                 (json!(shown).to_string(), answer.as_ref().err().map_or("done", |refusal| &*refusal.code));
+            // Pages ask for the cluster's state all the time, and that shows nobody's data.
+            let is_denied = answer.as_ref().is_err_and(|refusal| refusal.status == http::StatusCode::FORBIDDEN);
+            if operation.changes() || operation.role == Some(Role::Administrator) || is_denied {
+                let refusal = answer.as_ref().err().map(ToString::to_string).unwrap_or_default();
+                self.record(caller, &user, (operation.id, &parameters), &refusal);
+            }
             let (operation, source, certificate) = (operation.id, caller.source, caller.certificate.as_deref());
             tracing::info!(event = "admin_request", user, %source, certificate, operation, parameters, result, "request");
         }
         answer
+    }
+
+    /// Returns whether the cluster's roles decide on an operation instead of the console's, which have no auditor.
+    pub(crate) fn leaves_to_cluster(&self, id: &str) -> bool {
+        id == "audit" && self.world.commands.has_roles()
     }
 
     fn authorise(&self, session: &Session, operation: &Operation, given: &Parameters) -> Result<(), Refusal> {
@@ -75,7 +86,9 @@ impl Console {
             (Stage::NeedsCode, _) => return Err(Refusal::denied("give your one-time code first")),
             (Stage::NeedsPassword, _) => return Err(Refusal::denied("choose a new password first")),
         }
-        if let Some(needed) = operation.role.filter(|needed| session.role < *needed) {
+        if let Some(needed) =
+            operation.role.filter(|needed| session.role < *needed && !self.leaves_to_cluster(operation.id))
+        {
             return Err(Refusal::denied(format!("this needs the role {}", needed.name())));
         }
         match operation.confirmed().map(|name| text(given, name)) {
@@ -102,7 +115,7 @@ impl Console {
         match operation.work {
             Work::Command(words, build) | Work::List(words, build) => {
                 let request = build(&Given(given))?;
-                let change = operation.changes().then(|| operation.line(words, given));
+                let change = (operation.changes() && !words.is_empty()).then(|| operation.line(words, given));
                 let done = self.world.commands.run(&session.name, &*request, change).await;
                 let mut answer = done.map_err(Refusal::of_command)?;
                 // Operators' commands name accounts and keys.

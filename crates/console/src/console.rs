@@ -12,6 +12,7 @@ use crate::sessions::Sessions;
 use crate::settings::Settings;
 use plinth_admin::answer::Document;
 use plinth_admin::health::requests::ShowStatus;
+use plinth_protocol::audit::ConsoleEvent;
 use plinth_remote::connection;
 use serde_json::Value;
 use std::net::IpAddr;
@@ -22,6 +23,9 @@ use tokio_rustls::TlsConnector;
 
 /// Passwords that are hashed at the same time; each takes a processor and 19 MiB.
 const HASHES_AT_ONCE_MAX: usize = 2;
+
+/// Bytes of a text in an audit record.
+const RECORDED_BYTES_MAX: usize = 300;
 
 /// The admin API and the web console.
 pub struct Console {
@@ -105,6 +109,17 @@ impl Console {
 
     pub(crate) fn now_ms(&self) -> u64 {
         (self.world.clock)()
+    }
+
+    /// Puts something that has happened on the audit trail. `refusal` is empty unless it was refused.
+    pub(crate) fn record(&self, caller: &Caller, person: &str, (action, detail): (&str, &str), refusal: &str) {
+        let cut = |text: &str| text[..text.floor_char_boundary(RECORDED_BYTES_MAX)].to_owned();
+        let (at_ms, address, action) = (self.now_ms(), caller.source.to_string(), action.into());
+        let event =
+            ConsoleEvent { at_ms, person: cut(person), address, action, detail: cut(detail), refusal: cut(refusal) };
+        if !self.world.commands.record(event) {
+            tracing::error!("an audit record is lost: the cluster has taken none for too long");
+        }
     }
 
     /// Asks the cluster how full it is, keeps that if a sample is due, and returns the forecast.

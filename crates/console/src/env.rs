@@ -4,6 +4,7 @@ use plinth_admin::error::Error;
 use plinth_admin::operations::AnyOperation;
 use plinth_env::WallClock;
 use plinth_iam::oidc::Issuers;
+use plinth_protocol::audit::ConsoleEvent;
 use plinth_transport::BoxFuture;
 use serde_json::Value;
 use std::io;
@@ -21,6 +22,12 @@ pub trait Commands: Send + Sync + 'static {
         request: &'a dyn AnyOperation,
         change: Option<String>,
     ) -> BoxFuture<'a, Result<Value, Error>>;
+
+    /// Returns whether the cluster is known to check each user's role itself.
+    fn has_roles(&self) -> bool;
+
+    /// Queues an event for the audit trail. Returns whether there was room.
+    fn record(&self, event: ConsoleEvent) -> bool;
 }
 
 /// Small files. The calls block.

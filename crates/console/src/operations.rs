@@ -11,6 +11,8 @@ use plinth_admin::inspection::requests::ShowEvents;
 use plinth_admin::jobs::requests::{ListJobs, PauseJob, ResumeJob};
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::reason;
+use plinth_admin::security::access::requests::CertifySignIn;
+use plinth_admin::security::audit::requests::{SearchAudit, Wanted};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
@@ -22,6 +24,8 @@ pub const PAGING: [&str; 3] = ["contains", "offset", "limit"];
 const VALUE_BYTES_MAX: usize = 2_048;
 /// Changes of the cluster that are shown.
 const CHANGES_MAX: u32 = 50;
+/// Audit records that are shown.
+const RECORDS_MAX: u32 = 200;
 
 /// The parameters of a request, from its path, its query and its body.
 pub type Parameters = BTreeMap<String, String>;
@@ -140,6 +144,16 @@ pub const OPERATIONS: &[Operation] = operations! {
     change_password: "POST /session/password", "password! new_password!", Some(Technical), Session,
         "Changes the caller's password, and ends all its sessions. The answer has a new token.",
         Work::ChangePassword;
+    certify: "POST /session/certificate", "request!", Some(Technical), SignInCertificate,
+        "Certifies the caller's own key as an operator's for 8 hours. It needs a one-time code of the last 5 minutes.",
+        command!("", it => CertifySignIn { request: it.text("request") });
+    audit: "GET /audit", "resource prefix actor account action since until", Some(Administrator), AuditRecords,
+        "The latest audit records that match. Once roles are enforced, the caller's role as an operator decides instead.",
+        command!("audit search", it => SearchAudit { limit: RECORDS_MAX, wanted: Wanted {
+            resource: it.optional("resource"), prefix: it.optional("prefix"), actor: it.optional("actor"),
+            account: it.optional("account"), action: it.optional("action"), since: it.optional("since"),
+            until: it.optional("until"), ..Default::default()
+        } });
     status: "GET /status", "", Some(Technical), Status,
         "The verdict on the cluster.",
         command!("status", _ => ShowStatus { exit_status: false });
@@ -294,7 +308,10 @@ impl Operation {
     /// Returns whether it needs a one-time code of the last minutes: it destroys something, or gives the means to.
     pub fn needs_proof(&self, given: &Parameters) -> bool {
         let writes = matches!(self.work, Work::SignLink) && given.get("method").is_none_or(|method| method != "GET");
-        writes || matches!(self.work, Work::SignForm) || self.id == "enable_key" || self.confirmed().is_some()
+        writes
+            || matches!(self.work, Work::SignForm)
+            || ["enable_key", "certify"].contains(&self.id)
+            || self.confirmed().is_some()
     }
 
     /// Refuses parameters that it does not have, and the lack of one that it needs.

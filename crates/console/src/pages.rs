@@ -1,5 +1,6 @@
 //! Serves the console's web pages and handles their forms. Pages reach the cluster only through the admin API.
 
+mod audit;
 mod cluster;
 mod context;
 mod door;
@@ -20,7 +21,7 @@ pub use context::View;
 type Maker = for<'a> fn(&'a View) -> BoxFuture<'a, Content>;
 
 /// The pages of a session, by their paths.
-pub const PAGES: [(&str, Maker); 14] = [
+pub const PAGES: [(&str, Maker); 15] = [
     ("/", |view| Box::pin(cluster::overview(view))),
     ("/nodes", |view| Box::pin(cluster::map(view))),
     ("/nodes/{name}", |view| Box::pin(cluster::node(view))),
@@ -33,6 +34,7 @@ pub const PAGES: [(&str, Maker); 14] = [
     ("/plans", |view| Box::pin(cluster::plans(view))),
     ("/plans/{plan}", |view| Box::pin(cluster::plan(view))),
     ("/alerts", |view| Box::pin(cluster::alerts(view))),
+    ("/audit", |view| Box::pin(audit::records(view))),
     ("/codes/{code}", |view| Box::pin(cluster::code(view))),
     ("/password", |view| Box::pin(std::future::ready(Ok(door::form(view, "password"))))),
 ];
@@ -63,6 +65,7 @@ fn frame(view: &View, session: &Value, (title, mut blocks): (String, Vec<Block>)
         ("/accounts", view.t("Accounts and keys", "Tài khoản và khóa"), Role::Administrator),
         ("/plans", view.t("Plans", "Kế hoạch"), Role::Technical),
         ("/alerts", view.t("Alerts", "Cảnh báo"), Role::Technical),
+        ("/audit", view.t("Audit trail", "Nhật ký kiểm toán"), view.least_role("audit")),
     ];
     let sections = sections.into_iter().filter(|(.., role)| Some(*role) <= view.role).map(|(to, text, _)| {
         (Link { text: text.into(), to: to.into() }, view.path.split('/').nth(1) == Some(&to[1..]))

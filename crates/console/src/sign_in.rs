@@ -17,11 +17,7 @@ use zeroize::Zeroizing;
 /// How long every refusal of a sign-in takes, unless a directory takes longer.
 const REFUSAL_TIME: std::time::Duration = std::time::Duration::from_millis(300);
 
-fn refused(caller: &Caller, name: &str, why: &str) -> Refusal {
-    // What is no account's name may be a password in the wrong field.
-    tracing::warn!(event = "admin_sign_in_refused", user = name, source = %caller.source, why, "sign-in refused");
-    Refusal::denied("the name, the password or the code is wrong, or there were too many tries")
-}
+const LOCKED_OUT: &str = "this address is locked out";
 
 /// Tells the log what the console lacks. Its caller may be anybody.
 fn broken(why: impl std::fmt::Display) -> Refusal {
@@ -30,6 +26,16 @@ fn broken(why: impl std::fmt::Display) -> Refusal {
 }
 
 impl Console {
+    fn refused(&self, caller: &Caller, name: &str, why: &str) -> Refusal {
+        // What is no account's name may be a password in the wrong field.
+        tracing::warn!(event = "admin_sign_in_refused", user = name, source = %caller.source, why, "sign-in refused");
+        // A locked address could otherwise fill the trail at no cost.
+        if why != LOCKED_OUT {
+            self.record(caller, name, ("SignIn", ""), why);
+        }
+        Refusal::denied("the name, the password or the code is wrong, or there were too many tries")
+    }
+
     /// Returns the session of a caller. A service has one for each request.
     pub(crate) fn identify(&self, caller: &Caller) -> Result<Session, Refusal> {
         let now_ms = self.now_ms();
@@ -70,6 +76,7 @@ impl Console {
     fn begin(&self, caller: &Caller, session: Session) -> (String, Session) {
         let (user, stage) = (&session.name, session.stage);
         tracing::info!(event = "admin_sign_in", user, role = session.role.name(), source = %caller.source, ?stage, "signed in");
+        self.record(caller, user, ("SignIn", &format!("{}, {stage:?}", session.role.name())), "");
         (lock(&self.sessions).begin(session.clone()), session)
     }
 
@@ -88,7 +95,7 @@ impl Console {
         let account = self.accounts.get(name).map_err(broken)?;
         let (known, tried) = (if account.is_some() { name } else { "?" }, tried(name, account.as_ref()));
         if !lock(&self.failures).attempt(&tried, caller.source, self.now_ms()) {
-            return Err(refused(caller, known, "this address is locked out"));
+            return Err(self.refused(caller, known, LOCKED_OUT));
         }
         // Every name costs one hash, so that the time tells nobody which accounts exist.
         let hash = account.as_ref().and_then(|it| it.passwords.first().cloned()).unwrap_or_else(Hash::of_nobody);
@@ -98,11 +105,11 @@ impl Console {
             (Some(Source::Ldap), Some(directory)) => directory.role_of(name, password).await.map_err(|error| {
                 lock(&self.failures).forgive(&tried, caller.source, false);
                 // Another answer would tell which names are the directory's.
-                refused(caller, known, &format!("the directory does not answer: {error}"))
+                self.refused(caller, known, &format!("the directory does not answer: {error}"))
             })?,
             _ => None,
         };
-        account.zip(role).ok_or_else(|| refused(caller, known, "no such account, a wrong password, or no role"))
+        account.zip(role).ok_or_else(|| self.refused(caller, known, "no such account, a wrong password, or no role"))
     }
 
     /// Uses up a one-time code. Wrong ones lock the account for everybody: their sender has its password or a session.
@@ -125,7 +132,7 @@ impl Console {
             }
             Err("a wrong or used code")
         });
-        checked.map_err(broken)?.map_err(|why| refused(caller, name, why))
+        checked.map_err(broken)?.map_err(|why| self.refused(caller, name, why))
     }
 
     /// Signs a person in whose password the console or the directory checks. Returns the session and its token.
@@ -162,12 +169,12 @@ impl Console {
         let provider =
             self.provider.as_ref().ok_or_else(|| Refusal::not_found("the console has no identity provider"))?;
         let found = provider.finish(&self.world, secret, state, code).await;
-        let (name, subject, role) = found.map_err(|error| refused(caller, "?", &error.to_string()))?;
+        let (name, subject, role) = found.map_err(|error| self.refused(caller, "?", &error.to_string()))?;
         let account = self.accounts.get(&name).map_err(broken)?.filter(|account| account.source == Source::Oidc);
         let account =
-            account.ok_or_else(|| refused(caller, &name, "no account here: plinth console user add --oidc"))?;
+            account.ok_or_else(|| self.refused(caller, &name, "no account here: plinth console user add --oidc"))?;
         if account.subject.is_some_and(|known| known != subject) {
-            return Err(refused(caller, &name, "somebody else has this name at the provider now"));
+            return Err(self.refused(caller, &name, "somebody else has this name at the provider now"));
         }
         let session = self.session(caller, &name, role, account.generation, Stage::NeedsCode);
         Ok(self.begin(caller, Session { subject: Some(subject), ..session }).0)
@@ -220,7 +227,7 @@ impl Console {
             (account.generation, account.password_set_ms) = (generation, now_ms);
             Some(())
         });
-        changed.map_err(broken)?.ok_or_else(|| refused(caller, name, "the account has changed"))?;
+        changed.map_err(broken)?.ok_or_else(|| self.refused(caller, name, "the account has changed"))?;
         Ok(self.begin(caller, Session { generation, stage: Stage::Complete, ..session }))
     }
 }

@@ -32,6 +32,14 @@ struct Fake {
 }
 
 impl Commands for Fake {
+    fn has_roles(&self) -> bool {
+        false
+    }
+
+    fn record(&self, _: plinth_protocol::audit::ConsoleEvent) -> bool {
+        true
+    }
+
     fn run<'a>(
         &'a self,
         _: &'a str,
@@ -191,11 +199,9 @@ async fn every_operation_needs_its_role_and_a_refusal_runs_nothing() {
         callers.push((Some(role), rig.person(role.name(), role).await));
     }
     for operation in OPERATIONS.iter().filter(|operation| operation.kind != "Session") {
-        assert!(
-            operation.role >= Some(if operation.changes() { Role::Operator } else { Role::Technical }),
-            "{}",
-            operation.id
-        );
+        // A person's own certificate has the role that the cluster gives it.
+        let changes = operation.changes() && operation.id != "certify";
+        assert!(operation.role >= Some(if changes { Role::Operator } else { Role::Technical }), "{}", operation.id);
         for (role, token) in &callers {
             lock(&rig.fake.ran).clear();
             let status = rig.try_out(token, operation).await;

@@ -56,6 +56,8 @@ pub struct GatewayConfig {
     pub access_log_every: Duration,
     /// How long requests in flight may go on after the request to stop.
     pub drain: Duration,
+    /// Where audit records go. Absent: none are made.
+    pub trail: Option<Arc<crate::audit::Trail>>,
     /// Where access keys come from.
     pub keys: Arc<dyn KeyRing>,
     /// Version 0 of the KEK of the secrets, if the gateway has it in a file. It borrows all others.
@@ -94,6 +96,7 @@ impl GatewayConfig {
             log_keys: KeyLogging::Hash,
             access_log_every: Duration::from_secs(60),
             drain: Duration::from_secs(25),
+            trail: None,
             keys,
             wrapping_key,
             issuers: None,

@@ -177,6 +177,8 @@ struct Inner {
     is_over_rate: bool,
     /// What the cluster said: for the log, never for the client.
     cause: Option<String>,
+    /// Which policy has denied it: for the audit trail, never for the client.
+    denial: Option<String>,
 }
 
 /// What an operation answers.
@@ -211,6 +213,7 @@ impl S3Error {
             closes: false,
             is_over_rate: false,
             cause: None,
+            denial: None,
         }))
     }
 
@@ -271,6 +274,17 @@ impl S3Error {
     pub fn because(mut self, cause: impl ToString) -> Self {
         self.0.cause = Some(cause.to_string());
         self
+    }
+
+    /// Notes why authorisation has refused.
+    pub(crate) fn denied_by(mut self, denial: String) -> Self {
+        self.0.denial = Some(denial);
+        self
+    }
+
+    /// Returns why authorisation has refused, if it has.
+    pub(crate) fn denial(&self) -> Option<&str> {
+        self.0.denial.as_deref()
     }
 
     /// Tells the log what the cluster said, under the id of the request that it kept from success.
@@ -400,6 +414,7 @@ fn to_retry(error: S3Error) -> S3Error {
 impl From<Refusal> for S3Error {
     /// Spells a decided refusal of the namespace.
     fn from(refusal: Refusal) -> Self {
+        let cause = || format!("{:?}: {}", refusal.kind, refusal.text);
         let code = match refusal.kind {
             RefusalKind::PreconditionFailed => Code::PreconditionFailed,
             RefusalKind::NoSuchKey => Code::NoSuchKey,
@@ -413,7 +428,7 @@ impl From<Refusal> for S3Error {
             RefusalKind::BucketFrozen => return Code::ServiceUnavailable.with(FROZEN),
             RefusalKind::ReadOnlyBucket => return Code::AccessDenied.with(READ_ONLY),
             RefusalKind::BucketNotReady => return Code::InvalidBucketState.with(NOT_READY),
-            RefusalKind::VersionInUse => return Code::AccessDenied.with(refusal.text),
+            RefusalKind::VersionInUse | RefusalKind::Forbidden => return Code::AccessDenied.with(refusal.text),
             RefusalKind::LockNotEnabled => return Code::InvalidRequest.with(NO_LOCK),
             RefusalKind::RetentionOver => return Code::InvalidArgument.with(RETENTION_OVER),
             RefusalKind::WrongBucketState => Code::InvalidBucketState,
@@ -433,8 +448,9 @@ impl From<Refusal> for S3Error {
             RefusalKind::InvalidPart => Code::InvalidPart,
             RefusalKind::InvalidPartOrder => Code::InvalidPartOrder,
             RefusalKind::PartTooSmall => Code::EntityTooSmall,
-            RefusalKind::LimitExceeded => Code::InvalidRequest,
-            RefusalKind::SizeMismatch | RefusalKind::InvalidChecksum => Code::InvalidRequest,
+            RefusalKind::LimitExceeded | RefusalKind::SizeMismatch | RefusalKind::InvalidChecksum => {
+                Code::InvalidRequest
+            }
             RefusalKind::QuotaExceeded => return S3Error::new(Code::QuotaExceeded, refusal.text),
             RefusalKind::QueueFull => return to_retry(S3Error::new(Code::ServiceUnavailable, refusal.text)),
             RefusalKind::BadDigest => Code::BadDigest,
@@ -444,10 +460,7 @@ impl From<Refusal> for S3Error {
             | RefusalKind::StaleEpoch
             | RefusalKind::StaleAttempt
             | RefusalKind::Expired
-            | RefusalKind::IssuedInFuture => {
-                return to_retry(Code::ServiceUnavailable.into())
-                    .because(format!("{:?}: {}", refusal.kind, refusal.text));
-            }
+            | RefusalKind::IssuedInFuture => return to_retry(Code::ServiceUnavailable.into()).because(cause()),
             // Nothing that an S3 request which passed our checks can cause.
             RefusalKind::NoSuchNode
             | RefusalKind::NoSuchDisk
@@ -462,11 +475,11 @@ impl From<Refusal> for S3Error {
             | RefusalKind::NoSuchVeto
             | RefusalKind::NotShreddable
             | RefusalKind::NotDue
+            | RefusalKind::NeedsApproval
+            | RefusalKind::NoSuchAccess
             | RefusalKind::JobConflict
             | RefusalKind::OutdatedDisk
-            | RefusalKind::ForeignDisk => {
-                return S3Error::from(Code::InternalError).because(format!("{:?}: {}", refusal.kind, refusal.text));
-            }
+            | RefusalKind::ForeignDisk => return S3Error::from(Code::InternalError).because(cause()),
         };
         explained(code, refusal.text)
     }

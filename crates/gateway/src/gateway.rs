@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+use crate::audit::Pending;
 use crate::auth::access::{Access, public_document};
 use crate::auth::condition_keys::RequestContext;
 use crate::auth::signature::{Verified, Verifier, hex};
@@ -150,8 +151,8 @@ impl Gateway {
         span: Option<Box<Span>>,
     ) -> Response<Body> {
         let inner = &self.inner;
-        let request_id = format!("{:016X}", inner.client.draw() as u64);
-        let mut trace = RequestTrace::start(request_id.clone(), inner.metrics.clone(), inner.config.slow_after);
+        let mut trace = RequestTrace::start(inner.client.draw() as u64, inner.metrics.clone(), inner.config.slow_after);
+        let refusal = self.begin_record(&mut trace).or(refusal);
         trace.set_source(origin.address);
         trace.span = span;
         let (parts, incoming) = request.into_parts();
@@ -201,7 +202,17 @@ impl Gateway {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         inner.metrics.in_flight_bytes.set(inner.admission.held_bytes() as i64);
-        self.finish(response, &request_id, &parts.method, trace, Arc::clone(&origin.watch))
+        self.finish(response, &parts.method, trace, Arc::clone(&origin.watch))
+    }
+
+    /// Begins the audit record of a request. Returns its refusal if the trail has no room for one.
+    fn begin_record(&self, trace: &mut RequestTrace) -> Option<S3Error> {
+        let trail = self.inner.config.trail.as_ref()?;
+        if !trail.has_room() {
+            return Some(Code::ServiceUnavailable.with("The gateway's audit trail is full."));
+        }
+        trace.audit = Some(Pending::new(trail.clone()));
+        None
     }
 
     /// Finds out what a request is, and who sent it.
@@ -212,6 +223,7 @@ impl Gateway {
         trace: &mut RequestTrace,
         origin: &Origin,
     ) -> S3Result<Response<Body>> {
+        trace.audit(|record| record.handle_head(head));
         if head.entry == Entry::Website && head.method != Method::OPTIONS {
             let answer = Box::pin(self.serve_website(head, trace, origin)).await;
             trace.set_operation("Website");
@@ -251,6 +263,7 @@ impl Gateway {
             }
         };
         trace.set_access_key(verified.access_key());
+        trace.audit(|record| record.handle_sender(&verified));
         trace.end(Stage::Authentication);
         Ok(verified)
     }
@@ -273,15 +286,19 @@ impl Gateway {
         limits::admit(inner, &tenant, head, trace).await?;
         // From here on all that the request asks of the cluster counts as its account's.
         let client = inner.client.on_behalf_of(tenant.clone()).acting_as(verified.arn.clone(), origin.address);
+        let client = client.in_request(trace.request_number, row.name);
         // Policies are matched with keys of bounded length only.
         check_limits(head)?;
         let request = RequestContext { head, address: origin.address, now_ms, region: &inner.config.region };
         let access = Access::prepare(&client, row, &verified, request).await?;
-        if let Some(bucket) = access.bucket().filter(|bucket| bucket.documents.contains(&DocumentKind::Logging)) {
-            let (request_id, host_id) = (trace.request_id(), inner.host_id.to_str().expect("made from digits"));
-            let at = Seconds::from_millis(now_ms);
-            let asked = Asked { head, row, verified: &verified, address: origin.address, request_id, host_id, at };
-            trace.logged = Box::pin(inner.access_log.begin(bucket, asked)).await;
+        if let Some(bucket) = access.bucket() {
+            trace.audit(|record| record.handle_bucket(bucket));
+            if bucket.documents.contains(&DocumentKind::Logging) {
+                let (request_id, host_id) = (trace.request_id(), inner.host_id.to_str().expect("made from digits"));
+                let at = Seconds::from_millis(now_ms);
+                let asked = Asked { head, row, verified: &verified, address: origin.address, request_id, host_id, at };
+                trace.logged = Box::pin(inner.access_log.begin(bucket, asked)).await;
+            }
         }
         let bucket_id = access.bucket().map(|bucket| bucket.bucket);
         // SDKs find a bucket's region by a request that they expect to be refused.
@@ -342,6 +359,7 @@ impl Gateway {
         let verified = self.proved(verified, trace, origin.source()).await?;
         let put = upload.put(&mut file, now)?;
         trace.set_target(&put.target, self.inner.config.log_keys);
+        trace.audit(|record| record.handle_head(&put));
         let sender = Sender { verified, now_ms, file: Some(file) };
         Ok(upload.answer(self.answer(&put, support::route(&put)?, sender, incoming, trace, origin).await?))
     }
@@ -418,6 +436,7 @@ impl Gateway {
         }
         inner.metrics.failed(error.code().name());
         error.tell(trace.request_id());
+        trace.audit(|record| record.handle_error(error.code().name(), error.denial()));
         trace.logged.iter_mut().for_each(|entry| entry.line.handle_error(error.code()));
         if let Some(reason) = error.refusal() {
             inner.metrics.rejected(reason);
@@ -453,13 +472,12 @@ impl Gateway {
     fn finish(
         &self,
         mut response: Response<Body>,
-        request_id: &str,
         method: &Method,
         mut trace: RequestTrace,
         watch: Arc<Watch>,
     ) -> Response<Body> {
         let headers = response.headers_mut();
-        let id = HeaderValue::try_from(request_id).expect("digits are a valid header value");
+        let id = HeaderValue::try_from(trace.request_id()).expect("digits are a valid header value");
         headers.insert(HeaderName::from_static("x-amz-request-id"), id);
         headers.insert(HeaderName::from_static("x-amz-id-2"), self.inner.host_id.clone());
         headers.insert(header::SERVER, HeaderValue::from_static("Plinth"));

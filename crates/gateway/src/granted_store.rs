@@ -271,6 +271,11 @@ impl Store {
         self.client.map().guards_replicas
     }
 
+    /// Returns whether the cluster enforces a security profile.
+    pub fn has_profile(&self) -> bool {
+        self.client.map().security().profile.is_some()
+    }
+
     /// Returns whether an object is encrypted for which nobody has chosen anything.
     pub fn encrypts_by_default(&self) -> bool {
         self.client.encrypts_by_default()

@@ -10,6 +10,7 @@
 //! Refuse, never ignore: an S3 operation, header or parameter that is not implemented gets a 501 that names it.
 //! `DESIGN.md` beside this crate explains why the gateway uses no S3 server library.
 
+mod audit;
 mod auth;
 mod bucket;
 mod call;
@@ -30,6 +31,7 @@ mod s3_control;
 pub mod support;
 mod xml;
 
+pub use crate::audit::Trail;
 pub use crate::auth::signature::{Credential, KeyRing, StaticKeys};
 pub use crate::bucket::reserved_names::is_name_for_new_bucket;
 pub use crate::http::pace::{BODY_RATE_MIN, Patience};

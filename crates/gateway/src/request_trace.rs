@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
 
+use crate::audit::{Known, Pending};
 use crate::auth::signature::hex;
 use crate::bucket::access_log::Entry;
 use crate::fairness::{Kind, Meter, Sample};
@@ -78,6 +79,8 @@ impl KeyLogging {
 /// response's body.
 pub struct RequestTrace {
     request_id: String,
+    /// The same as a number.
+    pub(crate) request_number: u64,
     metrics: Metrics,
     operation: &'static str,
     access_key: String,
@@ -100,17 +103,21 @@ pub struct RequestTrace {
     pub meter: Option<Meter>,
     /// Present if its bucket has an access log.
     pub(crate) logged: Option<Box<Entry>>,
+    /// Present until the audit record is queued.
+    pub(crate) audit: Option<Box<Pending>>,
     /// Present if it is part of a distributed trace.
     pub(crate) span: Option<Box<Span>>,
 }
 
 impl RequestTrace {
     /// Starts with the request's head.
-    pub fn start(request_id: String, metrics: Metrics, slow_after: Duration) -> Self {
+    pub fn start(request_number: u64, metrics: Metrics, slow_after: Duration) -> Self {
         metrics.in_flight_requests.inc();
         let now = Instant::now();
         RequestTrace {
-            request_id,
+            request_id: format!("{request_number:016X}"),
+            request_number,
+            audit: None,
             metrics,
             operation: "Unknown",
             access_key: String::new(),
@@ -136,6 +143,23 @@ impl RequestTrace {
     /// Returns the request's id.
     pub fn request_id(&self) -> &str {
         &self.request_id
+    }
+
+    /// Returns the operation's name.
+    pub fn operation(&self) -> &'static str {
+        self.operation
+    }
+
+    /// Adds to the audit record, if the gateway makes one.
+    pub(crate) fn audit(&mut self, note: impl FnOnce(&mut Pending)) {
+        self.audit.as_deref_mut().map(note);
+    }
+
+    fn record(&mut self, answer: Option<(StatusCode, &HeaderMap)>) {
+        if let Some(pending) = self.audit.take() {
+            let RequestTrace { request_id, operation, access_key, source, .. } = &*self;
+            pending.finish(Known { request_id, operation, access_key, address: *source }, answer);
+        }
     }
 
     /// Names the operation.
@@ -178,6 +202,7 @@ impl RequestTrace {
         if let Some(entry) = &mut self.logged {
             entry.line.handle_answer(headers, self.started.elapsed());
         }
+        self.record(Some((status, headers)));
         self.status = status.as_u16();
         self.watch = Some(watch);
         self.metrics.answered(self.operation, self.status, self.started.elapsed().as_secs_f64());
@@ -244,6 +269,7 @@ impl Finish for RequestTrace {
 
 impl Drop for RequestTrace {
     fn drop(&mut self) {
+        self.record(None);
         self.end(Stage::Reply);
         if let Some(meter) = self.meter.take() {
             meter.finish(self.last, self.received + self.sent, self.sample());

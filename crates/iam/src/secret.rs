@@ -30,6 +30,11 @@ impl WrappingKey {
         WrappingKey { version, key: key.to_vec().into() }
     }
 
+    /// Returns the key under which an operator hands new secrets to a metadata node. It hides nothing.
+    pub fn in_transit() -> Self {
+        WrappingKey::new(plinth_protocol::iam::secrets::VERSION_IN_TRANSIT, &[0; WRAPPING_KEY_BYTES])
+    }
+
     /// Returns its bytes.
     pub fn expose(&self) -> &[u8] {
         &self.key

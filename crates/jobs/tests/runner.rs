@@ -157,6 +157,7 @@ impl World {
             revoked_certificates: vec![],
             next_pg: None,
             guards_replicas: false,
+            security: None,
         };
         let machine = Machine::open(MemoryStore::new(), GROUP_SYSTEM).unwrap();
         let system = Arc::new(SystemGroup { machine: Mutex::new((machine, 0)), started: Instant::now() });

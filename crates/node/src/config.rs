@@ -13,6 +13,7 @@ pub mod temporary_keys;
 
 pub use faults::TestSection;
 
+use crate::audit::settings::AuditSection;
 use crate::events::TargetSection;
 use crate::iam::issuers::IssuerSection;
 use crate::logging::traces::TracingSection;
@@ -65,6 +66,9 @@ pub struct Config {
     /// Logging.
     #[serde(default)]
     pub log: LogSection,
+    /// The audit trail.
+    #[serde(default, skip_serializing_if = "AuditSection::is_default")]
+    pub audit: AuditSection,
     /// Distributed traces.
     #[serde(default, skip_serializing_if = "TracingSection::is_default")]
     pub tracing: TracingSection,
@@ -150,6 +154,9 @@ pub struct SecuritySection {
     /// The standard whose demands the node checks when it starts. Give all nodes the same.
     #[serde(default)]
     pub profile: SecurityProfile,
+    /// Attests that the drives of the data folder and of the disks encrypt by themselves, in place of dm-crypt.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub self_encrypting_drives: bool,
 }
 
 impl SecuritySection {
@@ -587,6 +594,10 @@ impl Config {
     /// Checks that no target stands where data may not go.
     fn check_places(&self) -> Result<(), String> {
         self.location.check()?;
+        self.audit.check()?;
+        if self.audit.syslog.is_some() {
+            self.location.judge(self.audit.place.as_deref()).map_err(|why| format!("audit.syslog: {why}"))?;
+        }
         let judge = |key: &str, name: &str, place: &Option<String>| {
             self.location.judge(place.as_deref()).map_err(|why| format!("gateway.{key}: {name}: {why}"))
         };
@@ -642,6 +653,9 @@ impl Config {
             &mut self.cluster.founding,
             &mut self.gateway.tls_certificate,
             &mut self.gateway.tls_private_key,
+            &mut self.audit.ca_certificate,
+            &mut self.audit.certificate,
+            &mut self.audit.private_key,
             &mut self.tracing.ca_certificate,
             &mut self.tracing.headers_file,
         ];
@@ -769,6 +783,7 @@ pub fn default_text() -> String {
             wrapping_key: Some("wrapping.key".into()),
             certificate_lifetime_seconds: SecuritySection::CERTIFICATE_LIFETIME_SECONDS,
             profile: SecurityProfile::None,
+            self_encrypting_drives: false,
         },
         cluster: ClusterSection { meta: vec!["1@127.0.0.1:7001".into()], founding: Some("founding".into()) },
         location: LocationSection::example(),
@@ -791,6 +806,7 @@ pub fn default_text() -> String {
         },
         observability: ObservabilitySection::default(),
         log: LogSection::default(),
+        audit: AuditSection::example(),
         tracing: TracingSection::example(),
         s3: Default::default(),
         scrub: Default::default(),
@@ -798,6 +814,7 @@ pub fn default_text() -> String {
     };
     let text = toml::to_string_pretty(&config).expect("the configuration's types all have a TOML form");
     // Left out of the files that `plinth init` writes.
+    let text = text.replacen("[security]\n", "[security]\nself_encrypting_drives = false\n", 1);
     let s3 = toml::to_string_pretty(&config.s3).expect("the section has a TOML form");
     let test = "clock_offset_ms = 0\nclock_file = \"\"\nlifecycle_day_seconds = 0\nkey_day_seconds = 0\n\
                 garbage_day_seconds = 0\nshort_log = false\ninject = \"\"";

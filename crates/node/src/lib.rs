@@ -6,9 +6,11 @@
 //! voters, its certificate, the admission of new nodes, and encryption keys. They also produce its logs, metrics and
 //! readiness.
 
+pub mod audit;
 pub mod certificates;
 pub mod clock;
 pub mod cluster;
+pub mod compliance;
 pub mod config;
 pub mod disks;
 pub mod events;

@@ -61,6 +61,9 @@ pub fn look(config: &Config, disks: &[PathBuf]) -> Machine {
         routes: config.cluster.meta.iter().filter_map(|peer| Some(route_facts(parse_meta_peer(peer)?.1))).collect(),
         folders: data.into_iter().chain(disks.iter().map(|disk| folder_facts(&mounts, disk, true))).collect(),
         certificates: certificates.into_iter().filter_map(|(what, file)| certificate_facts(what, file?)).collect(),
+        breaches: Some(crate::compliance::breaches(config, 3)),
+        profile: config.security.profile.level(),
+        has_attested_drives: config.security.self_encrypting_drives,
         plain_s3: (is_gateway && s3.is_none() && is_open).then(|| config.gateway.listen.clone()),
     }
 }

@@ -1,6 +1,10 @@
 //! `Node`: starts a node's roles (metadata, storage, gateway) in order, supervises them, and stops them in reverse
 //! order.
 
+use crate::audit::Audit;
+use crate::audit::archiver::Archiver;
+use crate::audit::keeper::Keeper;
+use crate::audit::syslog::Syslog;
 use crate::certificates::https;
 use crate::certificates::identity::{Secrets, check_validity};
 use crate::certificates::membership::Admission;
@@ -20,8 +24,9 @@ use crate::metrics::measure::Measures;
 use crate::metrics::observe::{self, Observed};
 use crate::service::{NodeService, Parts, ProcessControl};
 use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_audit::Entry;
 use plinth_client::{Client, ClientConfig};
-use plinth_gateway::{Gateway, GatewayConfig};
+use plinth_gateway::{Gateway, GatewayConfig, Trail};
 use plinth_iam::secret::{WrappingKey, draw};
 use plinth_jobs::{Maintenance, Runner};
 use plinth_keys::manager::KeyManager;
@@ -29,7 +34,7 @@ use plinth_meta::{Env, MetaConfig, MetaLimits, MetaNode};
 use plinth_protocol::cluster::map::{FEATURE_LEVEL, Feature, State};
 use plinth_protocol::meta::{ClusterCommand, Command, DiskDetails, SetNodeState};
 use plinth_protocol::*;
-use plinth_transport::{BoxFuture, Credentials, Identity, Link, LocalNetwork, Server, ServerConfig, TlsLink};
+use plinth_transport::{Allowed, BoxFuture, Credentials, Identity, Link, LocalNetwork, Server, ServerConfig, TlsLink};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -42,6 +47,8 @@ use tokio::time::Instant;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// Pause before a registration that failed is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// How often a gateway records the refusals that it has only counted, and a node looks at the cluster's profile.
+const COUNT_EVERY: Duration = Duration::from_secs(2);
 /// Age of a missing fragment in a demo at which it is filled in: one wants to see it happen.
 const EMBEDDED_FILL_IN_AFTER: Duration = Duration::from_millis(200);
 /// Pause between two rounds of maintenance in a demo.
@@ -76,6 +83,7 @@ pub struct Node {
     env: Env,
     maintenance: Option<Maintenance>,
     runner: Option<Runner>,
+    trail: Option<Arc<Trail>>,
     link: Arc<dyn Link>,
     /// The same link where it is over TLS: its credentials are renewed.
     tls: Option<Arc<TlsLink>>,
@@ -116,6 +124,9 @@ pub fn check(config: &Config) -> Result<(), Error> {
         founding::read(founding)?;
     }
     config.tracing.collector()?;
+    let unusable = |text| Error::new(ErrorCode::Configuration, text);
+    config.audit.connector((&config.security.certificate, &config.security.private_key)).map_err(unusable)?;
+    crate::compliance::check(config, PeerCheck::of_node(data).security().profile).map_err(unusable)?;
     if config.has_role(RoleName::Meta) {
         plinth_keys::kms::open(ClusterId(0), &config.kms, None, &Arc::default())?;
         for path in config.kms.clone().paths() {
@@ -179,6 +190,7 @@ impl Node {
             let voters = Arc::new(Voters::of_node(&config.node.data));
             let peers = PeerCheck::of_node(&config.node.data);
             let _ = service.parts.peers.set(peers.clone());
+            let _ = service.parts.audit.set(open_audit(&config, identity.node, &peers)?);
             let (link, tls) = open_link(&network, &credentials, &config, &peers, &voters, &service, &measures);
             let (stop, _) = watch::channel(false);
             let disks = Arc::new(Memory::load(&config.node.data)?);
@@ -191,6 +203,7 @@ impl Node {
                 env,
                 maintenance: None,
                 runner: None,
+                trail: None,
                 link,
                 tls,
                 peers,
@@ -217,6 +230,10 @@ impl Node {
         })
     }
 
+    fn audit(&self) -> Arc<Audit> {
+        self.service.parts.audit.get().expect("the trail is opened first").clone()
+    }
+
     async fn listen(&mut self, credentials: &Arc<Credentials>) -> Result<(), Error> {
         let embedded = matches!(self.network, Network::Local(_));
         if embedded && !self.config.has_role(RoleName::Meta) {
@@ -224,7 +241,7 @@ impl Node {
         }
         let listener = bind(&self.config.transport.listen, "transport.listen").await?;
         let mut config = ServerConfig::new(credentials.clone());
-        config.allowed = self.peers.allowed();
+        config.allowed = recording(self.peers.allowed(), self.audit());
         config.sealed_once = self.config.transport.sealed_once;
         let server = Server::serve(listener, config, Arc::new(self.service.clone())).map_err(failed)?;
         self.measures.add_wire(("callee", server.meter()));
@@ -286,7 +303,7 @@ impl Node {
         let (peers, security) = (self.peers.clone(), self.config.security.clone());
         let inheritance = Inheritance::of(&self.config);
         let Secrets { certificate, authority, wrapping_key, .. } = secrets;
-        let key_speed = self.config.test.key_speed();
+        let (key_speed, audit, own) = (self.config.test.key_speed(), self.audit(), self.config.clone());
         // A demo's nodes reach each other without certificates.
         if let Some(tls) = self.tls.clone() {
             let serving = self.server.as_ref().map(Server::credentials_setter);
@@ -307,7 +324,9 @@ impl Node {
             let denying = peers.keep(client.clone(), stop.clone());
             let rotating = keep_keys(client.clone(), service.parts.clone(), key_speed, stop.clone());
             let leveling = keep_level(client.clone(), memory.clone(), stop.clone());
-            let remembering = async { tokio::join!(keeping, denying, announcing, rotating, leveling) };
+            let keeper = Keeper { audit, client: client.clone(), meta: service.parts.meta.get().cloned() };
+            let auditing = Box::pin(keep_trail(keeper, own, service.parts.clone(), stop.clone()));
+            let remembering = async { tokio::join!(keeping, denying, announcing, rotating, leveling, auditing) };
             match service.parts.storage.get().cloned() {
                 Some(storage) => {
                     let watching =
@@ -341,31 +360,13 @@ impl Node {
             let Some(client) = connect(config, self.link.clone(), &self.measures, self.stop.subscribe()).await else {
                 return Ok(());
             };
+            crate::compliance::check(&self.config, client.map().security().profile).map_err(failed)?;
             client.fail_fast_without_majority();
             self.measures.set_gateway_client(client.clone());
             self.maintenance = Some(Maintenance::start(&client));
             self.runner = Some(Runner::start(&client, plinth_jobs::workers(self.config.test.lifecycle_day_ms())));
-            let section = &self.config.gateway;
-            let keys = ClusterKeys::start(client.clone(), wrapping_key.clone(), section.lockout());
-            let mut settings = GatewayConfig::new(keys, wrapping_key);
-            settings.issuers = Some(Arc::new(PinnedIssuers::open(&section.oidc_issuers)?));
-            settings.event_targets =
-                section.event_targets.iter().map(|target| (target.name.clone(), target.accounts.clone())).collect();
-            settings.replication_targets =
-                section.replication_targets.iter().map(|target| (target.name.clone(), target.grants())).collect();
-            settings.location = self.config.location.name.clone().unwrap_or_default();
-            settings.region = section.region.clone();
-            settings.signature_v2 = section.signature_v2;
-            settings.base_domains = section.base_domains.clone();
-            settings.website_domains = section.website_domains.clone();
-            settings.trusted_proxies = section.proxies().map_err(failed)?;
-            settings.default_object_ownership = self.config.s3.default_object_ownership.into();
-            settings.default_block_public_access = self.config.s3.default_block_public_access;
-            settings.in_flight_bytes_max = section.body_bytes_max;
-            settings.busy_keeps_percent = section.busy_keeps_percent;
-            settings.trace_ratio = self.config.tracing.ratio;
-            settings.follows_client_traces = self.config.tracing.follow_clients;
-            settings.log_keys = self.config.log.keys.into();
+            let mut settings = self.gateway_settings(&client, wrapping_key)?;
+            settings.trail = Some(self.start_archiver(&client));
             let metrics = plinth_gateway::Metrics::register(self.measures.registry()).map_err(failed)?;
             let tls = https::open(&self.config)?;
             let acceptor = tls.as_ref().map(https::Https::acceptor);
@@ -382,6 +383,68 @@ impl Node {
             self.tasks.push(tokio::spawn(plinth_gateway::serve(listener, acceptor, gateway, stopped)));
             Ok(())
         })
+    }
+
+    fn gateway_settings(&self, client: &Client, wrapping_key: Option<WrappingKey>) -> Result<GatewayConfig, Error> {
+        let section = &self.config.gateway;
+        let keys = ClusterKeys::start(client.clone(), wrapping_key.clone(), section.lockout());
+        let mut settings = GatewayConfig::new(keys, wrapping_key);
+        settings.issuers = Some(Arc::new(PinnedIssuers::open(&section.oidc_issuers)?));
+        settings.event_targets =
+            section.event_targets.iter().map(|target| (target.name.clone(), target.accounts.clone())).collect();
+        settings.replication_targets =
+            section.replication_targets.iter().map(|target| (target.name.clone(), target.grants())).collect();
+        settings.location = self.config.location.name.clone().unwrap_or_default();
+        settings.region = section.region.clone();
+        settings.signature_v2 = section.signature_v2;
+        settings.base_domains = section.base_domains.clone();
+        settings.website_domains = section.website_domains.clone();
+        settings.trusted_proxies = section.proxies().map_err(failed)?;
+        settings.default_object_ownership = self.config.s3.default_object_ownership.into();
+        settings.default_block_public_access = self.config.s3.default_block_public_access;
+        settings.in_flight_bytes_max = section.body_bytes_max;
+        settings.busy_keeps_percent = section.busy_keeps_percent;
+        settings.trace_ratio = self.config.tracing.ratio;
+        settings.follows_client_traces = self.config.tracing.follow_clients;
+        settings.log_keys = self.config.log.keys.into();
+        Ok(settings)
+    }
+
+    /// Starts a gateway's work on the audit trail, and returns where its requests are recorded.
+    fn start_archiver(&mut self, client: &Client) -> Arc<Trail> {
+        let (archiver, mut stop) = (Archiver { audit: self.audit(), client: client.clone() }, self.stop.subscribe());
+        let trail = Trail::new(archiver.audit.spool.clone(), client.clone());
+        let _ = self.service.parts.gateway.set(client.clone());
+        self.trail = Some(trail.clone());
+        let counted = trail.clone();
+        self.tasks.push(tokio::spawn(async move {
+            let counting = async {
+                loop {
+                    tokio::time::sleep(COUNT_EVERY).await;
+                    counted.record_counts(false);
+                }
+            };
+            tokio::select! {
+                () = archiver.run() => {}
+                () = counting => {}
+                _ = stop.wait_for(|stop| *stop) => {}
+            }
+        }));
+        trail
+    }
+
+    /// Records the stop. A gateway whose spool is in memory archives it, since the records end with the process.
+    async fn close_trail(&self) {
+        let audit = self.audit();
+        self.trail.iter().for_each(|trail| trail.record_counts(true));
+        audit.record_stop().await;
+        let Some(client) = self.client.clone().filter(|_| !audit.spool.is_durable()) else { return };
+        let (keeper, archiver) =
+            (Keeper { audit: audit.clone(), client: client.clone(), meta: None }, Archiver { audit, client });
+        let saving = async { keeper.sign(true, false).await.and(archiver.round(&mut Default::default(), false).await) };
+        if !matches!(tokio::time::timeout(CONNECT_TIME_MAX, saving).await, Ok(Ok(()))) {
+            tracing::error!("audit records are lost: they were in memory, and could not be archived");
+        }
     }
 
     /// Starts to deliver events and replicas. What is under way when the node stops is sent again by another gateway.
@@ -442,6 +505,9 @@ impl Node {
                 }
             }
             drop(self.runner.take());
+            self.close_trail().await;
+            // The next process of a demo's node opens the same folder.
+            self.audit().spool.close();
             if let Some(maintenance) = self.maintenance.take() {
                 maintenance.stop().await;
             }
@@ -462,6 +528,58 @@ impl Node {
                 storage.clone().shutdown().await;
             }
         })
+    }
+}
+
+/// Opens the audit trail, unless the profile that the node last knew of forbids its settings.
+fn open_audit(config: &Config, node: NodeId, peers: &PeerCheck) -> Result<Arc<Audit>, Error> {
+    crate::compliance::check(config, peers.security().profile).map_err(failed)?;
+    let signer = (config.security.certificate.clone(), config.security.private_key.clone());
+    config.audit.connector((&signer.0, &signer.1)).map_err(failed)?;
+    Audit::open(&config.node.data, node, config.audit.spool_bytes, signer).map(Arc::new).map_err(failed)
+}
+
+/// Has a check of peers record whom it refuses.
+fn recording(allowed: Allowed, audit: Arc<Audit>) -> Allowed {
+    Arc::new(move |peer, certificate| {
+        allowed(peer, certificate).inspect_err(|error| {
+            let actor = &match certificate.and_then(|it| it.operator.as_deref()) {
+                name if peer.roles.contains(&Role::Admin) => {
+                    format!("operator/{}", name.unwrap_or(access::FIRST_OPERATOR))
+                }
+                Some(grant) => format!("grant/{grant}"),
+                None => format!("node/{}", peer.node.0),
+            };
+            let entry =
+                Entry { time_ms: crate::clock::wall_clock_ms(), actor, action: "Connect", error, ..Entry::default() };
+            audit.record_refusal(entry, None, peer.node);
+        })
+    })
+}
+
+/// Signs and exports the audit trail. Restarts the node if it learns of a profile that forbids its settings: the next
+/// start is refused, with the reasons.
+async fn keep_trail(keeper: Keeper, config: Config, parts: Arc<Parts>, mut stop: watch::Receiver<bool>) {
+    let syslog = Syslog::of(&keeper, &config.audit, &config.node.name);
+    let watching = async {
+        let mut known = None;
+        loop {
+            let profile = keeper.client.map().security().profile;
+            // Meanwhile the profile reaches the file `denied`.
+            tokio::time::sleep(COUNT_EVERY).await;
+            if std::mem::replace(&mut known, profile) != profile
+                && let Err(text) = crate::compliance::check(&config, profile)
+            {
+                tracing::error!("{text}");
+                parts.restart.notify_one();
+            }
+        }
+    };
+    tokio::select! {
+        () = keeper.run() => {}
+        Some(()) = futures_util::future::OptionFuture::from(syslog.as_ref().map(Syslog::run)) => {}
+        () = watching => {}
+        _ = stop.wait_for(|stop| *stop) => {}
     }
 }
 

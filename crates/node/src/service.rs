@@ -1,11 +1,13 @@
 //! A node's request dispatcher: checks the caller's rights, and passes each method to the component that implements it.
 
+mod audit_calls;
 mod disk_reports;
 #[cfg(test)]
 pub mod fake;
 mod inspection;
 mod key_leases;
 mod old_copies;
+mod operators;
 mod repair;
 #[cfg(test)]
 mod tests;
@@ -15,6 +17,7 @@ use crate::certificates::membership::Admission;
 use crate::certificates::peers::PeerCheck;
 use bytes::Bytes;
 use disk_reports::DiskReports;
+use plinth_audit::Entry;
 use plinth_iam::secret::WrappingKey;
 use plinth_keys::kms::KmsHealth;
 use plinth_keys::requests;
@@ -23,15 +26,17 @@ use plinth_meta::MetaNode;
 use plinth_protocol::backup::archive::Location;
 use plinth_protocol::cluster::map::FEATURE_LEVEL;
 use plinth_protocol::frame::FRAME_BYTES;
+use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{AdminReply, AdminRequest, GroupQuery, MetaRequest, NodeReport, Query, Reply};
 use plinth_protocol::repair::RepairRequest;
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Epoch, Failure, FailureKind, Method};
+use plinth_protocol::{Epoch, Failure, FailureKind, Method, NodeId};
 use plinth_storage::StorageNode;
 use plinth_transport::trace::{self, Side, Span};
 use plinth_transport::{BoxFuture, Request, Response, Service};
 use repair::RepairService;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::time::Instant;
@@ -64,6 +69,10 @@ pub struct Parts {
     pub admission: OnceLock<Admission>,
     /// Who may speak with the node.
     pub peers: OnceLock<PeerCheck>,
+    /// Its audit trail.
+    pub audit: OnceLock<Arc<crate::audit::Audit>>,
+    /// The client of the gateway role, which reaches objects.
+    pub gateway: OnceLock<plinth_client::Client>,
     /// The process around the node.
     pub control: OnceLock<Arc<dyn ProcessControl>>,
     /// What the node says of itself.
@@ -106,7 +115,18 @@ impl Service for NodeService {
     fn serve(&self, request: Request) -> BoxFuture<'static, Result<Response, Failure>> {
         let parts = self.parts.clone();
         let span = trace::current().map(|parent| Span::begin(parent, Side::Callee, name_of(&request)));
-        let work = Box::pin(async move { parts.dispatch(request).await });
+        let work = Box::pin(async move {
+            let (method, caller, source) = (request.method, request.caller.node, request.source);
+            let is_operator = request.caller.roles.contains(&plinth_protocol::Role::Admin);
+            let done = parts.dispatch(request).await;
+            if let Some(audit) = parts.audit.get().filter(|_| !is_operator) {
+                let refusal = done.as_ref().err().filter(|failure| failure.kind == FailureKind::Denied);
+                if refusal.is_some() || (method == Method::Join && done.is_ok()) {
+                    record_call(audit, method, (caller, source), refusal);
+                }
+            }
+            done
+        });
         match span {
             Some(span) => Box::pin(span.run(work)),
             None => work,
@@ -146,7 +166,11 @@ impl Parts {
                 let mut asked = MetaRequest::decode(&request.header)?;
                 plinth_meta::check_caller(&asked, request.caller.node, &request.caller.roles)?;
                 plinth_meta::record_actor(&mut asked, request.caller.node, &request.caller.roles, request.source);
+                if crate::certificates::peers::is_outside(&request.caller.roles) {
+                    Box::pin(self.vouch(&mut asked, &request)).await?;
+                }
                 if let MetaRequest::Query(GroupQuery { query: Query::Kek(query), .. }) = asked {
+                    Box::pin(self.record_lending(&request, format!("{query:?}"))).await?;
                     if request.caller.roles.contains(&plinth_protocol::Role::Admin) {
                         let (operator, version) = (request.caller.node, query.version);
                         tracing::info!(event = "kek_lent", %operator, version, "an operator asks for the KEK of the secrets");
@@ -154,6 +178,7 @@ impl Parts {
                     return Ok(header_only(&Box::pin(self.lend(query, request.deadline)).await?));
                 }
                 if let MetaRequest::Query(GroupQuery { query: Query::SealedKek(query), .. }) = asked {
+                    Box::pin(self.record_lending(&request, format!("{query:?}"))).await?;
                     let sealed = self.lend_sealed(request.caller.node, query, request.deadline);
                     return Ok(header_only(&Box::pin(sealed).await?));
                 }
@@ -180,7 +205,8 @@ impl Parts {
                 };
                 Ok(Response { header: reply.to_bytes(), payload })
             }
-            Method::Admin => self.operate(AdminRequest::decode(&request.header)?, request.deadline).await,
+            Method::Admin => Box::pin(self.serve_admin(request)).await,
+            Method::Audit => Box::pin(self.serve_audit(request)).await,
             Method::Repair => {
                 let (peers, storage) = (started(&self.peers, "storage")?, started(&self.storage, "storage")?);
                 peers.check_data(&request.caller, request.certificate.as_deref(), request.deadline).await?;
@@ -200,11 +226,11 @@ impl Parts {
         }
     }
 
-    async fn operate(&self, request: AdminRequest, deadline: Instant) -> Result<Response, Failure> {
+    async fn operate(&self, request: AdminRequest, asker: &Actor, deadline: Instant) -> Result<Response, Failure> {
         let reply = match request {
             AdminRequest::CertifyOperator(request) => {
                 let admission = started(&self.admission, "admission")?;
-                AdminReply::Certificate(admission.certify_operator(&request, deadline).await?)
+                AdminReply::Certificate(admission.certify_operator(&request, asker, deadline).await?)
             }
             AdminRequest::Inspect(question) => return Box::pin(self.inspect(question)).await,
             AdminRequest::NoteCommand(command) => {
@@ -246,6 +272,22 @@ impl Parts {
             other => started(&self.meta, "metadata")?.handle_admin(other).await?,
         };
         Ok(header_only(&reply))
+    }
+}
+
+/// Records a node's refused call, or an admission.
+fn record_call(
+    audit: &crate::audit::Audit,
+    method: Method,
+    (caller, source): (NodeId, Option<IpAddr>),
+    refusal: Option<&Failure>,
+) {
+    let actor = &if method == Method::Join { "anonymous".into() } else { format!("node/{}", caller.0) };
+    let (address, action) = (&source.map(|it| it.to_string()).unwrap_or_default(), &format!("Call{method:?}"));
+    let entry = Entry { time_ms: crate::clock::wall_clock_ms(), actor, address, action, ..Entry::default() };
+    match refusal {
+        Some(failure) => audit.record_refusal(Entry { error: &failure.text, ..entry }, source, caller),
+        None => audit.spool.add(&entry),
     }
 }
 

@@ -29,6 +29,11 @@ pub fn keep_out(config: &Config, lock_memory: impl FnOnce() -> std::io::Result<(
     Ok(())
 }
 
+/// Returns whether a folder is on a device that dm-crypt encrypts.
+pub(crate) fn is_encrypted(folder: &Path) -> bool {
+    files::device_of(folder).is_ok_and(|(major, minor)| hides(Path::new(&format!("/sys/dev/block/{major}:{minor}")), 0))
+}
+
 /// Returns the swap areas that this process may use and that are not known to be encrypted.
 fn clear_areas(root: &Path, device_of: impl Fn(&str) -> Option<(u32, u32)>) -> Vec<String> {
     if may_not_swap(root) {

@@ -30,6 +30,22 @@ pub struct SelftestStep {
     pub ms: u128,
 }
 
+/// The answer of `plinth access request`.
+#[derive(Serialize, JsonSchema)]
+pub struct AccessRequest {
+    pub request: PathBuf,
+    /// SHA-256 of the public key.
+    pub key: String,
+}
+
+/// The answer of `plinth access add` and `plinth login`.
+#[derive(Serialize, JsonSchema)]
+pub struct OperatorAccess {
+    pub operator: String,
+    pub profile: PathBuf,
+    pub ends: String,
+}
+
 /// The answer of `plinth init`.
 #[derive(Serialize, JsonSchema)]
 pub struct ClusterInit {
@@ -324,6 +340,8 @@ fn sections(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
 }
 
 plinth_admin::kinds!(
+    AccessRequest,
+    OperatorAccess,
     Demo,
     ClusterInit,
     Joined,
@@ -350,6 +368,8 @@ plinth_admin::kinds!(OperatorProfile as Operator);
 #[cfg(test)]
 pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
     use plinth_admin::answer::Answer;
+    AccessRequest::describe(schemas);
+    OperatorAccess::describe(schemas);
     Demo::describe(schemas);
     ClusterInit::describe(schemas);
     Joined::describe(schemas);

@@ -2,6 +2,7 @@
 //!
 //! A leaf of the tree is a request of `plinth_admin`, or one of the commands in `local` that work on this machine's files.
 
+mod access;
 mod bucket;
 mod cluster;
 mod events;
@@ -14,6 +15,7 @@ mod keys;
 pub mod local;
 mod repair;
 mod replication;
+mod security;
 
 use invocation::commands;
 use plinth_admin::health::requests::{EstimateDurability, ShowStatus};
@@ -52,6 +54,19 @@ commands! {
         /// Certificates of nodes and operators: list, revoke, make.
         #[command(subcommand)]
         Cert(cluster::CertCommand),
+        /// Operators as persons: their roles, proposals that need a second person, and reviews.
+        #[command(subcommand)]
+        Access(security::AccessCommand),
+        /// Trades the console's password and one-time code for a certificate of 8 hours. It reads both from standard input.
+        ///
+        /// Example: plinth login mai --console https://10.0.0.1:9003 --ca s3-ca.crt
+        Login(access::SignIn),
+        /// The audit trail: who has done what. Search, verify and export it.
+        #[command(subcommand)]
+        Audit(security::AuditCommand),
+        /// The security profile, and the report for an assessor.
+        #[command(subcommand)]
+        Compliance(security::ComplianceCommand),
         /// The keys that data is encrypted under.
         #[command(flatten)]
         Kek(keys::KekCommand),

@@ -1,39 +1,34 @@
 //! `plinth console`: runs the admin API and the web console under an operator's profile, and manages the console's user
 //! accounts.
 
+mod cluster;
+
 use crate::answers;
 use crate::operate::{self, Session};
 use plinth_admin::columns::table;
-use plinth_admin::operations::AnyOperation;
-use plinth_admin::operator::Operator;
 use plinth_console::accounts::AccountItem;
-use serde_json::Value;
 
 use crate::output::OutputFormat;
 use crate::profile::{Choice, PROFILE_FILE, Profile};
 use crate::{certificates, init};
 use clap::{Args, Subcommand};
 use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
-use plinth_admin::inspection::lines;
 use plinth_admin::report::Report;
 use plinth_console::accounts::{Accounts, Enrolment, Source};
 use plinth_console::settings::{Role, Settings, origin_of};
-use plinth_console::{Commands, Console, Files, Server, World};
+use plinth_console::{Console, Files, Server, World};
 use plinth_local::files;
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::iam::issuers::{IssuerSection, PinnedIssuers};
 use plinth_node::{config, logging};
-use plinth_transport::BoxFuture;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-/// After how long the profile is read anew: its certificate is renewed then, and its voters may have moved.
-const PROFILE_AGE_MAX: Duration = Duration::from_secs(600);
+/// How long a change of the accounts waits for its audit record.
+const REPORT_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Commands for the console.
 #[derive(Debug, Subcommand)]
@@ -137,6 +132,19 @@ impl ConfigArgs {
         }
     }
 
+    /// Puts a change of the accounts on the audit trail. It is made even if the cluster is down.
+    async fn record(&self, action: &str, detail: String) {
+        let (at_ms, person, action) = (wall_clock_ms(), "console".into(), action.into());
+        let event = plinth_protocol::audit::ConsoleEvent { at_ms, person, action, detail, ..Default::default() };
+        let report = async {
+            let session = Session::open(&self.load()?.profile, false, OutputFormat::Json)?;
+            plinth_admin::security::audit::control::report(&session.operator, vec![event]).await
+        };
+        if !matches!(tokio::time::timeout(REPORT_TIME_MAX, report).await, Ok(Ok(()))) {
+            eprintln!("note: the cluster has not taken the audit record of this change");
+        }
+    }
+
     fn accounts(&self) -> Result<Accounts, Error> {
         Ok(Accounts::of(&self.load()?, Arc::new(OwnFiles)))
     }
@@ -159,13 +167,19 @@ pub async fn run(command: ConsoleCommand, choice: &Choice) -> Result<Report, Err
                 (SourceArgs { oidc: true, .. }, Settings { oidc: Some(_), .. }) => Source::Oidc,
                 _ => return Err(failed(format!("{} has no section for that source", of.config.display()))),
             };
-            Ok(enrolled(&name, &of.accounts()?.add(&name, source).map_err(failed)?))
+            let enrolment = of.accounts()?.add(&name, source).map_err(failed)?;
+            of.record("AddUser", format!("{name} {source:?}")).await;
+            Ok(enrolled(&name, &enrolment))
         }
         ConsoleCommand::User(UserCommand::Reset { name, of }) => {
-            Ok(enrolled(&name, &of.accounts()?.reset(&name).map_err(failed)?))
+            let enrolment = of.accounts()?.reset(&name).map_err(failed)?;
+            of.record("ResetUser", name.clone()).await;
+            Ok(enrolled(&name, &enrolment))
         }
         ConsoleCommand::User(UserCommand::Remove { name, of }) => {
-            of.accounts()?.remove(&name).map_err(failed).and_then(|()| list(&of))
+            of.accounts()?.remove(&name).map_err(failed)?;
+            of.record("RemoveUser", name).await;
+            list(&of)
         }
         ConsoleCommand::User(UserCommand::List(of)) => list(&of),
     }
@@ -208,13 +222,17 @@ async fn lay_out(folder: &Path, url: &str, choice: &Choice) -> Result<Report, Er
     let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443));
     let (names, file) = ([host.trim_matches(['[', ']']).to_owned()], choice.file()?);
     init::https::check_names(&names)?;
-    if files::list(folder).is_ok_and(|entries| !entries.is_empty()) {
+    // Under roles, `plinth access add` has made the profile.
+    let has_profile = files::exists(&folder.join("profile").join(PROFILE_FILE));
+    if files::list(folder).is_ok_and(|entries| entries.len() > usize::from(has_profile)) {
         return Err(Error::new(ErrorCode::Occupied, format!("{} is not empty", folder.display())));
     }
     let certify = async |Session { operator, profile, .. }: &Session| {
         certificates::operator(operator, profile, "console", &folder.join("profile"), 365, false).await
     };
-    operate::run(&file, choice.demo, OutputFormat::Table, Some("console init".into()), certify).await?;
+    if !has_profile {
+        operate::run(&file, choice.demo, OutputFormat::Table, Some("console init".into()), certify).await?;
+    }
     let signed = init::https::run(&file, &Profile::load(&file)?.cluster, &names, folder)?;
     let (config, authority) = (folder.join("console.toml"), signed.answer.s3_ca);
     let text = format!(
@@ -243,9 +261,9 @@ async fn serve(settings: Settings) -> Result<(), Error> {
         ca_certificate: oidc.ca_certificate.clone(),
     });
     let issuers = Arc::new(PinnedIssuers::open(&issuer.collect::<Vec<_>>())?);
-    let session = Session::open(&settings.profile, false, OutputFormat::Json)?;
-    let commands =
-        Arc::new(Cluster { profile: settings.profile.clone(), session: Mutex::new((Instant::now(), session)) });
+    let (cluster, events) = cluster::Cluster::open(settings.profile.clone())?;
+    let cluster = Arc::new(cluster);
+    let commands = cluster.clone();
     let (world, url) =
         (World { commands, files: Arc::new(OwnFiles), clock: Arc::new(wall_clock_ms), issuers }, settings.url.clone());
     let server = Server::open(Console::open(settings, world).map_err(failed)?).await;
@@ -253,47 +271,8 @@ async fn serve(settings: Settings) -> Result<(), Error> {
     eprintln!("The console is at {url}");
     tokio::select! {
         () = server.run() => Ok(()),
+        () = cluster.relay(events) => Ok(()),
         ended = crate::demo::wait_for_signal() => ended,
-    }
-}
-
-/// The cluster, under the console's profile.
-struct Cluster {
-    profile: PathBuf,
-    /// The present use of the profile, and its beginning.
-    session: Mutex<(Instant, Session)>,
-}
-
-impl Cluster {
-    async fn operator(&self, user: &str) -> Result<Operator, Error> {
-        let mut session = self.session.lock().await;
-        if session.0.elapsed() > PROFILE_AGE_MAX {
-            session.1.close().await;
-            *session = (Instant::now(), Session::open(&self.profile, false, OutputFormat::Json)?);
-        }
-        Ok(Operator {
-            acts_for: Some(format!("{user} (console)")),
-            now_ms: wall_clock_ms(),
-            ..session.1.operator.clone()
-        })
-    }
-}
-
-impl Commands for Cluster {
-    fn run<'a>(
-        &'a self,
-        user: &'a str,
-        request: &'a dyn AnyOperation,
-        change: Option<String>,
-    ) -> BoxFuture<'a, Result<Value, Error>> {
-        Box::pin(async move {
-            let operator = self.operator(user).await?;
-            let report = request.run_untyped(&operator).await?;
-            if let Some(words) = change {
-                lines::note(&operator, format!("{user} (console): plinth {words}")).await;
-            }
-            Ok(report.answer.0)
-        })
     }
 }
 

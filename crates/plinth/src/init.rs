@@ -568,6 +568,7 @@ fn found_map(plan: &Plan, cluster: ClusterId, disks: Vec<DiskRecord>) -> Result<
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: true,
+        security: None,
     };
     if !plan.is_for_other_machines() {
         map.pgs = placement::plan(&map, plan.code).map_err(|error| usage(&error.to_string()))?.add;
@@ -637,6 +638,7 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
             wrapping_key: is_meta.then(|| "wrapping.key".into()),
             certificate_lifetime_seconds: plan.certificate_life.as_secs(),
             profile: plan.keys.profile,
+            self_encrypting_drives: false,
         },
         cluster: ClusterSection { meta, founding: is_meta.then(|| "founding".into()) },
         location: Default::default(),
@@ -656,6 +658,7 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
         },
         observability: ObservabilitySection { listen: node.health.to_string() },
         log: LogSection::default(),
+        audit: Default::default(),
         tracing: Default::default(),
         s3: Default::default(),
         scrub: Default::default(),

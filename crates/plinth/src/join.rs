@@ -284,6 +284,7 @@ fn write_node(
                 .certificate_lifetime_s
                 .unwrap_or(SecuritySection::CERTIFICATE_LIFETIME_SECONDS),
             profile: inherited.profile,
+            self_encrypting_drives: false,
         },
         cluster: ClusterSection {
             meta: meta.map(|node| format!("{}@{}", node.node.0, node.address)).collect(),
@@ -300,6 +301,7 @@ fn write_node(
         },
         observability: ObservabilitySection { listen: args.health.to_string() },
         log: LogSection::default(),
+        audit: Default::default(),
         tracing: Default::default(),
         s3: Default::default(),
         scrub: Default::default(),
@@ -349,6 +351,7 @@ mod tests {
             revoked_certificates: vec![],
             next_pg: None,
             guards_replicas: false,
+            security: None,
         };
         JoinReply {
             node,

@@ -67,6 +67,9 @@ struct Cli {
     /// Speaks to the demo that runs on this machine.
     #[arg(long, global = true, conflicts_with = "profile")]
     demo: bool,
+    /// Why you do it: for the audit trail, and for the person who must approve it.
+    #[arg(long, global = true, value_name = "TEXT", value_parser = plinth_admin::reason::required)]
+    because: Option<String>,
     #[command(subcommand)]
     action: Action,
 }
@@ -190,7 +193,7 @@ fn asked_output(words: impl Iterator<Item = String>) -> Option<OutputFormat> {
 /// Returns a command as the cluster's history has it, unless it changes nothing. Secrets are never among a command's words.
 fn words_of_a_change(mut matches: &ArgMatches, mut words: impl Iterator<Item = String>) -> Option<String> {
     const LOOKING: &str = "bundle certificate check condemned doctor durability events failed history list locate queue show \
-                           simulate status stop-check top watch";
+                           simulate status stop-check top watch attest export proposals report search tail verify";
     let mut verb = "";
     while let Some((name, below)) = matches.subcommand() {
         (verb, matches) = (name, below);
@@ -198,8 +201,9 @@ fn words_of_a_change(mut matches: &ArgMatches, mut words: impl Iterator<Item = S
     let is_given =
         |option| matches.ids().any(|id| id == option) && matches.value_source(option) == Some(ValueSource::CommandLine);
     let changes = match verb {
+        "enforce" if !is_given("name") => is_given("confirm"),
         "plan" => is_given("apply"),
-        "wipe" | "retire" | "finalize" => is_given("confirm"),
+        "wipe" | "retire" | "finalize" | "review" => is_given("confirm"),
         _ => !is_given("dry_run") && LOOKING.split_whitespace().all(|known| known != verb),
     };
     let mut own = Vec::new();
@@ -228,7 +232,8 @@ fn print_error(error: &Error, output: OutputFormat) -> ExitCode {
 
 /// Carries out a command line. `change` is its words, if it changes something.
 fn dispatch(cli: Cli, change: Option<String>) -> Result<Report, Error> {
-    let Cli { output, profile, cluster, demo, action } = cli;
+    let Cli { output, profile, cluster, demo, because, action } = cli;
+    operate::BECAUSE.get_or_init(|| because);
     let (choice, nothing) = (Choice { demo, cluster, profile }, |()| Report::printed(Exit::Done));
     process::allow_open_files();
     match action {

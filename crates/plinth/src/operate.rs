@@ -15,12 +15,16 @@ use plinth_node::certificates::identity::{self, SecretsError};
 use plinth_node::certificates::renewal;
 use plinth_node::cluster::voters::Voters;
 use plinth_protocol::Incarnation;
+use plinth_protocol::access::Behalf;
 use plinth_protocol::meta::CertifyRequest;
 use plinth_protocol::wire::Wire;
 use plinth_transport::authority::{NodeCertificate, NodeKey};
 use plinth_transport::{Credentials, Link};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+
+/// The reason that the command line gives. Every session of the process sends it.
+pub static BECAUSE: OnceLock<Option<String>> = OnceLock::new();
 
 /// Carries out an operator's command; `demo` says that the cluster is a demo. If it succeeds, the voters are told its `words`.
 pub async fn run<A>(
@@ -31,11 +35,10 @@ pub async fn run<A>(
     work: impl AsyncFnOnce(&Session) -> Result<Report<A>, Error>,
 ) -> Result<Report<A>, Error> {
     let session = Session::open(file, demo, output)?;
-    let Session { operator, certificate, .. } = &session;
+    let operator = &session.operator;
     let done = work(&session).await;
     if let Some(words) = words.filter(|_| done.as_ref().is_ok_and(|report| report.exit == Exit::Done)) {
-        let who = certificate.facts().operator.clone().or_else(|| std::env::var("USER").ok());
-        lines::note(operator, format!("{}: plinth {words}", who.as_deref().unwrap_or("an operator"))).await;
+        lines::note(operator, format!("{}: plinth {words}", operator.name())).await;
     }
     session.close().await;
     done
@@ -48,7 +51,7 @@ pub struct Session {
     pub operator: Operator,
     /// The profile.
     pub profile: Profile,
-    certificate: NodeCertificate,
+    certificate: Arc<NodeCertificate>,
     voters: Voters,
 }
 
@@ -58,12 +61,18 @@ impl Session {
         let profile = Profile::load(file)?;
         let usage = |text: String| Error::new(ErrorCode::Secrets, text);
         let secrets = |error: SecretsError| usage(error.to_string());
+        if !files::exists(&profile.certificate) && files::exists(&profile.private_key) {
+            return Err(usage(format!(
+                "{}: there is no such file; if you sign in, run `plinth login`",
+                profile.certificate.display()
+            )));
+        }
         let (certificate, identity) =
             identity::load_certificate(&profile.certificate, &profile.private_key, Incarnation(1)).map_err(secrets)?;
         if plinth_node::clock::wall_clock() > certificate.valid_until() {
             let ended = identity::moment_text(certificate.valid_until());
-            let text =
-                "ask another operator for `plinth cert operator`, or on a metadata node run `plinth cert reissue`";
+            let text = "run `plinth login`, ask another operator for `plinth cert operator`, or on a metadata node run \
+                 `plinth cert reissue`";
             return Err(usage(format!("{}: it ended on {ended}; {text}", profile.certificate.display())));
         }
         let ca_pem = identity::authority_pem(&certificate)
@@ -82,12 +91,16 @@ impl Session {
             None,
             known.iter().chain(&profile.meta),
         ));
+        let link = plinth_admin::operator::behalf::link(
+            link,
+            &Behalf { person: None, reason: BECAUSE.get().cloned().flatten() },
+        );
         let config = plinth_node::cluster::connect::client_config(identity.node, &known, None);
         let bootstrap = config.peers.clone();
         // The map is learned by the commands: they say more than that nobody answers.
         let client = Client::unconnected(config, link.clone());
         let now_ms = plinth_node::clock::wall_clock_ms();
-        let serial = certificate.facts().serial;
+        let (serial, certificate) = (certificate.facts().serial, Arc::new(certificate));
         let (acts_for, observer) = (None, Arc::new(Terminal::new(output)));
         let operator = Operator {
             client,
@@ -97,6 +110,7 @@ impl Session {
             wrapping_key,
             ca_fingerprint,
             serial,
+            certificate: Some(certificate.clone()),
             acts_for,
             now_ms,
             observer,

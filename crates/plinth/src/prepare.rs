@@ -3,8 +3,11 @@
 //! All safety checks run before anything is written, and no option skips one. The command never erases a signature on
 //! the drive: to destroy a drive's contents, use `wipefs`.
 
+mod luks;
+mod system;
+
 use crate::answers;
-use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_admin::error::{Error, file_error};
 use plinth_admin::inspection::facts::Folder;
 use plinth_admin::report::Report;
 use plinth_admin::wording::bytes_text;
@@ -13,7 +16,7 @@ use plinth_node::machine_facts;
 use rustix::fs::{Mode, OFlags};
 use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use system::{add_line, ask, refuse, run_program};
 
 /// The smallest drive: room for a few segments of the largest size.
 const DRIVE_BYTES_MIN: u64 = 2 << 30;
@@ -39,25 +42,8 @@ pub struct PrepareArgs {
     /// The table of file systems that gets the drive's line.
     #[arg(long, value_name = "FILE", default_value = "/etc/fstab")]
     pub fstab: PathBuf,
-}
-
-fn refuse<T>(text: String) -> Result<T, Error> {
-    Err(Error::new(ErrorCode::NotPrepared, format!("{text}. Nothing was changed")))
-}
-
-/// Runs a program of the system, and returns its exit code and what it printed.
-fn ask(program: &str, words: &[&str]) -> Result<(i32, String), Error> {
-    let done = Command::new(program).args(words).output().map_err(|error| file_error(Path::new(program), error))?;
-    let text = String::from_utf8_lossy(if done.status.success() { &done.stdout } else { &done.stderr });
-    Ok((done.status.code().unwrap_or(-1), text.trim().into()))
-}
-
-/// As [`ask`], for a program that must succeed.
-fn run_program(program: &str, words: &[&str]) -> Result<String, Error> {
-    match ask(program, words)? {
-        (0, text) => Ok(text),
-        (_, text) => Err(Error::new(ErrorCode::NotLaidOut, format!("{program} {}: {text}", words.join(" ")))),
-    }
+    #[command(flatten)]
+    encryption: luks::Encryption,
 }
 
 /// Carries out `plinth disk prepare`.
@@ -93,12 +79,12 @@ pub fn run(args: &PrepareArgs) -> Result<Report, Error> {
         Some(drive) => {
             // One run at a time, from the checks to the new line in the table.
             let _turn = lock_folder_of(&args.fstab).map_err(|error| file_error(&args.fstab, error))?;
-            let drive = Drive::check(drive)?;
+            let (luks, drive) = (args.encryption.check(&args.fstab)?, Drive::check(drive)?);
             check_mount_point(&folder, &args.fstab)?;
             let Drive { device, serial, .. } = &drive;
             answer.serial = Some(serial.clone());
             match &args.confirm {
-                Some(given) if given == serial => answer.uuid = Some(drive.format(path, &args.fstab)?),
+                Some(given) if given == serial => answer.uuid = Some(drive.format(path, &args.fstab, luks)?),
                 Some(given) => return refuse(format!("{device} is {serial}, not {given}")),
                 None => {
                     answer.prepared = false;
@@ -207,22 +193,19 @@ impl Drive {
     }
 
     /// Formats the drive, enters it into the table of file systems, and mounts it. Returns its UUID.
-    fn format(&self, folder: &str, fstab: &Path) -> Result<String, Error> {
+    fn format(&self, folder: &str, fstab: &Path, luks: Option<luks::Luks>) -> Result<String, Error> {
         // The folders on the way must be open to the node's user.
         run_program("install", &["--directory", "--mode=755", folder])?;
+        let device = &luks.as_ref().map_or(Ok(self.device.clone()), |luks| luks.format(&self.device))?;
         // Without -f: it refuses a signature that has appeared since the check.
-        run_program("mkfs.xfs", &["-q", "-L", "plinth", &self.device])?;
-        let uuid = run_program("blkid", &["--probe", "--match-tag", "UUID", "--output", "value", &self.device])?;
-        run_program("mount", &["--types", "xfs", "--options", MOUNT_OPTIONS, &self.device, folder])?;
+        run_program("mkfs.xfs", &["-q", "-L", "plinth", device])?;
+        let uuid = run_program("blkid", &["--probe", "--match-tag", "UUID", "--output", "value", device])?;
+        run_program("mount", &["--types", "xfs", "--options", MOUNT_OPTIONS, device, folder])?;
         // A node must not start before its drives are mounted, and must start without one that is dead.
         let node = folder.strip_prefix("/srv/plinth/").and_then(|rest| Some(rest.split_once('/')?.0));
         let before = node.map(|node| format!(",x-systemd.before=plinth@{node}.service")).unwrap_or_default();
-        let table = files::read_verbatim(fstab).map_err(|error| file_error(fstab, error))?;
-        let gap = if table.is_empty() || table.ends_with('\n') { "" } else { "\n" };
-        let table = format!("{table}{gap}UUID={uuid} {folder} xfs {MOUNT_OPTIONS},nofail{before} 0 0\n");
-        files::real_path(fstab)
-            .and_then(|file| files::rewrite(&file, table.as_bytes()))
-            .map_err(|error| file_error(fstab, error))?;
+        let network = luks.map_or("", |luks| luks.network_option());
+        add_line(fstab, &format!("UUID={uuid} {folder} xfs {MOUNT_OPTIONS},nofail{network}{before} 0 0"))?;
         Ok(uuid)
     }
 }

@@ -23,6 +23,8 @@ pub use layout::*;
 pub use object::*;
 pub use state::*;
 
+use crate::access::AccessCommand;
+use crate::audit::AuditCommand;
 use crate::backup::archive::ArchiveCommand;
 use crate::wire::{Choice, Wire, WireError, decode_varint};
 
@@ -77,6 +79,10 @@ families! {
     Job(JobCommand),
     /// KEKs.
     Key(KeyCommand),
+    /// Checkpoints and segments of the audit trail.
+    Audit(AuditCommand),
+    /// Operators, proposals, security settings.
+    Access(AccessCommand),
 }
 
 /// Joins lists of numbers into one in ascending order. Fails to compile where a number is taken twice.

@@ -553,5 +553,7 @@ record! {
         2 => source: Option<String>,
         /// The node or operator that sent the mutation. The metadata node sets it from the caller's certificate.
         3 => node: Option<NodeId>,
+        /// In the log, it is present exactly if the mutation gets an audit record.
+        4 => details: Option<Box<crate::access::ActorDetails>>,
     }
 }

@@ -9,6 +9,8 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod access;
+pub mod audit;
 pub mod backup;
 pub mod bucket;
 pub mod cluster;

@@ -75,7 +75,7 @@ record! {
         6 -> issued: Option<HybridTime>,
         /// The highest time that the sender has seen in any group, as in `GroupQuery`. Not part of the log.
         7 -> seen: Option<HybridTime>,
-        /// The originator; absent in a voter's own commands. It is part of the log, but does not affect the outcome.
+        /// The originator; absent in a voter's own commands. It is part of the log.
         44 -> actor: Option<Actor>,
     }
 }
@@ -248,6 +248,12 @@ numbered! {
         BucketNotReady = 123,
         /// A snapshot shows the version, or another version links to it.
         VersionInUse = 124,
+        /// The act needs a second person. The text names the proposal.
+        NeedsApproval = 125,
+        /// The sender's role, four eyes or the enforced profile forbids it.
+        Forbidden = 126,
+        /// There is no such operator or proposal.
+        NoSuchAccess = 127,
     }
 }
 
@@ -370,6 +376,12 @@ choice! {
         400 => Derivation(BucketId),
         /// Of an object shard: as `List`, for a snapshot.
         401 => Snapshot(ListQuery),
+        /// Of any group: its own audit records after this number.
+        600 => AuditRecords(u64),
+        601 => AuditStreams,
+        /// The checkpoints of a stream after a record that no segment has yet.
+        602 => Checkpoints(crate::audit::StreamPlace),
+        620 => Access,
     }
 }
 
@@ -520,6 +532,10 @@ choice! {
         381 => Copies(crate::replication::CopiesPage),
         400 => Derivation(crate::bucket::snapshots::Derivation),
         401 => Snapshot(crate::object::versions::SnapshotPage),
+        600 => AuditRecords(crate::audit::RecordsPage),
+        601 => AuditStreams(Vec<crate::audit::StreamRow>),
+        602 => Checkpoints(Vec<crate::audit::Checkpoint>),
+        620 => Access(crate::access::AccessState),
     }
 }
 
@@ -810,7 +826,7 @@ choice! {
         330 => RewrapSecrets,
         /// A question about the node itself. Every node answers, with `Done` and a document as the payload.
         500 => Inspect(crate::cluster::inspection::Inspection),
-        /// Writes into the node's log who has run which command, as the operator's program tells it.
+        /// Writes a command line into the node's log, for `plinth events`. The node names the author by the certificate.
         501 => NoteCommand(String),
         /// Stops the node as on SIGTERM, and restarts it with the program that is installed now.
         502 => Restart,

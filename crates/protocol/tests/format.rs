@@ -36,6 +36,7 @@ fn messages() -> Samples {
     samples::inspection::samples(&mut samples);
     samples::import::samples(&mut samples);
     samples::damage::samples(&mut samples);
+    samples::audit::samples(&mut samples);
     samples
 }
 

@@ -7,7 +7,8 @@ use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CipherSuite, ClientConfig};
 use std::io;
 use std::net::IpAddr;
@@ -49,6 +50,16 @@ pub fn connector(pem: &str, allow_tls12: bool) -> io::Result<TlsConnector> {
     let builder = ClientConfig::builder_with_provider(provider.into());
     let builder = builder.with_protocol_versions(versions).map_err(io::Error::other)?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
+}
+
+/// Returns a connector that also shows a client certificate. Chain and key are PEM.
+pub fn with_certificate(tls: &TlsConnector, chain: &str, key: &str) -> io::Result<TlsConnector> {
+    let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>().map_err(io::Error::other)?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| io::Error::other("its key is not PEM"))?;
+    let mut config = ClientConfig::clone(tls.config());
+    let certified = CertifiedKey::from_der(chain, key, config.crypto_provider()).map_err(io::Error::other)?;
+    config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
+    Ok(Arc::new(config).into())
 }
 
 /// Returns whether a host is this machine.
@@ -101,6 +112,19 @@ pub fn address(uri: &Uri, has_tls: bool) -> Result<(&str, u16), AnyError> {
 
 /// Sends a request for a whole URL on a connection of its own, and returns the body of an answer with status 200.
 pub async fn fetch(request: Request<Bytes>, tls: Option<&TlsConnector>, time_max: Duration) -> Result<Bytes, AnyError> {
+    let uri = request.uri().clone();
+    match exchange(request, tls, time_max).await? {
+        (StatusCode::OK, body) => Ok(body),
+        (status, _) => Err(format!("{uri} answered {status}").into()),
+    }
+}
+
+/// As [`fetch`], for an answer with any status.
+pub async fn exchange(
+    request: Request<Bytes>,
+    tls: Option<&TlsConnector>,
+    time_max: Duration,
+) -> Result<(StatusCode, Bytes), AnyError> {
     let (mut request, exchange) = (request.map(Full::new), |stream| handshake(TokioIo::new(stream)));
     let uri = request.uri().clone();
     *request.uri_mut() = uri.path_and_query().map_or("/", |target| target.as_str()).parse()?;
@@ -113,10 +137,7 @@ pub async fn fetch(request: Request<Bytes>, tls: Option<&TlsConnector>, time_max
         let mut driver = tokio::task::JoinSet::new();
         driver.spawn(connection);
         let response = sender.send_request(request).await?;
-        if response.status() != StatusCode::OK {
-            return Err(format!("{uri} answered {}", response.status()).into());
-        }
-        Ok(Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await?.to_bytes())
+        Ok((response.status(), Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await?.to_bytes()))
     };
     tokio::time::timeout(time_max, answer).await?
 }

@@ -270,6 +270,7 @@ fn found_as(
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     };
     let mut old = map.clone();
     old.disks.retain(|disk| Some(disk.node) != new);

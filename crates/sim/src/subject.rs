@@ -18,7 +18,7 @@ pub(crate) fn subject(method: Method, header: &[u8]) -> String {
         }),
         Method::Meta => MetaRequest::decode(header).map(|request| of_meta(&request)),
         Method::Admin => AdminRequest::decode(header).map(|request| variant(&request)),
-        Method::Raft | Method::Join | Method::Ping | Method::Certify => Ok(String::new()),
+        Method::Raft | Method::Join | Method::Ping | Method::Certify | Method::Audit => Ok(String::new()),
     };
     told.unwrap_or_else(|error| format!("unreadable: {error}"))
 }
@@ -72,6 +72,8 @@ fn of_command(command: &Command) -> String {
         Command::Iam(command) => variant(command),
         Command::Import(command) => variant(command),
         Command::Key(command) => variant(command),
+        Command::Audit(command) => variant(command),
+        Command::Access(command) => variant(command),
     }
 }
 

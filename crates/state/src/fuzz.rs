@@ -185,6 +185,7 @@ fn founding() -> Founding {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     };
     Founding { map, keys: Vec::new() }
 }

@@ -13,6 +13,8 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod access;
+pub mod audit;
 mod backup;
 pub mod bucket;
 pub mod cluster;

@@ -337,6 +337,11 @@ impl<S: Store> Reader<S> {
         Ok(header.map_or(0, |header| header.feature_level))
     }
 
+    /// Returns a row of the system group's registry, if it can be read.
+    pub fn registry_row(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.store.view().get(Family::Registry, key).ok().flatten()
+    }
+
     /// How far the rows have come.
     pub fn applied(&self) -> Result<Applied, StateError> {
         let view = self.store.view();

@@ -352,7 +352,7 @@ fn draw_serial() -> Result<SerialNumber, TransportError> {
     Ok(SerialNumber::from_slice(&bytes))
 }
 
-fn refuse_rcgen(error: rcgen::Error) -> TransportError {
+pub(crate) fn refuse_rcgen(error: rcgen::Error) -> TransportError {
     TransportError::Certificate(error.to_string())
 }
 

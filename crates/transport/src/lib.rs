@@ -34,6 +34,7 @@ mod plain_http;
 mod rpc;
 mod server;
 mod serving;
+pub mod signature;
 mod slots;
 mod spread;
 mod tls_session;

@@ -343,7 +343,7 @@ impl PeerLanes {
     /// Chooses the connection: a bulk one for disks' requests and large payloads, a small one for everything else.
     fn choose(&self, method: Method, payload_bytes: usize) -> (&Arc<LaneSlot>, Option<InFlight<'_>>) {
         let spread = match method {
-            Method::Storage | Method::Repair => &self.bulk,
+            Method::Storage | Method::Repair | Method::Audit => &self.bulk,
             _ if payload_bytes > SMALL_PAYLOAD_BYTES_MAX => &self.bulk,
             Method::Meta => &self.small,
             // Raft's messages should not overtake each other, and the other calls are few.

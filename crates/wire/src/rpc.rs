@@ -73,6 +73,8 @@ numbered! {
         Certify = 7,
         /// A request to a repair worker, or a worker's request under its repair token: `repair::RepairRequest`.
         Repair = 8,
+        /// A request about a node's audit records: `audit::AuditCall`. From feature level 12 on.
+        Audit = 9,
     }
 }
 
@@ -87,6 +89,7 @@ impl Method {
             // The role admits a storage node to nothing: its repair token does.
             Method::Repair => &[Role::Gateway, Role::Storage],
             Method::Admin => &[Role::Admin],
+            Method::Audit => &[Role::Gateway, Role::Meta, Role::Admin],
             Method::Join => &[Role::Joining],
             Method::Ping | Method::Certify => {
                 &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin, Role::Backup, Role::Restore]

@@ -9,7 +9,6 @@ use crate::columns::table;
 use crate::error::{Error, ErrorCode};
 use crate::jobs::answers::JobChange;
 use crate::jobs::control::begin;
-use crate::jobs::control::who;
 use crate::operator::{Operator, refused};
 use crate::report::Report;
 use crate::wording::time_text;
@@ -154,7 +153,6 @@ async fn request(
     waits: bool,
     note: &str,
 ) -> Result<Report<JobChange>, Error> {
-    let create =
-        CreateJob { kind, by: who(operator).await?, reason: reason.into(), idle_ms: None, cursor: Some(cursor) };
+    let create = CreateJob { kind, by: operator.name(), reason: reason.into(), idle_ms: None, cursor: Some(cursor) };
     begin(operator, create, waits, note).await
 }

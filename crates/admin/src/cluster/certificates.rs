@@ -62,7 +62,7 @@ fn metas(map: &ClusterMap) -> impl Iterator<Item = &NodeRecord> {
 
 /// Has the operator's own certificate written down, as far as a metadata node answers: the one that `plinth init`
 /// made is otherwise unknown to the list.
-async fn record_own(operator: &Operator, map: &ClusterMap) {
+pub(crate) async fn record_own(operator: &Operator, map: &ClusterMap) {
     for node in metas(map) {
         let peer = Peer { node: node.node, incarnation: Some(node.incarnation), address: node.address.clone() };
         let header = CertifyRequest { csr: None }.to_bytes();

@@ -8,7 +8,7 @@ use crate::columns::table;
 use crate::error::{Error, ErrorCode};
 use crate::health::disk_loss::{repair_rate, span_text};
 use crate::health::view;
-use crate::jobs::control::{self, who};
+use crate::jobs::control::{self};
 use crate::jobs::waits::Waits;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::Look;
@@ -103,7 +103,7 @@ pub(crate) async fn plan(
     operator: &Operator,
     args: &PlanLayout,
 ) -> Result<Report<Either<answers::LayoutPlan, answers::LayoutChange>>, Error> {
-    let (look, by) = (look(operator).await?, who(operator).await?);
+    let (look, by) = (look(operator).await?, operator.name());
     let PlanLayout { code, skip_down, less_redundancy, drain, replace, rebalance, repack, reason, apply: _ } =
         args.clone();
     let request = PlanRequest { code, skip_down, less_redundancy, drain, replace, rebalance, repack, by, reason };
@@ -123,7 +123,7 @@ pub(crate) async fn plan(
 
 async fn apply_plan(operator: &Operator, name: PlanName, reason: &str) -> Result<Report<answers::LayoutChange>, Error> {
     let look = look(operator).await?;
-    let approval = PlanApproval { name, by: who(operator).await?, reason: reason.into() };
+    let approval = PlanApproval { name, by: operator.name(), reason: reason.into() };
     let PlanAnswer { plan, changed } = ask(operator, AdminRequest::ApplyPlan(approval)).await?;
     let version = plan.version.saturating_add(1);
     let text = match changed {

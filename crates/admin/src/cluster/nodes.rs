@@ -6,7 +6,6 @@ use crate::columns::table;
 use crate::error::Exit;
 use crate::error::{Error, ErrorCode};
 use crate::health::view;
-use crate::jobs::control::who;
 use crate::operator::COMMAND_TIME_MAX;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::Look;
@@ -114,7 +113,7 @@ pub(crate) async fn cordon(
         let text = format!("every placement group needs {name} or a node that is cordoned. Nothing was changed");
         return Err(Error::new(ErrorCode::Conflict, text));
     }
-    let by = who(operator).await?;
+    let by = operator.name();
     let reason = why.map(|why| if why.is_empty() { format!("by {by}") } else { format!("by {by}: {why}") });
     let command = match lasts {
         Some(lasts) => restriction(&map, node.node, reason, lasts)?,

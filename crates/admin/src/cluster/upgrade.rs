@@ -67,7 +67,7 @@ async fn programs<'a>(operator: &Operator, look: &'a Look) -> Inspected<'a, Prog
 /// Returns the reasons of a verdict that hold an upgrade up, each with its remedy.
 fn obstacles(status: &StatusView, conditions: &Conditions) -> Vec<(String, String)> {
     // A dead disk whose data is rebuilt, a weak layout and keys that end get no worse by an upgrade.
-    let harmless = ["M113", "D208", "L402", "A901"];
+    let harmless = ["M113", "D208", "L402", "A901", "A904"];
     let counts = |code: &String| !harmless.contains(&code.as_str()) && !conditions.accept.contains(code);
     let reasons = status.reasons.iter().filter(|reason| counts(&reason.code));
     let mut found: Vec<_> = reasons.map(|it| (format!("{} {}", it.code, it.text), it.next.clone())).collect();
@@ -264,7 +264,7 @@ pub(crate) async fn start(
     let id = match unfinished {
         Some(job) => job.id,
         None => {
-            let (by, reason) = (control::who(operator).await?, args.reason.clone());
+            let (by, reason) = (operator.name(), args.reason.clone());
             let create = CreateJob { kind: JobKind::Upgrade, by, reason, idle_ms: None, cursor: None };
             job_of(operator.change(JobCommand::CreateJob(create).into()).await?)?.id
         }

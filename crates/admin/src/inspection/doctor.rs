@@ -68,6 +68,24 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report<answers::Doc
         let text = format!("the nodes run different versions: {}", Vec::from_iter(versions).join("; "));
         found.add(Advice, "versions", "", text, "finish the upgrade: plinth upgrade status");
     }
+    // Without a security profile on any node, nobody has asked for these controls.
+    if machines.iter().flat_map(|(_, it)| it).any(|machine| machine.profile > 0) {
+        found.ran("security");
+        let security = look.map.security();
+        for (lacks, text, fix) in [
+            (!security.has_roles, "roles and four eyes are not enforced", "plinth access enforce"),
+            (security.profile.is_none(), "the cluster enforces no profile", "plinth compliance enforce vn-l3"),
+        ] {
+            if lacks {
+                found.add(Advice, "security", "", text.into(), fix);
+            }
+        }
+        for (node, machine) in machines.iter().filter_map(|(node, it)| Some((node, it.as_ref().ok()?))) {
+            for breach in machine.breaches.iter().flatten() {
+                found.add(Advice, "security", &node.name, breach.text.clone(), "change that, then restart the node");
+            }
+        }
+    }
     found.ran("layout");
     let jobs = crate::jobs::control::known(operator, look).await;
     if let Some(exposure) = exposure::judge(&look.map, exposure::is_repacked(&look.map, &jobs)) {

@@ -78,6 +78,21 @@ pub struct Machine {
     pub certificates: Vec<Certificate>,
     /// The address at which a gateway speaks plain HTTP, unless that is loopback or it has trusted proxies.
     pub plain_s3: Option<String>,
+    /// What an enforced profile of level 3 would forbid. Absent from an older program.
+    pub breaches: Option<Vec<Breach>>,
+    /// The level of its `security.profile`; 0 for none.
+    pub profile: u8,
+    /// Its settings attest self-encrypting drives.
+    pub has_attested_drives: bool,
+}
+
+/// Something of a node that a profile forbids.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Breach {
+    /// The demand: `profile`, `syslog`, `health`, `tls`, `lockout`, `public` or `drives`.
+    pub topic: String,
+    /// What to change.
+    pub text: String,
 }
 
 /// The way to a metadata node.

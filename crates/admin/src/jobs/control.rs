@@ -33,8 +33,6 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 const STATUS_TIME_MAX: Duration = Duration::from_millis(1_700);
 /// Characters of a progress bar.
 const BAR_WIDTH: usize = 30;
-/// Longest name of a user that a request carries, in characters.
-const USER_CHARACTERS_MAX: usize = 64;
 
 /// Requests a job that goes through buckets.
 pub(crate) async fn start(operator: &Operator, request: &StartJob) -> Result<Report<answers::JobChange>, Error> {
@@ -56,7 +54,7 @@ pub(crate) async fn start(operator: &Operator, request: &StartJob) -> Result<Rep
         StartedJob::Encrypt => (JobKind::Encrypt, EncryptCursor { bucket_scan, ..options }.to_bytes()),
         StartedJob::Inventory => (JobKind::Inventory, InventoryCursor { bucket_scan, ..Default::default() }.to_bytes()),
     };
-    let create = CreateJob { kind, by: who(operator).await?, reason, idle_ms: None, cursor: Some(cursor) };
+    let create = CreateJob { kind, by: operator.name(), reason, idle_ms: None, cursor: Some(cursor) };
     begin(operator, create, false, "").await
 }
 
@@ -426,22 +424,6 @@ fn bar(share: Option<f64>) -> String {
     format!("[{}{}] {:3.0} %", "#".repeat(full), "-".repeat(BAR_WIDTH - full), (share * 100.0).floor())
 }
 
-/// Returns who sends a request: the name in the operator's certificate, as the cluster has recorded it. A certificate
-/// of `plinth init` has none: then it is the user who runs this program.
-pub(crate) async fn who(operator: &Operator) -> Result<String, Error> {
-    if let Some(name) = &operator.acts_for {
-        return Ok(name.clone());
-    }
-    let list = match operator.client.query(GROUP_SYSTEM, Query::Certificates, deadline()).await? {
-        Reply::Certificates(list) => list,
-        other => return Err(unexpected(&other)),
-    };
-    let own = list.certificates.into_iter().find(|row| row.serial == operator.serial);
-    let user = || std::env::var("USER").ok().filter(|user| !user.is_empty());
-    let name = own.and_then(|row| row.operator).or_else(user).unwrap_or_else(|| "an operator".into());
-    Ok(plinth_protocol::text::one_line(&name).chars().take(USER_CHARACTERS_MAX).collect())
-}
-
 /// Pauses, resumes, cancels or throttles a job.
 pub(crate) async fn steer(
     operator: &Operator,
@@ -451,7 +433,7 @@ pub(crate) async fn steer(
 ) -> Result<Report<answers::JobChange>, Error> {
     look(operator).await?;
     let job = find(rows(operator, true, deadline()).await?, name)?.id;
-    let by = who(operator).await?;
+    let by = operator.name();
     let control = ControlJob { job, request: request.clone(), by, reason: reason.to_string() };
     let row = job_of(operator.change(JobChanges::ControlJob(control).into()).await?)?;
     let kind = row.kind;

@@ -8,7 +8,6 @@ use crate::answer::Either;
 use crate::columns::table;
 use crate::error::{Error, ErrorCode, Exit, file_error};
 use crate::jobs::control::begin;
-use crate::jobs::control::who;
 use crate::keys::requests::RotateKeks;
 use crate::operator::Operator;
 use crate::operator::leader::unexpected_answer;
@@ -53,7 +52,7 @@ pub(crate) async fn rekey(
         let text = format!("Buckets that would get a new version: {}.\n{}", names.len(), names.join("\n"));
         return Ok(Report::done(answers::Rekey { buckets: names, dry_run: true }, text).first());
     }
-    let (by, cursor) = (who(operator).await?, Some(RekeyCursor::new(target, age_ms).to_bytes()));
+    let (by, cursor) = (operator.name(), Some(RekeyCursor::new(target, age_ms).to_bytes()));
     let create = CreateJob { kind: JobKind::Rekey, by, reason: args.reason.clone(), idle_ms: None, cursor };
     begin(operator, create, args.wait, "").await.map(Report::second)
 }
@@ -68,7 +67,7 @@ pub(crate) async fn veto(
     reason: &str,
 ) -> Result<Report<answers::VetoChange>, Error> {
     let target = targets::find(operator, target).await?;
-    let placed = JobChange { by: who(operator).await?, at: HybridTime(0), reason: reason.into() };
+    let placed = JobChange { by: operator.name(), at: HybridTime(0), reason: reason.into() };
     if files::exists(file) {
         return Err(Error::new(ErrorCode::Conflict, format!("{} exists: it may lift another veto", file.display())));
     }

@@ -13,7 +13,10 @@ use plinth_protocol::meta::{AdminReply, AdminRequest};
 /// Returns the key that wraps new secrets.
 pub async fn wrapping_key(operator: &Operator) -> Result<WrappingKey, Error> {
     // It says more than that nobody answers.
-    operator.look_confirmed().await?;
+    if operator.look_confirmed().await?.map.has(plinth_protocol::cluster::map::Feature::Operators) {
+        // The metadata node wraps them, so that no person gets the KEK.
+        return Ok(WrappingKey::in_transit());
+    }
     Ok(operator.client.wrapping_key(None, operator.wrapping_key.as_ref()).await?)
 }
 

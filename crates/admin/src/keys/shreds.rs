@@ -7,7 +7,6 @@ use crate::answer::Either;
 use crate::answer::Time;
 use crate::columns::table;
 use crate::error::{Error, ErrorCode, file_error};
-use crate::jobs::control::who;
 use crate::keys::requests::ShredArgs;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::{Operator, unexpected};
@@ -27,7 +26,7 @@ use std::path::Path;
 
 /// Calls a shred off.
 pub(crate) async fn cancel(operator: &Operator, job: JobId, reason: &str) -> Result<Report<answers::Shred>, Error> {
-    let cancel = CancelShred { job, by: who(operator).await?, reason: reason.into() };
+    let cancel = CancelShred { job, by: operator.name(), reason: reason.into() };
     operator.change(KeyCommand::CancelShred(cancel).into()).await?;
     show(operator, job).await
 }
@@ -91,8 +90,7 @@ pub(crate) async fn request(
         return Ok(Report::done(answers::ShredCheck { account, buckets: items }, text).first());
     };
     let (bucket, buckets) = ((!is_account).then(|| name.clone()), rings.into_keys().collect());
-    let request =
-        StartShred { account, bucket, buckets, is_erasure: *erasure_request, by: who(operator).await?, reason };
+    let request = StartShred { account, bucket, buckets, is_erasure: *erasure_request, by: operator.name(), reason };
     match operator.change(KeyCommand::StartShred(request).into()).await? {
         Outcome::Job(job) => show(operator, job.id).await.map(Report::second),
         other => Err(unexpected(&Reply::Outcome(other))),

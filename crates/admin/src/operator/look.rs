@@ -295,6 +295,11 @@ fn nobody(bootstrap: &[Peer], answers: &Answers) -> Error {
         let remedy =
             "This profile's certificate is revoked: have another operator run plinth cert operator NAME --dir DIR";
         (ErrorCode::CertificateRefused, remedy)
+    } else if silent
+        .iter()
+        .any(|why| ["the operator ", "no operator ", "console acts", "no console"].iter().any(|it| why.contains(it)))
+    {
+        (ErrorCode::CertificateRefused, "A security officer gives roles and terms: plinth access add")
     } else if all_say("received fatal alert: CertificateExpired") {
         let remedy = "This profile's certificate has ended. On a metadata node: plinth cert reissue --config ITS_PLINTH_TOML \
                       --node FOLDER_OF_THE_PROFILE";

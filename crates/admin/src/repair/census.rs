@@ -7,7 +7,7 @@ use crate::answer::Either;
 use crate::error::{Error, ErrorCode, Exit};
 use crate::jobs::answers::JobChange;
 use crate::jobs::control::begun;
-use crate::jobs::control::{look, rows, watch, who};
+use crate::jobs::control::{look, rows, watch};
 use crate::jobs::requests::JobName;
 use crate::operator::{Operator, deadline, unexpected};
 use crate::report::Report;
@@ -27,7 +27,7 @@ pub(crate) async fn run(
     request: &RunCensus,
 ) -> Result<Report<Either<JobChange, answers::Census>>, Error> {
     look(operator).await?;
-    let (by, reason) = (who(operator).await?, request.reason.clone());
+    let (by, reason) = (operator.name(), request.reason.clone());
     let cursor = request.any_orphans.then(|| Bytes::from_static(ANY_ORPHANS));
     let create = CreateJob { kind: JobKind::Census, by, reason, idle_ms: None, cursor };
     let row = begin(operator, create, request.wait).await?;

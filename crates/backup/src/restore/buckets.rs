@@ -8,6 +8,7 @@ use super::target_cluster::{accepted, unexpected};
 use crate::restore_error::{Result, failed};
 use plinth_client::for_root_alone;
 use plinth_protocol::FailureKind;
+use plinth_protocol::audit::AUDIT_BUCKET;
 use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, DocumentsQuery, Versioning};
 use plinth_protocol::events::Notifications;
 use plinth_protocol::iam::{BucketAccess, Edit, Entity};
@@ -70,6 +71,8 @@ impl Restore {
                 location: plan.source.location.clone(),
                 numbered: true,
                 access: match plan.is_copy() {
+                    // The owner of audit trails is no account.
+                    _ if plan.owner == AUDIT_BUCKET => None,
                     true => Some(for_root_alone(bucket, &plan.name, &plan.owner)),
                     false => plan.access.clone(),
                 },

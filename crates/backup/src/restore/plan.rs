@@ -11,6 +11,7 @@ use crate::repository::{Manifest, Repository};
 use crate::restore_error::{RestoreError, Result, failed};
 use aws_lc_rs::digest::{SHA256, digest};
 use plinth_client::Client;
+use plinth_protocol::audit::AUDIT_BUCKET;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{ACCOUNT_ROOT, AccountState, BucketAccess};
@@ -245,11 +246,13 @@ impl Restore {
     }
 
     async fn check_empty(&self, succession: Option<RestoreRow>) -> Result<()> {
-        let buckets = self.target.buckets(BucketsQuery { prefix: String::new(), after: None, limit: 1, account: None });
+        let buckets = self.target.buckets(BucketsQuery { prefix: String::new(), after: None, limit: 2, account: None });
         let (buckets, directory, map) = (buckets.await?, self.target.directory_now().await?, self.target.map());
         let has_accounts = directory.accounts().any(|account| &*account.name != ACCOUNT_ROOT);
+        // A new cluster makes the bucket of its audit trail by itself.
+        let has_buckets = buckets.buckets.iter().any(|row| row.name != AUDIT_BUCKET);
         let has_succeeded = succession.is_some();
-        if map.cluster == self.backup.contents.cluster || has_succeeded || has_accounts || !buckets.buckets.is_empty() {
+        if map.cluster == self.backup.contents.cluster || has_succeeded || has_accounts || has_buckets {
             let advice = match succession {
                 Some(RestoreRow { source_name, ended: Some(ended), .. }) => {
                     format!(
@@ -306,6 +309,10 @@ impl Restore {
                 plan.living = self.target.bucket_now(&plan.name).await?.as_deref().cloned();
                 self.buckets.extend(plan.living.is_some().then_some(plan));
                 continue;
+            }
+            if plan.name == AUDIT_BUCKET && matches!(scope, Scope::Cluster { .. }) {
+                // The target has a trail of its own.
+                plan.name = format!("{AUDIT_BUCKET}-{}", self.backup.contents.cluster);
             }
             self.look_at_target(&mut plan).await?;
             if !plan.is_copy() && plan.source.documents.contains(&DocumentKind::Lifecycle) {

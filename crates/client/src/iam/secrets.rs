@@ -3,11 +3,13 @@
 
 use crate::client::Client;
 use plinth_iam::secret::WrappingKey;
-use plinth_protocol::iam::Edit;
-use plinth_protocol::iam::secrets::split_version;
+use plinth_protocol::iam::secrets::{VERSION_IN_TRANSIT, split_version};
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::IamCommand;
 use plinth_protocol::{Failure, FailureKind};
+
+/// Pause before a command is sent again whose secrets a metadata node has wrapped during a rotation.
+const ROTATION_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
 
 impl Client {
     /// Returns a version of the KEK of the secrets, or without one that for new secrets. `own` is version 0, if the caller has
@@ -28,19 +30,27 @@ impl Client {
         Ok(WrappingKey::new(kek.version, kek.key.expose()))
     }
 
+    /// Wraps the secrets that an operator has handed over under the newest version.
+    pub async fn wrap_handed_secrets(&self, command: &mut IamCommand) -> Result<(), Failure> {
+        let mut secrets = command.secrets_mut();
+        secrets.retain(|secret| split_version(secret).0 == VERSION_IN_TRANSIT);
+        if !secrets.is_empty() {
+            self.forget_current_kek(KekScope::Secrets);
+            let newest = self.wrapping_key(None, None).await?;
+            for secret in secrets {
+                secret.0 = newest.rewrap(&WrappingKey::in_transit(), secret)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Wraps the secrets of a command under the newest version: a rotation has overtaken it. Returns whether any has changed.
     pub(crate) async fn renew_secrets(&self, command: &mut IamCommand) -> Result<bool, Failure> {
-        let mut secrets = Vec::new();
-        match command {
-            IamCommand::CreateAccessKey(key) => secrets.push(&mut key.wrapped_secret),
-            IamCommand::ChangeDirectory(change) => {
-                for edit in &mut change.edits {
-                    if let Edit::Put(entity) = edit {
-                        secrets.extend(entity.secrets_mut());
-                    }
-                }
-            }
-            _ => {}
+        let secrets = command.secrets_mut();
+        // The metadata node wraps them anew.
+        if secrets.iter().any(|secret| split_version(secret).0 == VERSION_IN_TRANSIT) {
+            tokio::time::sleep(ROTATION_PAUSE).await;
+            return Ok(true);
         }
         self.forget_current_kek(KekScope::Secrets);
         let (new, mut has_changed) = (self.wrapping_key(None, None).await?, false);

@@ -90,6 +90,17 @@ impl Client {
         content: &[u8],
     ) -> Result<[u8; 16], Failure> {
         let row = self.check_delivery(delivery, key).await?;
+        self.put_own(&row, key, (content_type, delivery.encryption), content).await
+    }
+
+    /// Writes an object of the cluster's own into a bucket, whatever its policy says, and returns its MD5.
+    pub(crate) async fn put_own(
+        &self,
+        row: &BucketRow,
+        key: &str,
+        (content_type, encryption): (&str, Option<&InventoryEncryption>),
+        content: &[u8],
+    ) -> Result<[u8; 16], Failure> {
         let bucket = row.bucket;
         // A commit would be refused before it is proposed, and nothing would delete the stripes.
         if self.is_growth_refused() {
@@ -97,8 +108,7 @@ impl Client {
         }
         let (version, size_bytes) = (self.draw_version(), content.len() as u64);
         let owner = Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version };
-        let mut writer =
-            self.write(owner, Some(size_bytes), self.delivery_key(&row, delivery.encryption).await?.into());
+        let mut writer = self.write(owner, Some(size_bytes), self.delivery_key(row, encryption).await?.into());
         let (mut md5, mut crc) = (Md5::new(), crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme));
         for piece in content.chunks(PIECE_BYTES) {
             md5.update(piece);
@@ -128,7 +138,7 @@ impl Client {
         match self.mutate(self.group_of(bucket, key), command, None, Instant::now() + COMMIT_TIMEOUT).await? {
             Outcome::Object(_) => Ok(md5),
             Outcome::Refused(refusal) => {
-                Err(Failure::new(FailureKind::Denied, format!("bucket {}: {}", delivery.bucket, refusal.text)))
+                Err(Failure::new(FailureKind::Denied, format!("bucket {}: {}", row.name, refusal.text)))
             }
             _ => Err(unexpected("Object")),
         }

@@ -226,6 +226,7 @@ fn map_of(shape: &Shape) -> ClusterMap {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     }
 }
 

@@ -62,6 +62,11 @@ impl View {
         (self.console.provider.is_some(), self.console.settings.grafana_url.as_deref())
     }
 
+    /// Returns the least role that the console demands for an operation of administrators.
+    pub fn least_role(&self, id: &str) -> Role {
+        if self.console.leaves_to_cluster(id) { Role::Technical } else { Role::Administrator }
+    }
+
     /// Calls the API.
     pub async fn call(&self, operation: &Operation, given: &Parameters) -> Result<Answer, Refusal> {
         self.console.call(&self.caller, operation, given).await

@@ -654,5 +654,6 @@ fn on_a_version(action: Action) -> Action {
 }
 
 fn refused(denial: Denial) -> S3Error {
-    if denial == Denial::OwnerOnly { Code::MethodNotAllowed } else { Code::AccessDenied }.into()
+    let code = if denial == Denial::OwnerOnly { Code::MethodNotAllowed } else { Code::AccessDenied };
+    S3Error::from(code).denied_by(format!("{denial:?}"))
 }

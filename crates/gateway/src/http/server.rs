@@ -200,8 +200,7 @@ async fn serve_stream(
                 Err(error) => refusal = Some(error),
             }
         }
-        // The future has kilobytes of state. A box that exists first allows building it in place; Rust 1.95 still copies it.
-        Box::into_pin(Box::write(Box::new_uninit(), async move {
+        Box::pin(async move {
             let span = gateway.begin_span(request.headers()).map(Box::new);
             let context = span.as_ref().map(|span| span.context());
             let mut answer = std::pin::pin!(gateway.handle(request, &origin, refusal, span));
@@ -211,7 +210,7 @@ async fn serve_stream(
                 response.body_mut().hold(place);
             }
             Ok::<_, Infallible>(response)
-        }))
+        })
     });
     let mut builder = http1::Builder::new();
     builder.header_read_timeout(None).max_headers(HEADER_COUNT_MAX).max_buf_size(READ_BUFFER_BYTES_MAX).writev(true);

@@ -61,6 +61,7 @@ pub(crate) async fn answer<F: Future<Output = S3Error>>(
 ) -> Response<Body> {
     let mut form = Form { inner, head, trace, address, service: Service::Iam, slot: None };
     let mut response = form.perform(incoming, unproved).await.unwrap_or_else(|error| {
+        form.trace.audit(|record| record.handle_error(error.code, None));
         let (status, xml) = form.refusal(error);
         reply::xml_with(status, xml)
     });
@@ -90,6 +91,7 @@ impl Form<'_> {
         let (inner, head, source) = (self.inner, self.head, source_of(self.address));
         let body = self.read(incoming).await.map_err(|error| self.translate(error))?;
         let params = parse(head, &body)?;
+        self.trace.audit(|record| record.handle_form(&params));
         let of_sts = Action::parse(&format!("sts:{}", params.action()));
         if of_sts.is_some() || params.get("Version") == Some(STS_VERSION) {
             self.service = Service::Sts;
@@ -108,6 +110,7 @@ impl Form<'_> {
         };
         drop(body);
         self.trace.set_access_key(verified.access_key());
+        self.trace.audit(|record| record.handle_sender(&verified));
         self.trace.end(Stage::Authentication);
         let account = verified.principal.account();
         if account.is_some() && verified.service != self.service {
@@ -118,6 +121,7 @@ impl Form<'_> {
         limits::admit(inner, &tenant, head, self.trace).await.map_err(|error| self.translate(error))?;
         limits::overlap().await;
         let client = inner.client.on_behalf_of(tenant.clone()).acting_as(verified.arn.clone(), self.address);
+        let client = client.in_request(self.trace.request_number, self.trace.operation());
         let context = RequestContext { head, address: self.address, now_ms, region: &inner.config.region };
         let result = match self.service {
             Service::Sts => {

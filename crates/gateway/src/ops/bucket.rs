@@ -73,6 +73,8 @@ fn first_changes(call: &Call<'_>, location: Option<&str>, tags: &Tags) -> S3Resu
     }
     if call.head.has(SCOPE_HEADER) {
         changes.push(BucketChange::Atomic);
+    } else if changes.is_empty() && call.store.has_profile() {
+        changes.push(BucketChange::Versioning(Versioning::Enabled));
     }
     if !tags.is_empty() {
         call.access.new_bucket(Action::TagResource, location)?;

@@ -2,6 +2,7 @@
 
 mod admin;
 mod archive;
+mod audit;
 pub(crate) mod cluster;
 pub mod fsck;
 pub(crate) mod gc;
@@ -188,6 +189,11 @@ impl MetaNode {
     /// Answers an operator. Changes of membership must reach the leader of the system group.
     pub fn handle_admin(&self, request: AdminRequest) -> BoxFuture<'_, Result<AdminReply, Failure>> {
         Box::pin(async move { admin::handle(&self.inner, request).await })
+    }
+
+    /// Has the commands that some work sends through this voter recorded as the acts of an operator.
+    pub fn for_operator<F: Future>(operator: plinth_protocol::iam::Actor, work: F) -> impl Future<Output = F::Output> {
+        audit::OPERATOR.scope(operator, work)
     }
 
     /// Returns what the voter knows of its groups and of the other voters, at once and from its own replicas.

@@ -39,6 +39,8 @@ impl Inner {
         self.ensure_rules(&group, deadline).await?;
         let fitted = self.fit_level(mutation)?;
         let mutation = fitted.as_ref().unwrap_or(mutation);
+        let marked = self.fit_audit(mutation);
+        let mutation = marked.as_ref().unwrap_or(mutation);
         fences::check_condemned(self, mutation)?;
         super::cluster::settling::check_end(self, mutation)?;
         if plinth_state::grows(&mutation.command) {
@@ -83,7 +85,8 @@ impl Inner {
         let own = u128::from(self.config.seed) << 16 | u128::from(count as u16);
         let request = RequestId(u128::from((self.config.env.clock)()) << 80 | own);
         // Never repeated: each has an id of its own, so nothing depends on when it was issued.
-        Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None }
+        let actor = super::audit::OPERATOR.try_with(Clone::clone).ok();
+        Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor }
     }
 
     /// Returns the cluster map as it stands; fails with `NotLeader` where this node does not lead the system group.

@@ -172,6 +172,7 @@ impl Cluster {
             revoked_certificates: vec![],
             next_pg: None,
             guards_replicas: false,
+            security: None,
         };
         Cluster {
             network: LocalNetwork::new(),

@@ -16,8 +16,10 @@ use crate::config::inheritance::Inheritance;
 use bytes::Bytes;
 use plinth_client::Client;
 use plinth_iam::secret::JoinToken;
+use plinth_protocol::access::{FIRST_OPERATOR, LOGIN_SECONDS, OperatorRole};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, State};
+use plinth_protocol::iam::Actor;
 use plinth_protocol::keys::destruction;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
@@ -129,7 +131,8 @@ impl Admission {
             }
             other => return Err(refused(other)),
         };
-        let certificate = self.certify(&self.identity_of(&node), None, &request.csr, self.lifetime, deadline).await?;
+        let certificate =
+            self.certify(&self.client, &self.identity_of(&node), None, &request.csr, self.lifetime, deadline).await?;
         let map = self.map(deadline).await?;
         tracing::info!(node = %node.node, name = %node.name, "node admitted");
         Ok(JoinReply { settings: Some(settings), key_files, ..self.reply(node, certificate, map) })
@@ -207,7 +210,7 @@ impl Admission {
             certificate.ok_or_else(|| Failure::new(FailureKind::Invalid, "certificates are renewed over TLS alone"))?;
         let _decision = tokio::time::timeout_at(deadline, self.decisions.acquire()).await.map_err(|_| busy())?;
         let Some(csr) = request.csr else {
-            self.write_down(caller, certificate, deadline).await?;
+            write_down(&self.client, caller, certificate, deadline).await?;
             return Ok(CertifyReply { certificate: None });
         };
         if key_of(&csr)? != certificate.public_key.0 {
@@ -219,7 +222,11 @@ impl Admission {
             false => (self.identity_of(&self.registered(caller, deadline).await?), self.lifetime),
         };
         let name = certificate.operator.as_deref();
-        let renewed = self.certify(&identity, name, &csr, lifetime, deadline).await?;
+        let lifetime = match caller.roles.contains(&Role::Admin) {
+            true => self.allow_life(name.unwrap_or(FIRST_OPERATOR), &csr, lifetime, None, deadline).await?,
+            false => lifetime,
+        };
+        let renewed = self.certify(&self.client, &identity, name, &csr, lifetime, deadline).await?;
         tracing::info!(event = "certificate_renewed", node = %caller.node, "certificate renewed");
         Ok(CertifyReply { certificate: Some(renewed) })
     }
@@ -237,8 +244,42 @@ impl Admission {
         Ok(node.clone())
     }
 
+    /// Returns for how long a key is certified under an operator's name. `asker` is absent for a renewal.
+    async fn allow_life(
+        &self,
+        name: &str,
+        csr: &str,
+        wanted: Duration,
+        asker: Option<&Actor>,
+        deadline: Instant,
+    ) -> Result<Duration, Failure> {
+        let (map, now_ms) = (self.map(deadline).await?, self.client.now().millis());
+        let security = map.security();
+        plinth_state::access::roles::check_holder(security, name, &key_of(csr)?).map_err(|why| denied(&why))?;
+        let Some(row) = security.operator(name) else { return Ok(wanted) };
+        let asker = asker.and_then(|actor| actor.details.as_deref());
+        let holder = asker.and_then(|it| security.operator(it.certified.as_deref()?));
+        let is_console = holder.is_some_and(|it| it.role == OperatorRole::Console);
+        let has_signed_in = is_console && asker.is_some_and(|it| it.behalf.person.as_deref() == Some(name));
+        match (row.is_active(now_ms), row.needs_login) {
+            (false, _) => Err(denied(&format!("the term of the operator {name} has ended"))),
+            (true, true) if !has_signed_in => {
+                Err(denied(&format!("{name} gets certificates by a sign-in only: plinth login")))
+            }
+            (true, _) => {
+                let left = Duration::from_millis(row.ends_ms - now_ms);
+                Ok(left.min(if has_signed_in { Duration::from_secs(LOGIN_SECONDS) } else { wanted }))
+            }
+        }
+    }
+
     /// Certifies an operator, or the holder of a grant, under a name.
-    pub async fn certify_operator(&self, request: &CertifyOperator, deadline: Instant) -> Result<String, Failure> {
+    pub async fn certify_operator(
+        &self,
+        request: &CertifyOperator,
+        asker: &Actor,
+        deadline: Instant,
+    ) -> Result<String, Failure> {
         key_of(&request.csr)?;
         let lifetime = Duration::from_secs(request.days.saturating_mul(24 * 3600)).min(NODE_VALIDITY_MAX);
         let (node, role) = match request.role {
@@ -248,7 +289,13 @@ impl Admission {
         };
         let identity =
             Identity { cluster: self.authority.cluster(), node, roles: vec![role], incarnation: Incarnation(1) };
-        let certificate = self.certify(&identity, Some(&request.name), &request.csr, lifetime, deadline).await?;
+        let lifetime = match role {
+            Role::Admin => self.allow_life(&request.name, &request.csr, lifetime, Some(asker), deadline).await?,
+            _ => lifetime,
+        };
+        let client = self.client.for_operator(asker.clone());
+        let certificate =
+            self.certify(&client, &identity, Some(&request.name), &request.csr, lifetime, deadline).await?;
         tracing::info!(event = "operator_certified", operator = request.name, %role, "operator certified");
         Ok(certificate)
     }
@@ -256,6 +303,7 @@ impl Admission {
     /// Signs a request and writes the certificate down before anyone gets it.
     async fn certify(
         &self,
+        client: &Client,
         identity: &Identity,
         operator: Option<&str>,
         csr: &str,
@@ -270,28 +318,8 @@ impl Admission {
         };
         let chain = chain.map_err(invalid)?;
         let facts = CertificateFacts::from_pem(&chain).map_err(invalid)?;
-        self.write_down(identity, &facts, deadline).await?;
+        write_down(client, identity, &facts, deadline).await?;
         Ok(chain)
-    }
-
-    async fn write_down(&self, owner: &Identity, facts: &CertificateFacts, deadline: Instant) -> Result<(), Failure> {
-        let row = CertificateRow {
-            serial: facts.serial,
-            node: owner.node,
-            roles: owner.roles.clone(),
-            valid_from_s: facts.valid_from_s,
-            valid_until_s: facts.valid_until_s,
-            public_key: facts.public_key.0,
-            operator: facts.operator.clone(),
-        };
-        match self
-            .client
-            .mutate(GROUP_SYSTEM, Command::Cluster(ClusterCommand::RecordCertificate(row)), None, deadline)
-            .await?
-        {
-            Outcome::Done => Ok(()),
-            other => Err(refused(other)),
-        }
     }
 
     fn identity_of(&self, node: &NodeRecord) -> Identity {
@@ -307,6 +335,27 @@ impl Admission {
     async fn map(&self, deadline: Instant) -> Result<ClusterMap, Failure> {
         let map = self.client.current_map(deadline).await?;
         Ok(ClusterMap { disks: Vec::new(), pgs: Vec::new(), ..ClusterMap::clone(&map) })
+    }
+}
+
+async fn write_down(
+    client: &Client,
+    owner: &Identity,
+    facts: &CertificateFacts,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let row = CertificateRow {
+        serial: facts.serial,
+        node: owner.node,
+        roles: owner.roles.clone(),
+        valid_from_s: facts.valid_from_s,
+        valid_until_s: facts.valid_until_s,
+        public_key: facts.public_key.0,
+        operator: facts.operator.clone(),
+    };
+    match client.mutate(GROUP_SYSTEM, Command::Cluster(ClusterCommand::RecordCertificate(row)), None, deadline).await? {
+        Outcome::Done => Ok(()),
+        other => Err(refused(other)),
     }
 }
 

@@ -5,11 +5,15 @@
 //! uses the list that it last saved in the file `denied` of its data folder, and requests to its disks wait for the
 //! map.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use plinth_client::Client;
 use plinth_local::files;
+use plinth_protocol::access::{FIRST_OPERATOR, Security};
 use plinth_protocol::cluster::map::{ClusterMap, State};
 use plinth_protocol::meta::OPERATOR_NODE_MIN;
+use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, NodeId, Role};
+use plinth_state::access::roles::check_holder;
 use plinth_transport::certificate::CertificateFacts;
 use plinth_transport::{Allowed, Identity};
 use std::collections::BTreeSet;
@@ -22,7 +26,8 @@ use tokio::time::Instant;
 /// What a denied node is told.
 pub const DENIED: &str = "denied by an operator";
 
-/// Name of the file in the node's data folder: one `node <id>` or `certificate <serial, hexadecimal>` a line.
+/// Name of the file in the node's data folder: one `node <id>`, `certificate <serial, hexadecimal>` or
+/// `security <wire form, Base64>` a line.
 const FILE: &str = "denied";
 /// How often the file is compared with the map.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -44,13 +49,19 @@ pub struct PeerCheck {
 struct Denied {
     nodes: BTreeSet<u64>,
     certificates: BTreeSet<u128>,
+    /// The operators and their roles, which hold without a majority too.
+    security: Security,
 }
 
 impl Denied {
     fn of(map: &ClusterMap) -> Denied {
         let retired = map.nodes.iter().filter(|node| node.state == State::Retired).map(|node| node.node);
         let nodes = map.denied_nodes.iter().copied().chain(retired).map(|node| node.0).collect();
-        Denied { nodes, certificates: map.revoked_certificates.iter().copied().collect() }
+        Denied {
+            nodes,
+            certificates: map.revoked_certificates.iter().copied().collect(),
+            security: map.security().clone(),
+        }
     }
 
     /// Reads a list; lines that it does not understand say nothing.
@@ -60,6 +71,10 @@ impl Denied {
             match line.split_once(' ') {
                 Some(("node", id)) => denied.nodes.extend(id.parse::<u64>()),
                 Some(("certificate", serial)) => denied.certificates.extend(u128::from_str_radix(serial, 16)),
+                Some(("security", text)) => {
+                    let decoded = BASE64_STANDARD.decode(text).ok().and_then(|bytes| Security::decode(&bytes).ok());
+                    denied.security = decoded.unwrap_or_default();
+                }
                 _ => {}
             }
         }
@@ -68,7 +83,12 @@ impl Denied {
 
     fn text(&self) -> String {
         let nodes = self.nodes.iter().map(|id| format!("node {id}\n"));
-        nodes.chain(self.certificates.iter().map(|serial| format!("certificate {serial:032x}\n"))).collect()
+        let security = (self.security != Security::NONE)
+            .then(|| format!("security {}\n", BASE64_STANDARD.encode(self.security.to_bytes())));
+        nodes
+            .chain(self.certificates.iter().map(|serial| format!("certificate {serial:032x}\n")))
+            .chain(security)
+            .collect()
     }
 
     fn judge(&self, peer: &Identity, certificate: Option<&CertificateFacts>) -> Result<(), String> {
@@ -76,6 +96,7 @@ impl Denied {
         if self.certificates.contains(&certificate.serial) {
             return Err("its certificate is revoked".into());
         }
+        judge_operator(&self.security, peer, certificate)?;
         if self.nodes.contains(&peer.node.0) { Err(DENIED.into()) } else { Ok(()) }
     }
 }
@@ -140,6 +161,11 @@ impl PeerCheck {
         self.client.get()
     }
 
+    /// Returns the cluster's security settings, as far as the node knows them.
+    pub fn security(&self) -> Security {
+        self.client.get().map_or_else(|| self.last.security.clone(), |client| client.map().security().clone())
+    }
+
     /// Returns the check for servers and links.
     pub fn allowed(&self) -> Allowed {
         let check = self.clone();
@@ -155,6 +181,12 @@ pub(crate) fn is_outside(roles: &[Role]) -> bool {
     matches!(roles, [Role::Admin | Role::Backup | Role::Restore])
 }
 
+/// Says why the holder of an operator's certificate is not spoken with.
+fn judge_operator(security: &Security, peer: &Identity, certificate: &CertificateFacts) -> Result<(), String> {
+    let name = certificate.operator.as_deref().unwrap_or(FIRST_OPERATOR);
+    if peer.roles.contains(&Role::Admin) { check_holder(security, name, &certificate.public_key.0) } else { Ok(()) }
+}
+
 /// Says why a peer is not spoken with.
 fn judge(map: &ClusterMap, peer: &Identity, certificate: Option<&CertificateFacts>) -> Result<(), String> {
     // Without certificate it may ask for admission and nothing else.
@@ -164,7 +196,11 @@ fn judge(map: &ClusterMap, peer: &Identity, certificate: Option<&CertificateFact
     }
     if peer.node >= NodeId(OPERATOR_NODE_MIN) || is_outside(&peer.roles) {
         let is_operator = peer.node >= NodeId(OPERATOR_NODE_MIN) && is_outside(&peer.roles);
-        return if is_operator { Ok(()) } else { Err("an operator is no node".into()) };
+        return if is_operator {
+            judge_operator(map.security(), peer, certificate)
+        } else {
+            Err("an operator is no node".into())
+        };
     }
     if map.denied_nodes.contains(&peer.node) {
         return Err(DENIED.into());

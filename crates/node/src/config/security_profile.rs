@@ -20,6 +20,16 @@ pub enum SecurityProfile {
 }
 
 impl SecurityProfile {
+    /// Returns its level; 0 for none.
+    pub fn level(self) -> u8 {
+        match self {
+            SecurityProfile::None => 0,
+            SecurityProfile::VnL3 => 3,
+            SecurityProfile::VnL4 => 4,
+            SecurityProfile::VnL5 => 5,
+        }
+    }
+
     /// Fails with what a profile forbids, unless there is none.
     pub fn forbid(self, what: &str) -> Result<(), String> {
         let name = match self {

@@ -326,6 +326,7 @@ impl SelfReport for PartMeasures {
             next: "bring the KMS back, or correct [kms] of this node".into(),
         }));
         reasons.extend(self.service.parts.kms_probe.reason());
+        reasons.extend(self.service.parts.audit.get().into_iter().flat_map(|audit| audit.reasons()));
         reasons.extend(self.client().and_then(|client| self.ending_keys()?.reason(&client.map(), node)));
         reasons.extend(lock(&self.unusable_certificate).iter().map(|why| NodeReason {
             code: "S215".into(),
@@ -618,6 +619,8 @@ impl PartMeasures {
         if self.ending_keys().is_some_and(|keys| keys.count > 0) {
             found.insert((crate::metrics::ending_keys::CODE.into(), "warning".into()));
         }
+        let of_trail = self.service.parts.audit.get().into_iter().flat_map(|audit| audit.reasons());
+        found.extend(of_trail.map(|reason| (reason.code, "warning".into())));
         found.extend(lock(&self.unusable_certificate).iter().map(|_| ("S215".into(), "warning".into())));
         let mut known: BTreeSet<(String, String)> =
             CHECKS.iter().map(|(code, severity)| (code.to_string(), severity.to_string())).collect();
@@ -657,6 +660,7 @@ impl PartMeasures {
         families.push(gauge("plinth_node_ready", "Whether traffic may be sent here.", values.to_vec()));
         families.push(gauge("plinth_health_check", "Checks that found a problem: 1.", self.checks(&ready)));
         families.extend(self.ending_keys().map(|keys| keys.family()));
+        families.extend(self.service.parts.audit.get().into_iter().flat_map(|audit| super::audit::families(audit)));
         families.extend(process::families());
         families.extend([lock(&self.busy).family(), crate::metrics::export::span_family()]);
         let map = self.client().map(|client| client.map());

@@ -1,5 +1,6 @@
 //! A node's metrics and readiness, and the socket that serves them.
 
+mod audit;
 mod ending_keys;
 pub mod export;
 pub mod healing;

@@ -72,6 +72,7 @@ pub fn map(disks: Vec<DiskRecord>) -> ClusterMap {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     }
 }
 

@@ -5,7 +5,7 @@
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 11;
+pub const FEATURE_LEVEL: u32 = 12;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -150,5 +150,11 @@ features! {
         NamedSenders,
         /// A change of a bucket's configuration names the revision that it replaces.
         BucketRevisions,
+    }
+    12 => {
+        /// The audit trail.
+        Audit,
+        /// Operators with roles, four eyes, and a profile that the cluster enforces.
+        Operators,
     }
 }

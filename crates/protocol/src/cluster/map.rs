@@ -1,5 +1,6 @@
 //! The cluster map: nodes, disks, placement groups, shards, under one epoch.
 
+use crate::access::Security;
 use crate::ids::{BucketId, ClusterId, DiskId, Epoch, GroupId, Incarnation, NodeId, PgId};
 use crate::rpc::Role;
 use crate::stripe::{Code, StripeRef, WIDTH_MAX};
@@ -268,6 +269,16 @@ record! {
         18 -> next_pg: Option<PgId>,
         /// A bucket takes replicas only once an operator has named their senders. Set in clusters founded at level 11 or later.
         25 -> guards_replicas: bool,
+        /// Absent until one is made: see [`ClusterMap::security`].
+        26 -> security: Option<Box<Security>>,
+    }
+}
+
+impl ClusterMap {
+    /// Returns the security settings.
+    pub fn security(&self) -> &Security {
+        static NONE: Security = Security::NONE;
+        self.security.as_deref().unwrap_or(&NONE)
     }
 }
 

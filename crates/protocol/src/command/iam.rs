@@ -1,6 +1,7 @@
 //! Commands that change the IAM directory: accounts, identities, policies and access keys.
 
 use crate::hidden::Hidden;
+use crate::iam::{Edit, Entity};
 use crate::ids::HybridTime;
 use crate::{choice, record};
 use bytes::Bytes;
@@ -36,5 +37,22 @@ record! {
         3 => account: String,
         4 => created: HybridTime,
         5 => description: Option<String>,
+    }
+}
+
+impl IamCommand {
+    /// Returns the wrapped secrets that the command brings, to change them.
+    pub fn secrets_mut(&mut self) -> Vec<&mut Hidden<Bytes>> {
+        match self {
+            Self::CreateAccessKey(key) => vec![&mut key.wrapped_secret],
+            Self::ChangeDirectory(change) => {
+                let entities = change.edits.iter_mut().filter_map(|edit| match edit {
+                    Edit::Put(entity) => Some(entity),
+                    Edit::Remove(_) => None,
+                });
+                entities.flat_map(Entity::secrets_mut).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 }

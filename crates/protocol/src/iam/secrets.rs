@@ -13,6 +13,10 @@ use bytes::Bytes;
 /// Most entities whose secrets one command replaces.
 pub const NEW_SECRETS_MAX: usize = 200;
 
+/// The version of a secret that an operator sends to a metadata node, which wraps it before the commit. It is wrapped
+/// under a key of zeros, so only TLS protects it, and it is never stored.
+pub const VERSION_IN_TRANSIT: u32 = u32::MAX;
+
 /// Splits a wrapped secret into its KEK version and the wrapped bytes.
 pub fn split_version(wrapped: &[u8]) -> (u32, &[u8]) {
     match wrapped.split_first_chunk() {

@@ -137,7 +137,8 @@ pub fn samples(samples: &mut Samples) {
     samples.families([Command::Iam(IamCommand::ChangeDirectory(change))]);
     samples.choice([Query::Directory(300)]);
     samples.choice([Reply::Directory(page)]);
-    let actor = Actor { principal: Some("arn".into()), source: Some("10.0.0.1".into()), node: Some(NodeId(3)) };
+    let actor =
+        Actor { principal: Some("arn".into()), source: Some("10.0.0.1".into()), node: Some(NodeId(3)), details: None };
     samples.record([actor]);
     let key = EntityKey { account: "a".into(), kind: EntityKind::Key, name: "ID".into() };
     let new =

@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod archive;
+pub mod audit;
 pub mod commands;
 pub mod damage;
 pub mod destruction;

@@ -83,6 +83,7 @@ pub fn map() -> ClusterMap {
         revoked_certificates: vec![certificate().serial],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     }
 }
 

@@ -47,6 +47,7 @@ const STATE_LEFT_OUT: &[u8] = &[
     row_keys::DAMAGE,
     row_keys::GRANT,
     row_keys::REVOKED_GRANT,
+    row_keys::TRAIL[0],
 ];
 /// The same in the registry.
 const REGISTRY_LEFT_OUT: &[u8] = &[
@@ -68,6 +69,9 @@ const REGISTRY_LEFT_OUT: &[u8] = &[
     registry::PLAN,
     registry::STATE_NOTE,
     registry::DESTRUCTIONS,
+    registry::STREAM,
+    registry::CHECKPOINT,
+    registry::ACCESS,
 ];
 
 /// Returns the first bytes of the keys that are not backed up; nothing if no row of the family is.

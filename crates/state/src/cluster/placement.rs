@@ -395,6 +395,7 @@ mod tests {
             revoked_certificates: vec![],
             next_pg: None,
             guards_replicas: false,
+            security: None,
         };
         let plan = plan(&map, Code::new(1, 2)).unwrap();
         assert_eq!((plan.code, plan.add[0].code, plan.add[0].disks.len()), (None, Code::new(1, 2), 3));

@@ -249,6 +249,7 @@ mod tests {
             revoked_certificates: vec![],
             next_pg: None,
             guards_replicas: false,
+            security: None,
         };
         grow(&mut map, nodes);
         map

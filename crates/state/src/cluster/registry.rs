@@ -99,6 +99,7 @@ impl<V: View> Apply<'_, V> {
             revoked: Vec::new(),
             next_pg: map.next_pg,
             guards_replicas: map.guards_replicas,
+            security: map.security.clone(),
         };
         self.put_header(&Kept::new(header));
         for node in &map.nodes {

@@ -264,6 +264,7 @@ mod tests {
             revoked_certificates: vec![],
             next_pg: None,
             guards_replicas: false,
+            security: None,
         };
         map.pgs = placement::plan(&map, code).unwrap().add;
         map

@@ -53,6 +53,7 @@ pub fn founded(nodes: u64, disks: u64, code: Code) -> ClusterMap {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     };
     map.pgs = placement::plan(&map, code).expect("the test gives enough disks").add;
     map

@@ -42,6 +42,7 @@ impl<V: View> Apply<'_, V> {
             );
         }
         self.drop_followers()?;
+        self.record_recovery()?;
         self.shard.record.recovered = Some(recovery.clone());
         Ok(Outcome::Done)
     }

@@ -49,6 +49,8 @@ pub(crate) struct Apply<'a, V: View> {
     pub(crate) raised: Vec<(QueueName, Event)>,
     /// Events that the entry has written.
     pub(crate) events: u32,
+    /// The operator who has sent the present command.
+    pub(crate) person: Option<String>,
 }
 
 /// The changes of an entry up to some moment.
@@ -130,6 +132,7 @@ impl<'a, V: View> Apply<'a, V> {
             parts_read: 0,
             raised: Vec::new(),
             events: 0,
+            person: None,
         })
     }
 

@@ -1,12 +1,14 @@
 //! The table of all metadata commands. Each row names the groups that decide the command, the roles that may send it,
 //! the feature that it needs, and its handler.
 //!
-//! A command without a row does not compile. A new command is a variant in `plinth_protocol`, a row here, and the
-//! function that the row names.
+//! A command without a row does not compile. A new command is a variant in `plinth_protocol`, a row here, the function
+//! that the row names, and its decision in `audit/acts.rs`.
 
 use super::apply::Apply;
 use crate::StateError;
 use crate::store::View;
+use plinth_protocol::access::AccessCommand;
+use plinth_protocol::audit::{AuditCommand, Writer};
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, BucketRules, DocumentKind};
 use plinth_protocol::cluster::map::{DiskMark, Feature, State};
@@ -63,7 +65,7 @@ const NODES: &[Role] = &[Role::Gateway, Role::Meta, Role::Storage];
 const NOBODY: &[Role] = &[];
 
 macro_rules! commands {
-    ($apply:ident, $request:ident: $($family:ident($commands:ident) {
+    ($apply:ident, $request:ident, $whole:ident: $($family:ident($commands:ident) {
         $($command:ident $(($record:pat))? => $group:ident, $callers:expr, $feature:expr, $handle:expr;)*
     })*) => {
         /// Returns what holds for a command.
@@ -79,9 +81,9 @@ macro_rules! commands {
         impl<V: View> Apply<'_, V> {
             /// Applies a command that has passed all checks that hold for every command.
             #[allow(unused_variables)]
-            pub(crate) fn execute(&mut self, $request: RequestId, command: &Command) -> Result<Outcome, StateError> {
+            pub(crate) fn execute(&mut self, $request: RequestId, $whole: &Command) -> Result<Outcome, StateError> {
                 let $apply = self;
-                match command {
+                match $whole {
                     $($(Command::$family($commands::$command $(($record))?) => $handle,)*)*
                 }
             }
@@ -89,7 +91,7 @@ macro_rules! commands {
     };
 }
 
-commands! { apply, request:
+commands! { apply, request, whole:
     Object(ObjectCommand) {
         PutObject(put) => Shards, GATEWAYS, put_feature(put), apply.put_object(request, put);
         DeleteObject(delete) => Shards, GATEWAYS, if let Some(replica) = &delete.replica { replica_feature(replica) } else if delete.version.is_some() || delete.bypass { Versions } else { Base }, apply.delete_object(request, delete);
@@ -238,6 +240,22 @@ commands! { apply, request:
         CancelShred(cancel) => System, OPERATORS, Encryption, apply.cancel_shred(cancel);
         StepShred(step) => System, NOBODY, Encryption, apply.step_shred(step);
         SetGate(set) => Shards, METADATA, Encryption, apply.set_gate(set);
+    }
+    Audit(AuditCommand) {
+        AddCheckpoint(checkpoint) => System, if matches!(Writer::of(&checkpoint.stream), Some(Writer::Node(_))) { NODES } else { METADATA }, Audit, apply.add_checkpoint(checkpoint);
+        NoteArchived(place) => System, GATEWAYS, Audit, apply.note_segments(place, false);
+        NoteExpired(place) => System, GATEWAYS, Audit, apply.note_segments(place, true);
+        TrimRecords(number) => All, NOBODY, Audit, apply.trim_records(*number);
+    }
+    Access(AccessCommand) {
+        PutOperator(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        RevokeOperator(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        EnforceRoles => System, OPERATORS, Operators, apply.access_command(whole);
+        SetProfile(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        ExemptReads(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        Approve(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        Reject(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        ConfirmReview(it) => System, OPERATORS, Operators, apply.access_command(whole);
     }
 }
 
@@ -428,11 +446,14 @@ pub fn grows(command: &Command) -> bool {
 }
 
 /// Returns the node that alone may send the command, where it speaks of one.
-pub(crate) const fn speaks_of(command: &Command) -> Option<NodeId> {
+pub(crate) fn speaks_of(command: &Command) -> Option<NodeId> {
     let command = match command {
         Command::Job(JobCommand::HoldRead(hold) | JobCommand::ReleaseRead(hold)) => return Some(hold.node),
         Command::Cluster(command) => command,
         Command::Archive(command) => return command.sender(),
+        Command::Audit(AuditCommand::AddCheckpoint(checkpoint)) => {
+            return if let Some(Writer::Node(node)) = Writer::of(&checkpoint.stream) { Some(node) } else { None };
+        }
         Command::Job(JobCommand::IssueToken(scope)) => return Some(scope.gateway),
         Command::Job(JobCommand::ChangeCopies(ChangeCopies { change: CopyChange::Lease(node), .. })) => {
             return Some(*node);

@@ -1,5 +1,5 @@
 //! The checks that every mutation passes before its command is applied: the right group, deduplication by request id
-//! and client token, and the writer fence.
+//! and client token, the writer fence, and for an act the profile and four eyes.
 
 use super::apply::{Apply, decided, refuse};
 use super::commands::rule;
@@ -48,7 +48,37 @@ impl<V: View> Apply<'_, V> {
         Ok(outcome)
     }
 
+    /// Decides a mutation, and records it if it is an act.
     fn decide_unfenced(&mut self, mutation: &Mutation) -> Result<Outcome, StateError> {
+        let Some((actor, details)) = mutation.actor.as_ref().and_then(|it| Some((it, it.details.as_deref()?))) else {
+            return self.decide_permitted(mutation);
+        };
+        // The refusal gets no record, for which there is no room. The gateway records it.
+        decided!(self.check_trail_room(actor));
+        let (security, command, person) = (self.security()?, &mutation.command, details.person());
+        let own_reason = Some(&*details.act.reason).filter(|reason| !reason.is_empty());
+        let reason = details.behalf.reason.as_deref().or(own_reason).unwrap_or_default();
+        let permitted = match (self.check_profile(&security, command), person) {
+            (Ok(()), Some(person)) => self.check_approval(&security, command, (person, reason))?,
+            (checked, _) => checked.map(|()| None),
+        };
+        self.person = person.map(Into::into);
+        let outcome = match &permitted {
+            Ok(_) => self.decide_permitted(mutation)?,
+            Err(refusal) => Outcome::Refused(refusal.clone()),
+        };
+        self.person = None;
+        let approval = permitted.ok().flatten();
+        let enrolled = person.filter(|person| security.operator(person).is_some());
+        if let Some(person) = enrolled.filter(|_| !matches!(outcome, Outcome::Refused(_))) {
+            self.note_act(person, command, approval.as_ref())?;
+        }
+        let approved = approval.as_ref().map(|it| (&*it.reason, it.decided_by.as_deref().unwrap_or_default()));
+        self.record_act((actor, details), &outcome, approved.unwrap_or((reason, "")))?;
+        Ok(outcome)
+    }
+
+    fn decide_permitted(&mut self, mutation: &Mutation) -> Result<Outcome, StateError> {
         if let Some(writer) = mutation.writer
             && let Err(refusal) = self.check_fence(writer)
         {

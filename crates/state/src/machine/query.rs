@@ -34,6 +34,9 @@ type Answered = Result<Reply, StateError>;
 
 /// Answers a query from one view.
 pub(crate) fn answer<V: View>(view: &V, group: GroupId, query: &Query) -> Result<Reply, Failure> {
+    if let Query::AuditRecords(after) = query {
+        return Ok(Reply::AuditRecords(crate::audit::records(view, group, *after)?));
+    }
     let of_any = matches!(query, Query::Grants | Query::Rows(_) | Query::RowDigests(_) | Query::Archive(_));
     if !of_any && of_system(query) != (group == GROUP_SYSTEM) {
         return Err(Failure::new(FailureKind::Invalid, "the query is for another kind of group"));
@@ -95,6 +98,9 @@ fn of_system(query: &Query) -> bool {
         | Query::Token(_)
         | Query::Certificates
         | Query::Jobs(_)
+        | Query::AuditStreams
+        | Query::Checkpoints(_)
+        | Query::Access
         | Query::Disk(_) => true,
         Query::Object(_)
         | Query::Versions(_)
@@ -126,6 +132,7 @@ fn of_system(query: &Query) -> bool {
         | Query::Survey(_)
         | Query::Derivation(_)
         | Query::Snapshot(_)
+        | Query::AuditRecords(_)
         | Query::ShardStat => false,
     }
 }
@@ -148,8 +155,11 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         }
         // A node that has a KMS answers it before it gets here.
         Query::Kek(_) | Query::SealedKek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
-        // The node answers it before it gets here.
-        Query::Location => Ok(Reply::Absent(RefusalKind::Invalid)),
+        // The node answers the first, and `answer` the second, before they get here.
+        Query::Location | Query::AuditRecords(_) => Ok(Reply::Absent(RefusalKind::Invalid)),
+        Query::AuditStreams => registered(view, registry::STREAM).map(Reply::AuditStreams),
+        Query::Checkpoints(after) => crate::audit::checkpoints(view, after).map(Reply::Checkpoints),
+        Query::Access => one_or_default(view, row_keys::ACCESS, Reply::Access),
         Query::KekRings(query) => crate::keys::destruction::rings(view, query).map(Reply::KekRings),
         Query::Destructions => crate::keys::destruction::destructions(view).map(Reply::Destructions),
         Query::Restores => crate::backup::import::restores(view).map(Reply::Restores),
@@ -188,12 +198,8 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::AccessKey(id) => iam::access_key(view, id),
         Query::Directory(after) => iam::changes(view, *after).map(Reply::Directory),
         Query::AccessKeys => Ok(Reply::AccessKeys(AccessKeyList { keys: registered(view, registry::ACCESS_KEY)? })),
-        Query::Plans(id) => {
-            Ok(Reply::Plans(crate::cluster::plans::listed(registered(view, row_keys::registry::PLAN)?, *id)))
-        }
-        Query::State(member) => {
-            Ok(Reply::State(read(view, Family::Registry, &row_keys::state_note(*member))?.unwrap_or_default()))
-        }
+        Query::Plans(id) => Ok(Reply::Plans(crate::cluster::plans::listed(registered(view, registry::PLAN)?, *id))),
+        Query::State(member) => one_or_default(view, &row_keys::state_note(*member), Reply::State),
         Query::Voters => Ok(Reply::Voters(VoterList { voters: registered(view, registry::VOTER)? })),
         Query::JoinToken(hash) => one(view, &row_keys::join_token(hash), RefusalKind::InvalidToken, Reply::JoinToken),
         Query::JoinTokens => Ok(Reply::JoinTokens(JoinTokenList { tokens: registered(view, registry::JOIN_TOKEN)? })),
@@ -206,6 +212,11 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
 fn disk_history<V: View>(view: &V, disk: plinth_protocol::DiskId) -> Answered {
     let row = read(view, Family::Registry, &row_keys::disk_history(disk))?;
     Ok(Reply::Disk(row.unwrap_or(DiskHistory { boot: None, since: None, restarted: None })))
+}
+
+/// Answers with a row of the registry that is absent while it is empty.
+fn one_or_default<V: View, T: Wire + Default>(view: &V, key: &[u8], reply: fn(T) -> Reply) -> Answered {
+    Ok(reply(read(view, Family::Registry, key)?.unwrap_or_default()))
 }
 
 /// Answers with one row of the registry.
@@ -428,6 +439,7 @@ fn bare_map<V: View>(view: &V, header: MapHeader) -> Result<ClusterMap, StateErr
         revoked_certificates: header.revoked.into_iter().map(|revoked| revoked.serial).collect(),
         next_pg: header.next_pg,
         guards_replicas: header.guards_replicas,
+        security: header.security,
     })
 }
 

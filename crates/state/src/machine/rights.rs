@@ -6,6 +6,7 @@
 //! from the metadata nodes themselves and never over the wire.
 
 use crate::machine::commands::{claims_state, rule, speaks_of};
+use plinth_protocol::access::ActorDetails;
 use plinth_protocol::iam::Actor;
 use plinth_protocol::keys::encryption::{KekQuery, KekScope};
 use plinth_protocol::meta::{Command, IamCommand, MetaRequest, Query};
@@ -63,6 +64,9 @@ const fn askers(query: &Query) -> &'static [Role] {
         }
         Query::Envelopes(_) => &[Role::Meta],
         Query::Survey(_) => &[Role::Meta, Role::Admin],
+        Query::AuditRecords(_) | Query::Checkpoints(_) => &[Role::Gateway, Role::Meta, Role::Admin],
+        Query::AuditStreams => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
+        Query::Access => &[Role::Admin],
         Query::Garbage => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Map(_) | Query::MapChanges(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin, Role::Backup],
     }
@@ -89,10 +93,21 @@ pub fn check_caller(request: &MetaRequest, caller: NodeId, roles: &[Role]) -> Re
 }
 
 /// Records in a mutation who has sent it. The node is the caller that the transport has proved, whatever the request says,
-/// and only a gateway may name a principal: it has verified that principal's signature.
+/// and only a gateway may name a principal: it has verified that principal's signature. Only a metadata node may name
+/// an operator, for whom it certifies.
 pub fn record_actor(request: &mut MetaRequest, caller: NodeId, roles: &[Role], address: Option<IpAddr>) {
     if let MetaRequest::Mutate(mutation) = request {
-        let told = mutation.actor.take().filter(|_| roles.contains(&Role::Gateway));
+        let is_meta = roles.contains(&Role::Meta);
+        let names_operator = |told: &Actor| is_meta && told.details.as_ref().is_some_and(|it| it.is_operator);
+        let told = mutation.actor.take().filter(|told| roles.contains(&Role::Gateway) || names_operator(told));
+        let told = told.map(|told| match names_operator(&told) {
+            true => told,
+            false => {
+                let request =
+                    |it: Box<ActorDetails>| Box::new(ActorDetails { request: it.request, ..Default::default() });
+                Actor { details: told.details.map(request), ..told }
+            }
+        });
         let own = || Actor { source: address.map(|address| address.to_string()), ..Actor::default() };
         mutation.actor = Some(Actor { node: Some(caller), ..told.unwrap_or_else(own) });
         if let Command::Iam(IamCommand::ChangeDirectory(change)) = &mut mutation.command {
@@ -133,7 +148,12 @@ mod tests {
 
     #[test]
     fn actor_is_the_proved_caller_and_only_gateways_name_principals() {
-        let claim = Actor { principal: Some("arn".into()), source: Some("10.0.0.1".into()), node: Some(NodeId(9)) };
+        let claim = Actor {
+            principal: Some("arn".into()),
+            source: Some("10.0.0.1".into()),
+            node: Some(NodeId(9)),
+            details: None,
+        };
         let proved = Actor { source: Some("10.0.0.2".into()), ..Actor::default() };
         for (role, kept) in [(Role::Gateway, claim.clone()), (Role::Admin, proved)] {
             let MetaRequest::Mutate(sent) = disk(5) else { unreachable!() };

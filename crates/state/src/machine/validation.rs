@@ -3,6 +3,8 @@
 
 use super::commands::rule;
 use crate::object::discards::TAKE_APART_ROWS_MAX;
+use plinth_protocol::access::{AccessCommand, is_operator_name};
+use plinth_protocol::audit::{AuditCommand, CHECKPOINT_BYTES_MAX, Checkpoint, Writer};
 use plinth_protocol::bucket::quotas::QUOTA_BUCKETS_MAX;
 use plinth_protocol::bucket::snapshots::STEP_KEYS_MAX;
 use plinth_protocol::bucket::{
@@ -85,6 +87,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Job(JobCommand::FinishDeletes(finish)) => EACH + 2 * finish.rows.len(),
         Command::Job(JobCommand::ParkDeletes(park)) => EACH + 4 * park.rows.len(),
         Command::Job(JobCommand::AdvanceSafePoint(_)) => EACH + 4 * crate::KEPT_ROWS_MAX,
+        Command::Audit(_) => EACH + crate::audit::TRIM_ROWS_MAX,
         Command::Archive(_) => EACH + crate::backup::grants::TRIM_ENTRIES_MAX,
         Command::Job(JobCommand::ChangeQueue(_)) => EACH + 2 * crate::events::TRIM_ROWS_MAX,
         Command::Job(JobCommand::ChangeCopies(ChangeCopies { change, .. })) => match change {
@@ -146,6 +149,8 @@ fn check_command(command: &Command) -> Checked {
         Command::Job(command) => check_job(command),
         Command::Iam(command) => check_iam(command),
         Command::Archive(command) => command.check(),
+        Command::Audit(command) => check_audit(command),
+        Command::Access(command) => check_access(command),
         Command::Import(command) => check_import(command),
         Command::Bucket(command) => check_bucket(command),
         // The id of a grant is not counted up. Apply takes only a node or a grant that it knows.
@@ -194,6 +199,30 @@ fn check_command(command: &Command) -> Checked {
         | Command::Cluster(ClusterCommand::RevokeCertificate(_))
         | Command::Cluster(ClusterCommand::DenyNode(_))
         | Command::Cluster(ClusterCommand::RaiseFeatureLevel(_)) => Ok(()),
+    }
+}
+
+fn check_audit(command: &AuditCommand) -> Checked {
+    match command {
+        AuditCommand::AddCheckpoint(Checkpoint { stream, line, .. }) => {
+            check_that(Writer::of(stream).is_some(), "stream")?;
+            check_that(line.len() <= CHECKPOINT_BYTES_MAX && !line.contains('\n'), "line")
+        }
+        AuditCommand::NoteArchived(place) | AuditCommand::NoteExpired(place) => {
+            check_that(Writer::of(&place.stream).is_some(), "stream")
+        }
+        AuditCommand::TrimRecords(_) => Ok(()),
+    }
+}
+
+fn check_access(command: &AccessCommand) -> Checked {
+    match command {
+        AccessCommand::PutOperator(row) => check_that(is_operator_name(&row.name) && !row.is_revoked, "name"),
+        AccessCommand::RevokeOperator(name) => check_that(is_operator_name(name), "name"),
+        AccessCommand::SetProfile(level) => check_that(level.is_none_or(|level| (3..=5).contains(&level)), "profile"),
+        AccessCommand::ExemptReads((bucket, _)) => check_that(bucket.len() <= ENTITY_NAME_BYTES_MAX, "bucket"),
+        AccessCommand::EnforceRoles | AccessCommand::Approve(_) | AccessCommand::Reject(_) => Ok(()),
+        AccessCommand::ConfirmReview(_) => Ok(()),
     }
 }
 

@@ -43,6 +43,7 @@ pub fn check_row(family: Family, key: &[u8], row: &[u8]) -> Result<(), WireError
         },
         Family::Outbox => match tag_of(key)? {
             crate::backup::archive::ENTRY => read::<rows::ArchiveRow>(row),
+            crate::audit::RECORD => read::<String>(row),
             crate::events::QUEUE => read::<plinth_protocol::events::QueueRow>(row),
             crate::events::EVENT => read::<plinth_protocol::events::Event>(row),
             crate::replication::copy_queues::QUEUE => read::<plinth_protocol::replication::CopyQueue>(row),
@@ -65,6 +66,7 @@ fn check_state(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         row_keys::APPLIED => return read::<AppliedRow>(row),
         row_keys::MEMBERSHIP => return Ok(()),
         row_keys::SHARD => return read::<ShardRow>(row),
+        row_keys::TRAIL => return read::<plinth_protocol::audit::GroupTrail>(row),
         row_keys::MOVE_SEARCH => return read::<MoveSearch>(row),
         _ => {}
     }
@@ -124,6 +126,9 @@ fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         registry::BUCKETS_BY_ACCOUNT => read::<BucketsByAccount>(row),
         registry::REPAIR_TOKEN => read::<RepairToken>(row),
         registry::STATE_NOTE => read::<plinth_protocol::meta::StateNote>(row),
+        registry::STREAM => read::<plinth_protocol::audit::StreamRow>(row),
+        registry::CHECKPOINT => read::<plinth_protocol::audit::Checkpoint>(row),
+        registry::ACCESS => read::<plinth_protocol::access::AccessState>(row),
         registry::JOB => read::<JobRow>(row),
         registry::PLAN => read::<plinth_protocol::meta::LayoutPlan>(row),
         registry::DISK_HISTORY => read::<DiskHistory>(row),

@@ -27,7 +27,8 @@
 //! | state, outbox | 220 and 221: grants and the archive; see `backup/grants.rs` and `backup/archive.rs` |
 //! | registry     | 234, a bucket id 8 and that of a snapshot or clone of it 8: its name |
 //! | registry     | changes of the map: 140 its revision; 141 and the key of a node, disk or placement group; 142, revision 8 and such a key |
-//! | registry     | 225 and an id 16: a restore |
+//! | registry     | 225 and an id 16: a restore; 242: the proposals |
+//! | state, outbox, registry | 240 and 241: the audit trail; see `audit.rs` |
 //! | registry     | the IAM directory: 190 its header; 191 row by number 8; 192 account as in 20, kind 1, name; 193 account; 194 removal by number 8; 195 access key id |
 
 use super::{KeyRange, successor};
@@ -294,6 +295,10 @@ pub const APPLIED: &[u8] = &[1];
 pub const MEMBERSHIP: &[u8] = &[2];
 /// The shard row's key in the state family: fence and counters.
 pub const SHARD: &[u8] = &[3];
+/// The key of the head of the group's audit stream in the state family.
+pub const TRAIL: &[u8] = &[240];
+/// The key of the proposals in the registry.
+pub const ACCESS: &[u8] = &[registry::ACCESS];
 /// What open buckets' keys in the state family begin with.
 pub const OPEN_BUCKETS: &[u8] = &[16];
 /// What a closed bucket's key in the state family begins with.
@@ -531,6 +536,12 @@ pub mod registry {
     pub const RESTORE: u8 = 225;
     /// Names of snapshots and clones, by the id of their parent and their own.
     pub const CHILD: u8 = 234;
+    /// Audit streams by name.
+    pub const STREAM: u8 = 240;
+    /// Their checkpoints.
+    pub const CHECKPOINT: u8 = 241;
+    /// The proposals, and the operators' last acts.
+    pub const ACCESS: u8 = 242;
 }
 
 fn tagged(tag: u8, rest: &[u8]) -> Vec<u8> {

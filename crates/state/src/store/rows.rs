@@ -19,7 +19,7 @@
 //! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`], 60 [`AccountQuotaRow`], 70 `bucket::BucketRules`, 100 [`BucketKeysRow`] |
 //! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 `meta::JobRow`, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan`, 200 `bucket::BucketDocument`, 210 `encryption::KekRing`, 211 `destruction::Destructions`, 212 `destruction::ShredRow`, 213 [`DeletedKeks`] |
 //! | registry     | changes of the map: 140 [`MapRevision`], 141 and 142 [`MapStamp`] |
-//! | registry     | 225 `meta::RestoreRow` |
+//! | registry     | 225 `meta::RestoreRow`, 242 `access::AccessState`; 240 and 241: see `audit.rs` |
 //! | registry     | the IAM directory: 190 [`DirectoryHeader`], 191 `iam::DirectoryRow`, 192 to 194 [`DirectoryStamp`], 195 [`KeyOwner`] |
 //!
 //! A row that is rewritten in place goes through [`Kept`], which carries the ignorable fields that
@@ -420,6 +420,7 @@ record! {
         18 -> next_pg: Option<PgId>,
         /// As in the map.
         25 -> guards_replicas: bool,
+        26 -> security: Option<Box<plinth_protocol::access::Security>>,
     }
 }
 

@@ -148,6 +148,7 @@ fn forged_registry_never_stops_the_system_group() {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     };
     let found = system.mutation(Command::Cluster(ClusterCommand::Found(Box::new(Founding { map, keys: vec![] }))));
     assert_eq!(check(GROUP_SYSTEM, &found).unwrap_err().kind, FailureKind::Invalid);

@@ -395,6 +395,7 @@ fn full_founding() -> Founding {
         revoked_certificates: vec![6],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     };
     Founding { map, keys: vec![full_access_key()] }
 }
@@ -416,6 +417,7 @@ fn registry_rows_are_those_of_the_golden_file() {
         revoked: vec![RevokedCertificate { serial: 6, valid_until_s: 7 }],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     };
     let bucket = BucketRow {
         bucket: BUCKET,

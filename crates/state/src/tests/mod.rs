@@ -2,6 +2,7 @@
 
 mod archive;
 #[cfg(feature = "rocksdb")]
+mod audit;
 mod bench;
 mod buckets;
 mod census;

@@ -57,6 +57,7 @@ pub fn founding() -> Founding {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     };
     Founding { map, keys: vec![access_key("first")] }
 }

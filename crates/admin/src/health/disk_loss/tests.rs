@@ -54,6 +54,7 @@ fn cluster(nodes: u64, code: Code) -> ClusterMap {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     };
     map.pgs = placement::plan(&map, code).unwrap().add;
     map

@@ -274,6 +274,7 @@ fn empty_cluster() -> ClusterMap {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     }
 }
 

@@ -4,6 +4,10 @@
 /// alerted on before it has ever been seen. Codes of nodes' own reasons are among them.
 pub const CODES: &[(&str, &[&str])] = &[
     ("A901", &["WARN"]),
+    ("A902", &["WARN"]),
+    ("A903", &["WARN"]),
+    ("A904", &["WARN"]),
+    ("A905", &["WARN"]),
     ("B801", &["WARN"]),
     ("B802", &["WARN"]),
     ("B803", &["WARN"]),

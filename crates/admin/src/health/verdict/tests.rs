@@ -89,6 +89,7 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     };
     let answers = map.nodes.iter().map(|node| (node.node, Ok(report(node.node)))).collect();
     let stat = ShardStat {

@@ -77,7 +77,10 @@ async fn source(call: &mut Call<'_>) -> S3Result<Source> {
         return Err(Code::KeyTooLongError.into());
     }
     let customer = Customer::of_source(call.head)?;
-    let (grant, view) = call.access.source(&named).await?;
+    let found = call.access.source(&named).await;
+    let (source, error) = ((&*named.bucket, &*named.key), found.as_ref().err());
+    call.trace.audit(|record| record.handle_other("GetObject", source, named.version.as_deref(), error));
+    let (grant, view) = found?;
     sealed::check_read(call, envelope_of(&view), customer.as_ref())?;
     match conditions::judge_read(call.head, "x-amz-copy-source-", &view.row, call.access.now_ms())? {
         Verdict::Proceed => {}

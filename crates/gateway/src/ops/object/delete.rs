@@ -113,6 +113,10 @@ pub(crate) async fn delete_objects(call: &mut Call<'_>) -> S3Result<Response<Bod
     results.iter().flatten().flat_map(|result| result.as_ref().err()).for_each(|error| {
         error.tell(call.trace.request_id());
     });
+    for (one, result) in deletions.iter().zip(&results) {
+        let (object, error) = ((call.head.bucket(), &*one.key), result.as_ref().and_then(|it| it.as_ref().err()));
+        call.trace.audit(|record| record.handle_other("DeleteObject", object, one.version.as_deref(), error));
+    }
     Ok(reply::xml(write_result(&deletions, results, is_quiet)))
 }
 

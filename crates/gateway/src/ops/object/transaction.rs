@@ -78,6 +78,25 @@ struct Plan {
     failure: Option<S3Error>,
 }
 
+/// Gives each object that the entries name an audit record of its own.
+fn record_entries(call: &mut Call<'_>, entries: &[Entry]) {
+    let (bucket, own) = (call.head.bucket(), call.head.target.key.as_deref());
+    call.trace.audit(|record| {
+        for Entry { key, kind, .. } in entries {
+            let (action, source) = match kind {
+                Kind::Put(_) => ("PutObject", None),
+                Kind::Copy(source) => ("PutObject", Some(("GetObject", source))),
+                Kind::Rename(source) => ("PutObject", Some(("DeleteObject", source))),
+                Kind::Delete => ("DeleteObject", None),
+            };
+            let target = (own != Some(key)).then_some((action, key));
+            for (action, key) in target.into_iter().chain(source.map(|(action, source)| (action, &source.key))) {
+                record.handle_other(action, (bucket, key), None, None);
+            }
+        }
+    });
+}
+
 /// RenameObject.
 pub(crate) async fn rename(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let text = call.head.header(SOURCE_HEADER)?.unwrap_or_default();
@@ -87,6 +106,7 @@ pub(crate) async fn rename(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let (source, expectation) =
         (Named { key: checked_key(from)?, etag: None }, conditions::write_expectation(call.head, false)?);
     let entries = [Entry { key: call.head.key().to_owned(), expectation, kind: Kind::Rename(source) }];
+    record_entries(call, &entries);
     // Its source must exist, which is a condition: a repetition without a token would fail by it.
     let condition = Expectation { kind: ExpectationKind::Present, etag: None };
     let token = TokenScope::read(call.head, call.verified, call.operation, Some(&condition))?
@@ -120,6 +140,7 @@ pub(crate) async fn commit(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
     let body = call.document(&Claims::read(call.head, call.verified.presigned)?, XmlLimits::LARGE).await?;
     let entries = read_document(&body)?;
+    record_entries(call, &entries);
     call.reserve_answer(&body, entries.iter().map(|entry| &*entry.key))?;
     let lists_checksums = |entry: &Entry| matches!(&entry.kind, Kind::Put(put) if sealed_parts::has_checksums(put));
     let token = token.map(|token| {

@@ -59,6 +59,7 @@ fn map() -> ClusterMap {
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: false,
+        security: None,
     }
 }
 

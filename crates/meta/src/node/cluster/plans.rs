@@ -122,6 +122,9 @@ pub(crate) async fn apply(inner: &Arc<Inner>, approval: PlanApproval) -> Result<
                 return Ok(answer);
             }
             Outcome::Refused(refusal) if refusal.kind == RefusalKind::StaleEpoch => {}
+            Outcome::Refused(refusal) if refusal.kind == RefusalKind::NeedsApproval => {
+                return Err(Failure::new(FailureKind::Denied, refusal.text));
+            }
             Outcome::Refused(refusal) => return Err(stale(&refusal.text)),
             _ => return Err(unexpected()),
         }

@@ -201,6 +201,7 @@ mod tests {
             revoked_certificates: vec![],
             next_pg: None,
             guards_replicas: false,
+            security: None,
         }
     }
 

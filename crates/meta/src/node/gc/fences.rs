@@ -105,6 +105,7 @@ mod tests {
             revoked_certificates: vec![],
             next_pg: None,
             guards_replicas: false,
+            security: None,
         }
     }
 

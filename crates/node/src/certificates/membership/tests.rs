@@ -16,6 +16,7 @@ fn authority() -> Authority {
 
 fn security() -> SecuritySection {
     SecuritySection {
+        self_encrypting_drives: false,
         certificate: "node.crt".into(),
         private_key: "node.key".into(),
         ca_private_key: None,

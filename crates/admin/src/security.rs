@@ -1,0 +1,6 @@
+//! Accountability: the audit trail, operators as persons, and the evidence for an assessor.
+
+pub mod access;
+pub mod audit;
+pub mod compliance;
+mod signed;

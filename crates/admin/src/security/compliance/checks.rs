@@ -1,0 +1,162 @@
+//! The checks of the compliance report that read the cluster's state. Each is named in `controls.toml`.
+
+use crate::error::Error;
+use crate::inspection::facts::Machine;
+use crate::inspection::questions::INSPECTION_TIME_MAX;
+use crate::operator::Operator;
+use crate::operator::look::Look;
+use crate::wording::time_text;
+use plinth_protocol::access::{OperatorRole, ROOT_KEY_MS_MAX, Security};
+use plinth_protocol::cluster::inspection::Inspection;
+use plinth_protocol::object::lock::DAY_MS;
+use std::collections::BTreeMap;
+
+/// Days after which a review is stale at level 3.
+const REVIEW_DAYS_MAX: u64 = 183;
+/// Things that one observation names.
+const NAMED_MAX: usize = 5;
+
+/// Whether something holds, if that is known, and what was seen.
+pub type Observation = (Option<bool>, String);
+/// The observations, by the name of their check.
+pub type Observations = BTreeMap<&'static str, Observation>;
+
+/// Holds if nothing was found.
+fn none_of(found: Vec<String>, otherwise: &str) -> Observation {
+    let more = if found.len() > NAMED_MAX { format!("; and {} more", found.len() - NAMED_MAX) } else { String::new() };
+    (
+        Some(found.is_empty()),
+        if found.is_empty() { otherwise.into() } else { found[..found.len().min(NAMED_MAX)].join("; ") + &more },
+    )
+}
+
+fn of_people(security: &Security, now_ms: u64, seen: &mut Observations) {
+    let said = |holds: bool, yes: &str, no: &str| (Some(holds), if holds { yes } else { no }.to_owned());
+    seen.insert("roles", said(security.has_roles, "roles and four eyes are enforced", "roles are not enforced"));
+    seen.insert("profile", said(security.profile.is_some(), "a profile is enforced", "no profile is enforced"));
+    let people = security
+        .operators
+        .iter()
+        .filter(|row| row.is_active(now_ms) && !matches!(row.role, OperatorRole::Emergency | OperatorRole::Console));
+    let mut without: Vec<String> =
+        people.filter(|row| !row.needs_login).map(|row| format!("{} has no second factor", row.name)).collect();
+    without.extend((!security.has_roles).then(|| "certificates without a role are admitted".into()));
+    seen.insert("second-factor", none_of(without, "every person signs in with a second factor"));
+    let review = security.review.as_ref().map(|review| {
+        let is_fresh = now_ms.saturating_sub(review.at.millis()) <= REVIEW_DAYS_MAX * DAY_MS;
+        (Some(is_fresh), format!("access was last reviewed by {} at {}", review.by, time_text(review.at.millis())))
+    });
+    seen.insert("review", review.unwrap_or((Some(false), "access was never reviewed".into())));
+    let exempt = security.exempt_buckets.iter().map(|(name, _)| format!("reads of {name} are not recorded"));
+    seen.insert("reads-recorded", none_of(exempt.collect(), "no bucket is exempt from the trail"));
+}
+
+async fn of_machines(operator: &Operator, look: &Look, seen: &mut Observations) {
+    let machines = operator.inspect_all::<Machine>(look, INSPECTION_TIME_MAX, |_| Inspection::Machine).await;
+    let silent =
+        machines.iter().find(|(_, it)| !it.as_ref().is_ok_and(|it| it.breaches.is_some())).map(|(node, _)| &node.name);
+    let known = || machines.iter().filter_map(|(node, it)| Some((&node.name, it.as_ref().ok()?)));
+    for (check, topic, otherwise) in [
+        ("node-profile", "profile", "every node runs with a security profile"),
+        ("tls", "tls", "S3 and all targets have TLS"),
+        ("lockout", "lockout", "every gateway locks out wrong signatures"),
+        ("syslog", "syslog", "every node has a syslog server"),
+        ("health", "health", "all health ports are on private addresses"),
+        ("drives", "drives", "all folders are on dm-crypt"),
+        ("public", "public", "new buckets block public access"),
+    ] {
+        let breaches = known().flat_map(|(name, it)| {
+            it.breaches.iter().flatten().filter(|it| it.topic == topic).map(move |it| format!("{name}: {}", it.text))
+        });
+        let mut observed = none_of(breaches.collect(), otherwise);
+        let attesting = known().find(|(_, it)| it.has_attested_drives && topic == "drives");
+        let unknown = silent.map(|name| format!("{name} has not answered"));
+        if let Some(why) = unknown
+            .or(attesting.map(|(name, _)| format!("{name} is said to have self-encrypting drives")))
+            .filter(|_| observed.0 == Some(true))
+        {
+            observed = (None, why);
+        }
+        seen.insert(check, observed);
+    }
+}
+
+async fn of_directory(operator: &Operator, seen: &mut Observations) -> Result<(), Error> {
+    let (keys, now_ms) = (crate::iam::keys::list(operator, None).await?.answer.items, operator.cluster_ms());
+    let lasting = keys.into_iter().filter(|key| {
+        key.state == "ACTIVE" && key.expires.is_none_or(|ends| ends.0 > now_ms + ROOT_KEY_MS_MAX + DAY_MS)
+    });
+    seen.insert(
+        "keys-end",
+        none_of(
+            lasting.map(|key| format!("{} of {} lasts beyond 90 days", key.access_key, key.account)).collect(),
+            "every active key ends within 90 days",
+        ),
+    );
+    let (directory, names) = (operator.client.directory_known(), crate::operator::bucket_names(operator).await?);
+    let buckets = directory.accounts().flat_map(|account| account.buckets.iter()).map(|it| &it.row);
+    let open = buckets
+        .filter(|row| row.public_access != plinth_protocol::iam::BucketAccess::private(row.bucket).public_access);
+    let open = open.filter_map(|row| Some(format!("{} does not block all public access", names.get(&row.bucket)?)));
+    seen.insert("blocked", none_of(open.collect(), "every bucket blocks all public access"));
+    Ok(())
+}
+
+/// Runs all checks. One that can't be run is absent, or has no verdict.
+pub async fn observe(operator: &Operator) -> Result<Observations, Error> {
+    let (mut seen, (look, status)) = (Observations::new(), crate::health::status::judge(operator).await?);
+    of_people(look.map.security(), operator.cluster_ms(), &mut seen);
+    of_machines(operator, &look, &mut seen).await;
+    if let Err(error) = of_directory(operator, &mut seen).await {
+        seen.extend(["keys-end", "blocked"].map(|check| (check, (None, error.text.clone()))));
+    }
+    let is_anybody_silent = look.answers.values().any(Result::is_err);
+    for (check, codes) in [
+        ("spool", &["A902", "A905"][..]),
+        ("exported", &["A903"]),
+        ("kms", &["K701", "K703"]),
+        ("clocks", &["M111", "S211", "S212"]),
+        ("intact", &["R303", "R306"]),
+        ("margins", &["R301", "R302", "R305", "D201", "D202", "M102", "M105"]),
+        ("layout", &["L401", "L402", "M112"]),
+        ("backups", &["B801", "B802", "B803"]),
+        ("drills", &["B804"]),
+    ] {
+        let reasons = status
+            .reasons
+            .iter()
+            .filter(|reason| codes.contains(&&*reason.code))
+            .map(|it| format!("{} {}", it.code, it.text));
+        let (holds, text) = none_of(reasons.collect(), &format!("plinth status has none of {}", codes.join(", ")));
+        seen.insert(
+            check,
+            if holds == Some(true) && is_anybody_silent {
+                (None, "a node has not answered".into())
+            } else {
+                (holds, text)
+            },
+        );
+    }
+    seen.insert(
+        "voters",
+        (Some(look.map.voters.len() >= 3), format!("the metadata has {} voters", look.map.voters.len())),
+    );
+    let (has_backup, has_drill) = (
+        look.backups.iter().any(|it| it.view().last_backup.is_some()),
+        look.backups.iter().any(|it| it.view().last_drill.is_some()),
+    );
+    seen.insert("backed-up", (Some(has_backup), format!("{} backup is known", if has_backup { "a" } else { "no" })));
+    seen.insert("drilled", (Some(has_drill), format!("{} restore drill is known", if has_drill { "a" } else { "no" })));
+    seen.insert(
+        "trail",
+        match crate::security::audit::verify::of_cluster(operator).await {
+            Ok(report) => {
+                let holds =
+                    (report.answer.is_whole || !report.answer.findings.is_empty()).then_some(report.answer.is_whole);
+                (holds, report.text.lines().take(NAMED_MAX).collect::<Vec<_>>().join(" "))
+            }
+            Err(error) => (None, error.text),
+        },
+    );
+    Ok(seen)
+}

@@ -1,0 +1,233 @@
+//! The gateway's audit records: one for each S3, IAM and STS request, and one for each further object that it names.
+//!
+//! A record is queued when the head of the answer is ready, so a long download is on record before its last byte.
+
+use http::{HeaderMap, StatusCode};
+use plinth_audit::{Entry, Outcome, Spool, Tally};
+use plinth_client::Client;
+use plinth_protocol::cluster::map::Feature;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::auth::signature::Verified;
+use crate::error::S3Error;
+use crate::http::head::Head;
+
+/// Where a gateway's records go.
+pub struct Trail {
+    spool: Spool,
+    client: Client,
+    /// The refusals of senders that have proved no identity.
+    refusals: Mutex<Tally>,
+}
+
+impl Trail {
+    /// Makes the trail of a gateway.
+    pub fn new(spool: Spool, client: Client) -> Arc<Trail> {
+        Arc::new(Trail { spool, client, refusals: Mutex::default() })
+    }
+
+    /// Returns whether a request may begin. A cluster below feature level 12 keeps no trail.
+    pub(crate) fn has_room(&self) -> bool {
+        self.spool.has_room() || !self.client.map().has(Feature::Audit)
+    }
+
+    /// Records the refusals that were only counted, once their minute is over or the gateway stops.
+    pub fn record_counts(&self, is_last: bool) {
+        let time_ms = self.client.now().millis();
+        let counts = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).poll_counts(if is_last {
+            u64::MAX
+        } else {
+            time_ms
+        });
+        for (address, count) in counts {
+            let address = &address.map_or("others".into(), |address| address.to_string());
+            let (actor, action, outcome) = ("anonymous", "FurtherRefusals", Outcome::Denied);
+            self.spool.add(&Entry { time_ms, actor, address, action, outcome, count, ..Entry::default() });
+        }
+    }
+}
+
+/// The record of a request that has not been answered yet.
+pub(crate) struct Pending {
+    trail: Arc<Trail>,
+    /// The proved sender, and its account.
+    actor: Option<(Arc<str>, Arc<str>)>,
+    /// The bucket's id and owner.
+    bucket: Option<(plinth_protocol::BucketId, String)>,
+    resource: String,
+    version: String,
+    detail: String,
+    error: String,
+    is_read: bool,
+    others: Vec<Other>,
+}
+
+/// A further object of a request: the source of a copy, or a key in its body.
+struct Other {
+    action: &'static str,
+    resource: String,
+    version: String,
+    /// Its own error and status. Without them, it has ended as the request has.
+    failure: Option<(&'static str, u16)>,
+}
+
+/// The fields that a request's trace knows anyway.
+pub(crate) struct Known<'a> {
+    pub request_id: &'a str,
+    pub operation: &'a str,
+    pub access_key: &'a str,
+    pub address: Option<IpAddr>,
+}
+
+fn outcome_of(status: u16) -> Outcome {
+    match status {
+        0 => Outcome::Unknown,
+        1..400 => Outcome::Done,
+        403 => Outcome::Denied,
+        _ => Outcome::Failed,
+    }
+}
+
+impl Pending {
+    /// Begins an empty record.
+    pub fn new(trail: Arc<Trail>) -> Box<Self> {
+        let [resource, version, detail, error] = Default::default();
+        Box::new(Pending {
+            trail,
+            actor: None,
+            bucket: None,
+            resource,
+            version,
+            detail,
+            error,
+            is_read: false,
+            others: Vec::new(),
+        })
+    }
+
+    /// Takes note of what a request names.
+    pub fn handle_head(&mut self, head: &Head) {
+        let (bucket, key) = (head.target.bucket.as_deref().unwrap_or_default(), head.target.key.as_deref());
+        self.resource = key.map_or_else(|| bucket.into(), |key| [bucket, key].join("/"));
+        self.is_read = matches!(head.method, http::Method::GET | http::Method::HEAD);
+        self.version = head.query.get("versionId").unwrap_or_default().into();
+        let range = || head.headers.get(http::header::RANGE)?.to_str().ok();
+        self.detail = head.query.get("prefix").or_else(range).unwrap_or_default().into();
+    }
+
+    /// Takes note of the entity of an IAM or STS request, and of its other names.
+    pub fn handle_form(&mut self, params: &plinth_iam::api::Params) {
+        const KINDS: [(&str, &str); 9] = [
+            ("UserName", "user"),
+            ("RoleName", "role"),
+            ("RoleArn", "role"),
+            ("GroupName", "group"),
+            ("ServiceAccountName", "serviceaccount"),
+            ("PolicyName", "policy"),
+            ("PolicyArn", "policy"),
+            ("AccessKeyId", "key"),
+            ("RoleSessionName", "session"),
+        ];
+        let mut named = KINDS.into_iter().filter_map(|(parameter, kind)| {
+            let name = params.get(parameter)?.rsplit('/').next()?;
+            // As the directory's own records spell them.
+            Some(format!("{kind}:{}", if kind == "key" { name.into() } else { name.to_ascii_lowercase() }))
+        });
+        self.resource = named.next().unwrap_or_default();
+        self.detail = named.collect::<Vec<_>>().join(" ");
+    }
+
+    /// Takes note of the proved sender.
+    pub fn handle_sender(&mut self, verified: &Verified) {
+        self.actor = verified.principal.account().map(|account| (verified.arn.clone(), account.clone()));
+    }
+
+    /// Takes note of the bucket and its owner.
+    pub fn handle_bucket(&mut self, bucket: &plinth_protocol::object::BucketRow) {
+        self.bucket = Some((bucket.bucket, bucket.owner.clone()));
+    }
+
+    /// Takes note of the error that the request is answered with, and of the policy layer that has denied it.
+    pub fn handle_error(&mut self, code: &str, denial: Option<&str>) {
+        self.error = denial.map_or_else(|| code.into(), |denial| format!("{code}: {denial}"));
+    }
+
+    /// Adds a further object.
+    pub fn handle_other(
+        &mut self,
+        action: &'static str,
+        (bucket, key): (&str, &str),
+        version: Option<&str>,
+        error: Option<&S3Error>,
+    ) {
+        let failure = error.map(|error| (error.code().name(), error.status().as_u16()));
+        self.others.push(Other {
+            action,
+            resource: [bucket, key].join("/"),
+            version: version.unwrap_or_default().into(),
+            failure,
+        });
+    }
+
+    /// Queues the records. Without an answer, the client has gone.
+    pub fn finish(self, known: Known<'_>, answer: Option<(StatusCode, &HeaderMap)>) {
+        let Trail { spool, client, refusals } = &*self.trail;
+        let (map, status) = (client.map(), answer.map_or(0, |(status, _)| status.as_u16()));
+        let (outcome, time_ms) = (outcome_of(status), client.now().millis());
+        let is_exempt = |(id, _): &(_, _)| map.security().exempt_buckets.iter().any(|(_, exempt)| exempt == id);
+        if !map.has(Feature::Audit)
+            || (self.is_read && outcome == Outcome::Done && self.bucket.as_ref().is_some_and(is_exempt))
+        {
+            return;
+        }
+        // An anonymous request that was broken off in a bucket may have changed something, and is not merely counted.
+        let is_futile =
+            outcome != Outcome::Done && (outcome != Outcome::Unknown || self.is_read || self.bucket.is_none());
+        if let Some(address) = known.address.filter(|_| self.actor.is_none() && is_futile)
+            && !refusals
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .handle_refusal(time_ms, plinth_transport::source_of(address))
+        {
+            return;
+        }
+        let version = answer.and_then(|(_, headers)| headers.get("x-amz-version-id")?.to_str().ok());
+        let (actor, account) = self.actor.as_ref().map_or(("anonymous", ""), |(arn, account)| (arn, account));
+        let entry = Entry {
+            time_ms,
+            actor,
+            account,
+            access_key: known.access_key,
+            address: &known.address.map(|address| address.to_string()).unwrap_or_default(),
+            action: known.operation,
+            resource: &self.resource,
+            version: version.unwrap_or(&self.version),
+            owner: self.bucket.as_ref().map_or("", |(_, owner)| owner),
+            outcome,
+            error: &self.error,
+            status,
+            request_id: known.request_id,
+            detail: &self.detail,
+            ..Entry::default()
+        };
+        spool.add(&entry);
+        let own_bucket = self.resource.split('/').next();
+        for Other { action, resource, version, failure } in &self.others {
+            let (error, outcome) =
+                failure.map_or((entry.error, outcome), |(error, status)| (error, outcome_of(status)));
+            let owner = if resource.split('/').next() == own_bucket { entry.owner } else { "" };
+            spool.add(&Entry {
+                action,
+                resource,
+                version,
+                owner,
+                outcome,
+                error,
+                status: 0,
+                detail: known.operation,
+                ..entry
+            });
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The demands that an enforced profile makes on a node's settings and drives, beyond those of `security.profile`.
+
+use crate::config::{Config, RoleName};
+use plinth_admin::inspection::facts::Breach;
+use std::net::{IpAddr, SocketAddr};
+
+/// Returns whether only private networks reach a listening address. A wildcard may be reached from anywhere.
+fn is_private(address: &str) -> bool {
+    match address.parse::<SocketAddr>().map(|address| address.ip()) {
+        Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_private() || ip.is_link_local(),
+        Ok(IpAddr::V6(ip)) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
+        Err(_) => crate::config::is_loopback(address),
+    }
+}
+
+/// Returns what a node does that the profile of a level forbids. Blocks.
+pub fn breaches(config: &Config, level: u8) -> Vec<Breach> {
+    let (gateway, is_gateway, mut found) = (&config.gateway, config.has_role(RoleName::Gateway), Vec::new());
+    let mut demand =
+        |holds: bool, topic: &str, text: String| found.extend((!holds).then(|| Breach { topic: topic.into(), text }));
+    demand(config.security.profile.level() >= level, "profile", format!("security.profile must be vn-l{level}"));
+    demand(config.audit.syslog.is_some(), "syslog", "audit.syslog must name a server".into());
+    demand(is_private(&config.observability.listen), "health", "observability.listen must be a private address".into());
+    let is_traced_in_clear = config.tracing.otlp_url.is_some() && config.tracing.ca_certificate.is_none();
+    demand(!is_traced_in_clear, "tls", "tracing.ca_certificate must be set".into());
+    if is_gateway {
+        demand(gateway.tls_certificate.is_some(), "tls", "gateway.tls_certificate must be set".into());
+        let events = gateway.event_targets.iter().map(|it| ("event_targets", &it.name, &it.ca_certificate));
+        let replicas =
+            gateway.replication_targets.iter().map(|it| ("replication_targets", &it.name, &it.ca_certificate));
+        let issuers = gateway.oidc_issuers.iter().map(|it| ("oidc_issuers", &it.url, &it.ca_certificate));
+        for (key, name, authority) in events.chain(replicas).chain(issuers) {
+            demand(authority.is_some(), "tls", format!("gateway.{key}: {name} must have TLS and a ca_certificate"));
+        }
+        let locks = gateway.lockout_failures > 0 && gateway.lockout_known_source_failures > 0;
+        demand(locks, "lockout", "gateway.lockout_failures and lockout_known_source_failures must not be 0".into());
+        demand(config.s3.default_block_public_access, "public", "s3.default_block_public_access must be true".into());
+    }
+    let disks = config.storage.disks.iter().filter(|_| config.has_role(RoleName::Storage));
+    for folder in [&config.node.data].into_iter().chain(disks).filter(|_| !config.security.self_encrypting_drives) {
+        let text = format!(
+            "{} must be on dm-crypt, unless security.self_encrypting_drives attests the drives",
+            folder.display()
+        );
+        demand(crate::swap::is_encrypted(folder), "drives", text);
+    }
+    found
+}
+
+/// Fails with all breaches, if the cluster enforces a profile. Blocks.
+pub fn check(config: &Config, profile: Option<u8>) -> Result<(), String> {
+    let Some(level) = profile else { return Ok(()) };
+    let texts: Vec<String> = breaches(config, level).into_iter().map(|breach| breach.text).collect();
+    if texts.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("the cluster enforces the profile vn-l{level}: {}", texts.join("; ")))
+    }
+}

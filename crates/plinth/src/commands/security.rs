@@ -1,0 +1,133 @@
+//! The commands for the audit trail, operators, and compliance.
+
+use super::access::{AddOperator, RequestAccess};
+use super::invocation::{Invocation, Run, commands};
+use clap::Args;
+use plinth_admin::error::Error;
+use plinth_admin::report::Report;
+use plinth_admin::security::access::requests::*;
+use plinth_admin::security::audit::requests::*;
+use plinth_admin::security::compliance::requests::*;
+use std::path::PathBuf;
+
+commands! {
+    /// Commands for the audit trail.
+    pub enum AuditCommand {
+        /// Shows how far each stream of records is signed and archived.
+        Status(ShowAudit),
+        /// Shows the latest records.
+        ///
+        /// Example: plinth audit tail --follow --outcome denied
+        Tail(TailAudit),
+        /// Finds records. Exit 9: a part of the trail could not be read.
+        ///
+        /// Example: plinth audit search --resource lake/2031/a.parquet --action GetObject --since "7d ago"
+        Search(SearchAudit),
+        /// Names each record that was edited, dropped, reordered or cut off.
+        ///
+        /// Exit 0: the trail is whole. Exit 8: it is not. Exit 9: not everything could be checked.
+        Verify(VerifyTrail),
+        /// Writes the trail, or some of its records, to a file.
+        ///
+        /// Example: plinth audit export --format csv --account lake --since "30d ago" --to lake.csv
+        Export(ExportAudit),
+        /// Has all records so far signed and stored under lock, as before a backup or the removal of a node.
+        Archive(ArchiveAudit),
+        /// Stops recording the successful reads of a bucket. Changes and refusals are always recorded.
+        Exempt(ExemptReads),
+    }
+
+    /// Commands for operators and proposals.
+    pub enum AccessCommand {
+        /// Lists the operators and their roles.
+        List(ListOperators),
+        /// Makes your key, and the request with which a security officer adds you. Asks no cluster.
+        Request(RequestAccess),
+        /// Gives a person a role, or another role or term.
+        ///
+        /// Example: plinth access add mai --role security-officer --dir mai
+        Add(AddOperator),
+        /// Has every certificate of a person refused, for ever.
+        Revoke(RevokeOperator),
+        /// Switches roles and four eyes on. It can't be undone.
+        Enforce(EnforceRoles),
+        /// Lists the acts that need a second person.
+        Proposals(ListProposals),
+        /// Lets the proposer repeat the command once.
+        Approve(ApproveProposal),
+        /// Ends a proposal.
+        Reject(RejectProposal),
+        /// Lists the people, keys and trusts that have access, and records who has checked the list.
+        Review(ReviewAccess),
+    }
+
+    /// Commands for the profile and the compliance report.
+    pub enum ComplianceCommand {
+        /// Has the cluster demand a profile of every node and every change. It names what is in the way.
+        Enforce(EnforceProfile),
+        /// Writes a signed report on each control, and a page in Vietnamese and English.
+        ///
+        /// Exit 8: a control fails. Exit 9: none fails, and some were not checked.
+        Report(MakeReport),
+        /// Signs for a control that the cluster can't show by itself.
+        Attest(AttestControl),
+        /// Checks the signature of a report. Asks no cluster.
+        Verify(VerifyReport),
+    }
+}
+
+/// The options of `plinth audit verify`.
+#[derive(Debug, Args)]
+pub struct VerifyTrail {
+    /// Checks these files instead, and asks no cluster: an export, or a syslog server's files from the oldest on.
+    #[arg(requires = "ca")]
+    files: Vec<PathBuf>,
+    /// A file with the cluster's CA, such as an operator's admin.crt.
+    #[arg(long, value_name = "FILE", requires = "files")]
+    ca: Option<PathBuf>,
+}
+
+impl Run for VerifyTrail {
+    fn run(&self, invocation: &Invocation) -> Result<Report, Error> {
+        match &self.ca {
+            Some(authority) => {
+                plinth_admin::security::audit::verify::of_files(&self.files, authority).map(Report::untyped)
+            }
+            None => VerifyAudit.run(invocation),
+        }
+    }
+}
+
+/// The options of `plinth compliance verify`.
+#[derive(Debug, Args)]
+pub struct VerifyReport {
+    /// The file report.json.
+    file: PathBuf,
+    /// A file with the cluster's CA, such as an operator's admin.crt.
+    #[arg(long, value_name = "FILE")]
+    ca: PathBuf,
+}
+
+impl Run for VerifyReport {
+    fn run(&self, _: &Invocation) -> Result<Report, Error> {
+        plinth_admin::security::compliance::report::verify(&self.file, &self.ca).map(Report::untyped)
+    }
+}
+
+impl Run for RequestAccess {
+    fn run(&self, _: &Invocation) -> Result<Report, Error> {
+        super::access::request(self)
+    }
+}
+
+impl Run for AddOperator {
+    fn run(&self, invocation: &Invocation) -> Result<Report, Error> {
+        invocation.on_cluster(async |session| super::access::add(session, self).await)
+    }
+}
+
+impl Run for super::access::SignIn {
+    fn run(&self, invocation: &Invocation) -> Result<Report, Error> {
+        crate::process::runtime(1)?.block_on(super::access::sign_in(self, &invocation.choice.file()?))
+    }
+}

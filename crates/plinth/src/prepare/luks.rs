@@ -1,0 +1,83 @@
+//! Puts LUKS2 below a drive's file system, with `cryptsetup`, and has `clevis` unlock it at boot.
+
+use super::system::{add_line, ask, refuse, run_program};
+use plinth_admin::error::{Error, file_error};
+use plinth_local::files;
+use std::path::{Path, PathBuf};
+
+/// The shortest recovery key, in bytes.
+const KEY_BYTES_MIN: usize = 32;
+
+/// The options of encryption.
+#[derive(Debug, clap::Args)]
+pub struct Encryption {
+    /// Encrypts the drive with LUKS2. At boot it is unlocked by `tpm2`, or by the Tang server of this URL.
+    #[arg(long, value_name = "tpm2|URL", requires_all = ["drive", "recovery_key"])]
+    pub encrypt: Option<String>,
+    /// A file whose content opens the drive too. Keep it away from the machine afterwards.
+    #[arg(long, value_name = "FILE", requires = "encrypt")]
+    pub recovery_key: Option<PathBuf>,
+    /// The thumbprint of the Tang server's key, as `tang-show-keys` prints it.
+    #[arg(long, requires = "encrypt")]
+    pub thumbprint: Option<String>,
+}
+
+/// An encryption whose prerequisites are met.
+pub struct Luks {
+    /// The pin of clevis, and its settings.
+    pin: (&'static str, String),
+    key_file: String,
+    crypttab: PathBuf,
+}
+
+impl Encryption {
+    /// Checks all that it takes, if encryption is wanted. Changes nothing.
+    pub fn check(&self, fstab: &Path) -> Result<Option<Luks>, Error> {
+        let Some((unlock, key)) = self.encrypt.as_deref().zip(self.recovery_key.as_deref()) else { return Ok(None) };
+        let pin = match (unlock, &self.thumbprint) {
+            ("tpm2", None) => ("tpm2", "{}".into()),
+            (url, Some(thumbprint)) if url.starts_with("http") => {
+                ("tang", serde_json::json!({"url": url, "thp": thumbprint}).to_string())
+            }
+            _ => return refuse("--encrypt is tpm2, or the URL of a Tang server with --thumbprint".into()),
+        };
+        if zeroize::Zeroizing::new(files::read_secret(key).map_err(|error| file_error(key, error))?).len()
+            < KEY_BYTES_MIN
+        {
+            return refuse(format!("{} has fewer than {KEY_BYTES_MIN} bytes", key.display()));
+        }
+        if !files::exists(Path::new("/sys/class/misc/device-mapper")) {
+            return refuse("this kernel has no device-mapper, which LUKS needs: try modprobe dm-crypt".into());
+        }
+        let crypttab = fstab.with_file_name("crypttab");
+        if ask("cryptsetup", &["--version"]).is_err() || !files::exists(&crypttab) {
+            return refuse(format!("cryptsetup or {} is absent: install cryptsetup", crypttab.display()));
+        }
+        // It seals an empty text, which shows that the TPM or the server answers.
+        if let Err(error) = run_program("clevis", &["encrypt", pin.0, &pin.1]) {
+            return refuse(format!("{}: install clevis-luks, clevis-systemd and clevis-tpm2", error.text));
+        }
+        let key_file = std::path::absolute(key).map_err(|error| file_error(key, error))?.display().to_string();
+        Ok(Some(Luks { pin, key_file, crypttab }))
+    }
+}
+
+impl Luks {
+    /// Returns the option of a mount that must wait for the network.
+    pub fn network_option(&self) -> &'static str {
+        if self.pin.0 == "tang" { ",_netdev" } else { "" }
+    }
+
+    /// Encrypts a blank drive, and opens it. Returns the device to put the file system on.
+    pub fn format(&self, device: &str) -> Result<String, Error> {
+        let key = &self.key_file;
+        run_program("cryptsetup", &["luksFormat", "--batch-mode", "--type", "luks2", "--key-file", key, device])?;
+        run_program("clevis", &["luks", "bind", "-y", "-k", key, "-d", device, self.pin.0, &self.pin.1])?;
+        let uuid = run_program("cryptsetup", &["luksUUID", device])?;
+        let name = format!("plinth-{uuid}");
+        // The way of the next boot, so that a binding that does not work shows now.
+        run_program("clevis", &["luks", "unlock", "-d", device, "-n", &name])?;
+        add_line(&self.crypttab, &format!("{name} UUID={uuid} none luks,nofail{}", self.network_option()))?;
+        Ok(format!("/dev/mapper/{name}"))
+    }
+}

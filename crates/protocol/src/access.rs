@@ -1,0 +1,242 @@
+//! Operators as persons with roles, proposals that need a second person, and the cluster's other security settings.
+//!
+//! The settings stand in the cluster map, so every node can judge an operator without asking the metadata.
+
+use crate::ids::HybridTime;
+use crate::object::lock::DAY_MS;
+use crate::{choice, numbered, record};
+
+/// Most operators, revoked ones included.
+pub const OPERATORS_MAX: usize = 500;
+/// Most buckets whose reads are not recorded.
+pub const EXEMPT_BUCKETS_MAX: usize = 200;
+/// Most proposals that are kept, and most open ones of one person.
+pub const PROPOSALS_MAX: usize = 200;
+/// See [`PROPOSALS_MAX`].
+pub const OWN_PROPOSALS_MAX: usize = 20;
+/// How long a proposal can be approved and used.
+pub const PROPOSAL_MS: u64 = DAY_MS;
+/// How long the certificate of a sign-in is valid.
+pub const LOGIN_SECONDS: u64 = 8 * 3600;
+/// Longest life of an account's own access key under a profile.
+pub const ROOT_KEY_MS_MAX: u64 = 90 * DAY_MS;
+/// Longest name of a console's user, in bytes.
+pub const PERSON_BYTES_MAX: usize = 80;
+/// The name under which the certificate of `plinth init` acts, which carries none.
+pub const FIRST_OPERATOR: &str = "admin";
+
+numbered! {
+    /// What an operator may do.
+    pub enum OperatorRole {
+        /// Reads state, records and reports; changes nothing.
+        Auditor = 1,
+        /// Keeps nodes, disks, jobs and upgrades; reaches no keys, identities or data.
+        Operator = 2,
+        /// Keeps accounts, quotas and access keys.
+        AccountAdministrator = 3,
+        /// Keeps operators, the KMS, grants and audit settings, and approves proposals.
+        SecurityOfficer = 4,
+        /// A sealed certificate with all four roles. Each use raises an alarm.
+        Emergency = 5,
+        /// A console: acts with the role of the person that it names, and approves nothing.
+        Console = 6,
+    }
+}
+
+impl OperatorRole {
+    /// Returns whether the role approves proposals.
+    pub const fn approves(self) -> bool {
+        matches!(self, OperatorRole::SecurityOfficer | OperatorRole::Emergency)
+    }
+
+    /// Returns the role as people type it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            OperatorRole::Auditor => "auditor",
+            OperatorRole::Operator => "operator",
+            OperatorRole::AccountAdministrator => "account-administrator",
+            OperatorRole::SecurityOfficer => "security-officer",
+            OperatorRole::Emergency => "emergency",
+            OperatorRole::Console => "console",
+        }
+    }
+}
+
+record! {
+    /// An operator.
+    pub struct OperatorRow {
+        /// Unique for ever, so that the audit trail is unambiguous.
+        1 => name: String,
+        2 => role: OperatorRole,
+        /// SHA-256 of the only public key that is certified under the name.
+        3 => key: [u8; 32],
+        /// No certificate is valid beyond this time, in milliseconds since 1970.
+        4 => ends_ms: u64,
+        /// Certificates come only from a sign-in with a second factor, and last [`LOGIN_SECONDS`].
+        5 => needs_login: bool,
+        6 => is_revoked: bool,
+    }
+}
+
+impl OperatorRow {
+    /// Returns whether the operator may act at a time.
+    pub fn is_active(&self, now_ms: u64) -> bool {
+        !self.is_revoked && now_ms < self.ends_ms
+    }
+}
+
+record! {
+    /// The security settings of a cluster.
+    #[derive(Default)]
+    pub struct Security {
+        /// By name.
+        1 => operators: Vec<OperatorRow>,
+        /// Roles and four eyes are enforced, and only the operators above are admitted. It is never switched off.
+        2 => has_roles: bool,
+        /// The level of the enforced profile: 3 to 5.
+        3 => profile: Option<u8>,
+        /// Buckets whose successful reads are not recorded, by name and id.
+        4 => exempt_buckets: Vec<(String, crate::ids::BucketId)>,
+        5 => review: Option<Review>,
+    }
+}
+
+impl Security {
+    /// The settings of a cluster that has made none.
+    pub const NONE: Security =
+        Security { operators: Vec::new(), has_roles: false, profile: None, exempt_buckets: Vec::new(), review: None };
+
+    /// Returns how many operators can approve a proposal at a time.
+    pub fn approvers(&self, now_ms: u64) -> usize {
+        self.operators.iter().filter(|row| row.role.approves() && row.is_active(now_ms)).count()
+    }
+
+    /// Returns the operator of a name.
+    pub fn operator(&self, name: &str) -> Option<&OperatorRow> {
+        self.operators.iter().find(|row| row.name == name)
+    }
+}
+
+record! {
+    /// The last confirmation of the list of people, keys and trusts.
+    pub struct Review {
+        1 => by: String,
+        2 => at: HybridTime,
+        /// SHA-256 of the list.
+        3 => digest: [u8; 32],
+    }
+}
+
+choice! {
+    /// A change of operators, proposals or security settings.
+    pub enum AccessCommand {
+        /// Adds an operator, or replaces one that is not revoked.
+        620 => PutOperator(OperatorRow),
+        /// Refuses every certificate of a name for ever.
+        621 => RevokeOperator(String),
+        /// Refused unless two security officers can act.
+        622 => EnforceRoles,
+        /// Enforces a profile, or none.
+        623 => SetProfile(Option<u8>),
+        /// Has the reads of a bucket go unrecorded (`true`), or recorded again.
+        624 => ExemptReads((String, bool)),
+        625 => Approve(u64),
+        626 => Reject(u64),
+        627 => ConfirmReview([u8; 32]),
+    }
+}
+
+numbered! {
+    /// How far a proposal is.
+    pub enum ProposalState {
+        Open = 1,
+        Approved = 2,
+        Used = 3,
+        Rejected = 4,
+    }
+}
+
+record! {
+    /// An act that waits for a second person. The system group makes the row when it refuses the act, and lets the
+    /// proposer repeat the act once after the approval.
+    pub struct Proposal {
+        1 => id: u64,
+        /// What the act does, in words. It has all that matters of the command, but no drawn secret.
+        2 => statement: String,
+        3 => by: String,
+        4 => reason: String,
+        5 => ends: HybridTime,
+        6 => state: ProposalState,
+        /// Who has approved or rejected it.
+        7 => decided_by: Option<String>,
+    }
+}
+
+record! {
+    /// The proposals, and the last act or sign-in of each operator.
+    #[derive(Default)]
+    pub struct AccessState {
+        1 => proposals: Vec<Proposal>,
+        2 => last_proposal: u64,
+        3 => last_acts: std::collections::BTreeMap<String, HybridTime>,
+    }
+}
+
+record! {
+    /// The payload of an operator's call: what the certificate can't say.
+    #[derive(Default)]
+    pub struct Behalf {
+        /// The person for whom a console acts.
+        1 => person: Option<String>,
+        /// Why, for commands that have no reason of their own.
+        2 => reason: Option<String>,
+    }
+}
+
+record! {
+    /// The part of a mutation's [`Actor`](crate::iam::Actor) that its audit record needs. From feature level 12 on.
+    #[derive(Default)]
+    pub struct ActorDetails {
+        /// The id and the operation of the S3 or IAM request.
+        1 => request: Option<(u64, String)>,
+        /// The name in the certificate of an operator or a grant. The metadata node sets it, and the next two.
+        2 => certified: Option<String>,
+        3 => behalf: Behalf,
+        /// The certificate is an operator's.
+        4 => is_operator: bool,
+        /// The leader sets it.
+        5 => act: Act,
+    }
+}
+
+record! {
+    /// A command in the words of its audit record.
+    #[derive(Default)]
+    pub struct Act {
+        1 => action: String,
+        2 => resource: String,
+        3 => version: String,
+        4 => owner: String,
+        5 => detail: String,
+        6 => reason: String,
+    }
+}
+
+impl ActorDetails {
+    /// Returns the operator who is responsible: the console's user, or else the holder of the certificate.
+    pub fn person(&self) -> Option<&str> {
+        self.behalf.person.as_deref().or(self.certified.as_deref()).filter(|_| self.is_operator)
+    }
+
+    /// Returns the operator as histories name them: `mai`, or `mai (console)`.
+    pub fn author(&self) -> Option<String> {
+        let certified = self.certified.as_ref().filter(|_| self.is_operator)?;
+        Some(self.behalf.person.as_ref().map_or_else(|| certified.clone(), |person| format!("{person} ({certified})")))
+    }
+}
+
+/// Returns whether a certificate can carry a name.
+pub fn is_operator_name(name: &str) -> bool {
+    (1..=crate::rpc::OPERATOR_NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte))
+}

@@ -1,0 +1,167 @@
+//! Operators and security settings in the system group, and the demands of an enforced profile on the IAM directory.
+//!
+//! The settings stand in the map's header, so they reach every node with the map. [`roles`] says which role may send
+//! what, and `proposals` has the four eyes.
+
+mod proposals;
+pub mod roles;
+
+use crate::StateError;
+use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
+use crate::store::row_keys::{self, registry};
+use crate::store::{Family, KeyRange, View, rows};
+use plinth_protocol::access::*;
+use plinth_protocol::iam::{BucketAccess, DirectoryRow, Edit, Entity, Subject};
+use plinth_protocol::meta::{BucketCommand, Command, IamCommand, Outcome, Refusal, RefusalKind};
+use plinth_protocol::object::BucketRow;
+
+/// By how much the end of a key may exceed its limit: its sender's clock is a little off.
+const END_SLACK_MS: u64 = 60_000;
+
+fn forbidden(text: impl Into<String>) -> Refusal {
+    refusal(RefusalKind::Forbidden, text)
+}
+
+/// Says why a profile forbids an entity.
+pub fn breach_of_profile(entity: &Entity, now_ms: u64) -> Option<String> {
+    let last_ms = now_ms.saturating_add(ROOT_KEY_MS_MAX + END_SLACK_MS);
+    match entity {
+        Entity::Key(key) if key.subject == Subject::Root && !key.inactive => {
+            let is_endless = key.expires_ms.is_none_or(|ends_ms| ends_ms > last_ms);
+            is_endless.then(|| format!("the root key {} must end within 90 days", key.id))
+        }
+        Entity::Bucket(access) if access.public_access != BucketAccess::private(access.bucket).public_access => {
+            Some("every bucket must block all public access".into())
+        }
+        _ => None,
+    }
+}
+
+impl<V: View> Apply<'_, V> {
+    /// Returns the security settings. Only the system group has any.
+    pub(crate) fn security(&self) -> Result<Security, StateError> {
+        Ok(self.header()?.ok().and_then(|header| header.record.security).map(|it| *it).unwrap_or_default())
+    }
+
+    /// Refuses what the enforced profile forbids.
+    pub(crate) fn check_profile(&self, security: &Security, command: &Command) -> Result<(), Refusal> {
+        let Some(level) = security.profile else { return Ok(()) };
+        let breach = |entity: &Entity| breach_of_profile(entity, self.now.millis());
+        let found = match command {
+            Command::Iam(IamCommand::CreateAccessKey(_)) => Some("a root key must end: add --expires-in 90d".into()),
+            Command::Iam(IamCommand::ChangeDirectory(change)) => {
+                change.edits.iter().filter_map(Edit::entity).find_map(breach)
+            }
+            Command::Bucket(BucketCommand::CreateBucket(create)) => {
+                create.access.clone().and_then(|access| breach(&Entity::Bucket(access)))
+            }
+            _ => None,
+        };
+        found.map_or(Ok(()), |why| Err(forbidden(format!("the cluster enforces the profile vn-l{level}: {why}"))))
+    }
+
+    /// Applies a command. `person` has sent it.
+    fn change_access(&mut self, command: &AccessCommand, person: &str) -> Result<Outcome, StateError> {
+        let (mut header, mut security, now_ms) = (decided!(self.header()), self.security()?, self.now.millis());
+        let changed = match command {
+            AccessCommand::Approve(id) => return self.decide_proposal(*id, person, ProposalState::Approved),
+            AccessCommand::Reject(id) => return self.decide_proposal(*id, person, ProposalState::Rejected),
+            AccessCommand::PutOperator(row) => put_operator(&mut security, row.clone(), now_ms),
+            AccessCommand::RevokeOperator(name) => {
+                // A name without a row may be in certificates from before the roles.
+                let (name, role) = (name.clone(), OperatorRole::Operator);
+                let unknown =
+                    OperatorRow { name, role, key: [0; 32], ends_ms: 0, needs_login: false, is_revoked: true };
+                match security.operator(&unknown.name).cloned() {
+                    Some(row) if row.is_revoked => Ok(()),
+                    row => {
+                        put_operator(&mut security, OperatorRow { is_revoked: true, ..row.unwrap_or(unknown) }, now_ms)
+                    }
+                }
+            }
+            AccessCommand::EnforceRoles => {
+                let is_officer =
+                    |row: &&OperatorRow| row.role == OperatorRole::SecurityOfficer && row.is_active(now_ms);
+                security.has_roles = true;
+                let has_two = security.operators.iter().filter(is_officer).count() >= 2;
+                if has_two { Ok(()) } else { Err(forbidden("four eyes need two security officers: plinth access add")) }
+            }
+            AccessCommand::SetProfile(level) => {
+                security.profile = *level;
+                if level.is_some() { self.check_ready_for_profile(&security)? } else { Ok(()) }
+            }
+            AccessCommand::ExemptReads((name, is_exempt)) => self.exempt_reads(&mut security, name, *is_exempt)?,
+            AccessCommand::ConfirmReview(digest) => {
+                security.review = Some(Review { by: person.into(), at: self.now, digest: *digest });
+                Ok(())
+            }
+        };
+        if let Err(refusal) = changed {
+            return Ok(Outcome::Refused(refusal));
+        }
+        header.record.security = Some(Box::new(security));
+        self.bump_epoch(header);
+        Ok(Outcome::Done)
+    }
+
+    fn check_ready_for_profile(&self, security: &Security) -> Decided<()> {
+        let mut found = (!security.has_roles).then(|| "roles must be enforced: plinth access enforce".to_owned());
+        self.each(Family::Registry, &KeyRange::of_prefix(&[registry::DIRECTORY_ROW]), |_, row| {
+            let DirectoryRow { key, entity, .. } = rows::decode(Family::Registry, row)?;
+            let breach = entity.and_then(|entity| breach_of_profile(&entity, self.now.millis()));
+            found = found.take().or(breach.map(|why| format!("in the account {}, {why}", key.account)));
+            Ok(found.is_none())
+        })?;
+        Ok(found.map_or(Ok(()), |why| Err(forbidden(why))))
+    }
+
+    fn exempt_reads(&self, security: &mut Security, name: &str, is_exempt: bool) -> Decided<()> {
+        let was = security.exempt_buckets.len();
+        security.exempt_buckets.retain(|(known, _)| known != name);
+        Ok(match self.read::<BucketRow>(Family::Registry, &row_keys::bucket_name(name))? {
+            _ if !is_exempt && was > security.exempt_buckets.len() => Ok(()),
+            None => Err(refusal(RefusalKind::NoSuchAccess, format!("there is no bucket {name}"))),
+            Some(_) if is_exempt && security.exempt_buckets.len() >= EXEMPT_BUCKETS_MAX => {
+                Err(refusal(RefusalKind::LimitExceeded, format!("{EXEMPT_BUCKETS_MAX} buckets are exempt already")))
+            }
+            Some(row) => {
+                security.exempt_buckets.extend(is_exempt.then_some((row.name, row.bucket)));
+                Ok(())
+            }
+        })
+    }
+
+    /// Applies a command of this family for the operator who has sent it.
+    pub(crate) fn access_command(&mut self, command: &Command) -> Result<Outcome, StateError> {
+        match (command, self.person.clone()) {
+            (Command::Access(command), Some(person)) => self.change_access(command, &person),
+            _ => Ok(refuse(RefusalKind::Invalid, "the command names no operator")),
+        }
+    }
+}
+
+/// Adds or replaces an operator. Under roles, two who can approve must remain: one could never add another.
+fn put_operator(security: &mut Security, row: OperatorRow, now_ms: u64) -> Result<(), Refusal> {
+    let (before, name) = (security.approvers(now_ms), row.name.clone());
+    if !row.is_revoked && security.operators.iter().any(|other| other.key == row.key && other.name != name) {
+        return Err(refusal(RefusalKind::AlreadyExists, "another operator has this key"));
+    }
+    match security.operators.binary_search_by(|known| known.name.cmp(&name)) {
+        Ok(at) if security.operators[at].is_revoked => {
+            return Err(refusal(
+                RefusalKind::AlreadyExists,
+                format!("{name} is revoked, and a name is not used again"),
+            ));
+        }
+        Ok(at) => security.operators[at] = row,
+        Err(_) if security.operators.len() >= OPERATORS_MAX => {
+            return Err(refusal(RefusalKind::LimitExceeded, format!("there are {OPERATORS_MAX} operators already")));
+        }
+        Err(at) => security.operators.insert(at, row),
+    }
+    if security.has_roles && security.approvers(now_ms) < before.min(2) {
+        let text = "fewer than two persons could approve: add a successor first. Until then: plinth cert revoke SERIAL";
+        return Err(forbidden(text));
+    }
+    Ok(())
+}

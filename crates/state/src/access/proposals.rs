@@ -1,0 +1,224 @@
+//! Four eyes: acts that are irreversible or widen access need the approval of a second person.
+//!
+//! The first try of such an act is refused, and leaves a proposal that states the act in words. Once a security officer
+//! has approved it, the same person may repeat an act with the same statement, once. The statement stands in for the
+//! command, whose drawn tokens and secrets differ at each try. Statements are replicated state: a change needs a level.
+
+use super::forbidden;
+use crate::StateError;
+use crate::machine::apply::{Apply, Decided, refusal, refuse};
+use crate::store::row_keys;
+use crate::store::{Family, View};
+use plinth_protocol::access::*;
+use plinth_protocol::backup::archive::ArchiveCommand;
+use plinth_protocol::iam::{DirectoryChange, Edit, Entity, KeyRow, Subject};
+use plinth_protocol::meta::{ClusterCommand, Command, IamCommand, KeyCommand, Outcome, RefusalKind};
+use plinth_protocol::object::lock::DAY_MS;
+use plinth_protocol::stripe::Code;
+
+/// How long after an approved grant its certificate may be made.
+const CERTIFICATE_WITHIN_MS: u64 = 10 * 60_000;
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn certificate_statement(grant: &str) -> String {
+    format!("make a certificate for the grant {grant}")
+}
+
+impl<V: View> Apply<'_, V> {
+    fn access_state(&self) -> Result<AccessState, StateError> {
+        Ok(self.read(Family::Registry, row_keys::ACCESS)?.unwrap_or_default())
+    }
+
+    /// Returns what a command does, if it needs a second person.
+    fn statement(&self, security: &Security, command: &Command) -> Result<Option<String>, StateError> {
+        let rounded = |until_ms: u64, unit_ms: u64| {
+            until_ms.saturating_sub(self.now.millis()).saturating_add(unit_ms / 2) / unit_ms
+        };
+        let lowers = |code: Option<Code>| -> Result<_, StateError> {
+            let now = self.header()?.ok().map(|header| header.record.code);
+            Ok(code
+                .zip(now)
+                .filter(|(new, now)| new.m < now.m)
+                .map(|(new, now)| format!("lower the code from {now} to {new}")))
+        };
+        Ok(Some(match command {
+            // Terms have ended, and nobody is left to approve.
+            Command::Access(AccessCommand::PutOperator(_)) if security.approvers(self.now.millis()) < 2 => {
+                return Ok(None);
+            }
+            Command::Access(AccessCommand::PutOperator(row)) => {
+                let (days, how) = (rounded(row.ends_ms, DAY_MS), if row.needs_login { "with" } else { "without" });
+                let (name, role, key) = (&row.name, row.role.name(), hex(&row.key));
+                format!("give {name} the role {role} for {days} days, {how} a second factor, under the key {key}")
+            }
+            Command::Access(AccessCommand::SetProfile(level)) if *level < security.profile => {
+                format!("lower the enforced profile to {}", level.map_or("none".into(), |level| format!("vn-l{level}")))
+            }
+            Command::Access(AccessCommand::ExemptReads((bucket, true))) => {
+                format!("stop recording the reads of {bucket}")
+            }
+            Command::Cluster(ClusterCommand::CreateJoinToken(token)) => {
+                let roles: Vec<String> = token.roles.iter().map(ToString::to_string).collect();
+                format!(
+                    "make a join token for {}, valid {} minutes",
+                    roles.join(","),
+                    rounded(token.expires.millis(), 60_000)
+                )
+            }
+            Command::Cluster(ClusterCommand::RecordCertificate(row))
+                if row.roles.iter().any(|role| role.is_granted()) =>
+            {
+                certificate_statement(row.operator.as_deref().unwrap_or_default())
+            }
+            Command::Cluster(ClusterCommand::ChangePlacement(change)) => return lowers(change.code),
+            Command::Cluster(ClusterCommand::CommitPlan(plan)) => {
+                let placed = plan.steps.placement.as_ref().and_then(|change| change.code);
+                return Ok(lowers(placed)?.or(lowers(plan.steps.repack)?));
+            }
+            Command::Archive(ArchiveCommand::Grant(grant)) => {
+                let recipient =
+                    grant.recipient.map(|key| format!(", for the recipient {}", hex(&key))).unwrap_or_default();
+                format!("grant {} the role {} over all data, with a certificate{recipient}", grant.name, grant.role)
+            }
+            Command::Iam(IamCommand::CreateAccessKey(key)) if self.account(&key.account)?.is_some() => {
+                format!("make a root key of the account {} that never ends", key.account)
+            }
+            Command::Iam(IamCommand::ChangeDirectory(change)) => return self.directory_statement(change),
+            Command::Key(KeyCommand::StartShred(shred)) => {
+                let what = shred.bucket.as_ref().map_or("all buckets".into(), |name| format!("the bucket {name}"));
+                let haste = if shred.is_erasure { ", as an erasure request" } else { "" };
+                format!("destroy the keys of {what} of the account {}{haste}", shred.account)
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    /// Counts the root keys that a change makes usable, and the keys that sign sessions: their maker knows them.
+    fn directory_statement(&self, change: &DirectoryChange) -> Result<Option<String>, StateError> {
+        let mut count = 0;
+        for entity in change.edits.iter().filter_map(Edit::entity) {
+            match (entity, self.entity(&entity.key(&change.account))?) {
+                (Entity::SessionKey(_), _) => return Ok(Some("make a key that signs session tokens".into())),
+                (Entity::Key(key), known) if key.subject == Subject::Root && !key.inactive => {
+                    let end = |key: &KeyRow| key.expires_ms.unwrap_or(u64::MAX);
+                    let only_ends_sooner = matches!(known, Some(Entity::Key(known))
+                        if end(key) <= end(&known) && KeyRow { expires_ms: key.expires_ms, ..known.clone() } == *key);
+                    count += u32::from(!only_ends_sooner);
+                }
+                _ => {}
+            }
+        }
+        let exists = self.account(&change.account)?.is_some();
+        Ok((count > 0 && exists).then(|| format!("make or enable {count} root key of the account {}", change.account)))
+    }
+
+    /// Returns the approved proposal for an operator's command, if it needs one. Without one it makes the proposal, and
+    /// refuses.
+    pub(crate) fn check_approval(
+        &mut self,
+        security: &Security,
+        command: &Command,
+        (person, reason): (&str, &str),
+    ) -> Decided<Option<Proposal>> {
+        if !security.has_roles {
+            return Ok(Ok(None));
+        }
+        let Some(statement) = self.statement(security, command)? else { return Ok(Ok(None)) };
+        let (mut state, now) = (self.access_state()?, self.now);
+        let is_live = |it: &&Proposal| it.by == person && it.ends > now && it.state <= ProposalState::Approved;
+        // An approval ends with the office of the approver.
+        let counts = |name: &String| security.operator(name).is_some_and(|row| row.is_active(now.millis()));
+        let own = state
+            .proposals
+            .iter()
+            .filter(is_live)
+            .find(|it| it.statement == statement && it.decided_by.iter().all(counts));
+        let id = match own {
+            Some(proposal) if proposal.state == ProposalState::Approved => return Ok(Ok(Some(proposal.clone()))),
+            Some(proposal) => proposal.id,
+            None if reason.is_empty() => {
+                let text = format!("to {statement} takes a second person, and a reason for them: add --because TEXT");
+                return Ok(Err(refusal(RefusalKind::NeedsApproval, text)));
+            }
+            None if state.proposals.iter().filter(is_live).count() >= OWN_PROPOSALS_MAX => {
+                return Ok(Err(forbidden(format!(
+                    "{person} has {OWN_PROPOSALS_MAX} open proposals: reject some first"
+                ))));
+            }
+            None => {
+                let (by, reason, ends) = (person.into(), reason.into(), now.after(PROPOSAL_MS));
+                let (statement, open) = (statement.clone(), ProposalState::Open);
+                self.add_proposal(
+                    &mut state,
+                    Proposal { id: 0, statement, by, reason, ends, state: open, decided_by: None },
+                )
+            }
+        };
+        let text = format!(
+            "proposal {id} waits for a security officer: plinth access approve {id}. Then repeat this command. It would {statement}"
+        );
+        Ok(Err(refusal(RefusalKind::NeedsApproval, text)))
+    }
+
+    fn add_proposal(&mut self, state: &mut AccessState, proposal: Proposal) -> u64 {
+        if state.proposals.len() >= PROPOSALS_MAX {
+            let is_over = |it: &Proposal| it.ends <= self.now || it.state > ProposalState::Approved;
+            state.proposals.remove(state.proposals.iter().position(is_over).unwrap_or(0));
+        }
+        state.last_proposal += 1;
+        state.proposals.push(Proposal { id: state.last_proposal, ..proposal });
+        self.put(Family::Registry, row_keys::ACCESS.to_vec(), state);
+        state.last_proposal
+    }
+
+    /// Notes an operator's act that has taken effect, and uses its approval up.
+    pub(crate) fn note_act(
+        &mut self,
+        person: &str,
+        command: &Command,
+        used: Option<&Proposal>,
+    ) -> Result<(), StateError> {
+        let mut state = self.access_state()?;
+        state.last_acts.insert(person.into(), self.now);
+        if let Some(used) = used {
+            state.proposals.iter_mut().filter(|it| it.id == used.id).for_each(|it| it.state = ProposalState::Used);
+            if let Command::Archive(ArchiveCommand::Grant(grant)) = command {
+                let (statement, ends) = (certificate_statement(&grant.name), self.now.after(CERTIFICATE_WITHIN_MS));
+                self.add_proposal(&mut state, Proposal { statement, ends, ..used.clone() });
+            }
+        }
+        self.put(Family::Registry, row_keys::ACCESS.to_vec(), &state);
+        Ok(())
+    }
+
+    /// Approves or rejects a proposal. Anybody may withdraw their own.
+    pub(super) fn decide_proposal(
+        &mut self,
+        id: u64,
+        person: &str,
+        verdict: ProposalState,
+    ) -> Result<Outcome, StateError> {
+        let (mut state, security, now) = (self.access_state()?, self.security()?, self.now);
+        let Some(proposal) = state.proposals.iter_mut().find(|it| it.id == id) else {
+            return Ok(refuse(RefusalKind::NoSuchAccess, format!("there is no proposal {id}")));
+        };
+        let may_approve =
+            security.operator(person).is_some_and(|row| row.role.approves() && row.is_active(now.millis()));
+        let why_not = match (proposal.by == person, verdict) {
+            _ if proposal.ends <= now => "it has ended",
+            _ if proposal.state >= verdict || proposal.state == ProposalState::Used => "it is decided already",
+            (true, ProposalState::Approved) => "it needs another person than the one who has made it",
+            (false, _) if !may_approve => "only a security officer decides on it",
+            _ => "",
+        };
+        if !why_not.is_empty() {
+            return Ok(Outcome::Refused(forbidden(format!("proposal {id}: {why_not}"))));
+        }
+        (proposal.state, proposal.decided_by) = (verdict, Some(person.into()));
+        self.put(Family::Registry, row_keys::ACCESS.to_vec(), &state);
+        Ok(Outcome::Done)
+    }
+}

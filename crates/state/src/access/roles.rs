@@ -1,0 +1,157 @@
+//! Which role may send which command, query and request, once roles are enforced.
+//!
+//! `machine::rights` has already decided that operators may send it at all. A command that is not named here is
+//! refused to every role.
+
+use plinth_protocol::access::OperatorRole::{
+    self, AccountAdministrator, Auditor, Console, Emergency, Operator, SecurityOfficer,
+};
+use plinth_protocol::access::{AccessCommand, ActorDetails, Security};
+use plinth_protocol::audit::AuditRequest;
+use plinth_protocol::backup::archive::ArchiveCommand;
+use plinth_protocol::bucket::BucketChange;
+use plinth_protocol::iam::ACCOUNT_NONE;
+use plinth_protocol::meta::*;
+use plinth_protocol::replication::ReplicationChange;
+
+/// The roles that may do something. An emergency certificate has each of the first four; a console stands for itself
+/// only where it is named.
+pub type Permitted = &'static [OperatorRole];
+
+const ANYBODY: Permitted = &[Auditor, Operator, AccountAdministrator, SecurityOfficer, Console];
+const ALL_BUT_AUDITORS: Permitted = &[Operator, AccountAdministrator, SecurityOfficer];
+const OPERATORS: Permitted = &[Operator];
+const ADMINISTRATORS: Permitted = &[AccountAdministrator];
+const OFFICERS: Permitted = &[SecurityOfficer];
+const NOBODY: Permitted = &[];
+
+/// Returns who may send a request to the metadata.
+pub fn of_meta(request: &MetaRequest) -> Permitted {
+    match request {
+        MetaRequest::Mutate(mutation) => of_command(&mutation.command),
+        MetaRequest::Query(GroupQuery { query, .. }) => match query {
+            // The metadata nodes wrap new secrets.
+            Query::Kek(_) => NOBODY,
+            Query::Directory(_) | Query::AccessKeys => &[Auditor, AccountAdministrator, SecurityOfficer],
+            // After the last record: only the figures of the stream.
+            Query::AuditRecords(u64::MAX) => ANYBODY,
+            Query::AuditRecords(_) | Query::Checkpoints(_) => &[Auditor, SecurityOfficer],
+            _ => ANYBODY,
+        },
+    }
+}
+
+fn of_command(command: &Command) -> Permitted {
+    match command {
+        Command::Bucket(BucketCommand::ConfigureBucket(configure)) => match configure.change {
+            BucketChange::Replication(ReplicationChange::Accept(_)) => ADMINISTRATORS,
+            _ => OPERATORS,
+        },
+        // Steps of snapshots and of changes of replication.
+        Command::Bucket(BucketCommand::LearnRules(_) | BucketCommand::SettleRules(_)) => {
+            &[Operator, AccountAdministrator]
+        }
+        Command::Bucket(_) | Command::Job(JobCommand::RecoverKeys(_)) => ADMINISTRATORS,
+        Command::Cluster(ClusterCommand::RevokeCertificate(_)) => OFFICERS,
+        Command::Cluster(
+            ClusterCommand::DenyNode(_) | ClusterCommand::Restrict(_) | ClusterCommand::RevokeJoinToken(_),
+        ) => &[Operator, SecurityOfficer],
+        Command::Cluster(
+            ClusterCommand::ConfirmTime | ClusterCommand::Cordon(_) | ClusterCommand::CreateJoinToken(_),
+        ) => OPERATORS,
+        Command::Iam(IamCommand::ChangeDirectory(change)) if change.account == ACCOUNT_NONE => OFFICERS,
+        Command::Iam(IamCommand::RevokeAccessKey(_)) => &[AccountAdministrator, SecurityOfficer],
+        Command::Iam(_) => ADMINISTRATORS,
+        Command::Job(JobCommand::CreateJob(create)) => match create.kind {
+            JobKind::Encrypt | JobKind::Rekey => OFFICERS,
+            JobKind::Clone | JobKind::Recover => ADMINISTRATORS,
+            _ => OPERATORS,
+        },
+        Command::Job(JobCommand::ControlJob(_)) => &[Operator, SecurityOfficer],
+        Command::Job(
+            JobCommand::ReportUpgrade(_)
+            | JobCommand::Restore(_)
+            | JobCommand::ChangeQueue(_)
+            | JobCommand::ChangeCopies(_),
+        ) => OPERATORS,
+        Command::Access(AccessCommand::Reject(_)) => ALL_BUT_AUDITORS,
+        Command::Archive(ArchiveCommand::Grant(_) | ArchiveCommand::RevokeGrant(_))
+        | Command::Import(ImportCommand::EndRestore(_))
+        | Command::Key(_)
+        | Command::Access(_) => OFFICERS,
+        Command::Object(_) | Command::Cluster(_) | Command::Archive(_) | Command::Import(_) | Command::Job(_) => NOBODY,
+        Command::Audit(_) => NOBODY,
+    }
+}
+
+/// Returns who may send a request to one node, and whether it changes something.
+pub fn of_request(request: &AdminRequest) -> (Permitted, bool) {
+    use AdminRequest::*;
+    match request {
+        RaftStatus | Report(_) | Inspect(_) | DescribeDisk(_) | LocateDisk(_) | Scrub | ScrubOfDemo | ProbeKms
+        | CertifyShred(_) => (ANYBODY, false),
+        NoteCommand(_) => (ALL_BUT_AUDITORS, false),
+        // Only an operator's own key is certified, so the one who asks gains nothing.
+        CertifyOperator(request) if request.role.is_none() => (ANYBODY, true),
+        CertifyOperator(_) | AddKekVersion(_) | RewrapSecrets => (OFFICERS, true),
+        ApplyLayout(LayoutRequest { dry_run, .. })
+        | Drain(DrainRequest { dry_run, .. })
+        | Rebalance(RebalanceRequest { dry_run })
+        | WipeDisk(WipeRequest { dry_run, .. })
+        | RetireDisk(RetireRequest { dry_run, .. }) => (OPERATORS, !dry_run),
+        AddVoter(_) | RemoveVoter(_) | RebuildPlacement | AddDisk(_) | AddDiskFolder(_) | StopNode(_)
+        | StartNode(_) | ReplaceDisk(_) | ReturnDisk(_) | RemoveNode(_) | MakePlan(_) | ApplyPlan(_)
+        | ReplaceUnneeded(_) | Corrupt(_) | Restart | FinalizeUpgrade => (OPERATORS, true),
+    }
+}
+
+/// Returns who may send a request about the audit trail.
+pub fn of_audit(request: &AuditRequest) -> Permitted {
+    match request {
+        // After the last record: only the figures of the stream.
+        AuditRequest::Records(u64::MAX) | AuditRequest::Sign(false) => ANYBODY,
+        AuditRequest::Records(_) | AuditRequest::Segments(_) | AuditRequest::Read(_) => &[Auditor, SecurityOfficer],
+        AuditRequest::Sign(true) => &[Operator, SecurityOfficer],
+        AuditRequest::Report(_) => &[Console],
+    }
+}
+
+/// Says why the holder of a certificate is no operator any more. `key` is the hash of its public key.
+pub fn check_holder(security: &Security, name: &str, key: &[u8; 32]) -> Result<(), String> {
+    match security.operator(name) {
+        Some(row) if row.is_revoked => Err(format!("its certificate is revoked with the operator {name}")),
+        Some(row) if row.key != *key => Err(format!("the operator {name} has another key now")),
+        None if security.has_roles => Err(format!("roles are enforced, and there is no operator {name}")),
+        _ => Ok(()),
+    }
+}
+
+/// Says why an operator may not do something. Without roles, only the end of a term and a revocation count.
+pub fn check(security: &Security, sender: &ActorDetails, permitted: Permitted, now_ms: u64) -> Result<(), String> {
+    let role_of = |name: &str| match security.operator(name) {
+        Some(row) if row.is_revoked => Err(format!("the operator {name} is revoked")),
+        // If terms have ended so that nobody could approve, the former officers may appoint new ones.
+        Some(row) if row.is_active(now_ms) || (row.role.approves() && security.approvers(now_ms) < 2) => {
+            Ok(Some(row.role))
+        }
+        Some(_) => Err(format!("the term of the operator {name} has ended")),
+        None if security.has_roles => Err(format!("roles are enforced, and there is no operator {name}")),
+        None => Ok(None),
+    };
+    let holder = sender.certified.as_deref().unwrap_or_default();
+    let (own, person) = (role_of(holder)?, sender.behalf.person.as_deref());
+    let named = person.map(role_of).transpose()?.flatten();
+    let Some(own) = own.filter(|_| security.has_roles) else { return Ok(()) };
+    let role = match (own, named) {
+        (Console, Some(Console | Emergency)) => return Err("a console acts only for persons".into()),
+        (Console, Some(role)) | (role, None) => role,
+        (_, Some(_)) => return Err(format!("{holder} is no console, and acts for nobody else")),
+    };
+    if permitted.contains(&role) || (role == Emergency && permitted.iter().any(|role| *role != Console)) {
+        return Ok(());
+    }
+    let roles: Vec<&str> = permitted.iter().map(|role| role.name()).collect();
+    let needed =
+        if roles.is_empty() { "no role may do this".into() } else { format!("this needs {}", roles.join(" or ")) };
+    Err(format!("{} has the role {}, and {needed}", person.unwrap_or(holder), role.name()))
+}

@@ -1,0 +1,368 @@
+//! Decides which commands get an audit record, and puts each into words. A command without a decision does not compile.
+//!
+//! The leader writes the words into the log entry. So they can change between versions without a feature level.
+
+use crate::store::rows::{self, BucketName, NodeRow};
+use crate::store::{Family, row_keys};
+use plinth_protocol::access::{AccessCommand, Act};
+use plinth_protocol::audit::AuditCommand;
+use plinth_protocol::backup::archive::ArchiveCommand;
+use plinth_protocol::bucket::BucketChange;
+use plinth_protocol::cluster::map::DiskRecord;
+use plinth_protocol::iam::{DirectoryChange, Edit, Entity, EntityKind, Permissions};
+use plinth_protocol::keys::encryption::KekScope;
+use plinth_protocol::meta::*;
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{BucketId, DiskId, NodeId, VersionId};
+
+/// Bytes of an act's detail. A record keeps no more.
+const DETAIL_BYTES_MAX: usize = 512;
+
+/// Returns the row of the system group's registry under a key. It may be a moment old.
+pub type Registry<'a> = &'a dyn Fn(&[u8]) -> Option<Vec<u8>>;
+
+struct Words<'a> {
+    registry: Registry<'a>,
+    by_operator: bool,
+}
+
+/// What an act is about: its resource, and the account that owns that.
+type About = (String, String);
+
+/// Returns the act that a command is, if it gets a record. Steps of an act and background work get none.
+pub fn describe(command: &Command, by_operator: bool, registry: Registry<'_>) -> Option<Act> {
+    let words = Words { registry, by_operator };
+    let mut act = match command {
+        Command::Object(command) => words.object_command(command),
+        Command::Bucket(command) => words.bucket_command(command),
+        Command::Cluster(command) => words.cluster_command(command),
+        Command::Iam(command) => words.iam_command(command),
+        Command::Archive(command) => archive_command(command),
+        Command::Import(command) => import_command(command),
+        Command::Job(command) => words.job_command(command),
+        Command::Key(command) => words.key_command(command),
+        Command::Audit(command) => audit_command(command),
+        Command::Access(command) => Some(access_command(command)),
+    }?;
+    act.detail.truncate(act.detail.floor_char_boundary(DETAIL_BYTES_MAX));
+    Some(act)
+}
+
+fn act(action: &str, (resource, owner): About, detail: impl ToString) -> Act {
+    Act { action: action.into(), resource, owner, detail: detail.to_string(), ..Act::default() }
+}
+
+fn because(reason: &str, act: Act) -> Act {
+    Act { reason: reason.into(), ..act }
+}
+
+fn named(kind: &str, name: impl std::fmt::Display) -> About {
+    (format!("{kind}:{name}"), String::new())
+}
+
+fn cluster() -> About {
+    ("cluster".into(), String::new())
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+impl Words<'_> {
+    fn row<T: Wire>(&self, key: &[u8]) -> Option<T> {
+        rows::decode(Family::Registry, &(self.registry)(key)?).ok()
+    }
+
+    fn bucket(&self, id: BucketId) -> About {
+        let name = self.row::<BucketName>(&row_keys::bucket_id(id));
+        let row = name.and_then(|it| self.row::<BucketRow>(&row_keys::bucket_name(&it.name)));
+        row.map_or_else(|| named("bucket", id), |row| (row.name, row.owner))
+    }
+
+    fn node(&self, id: NodeId) -> About {
+        named("node", self.row::<NodeRow>(&row_keys::node(id)).map_or_else(|| id.to_string(), |row| row.node.name))
+    }
+
+    fn disk(&self, id: DiskId) -> String {
+        self.row::<DiskRecord>(&row_keys::disk(id)).map_or_else(|| id.to_string(), |row| row.name)
+    }
+
+    fn on_version(
+        &self,
+        action: &str,
+        (bucket, key, version): (BucketId, &str, Option<VersionId>),
+        detail: String,
+    ) -> Act {
+        let (bucket, owner) = self.bucket(bucket);
+        let version = version.map(|id| if id == VersionId::NULL { "null".into() } else { id.to_string() });
+        Act { version: version.unwrap_or_default(), ..act(action, (format!("{bucket}/{key}"), owner), detail) }
+    }
+
+    fn object_command(&self, command: &ObjectCommand) -> Option<Act> {
+        use ObjectCommand::*;
+        match command {
+            DeleteObject(it) => {
+                let detail = if it.bypass { "bypasses governance retention" } else { "" };
+                it.version.map(|id| self.on_version("DeleteVersion", (it.bucket, &it.key, Some(id)), detail.into()))
+            }
+            ChangeObject(it) => {
+                let detail = match &it.change {
+                    ObjectChange::Retention(change) => format!("{change:?}"),
+                    ObjectChange::LegalHold(hold) => format!("legal hold {hold:?}"),
+                    ObjectChange::Replica(_) => "the lock and the tags of another location".into(),
+                    ObjectChange::Tags(_) | ObjectChange::Envelope(_) => return None,
+                };
+                Some(self.on_version("ChangeLock", (it.bucket, &it.key, it.version), detail))
+            }
+            // Data access: the gateway records it.
+            PutObject(_) | CreateUpload(_) | PutPart(_) | CompleteUpload(_) | AbortUpload(_) | SetObjectAcl(_)
+            | AppendObject(_) | Transact(_) => None,
+        }
+    }
+
+    fn bucket_command(&self, command: &BucketCommand) -> Option<Act> {
+        use BucketCommand::*;
+        let change_text = |change: &BucketChange| match change {
+            BucketChange::PutDocument(document) => format!("put {:?} {}", document.name.kind, document.name.id),
+            BucketChange::DeleteDocument(name) => format!("delete {:?} {}", name.kind, name.id),
+            BucketChange::Origin(origin) => format!("{:?} of {}", origin.kind, self.bucket(origin.parent).0),
+            other => format!("{other:?}"),
+        };
+        Some(match command {
+            CreateBucket(it) => {
+                let changes: Vec<String> = it.changes.iter().map(change_text).collect();
+                act("CreateBucket", (it.name.clone(), it.owner.clone()), changes.join("; "))
+            }
+            BeginDeleteBucket(id) | BeginDeleteAttempt(id) => act("DeleteBucket", self.bucket(*id), "begins"),
+            KeepBucket(id) | ReopenBucket(BucketAttempt { bucket: id, .. }) => act("KeepBucket", self.bucket(*id), ""),
+            ConfigureBucket(it) => act("ConfigureBucket", self.bucket(it.bucket), change_text(&it.change).trim_end()),
+            OpenBucket(_) | CloseBucket(_) | OpenAttempt(_) | CloseAttempt(_) | ActivateBucket(_) | RemoveBucket(_)
+            | ActivateAttempt(_) | RemoveAttempt(_) | LearnRules(_) | SettleRules(_) | OpenWithRules(_)
+            | AttachBucket(_) | ReleaseSnapshot(_) => return None,
+        })
+    }
+
+    fn cluster_command(&self, command: &ClusterCommand) -> Option<Act> {
+        use ClusterCommand::*;
+        let token = |hash: &[u8; 32]| named("token", hex(&hash[..6]));
+        let disks = |ids: &[DiskId]| ids.iter().map(|id| self.disk(*id)).collect::<Vec<_>>().join(" ");
+        Some(match command {
+            ConfirmTime => act("ConfirmClock", cluster(), ""),
+            Cordon(it) => {
+                let action = if it.reason.is_some() { "CordonNode" } else { "UncordonNode" };
+                because(it.reason.as_deref().unwrap_or_default(), act(action, self.node(it.node), ""))
+            }
+            Restrict(it) => {
+                let action = if it.cordon.is_some() { "CordonNode" } else { "DenyNode" };
+                let detail = format!("for {} s", it.lasts_ms / 1000);
+                because(it.cordon.as_deref().unwrap_or_default(), act(action, self.node(it.node), detail))
+            }
+            DenyNode(it) => act(if it.denied { "DenyNode" } else { "UndenyNode" }, self.node(it.node), ""),
+            CreateJoinToken(it) => act("CreateJoinToken", token(&it.hash), format!("{:?}", it.roles)),
+            RevokeJoinToken(hash) => act("RevokeJoinToken", token(hash), ""),
+            ConsumeJoinToken(it) => act("UseJoinToken", token(&it.hash), format!("{:?}", it.roles)),
+            AdmitNode(it) => {
+                let node = &it.register.node;
+                let detail = format!("{:?} at {} by {}", node.roles, node.address, token(&it.token).0);
+                act("AdmitNode", named("node", &node.name), detail)
+            }
+            RegisterNode(it) => act("RegisterNode", named("node", &it.node.name), format!("{:?}", it.node.roles)),
+            RecordCertificate(it) => {
+                let kind = if it.roles.iter().any(|role| role.is_granted()) { "grant" } else { "operator" };
+                let about = it.operator.as_ref().map_or_else(|| self.node(it.node), |name| named(kind, name));
+                let until = plinth_audit::search::time_text(it.valid_until_s.saturating_mul(1000));
+                act("RecordCertificate", about, format!("{:032x} until {until}", it.serial))
+            }
+            RevokeCertificate(serial) => act("RevokeCertificate", named("certificate", format!("{serial:032x}")), ""),
+            RaiseFeatureLevel(level) => act("RaiseFeatureLevel", cluster(), level),
+            // The cluster does these by itself too, which is no act.
+            CreatePlan(_) | CommitPlan(_) | ChangePlacement(_) | SetLeaving(_) | SetVoters(_) | DecideState(_)
+            | SetNodeState(_) | SetDiskState(_) | MarkDisk(_)
+                if !self.by_operator =>
+            {
+                return None;
+            }
+            CreatePlan(it) => because(&it.request.reason, act("MakePlan", cluster(), format!("{:?}", it.request))),
+            CommitPlan(it) => because(&it.approval.reason, act("ApplyPlan", named("plan", it.approval.name), "")),
+            ChangePlacement(it) => act("ChangePlacement", cluster(), format!("{} groups, {:?}", it.add.len(), it.code)),
+            SetLeaving(it) => act(if it.leaving { "DrainDisks" } else { "ReturnDisks" }, cluster(), disks(&it.disks)),
+            SetVoters(it) => act("SetVoters", named("group", it.shard.group.0), format!("{:?}", it.shard.voters)),
+            DecideState(it) => {
+                let about = match it.member {
+                    Member::Disk(id) => named("disk", self.disk(id)),
+                    Member::Node(id) => self.node(id),
+                };
+                because(&it.reason, act("SetState", about, format!("{:?}", it.state)))
+            }
+            SetNodeState(it) => act("SetState", self.node(it.node), format!("{:?}", it.state)),
+            SetDiskState(it) => act("SetState", named("disk", self.disk(it.disk)), format!("{:?}", it.state)),
+            MarkDisk(it) => act("MarkDisk", named("disk", self.disk(it.disk)), format!("{:?} {}", it.mark, it.is_set)),
+            // A recovery is written offline, and records itself.
+            Recover(_) | RaiseFence(_) | RaiseRules(_) | RegisterWriter(_) | Found(_) | RegisterDisk(_)
+            | HintDisk(_) | EndEjection(_) | EndRestrictions(_) | RecordVoter(_) | AnnounceAddress(_)
+            | SettleRebuilt(_) | EndMoves(_) | RecordDisk(_) => return None,
+        })
+    }
+
+    fn iam_command(&self, command: &IamCommand) -> Option<Act> {
+        Some(match command {
+            IamCommand::CreateAccessKey(it) => act("CreateRootKey", (format!("key:{}", it.id), it.account.clone()), ""),
+            IamCommand::RevokeAccessKey(id) => {
+                let owner = self.row::<rows::KeyOwner>(&row_keys::key_owner(id)).map(|owner| owner.account);
+                act("RevokeAccessKey", (format!("key:{id}"), owner.unwrap_or_default()), "")
+            }
+            IamCommand::ChangeDirectory(change) => self.directory_change(change),
+            IamCommand::ClearLockout(it) => {
+                act("ClearLockout", named("key", &it.key), it.source.as_deref().unwrap_or(""))
+            }
+            IamCommand::ReportKeys(_) | IamCommand::RewrapSecrets(_) => return None,
+        })
+    }
+
+    /// Names the first entity as the resource, and says of each what it has become.
+    fn directory_change(&self, change: &DirectoryChange) -> Act {
+        let resource = |edit: &Edit| {
+            let key = edit.key(&change.account);
+            match key.kind {
+                EntityKind::Account => format!("account:{}", key.account),
+                EntityKind::Bucket => self.bucket(BucketId(key.name.parse().unwrap_or(0))).0,
+                kind => format!("{}:{}", format!("{kind:?}").to_lowercase(), key.name),
+            }
+        };
+        let text = |edit: &Edit| format!("{} {}", resource(edit), edit.entity().map_or("removed".into(), entity_text));
+        let detail: Vec<String> = change.edits.iter().take(DETAIL_BYTES_MAX / 8).map(text).collect();
+        let first = change.edits.first().map(resource).unwrap_or_default();
+        act("ChangeIdentities", (first, change.account.clone()), detail.join("; "))
+    }
+
+    fn job_command(&self, command: &JobCommand) -> Option<Act> {
+        use JobCommand::*;
+        Some(match command {
+            Expire(it) => {
+                let keys: Vec<&str> = it.expiries.iter().take(DETAIL_BYTES_MAX / 8).map(|one| &*one.key).collect();
+                act("ExpireVersions", self.bucket(it.bucket), format!("{}: {}", it.expiries.len(), keys.join(" ")))
+            }
+            CreateJob(_) | ControlJob(_) | Restore(_) | ChangeQueue(_) | ChangeCopies(_) | RecoverKeys(_)
+                if !self.by_operator =>
+            {
+                return None;
+            }
+            CreateJob(it) => because(&it.reason, act("StartJob", named("job", format!("{:?}", it.kind)), "")),
+            ControlJob(it) => because(&it.reason, act("ControlJob", named("job", it.job), format!("{:?}", it.request))),
+            Restore(it) => act("RestoreCondemned", cluster(), format!("{} stripes", it.stripes.len())),
+            ChangeQueue(it) => act("ChangeEvents", named("target", &it.queue.target), format!("{:?}", it.change)),
+            ChangeCopies(it) => act("ChangeReplication", cluster(), format!("{:?} {:?}", it.queue, it.change)),
+            RecoverKeys(it) => act("RecoverBucket", cluster(), format!("{:?} {}", it.moment, it.prefix)),
+            FillIn(_) | FinishDeletes(_) | TakeApart | Repack(_) | LearnMoves(_) | ScanMoved | Condemn(_)
+            | SettleMoves(_) | LeaseJob(_) | ReportJob(_) | IssueToken(_) | MarkMissing(_) | RecordDamage(_)
+            | AdvanceSafePoint(_) | HoldRead(_) | ReleaseRead(_) | ParkDeletes(_) | LearnQuotas(_) | Reseal(_)
+            | QueueCopies(_) | FillClone(_) | ReportUpgrade(_) => return None,
+        })
+    }
+
+    fn key_command(&self, command: &KeyCommand) -> Option<Act> {
+        use KeyCommand::*;
+        let kek = |scope: KekScope| match scope {
+            KekScope::Bucket(id) => self.bucket(id),
+            KekScope::Secrets => named("kek", "secrets"),
+        };
+        Some(match command {
+            AddKek(it) => act("AddKek", kek(it.scope), format!("version {}", it.version.number)),
+            RetireKeks(it) => act("RetireKeks", kek(it.scope), format!("below version {}", it.below)),
+            ForgetKeks(it) => act("DestroyKeks", kek(it.scope), format!("below version {}", it.below)),
+            PlaceVeto(it) => {
+                because(&it.placed.reason, act("PlaceVeto", named("veto", &it.name), format!("{:?}", it.target)))
+            }
+            LiftVeto(it) => act("LiftVeto", named("veto", &it.name), ""),
+            StartShred(it) => {
+                let resource = it.bucket.clone().unwrap_or_else(|| format!("account:{}", it.account));
+                because(&it.reason, act("StartShred", (resource, it.account.clone()), ""))
+            }
+            CancelShred(it) => because(&it.reason, act("CancelShred", named("job", it.job), "")),
+            StepShred(it) => act("StepShred", named("job", it.job), format!("{:?}", it.step)),
+            RaiseMinKekVersion(_) | Rewrap(_) | ReportRekey(_) | TickKeys(_) | CondemnKeks(_) | SetGate(_) => {
+                return None;
+            }
+        })
+    }
+}
+
+/// Says what an entity permits. It leaves out secrets.
+fn entity_text(entity: &Entity) -> String {
+    let policies =
+        |it: &Permissions| format!("attached {:?}, inline {:?}, boundary {:?}", it.attached, it.inline, it.boundary);
+    match entity {
+        Entity::Account(it) => format!("{:?}, {:?}", it.state, it.limits),
+        Entity::User(it) => format!("disabled {}, groups {:?}, {}", it.disabled, it.groups, policies(&it.permissions)),
+        Entity::Group(it) => policies(&it.permissions),
+        Entity::Role(it) => format!("{}, trusts {}", policies(&it.permissions), it.trust.document),
+        Entity::ServiceAccount(it) => format!("of {}, policy {:?}", it.parent, it.policy),
+        Entity::Policy(it) => {
+            let default = it.versions.iter().find(|version| version.number == it.default_version);
+            format!("version {}: {}", it.default_version, default.map_or("", |version| &version.document))
+        }
+        Entity::Key(it) => format!("of {:?}, inactive {}, expires {:?}", it.subject, it.inactive, it.expires_ms),
+        Entity::Provider(it) => format!("{} for {:?}", it.url, it.audiences),
+        Entity::Bucket(it) => {
+            let policy = it.policy.as_ref().map_or("none", |policy| &policy.document);
+            format!("policy {policy}, {:?}, {:?}, {:?}", it.public_access, it.ownership, it.acl)
+        }
+        Entity::SessionKey(_) | Entity::KeyActivity(_) => "put".into(),
+    }
+}
+
+fn archive_command(command: &ArchiveCommand) -> Option<Act> {
+    use ArchiveCommand::*;
+    Some(match command {
+        Grant(it) => act("Grant", named("grant", &it.name), format!("{}, id {}", it.role, it.domain)),
+        RevokeGrant(id) => act("RevokeGrant", named("grant", id), ""),
+        BindGrant(it) => act("BindGrant", named("grant", it.domain), hex(&it.recipient)),
+        ReportBackup(it) => act(
+            if it.is_drill { "ReportDrill" } else { "ReportBackup" },
+            cluster(),
+            it.failure.as_deref().unwrap_or(""),
+        ),
+        FollowArchive(_) | MarkArchive(_) | ConfirmCopy(_) | TrimArchive => return None,
+    })
+}
+
+fn import_command(command: &ImportCommand) -> Option<Act> {
+    use ImportCommand::*;
+    Some(match command {
+        BeginRestore(it) => {
+            act("BeginRestore", named("restore", it.id), format!("{} of {}", it.subject, it.source_name))
+        }
+        EndRestore(id) => act("EndRestore", named("restore", id), ""),
+        Import(_) | ImportPart(_) | ReplaceLost(_) | ImportTombstones(_) => return None,
+    })
+}
+
+fn audit_command(command: &AuditCommand) -> Option<Act> {
+    match command {
+        AuditCommand::NoteExpired(it) => Some(act("ExpireRecords", named("stream", &it.stream), it.number)),
+        AuditCommand::AddCheckpoint(_) | AuditCommand::NoteArchived(_) | AuditCommand::TrimRecords(_) => None,
+    }
+}
+
+fn access_command(command: &AccessCommand) -> Act {
+    use AccessCommand::*;
+    match command {
+        PutOperator(it) => {
+            let until = plinth_audit::search::time_text(it.ends_ms);
+            act(
+                "PutOperator",
+                named("operator", &it.name),
+                format!("{} until {until}, key {}", it.role.name(), hex(&it.key)),
+            )
+        }
+        RevokeOperator(name) => act("RevokeOperator", named("operator", name), ""),
+        EnforceRoles => act("EnforceRoles", cluster(), ""),
+        SetProfile(level) => act("SetProfile", cluster(), level.map_or("none".into(), |level| format!("vn-l{level}"))),
+        ExemptReads((bucket, true)) => act("ExemptReads", (bucket.clone(), String::new()), ""),
+        ExemptReads((bucket, false)) => act("RecordReads", (bucket.clone(), String::new()), ""),
+        Approve(id) => act("Approve", named("proposal", id), ""),
+        Reject(id) => act("Reject", named("proposal", id), ""),
+        ConfirmReview(digest) => act("ConfirmReview", cluster(), hex(digest)),
+    }
+}

@@ -1,0 +1,86 @@
+"""The console under roles: it acts with each person's role, records sign-ins, and is the second factor of `plinth login`."""
+
+import json
+import subprocess
+import time
+
+import pytest
+
+from cluster import Cluster
+from consoles import done, s3_of
+from people import add, approved, attempt, by, enforce_roles, is_admitted, records
+from polling import until
+
+
+@pytest.fixture
+def cluster(plinth):
+    with Cluster(plinth, single=True) as cluster:
+        yield cluster
+
+
+def test_the_page_filters_an_accounts_records(cluster, console, tab):
+    s3_of(cluster).make_bucket("lake")
+    s3_of(cluster).put("lake", "<script>alert(1)</script>", b"x")
+    console.start()
+    tab.enter()
+    tab.go("/audit")
+    tab.submit("Search", {"Account": "root", "Action": "PutObject"})
+    assert "lake/<script>alert(1)</script>" in tab.text and "CreateBucket" not in tab.text
+    tab.look("audit")
+    tab.go("/audit?account=nobody")
+    assert "PutObject" not in tab.text
+    tab.go("/audit?since=last+week")
+    assert "wanted a time" in tab.text
+
+
+def test_each_person_acts_with_an_own_role_and_signs_in_for_a_certificate(cluster, console):
+    cluster.command("access", "add", "console", "--role", "console", "--dir", console.folder / "profile")
+    add(cluster, "mai", "account-administrator", "--with-login")
+    people = enforce_roles(cluster, kim="auditor")
+    console.start()
+    (mai, as_mai), (_, as_kim), (_, as_nobody) = [
+        console.session(role, name) for role, name in [("administrator", "mai"), ("technical", "kim"), ("administrator", "nobody")]
+    ]
+    done(as_mai.post("/accounts/lake", json={}))
+    assert [client.get("/audit").status_code for client in (as_mai, as_kim, as_nobody)] == [403, 200, 403]
+    assert as_nobody.post("/accounts/pond", json={}).status_code == 403
+    [made] = [it for it in records(people["kim"], account="lake") if it["stream"] == "group-0"]
+    assert (made["actor"], made["via"]) == ("operator/mai", "console")
+
+    own = by(cluster, cluster.folder / "people/mai/profile.toml")
+    assert "plinth login" in own.command("status", wanted=2)["message"]
+
+    def login(operator, code):
+        command = [
+            cluster.plinth,
+            "--profile",
+            operator.profile,
+            "--output",
+            "json",
+            "login",
+            "mai",
+            "--console",
+            console.url,
+            "--ca",
+            console.authority,
+        ]
+        return subprocess.run(command, input=f"{mai.password}\n{code}\n", capture_output=True, text=True)
+
+    assert login(own, mai.wrong_code()).returncode == 4
+    ends = json.loads(login(own, mai.code()).stdout)["ends"]
+    assert time.strftime("%Y-%m-%dT%H:%M", time.gmtime(time.time() + 7.9 * 3600)) < ends
+    assert ends < time.strftime("%Y-%m-%dT%H:%M", time.gmtime(time.time() + 8.1 * 3600)) and is_admitted(own)
+    # Neither a session with another key, nor another officer, nor the certificate itself gets one in her name.
+    _, request = cluster.offline("access", "request", "--dir", cluster.folder / "other")
+    with open(request["request"]) as file:
+        assert as_mai.post("/session/certificate", json={"request": file.read()}).status_code == 403
+    for operator in (own, people["an"]):
+        assert attempt(operator, "cert", "operator", "mai", "--dir", cluster.folder / "again")[0] == 4
+    # The change of her password has begun a session too.
+    until(lambda: len(records(people["kim"], actor="operator/mai", action="Console:SignIn")) == 4, "all sign-ins are recorded", 10)
+    assert len(records(people["kim"], action="Console:SignIn", outcome="denied")) == 1
+    assert len(records(people["kim"], action="Console:AddUser")) == 3
+
+    second = cluster.folder / "second"
+    approved(people["an"], people["binh"], "access", "add", "console-2", "--role", "console", "--dir", second / "profile")
+    cluster.command("console", "init", "--dir", second, "--url", console.url)
