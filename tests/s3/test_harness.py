@@ -136,10 +136,11 @@ RUST_TEST = re.compile(r"((?:#\[[^\n]*\]\s*)+)(?:async )?fn ")
 
 
 def ids_in(file):
-    """pytest's ids of the tests that the classes of a file define."""
-    classes = [node for node in ast.parse(file.read_text()).body if isinstance(node, ast.ClassDef)]
-    names = [(one.name, getattr(member, "name", "")) for one in classes for member in one.body]
-    return [f"{file.relative_to(TESTS)}::{owner}::{name}" for owner, name in names if name.startswith("test_")]
+    """pytest's ids of the tests that a file and its classes define."""
+    nodes = ast.parse(file.read_text()).body
+    names = [("", node.name) for node in nodes if isinstance(node, ast.FunctionDef)]
+    names += [(f"{one.name}::", getattr(member, "name", "")) for one in nodes if isinstance(one, ast.ClassDef) for member in one.body]
+    return [f"{file.relative_to(TESTS)}::{owner}{name}" for owner, name in names if name.startswith("test_")]
 
 
 def runs_in_ci(path):
