@@ -38,6 +38,8 @@ class TestMeans(FaultTest):
                 stderr=subprocess.PIPE, text=True,
             )
             let_pass(TRACE_SECONDS, "strace records the load")
+            # A busy machine serves fewer requests in that time.
+            until(lambda: tracer.poll() is not None or trace.read_bytes().count(b"io_uring_enter(") > 100, "the ring is entered", 60)
             data = data_files(node)
             tracer.terminate()
             message = tracer.communicate(timeout=20)[1]
