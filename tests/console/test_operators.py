@@ -33,6 +33,14 @@ def test_the_page_filters_an_accounts_records(cluster, console, tab):
     assert "wanted a time" in tab.text
 
 
+@pytest.mark.seconds(25)
+def test_an_idle_console_follows_the_replacement_of_the_ca(cluster, console, tmp_path):
+    console.start()
+    _, client = console.session("administrator", "mai")
+    assert cluster.command("ca", "rotate", "--root", tmp_path / "root", "--new-root", "--patience", "40s")["step"] == "DONE"
+    done(client.post("/accounts/lake", json={}))
+
+
 def test_each_person_acts_with_an_own_role_and_signs_in_for_a_certificate(cluster, console):
     cluster.command("access", "add", "console", "--role", "console", "--dir", console.folder / "profile")
     add(cluster, "mai", "account-administrator", "--with-login")

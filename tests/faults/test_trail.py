@@ -97,7 +97,9 @@ def test_records_wait_for_the_siem_and_a_full_spool_refuses_requests(new_cluster
     cluster.command("node", "uncordon", "s1")
     with siem.running():
         until(lambda: s3.once("GET", "/lake", "", b"", {})[0] == 200, "the spool has room again", 120, every=1)
-        assert cluster.command("audit", "verify")["is_whole"] and not {"A902", "A903"} & codes(cluster)
+        assert cluster.command("audit", "verify")["is_whole"]
+        # The spool is trimmed file by file: it has room before it is below the mark of the warning.
+        until(lambda: not {"A902", "A903"} & codes(cluster), "the warnings end")
         last = {it["stream"]: it["signed"] for it in cluster.command("audit", "status")["items"]}
 
         def signed():

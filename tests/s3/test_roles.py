@@ -17,7 +17,7 @@ EVERYBODY = "an kim long mai console"
 # A command, and who may give it beside the emergency certificate. Some are refused later, for another reason.
 PERMITTED = [
     *[(words, EVERYBODY) for words in ["status", "node list", "disk list", "bucket list", "job list", "raft status", "doctor"]],
-    *[(words, EVERYBODY) for words in ["cert list", "kms show", "access list", "access proposals", "audit status", "events"]],
+    *[(words, EVERYBODY) for words in ["cert list", "kms show", "access list", "access proposals", "audit status", "events", "ca status"]],
     *[(words, "an kim mai") for words in ["account list", "key list", "access review"]],
     *[(words, "an kim") for words in ["audit search", "audit verify"]],
     *[(words, "long") for words in ["node uncordon s1", "clock confirm", "layout plan --rebalance", "census run"]],
@@ -31,6 +31,7 @@ PERMITTED = [
     *[(words, "an") for words in ["cert revoke 00000000000000000000000000000001", "session-key rotate", "audit exempt lake"]],
     *[(words, "an") for words in ["access approve 999", "access add NAME --role auditor --dir FOLDER", "compliance enforce none"]],
     *[(words, "an") for words in ["shred bucket lake --reason test --confirm lake", "backup grant NAME --dir FOLDER"]],
+    *[(words, "an") for words in ["ca request --to FOLDER", "ca deny m1"]],
 ]
 
 

@@ -23,6 +23,7 @@ use crate::report::Report;
 use crate::schema::Schemas;
 use crate::security::access::{answers::*, operators, requests::*, review};
 use crate::security::audit::{self, answers::*, requests::*};
+use crate::security::authorities::{answers::*, requests::*, rotation};
 use crate::security::compliance::{self, answers::*, requests::*};
 use futures_util::FutureExt;
 use plinth_protocol::iam::AccountState;
@@ -193,6 +194,7 @@ operations! { operator, it:
         ApproveProposal => ProposalList, operators::proposals(operator, Some((it.id, true)));
         RejectProposal => ProposalList, operators::proposals(operator, Some((it.id, false)));
         ReviewAccess => AccessReview, review::run(operator, it.confirm.as_deref());
+        ShowAuthorities => AuthorityStatus, rotation::show(operator, it.export.as_deref());
         CertifySignIn => SignInCertificate, operators::certify_sign_in(operator, &it.request);
 
         EnforceProfile => OperatorList, compliance::profile::enforce(operator, &it.name);

@@ -2,5 +2,6 @@
 
 pub mod access;
 pub mod audit;
+pub mod authorities;
 pub mod compliance;
 mod signed;

@@ -6,10 +6,9 @@ use crate::queries;
 use crate::service::{self, KekError, KeyService};
 use plinth_client::Client;
 use plinth_meta::MetaNode;
-use plinth_protocol::keys::destruction::{ShredState, SignedDocument};
+use plinth_protocol::keys::destruction::ShredState;
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::{Failure, FailureKind, JobId};
-use plinth_transport::authority::Authority;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -38,22 +37,15 @@ pub async fn add_version(
     })
 }
 
-/// Returns the certificate of a shred. Fails with `Conflict` unless that is done.
-pub async fn certify(client: &Client, authority: &Authority, job: JobId) -> Result<SignedDocument, Failure> {
+/// Returns the certificate of a shred, to be signed under a root CA. Fails with `Conflict` unless the shred is done.
+pub async fn certificate(client: &Client, ca_sha256: String, job: JobId) -> Result<String, Failure> {
     let shred = queries::shred(client, job).await?;
     if shred.state != ShredState::Done {
         let text = format!("shred {job} has no certificate: it is {}", shred.state.name());
         return Err(Failure::new(FailureKind::Conflict, text));
     }
-    let cluster = Signer {
-        id: authority.cluster().to_string(),
-        name: client.map().name.clone(),
-        ca_sha256: authority.fingerprint().to_string(),
-    };
+    let cluster = Signer { id: client.map().cluster.to_string(), name: client.map().name.clone(), ca_sha256 };
     let mut document = json!(ShredCertificate { cluster, statement: STATEMENT, shred: (&shred).into() });
     (document["apiVersion"], document["kind"]) = ("plinth/v1".into(), "ShredCertificate".into());
-    let text = format!("{document}\n");
-    let signature =
-        authority.sign_document(&text).map_err(|error| Failure::new(FailureKind::Internal, error.to_string()));
-    Ok(SignedDocument { signature: signature?.into(), text })
+    Ok(format!("{document}\n"))
 }

@@ -142,7 +142,7 @@ pub struct SecuritySection {
     pub certificate: PathBuf,
     /// The node's private key, PEM.
     pub private_key: PathBuf,
-    /// The cluster's CA key, PEM: on metadata nodes, which admit joining nodes.
+    /// The key of the founding CA, PEM: on metadata nodes, which sign with it until it is replaced.
     pub ca_private_key: Option<PathBuf>,
     /// The key that has wrapped the first secrets of access keys: on metadata nodes, and on gateways until all nodes are at
     /// feature level 7.
@@ -157,12 +157,31 @@ pub struct SecuritySection {
     /// Attests that the drives of the data folder and of the disks encrypt by themselves, in place of dm-crypt.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub self_encrypting_drives: bool,
+    /// The key that signs releases, as its file has it: `ssh-ed25519 AAAA…`. With it, an upgrade takes only signed programs.
+    pub release_key: Option<String>,
+    /// The file SHA256SUMS of the installed release, with its `.sig` beside it. Without it, the one in /etc/plinth.
+    pub release_checksums: Option<PathBuf>,
 }
 
 impl SecuritySection {
     /// How long a node's certificate is valid unless told: 90 days, so that renewal at 60 leaves a month to mend what
     /// keeps it from happening.
     pub const CERTIFICATE_LIFETIME_SECONDS: u64 = 90 * 24 * 3600;
+
+    /// Returns the section of a new node that has only its certificate and key, in its own folder.
+    pub fn of_new_node() -> Self {
+        SecuritySection {
+            certificate: "node.crt".into(),
+            private_key: "node.key".into(),
+            ca_private_key: None,
+            wrapping_key: None,
+            certificate_lifetime_seconds: Self::CERTIFICATE_LIFETIME_SECONDS,
+            profile: SecurityProfile::None,
+            self_encrypting_drives: false,
+            release_key: None,
+            release_checksums: None,
+        }
+    }
 }
 
 fn certificate_lifetime_seconds() -> u64 {
@@ -609,7 +628,10 @@ impl Config {
 
     /// Checks where keys come from, and what the security profile demands.
     fn check_keys(&self) -> Result<(), String> {
-        let SecuritySection { profile, wrapping_key, .. } = &self.security;
+        let SecuritySection { profile, wrapping_key, release_key, .. } = &self.security;
+        if release_key.as_deref().is_some_and(|line| !line.is_empty() && crate::release::read_key(line).is_none()) {
+            return Err("security.release_key must be a public key as its file has it: ssh-ed25519 AAAA…".into());
+        }
         self.kms.check()?;
         if self.has_role(RoleName::Meta) {
             if self.kms.provider == Provider::WrappingKey && wrapping_key.is_none() {
@@ -650,6 +672,7 @@ impl Config {
         let options = [
             &mut self.security.ca_private_key,
             &mut self.security.wrapping_key,
+            &mut self.security.release_checksums,
             &mut self.cluster.founding,
             &mut self.gateway.tls_certificate,
             &mut self.gateway.tls_private_key,
@@ -777,13 +800,9 @@ pub fn default_text() -> String {
             sealed_once: false,
         },
         security: SecuritySection {
-            certificate: "node.crt".into(),
-            private_key: "node.key".into(),
             ca_private_key: Some("ca.key".into()),
             wrapping_key: Some("wrapping.key".into()),
-            certificate_lifetime_seconds: SecuritySection::CERTIFICATE_LIFETIME_SECONDS,
-            profile: SecurityProfile::None,
-            self_encrypting_drives: false,
+            ..SecuritySection::of_new_node()
         },
         cluster: ClusterSection { meta: vec!["1@127.0.0.1:7001".into()], founding: Some("founding".into()) },
         location: LocationSection::example(),
@@ -814,7 +833,11 @@ pub fn default_text() -> String {
     };
     let text = toml::to_string_pretty(&config).expect("the configuration's types all have a TOML form");
     // Left out of the files that `plinth init` writes.
-    let text = text.replacen("[security]\n", "[security]\nself_encrypting_drives = false\n", 1);
+    let text = text.replacen(
+        "[security]\n",
+        "[security]\nself_encrypting_drives = false\nrelease_key = \"\"\nrelease_checksums = \"/etc/plinth/SHA256SUMS\"\n",
+        1,
+    );
     let s3 = toml::to_string_pretty(&config.s3).expect("the section has a TOML form");
     let test = "clock_offset_ms = 0\nclock_file = \"\"\nlifecycle_day_seconds = 0\nkey_day_seconds = 0\n\
                 garbage_day_seconds = 0\nshort_log = false\ninject = \"\"";

@@ -21,6 +21,7 @@ pub mod machine_facts;
 pub mod metrics;
 pub mod node;
 pub mod program;
+pub mod release;
 pub mod server;
 pub mod service;
 pub mod swap;

@@ -10,6 +10,7 @@ use crate::certificates::identity::{Secrets, check_validity};
 use crate::certificates::membership::Admission;
 use crate::certificates::peers::PeerCheck;
 use crate::certificates::renewal::Renewal;
+use crate::certificates::signers::Signers;
 use crate::clock::wall_clock;
 use crate::cluster::announce::Announcer;
 use crate::cluster::connect::{client_config, wire_link};
@@ -308,15 +309,17 @@ impl Node {
         if let Some(tls) = self.tls.clone() {
             let serving = self.server.as_ref().map(Server::credentials_setter);
             let renewal = Renewal::new(&self.config, certificate, tls, serving, peers.clone(), self.measures.clone());
+            let _ = service.parts.trust.set(renewal.trust());
             self.tasks.push(tokio::spawn(renewal.run(self.stop.subscribe())));
         }
         self.tasks.push(tokio::spawn(async move {
             let Some(client) = connect(config, link, &measures, stop.clone()).await else { return };
             measures.set_client(client.clone());
             peers.set_client(client.clone());
-            if let Some(authority) = authority {
+            if own.has_role(RoleName::Meta) {
+                let signers = Signers::new(node, &security, authority);
                 let admission =
-                    Admission::new(authority, client.clone(), wrapping_key, &security).passing_on(inheritance);
+                    Admission::new(signers, client.clone(), wrapping_key, &security).passing_on(inheritance);
                 let _ = service.parts.admission.set(admission);
             }
             let announcing = announce(client.clone(), node, address, service.parts.clone(), stop.clone());

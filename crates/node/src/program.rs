@@ -61,10 +61,16 @@ impl Launch {
     }
 
     /// Looks at what is installed. Another program is asked for its version, and whether the node would start with it.
-    pub async fn look(&self) -> Programs {
+    /// One that does not meet a `demand` is not run at all.
+    pub async fn look(&self, demand: Option<crate::release::Demand>) -> Programs {
         let program = self.program.clone();
         if spawn_blocking(move || stamp_of(&program)).await.is_ok_and(|stamp| stamp == self.stamp) {
             return self.running();
+        }
+        let program = self.program.clone();
+        let checked = spawn_blocking(move || demand.map_or(Ok(()), |demand| demand.check(&program))).await;
+        if let Err(why) = checked.unwrap_or_else(|error| Err(error.to_string())) {
+            return Programs { obstacle: Some(format!("{}: {why}", self.program.display())), ..self.running() };
         }
         let deadline = Instant::now() + ANSWER_TIME_MAX;
         let version = self.ask(&["version".as_ref()], deadline).await;

@@ -67,6 +67,8 @@ pub struct Parts {
     pub storage: OnceLock<StorageNode>,
     /// Admission of nodes that join, renewal of certificates.
     pub admission: OnceLock<Admission>,
+    /// How far the node has followed the cluster's CAs.
+    pub trust: OnceLock<tokio::sync::watch::Receiver<plinth_protocol::cluster::authorities::NodeTrust>>,
     /// Who may speak with the node.
     pub peers: OnceLock<PeerCheck>,
     /// Its audit trail.
@@ -248,8 +250,12 @@ impl Parts {
                 AdminReply::KekVersion(Box::pin(requests::add_version(keys, meta, scope, deadline)).await?)
             }
             AdminRequest::CertifyShred(job) => {
-                AdminReply::Signed(Box::pin(started(&self.admission, "admission")?.certify_shred(job)).await?)
+                AdminReply::Signed(Box::pin(started(&self.admission, "admission")?.certify_shred(job, deadline)).await?)
             }
+            AdminRequest::RequestSigner => {
+                AdminReply::Done(Box::pin(started(&self.admission, "admission")?.request_signer(deadline)).await?)
+            }
+            AdminRequest::ShowTrust => AdminReply::Trust(started(&self.trust, "certificate")?.borrow().clone()),
             AdminRequest::RewrapSecrets => AdminReply::Rewrapped(Box::pin(self.secret_keys()?.rewrap(deadline)).await?),
             AdminRequest::Scrub => AdminReply::Scrub(self.scrubs().into_values().collect()),
             AdminRequest::ScrubOfDemo

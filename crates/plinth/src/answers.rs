@@ -38,6 +38,14 @@ pub struct AccessRequest {
     pub key: String,
 }
 
+/// The answer of `plinth ca request` and `sign`.
+#[derive(Serialize, JsonSchema)]
+pub struct SignerFile {
+    pub file: PathBuf,
+    /// The metadata nodes that it has a request or a certificate for.
+    pub nodes: Vec<String>,
+}
+
 /// The answer of `plinth access add` and `plinth login`.
 #[derive(Serialize, JsonSchema)]
 pub struct OperatorAccess {
@@ -341,6 +349,7 @@ fn sections(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
 
 plinth_admin::kinds!(
     AccessRequest,
+    SignerFile,
     OperatorAccess,
     Demo,
     ClusterInit,
@@ -369,6 +378,7 @@ plinth_admin::kinds!(OperatorProfile as Operator);
 pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
     use plinth_admin::answer::Answer;
     AccessRequest::describe(schemas);
+    SignerFile::describe(schemas);
     OperatorAccess::describe(schemas);
     Demo::describe(schemas);
     ClusterInit::describe(schemas);

@@ -1,17 +1,23 @@
 //! The certificate commands that write files: creating a new operator's folder, and reissuing expired certificates.
 
+pub mod root;
+
 use crate::answers;
 use crate::profile::{PROFILE_FILE, Profile};
 use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_admin::operator::Operator;
 use plinth_admin::report::Report;
 use plinth_local::files;
-use plinth_node::certificates::identity::{self, Secrets, authority_pem, load_certificate, moment_text};
+use plinth_node::certificates::identity::{self, Secrets, load_certificate, moment_text};
+use plinth_node::certificates::peers::PeerCheck;
+use plinth_node::certificates::signers::Signers;
 use plinth_node::clock::wall_clock;
 use plinth_node::config::Config;
+use plinth_protocol::cluster::authorities::Authorities;
 use plinth_protocol::meta::CertifyOperator;
 use plinth_protocol::{Incarnation, Role};
 use plinth_transport::authority::{Authority, NodeCertificate, NodeKey};
+use plinth_transport::{Fingerprint, TransportError};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -105,19 +111,31 @@ struct Target {
 }
 
 /// Makes certificates anew that have ended, with the CA's key in a metadata node's folder. Asks no other node.
-pub fn reissue(config_file: &Path, nodes: &[PathBuf], days: Option<u64>) -> Result<Report, Error> {
+pub fn reissue(config_file: &Path, nodes: &[PathBuf], days: Option<u64>, root: Option<&Path>) -> Result<Report, Error> {
     let config = Config::load(config_file, &[]).map_err(|error| usage(error.to_string()))?;
     let secrets = Secrets::load(&config).map_err(|error| usage(error.to_string()))?;
-    let authority = secrets.authority.ok_or_else(|| {
-        usage(format!("{} is no metadata node with the CA's key (security.ca_private_key)", config_file.display()))
-    })?;
+    let all = PeerCheck::of_node(&config.node.data).security().authorities;
+    let (node, cluster) = (secrets.identity.node, secrets.identity.cluster);
+    let authority = match root {
+        Some(folder) => root::open(folder, cluster, false)?.into(),
+        None => Signers::new(node, &config.security, secrets.authority)
+            .authority(all.as_ref().map(|all| all.signing(true)))
+            .map_err(|why| {
+                let others = if all.is_some() { "; name another, or add --root" } else { "" };
+                usage(format!("{} is no metadata node with the CA's key: {why}{others}", config_file.display()))
+            })?,
+    };
+    if root.is_some() && !all.iter().flat_map(|all| all.trusted()).any(|it| it.fingerprint == authority.fingerprint().0)
+    {
+        return Err(usage("the cluster does not trust this root".into()));
+    }
     let seconds = days.map_or(config.security.certificate_lifetime_seconds, |days| days * 24 * 3600);
     let own = [config_file.to_path_buf()];
     let targets = if nodes.is_empty() { &own[..] } else { nodes };
     let (mut text, mut items) = (String::new(), Vec::new());
     for path in targets {
         let target = target_of(path)?;
-        let renewed = reissue_one(&authority, &target, Duration::from_secs(seconds))?;
+        let renewed = reissue_one(&authority, all.as_ref(), &target, Duration::from_secs(seconds))?;
         let ends = moment_text(renewed.valid_until());
         text.push_str(&format!("{}: until {ends}\n", target.chain.display()));
         items.push(answers::ReissuedCertificate {
@@ -128,7 +146,7 @@ pub fn reissue(config_file: &Path, nodes: &[PathBuf], days: Option<u64>) -> Resu
         });
     }
     text.push_str(
-        "Nodes that run take theirs within seconds. Copy the files of folders that live on other machines.\n",
+        "Nodes that run take theirs within seconds; restart one that has missed a replacement of the CA. Copy the files of folders that live on other machines.\n",
     );
     Ok(Report::of(answers::CertificatesReissued { items }, text))
 }
@@ -152,18 +170,26 @@ fn target_of(path: &Path) -> Result<Target, Error> {
     })
 }
 
-fn reissue_one(authority: &Authority, target: &Target, lifetime: Duration) -> Result<NodeCertificate, Error> {
+fn reissue_one(
+    authority: &Authority,
+    all: Option<&Authorities>,
+    target: &Target,
+    lifetime: Duration,
+) -> Result<NodeCertificate, Error> {
     let (certificate, _) = load_certificate(&target.chain, &target.key, target.incarnation)
         .map_err(|error: identity::SecretsError| usage(error.to_string()))?;
-    let at = |error: String| failed(format!("{}: {error}", target.chain.display()));
-    if authority_pem(&certificate).is_none() {
-        return Err(at("the chain lacks its CA".into()));
-    }
-    let chain = authority
-        .reissue(&certificate, target.incarnation, lifetime, wall_clock())
-        .map_err(|error| at(error.to_string()))?;
-    let renewed = NodeCertificate::load(&chain, certificate.key_pem()).map_err(|error| at(error.to_string()))?;
-    files::write_public(&target.chain, chain.as_bytes()).map_err(|error| file_error(&target.chain, error))?;
+    let sign = || -> Result<NodeCertificate, TransportError> {
+        // Its holder may have missed a replacement of the CA.
+        let former =
+            all.into_iter().flat_map(Authorities::all_roots).find(|root| root.certificate == certificate.root());
+        certificate.check_chain(former.map_or(authority.fingerprint(), |root| Fingerprint(root.fingerprint)))?;
+        let chain = authority.take_over(&certificate, target.incarnation, lifetime, wall_clock())?;
+        let renewed = NodeCertificate::load(&chain, certificate.key_pem())?;
+        Ok(identity::with_trusted_roots(&renewed, all)?.unwrap_or(renewed))
+    };
+    let renewed = sign().map_err(|error| failed(format!("{}: {error}", target.chain.display())))?;
+    files::write_public(&target.chain, renewed.chain_pem().as_bytes())
+        .map_err(|error| file_error(&target.chain, error))?;
     Ok(renewed)
 }
 

@@ -3,6 +3,7 @@
 //! A leaf of the tree is a request of `plinth_admin`, or one of the commands in `local` that work on this machine's files.
 
 mod access;
+mod authorities;
 mod bucket;
 mod cluster;
 mod events;
@@ -54,6 +55,9 @@ commands! {
         /// Certificates of nodes and operators: list, revoke, make.
         #[command(subcommand)]
         Cert(cluster::CertCommand),
+        /// The cluster's CA: replace it, keep its root offline, renew its signers.
+        #[command(subcommand)]
+        Ca(authorities::CaCommand),
         /// Operators as persons: their roles, proposals that need a second person, and reviews.
         #[command(subcommand)]
         Access(security::AccessCommand),

@@ -632,13 +632,11 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
             sealed_once: plan.keys.sealed_once,
         },
         security: SecuritySection {
-            certificate: "node.crt".into(),
-            private_key: "node.key".into(),
             ca_private_key: is_meta.then(|| "ca.key".into()),
             wrapping_key: is_meta.then(|| "wrapping.key".into()),
             certificate_lifetime_seconds: plan.certificate_life.as_secs(),
             profile: plan.keys.profile,
-            self_encrypting_drives: false,
+            ..SecuritySection::of_new_node()
         },
         cluster: ClusterSection { meta, founding: is_meta.then(|| "founding".into()) },
         location: Default::default(),

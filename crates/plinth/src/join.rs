@@ -12,7 +12,7 @@ use plinth_admin::report::Report;
 use plinth_iam::secret::JoinToken;
 use plinth_local::files;
 use plinth_local::quantities::Unit;
-use plinth_node::certificates::identity::{self, authority_pem};
+use plinth_node::certificates::identity;
 use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::*;
 use plinth_protocol::meta::*;
@@ -229,8 +229,7 @@ fn check_reply(token: &JoinToken, key: &NodeKey, admitted: &JoinReply) -> Result
     }
     if let Some(ca_private_key) = &admitted.ca_private_key {
         let pem = std::str::from_utf8(ca_private_key).map_err(|error| text(&error))?;
-        let ca = authority_pem(&certificate).unwrap_or_default();
-        Authority::load(&ca, pem).map_err(|error| text(&error))?;
+        Authority::load(&admitted.ca, pem).map_err(|error| text(&error))?;
     }
     Ok(())
 }
@@ -276,15 +275,13 @@ fn write_node(
         },
         transport: TransportSection { listen: args.listen.to_string(), advertise: None, sealed_once },
         security: SecuritySection {
-            certificate: "node.crt".into(),
-            private_key: "node.key".into(),
             ca_private_key: admitted.ca_private_key.as_ref().map(|_| "ca.key".into()),
             wrapping_key: admitted.wrapping_key.as_ref().map(|_| "wrapping.key".into()),
             certificate_lifetime_seconds: admitted
                 .certificate_lifetime_s
                 .unwrap_or(SecuritySection::CERTIFICATE_LIFETIME_SECONDS),
             profile: inherited.profile,
-            self_encrypting_drives: false,
+            ..SecuritySection::of_new_node()
         },
         cluster: ClusterSection {
             meta: meta.map(|node| format!("{}@{}", node.node.0, node.address)).collect(),

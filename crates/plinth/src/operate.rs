@@ -19,7 +19,7 @@ use plinth_protocol::access::Behalf;
 use plinth_protocol::meta::CertifyRequest;
 use plinth_protocol::wire::Wire;
 use plinth_transport::authority::{NodeCertificate, NodeKey};
-use plinth_transport::{Credentials, Link};
+use plinth_transport::{Credentials, Fingerprint, Link};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
@@ -75,9 +75,7 @@ impl Session {
                  `plinth cert reissue`";
             return Err(usage(format!("{}: it ended on {ended}; {text}", profile.certificate.display())));
         }
-        let ca_pem = identity::authority_pem(&certificate)
-            .ok_or_else(|| usage("the operator's certificate lacks its CA".into()))?;
-        let ca_fingerprint = identity::fingerprint(&ca_pem).map_err(usage)?;
+        let (ca_pem, ca_fingerprint) = (certificate.roots_pem(), Fingerprint::of(certificate.root()).0);
         let wrapping_key = match &profile.wrapping_key {
             Some(path) => Some(WrappingKey::new(0, &identity::load_wrapping_key(path).map_err(secrets)?)),
             None => None,
@@ -123,6 +121,14 @@ impl Session {
         self.certificate.roles()
     }
 
+    /// Returns whether a replacement of the CA asks for another certificate or other roots, by the map that is known.
+    pub fn is_behind(&self) -> bool {
+        let map = self.operator.client.map();
+        let all = map.security().authorities.as_ref();
+        all.is_some_and(|all| all.is_due(self.certificate.signer(), false))
+            || identity::with_trusted_roots(&self.certificate, all).is_ok_and(|changed| changed.is_some())
+    }
+
     /// Keeps the profile up to date, now that the map is known.
     pub async fn close(&self) {
         self.close_with(&self.operator.client).await;
@@ -136,9 +142,29 @@ impl Session {
     }
 }
 
-/// Renews the operator's own certificate past two thirds of its life. What fails is tried again with the next command.
+/// Renews the operator's own certificate past two thirds of its life or when its CA is replaced, and keeps its roots up to
+/// date. What fails is tried again with the next command.
 async fn renew(certificate: &NodeCertificate, profile: &Profile, client: &Client, link: &dyn Link) {
-    if plinth_node::clock::wall_clock() < renewal::due_at(certificate.facts(), certificate.node()) {
+    let write = |chain: &str| {
+        // Another command may have put a newer one there meanwhile.
+        let is_unchanged = files::read_text(&profile.certificate).is_ok_and(|text| text == certificate.chain_pem());
+        if is_unchanged && let Err(error) = files::write_public(&profile.certificate, chain.as_bytes()) {
+            let file = profile.certificate.display();
+            eprintln!("note: the renewed certificate can't be written to {file}: {error}");
+        }
+    };
+    let map = client.map();
+    let all = map.security().authorities.as_ref();
+    let is_old = plinth_node::clock::wall_clock() >= renewal::due_at(certificate.facts(), certificate.node());
+    if !is_old && !all.is_some_and(|all| all.is_due(certificate.signer(), false)) {
+        if let Ok(Some(changed)) = identity::with_trusted_roots(certificate, all) {
+            write(changed.chain_pem());
+        }
+        return;
+    }
+    // The cluster would take a certificate that can't be kept for one in use, and stop waiting for its holder.
+    if !is_old && !files::is_writable(&profile.certificate.with_file_name(".")) {
+        eprintln!("note: the CA is being replaced, and {} can't be written", profile.certificate.display());
         return;
     }
     let Ok(csr) = NodeKey::load(certificate.key_pem()).and_then(|key| key.request_pem()) else { return };
@@ -148,9 +174,8 @@ async fn renew(certificate: &NodeCertificate, profile: &Profile, client: &Client
         let Some(chain) = reply.certificate else { return };
         let fits =
             NodeCertificate::load(&chain, certificate.key_pem()).is_ok_and(|new| new.node() == certificate.node());
-        if fits && let Err(error) = files::write_public(&profile.certificate, chain.as_bytes()) {
-            let file = profile.certificate.display();
-            eprintln!("note: the renewed certificate can't be written to {file}: {error}");
+        if fits {
+            write(&chain);
         }
         return;
     }

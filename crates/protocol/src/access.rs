@@ -2,7 +2,8 @@
 //!
 //! The settings stand in the cluster map, so every node can judge an operator without asking the metadata.
 
-use crate::ids::HybridTime;
+use crate::cluster::authorities::{Authorities, BeginRotation};
+use crate::ids::{HybridTime, NodeId};
 use crate::object::lock::DAY_MS;
 use crate::{choice, numbered, record};
 
@@ -98,13 +99,21 @@ record! {
         /// Buckets whose successful reads are not recorded, by name and id.
         4 => exempt_buckets: Vec<(String, crate::ids::BucketId)>,
         5 => review: Option<Review>,
+        /// Absent while the founding CA is the only one.
+        6 -> authorities: Option<Authorities>,
     }
 }
 
 impl Security {
     /// The settings of a cluster that has made none.
-    pub const NONE: Security =
-        Security { operators: Vec::new(), has_roles: false, profile: None, exempt_buckets: Vec::new(), review: None };
+    pub const NONE: Security = Security {
+        operators: Vec::new(),
+        has_roles: false,
+        profile: None,
+        exempt_buckets: Vec::new(),
+        review: None,
+        authorities: None,
+    };
 
     /// Returns how many operators can approve a proposal at a time.
     pub fn approvers(&self, now_ms: u64) -> usize {
@@ -143,6 +152,11 @@ choice! {
         625 => Approve(u64),
         626 => Reject(u64),
         627 => ConfirmReview([u8; 32]),
+        628 => BeginRotation(BeginRotation),
+        /// Takes the step after the change of this number.
+        629 => AdvanceRotation(u64),
+        /// Begins a replacement by the present signers without that of a node.
+        630 => DenySigner(NodeId),
     }
 }
 

@@ -1,10 +1,6 @@
 //! Fuzz targets for the protocol's decoders: plain functions over untrusted bytes, which panic if an invariant is
-//! broken. The ordinary tests run them on the golden files' bytes and on seeded mutations of those (`tests/fuzz.rs`); a
-//! fuzzer can call them directly:
-//!
-//! ```text
-//! cargo fuzz init && cargo fuzz add stripe   # fuzz_target!(|data: &[u8]| plinth_protocol::fuzz::stripe_reference(data));
-//! ```
+//! broken. The ordinary tests run them on the golden files' bytes and on seeded mutations of those (`tests/fuzz.rs`),
+//! and `make fuzz` under libFuzzer.
 
 use crate::cluster::map::{ClusterMap, DiskRecord};
 use crate::frame::{fragment_bytes, verify_frames};

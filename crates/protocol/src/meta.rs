@@ -820,7 +820,7 @@ choice! {
         312 => ProbeKms,
         /// Gives a KEK a new version, under the provider that is configured now. The leader of the system group answers.
         313 => AddKekVersion(crate::keys::encryption::KekScope),
-        /// The certificate of a shred that is done. Any metadata node with the CA's key answers.
+        /// The certificate of a shred that is done. Any metadata node answers.
         314 => CertifyShred(JobId),
         /// Wraps all secrets under the newest version of their KEK. The leader of the system group answers.
         330 => RewrapSecrets,
@@ -832,6 +832,10 @@ choice! {
         502 => Restart,
         /// Raises the feature level to the one that all nodes know. The leader of the system group answers.
         503 => FinalizeUpgrade,
+        /// Has a metadata node make the key of a new signer. It answers with `Done` and a certificate request, PEM.
+        628 => RequestSigner,
+        /// How far the node has followed the cluster's CAs.
+        629 => ShowTrust,
     }
 }
 
@@ -854,6 +858,7 @@ choice! {
         314 => Signed(crate::keys::destruction::SignedDocument),
         /// The number of keys whose secrets were rewrapped.
         330 => Rewrapped(u64),
+        629 => Trust(crate::cluster::authorities::NodeTrust),
     }
 }
 

@@ -1,8 +1,9 @@
 //! Operators and security settings in the system group, and the demands of an enforced profile on the IAM directory.
 //!
 //! The settings stand in the map's header, so they reach every node with the map. [`roles`] says which role may send
-//! what, and `proposals` has the four eyes.
+//! what, `proposals` has the four eyes, and `authorities` the replacement of the CA.
 
+mod authorities;
 mod proposals;
 pub mod roles;
 
@@ -94,6 +95,16 @@ impl<V: View> Apply<'_, V> {
             AccessCommand::ConfirmReview(digest) => {
                 security.review = Some(Review { by: person.into(), at: self.now, digest: *digest });
                 Ok(())
+            }
+            AccessCommand::BeginRotation(begin) => {
+                authorities::begin(security.authorities.take(), begin).map(|it| security.authorities = Some(it))
+            }
+            AccessCommand::AdvanceRotation(number) => {
+                authorities::advance(security.authorities.take(), *number, now_ms / 1000)
+                    .map(|it| security.authorities = Some(it))
+            }
+            AccessCommand::DenySigner(node) => {
+                authorities::deny(security.authorities.take(), *node).map(|it| security.authorities = Some(it))
             }
         };
         if let Err(refusal) = changed {

@@ -232,3 +232,8 @@ pub(crate) fn checkpoints<V: View>(view: &V, after: &StreamPlace) -> Result<Vec<
     })?;
     Ok(found)
 }
+
+/// Returns bytes as hexadecimal digits.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

@@ -7,7 +7,7 @@ use plinth_tests::hex;
 use std::fmt::Debug;
 
 #[path = "../../../tests/format/golden.rs"]
-mod file;
+pub(crate) mod file;
 
 /// Compares lines of a name and bytes with a golden file.
 pub(crate) fn assert_golden(file: &str, lines: &[(&str, Vec<u8>)]) {

@@ -1,24 +1,27 @@
 //! The cluster's own certificate authority, and the certificates that it gives to nodes.
 //!
-//! One ECDSA P-256 key signs every node's certificate directly. That key is kept offline or by the nodes that admit
-//! others; the other nodes have only the authority's certificate. Time is an argument. The only randomness is that of
+//! Keys are ECDSA P-256. The founding CA signs every certificate directly, and each metadata node has its key. Once it is
+//! replaced, each metadata node signs with a signer of its own, below a root that is kept elsewhere.
+//! Time is an argument. The only randomness is that of
 //! keys and serial numbers, and comes from the cryptographic library.
 //!
 //! Nothing here touches a file: everything goes in and out as PEM text. Text that holds a private
 //! key is wiped when it is dropped.
 
+mod chain;
+mod hierarchy;
+
 use crate::certificate::{
-    CLOCK_SKEW_MAX, CertificateFacts, Fingerprint, operator_common_name, parse_certificates, refuse, refuse_x509,
-    subject, verify_signed_by,
+    CLOCK_SKEW_MAX, CertificateFacts, Fingerprint, is_root, operator_common_name, parse_certificates, pem_of, refuse,
+    refuse_x509, subject,
 };
 use crate::error::TransportError;
 use crate::name::NodeName;
 use crate::rpc::Identity;
 use plinth_wire::{ClusterId, Incarnation, NodeId, Role};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType,
-    SerialNumber,
+    CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
 };
 use rustls::pki_types::CertificateDer;
 use std::time::{Duration, SystemTime};
@@ -36,22 +39,16 @@ pub struct Authority {
     certificate: CertificateDer<'static>,
     certificate_pem: String,
     issuer: Issuer<'static, KeyPair>,
+    /// The root above a signer.
+    root: Option<CertificateDer<'static>>,
 }
 
 impl Authority {
-    /// Makes a new key and a certificate for it, valid for [`AUTHORITY_VALIDITY`] from `now`.
-    pub fn create(cluster: ClusterId, now: SystemTime) -> Result<Self, TransportError> {
+    fn create_from(cluster: ClusterId, params: CertificateParams) -> Result<Self, TransportError> {
         let key = generate_key()?;
-        let mut params = CertificateParams::default();
-        params.distinguished_name = authority_name(cluster);
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.serial_number = Some(draw_serial()?);
-        params.not_before = (now - CLOCK_SKEW_MAX).into();
-        params.not_after = (now + AUTHORITY_VALIDITY).into();
         let certificate = params.self_signed(&key).map_err(refuse_rcgen)?;
         let (der, pem) = (certificate.der().clone(), certificate.pem());
-        Ok(Authority { cluster, certificate: der, certificate_pem: pem, issuer: Issuer::new(params, key) })
+        Ok(Authority { cluster, certificate: der, certificate_pem: pem, issuer: Issuer::new(params, key), root: None })
     }
 
     /// Loads an authority from its certificate and private key, both PEM. The key must be the
@@ -71,7 +68,7 @@ impl Authority {
             return Err(refuse("private key is not the authority certificate's"));
         }
         let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(refuse_rcgen)?;
-        Ok(Authority { cluster, certificate, certificate_pem: certificate_pem.to_string(), issuer })
+        Ok(Authority { cluster, certificate, certificate_pem: certificate_pem.to_string(), issuer, root: None })
     }
 
     /// Returns the cluster that the authority signs for.
@@ -89,10 +86,15 @@ impl Authority {
         Zeroizing::new(self.issuer.key().serialize_pem())
     }
 
-    /// Returns the SHA-256 of the certificate, which a join token carries so that a joining node
+    /// Returns the certificate of the root, DER: its own, unless it is a signer.
+    pub fn root_der(&self) -> &[u8] {
+        self.root.as_ref().unwrap_or(&self.certificate)
+    }
+
+    /// Returns the SHA-256 of the root's certificate, which a join token carries so that a joining node
     /// knows whom to trust.
     pub fn fingerprint(&self) -> Fingerprint {
-        Fingerprint::of(&self.certificate)
+        Fingerprint::of(self.root_der())
     }
 
     /// Signs a JSON object by ECDSA with SHA-256; the signature is DER. No certificate begins with a brace, so none can be
@@ -151,8 +153,18 @@ impl Authority {
         validity: Duration,
         now: SystemTime,
     ) -> Result<String, TransportError> {
-        // At its own last moment: that it has ended since is why it is made anew.
         certificate.check_chain(self.fingerprint())?;
+        self.take_over(certificate, incarnation, validity, now)
+    }
+
+    /// As [`Authority::reissue`], for a certificate of another root. The caller has checked its chain.
+    pub fn take_over(
+        &self,
+        certificate: &NodeCertificate,
+        incarnation: Incarnation,
+        validity: Duration,
+        now: SystemTime,
+    ) -> Result<String, TransportError> {
         let identity = Identity {
             cluster: certificate.cluster(),
             node: certificate.node(),
@@ -194,7 +206,8 @@ impl Authority {
         params.not_before = (now - CLOCK_SKEW_MAX).into();
         params.not_after = (now + validity).into();
         let certificate = params.signed_by(key, &self.issuer).map_err(refuse_rcgen)?;
-        Ok(format!("{}{}", certificate.pem(), self.certificate_pem))
+        let root = self.root.as_deref().map(pem_of).unwrap_or_default();
+        Ok(format!("{}{}{root}", certificate.pem(), self.certificate_pem))
     }
 }
 
@@ -230,6 +243,8 @@ impl NodeKey {
 /// A node's certificate with its chain and private key.
 pub struct NodeCertificate {
     pub(crate) chain: Vec<CertificateDer<'static>>,
+    /// Where the chain has its own root.
+    root_at: usize,
     name: NodeName,
     chain_pem: String,
     key_pem: Zeroizing<String>,
@@ -241,18 +256,18 @@ impl NodeCertificate {
     /// the chain verifies is decided where it is used.
     pub fn load(chain_pem: &str, key_pem: &str) -> Result<Self, TransportError> {
         let chain = parse_certificates(chain_pem)?;
-        if chain.len() < 2 {
+        let Some(root_at) = (1..chain.len()).find(|at| is_root(&chain[*at])) else {
             return Err(refuse("a chain is the node's certificate and its authority's"));
-        }
+        };
         let name = NodeName::from_certificate(&chain[0])?;
         let (_, leaf) = X509Certificate::from_der(&chain[0]).map_err(refuse_x509)?;
         let key = KeyPair::from_pem(key_pem).map_err(refuse_rcgen)?;
         if leaf.public_key().raw != key.subject_public_key_info() {
             return Err(refuse("private key is not the certificate's"));
         }
-        let facts = CertificateFacts::from_der(&chain[0])?;
+        let facts = CertificateFacts::from_chain(&chain[0], &chain[1..])?;
         let (chain_pem, key_pem) = (chain_pem.to_string(), Zeroizing::new(key_pem.to_string()));
-        Ok(NodeCertificate { chain, name, chain_pem, key_pem, facts })
+        Ok(NodeCertificate { chain, root_at, name, chain_pem, key_pem, facts })
     }
 
     /// Returns the cluster that the certificate names.
@@ -293,15 +308,6 @@ impl NodeCertificate {
     /// Returns the SHA-256 of the public key, by which group 0 knows the node.
     pub fn public_key(&self) -> Fingerprint {
         self.facts.public_key
-    }
-
-    /// Fails unless the authority with this fingerprint, which must be the second of the chain, signed the
-    /// certificate.
-    pub fn check_chain(&self, authority: Fingerprint) -> Result<(), TransportError> {
-        if Fingerprint::of(&self.chain[1]) != authority {
-            return Err(refuse("the chain ends in another authority"));
-        }
-        verify_signed_by(&self.chain[0], &self.chain[1], self.facts.valid_until_s)
     }
 
     /// Returns what the certificate says beside the node's name.

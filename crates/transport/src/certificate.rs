@@ -5,7 +5,7 @@
 
 use crate::cryptography::provider;
 use crate::error::TransportError;
-use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+use data_encoding::{BASE64, HEXLOWER, HEXLOWER_PERMISSIVE};
 use plinth_wire::Incarnation;
 use plinth_wire::rpc::OPERATOR_NAME_BYTES_MAX;
 use rcgen::{DistinguishedName, DnType};
@@ -21,7 +21,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// A certificate is valid from this long before it was made, for clocks that are behind.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
-/// Most certificates in one PEM text: a leaf and the authorities of a rotation.
+/// Most certificates in one PEM text: a leaf, its signer, and the roots of a rotation.
 pub const CHAIN_CERTIFICATES_MAX: usize = 8;
 
 const INCARNATION_PREFIX: &str = "incarnation ";
@@ -74,12 +74,31 @@ pub struct CertificateFacts {
     pub incarnation: Option<Incarnation>,
     /// The operator's name, where the certificate is a named operator's.
     pub operator: Option<String>,
+    /// Who has vouched for it.
+    pub issuers: Issuers,
+}
+
+/// The CAs behind a certificate.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Issuers {
+    /// The root under which a handshake has verified the chain.
+    pub root: Option<Fingerprint>,
+    /// The serial numbers of all that follows the leaf in its chain. A chain can't be valid without its signer.
+    pub serials: Vec<u128>,
 }
 
 impl CertificateFacts {
-    /// Reads the first certificate of a PEM text. Whether it verifies is decided elsewhere.
+    /// Reads a chain, PEM. Whether it verifies is decided elsewhere.
     pub fn from_pem(pem: &str) -> Result<Self, TransportError> {
-        Self::from_der(&parse_certificates(pem)?[0])
+        let chain = parse_certificates(pem)?;
+        Self::from_chain(&chain[0], &chain[1..])
+    }
+
+    pub(crate) fn from_chain(leaf: &[u8], above: &[CertificateDer<'_>]) -> Result<Self, TransportError> {
+        let serial =
+            |der: &CertificateDer<'_>| serial_of(X509Certificate::from_der(der).map_err(refuse_x509)?.1.raw_serial());
+        let serials = above.iter().map(serial).collect::<Result<_, _>>()?;
+        Ok(CertificateFacts { issuers: Issuers { root: None, serials }, ..Self::from_der(leaf)? })
     }
 
     /// Returns the second since 1970 in which the certificate was made, as the cluster's authority dates them.
@@ -97,8 +116,9 @@ impl CertificateFacts {
             public_key: Fingerprint::of(certificate.public_key().raw),
             valid_from_s,
             valid_until_s,
-            incarnation: incarnation_of(&certificate)?,
+            incarnation: if certificate.is_ca() { None } else { incarnation_of(&certificate)? },
             operator: operator_of(&certificate),
+            issuers: Issuers::default(),
         })
     }
 }
@@ -130,9 +150,32 @@ fn validity_of(certificate: &X509Certificate<'_>) -> (u64, u64) {
     (seconds(validity.not_before.timestamp()), seconds(validity.not_after.timestamp()))
 }
 
-/// Fails unless this authority signed the certificate, looked at in a second since 1970.
+/// Returns a certificate as PEM.
+pub fn pem_of(der: &[u8]) -> String {
+    let lines: String = der.chunks(48).map(|line| BASE64.encode(line) + "\n").collect();
+    format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
+}
+
+/// Returns the first certificate of a PEM text.
+pub fn der_of(pem: &str) -> Result<Vec<u8>, TransportError> {
+    Ok(parse_certificates(pem)?[0].to_vec())
+}
+
+/// Returns whether a certificate is that of a CA, and names itself as its issuer.
+pub(crate) fn is_root(der: &[u8]) -> bool {
+    X509Certificate::from_der(der).is_ok_and(|(_, it)| it.is_ca() && it.subject().as_raw() == it.issuer().as_raw())
+}
+
+/// Returns whether a CA's certificate is that of `plinth init`.
+pub(crate) fn is_founding(der: &[u8]) -> bool {
+    X509Certificate::from_der(der).is_ok_and(|(_, it)| it.subject().iter_organizational_unit().next().is_none())
+}
+
+/// Fails unless this authority signed the certificate, by itself or through one of `signers`, looked at in a second
+/// since 1970.
 pub(crate) fn verify_signed_by(
     certificate: &CertificateDer<'_>,
+    signers: &[CertificateDer<'_>],
     authority: &CertificateDer<'_>,
     second: u64,
 ) -> Result<(), TransportError> {
@@ -141,7 +184,7 @@ pub(crate) fn verify_signed_by(
     let at = UnixTime::since_unix_epoch(Duration::from_secs(second));
     let parsed = ParsedCertificate::try_from(certificate)?;
     let algorithms = provider().signature_verification_algorithms;
-    Ok(verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], at, algorithms.all)?)
+    Ok(verify_server_cert_signed_by_trust_anchor(&parsed, &roots, signers, at, algorithms.all)?)
 }
 
 fn serial_of(raw: &[u8]) -> Result<u128, TransportError> {

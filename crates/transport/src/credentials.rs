@@ -6,7 +6,7 @@
 //! only ask to join the cluster.
 
 use crate::authority::{NODE_VALIDITY_MAX, NodeCertificate};
-use crate::certificate::{CertificateFacts, Fingerprint, parse_certificates};
+use crate::certificate::{CertificateFacts, Fingerprint, parse_certificates, refuse, verify_signed_by};
 use crate::cryptography::{SCHEMES, provider};
 use crate::error::TransportError;
 use crate::name::NodeName;
@@ -28,6 +28,7 @@ use std::time::Duration;
 pub struct Credentials {
     identity: Identity,
     valid_until_s: u64,
+    roots: Vec<CertificateDer<'static>>,
     pub(crate) client: Arc<ClientConfig>,
     pub(crate) server: Arc<ServerConfig>,
 }
@@ -40,9 +41,9 @@ impl Credentials {
         authorities_pem: &str,
         incarnation: Incarnation,
     ) -> Result<Self, TransportError> {
-        let mut roots = RootCertStore::empty();
-        for authority in parse_certificates(authorities_pem)? {
-            roots.add(authority)?;
+        let (mut roots, authorities) = (RootCertStore::empty(), parse_certificates(authorities_pem)?);
+        for authority in &authorities {
+            roots.add(authority.clone())?;
         }
         let roots = Arc::new(roots);
         let any_node = certificate.roles() == [Role::Admin];
@@ -78,12 +79,33 @@ impl Credentials {
             incarnation,
         };
         let valid_until_s = certificate.facts().valid_until_s;
-        Ok(Credentials { identity, valid_until_s, client: Arc::new(client), server: Arc::new(server) })
+        Ok(Credentials {
+            identity,
+            valid_until_s,
+            roots: authorities,
+            client: Arc::new(client),
+            server: Arc::new(server),
+        })
     }
 
     /// Returns who the node is.
     pub fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    /// As [`peer_facts`], with the root that the handshake has accepted: an open connection ends when that is removed.
+    pub(crate) fn facts_of(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+    ) -> Result<Option<CertificateFacts>, TransportError> {
+        let (Some(mut facts), Some([leaf, above @ ..])) = (peer_facts(chain)?, chain) else { return Ok(None) };
+        let now_s = DefaultTimeProvider.current_time().map_or(0, |now| now.as_secs());
+        let root = match &self.roots[..] {
+            [only] => Some(only),
+            roots => roots.iter().find(|root| verify_signed_by(leaf, above, root, now_s).is_ok()),
+        };
+        facts.issuers.root = Some(Fingerprint::of(root.ok_or_else(|| refuse("the certificate has ended"))?));
+        Ok(Some(facts))
     }
 
     /// Returns for how long the node's own certificate is still valid.
@@ -137,7 +159,7 @@ pub(crate) fn peer_name(chain: Option<&[CertificateDer<'_>]>) -> Result<Option<N
 
 /// Returns what else the peer's certificate says; `None` where it showed none.
 pub(crate) fn peer_facts(chain: Option<&[CertificateDer<'_>]>) -> Result<Option<CertificateFacts>, TransportError> {
-    chain.and_then(|chain| chain.first()).map(|leaf| CertificateFacts::from_der(leaf)).transpose()
+    chain.and_then(<[_]>::split_first).map(|(leaf, above)| CertificateFacts::from_chain(leaf, above)).transpose()
 }
 
 /// Returns for how long a certificate is still valid.

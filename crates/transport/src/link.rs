@@ -530,7 +530,7 @@ async fn dial(peer: &Peer, dialler: Dialler) -> Result<(Connection, Driver), Tra
     let (channel, answer) = greet(&peer.address, session, &hello, pool).await?;
     // The certificate was checked against the dialled node; here the words must fit the certificate.
     let name = peer_name(channel.peer_certificates())?;
-    let certificate = peer_facts(channel.peer_certificates())?;
+    let certificate = credentials.facts_of(channel.peer_certificates())?;
     let (Some(name), Some(facts)) = (name, &certificate) else {
         return Err(TransportError::Identity("a node without certificate answered".to_string()));
     };

@@ -9,7 +9,7 @@ use crate::bare::BareKey;
 use crate::certificate::CertificateFacts;
 use crate::channel::Channel;
 use crate::counters::{Counters, Snapshot};
-use crate::credentials::{Credentials, lifetime, peer_facts, peer_name};
+use crate::credentials::{Credentials, lifetime, peer_name};
 use crate::error::TransportError;
 use crate::framing::{Bounds, FrameKind, HELLO_VERSION, Hello, Lane, OutFrame};
 use crate::gate::{HandshakeGate, Pass};
@@ -282,7 +282,7 @@ impl Endpoint {
         let mut channel = Channel::new(socket, session, Bounds::UNAUTHENTICATED, self.pool.clone())?;
         channel.handshake().await?;
         let name = peer_name(channel.peer_certificates())?;
-        let certificate = peer_facts(channel.peer_certificates())?;
+        let certificate = credentials.facts_of(channel.peer_certificates())?;
         let proved = certificate.as_ref().and_then(|certificate| certificate.incarnation);
         let frame = channel.receive().await?;
         let hello = match frame.head.kind {

@@ -4,13 +4,14 @@
 //! reader needs.
 
 use crate::authority::{NodeCertificate, refuse_rcgen};
-use crate::certificate::{CertificateFacts, parse_certificates, refuse, refuse_x509, verify_signed_by};
+use crate::certificate::{CertificateFacts, refuse, refuse_x509, verify_signed_by};
 use crate::error::TransportError;
 use crate::name::NodeName;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use data_encoding::BASE64;
 use rcgen::{KeyPair, SigningKey};
 use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// A signature and the certificate of its signer, both DER in Base64.
@@ -18,19 +19,23 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 pub struct Signature {
     /// The signature.
     pub value: String,
-    /// The signer's certificate.
+    /// The signer's certificate and, directly behind it, that of the intermediate CA if there is one.
     pub certificate: String,
 }
 
 impl NodeCertificate {
     /// Signs a JSON object. Nothing that TLS or X.509 signs begins with a brace, so the signature serves for nothing else.
     pub fn sign_document(&self, json: &str) -> Result<Signature, TransportError> {
+        let path: Vec<u8> = self.path().iter().flat_map(|it| it.iter().copied()).collect();
+        Ok(Signature { value: BASE64.encode(&self.sign_detached(json)?), certificate: BASE64.encode(&path) })
+    }
+
+    /// The same, and returns only the signature, DER.
+    pub fn sign_detached(&self, json: &str) -> Result<Vec<u8>, TransportError> {
         if !json.starts_with('{') {
             return Err(refuse("only JSON objects are signed"));
         }
-        let value =
-            KeyPair::from_pem(self.key_pem()).and_then(|key| key.sign(json.as_bytes())).map_err(refuse_rcgen)?;
-        Ok(Signature { value: BASE64.encode(&value), certificate: BASE64.encode(&self.chain[0]) })
+        KeyPair::from_pem(self.key_pem()).and_then(|key| key.sign(json.as_bytes())).map_err(refuse_rcgen)
     }
 }
 
@@ -39,17 +44,19 @@ impl Signature {
     /// have ended since.
     pub fn verify(&self, json: &str, authorities_pem: &str) -> Result<(NodeName, CertificateFacts), TransportError> {
         let decode = |text: &str| BASE64.decode(text.as_bytes()).map_err(|_| refuse("not Base64"));
-        let (value, leaf) = (decode(&self.value)?, CertificateDer::from(decode(&self.certificate)?));
+        let (value, path) = (decode(&self.value)?, decode(&self.certificate)?);
+        let (rest, parsed) = X509Certificate::from_der(&path).map_err(refuse_x509)?;
+        let leaf = CertificateDer::from(&path[..path.len() - rest.len()]);
+        let signer = Some(CertificateDer::from(rest)).filter(|it| !it.is_empty());
         let facts = CertificateFacts::from_der(&leaf)?;
         let is_issuer = |authority: &CertificateDer<'_>| {
             // A profile's chain also holds its leaf, whose key must certify nobody.
             X509Certificate::from_der(authority).is_ok_and(|(_, parsed)| parsed.is_ca())
-                && verify_signed_by(&leaf, authority, facts.valid_until_s).is_ok()
+                && verify_signed_by(&leaf, signer.as_slice(), authority, facts.issued_s()).is_ok()
         };
-        if !parse_certificates(authorities_pem)?.iter().any(is_issuer) {
+        if !CertificateDer::pem_slice_iter(authorities_pem.as_bytes()).flatten().any(|it| is_issuer(&it)) {
             return Err(refuse("the signer's certificate is of another CA"));
         }
-        let (_, parsed) = X509Certificate::from_der(&leaf).map_err(refuse_x509)?;
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &parsed.public_key().subject_public_key.data);
         key.verify(json.as_bytes(), &value).map_err(|_| refuse("the signature does not match"))?;
         Ok((NodeName::from_certificate(&leaf)?, facts))

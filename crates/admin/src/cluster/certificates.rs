@@ -62,7 +62,7 @@ fn metas(map: &ClusterMap) -> impl Iterator<Item = &NodeRecord> {
 
 /// Has the operator's own certificate written down, as far as a metadata node answers: the one that `plinth init`
 /// made is otherwise unknown to the list.
-pub(crate) async fn record_own(operator: &Operator, map: &ClusterMap) {
+pub async fn record_own(operator: &Operator, map: &ClusterMap) {
     for node in metas(map) {
         let peer = Peer { node: node.node, incarnation: Some(node.incarnation), address: node.address.clone() };
         let header = CertifyRequest { csr: None }.to_bytes();
@@ -117,7 +117,8 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::Certific
     Ok(Report::done(answers::CertificateList { items }, text))
 }
 
-fn owner_of(map: &ClusterMap, row: &CertificateRow) -> String {
+/// Returns who holds a certificate.
+pub(crate) fn owner_of(map: &ClusterMap, row: &CertificateRow) -> String {
     match (&row.operator, map.node(row.node)) {
         (Some(name), _) if row.roles.iter().any(|role| role.is_granted()) => format!("grant {name}"),
         (Some(name), _) => format!("operator {name}"),
@@ -228,7 +229,8 @@ pub(crate) async fn token_create(
     minutes: u64,
 ) -> Result<Report<answers::JoinToken>, Error> {
     let look = operator.look_confirmed().await?;
-    let token = JoinToken::new(operator.ca_fingerprint);
+    let authorities = look.map.security().authorities.as_ref();
+    let token = JoinToken::new(authorities.map_or(operator.ca_fingerprint, |all| all.signing(true).root.fingerprint));
     let expires = operator.cluster_ms().saturating_add(minutes.saturating_mul(60_000));
     let row = JoinTokenRow {
         hash: token.hash(),

@@ -138,6 +138,9 @@ pub struct ShredList {
 pub struct ShredCertificateFiles {
     pub certificate: String,
     pub signature: String,
+    /// The file with the chain of the node that has signed, once the founding CA is replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signer: Option<String>,
 }
 
 /// The time at which something is due; a phrase while the key clock can't tell it.

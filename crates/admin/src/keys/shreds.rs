@@ -168,7 +168,13 @@ pub(crate) async fn certificate(
     for (file, content) in [(file, signed.text.as_bytes()), (&*beside, &signed.signature[..])] {
         files::write_public(file, content).map_err(|error| file_error(file, error))?;
     }
+    let chain = file.with_added_extension("crt");
+    if let Some(pem) = &signed.signer {
+        files::write_public(&chain, pem.as_bytes()).map_err(|error| file_error(&chain, error))?;
+    }
+    let signer = signed.signer.map(|_| chain.display().to_string());
     let (file, beside) = (file.display().to_string(), beside.display().to_string());
     let text = format!("The certificate is in {file}, its signature in {beside}.");
-    Ok(Report::done(answers::ShredCertificateFiles { certificate: file, signature: beside }, text))
+    let text = text + &signer.iter().map(|chain| format!(" The signer's chain is in {chain}.")).collect::<String>();
+    Ok(Report::done(answers::ShredCertificateFiles { certificate: file, signature: beside, signer }, text))
 }

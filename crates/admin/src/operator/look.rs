@@ -308,8 +308,10 @@ fn nobody(bootstrap: &[Peer], answers: &Answers) -> Error {
         let remedy = "The metadata nodes' certificates have ended. On one of them: plinth cert reissue --config \
                       ITS_PLINTH_TOML --node FOLDER [--node FOLDER]..., with each node's folder";
         (ErrorCode::CertificatesEnded, remedy)
-    } else if all_say("UnknownIssuer") {
-        (ErrorCode::CertificateRefused, "What answers there is of another cluster than this profile")
+    } else if all_say("UnknownIssuer") || silent.iter().any(|why| why.contains("alert: UnknownCA")) {
+        let remedy = "What answers there is of another cluster than this profile, or its CA was replaced: then sign in again, \
+                      or run plinth cert reissue on a metadata node";
+        (ErrorCode::CertificateRefused, remedy)
     } else if silent.is_empty() {
         (ErrorCode::Unreachable, "The cluster has not been founded: start a majority of its metadata nodes")
     } else if silent.len() < bootstrap.len() {
@@ -323,7 +325,9 @@ fn nobody(bootstrap: &[Peer], answers: &Answers) -> Error {
 
 /// Returns a metadata node to join through: a voter that takes part, where there is one.
 pub fn admitting(look: &Look) -> Option<&NodeRecord> {
-    let metas = || look.map.nodes.iter().filter(|node| node.roles.contains(&Role::Meta));
+    let signers = look.map.security().authorities.as_ref().map_or(&[][..], |all| &all.signing(true).signers);
+    let signs = |node: &&NodeRecord| signers.is_empty() || signers.iter().any(|row| row.node == node.node);
+    let metas = || look.map.nodes.iter().filter(|node| node.roles.contains(&Role::Meta)).filter(signs);
     let verdict = crate::health::verdict::judge(&look.collected(None));
     let collected = look.collected(None);
     let votes = |node: &&NodeRecord| {

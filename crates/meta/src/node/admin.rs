@@ -73,6 +73,8 @@ pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<
         | AdminRequest::ProbeKms
         | AdminRequest::AddKekVersion(_)
         | AdminRequest::CertifyShred(_)
+        | AdminRequest::RequestSigner
+        | AdminRequest::ShowTrust
         | AdminRequest::CertifyOperator(_) => {
             Err(Failure::new(FailureKind::Invalid, "a voter does not serve this request"))
         }

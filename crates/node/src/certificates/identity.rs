@@ -5,8 +5,10 @@ use crate::config::{Config, RoleName};
 use plinth_iam::secret::{WRAPPING_KEY_BYTES, sha256};
 use plinth_local::files;
 use plinth_protocol::Incarnation;
-use plinth_transport::Identity;
+use plinth_protocol::cluster::authorities::Authorities;
 use plinth_transport::authority::{Authority, NodeCertificate};
+use plinth_transport::certificate::pem_of;
+use plinth_transport::{Identity, TransportError};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use zeroize::Zeroizing;
@@ -38,9 +40,9 @@ pub struct Secrets {
     pub certificate: NodeCertificate,
     /// Who the certificate says the node is.
     pub identity: Identity,
-    /// The CA's certificate, PEM.
+    /// The trusted roots, PEM.
     pub ca_pem: String,
-    /// The whole authority, on nodes that admit others.
+    /// The founding CA, on metadata nodes, until it is replaced.
     pub authority: Option<Authority>,
     /// The key that wraps access keys' secrets.
     pub wrapping_key: Option<Zeroizing<Vec<u8>>>,
@@ -64,12 +66,11 @@ impl Secrets {
                 ));
             }
         }
-        let ca_pem =
-            authority_pem(&certificate).ok_or_else(|| content(&security.certificate, "the chain lacks its CA"))?;
+        let ca_pem = certificate.roots_pem();
         let authority = match &security.ca_private_key {
-            Some(file) if config.has_role(RoleName::Meta) => {
+            Some(file) if config.has_role(RoleName::Meta) && certificate.is_of_founding_authority() => {
                 let key = read_secret_text(file)?;
-                Some(Authority::load(&ca_pem, &key).map_err(|error| content(file, error))?)
+                Some(Authority::load(&pem_of(certificate.root()), &key).map_err(|error| content(file, error))?)
             }
             _ => None,
         };
@@ -128,13 +129,14 @@ pub fn load_wrapping_key(file: &Path) -> Result<Zeroizing<Vec<u8>>, SecretsError
     Ok(Zeroizing::new(key))
 }
 
-/// Returns the CA's certificate, PEM: the second of the chain.
-pub fn authority_pem(certificate: &NodeCertificate) -> Option<String> {
-    const END: &str = "-----END CERTIFICATE-----\n";
-    let chain = certificate.chain_pem();
-    let leaf_end = chain.find(END)? + END.len();
-    let ca_end = leaf_end + chain[leaf_end..].find(END)? + END.len();
-    Some(chain[leaf_end..ca_end].to_string())
+/// Returns a certificate with the roots that the cluster trusts, if its chain has others.
+pub fn with_trusted_roots(
+    certificate: &NodeCertificate,
+    authorities: Option<&Authorities>,
+) -> Result<Option<NodeCertificate>, TransportError> {
+    let Some(all) = authorities else { return Ok(None) };
+    let wanted = certificate.trusting(all.trusted().map(|root| &root.certificate[..]))?;
+    Ok(Some(wanted).filter(|wanted| !wanted.roots().eq(certificate.roots())))
 }
 
 /// Returns the SHA-256 of a PEM certificate's DER form.

@@ -1,5 +1,5 @@
 //! The cluster's certificate authority (CA): admits new nodes by join token, renews certificates, and certifies
-//! operators. It runs on the metadata nodes that hold the CA's key.
+//! operators. It runs on the metadata nodes.
 //!
 //! A token admits one node, once, before it expires. It carries the fingerprint of the cluster's CA, so that the new
 //! node trusts no other. The new node generates its own key and sends only a certificate request. One commit uses up
@@ -9,6 +9,9 @@
 //!
 //! A renewed certificate keeps its key, because the registry identifies the node by that key.
 
+use crate::certificates::identity::load_certificate;
+use crate::certificates::peers::is_outside;
+use crate::certificates::signers::Signers;
 use crate::clock::wall_clock;
 use crate::cluster::registry::address_holder;
 use crate::config::SecuritySection;
@@ -25,9 +28,10 @@ use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;
 use plinth_transport::authority::{Authority, NODE_VALIDITY_MAX, key_of_request};
-use plinth_transport::certificate::CertificateFacts;
-use plinth_transport::{Identity, TransportError};
+use plinth_transport::certificate::{CertificateFacts, pem_of};
+use plinth_transport::{Fingerprint, Identity, TransportError};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -44,7 +48,9 @@ const CSR_BYTES_MAX: usize = 8 << 10;
 
 /// Signs certificates for those who may have them.
 pub struct Admission {
-    authority: Authority,
+    signers: Signers,
+    /// The files of the node's own certificate and key.
+    own: (std::path::PathBuf, std::path::PathBuf),
     client: Client,
     /// Handed to joining metadata nodes, and to gateways that can't borrow it yet.
     wrapping_key: Option<Zeroizing<Vec<u8>>>,
@@ -58,16 +64,26 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Makes the service of a node that holds the CA's key.
+    /// Makes the service of a metadata node.
     pub fn new(
-        authority: Authority,
+        signers: Signers,
         client: Client,
         wrapping_key: Option<Zeroizing<Vec<u8>>>,
         security: &SecuritySection,
     ) -> Self {
         let lifetime = Duration::from_secs(security.certificate_lifetime_seconds);
         let (decisions, joins) = (Semaphore::new(DECISIONS_MAX), Semaphore::new(JOINS_MAX));
-        Admission { authority, client, wrapping_key, inheritance: Inheritance::default(), lifetime, decisions, joins }
+        let own = (security.certificate.clone(), security.private_key.clone());
+        Admission {
+            signers,
+            own,
+            client,
+            wrapping_key,
+            inheritance: Inheritance::default(),
+            lifetime,
+            decisions,
+            joins,
+        }
     }
 
     /// Has joining nodes take over these settings.
@@ -75,9 +91,44 @@ impl Admission {
         Admission { inheritance, ..self }
     }
 
-    /// Returns the certificate of a shred that is done.
-    pub async fn certify_shred(&self, job: JobId) -> Result<destruction::SignedDocument, Failure> {
-        plinth_keys::requests::certify(&self.client, &self.authority, job).await
+    /// Returns the certificate of a shred that is done. The founding CA signs it, and after its replacement this node.
+    pub async fn certify_shred(&self, job: JobId, deadline: Instant) -> Result<destruction::SignedDocument, Failure> {
+        let document = |root| plinth_keys::requests::certificate(&self.client, Fingerprint::of(root).to_string(), job);
+        if self.map(deadline).await?.security().authorities.is_none() {
+            let authority = self.signers.authority(None).map_err(unavailable)?;
+            let text = document(authority.root_der()).await?;
+            return Ok(destruction::SignedDocument {
+                signature: authority.sign_document(&text)?.into(),
+                text,
+                signer: None,
+            });
+        }
+        let own = self.own_certificate().await?;
+        let (text, signer) = (document(own.root()).await?, Some(own.chain_pem().into()));
+        Ok(destruction::SignedDocument { signature: own.sign_detached(&text)?.into(), text, signer })
+    }
+
+    /// Returns the certificate that this node's file has now.
+    pub async fn own_certificate(&self) -> Result<plinth_transport::NodeCertificate, Failure> {
+        let (chain, key) = self.own.clone();
+        let loaded =
+            blocking(move || load_certificate(&chain, &key, Incarnation(1)).map_err(|error| error.to_string()));
+        Ok(loaded.await?.0)
+    }
+
+    /// Makes the key of a new signer, and returns its certificate request.
+    pub async fn request_signer(&self, deadline: Instant) -> Result<String, Failure> {
+        let (signers, map) = (self.signers.clone(), self.map(deadline).await?);
+        blocking(move || signers.request(map.security().authorities.as_ref())).await
+    }
+
+    /// Returns the CA that signs now for a node, or for an operator or a grant.
+    async fn authority(&self, map: &ClusterMap, is_node: bool) -> Result<Arc<Authority>, Failure> {
+        let (signers, all) = (self.signers.clone(), map.security().authorities.as_ref());
+        let Some(generation) = all.map(|all| all.signing(is_node).clone()) else {
+            return signers.authority(None).map_err(unavailable);
+        };
+        blocking(move || signers.authority(Some(&generation))).await
     }
 
     /// Checks the token, registers the node, signs its certificate. A refusal comes late, and its request is counted
@@ -98,8 +149,10 @@ impl Admission {
         check_request(&request)?;
         let public_key = key_of(&request.csr)?;
         let token = JoinToken::parse(&request.token).ok_or_else(|| denied("the token can't be read"))?;
-        if token.ca_fingerprint != self.authority.fingerprint().0 {
-            return Err(denied("the token is for another cluster"));
+        let known = self.client.map();
+        let root = known.security().authorities.as_ref().map(|all| all.signing(true).root.fingerprint);
+        if root.or(self.signers.founding().map(|it| it.fingerprint().0)).is_some_and(|it| it != token.ca_fingerprint) {
+            return Err(denied("the token is for another cluster, or for a CA that is replaced"));
         }
         self.check_token(&token, &request.roles, public_key, deadline).await?;
         let level = self.client.map().feature_level;
@@ -108,6 +161,8 @@ impl Admission {
             return Err(Failure::new(FailureKind::Conflict, text));
         }
         self.check_address(&request, public_key, deadline).await?;
+        // Before the token is used up.
+        let authority = self.authority(&known, true).await?;
         let packed = self.inheritance.pack(request.roles.contains(&Role::Meta));
         let (settings, key_files) = packed.map_err(|error| Failure::new(FailureKind::Internal, error.text))?;
         let node = NodeRecord {
@@ -135,17 +190,19 @@ impl Admission {
             self.certify(&self.client, &self.identity_of(&node), None, &request.csr, self.lifetime, deadline).await?;
         let map = self.map(deadline).await?;
         tracing::info!(node = %node.node, name = %node.name, "node admitted");
-        Ok(JoinReply { settings: Some(settings), key_files, ..self.reply(node, certificate, map) })
+        Ok(JoinReply { settings: Some(settings), key_files, ..self.reply(&authority, node, certificate, map) })
     }
 
-    fn reply(&self, node: NodeRecord, certificate: String, map: ClusterMap) -> JoinReply {
+    fn reply(&self, authority: &Authority, node: NodeRecord, certificate: String, map: ClusterMap) -> JoinReply {
         let is_lent = map.has(Feature::Encryption);
         let wraps = node.roles.contains(&Role::Meta) || (node.roles.contains(&Role::Gateway) && !is_lent);
         let wrapping_key = self.wrapping_key.as_ref().filter(|_| wraps).map(|key| Bytes::copy_from_slice(key).into());
         let admits = node.roles.contains(&Role::Meta);
-        let ca_private_key = admits.then(|| Bytes::copy_from_slice(self.authority.key_pem().as_bytes()).into());
+        let founding = self.signers.founding().filter(|it| it.fingerprint() == authority.fingerprint());
+        let ca_private_key =
+            founding.filter(|_| admits).map(|it| Bytes::copy_from_slice(it.key_pem().as_bytes()).into());
         let certificate_lifetime_s = admits.then_some(self.lifetime.as_secs());
-        let ca = self.authority.certificate_pem().to_string();
+        let ca = pem_of(authority.root_der());
         JoinReply {
             node,
             certificate,
@@ -216,7 +273,7 @@ impl Admission {
         if key_of(&csr)? != certificate.public_key.0 {
             return Err(denied("a certificate is renewed for the key that it has"));
         }
-        let operator = crate::certificates::peers::is_outside(&caller.roles);
+        let operator = is_outside(&caller.roles);
         let (identity, lifetime) = match operator {
             true => (caller.clone(), life_of(certificate)),
             false => (self.identity_of(&self.registered(caller, deadline).await?), self.lifetime),
@@ -288,7 +345,7 @@ impl Admission {
             Some(role) => return Err(Failure::new(FailureKind::Invalid, format!("the role {role} is not granted"))),
         };
         let identity =
-            Identity { cluster: self.authority.cluster(), node, roles: vec![role], incarnation: Incarnation(1) };
+            Identity { cluster: self.client.map().cluster, node, roles: vec![role], incarnation: Incarnation(1) };
         let lifetime = match role {
             Role::Admin => self.allow_life(&request.name, &request.csr, lifetime, Some(asker), deadline).await?,
             _ => lifetime,
@@ -310,13 +367,17 @@ impl Admission {
         lifetime: Duration,
         deadline: Instant,
     ) -> Result<String, Failure> {
-        let now = wall_clock();
+        let map = self.map(deadline).await?;
+        let (authority, now) = (self.authority(&map, !is_outside(&identity.roles)).await?, wall_clock());
         let invalid = |error: TransportError| Failure::new(FailureKind::Invalid, error.to_string());
         let chain = match operator {
-            Some(name) => self.authority.issue_for_operator(identity, name, csr, lifetime, now),
-            None => self.authority.issue_for_request(identity, csr, lifetime, now),
+            Some(name) => authority.issue_for_operator(identity, name, csr, lifetime, now),
+            None => authority.issue_for_request(identity, csr, lifetime, now),
         };
-        let chain = chain.map_err(invalid)?;
+        let mut chain = chain.map_err(invalid)?;
+        for root in map.security().authorities.iter().flat_map(|all| all.trusted()).map(|it| pem_of(&it.certificate)) {
+            chain.extend(Some(root).filter(|root| !chain.contains(root)));
+        }
         let facts = CertificateFacts::from_pem(&chain).map_err(invalid)?;
         write_down(client, identity, &facts, deadline).await?;
         Ok(chain)
@@ -324,7 +385,7 @@ impl Admission {
 
     fn identity_of(&self, node: &NodeRecord) -> Identity {
         Identity {
-            cluster: self.authority.cluster(),
+            cluster: self.client.map().cluster,
             node: node.node,
             roles: node.roles.clone(),
             incarnation: node.incarnation,
@@ -344,7 +405,10 @@ async fn write_down(
     facts: &CertificateFacts,
     deadline: Instant,
 ) -> Result<(), Failure> {
+    let (map, first) = (client.map(), facts.issuers.serials.first().copied());
+    let is_signer = map.security().authorities.iter().flat_map(|all| all.generations()).any(|it| it.has(first));
     let row = CertificateRow {
+        signer: first.filter(|_| is_signer),
         serial: facts.serial,
         node: owner.node,
         roles: owner.roles.clone(),
@@ -415,6 +479,15 @@ fn check_request(request: &JoinRequest) -> Result<(), Failure> {
 
 fn denied(text: &str) -> Failure {
     Failure::new(FailureKind::Denied, text)
+}
+
+/// The failure of a node that can't sign: another one may.
+fn unavailable(text: String) -> Failure {
+    Failure::new(FailureKind::Unavailable, text)
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, Failure> {
+    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(error.to_string())).map_err(unavailable)
 }
 
 fn busy() -> Failure {

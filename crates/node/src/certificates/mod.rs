@@ -5,3 +5,4 @@ pub mod identity;
 pub mod membership;
 pub mod peers;
 pub mod renewal;
+pub mod signers;

@@ -14,7 +14,7 @@ use plinth_protocol::meta::OPERATOR_NODE_MIN;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, NodeId, Role};
 use plinth_state::access::roles::check_holder;
-use plinth_transport::certificate::CertificateFacts;
+use plinth_transport::certificate::{CertificateFacts, Issuers};
 use plinth_transport::{Allowed, Identity};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -96,6 +96,7 @@ impl Denied {
         if self.certificates.contains(&certificate.serial) {
             return Err("its certificate is revoked".into());
         }
+        judge_issuers(&self.security, certificate)?;
         judge_operator(&self.security, peer, certificate)?;
         if self.nodes.contains(&peer.node.0) { Err(DENIED.into()) } else { Ok(()) }
     }
@@ -181,6 +182,15 @@ pub(crate) fn is_outside(roles: &[Role]) -> bool {
     matches!(roles, [Role::Admin | Role::Backup | Role::Restore])
 }
 
+/// Says why the CAs of a certificate are not believed.
+fn judge_issuers(security: &Security, certificate: &CertificateFacts) -> Result<(), String> {
+    let Issuers { root, serials } = &certificate.issuers;
+    match security.authorities.as_ref().is_some_and(|all| all.refuses(root.map(|root| root.0), serials)) {
+        true => Err("its certificate is revoked with the CA that has signed it".into()),
+        false => Ok(()),
+    }
+}
+
 /// Says why the holder of an operator's certificate is not spoken with.
 fn judge_operator(security: &Security, peer: &Identity, certificate: &CertificateFacts) -> Result<(), String> {
     let name = certificate.operator.as_deref().unwrap_or(FIRST_OPERATOR);
@@ -194,6 +204,7 @@ fn judge(map: &ClusterMap, peer: &Identity, certificate: Option<&CertificateFact
     if map.revoked_certificates.contains(&certificate.serial) {
         return Err("its certificate is revoked".into());
     }
+    judge_issuers(map.security(), certificate)?;
     if peer.node >= NodeId(OPERATOR_NODE_MIN) || is_outside(&peer.roles) {
         let is_operator = peer.node >= NodeId(OPERATOR_NODE_MIN) && is_outside(&peer.roles);
         return if is_operator {
@@ -261,6 +272,7 @@ mod tests {
             valid_until_s: 2,
             incarnation: Some(Incarnation(2)),
             operator: None,
+            issuers: Issuers::default(),
         }
     }
 
@@ -339,6 +351,26 @@ mod tests {
         let proved = |number| CertificateFacts { incarnation: Some(Incarnation(number)), ..certificate() };
         assert!(judge(&map(), &of(1), Some(&proved(1))).is_err(), "an incarnation that is gone");
         assert_eq!(judge(&map(), &of(3), Some(&proved(3))), Ok(()), "the map is behind");
+    }
+
+    #[test]
+    fn a_peer_is_refused_with_its_root_or_its_signer_wherever_its_chain_has_that() {
+        use plinth_protocol::cluster::authorities::{Authorities, Generation, RootRow, RotationStep};
+        let root = |byte| RootRow { certificate: Default::default(), fingerprint: [byte; 32] };
+        let (step, current) = (RotationStep::Done, Generation { root: root(2), signers: vec![] });
+        let all =
+            Authorities { number: 5, step, current, outgoing: vec![], former: vec![root(1)], denied: vec![(7, 9)] };
+        let map =
+            ClusterMap { security: Some(Box::new(Security { authorities: Some(all), ..Security::NONE })), ..map() };
+        let (kept, node) = (Denied::parse(&Denied::of(&map).text()), peer(3, &[Role::Storage]));
+        for (root, serials, is_admitted) in [(2, vec![8], true), (1, vec![8], false), (2, vec![8, 7], false)] {
+            let issuers = Issuers { root: Some(Fingerprint([root; 32])), serials };
+            let facts = CertificateFacts { issuers, ..certificate() };
+            assert_eq!(
+                [judge(&map, &node, Some(&facts)).is_ok(), kept.judge(&node, Some(&facts)).is_ok()],
+                [is_admitted; 2]
+            );
+        }
     }
 
     #[test]

@@ -3,21 +3,25 @@
 //! At two thirds of the certificate's life, the node asks a metadata node for a new one for the same key, and
 //! overwrites the old file. New connections present the new certificate, and old connections are replaced one by one as
 //! calls arrive. The file is watched, so that a certificate from `plinth cert reissue` is used without a restart.
+//!
+//! While the CA is replaced, the node puts the trusted roots into its chain, and renews when its turn comes.
 
-use crate::certificates::identity::{self, authority_pem, ended_text};
+use crate::certificates::identity::{self, ended_text, with_trusted_roots};
 use crate::certificates::peers::PeerCheck;
+use crate::certificates::signers::Signers;
 use crate::clock::wall_clock;
 use crate::config::Config;
 use crate::metrics::measure::Measures;
 use bytes::Bytes;
 use plinth_local::files;
+use plinth_protocol::cluster::authorities::{Authorities, NodeTrust};
 use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
 use plinth_protocol::meta::{CertifyReply, CertifyRequest};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, Incarnation, Method, NodeId, Role};
 use plinth_transport::authority::{NodeCertificate, NodeKey};
 use plinth_transport::certificate::CertificateFacts;
-use plinth_transport::{Call, Credentials, Link, Peer, TlsLink};
+use plinth_transport::{Call, Credentials, Fingerprint, Link, Peer, TlsLink};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -59,7 +63,6 @@ pub type UseCredentials = Arc<dyn Fn(Arc<Credentials>) + Send + Sync>;
 pub struct Renewal {
     chain_file: PathBuf,
     key_file: PathBuf,
-    ca_pem: String,
     incarnation: Incarnation,
     certificate: NodeCertificate,
     link: Arc<TlsLink>,
@@ -74,6 +77,8 @@ pub struct Renewal {
     seen: String,
     /// A certificate in use that could not be written to its file yet.
     unwritten: Option<String>,
+    signers: Signers,
+    trust: watch::Sender<NodeTrust>,
 }
 
 impl Renewal {
@@ -90,7 +95,8 @@ impl Renewal {
             seen: certificate.chain_pem().to_owned(),
             chain_file: config.security.certificate.clone(),
             key_file: config.security.private_key.clone(),
-            ca_pem: authority_pem(&certificate).unwrap_or_default(),
+            signers: Signers::new(certificate.node(), &config.security, None),
+            trust: watch::Sender::default(),
             incarnation: Incarnation(config.node.incarnation),
             certificate,
             link,
@@ -102,6 +108,11 @@ impl Renewal {
             reminded: None,
             unwritten: None,
         }
+    }
+
+    /// Returns how far the node has followed the cluster's CAs.
+    pub fn trust(&self) -> watch::Receiver<NodeTrust> {
+        self.trust.subscribe()
     }
 
     /// Keeps the certificate alive until the node stops.
@@ -119,6 +130,16 @@ impl Renewal {
         self.take_file().await;
         self.write().await;
         self.remind();
+        let map = self.peers.client().map(plinth_client::Client::map);
+        if let Some(all) = map.as_ref().and_then(|map| map.security().authorities.as_ref())
+            && all.number > self.trust.borrow().number
+        {
+            let followed = self.follow(all).await;
+            self.trust.send_modify(|trust| match followed {
+                Ok(()) => *trust = NodeTrust { number: all.number, obstacle: None },
+                Err(why) => trust.obstacle = Some(why),
+            });
+        }
         // Voters of an older version know of no certificates.
         let is_known = self.peers.client().is_some_and(|client| client.map().has(Feature::RecordedCertificates));
         if !is_known || self.retry.is_some_and(|at| Instant::now() < at) {
@@ -135,6 +156,40 @@ impl Renewal {
             tracing::warn!(event = "certificate_not_renewed", %failure, ends, due, "no metadata node signs");
             self.retry = Some(Instant::now() + pause);
         }
+    }
+
+    /// Does what a change of the CAs asks of this node.
+    async fn follow(&mut self, all: &Authorities) -> Result<(), String> {
+        if all.is_due(self.certificate.signer(), true) {
+            // A node that was away may not know the new root yet.
+            self.trust_roots(all).await?;
+            self.ask(true).await.map_err(|failure| format!("no metadata node signs: {}", failure.text))?;
+        }
+        if all.is_due(self.certificate.signer(), true) {
+            return Err("an old signer has signed".into());
+        }
+        if !self.trust_roots(all).await? {
+            // Connections still stand on the certificates of their beginning, which the last step refuses.
+            self.show(&self.certificate).map_err(|failure| failure.to_string())?;
+        }
+        if self.unwritten.is_some() {
+            return Err(format!("{} can't be written", self.chain_file.display()));
+        }
+        if all.current.signers.iter().any(|row| row.node == self.certificate.node()) {
+            let (signers, generation) = (self.signers.clone(), all.current.clone());
+            let loading = tokio::task::spawn_blocking(move || signers.authority(Some(&generation)));
+            loading.await.map_err(|error| error.to_string())??;
+        }
+        Ok(())
+    }
+
+    /// Puts the trusted roots into the chain. Returns whether that has changed it.
+    async fn trust_roots(&mut self, all: &Authorities) -> Result<bool, String> {
+        let changed = with_trusted_roots(&self.certificate, Some(all)).map_err(|error| error.to_string())?;
+        let Some(changed) = changed else { return Ok(false) };
+        self.unwritten = Some(changed.chain_pem().into());
+        self.write().await;
+        self.adopt(changed).map(|()| true).map_err(|failure| failure.to_string())
     }
 
     /// Asks the metadata nodes one by one to renew the certificate, or to write it down as it is.
@@ -169,6 +224,9 @@ impl Renewal {
         let renewed = NodeCertificate::load(&chain, self.certificate.key_pem())?;
         let fits = self.check(&renewed).and_then(|()| identity::check_validity(&renewed, wall_clock()));
         fits.map_err(|text| Failure::new(FailureKind::Internal, text))?;
+        // The signer's map may be older or newer than this node's, and only `follow` changes whom the node trusts.
+        let renewed = renewed.trusting(self.certificate.roots())?;
+        let chain = renewed.chain_pem().to_owned();
         // What is signed is used even where it cannot be kept yet: a start before it can then finds the old one.
         self.unwritten = Some(chain);
         self.write().await;
@@ -193,19 +251,25 @@ impl Renewal {
         let same = renewed.node() == self.certificate.node()
             && renewed.cluster() == self.certificate.cluster()
             && renewed.roles() == self.certificate.roles();
-        if !same || authority_pem(renewed).as_deref() != Some(&self.ca_pem) {
+        if !same || !self.certificate.roots().any(|root| renewed.check_chain(Fingerprint::of(root)).is_ok()) {
             return Err("the certificate is for another node, for other roles or of another CA".into());
         }
         Ok(())
     }
 
-    /// Shows another certificate from now on.
-    fn adopt(&mut self, renewed: NodeCertificate) -> Result<(), Failure> {
-        let credentials = Arc::new(Credentials::new(&renewed, &self.ca_pem, self.incarnation)?);
+    /// Has new connections show a certificate and trust its roots.
+    fn show(&self, certificate: &NodeCertificate) -> Result<(), Failure> {
+        let credentials = Arc::new(Credentials::new(certificate, &certificate.roots_pem(), self.incarnation)?);
         if let Some(serving) = &self.serving {
             serving(credentials.clone());
         }
         self.link.set_credentials(credentials);
+        Ok(())
+    }
+
+    /// Uses another certificate from now on.
+    fn adopt(&mut self, renewed: NodeCertificate) -> Result<(), Failure> {
+        self.show(&renewed)?;
         self.measures.set_certificate("node", renewed.valid_from(), renewed.valid_until());
         let ends = identity::moment_text(renewed.valid_until());
         let serial = format!("{:032x}", renewed.facts().serial);
@@ -277,7 +341,7 @@ mod tests {
     use super::*;
     use plinth_protocol::ClusterId;
     use plinth_transport::certificate::CLOCK_SKEW_MAX;
-    use plinth_transport::{Authority, Fingerprint, Identity};
+    use plinth_transport::{Authority, Identity};
 
     const ISSUED_S: u64 = 1_800_000_000;
 
@@ -289,6 +353,7 @@ mod tests {
             valid_until_s: ISSUED_S + life_s,
             incarnation: None,
             operator: None,
+            issuers: Default::default(),
         }
     }
 

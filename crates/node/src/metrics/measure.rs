@@ -328,6 +328,7 @@ impl SelfReport for PartMeasures {
         reasons.extend(self.service.parts.kms_probe.reason());
         reasons.extend(self.service.parts.audit.get().into_iter().flat_map(|audit| audit.reasons()));
         reasons.extend(self.client().and_then(|client| self.ending_keys()?.reason(&client.map(), node)));
+        reasons.extend(self.reason_of_authorities());
         reasons.extend(lock(&self.unusable_certificate).iter().map(|why| NodeReason {
             code: "S215".into(),
             text: format!("the files of its S3 certificate can't be used, so it would not start again: {why}"),
@@ -356,6 +357,11 @@ impl SelfReport for PartMeasures {
 impl PartMeasures {
     fn client(&self) -> Option<Client> {
         lock(&self.client).clone()
+    }
+
+    fn reason_of_authorities(&self) -> Option<NodeReason> {
+        let client = self.client()?;
+        crate::certificates::signers::reason(&client.map(), self.node, client.now().millis())
     }
 
     /// Returns the access keys that end soon, on a gateway.
@@ -620,7 +626,7 @@ impl PartMeasures {
             found.insert((crate::metrics::ending_keys::CODE.into(), "warning".into()));
         }
         let of_trail = self.service.parts.audit.get().into_iter().flat_map(|audit| audit.reasons());
-        found.extend(of_trail.map(|reason| (reason.code, "warning".into())));
+        found.extend(of_trail.chain(self.reason_of_authorities()).map(|reason| (reason.code, "warning".into())));
         found.extend(lock(&self.unusable_certificate).iter().map(|_| ("S215".into(), "warning".into())));
         let mut known: BTreeSet<(String, String)> =
             CHECKS.iter().map(|(code, severity)| (code.to_string(), severity.to_string())).collect();

@@ -28,7 +28,7 @@ impl Parts {
         let (audit, no_map) = (started(&self.audit, "audit")?, || {
             Failure::new(FailureKind::Unavailable, "the node does not know the cluster's map yet")
         });
-        let client = || self.peers.get().and_then(|peers| peers.client()).ok_or_else(no_map);
+        let client = || self.peers.get().and_then(|peers| peers.client()).or(self.gateway.get()).ok_or_else(no_map);
         if let AuditRequest::Report(events) = &call.request {
             return self.record_console(&sender, events).await.map(|()| header_only(&AuditReply::Done));
         }

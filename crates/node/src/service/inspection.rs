@@ -57,7 +57,7 @@ impl Parts {
             }
             Inspection::Program => {
                 let programs = match self.launch.get() {
-                    Some(launch) => launch.look().await,
+                    Some(launch) => launch.look(self.release_demand()).await,
                     None => {
                         Programs { running: Version::own(), start: 0, staged: None, obstacle: None, written_level: 0 }
                     }
@@ -72,11 +72,17 @@ impl Parts {
         Ok(Response { header: AdminReply::Done(String::new()).to_bytes(), payload: vec![text.into()] })
     }
 
+    fn release_demand(&self) -> Option<crate::release::Demand> {
+        let is_enforced = self.peers.get().is_some_and(|peers| peers.security().profile.is_some());
+        let security = &self.config.get()?.security;
+        crate::release::Demand::of(security.release_key.clone(), security.release_checksums.clone(), is_enforced)
+    }
+
     /// Has the process go on with the program that is installed, unless that would not serve this cluster.
     pub(super) async fn restart(&self) -> Result<String, Failure> {
         let refuse = |text: String| Err(Failure::new(FailureKind::Conflict, text));
         let Some(launch) = self.launch.get() else { return refuse("a demo is not upgraded".into()) };
-        let Programs { running, staged, obstacle, .. } = launch.look().await;
+        let Programs { running, staged, obstacle, .. } = launch.look(self.release_demand()).await;
         if let Some(obstacle) = obstacle {
             return refuse(obstacle);
         }

@@ -4,14 +4,16 @@ use super::Parts;
 use crate::clock::wall_clock_ms;
 use plinth_audit::{Entry, Outcome};
 use plinth_meta::MetaNode;
-use plinth_protocol::access::{ActorDetails, Behalf, FIRST_OPERATOR, OperatorRole, PERSON_BYTES_MAX};
+use plinth_protocol::access::{AccessCommand, ActorDetails, Behalf, FIRST_OPERATOR, OperatorRole, PERSON_BYTES_MAX};
 use plinth_protocol::audit::AUDIT_BUCKET;
+use plinth_protocol::bucket::BucketRules;
+use plinth_protocol::cluster::authorities::RootRow;
 use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, FailureKind, Role};
+use plinth_protocol::{BucketId, Failure, FailureKind, Role};
 use plinth_state::access::roles::{self, Permitted};
-use plinth_transport::{Request, Response};
+use plinth_transport::{Fingerprint, Request, Response};
 
 /// The sender of a call, as records name it.
 pub(super) struct Sender {
@@ -104,6 +106,10 @@ fn variant(debug: &str) -> &str {
     debug.split(|one: char| !one.is_ascii_alphanumeric()).next().unwrap_or_default()
 }
 
+fn starting() -> Failure {
+    Failure::new(FailureKind::Unavailable, "the node does not know the cluster's map yet")
+}
+
 impl Parts {
     /// Fails unless an operator's role is permitted, and records the refusal.
     pub(super) fn check_role(&self, sender: &Sender, permitted: Permitted, action: &str) -> Result<(), Failure> {
@@ -157,8 +163,38 @@ impl Parts {
         {
             client.wrap_handed_secrets(command).await?;
         }
+        if let Command::Bucket(
+            BucketCommand::LearnRules(LearnRules { bucket, rules })
+            | BucketCommand::OpenWithRules(OpenWithRules { change: BucketAttempt { bucket, .. }, rules }),
+        ) = &mutation.command
+            && details.is_operator
+        {
+            self.check_rules(*bucket, rules).await?;
+        }
+        // The founding CA stays trusted for a while, and no approver sees it: so the client does not name it.
+        if let Command::Access(AccessCommand::BeginRotation(begin)) = &mut mutation.command {
+            let own = super::started(&self.admission, "admission")?.own_certificate().await?;
+            let root = RootRow { certificate: own.root().to_vec().into(), fingerprint: Fingerprint::of(own.root()).0 };
+            begin.founding = own.is_of_founding_authority().then_some(root);
+        }
         mutation.actor = Some(sender.actor);
         Ok(())
+    }
+
+    /// Under roles, fails unless the system group has these rules for a bucket. An operator only carries them to the shards:
+    /// rules of its own could expire or replicate every object.
+    async fn check_rules(&self, bucket: BucketId, rules: &BucketRules) -> Result<(), Failure> {
+        let Some(peers) = self.peers.get().filter(|peers| peers.security().has_roles) else { return Ok(()) };
+        let client = peers.client().ok_or_else(starting)?;
+        let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
+        loop {
+            let page = client.buckets(query.clone()).await?;
+            match page.buckets.iter().find(|row| row.bucket == bucket) {
+                Some(row) if row.rules() == rules => return Ok(()),
+                None if page.more => query.after = page.buckets.last().map(|row| row.name.clone()),
+                _ => return Err(Failure::new(FailureKind::Conflict, "the bucket has other rules, or is gone")),
+            }
+        }
     }
 
     /// Returns whether a command names the bucket of the audit trail or its owner. A quota, a recovery or a shred
@@ -172,7 +208,6 @@ impl Parts {
             _ => return Ok(false),
         };
         let Some(peers) = self.peers.get().filter(|_| self.audit.get().is_some()) else { return Ok(false) };
-        let starting = || Failure::new(FailureKind::Unavailable, "the node does not know the cluster's map yet");
         let client = peers.client().ok_or_else(starting)?;
         let query = BucketsQuery { prefix: AUDIT_BUCKET.into(), after: None, limit: 1, account: None };
         // A job has its bucket inside an opaque cursor. An id is drawn, so its bytes stand nowhere by chance.

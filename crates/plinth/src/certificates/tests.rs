@@ -50,7 +50,7 @@ fn ended_certificates_of_named_folders_are_made_anew_for_the_same_keys() {
     let secrets = Secrets::load(&check).unwrap();
     let said = identity::check_validity(&secrets.certificate, wall_clock()).unwrap_err();
     assert!(said.contains("ended on") && said.contains("plinth cert reissue"), "{said}");
-    reissue(&config, &[folder("m1"), folder("s1").join("plinth.toml")], Some(30)).unwrap();
+    reissue(&config, &[folder("m1"), folder("s1").join("plinth.toml")], Some(30), None).unwrap();
     assert_eq!(valid_in(&folder("m1")).node(), NodeId(1));
     let second = valid_in(&folder("s1"));
     assert_eq!((second.node(), second.facts().incarnation), (NodeId(2), Some(Incarnation(3))));
@@ -68,14 +68,14 @@ fn what_the_ca_did_not_sign_is_not_signed_for_it() {
     let (own, other) = (make(), make());
     let config = ended(&folder("m1"), &own, 1, "meta", 1);
     ended(&folder("x1"), &other, 2, "storage", 1);
-    let error = reissue(&config, &[folder("x1")], None).unwrap_err();
+    let error = reissue(&config, &[folder("x1")], None, None).unwrap_err();
     assert!(error.text.contains("authority"), "{error}");
     // The right CA's certificate behind a leaf that it never signed.
     let leaf =
         read(&folder("x1"), "node.crt").split_inclusive("-----END CERTIFICATE-----\n").next().unwrap().to_string();
     files::write_public(&folder("x1").join("node.crt"), (leaf + own.certificate_pem()).as_bytes()).unwrap();
-    reissue(&config, &[folder("x1")], None).expect_err("forged");
+    reissue(&config, &[folder("x1")], None, None).expect_err("forged");
     ended(&folder("s1"), &own, 3, "storage", 1);
-    let gateway = reissue(&folder("s1").join("plinth.toml"), &[], None).unwrap_err();
+    let gateway = reissue(&folder("s1").join("plinth.toml"), &[], None, None).unwrap_err();
     assert!(gateway.text.contains("no metadata node"), "{gateway}");
 }

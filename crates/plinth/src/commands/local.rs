@@ -54,6 +54,9 @@ pub struct ReissueCertificates {
     /// How long the certificates are valid, in days: 1 to 400; unless told, as the metadata node is configured.
     #[arg(long, value_parser = Unit::Days.within::<u64>(1..=400))]
     pub days: Option<u64>,
+    /// Signs with the root CA in this folder: for a cluster whose signers have ended.
+    #[arg(long, value_name = "FOLDER")]
+    pub root: Option<PathBuf>,
 }
 
 /// The options of `plinth raft recover`.
@@ -117,7 +120,7 @@ impl Run for CertifyServer {
 
 impl Run for ReissueCertificates {
     fn run(&self, _: &Invocation) -> Result<Report, Error> {
-        certificates::reissue(&self.config, &self.node, self.days)
+        certificates::reissue(&self.config, &self.node, self.days, self.root.as_deref())
     }
 }
 

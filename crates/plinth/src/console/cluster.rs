@@ -21,6 +21,8 @@ use tokio::time::Instant;
 
 /// After how long the profile is read anew: its certificate is renewed then, and its voters may have moved.
 const PROFILE_AGE_MAX: Duration = Duration::from_secs(600);
+/// How often an idle console looks whether the CA is being replaced.
+const FOLLOW_EVERY: Duration = Duration::from_secs(10);
 /// The user of the console's own work.
 const ITSELF: &str = "console";
 /// Events that wait for the cluster; each has less than 1 KiB. People can sign in while the cluster is down.
@@ -65,7 +67,7 @@ impl Cluster {
 
     async fn operator(&self, user: &str) -> Result<Operator, Error> {
         let mut turn = self.turn.lock().await;
-        if turn.began.elapsed() > PROFILE_AGE_MAX {
+        if turn.began.elapsed() > PROFILE_AGE_MAX || turn.session.is_behind() {
             let newest = turn.users.values().chain([&turn.session.operator]).max_by_key(|it| it.client.map().epoch);
             turn.session.close_with(&newest.unwrap_or(&turn.session.operator).client).await;
             *turn = Turn::begin(&self.profile)?;
@@ -83,8 +85,25 @@ impl Cluster {
         self.has_roles.fetch_or(operator.client.map().security().has_roles, Ordering::Relaxed);
     }
 
-    /// Reports the console's events for ever, each until the cluster has it.
-    pub async fn relay(&self, mut waiting: mpsc::Receiver<ConsoleEvent>) {
+    /// Reports the console's events, and follows the cluster's CAs, for ever.
+    pub async fn relay(&self, waiting: mpsc::Receiver<ConsoleEvent>) {
+        tokio::join!(self.report(waiting), self.follow());
+    }
+
+    async fn follow(&self) {
+        loop {
+            tokio::time::sleep(FOLLOW_EVERY).await;
+            if let Ok(operator) = self.operator(ITSELF).await
+                && operator.client.refresh_map().await.is_ok()
+            {
+                // Renews the certificate, if the new map asks for that.
+                let _ = self.operator(ITSELF).await;
+            }
+        }
+    }
+
+    /// Reports each event until the cluster has it.
+    async fn report(&self, mut waiting: mpsc::Receiver<ConsoleEvent>) {
         let mut events = Vec::new();
         while waiting.recv_many(&mut events, REPORTED_MAX).await > 0 {
             let report = async || {

@@ -81,6 +81,8 @@ record! {
         6 => public_key: [u8; 32],
         /// The operator's name, if the certificate is a named operator's.
         7 => operator: Option<String>,
+        /// The serial number of its [signer](crate::cluster::authorities::SignerRow), if it has one.
+        8 -> signer: Option<u128>,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Records about the cluster itself: its map, its members, and their reports.
 
+pub mod authorities;
 mod feature;
 pub mod inspection;
 pub(crate) mod joining;

@@ -373,11 +373,13 @@ record! {
 }
 
 record! {
-    /// A document, and the signature of the cluster's CA over its bytes.
+    /// A document, and a signature over its bytes.
     pub struct SignedDocument {
         1 => text: String,
         /// ECDSA with SHA-256, DER.
         2 => signature: bytes::Bytes,
+        /// The chain of the node that has signed, PEM. Absent if the founding CA has.
+        3 -> signer: Option<String>,
     }
 }
 

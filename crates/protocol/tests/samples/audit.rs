@@ -63,8 +63,14 @@ fn access(samples: &mut Samples) {
     let row = OperatorRow { name: name.clone(), role, key: [1; 32], ends_ms: 99, needs_login: true, is_revoked: true };
     let review = Review { by: name.clone(), at: HybridTime(5), digest: [2; 32] };
     let (operators, exempt_buckets) = (vec![row.clone()], vec![("lake".into(), BucketId(4))]);
-    let security =
-        Security { operators, has_roles: true, profile: Some(3), exempt_buckets, review: Some(review.clone()) };
+    let security = Security {
+        operators,
+        has_roles: true,
+        profile: Some(3),
+        exempt_buckets,
+        review: Some(review.clone()),
+        authorities: None,
+    };
     let [statement, by, reason] = ["make a token", "nam", "a new rack"].map(String::from);
     let (ends, state) = (HybridTime(8), ProposalState::Approved);
     let proposal = Proposal { id: 3, statement, by, reason, ends, state, decided_by: Some(name.clone()) };
@@ -100,5 +106,34 @@ fn access(samples: &mut Samples) {
         AccessCommand::ConfirmReview([2; 32]),
     ];
     samples.family::<AccessCommand>();
+    samples.families(commands.map(Command::Access));
+    authorities(samples);
+}
+
+fn authorities(samples: &mut Samples) {
+    use plinth_protocol::cluster::authorities::*;
+    let (node, certificate) = (plinth_protocol::NodeId(2), bytes::Bytes::from_static(b"der"));
+    let root = RootRow { certificate: certificate.clone(), fingerprint: [3; 32] };
+    let signer = SignerRow { node, certificate, serial: 7, ends_s: 99 };
+    let current = Generation { root: root.clone(), signers: vec![signer.clone()] };
+    let begin = BeginRotation { next: current.clone(), founding: Some(root.clone()) };
+    let (step, outgoing, former) = (RotationStep::Nodes, vec![current.clone()], vec![root.clone()]);
+    let all = Authorities { number: 3, step, current: current.clone(), outgoing, former, denied: vec![(6, 98)] };
+    let trust = NodeTrust { number: 2, obstacle: Some("why".into()) };
+    samples.numbered(RotationStep::ALL);
+    samples.record([root]);
+    samples.record([signer]);
+    samples.record([current]);
+    samples.record([begin.clone()]);
+    samples.record([all.clone()]);
+    samples.record([trust.clone()]);
+    samples.grown("with authorities", Security { authorities: Some(all), ..Security::NONE });
+    let certificate = super::registry::certificate();
+    samples.grown("with a signer", plinth_protocol::meta::CertificateRow { signer: Some(7), ..certificate });
+    samples
+        .choice([plinth_protocol::meta::AdminRequest::RequestSigner, plinth_protocol::meta::AdminRequest::ShowTrust]);
+    samples.choice([plinth_protocol::meta::AdminReply::Trust(trust)]);
+    let commands =
+        [AccessCommand::BeginRotation(begin), AccessCommand::AdvanceRotation(3), AccessCommand::DenySigner(node)];
     samples.families(commands.map(Command::Access));
 }

@@ -138,7 +138,7 @@ fn shreds(samples: &mut Samples) {
     let survey = Survey { objects: 4, bytes: 3, locked: 2, in_clear: 1, example: Some("k".into()), is_shared: false };
     let query = SurveyQuery { bucket: BUCKET, after: Some(place()) };
     let page = SurveyPage { survey: survey.clone(), next: Some(place()) };
-    let signed = SignedDocument { text: "{}".into(), signature: Bytes::from_static(b"sig") };
+    let signed = SignedDocument { text: "{}".into(), signature: Bytes::from_static(b"sig"), signer: None };
     samples.numbered(Gate::ALL);
     samples.numbered(ShredState::ALL);
     samples.record([request.clone()]);
@@ -160,5 +160,6 @@ fn shreds(samples: &mut Samples) {
     samples.choice([Query::Shreds(JOB), Query::Survey(query)]);
     samples.choice([Reply::Shreds(shreds), Reply::Survey(page)]);
     samples.choice([AdminRequest::CertifyShred(JOB)]);
+    samples.grown("with a signer", SignedDocument { signer: Some("chain".into()), ..signed.clone() });
     samples.choice([AdminReply::Signed(signed)]);
 }

@@ -126,6 +126,7 @@ fn used_token() -> UsedToken {
 
 pub fn certificate() -> CertificateRow {
     CertificateRow {
+        signer: None,
         serial: 0x4142_4344_4546_4748_494a_4b4c_4d4e_4f50,
         node: NodeId(1 << 62),
         roles: vec![Role::Admin],

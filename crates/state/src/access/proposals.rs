@@ -6,6 +6,7 @@
 
 use super::forbidden;
 use crate::StateError;
+use crate::audit::hex;
 use crate::machine::apply::{Apply, Decided, refusal, refuse};
 use crate::store::row_keys;
 use crate::store::{Family, View};
@@ -18,10 +19,6 @@ use plinth_protocol::stripe::Code;
 
 /// How long after an approved grant its certificate may be made.
 const CERTIFICATE_WITHIN_MS: u64 = 10 * 60_000;
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 fn certificate_statement(grant: &str) -> String {
     format!("make a certificate for the grant {grant}")
@@ -59,6 +56,10 @@ impl<V: View> Apply<'_, V> {
             }
             Command::Access(AccessCommand::ExemptReads((bucket, true))) => {
                 format!("stop recording the reads of {bucket}")
+            }
+            // Whoever has the root's key can make any signer, so the root is all that matters.
+            Command::Access(AccessCommand::BeginRotation(begin)) => {
+                format!("trust new signers under the root CA {}", hex(&begin.next.root.fingerprint))
             }
             Command::Cluster(ClusterCommand::CreateJoinToken(token)) => {
                 let roles: Vec<String> = token.roles.iter().map(ToString::to_string).collect();

@@ -41,7 +41,8 @@ pub fn of_meta(request: &MetaRequest) -> Permitted {
     }
 }
 
-fn of_command(command: &Command) -> Permitted {
+/// Returns who may send a command.
+pub(crate) fn of_command(command: &Command) -> Permitted {
     match command {
         Command::Bucket(BucketCommand::ConfigureBucket(configure)) => match configure.change {
             BucketChange::Replication(ReplicationChange::Accept(_)) => ADMINISTRATORS,
@@ -89,11 +90,11 @@ pub fn of_request(request: &AdminRequest) -> (Permitted, bool) {
     use AdminRequest::*;
     match request {
         RaftStatus | Report(_) | Inspect(_) | DescribeDisk(_) | LocateDisk(_) | Scrub | ScrubOfDemo | ProbeKms
-        | CertifyShred(_) => (ANYBODY, false),
+        | CertifyShred(_) | ShowTrust => (ANYBODY, false),
         NoteCommand(_) => (ALL_BUT_AUDITORS, false),
         // Only an operator's own key is certified, so the one who asks gains nothing.
         CertifyOperator(request) if request.role.is_none() => (ANYBODY, true),
-        CertifyOperator(_) | AddKekVersion(_) | RewrapSecrets => (OFFICERS, true),
+        CertifyOperator(_) | AddKekVersion(_) | RewrapSecrets | RequestSigner => (OFFICERS, true),
         ApplyLayout(LayoutRequest { dry_run, .. })
         | Drain(DrainRequest { dry_run, .. })
         | Rebalance(RebalanceRequest { dry_run })

@@ -2,6 +2,7 @@
 //!
 //! The leader writes the words into the log entry. So they can change between versions without a feature level.
 
+use super::hex;
 use crate::store::rows::{self, BucketName, NodeRow};
 use crate::store::{Family, row_keys};
 use plinth_protocol::access::{AccessCommand, Act};
@@ -63,10 +64,6 @@ fn named(kind: &str, name: impl std::fmt::Display) -> About {
 
 fn cluster() -> About {
     ("cluster".into(), String::new())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl Words<'_> {
@@ -364,5 +361,8 @@ fn access_command(command: &AccessCommand) -> Act {
         Approve(id) => act("Approve", named("proposal", id), ""),
         Reject(id) => act("Reject", named("proposal", id), ""),
         ConfirmReview(digest) => act("ConfirmReview", cluster(), hex(digest)),
+        BeginRotation(it) => act("BeginCaRotation", cluster(), format!("root {}", hex(&it.next.root.fingerprint))),
+        AdvanceRotation(number) => act("AdvanceCaRotation", cluster(), format!("after change {number}")),
+        DenySigner(node) => act("DenySigner", cluster(), node.to_string()),
     }
 }

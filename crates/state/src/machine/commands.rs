@@ -256,6 +256,9 @@ commands! { apply, request, whole:
         Approve(it) => System, OPERATORS, Operators, apply.access_command(whole);
         Reject(it) => System, OPERATORS, Operators, apply.access_command(whole);
         ConfirmReview(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        BeginRotation(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        AdvanceRotation(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        DenySigner(it) => System, OPERATORS, Operators, apply.access_command(whole);
     }
 }
 

@@ -222,7 +222,19 @@ fn check_access(command: &AccessCommand) -> Checked {
         AccessCommand::SetProfile(level) => check_that(level.is_none_or(|level| (3..=5).contains(&level)), "profile"),
         AccessCommand::ExemptReads((bucket, _)) => check_that(bucket.len() <= ENTITY_NAME_BYTES_MAX, "bucket"),
         AccessCommand::EnforceRoles | AccessCommand::Approve(_) | AccessCommand::Reject(_) => Ok(()),
-        AccessCommand::ConfirmReview(_) => Ok(()),
+        AccessCommand::ConfirmReview(_) | AccessCommand::AdvanceRotation(_) | AccessCommand::DenySigner(_) => Ok(()),
+        AccessCommand::BeginRotation(begin) => {
+            use aws_lc_rs::digest::{SHA256, digest};
+            use plinth_protocol::cluster::authorities::{AUTHORITY_BYTES_MAX, SIGNERS_MAX};
+            // An approver sees only the fingerprint.
+            for root in begin.founding.iter().chain([&begin.next.root]) {
+                let is_its_own = digest(&SHA256, &root.certificate).as_ref() == root.fingerprint;
+                check_that(root.certificate.len() <= AUTHORITY_BYTES_MAX && is_its_own, "root")?;
+            }
+            let signers = &begin.next.signers;
+            let are_small = signers.iter().all(|row| row.certificate.len() <= AUTHORITY_BYTES_MAX);
+            check_that((1..=SIGNERS_MAX).contains(&signers.len()) && are_small, "signers")
+        }
     }
 }
 

@@ -188,8 +188,16 @@ fn writers_and_certificates_need_a_grant_of_their_role() {
     let mut system = super::system::system();
     let certify = |system: &mut Group, role| {
         let (node, roles, public_key) = (VAULT, vec![role], [0; 32]);
-        let row =
-            CertificateRow { serial: 1, node, roles, valid_from_s: 0, valid_until_s: 9, public_key, operator: None };
+        let row = CertificateRow {
+            signer: None,
+            serial: 1,
+            node,
+            roles,
+            valid_from_s: 0,
+            valid_until_s: 9,
+            public_key,
+            operator: None,
+        };
         system.run(ClusterCommand::RecordCertificate(row).into())
     };
     assert_refused(certify(&mut system, Role::Backup), RefusalKind::NoSuchNode);

@@ -326,7 +326,7 @@ fn read_commands(text: &str) -> Vec<Vec<u8>> {
 }
 
 /// Reads the samples of a golden file of the protocol.
-fn read_hex(text: &str) -> Vec<Vec<u8>> {
+pub(super) fn read_hex(text: &str) -> Vec<Vec<u8>> {
     let mut samples: Vec<Vec<u8>> = Vec::new();
     for line in text.lines() {
         if let Some(head) = line.strip_prefix("# ") {

@@ -331,6 +331,7 @@ fn full_access_key() -> AccessKeyRow {
 
 fn full_certificate() -> CertificateRow {
     CertificateRow {
+        signer: None,
         serial: 6,
         node: NodeId(1),
         roles: vec![Role::Meta],

@@ -33,6 +33,7 @@ mod quotas;
 mod repack;
 mod repairs;
 mod replication;
+mod roles;
 mod safe_point;
 mod snapshots;
 mod states;

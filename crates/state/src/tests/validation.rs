@@ -26,6 +26,7 @@ fn admit(name: &str, key: u8) -> Command {
 fn certificate(serial: u128, id: u64, key: u8) -> CertificateRow {
     let now_s = START_MS / 1000;
     CertificateRow {
+        signer: None,
         serial,
         node: NodeId(id),
         roles: vec![Role::Storage],

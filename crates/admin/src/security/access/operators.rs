@@ -11,10 +11,7 @@ use crate::security::audit::control::map_with_trail;
 use plinth_protocol::access::*;
 use plinth_protocol::meta::{CertifyOperator, Query, Reply};
 use plinth_protocol::{GROUP_SYSTEM, Role};
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
+use plinth_sigv4::hex;
 
 async fn state(operator: &Operator) -> Result<AccessState, Error> {
     match operator.client.query(GROUP_SYSTEM, Query::Access, deadline()).await? {

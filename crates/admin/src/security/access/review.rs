@@ -1,7 +1,7 @@
 //! `plinth access review`: lists the people, keys and trusts that have access, and records who has confirmed the list.
 
 use super::answers::{AccessItem, AccessReview};
-use super::operators::{self, hex};
+use super::operators;
 use crate::columns;
 use crate::error::{Error, ErrorCode};
 use crate::operator::{Operator, bucket_names, deadline, unexpected};
@@ -9,6 +9,7 @@ use crate::report::Report;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::access::AccessCommand;
 use plinth_protocol::meta::{Query, Reply};
+use plinth_sigv4::hex;
 
 async fn collect(operator: &Operator) -> Result<Vec<AccessItem>, Error> {
     let people = operators::list(operator).await?.answer.items.into_iter().filter(|it| it.state == "ACTIVE");

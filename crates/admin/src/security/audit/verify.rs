@@ -98,7 +98,8 @@ pub(crate) async fn of_cluster(operator: &Operator) -> Result<Report<AuditVerifi
     // A node that does not sign now is named below if it does not answer either.
     reader.sign(false).await?;
     let (streams, mut unchecked) = reader.streams().await?;
-    let mut verifier = Verifier::new(judge(operator.signer()?.chain_pem()), false);
+    let roots = crate::security::authorities::rotation::all_roots(operator)?;
+    let mut verifier = Verifier::new(judge(&roots), false);
     for (at, stream) in streams.iter().enumerate() {
         if stream.row.archived > 0 {
             operator.observer.step(&format!("{}, {} of {}", stream.row.stream, at + 1, streams.len()));
@@ -122,8 +123,10 @@ fn each_piece(file: &Path, visit: impl FnMut(&[u8])) -> Result<std::io::Result<(
 /// Checks an export, segments, or the files of a syslog server, in their order. Needs no cluster. Blocks.
 pub fn of_files(all: &[impl AsRef<Path>], authority: &Path) -> Result<Report<AuditVerification>, Error> {
     let authorities = files::read_text(authority).map_err(|error| file_error(authority, error))?;
-    plinth_transport::certificate::validity(&authorities)
-        .map_err(|error| Error::new(ErrorCode::CommandLine, format!("{}: {error}", authority.display())))?;
+    plinth_transport::certificate::validity(
+        authorities.split_inclusive("END CERTIFICATE-----").next().unwrap_or_default(),
+    )
+    .map_err(|error| Error::new(ErrorCode::CommandLine, format!("{}: {error}", authority.display())))?;
     let (mut verifier, mut unchecked, mut has_manifest) = (Verifier::new(judge(&authorities), true), Vec::new(), false);
     for file in all.iter().map(AsRef::as_ref) {
         if files::exists(&manifest_file(file)) {

@@ -34,6 +34,10 @@ fn of_people(security: &Security, now_ms: u64, seen: &mut Observations) {
     let said = |holds: bool, yes: &str, no: &str| (Some(holds), if holds { yes } else { no }.to_owned());
     seen.insert("roles", said(security.has_roles, "roles and four eyes are enforced", "roles are not enforced"));
     seen.insert("profile", said(security.profile.is_some(), "a profile is enforced", "no profile is enforced"));
+    let is_replaced =
+        security.authorities.as_ref().is_some_and(|all| all.generations().all(|it| !it.signers.is_empty()));
+    let founding = "the founding CA's key is on every metadata node: plinth ca rotate";
+    seen.insert("root", said(is_replaced, "no node has the key of the root CA", founding));
     let people = security
         .operators
         .iter()

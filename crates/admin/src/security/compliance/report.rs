@@ -71,7 +71,8 @@ fn attestations(
     let (mut found, security) = (BTreeMap::new(), operator.client.map().security().clone());
     for file in files::list(folder).map_err(|error| file_error(folder, error))? {
         if file.file_name().is_some_and(|name| name.to_string_lossy().ends_with(".attestation.json")) {
-            let (it, by): (Attestation, _) = signed::read(&file, operator.signer()?.chain_pem())?;
+            let (it, by): (Attestation, _) =
+                signed::read(&file, &crate::security::authorities::rotation::all_roots(operator)?)?;
             let is_revoked = security.operator(&by).is_some_and(|row| row.is_revoked);
             let lasts = quantities::moment(&it.until, 0).is_ok_and(|until_ms| until_ms > operator.cluster_ms());
             let text = format!(
@@ -143,10 +144,8 @@ pub(crate) async fn attest(operator: &Operator, args: &AttestControl) -> Result<
     files::reader(&args.file)
         .and_then(|mut file| std::io::Read::read_to_end(&mut file, &mut content))
         .map_err(|error| file_error(&args.file, error))?;
-    let (sha256, cluster_id) = (
-        crate::security::access::operators::hex(&plinth_iam::secret::sha256(&content)),
-        map_with_trail(operator).await?.cluster.to_string(),
-    );
+    let (sha256, cluster_id) =
+        (plinth_sigv4::hex(&plinth_iam::secret::sha256(&content)), map_with_trail(operator).await?.cluster.to_string());
     let (to, file) = (
         args.out.join(format!("{control}.attestation.json")),
         args.file.file_name().unwrap_or_default().to_string_lossy().into(),

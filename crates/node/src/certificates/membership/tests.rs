@@ -17,6 +17,8 @@ fn authority() -> Authority {
 fn security() -> SecuritySection {
     SecuritySection {
         self_encrypting_drives: false,
+        release_key: None,
+        release_checksums: None,
         certificate: "node.crt".into(),
         private_key: "node.key".into(),
         ca_private_key: None,
@@ -63,7 +65,7 @@ async fn admission(authority: Authority, token: Option<JoinToken>) -> (Admission
         })
     };
     let client = fake::client_answering(Vec::new(), decide, answer).await;
-    (Admission::new(authority, client, None, &security()), commits)
+    (Admission::new(Signers::new(NodeId(1), &security(), Some(authority)), client, None, &security()), commits)
 }
 
 async fn ask(admission: &Admission, request: &JoinRequest) -> Result<JoinReply, Failure> {
@@ -84,7 +86,12 @@ async fn refused_joins_wait_without_keeping_a_node_from_its_turn() {
     );
     let authority = authority();
     let header = request(&JoinToken::new(authority.fingerprint().0)).to_bytes();
-    let admission = Arc::new(Admission::new(authority, client.await, None, &security()));
+    let admission = Arc::new(Admission::new(
+        Signers::new(NodeId(1), &security(), Some(authority)),
+        client.await,
+        None,
+        &security(),
+    ));
     let joins: Vec<_> = (0..JOINS_MAX + 3)
         .map(|_| {
             let (admission, header) = (admission.clone(), header.clone());
