@@ -10,6 +10,12 @@
 plinth_disks: []
 # The cluster's name once more. Without it no drive is formatted.
 plinth_confirm: ""
+# How drives with LUKS are unlocked at boot: tpm2, or the URL of a Tang server. Without it, drives are not encrypted.
+plinth_encrypt: ""
+# The thumbprint of that server's key.
+plinth_tang_thumbprint: ""
+# A file whose content opens the drives too, on the machine that runs Ansible. It may be in Ansible's vault.
+plinth_recovery_key: ""
 # Where health and metrics listen. They have no login.
 plinth_health_address: 127.0.0.1
 # More settings as TOML text, by role: meta, storage, gateway.

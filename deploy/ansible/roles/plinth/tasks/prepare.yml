@@ -9,6 +9,7 @@
       - plinth_all_nodes | unique | length == plinth_all_nodes | length
       - (plinth_storage_node == '') == (plinth_disks | length == 0)
       - plinth_disks | unique | length == plinth_disks | length
+      - (plinth_encrypt == '') == (plinth_recovery_key == '')
     quiet: true
 
 - name: Look for the package
@@ -32,11 +33,10 @@
   ansible.builtin.meta: flush_handlers
 
 - name: Mount the drives
-  ansible.builtin.script:
-    cmd: mount-disk {{ item[0] | quote }} {{ item[1] }} {{ plinth_storage_node }} {{ 'format' if plinth_confirm else '' }}
-  loop: "{{ plinth_disks | zip(plinth_mounts) }}"
-  register: plinth_mounted
-  changed_when: "'changed' in plinth_mounted.stdout"
+  ansible.builtin.include_tasks: mount.yml
+  vars:
+    plinth_drives: "{{ plinth_disks | zip(plinth_mounts) | list }}"
+    plinth_allowed: "{{ 'format' if plinth_confirm else '' }}"
 
 - name: Look for nodes
   ansible.builtin.find:

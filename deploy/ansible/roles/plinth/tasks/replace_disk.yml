@@ -37,10 +37,10 @@
         state: stopped
 
     - name: Format and mount the new drive
-      ansible.builtin.script:
-        cmd: mount-disk {{ plinth_disks[plinth_mounts.index(plinth_folder)] | quote }} {{ plinth_folder }} {{ plinth_storage_node }} format replace
-      register: plinth_mounted
-      changed_when: "'changed' in plinth_mounted.stdout"
+      ansible.builtin.include_tasks: mount.yml
+      vars:
+        plinth_drives: [["{{ plinth_disks[plinth_mounts.index(plinth_folder)] }}", "{{ plinth_folder }}"]]
+        plinth_allowed: format replace
 
     - name: Refuse a drive that holds data
       ansible.builtin.find:
